@@ -25,7 +25,7 @@ use crate::{
 };
 
 /// The schema version that this build makes: the number of its last migration.
-pub(crate) const SCHEMA_VERSION: i64 = 5;
+pub(crate) const SCHEMA_VERSION: i64 = 6;
 
 /// The longest time of a migration, which may take long on a busy server.
 const MIGRATION_LIMIT: std::time::Duration = std::time::Duration::from_secs(300);
@@ -55,6 +55,7 @@ migrations!(
     3 "0003_steps_and_starts",
     4 "0004_calls_and_dead_letters",
     5 "0005_claimed_mode",
+    6 "0006_production",
 );
 
 #[async_trait]
