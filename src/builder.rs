@@ -4,23 +4,25 @@ use std::sync::Arc;
 
 use tokio_util::sync::CancellationToken;
 
+use self::checks::{check_pool, check_timeouts, warn_of_ungrouped};
 use crate::{
     commit_wake::CommitWake,
     config::{Config, ConfigError},
     database::{Database, Pool},
     handler::{
-        DeadLetterTable, Defaults, Entry, Registration, Registry, RegistryError, States,
+        DeadLetterTable, Defaults, Grouping, Registration, Registry, RegistryError, States,
         TransactionalBatchCall,
     },
     notifications::{Announcer, Owned},
     outbox::Outbox,
     parts::Parts,
     record::Headers,
-    rules::lease,
     schedule::{DefaultHeaders, Routes, Scheduler},
     store::{Mode, OpenError, TransactionalRun},
     telemetry::{LogObserver, Observer, Observers},
 };
+
+mod checks;
 
 /// Why an outbox was not built.
 #[derive(Debug, thiserror::Error)]
@@ -51,6 +53,7 @@ pub struct OutboxBuilder<DB: Database> {
     worker_pool: Option<DB::Pool>,
     config: Config,
     registrations: Vec<Registration>,
+    grouping: Option<Grouping>,
     states: States,
     observers: Vec<Arc<dyn Observer>>,
     shutdown: CancellationToken,
@@ -82,6 +85,7 @@ impl<DB: Database> OutboxBuilder<DB> {
             worker_pool: None,
             config: Config::default(),
             registrations: Vec::new(),
+            grouping: None,
             states: States::default(),
             observers: vec![Arc::new(LogObserver::default())],
             shutdown: CancellationToken::new(),
@@ -189,6 +193,34 @@ impl<DB: Database> OutboxBuilder<DB> {
         self
     }
 
+    /// Puts all handlers in one group, so that the events of a key are handled in order across all event types; see
+    /// [`Registration::group`]. A handler that names another group or is `independent` keeps its choice.
+    ///
+    /// ```
+    #[doc = include_str!("doc/outbox.txt")]
+    /// let outbox = Outbox::builder(pool).handlers(handlers![send_mail]).group_handlers("orders").build().await?;
+    /// # Ok(())
+    /// # }
+    /// ```
+    pub fn group_handlers(mut self, group: impl Into<String>) -> Self {
+        self.grouping = Some(Grouping::Group(group.into()));
+        self
+    }
+
+    /// Declares that handlers without a group need no order among each other. This is the default behaviour; the
+    /// call silences the warning about handlers whose events seem to share keys.
+    ///
+    /// ```
+    #[doc = include_str!("doc/outbox.txt")]
+    /// let outbox = Outbox::builder(pool).handlers(handlers![send_mail]).independent_handlers().build().await?;
+    /// # Ok(())
+    /// # }
+    /// ```
+    pub fn independent_handlers(mut self) -> Self {
+        self.grouping = Some(Grouping::Independent);
+        self
+    }
+
     /// Adds an observer of signals in addition to the log.
     ///
     /// ```
@@ -271,6 +303,7 @@ impl<DB: Database> OutboxBuilder<DB> {
             worker_pool,
             config,
             registrations,
+            grouping,
             mut states,
             observers,
             shutdown,
@@ -280,14 +313,8 @@ impl<DB: Database> OutboxBuilder<DB> {
         states.insert(dead_letters.clone());
         config.validate()?;
         let settings = config.store_settings();
-        let ordered = config.mode == Mode::Partitioned;
-        let defaults = Defaults {
-            retry: config.retry.clone(),
-            timeout: config.delivery.handler_timeout,
-            stop_on_first_failure: config.delivery.stop_on_first_failure && ordered,
-            on_failure: config.delivery.on_failure,
-            ordered,
-        };
+        let defaults = defaults(&config, grouping);
+        let ordered = defaults.ordered;
         let adopt = |call: &(dyn std::any::Any + Send + Sync)| -> Option<Arc<dyn TransactionalRun>> {
             let call = call.downcast_ref::<Arc<dyn TransactionalBatchCall<DB>>>()?;
             Some(DB::transactional(&pool, &settings, Arc::clone(call)))
@@ -296,6 +323,7 @@ impl<DB: Database> OutboxBuilder<DB> {
             .map_err(|problems| BuildError::Handlers { problems })?;
         if ordered {
             check_timeouts(&config, &registry)?;
+            warn_of_ungrouped(&registry);
         }
         check_pool(&config, &registry, DB::pool_size(&pool))?;
         let own = worker_pool.as_ref().map(|_| DB::open(&pool, settings.clone())).transpose()?;
@@ -305,7 +333,7 @@ impl<DB: Database> OutboxBuilder<DB> {
             producer: DB::producer(&settings.tables),
             config: config.schedule.clone(),
             default_headers,
-            routes: Arc::new(Routes::new(registry.routes())),
+            routes: Arc::new(Routes::new(registry.routes(), registry.aliases.clone())),
             store: Arc::clone(&store),
             named: DB::names_statements(&pool),
         };
@@ -335,28 +363,14 @@ impl<DB: Database> OutboxBuilder<DB> {
     }
 }
 
-/// Refuses a pool with fewer connections than transactional handlers need.
-fn check_pool(config: &Config, registry: &Registry, size: Option<u32>) -> Result<(), OpenError> {
-    let needs = registry.transactional().then_some(config.delivery.transactional_concurrency as u32 + 1);
-    match (needs, size) {
-        (Some(needs), Some(has)) if has < needs => Err(OpenError::PoolTooSmall { has, needs }),
-        _ => Ok(()),
+fn defaults(config: &Config, grouping: Option<Grouping>) -> Defaults {
+    let ordered = config.mode == Mode::Partitioned;
+    Defaults {
+        retry: config.retry.clone(),
+        timeout: config.delivery.handler_timeout,
+        stop_on_first_failure: config.delivery.stop_on_first_failure && ordered,
+        on_failure: config.delivery.on_failure,
+        ordered,
+        grouping,
     }
-}
-
-/// Refuses a handler that may take longer than other instances wait for its partition, because its instance would be
-/// evicted.
-fn check_timeouts(config: &Config, registry: &Registry) -> Result<(), ConfigError> {
-    let (handover, call) = (config.cluster.handover_timeout, config.database.call_timeout);
-    let hold = |entry: &Arc<Entry>| lease::longest_hold(entry.timeout, call, entry.form.is_transactional());
-    let too_long = registry.entries().filter(|entry| hold(entry) > handover).map(|entry| {
-        let limit = handover.saturating_sub(hold(entry).saturating_sub(entry.timeout));
-        format!(
-            "handler {:?} has a timeout of {:?}, but cluster.handover_timeout less the database.call_timeout of \
-             its writes is {limit:?}: raise handover_timeout or lower the handler's timeout",
-            entry.id, entry.timeout
-        )
-    });
-    let problems: Vec<String> = too_long.collect();
-    if problems.is_empty() { Ok(()) } else { Err(ConfigError { problems }) }
 }

@@ -31,7 +31,6 @@ pub(crate) async fn prepare<DB: Database>(inner: &Arc<Parts<DB>>) -> Result<(), 
     if inner.registry.is_empty() {
         return Err(StartError::NoHandlers);
     }
-    let routes: Vec<_> = inner.registry.routes().into_iter().collect();
     let mut patience = Patience::default();
     // After a request to shut down, the workers start and end at once: their service sees one kind of end.
     while !inner.shutdown.is_cancelled() {
@@ -39,7 +38,7 @@ pub(crate) async fn prepare<DB: Database>(inner: &Arc<Parts<DB>>) -> Result<(), 
             inner.store.check().await?;
             compare(&*inner.store, inner.own.as_deref()).await?;
             enter(&*inner.store, inner.config.mode).await?;
-            inner.store.publish_routes(&routes).await?;
+            inner.scheduler.routes.publish(&*inner.store).await?;
             Ok::<_, SchemaError>(inner.scheduler.routes.refresh(&*inner.store).await?)
         };
         match ready.await {

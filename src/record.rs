@@ -61,6 +61,10 @@ pub trait OutboxEvent: Serialize + DeserializeOwned + Send + Sync + 'static {
     /// yours.
     const CODEC: Codec<Self> = Codec::json();
 
+    /// The template of the key, such as `order-{id}`; set by the derive. Only used to warn of ungrouped handlers
+    /// whose events seem to share keys.
+    const KEY_TEMPLATE: Option<&'static str> = None;
+
     /// The key of this event, 1 to 255 bytes without NUL, such as `order-42`.
     fn key(&self) -> Cow<'_, str>;
 
@@ -193,7 +197,7 @@ impl Record {
     }
 }
 
-/// A lane: all records of one key for one handler, the unit of order.
+/// A lane: all records of one key for one handler. The lanes of a handler group are ordered as one.
 #[derive(Clone, PartialEq, Eq, Hash, PartialOrd, Ord)]
 pub struct Lane {
     /// The partition of the key.

@@ -22,7 +22,7 @@ use crate::{
     instance::InstanceId,
     ownership::Ownership,
     record::RecordId,
-    store::{ClaimOutcome, Claimed, Claiming, FenceRow, Store, StoreError},
+    store::{ClaimOutcome, Claimed, Claiming, FenceRow, Handlers, Store, StoreError},
     telemetry::{Observers, Signal},
 };
 
@@ -179,7 +179,12 @@ impl Claimer {
             owner: self.me,
             lease: self.lease,
             source: wanted.source,
-            handlers: wanted.handlers.clone(),
+            handlers: match &wanted.handlers {
+                Handlers::Except(full) => {
+                    Handlers::Except(full.iter().flat_map(|id| self.registry.groups.members(id)).collect())
+                }
+                others => others.clone(),
+            },
             limit: wanted.limit,
         };
         let (store, sent) = (Arc::clone(&self.store), self.ownership.clock().now());

@@ -102,7 +102,11 @@ impl Dispatcher {
         let spares = fence.slot + 1 + config.transactional_concurrency as u32;
         Self {
             planner: Planner::new(&config, instance, listen_state, Instant::now()),
-            lanes: Lanes::new(config.max_crashes, Shares::new(registry.entries(), config.memory())),
+            lanes: Lanes::new(
+                config.max_crashes,
+                Shares::new(registry.entries(), config.memory()),
+                registry.groups.clone(),
+            ),
             executor: Executor::new(executor),
             queue: SettleQueue::default(),
             settler: Some(
@@ -184,7 +188,8 @@ impl Dispatcher {
                 Step::Fetch(begin) => {
                     let fetch_of = self.lanes.begin_fetch();
                     let request = self.planner.begin(begin, fetch_of, &self.outside.ownership, now);
-                    return Some(Task::start(fetch(Arc::clone(&self.outside.store), request)));
+                    let handlers = request.stored_handlers(&self.outside.registry.groups);
+                    return Some(Task::start(fetch(Arc::clone(&self.outside.store), request, handlers)));
                 }
             }
         }
@@ -194,7 +199,8 @@ impl Dispatcher {
     fn cut_queues(&mut self, share: usize) {
         let cut = self.lanes.cut_queues(share);
         if cut.is_empty() {
-            let handlers = self.outside.registry.entries().map(|entry| (entry.number, entry.id.as_str()));
+            let groups = self.outside.registry.entries().filter(|entry| entry.number == entry.group_number);
+            let handlers = groups.map(|entry| (entry.number, entry.id.as_str()));
             let lanes = &self.lanes;
             let (over, share) =
                 self.planner.cut_handlers(handlers, |number| lanes.of_handler(number), Instant::now());

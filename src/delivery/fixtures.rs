@@ -53,6 +53,7 @@ pub(super) fn registry_of(handler: Registration) -> Arc<Registry> {
         stop_on_first_failure: true,
         on_failure: None,
         ordered: true,
+        grouping: None,
     };
     Arc::new(Registry::build(vec![handler], States::default(), &defaults, "memory", &|_| None).unwrap())
 }
@@ -162,7 +163,14 @@ pub(super) fn run(ownership: &Ownership, count: i64) -> Run {
 /// A record with a permit.
 pub(super) fn item(ownership: &Ownership, record: Record) -> Item {
     let permit = ownership.permit(record.delivery.partition).unwrap();
-    Item { record: Arc::new(record), permit, stops_lane: false, care: Default::default(), expires: None }
+    Item {
+        record: Arc::new(record),
+        handler: 0,
+        permit,
+        stops_lane: false,
+        care: Default::default(),
+        expires: None,
+    }
 }
 
 /// A context without an observer.

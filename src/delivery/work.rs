@@ -19,6 +19,8 @@ pub(super) struct LaneId(pub(super) u32);
 pub(super) struct Item {
     /// Shared with the call of its handler, which can outlast the item's place in its run.
     pub(super) record: Arc<Record>,
+    /// The number of its handler.
+    pub(super) handler: usize,
     /// Keeps the partition of the record from being handed over.
     pub(super) permit: Permit,
     /// Whether this record has stopped its lane, and its next attempt has come.

@@ -19,10 +19,12 @@ pub mod convert;
 mod dead_letters;
 mod error;
 mod forms;
+mod groups;
 mod guard;
 mod record_types;
 mod registration;
 mod registry;
+mod registry_error;
 
 pub use batch::{DecodedBatch, Undecodable};
 pub use calls::{BatchCall, BoxFuture, Call, FallbackCall, TransactionalBatchCall, TransactionalCall};
@@ -33,12 +35,13 @@ pub use forms::{
     BatchHandler, BatchResults, FallbackHandler, GenericBatchHandler, GenericFallbackHandler, GenericHandler,
     Handler, TransactionalBatchHandler, TransactionalHandler,
 };
+pub(crate) use groups::{Aliases, Grouping, Groups};
 pub(crate) use guard::{Guarded, guarded};
 pub(crate) use record_types::{ANY_TEXT, is_of_pattern};
 pub use record_types::{RecordTypes, Route};
 pub use registration::{Declare, Registration};
-pub use registry::RegistryError;
 pub(crate) use registry::{Defaults, EVERY_TYPE, Entry, Form, Registry, is_valid_name};
+pub use registry_error::RegistryError;
 
 pub use serde_json::Value as JsonValue;
 

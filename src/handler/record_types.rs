@@ -22,6 +22,8 @@ pub struct RecordTypes {
     pub(crate) record_types: Option<Vec<String>>,
     /// The Rust type that the handler decodes, or `None` if it takes raw records.
     pub(crate) event: Option<&'static str>,
+    /// The key template of that type, if it has one.
+    pub(crate) key_template: Option<&'static str>,
 }
 
 /// A record type and a handler that takes it, as stored in `outbox_handler`.
@@ -36,17 +38,25 @@ pub struct Route {
 impl RecordTypes {
     /// The record type of one event.
     pub fn event<E: OutboxEvent>() -> Self {
-        Self { record_types: Some(vec![E::RECORD_TYPE.to_owned()]), event: Some(type_name::<E>()) }
+        Self {
+            record_types: Some(vec![E::RECORD_TYPE.to_owned()]),
+            event: Some(type_name::<E>()),
+            key_template: E::KEY_TEMPLATE,
+        }
     }
 
     /// These record types; a `*` stands for any text.
     pub fn types<T: Into<String>>(record_types: impl IntoIterator<Item = T>) -> Self {
-        Self { record_types: Some(record_types.into_iter().map(Into::into).collect()), event: None }
+        Self {
+            record_types: Some(record_types.into_iter().map(Into::into).collect()),
+            event: None,
+            key_template: None,
+        }
     }
 
     /// Every record type.
     pub fn all() -> Self {
-        Self { record_types: None, event: None }
+        Self { record_types: None, event: None, key_template: None }
     }
 
     /// The types of both.

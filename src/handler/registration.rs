@@ -16,6 +16,7 @@ use super::{
         BatchHandler, FallbackHandler, GenericBatchHandler, GenericFallbackHandler, GenericHandler, Handler,
         TransactionalBatchHandler, TransactionalHandler,
     },
+    groups::Grouping,
     record_types::RecordTypes,
 };
 use crate::{
@@ -84,6 +85,8 @@ pub(crate) struct Options {
     pub(crate) rate: Option<Rate>,
     pub(crate) stop_on_first_failure: Option<bool>,
     pub(crate) on_failure: Option<OnFailure>,
+    pub(crate) grouping: Option<Grouping>,
+    pub(crate) aliases: Vec<String>,
 }
 
 impl Registration {
@@ -248,6 +251,28 @@ impl Registration {
     /// Declares that the handler needs a shared value. If the builder has none, `build` returns an error.
     pub fn needs<T: Clone + Send + Sync + 'static>(mut self) -> Self {
         self.needs.push((TypeId::of::<T>(), type_name::<T>()));
+        self
+    }
+
+    /// Puts this handler in a group. The handlers of a group share one lane per key: their records are handled one
+    /// at a time in the order in which they were scheduled, and a failure blocks the key for all of them. Each keeps
+    /// its own retry policy, timeout, limits and fallback. `build` rejects groups in claimed mode.
+    pub fn group(mut self, group: impl Into<String>) -> Self {
+        self.options.grouping = Some(Grouping::Group(group.into()));
+        self
+    }
+
+    /// Keeps this handler out of every group, including that of
+    /// [`OutboxBuilder::group_handlers`](crate::OutboxBuilder::group_handlers).
+    pub fn independent(mut self) -> Self {
+        self.options.grouping = Some(Grouping::Independent);
+        self
+    }
+
+    /// Adds former ids of this handler. It handles their records too, in order with its own. After the rollout,
+    /// complete the rename with [`Admin::retire_handler`](crate::admin::Admin::retire_handler) on the former id.
+    pub fn aliases<T: Into<String>>(mut self, ids: impl IntoIterator<Item = T>) -> Self {
+        self.options.aliases.extend(ids.into_iter().map(Into::into));
         self
     }
 

@@ -9,10 +9,13 @@ use std::{
 use super::{
     calls::{BatchCall, Call, FallbackCall},
     context::States,
+    groups::{Aliases, Grouping, Groups, lane_name, with_similar_keys},
     record_types::{ANY_TEXT, RecordTypes, Route},
     registration::{DeclaredForm, Kind, Options, Registration},
+    registry_error::RegistryError,
 };
 use crate::{
+    name::Name,
     record::{NAME_LIMIT_BYTES, OnFailure},
     rules::{lifecycle::LaneRules, rate::Rate, retry::RetryPolicy},
     store::TransactionalRun,
@@ -20,78 +23,6 @@ use crate::{
 
 /// The record type under which a handler of every type is published.
 pub(crate) const EVERY_TYPE: &str = "*";
-
-/// An error in the handlers given to a builder.
-#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-#[non_exhaustive]
-pub enum RegistryError {
-    /// Two handlers have the same id.
-    #[error("handler id {id:?} is used twice; ids are stored with records, so each must be unique")]
-    DuplicateHandler {
-        /// The handler id.
-        id: String,
-    },
-    /// A handler id or record type is empty, too long, or has a character that is not allowed.
-    #[error(
-        "{what} {name:?} is not valid: it needs 1 to 128 bytes of letters, digits and . _ - : / (it has {length})"
-    )]
-    Name {
-        /// `handler id` or `record type`.
-        what: &'static str,
-        /// The name as given.
-        name: String,
-        /// The length in bytes.
-        length: usize,
-    },
-    /// Two Rust types have the same record type.
-    #[error("record type {record_type:?} is declared twice, by {first} and by {second}; rename one of them")]
-    DuplicateEvent {
-        /// The record type.
-        record_type: String,
-        /// One Rust type.
-        first: &'static str,
-        /// The other Rust type.
-        second: &'static str,
-    },
-    /// A handler needs a shared value that the builder does not have.
-    #[error("handler {handler:?} needs State<{state}>, but the builder was given none: add .state(value)")]
-    MissingState {
-        /// The id of the handler, also for its fallback handler.
-        handler: String,
-        /// The Rust type of the value.
-        state: &'static str,
-    },
-    /// A fallback handler names a handler that is not registered.
-    #[error("fallback handler of {of:?}: there is no handler with that id")]
-    UnknownHandler {
-        /// The handler id that it names.
-        of: String,
-    },
-    /// A handler has two fallback handlers.
-    #[error("handler {of:?} has two fallback handlers; keep one")]
-    DuplicateFallback {
-        /// The handler id, or `every handler` for the default.
-        of: String,
-    },
-    /// A transactional handler was written for another database.
-    #[error("handler {handler:?} takes a transaction of {wanted}, but this outbox is on {database}")]
-    WrongDatabase {
-        /// The handler id.
-        handler: String,
-        /// The database that the handler was written for.
-        wanted: &'static str,
-        /// The database of the outbox.
-        database: &'static str,
-    },
-    /// An option of a handler is out of range.
-    #[error("handler {handler:?}: {problem}")]
-    Option {
-        /// The handler id.
-        handler: String,
-        /// The problem, as a sentence.
-        problem: String,
-    },
-}
 
 /// The options of handlers that do not set their own.
 #[derive(Clone, Debug)]
@@ -102,6 +33,7 @@ pub(crate) struct Defaults {
     pub(crate) on_failure: Option<OnFailure>,
     /// Whether the records of a key have an order, so that one may stop the others.
     pub(crate) ordered: bool,
+    pub(crate) grouping: Option<Grouping>,
 }
 
 /// The form of a call.
@@ -134,6 +66,13 @@ pub(crate) struct Entry {
     pub(crate) id: String,
     /// The index of the handler in this registry.
     pub(crate) number: usize,
+    /// The number of the first handler that shares its lanes. Such handlers are fetched and cut together.
+    pub(crate) group_number: usize,
+    /// The name of its lanes.
+    pub(crate) lane: Name,
+    /// `None` if the user has made no choice.
+    grouping: Option<Grouping>,
+    pub(crate) aliases: Vec<String>,
     pub(crate) takes: RecordTypes,
     pub(crate) form: Form,
     pub(crate) retry: RetryPolicy,
@@ -145,10 +84,19 @@ pub(crate) struct Entry {
     pub(crate) fallback: Option<Arc<dyn FallbackCall>>,
 }
 
+impl Entry {
+    /// The ids that its records may store.
+    pub(crate) fn stored_ids(&self) -> impl Iterator<Item = &str> {
+        std::iter::once(&self.id).chain(&self.aliases).map(String::as_str)
+    }
+}
+
 /// All handlers of an outbox.
 pub(crate) struct Registry {
     entries: BTreeMap<String, Arc<Entry>>,
     pub(crate) states: States,
+    pub(crate) groups: Groups,
+    pub(crate) aliases: Aliases,
 }
 
 /// Converts a declared transactional handler to the form of the database, or returns the name of the
@@ -197,24 +145,32 @@ impl Registry {
             }
         }
         attach_fallbacks(fallbacks, &mut entries, &mut problems);
+        let aliases = check_groups(&entries, defaults, &mut problems);
         if !problems.is_empty() {
             return Err(problems);
         }
-        let numbered = entries.into_iter().enumerate();
-        let entries =
-            numbered.map(|(number, (id, entry))| (id, Arc::new(Entry { number, ..entry }))).collect();
-        Ok(Self { entries, states })
+        let groups = assign_numbers(&mut entries, defaults);
+        let entries = entries.into_iter().map(|(id, entry)| (id, Arc::new(entry))).collect();
+        Ok(Self { entries, states, groups, aliases })
     }
 
     /// The handler with this id, if it takes the record type.
     pub(crate) fn entry(&self, handler: &str, record_type: &str) -> Option<&Arc<Entry>> {
-        let entry = self.entries.get(handler)?;
+        let entry = self.entries.get(handler).or_else(|| self.entries.get(self.aliases.0.get(handler)?))?;
         entry.takes.takes(record_type).then_some(entry)
     }
 
     /// Whether there is a handler with this id.
     pub(crate) fn knows(&self, handler: &str) -> bool {
-        self.entries.contains_key(handler)
+        self.groups.lanes.contains_key(handler)
+    }
+
+    /// The handlers without a choice of grouping whose events seem to share keys.
+    pub(crate) fn ungrouped_with_similar_keys(&self) -> Vec<&str> {
+        let undecided = self.entries().filter(|entry| entry.grouping.is_none());
+        with_similar_keys(undecided.filter_map(|entry| {
+            Some((entry.id.as_str(), entry.takes.patterns()?.first()?.as_str(), entry.takes.key_template?))
+        }))
     }
 
     /// Whether any handler runs in the transaction of its completion.
@@ -245,7 +201,12 @@ fn entry(id: String, takes: RecordTypes, form: Form, options: Options, defaults:
     let stop_on_first_failure = options.stop_on_first_failure.unwrap_or(defaults.stop_on_first_failure);
     let by_stop = if stop_on_first_failure { OnFailure::Block } else { OnFailure::Continue };
     let on_failure = options.on_failure.or(defaults.on_failure).unwrap_or(by_stop);
+    let grouping = options.grouping.or_else(|| defaults.grouping.clone());
     Entry {
+        lane: lane_name(&id, grouping.as_ref(), &options.aliases),
+        grouping,
+        aliases: options.aliases,
+        group_number: 0,
         id,
         number: 0,
         takes,
@@ -286,6 +247,52 @@ fn check_names(
             problems.push(RegistryError::DuplicateEvent { record_type: record_type.clone(), first, second });
         }
     }
+}
+
+/// Checks the groups and aliases, and returns the aliases.
+fn check_groups(
+    entries: &BTreeMap<String, Entry>,
+    defaults: &Defaults,
+    problems: &mut Vec<RegistryError>,
+) -> Aliases {
+    let invalid = |what, name: &String| {
+        (!is_valid_name(name)).then(|| RegistryError::Name { what, name: name.clone(), length: name.len() })
+    };
+    let mut aliases = Aliases::default();
+    for (id, entry) in entries {
+        if let Some(Grouping::Group(group)) = &entry.grouping {
+            problems.extend(invalid("group", group).filter(|problem| !problems.contains(problem)));
+            if !defaults.ordered {
+                let problem = format!(
+                    "it is in group {group:?}, but mode is claimed, which keeps no order: remove the group or use \
+                     partitioned mode"
+                );
+                problems.push(RegistryError::Option { handler: id.clone(), problem });
+            }
+        }
+        for alias in &entry.aliases {
+            problems.extend(invalid("alias", alias));
+            if aliases.0.insert(alias.clone(), id.clone()).is_some() || entries.contains_key(alias) {
+                problems.push(RegistryError::DuplicateHandler { id: alias.clone() });
+            }
+        }
+    }
+    aliases
+}
+
+/// Numbers the handlers and their groups.
+fn assign_numbers(entries: &mut BTreeMap<String, Entry>, defaults: &Defaults) -> Groups {
+    let (mut groups, mut firsts) = (Groups::default(), BTreeMap::new());
+    for (number, entry) in entries.values_mut().enumerate() {
+        entry.number = number;
+        entry.group_number = *firsts.entry(entry.lane.clone()).or_insert(number);
+        groups.lanes.extend(entry.stored_ids().map(|id| (id.to_owned(), entry.lane.clone())));
+    }
+    let all_in_default = entries.values().all(|entry| entry.grouping == defaults.grouping);
+    if all_in_default && matches!(defaults.grouping, Some(Grouping::Group(_))) {
+        groups.unknown = firsts.into_keys().next();
+    }
+    groups
 }
 
 fn check_options(

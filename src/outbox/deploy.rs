@@ -95,7 +95,6 @@ impl<DB: Database> Outbox<DB> {
     /// [`SchemaError`]. The handlers are listed all at once or not at all.
     pub async fn publish_handlers(&self) -> Result<(), SchemaError> {
         self.inner.store.check().await?;
-        let routes: Vec<_> = self.inner.registry.routes().into_iter().collect();
-        Ok(self.inner.store.publish_routes(&routes).await?)
+        Ok(self.inner.scheduler.routes.publish(&*self.inner.store).await?)
     }
 }

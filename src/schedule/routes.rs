@@ -9,7 +9,7 @@ use std::{
 use tokio::{sync::Mutex, time::Instant};
 
 use crate::{
-    handler::{ANY_TEXT, EVERY_TYPE, Route, is_of_pattern},
+    handler::{ANY_TEXT, Aliases, EVERY_TYPE, Route, is_of_pattern},
     name::Name,
     store::{Store, StoreError},
 };
@@ -21,6 +21,7 @@ const READ_AGAIN_AFTER: Duration = Duration::from_secs(1);
 pub(crate) struct Routes {
     /// The handlers of this process, known without a read. Never changes.
     own: BTreeSet<Route>,
+    aliases: Aliases,
     published: RwLock<Published>,
     /// The time of the last failed read of the list. The task that reads the list holds this lock, so that
     /// the others wait for its result instead of reading the list, too.
@@ -46,9 +47,21 @@ impl Published {
 }
 
 impl Routes {
-    pub(crate) fn new(own: BTreeSet<Route>) -> Self {
+    pub(crate) fn new(own: BTreeSet<Route>, aliases: Aliases) -> Self {
         let published = RwLock::new(Published::new(own.iter(), None));
-        Self { own, published, reading: Mutex::new(None) }
+        Self { own, aliases, published, reading: Mutex::new(None) }
+    }
+
+    /// Publishes the handlers of this process.
+    pub(crate) async fn publish(&self, store: &dyn Store) -> Result<(), StoreError> {
+        let published = if self.aliases.0.is_empty() { Vec::new() } else { store.routes().await? };
+        store.publish_routes(&Vec::from_iter(self.aliases.resolve(&self.own, &published))).await?;
+        for (alias, id) in &self.aliases.0 {
+            if published.iter().any(|route| route.handler == *alias) {
+                store.publish_successor(alias, id).await?;
+            }
+        }
+        Ok(())
     }
 
     /// Reads the list and keeps it, unless a younger list has come meanwhile.
@@ -59,7 +72,8 @@ impl Routes {
         // The time is taken before the reply, because the reply may lack handlers that were published since.
         let asked = Instant::now();
         let published = store.routes().await?;
-        let read = Published::new(self.own.iter().chain(&published), Some(asked));
+        let routes = self.aliases.resolve(self.own.iter().chain(&published), &published);
+        let read = Published::new(routes.iter(), Some(asked));
         let mut list = self.published.write().unwrap_or_else(PoisonError::into_inner);
         if list.refreshed.is_none_or(|at| at <= asked) {
             *list = read;

@@ -66,6 +66,9 @@ pub trait AdminStore: Send + Sync + 'static {
     async fn purge(&self, older_than: Duration, dedup_older_than: Duration) -> Result<u64, StoreError>;
     /// Publishes pairs of a handler and a record type that it takes.
     async fn publish_routes(&self, routes: &[Route]) -> Result<(), StoreError>;
+
+    /// Records that the routes of `alias` pass to the handler `id` when `alias` is retired.
+    async fn publish_successor(&self, alias: &str, id: &str) -> Result<(), StoreError>;
     /// All published routes.
     async fn routes(&self) -> Result<Vec<Route>, StoreError>;
     /// Deletes the published routes of a handler, so that nothing more is scheduled for the handler. Returns

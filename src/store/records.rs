@@ -141,6 +141,8 @@ pub enum Handlers {
     Every,
     /// One handler.
     Only(Name),
+    /// Several handlers, at least one.
+    AnyOf(Vec<Name>),
     /// All handlers but these, known to this build or not.
     Except(Vec<Name>),
 }
@@ -151,6 +153,7 @@ impl Handlers {
         match self {
             Self::Every => true,
             Self::Only(one) => *one == *handler,
+            Self::AnyOf(some) => some.iter().any(|one| *one == *handler),
             Self::Except(others) => others.iter().all(|other| *other != *handler),
         }
     }

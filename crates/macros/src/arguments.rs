@@ -23,6 +23,9 @@ const OF: &str = "#[outbox_fallback_handler(of = \"keep-books\")]";
 pub(crate) struct HandlerArguments {
     pub(crate) keylane: Path,
     pub(crate) id: String,
+    pub(crate) group: Option<String>,
+    pub(crate) independent: Option<Span>,
+    pub(crate) aliases: Vec<String>,
     pub(crate) retry: Option<Retry>,
     pub(crate) timeout: Option<Duration>,
     pub(crate) concurrency: Option<usize>,
@@ -64,6 +67,9 @@ pub(crate) struct FallbackArguments {
 impl HandlerArguments {
     const KNOWN: &[&str] = &[
         "id",
+        "group",
+        "independent",
+        "aliases",
         "retry",
         "timeout",
         "concurrency",
@@ -81,6 +87,9 @@ impl HandlerArguments {
         let mut arguments = Self {
             keylane: parse_quote!(::keylane),
             id: String::new(),
+            group: None,
+            independent: None,
+            aliases: Vec::new(),
             retry: None,
             timeout: None,
             concurrency: None,
@@ -98,6 +107,12 @@ impl HandlerArguments {
             let advice = format!("a handler needs an id, which is stored with its records: write `{ID}`");
             return Err(Error::new(Span::call_site(), advice));
         }
+        if let (Some(_), Some(span)) = (&arguments.group, arguments.independent) {
+            return Err(Error::new(
+                span,
+                "a handler is either in a `group` or `independent`: keep one of them",
+            ));
+        }
         Ok(arguments)
     }
 
@@ -105,6 +120,16 @@ impl HandlerArguments {
         match name.to_string().as_str() {
             "id" => {
                 self.id = name::check("the id", &options::value(name, input, "id = \"keep-books\"")?)?;
+            }
+            "group" => {
+                self.group =
+                    Some(name::check("the group", &options::value(name, input, "group = \"orders\"")?)?);
+            }
+            "independent" => self.independent = Some(options::flag(name, input)?),
+            "aliases" => {
+                let aliases: Vec<LitStr> = options::array(name, input, "aliases = [\"former-id\"]")?;
+                self.aliases =
+                    aliases.iter().map(|alias| name::check("the alias", alias)).collect::<Result<_>>()?;
             }
             "retry" => self.retry = Some(Retry::read(name, input)?),
             "timeout" => {

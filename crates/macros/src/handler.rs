@@ -40,6 +40,8 @@ fn registration(arguments: &HandlerArguments, function: &Function, form: &Form<'
             transactional_batch_call::<<#connection as #keylane::database::HasDatabase>::Database>(#id, #takes, #size, #mixed, #name {})
         },
     };
+    let (group, aliases) = (arguments.group.iter(), &arguments.aliases);
+    let independent = arguments.independent.map(|_| quote!(.independent()));
     let retry = arguments.retry.iter().map(|retry| retry.tokens(keylane));
     let timeout = arguments.timeout.map(duration::tokens).into_iter();
     let concurrency = arguments.concurrency.iter();
@@ -51,6 +53,9 @@ fn registration(arguments: &HandlerArguments, function: &Function, form: &Form<'
     });
     quote! {
         #start
+            #(.group(#group))*
+            #independent
+            #(.aliases([#aliases]))*
             #(.retry(#retry))*
             #(.timeout(#timeout))*
             #(.concurrency(#concurrency))*

@@ -188,7 +188,14 @@ impl Claims {
             }
             (Some(entry), Some(permit)) => {
                 let expires = record.delivery.expires_in.map(|left| began + left);
-                let item = Item { record, permit, stops_lane: false, care: Care::Usual, expires };
+                let item = Item {
+                    record,
+                    handler: entry.number,
+                    permit,
+                    stops_lane: false,
+                    care: Care::Usual,
+                    expires,
+                };
                 self.waiting.push(entry, item);
             }
             _ => {

@@ -5,6 +5,7 @@ use std::{sync::Arc, time::Duration};
 use tokio::time::Instant;
 
 use crate::{
+    handler::Groups,
     instance::Generation,
     partition::{Partition, PartitionSet},
     record::{Record, RecordId, Stop},
@@ -54,7 +55,8 @@ pub(in crate::delivery) struct FetchRequest {
     pub(in crate::delivery) version: Option<i64>,
     pub(in crate::delivery) skip: Vec<RecordId>,
     pub(in crate::delivery) limit: usize,
-    /// The handlers whose records are fetched: one hot handler, or all that are not hot.
+    /// The handlers whose records are fetched: one hot handler, or all that are not hot. A group
+    /// goes by its first member.
     pub(in crate::delivery) handlers: Handlers,
     /// Whether the fetch is of a part: some partitions or one handler, each partition from its own head.
     pub(in crate::delivery) part: bool,
@@ -84,7 +86,11 @@ pub(in crate::delivery) struct FetchResult {
 
 /// Reads from the database. The stops are read before the records: if the list does not name a lane, no other
 /// instance has stopped that lane when the records are read. This instance knows its own stops.
-pub(in crate::delivery) async fn fetch(store: Arc<dyn Store>, request: FetchRequest) -> FetchResult {
+pub(in crate::delivery) async fn fetch(
+    store: Arc<dyn Store>,
+    request: FetchRequest,
+    handlers: Handlers,
+) -> FetchResult {
     let (stops, suspicions, records) = (Vec::new(), Vec::new(), Vec::new());
     let (new, more, more_due) = (false, false, false);
     let mut result = FetchResult {
@@ -99,19 +105,18 @@ pub(in crate::delivery) async fn fetch(store: Arc<dyn Store>, request: FetchRequ
         walked: None,
         cluster_changes: None,
     };
-    if let Err(error) = fill(&*store, &mut result).await {
+    if let Err(error) = fill(&*store, &handlers, &mut result).await {
         result.records.clear();
         result.error = Some(error);
     }
     result
 }
 
-async fn fill(store: &dyn Store, result: &mut FetchResult) -> Result<(), StoreError> {
+async fn fill(store: &dyn Store, handlers: &Handlers, result: &mut FetchResult) -> Result<(), StoreError> {
     if result.request.is_in_vain(store).await? {
         return Ok(());
     }
-    let FetchRequest { turn, stops, unread, due, skip, limit, handlers, part, reading, .. } =
-        &mut result.request;
+    let FetchRequest { turn, stops, unread, due, skip, limit, part, reading, .. } = &mut result.request;
     if !stops.is_empty() {
         result.stops = store.stops(*stops).await?;
     }
@@ -143,6 +148,15 @@ async fn fill(store: &dyn Store, result: &mut FetchResult) -> Result<(), StoreEr
 impl FetchRequest {
     pub(in crate::delivery) fn partitions(&self) -> PartitionSet {
         self.turn.partitions
+    }
+
+    /// The stored ids to fetch. Ids that share lanes are always fetched together, or one would overtake another.
+    pub(in crate::delivery) fn stored_handlers(&self, groups: &Groups) -> Handlers {
+        match &self.handlers {
+            Handlers::Only(hot) => Handlers::AnyOf(groups.members(hot)),
+            Handlers::Except(hot) => Handlers::Except(hot.iter().flat_map(|id| groups.members(id)).collect()),
+            others => others.clone(),
+        }
     }
 
     /// Whether the fetch can be left out: this process has no reason to fetch, and no other connection has
@@ -266,7 +280,7 @@ mod tests {
 
     /// Fetches at most `limit` records.
     async fn fetched(pool: &MemoryPool, limit: usize, skip: &BTreeSet<RecordId>) -> FetchResult {
-        fetch(fixtures::store(pool), request(limit, skip)).await
+        fetch(fixtures::store(pool), request(limit, skip), Handlers::Every).await
     }
 
     /// If its limit cuts a fetch short, the result says what is to be fetched again at once.
@@ -319,11 +333,11 @@ mod tests {
             ..request(limit, &skip.iter().copied().collect())
         };
         let store = fixtures::store(&pool);
-        let first = fetch(Arc::clone(&store), part(1, &[])).await;
+        let first = fetch(Arc::clone(&store), part(1, &[]), Handlers::Every).await;
         assert_eq!((first.records.len(), first.more, first.walked), (1, true, None));
-        let second = fetch(Arc::clone(&store), part(2, &[1])).await;
+        let second = fetch(Arc::clone(&store), part(2, &[1]), Handlers::Every).await;
         assert_eq!((second.records.len(), second.more, second.walked), (1, false, None));
-        let none = fetch(store, part(2, &[1, 2])).await;
+        let none = fetch(store, part(2, &[1, 2]), Handlers::Every).await;
         assert_eq!((none.records.len(), none.more), (0, false));
         assert_eq!(none.walked.map(|(partitions, _)| partitions), Some(256));
     }
@@ -343,7 +357,7 @@ mod tests {
         assert!(store.evict(id, Some(beat)).await.unwrap());
         let found = async |stops, unread| {
             let request = FetchRequest { stops, unread, ..request(1, &BTreeSet::new()) };
-            let result = fetch(fixtures::store(&pool), request).await;
+            let result = fetch(fixtures::store(&pool), request, Handlers::Every).await;
             (result.stops.len(), result.suspicions.len())
         };
         let (all, none) = (PartitionSet::ALL, PartitionSet::EMPTY);
@@ -361,8 +375,12 @@ mod tests {
         let mut walked = Vec::new();
         for _ in 0..3 {
             let reading = readings.begin(PartitionSet::ALL, PartitionSet::EMPTY, false);
-            let result =
-                fetch(fixtures::store(&pool), FetchRequest { reading, ..request(9, &brought) }).await;
+            let result = fetch(
+                fixtures::store(&pool),
+                FetchRequest { reading, ..request(9, &brought) },
+                Handlers::Every,
+            )
+            .await;
             readings.end(&result.request.reading);
             brought.extend(result.records.iter().map(|record| record.delivery.id));
             walked.push(result.walked.is_some());

@@ -1,19 +1,20 @@
 //! The book of the lanes: all state of the lanes station, and the steps that change it.
 
-use std::time::Duration;
+use std::{collections::HashSet, time::Duration};
 
 use super::{
-    fetches::Fetches, lane::LaneState, memory::Memory, ready::Ready, releases::Releases, stop::StopState,
-    suspects::Suspects, table::LaneTable, wishes::Wishes,
+    fetches::Fetches, lane::LaneState, memory::Memory, names::Names, ready::Ready, releases::Releases,
+    stop::StopState, suspects::Suspects, table::LaneTable, wishes::Wishes,
 };
 use crate::{
     delivery::{
         shares::Shares,
         work::{Item, Items, LaneId, Origin, Write},
     },
+    handler::Groups,
     ownership::Permit,
     partition::{Partition, PartitionSet},
-    record::{Change, OnFailure, Record, RecordId, Settlement, StopReason},
+    record::{Change, Lane, OnFailure, Record, RecordId, Settlement, Stop, StopReason},
     telemetry::Signal,
 };
 
@@ -21,6 +22,8 @@ use crate::{
 pub(super) struct Book {
     /// The lanes in memory. Added by `admit` and the lists of stops, removed once idle.
     pub(super) table: LaneTable,
+    /// Which stored lanes share a lane in memory. Written from the lists of stops.
+    pub(super) names: Names,
     /// The lanes that may run. Offered whenever a lane may have become ready, popped by `next_run`.
     pub(super) ready: Ready,
     /// The records in memory. Added by `admit`, removed when their outcome is durable or they are requeued.
@@ -38,8 +41,9 @@ pub(super) struct Book {
 }
 
 impl Book {
-    pub(super) fn new(max_crashes: u32, shares: Shares) -> Self {
+    pub(super) fn new(max_crashes: u32, shares: Shares, groups: Groups) -> Self {
         Self {
+            names: Names::new(groups),
             table: LaneTable::default(),
             memory: Memory::new(shares.limits()),
             ready: Ready::new(shares),
@@ -48,6 +52,42 @@ impl Book {
             suspects: Suspects::new(max_crashes),
             wishes: Wishes::default(),
         }
+    }
+
+    /// Takes over the stops of these partitions, read by fetch `seq`.
+    pub(super) fn take_stops(&mut self, stops: &[Stop], seq: u64, of: PartitionSet) {
+        let in_use = |lane: &Lane| self.table.of(lane).is_some() || self.fetches.is_stale(lane);
+        let stops = &self.names.take_list(stops, of, in_use);
+        let listed = stops.iter().filter(|stop| stop.stands_still());
+        let listed: HashSet<&Lane> = listed.map(|stop| &stop.lane).collect();
+        let released = self.table.iter().filter(|(_, state)| {
+            let refuted = state.stop.is_some_and(|stop| stop.is_refuted_by(seq));
+            refuted && of.contains(state.name.partition) && !listed.contains(&state.name)
+        });
+        let released: Vec<(LaneId, Partition)> =
+            released.map(|(lane, state)| (lane, state.name.partition)).collect();
+        released.iter().for_each(|(lane, _)| self.end_stop(*lane));
+        for Stop { lane, reason, record, .. } in stops.iter().filter(|stop| stop.stands_still()) {
+            let lane = self.table.of_or_insert(lane);
+            let (durable_since, own) = (Some(seq.saturating_sub(1)), false);
+            let stop = StopState { record: *record, reason: *reason, durable_since, own };
+            if let Some(state) = self.table.get_mut(lane).filter(|state| state.stop.is_none()) {
+                state.stop = Some(stop);
+                // Another lane of a former group has stopped the release that they share.
+                if !state.queue.is_empty() {
+                    self.abandon(lane);
+                }
+            }
+        }
+        let table = &self.table;
+        let is_stopped = |lane: &Lane| {
+            table.of(lane).and_then(|lane| table.get(lane)).is_some_and(|state| state.stop.is_some())
+        };
+        let returned = self.releases.take_list(stops, of, is_stopped);
+        let released: PartitionSet = released.into_iter().map(|(_, partition)| partition).collect();
+        // A fetch may have left out records of these lanes that are pending again.
+        self.wishes.released = self.wishes.released.union(released).union(returned);
+        self.wishes.fetch |= !released.union(returned).is_empty();
     }
 
     /// Stops the lane at this record: the queued records are held behind it.
@@ -123,6 +163,9 @@ impl Book {
                 self.wishes.missed.insert(state.name.partition);
                 self.fetches.mark_stale(&state.name);
                 state.stop = None;
+                if self.names.is_detached(&state.name) {
+                    self.wishes.read_stops_of([state.name.partition].into_iter().collect());
+                }
             }
             None => self.wishes.missed = PartitionSet::ALL,
         }
@@ -188,7 +231,8 @@ impl Book {
     /// Requeues queued records of a handler until its records take at most `share` places in memory. The lanes
     /// with the oldest heads keep their queues.
     pub(super) fn cut_handler(&mut self, number: usize, share: usize) {
-        let is_of = |state: &LaneState| state.entry.as_ref().is_some_and(|entry| entry.number == number);
+        let is_of =
+            |state: &LaneState| state.entry.as_ref().is_some_and(|entry| entry.group_number == number);
         let lanes = self.table.iter().filter(|(_, state)| is_of(state));
         let mut lanes: Vec<_> = lanes.filter_map(|(lane, state)| Some((state.head()?, lane))).collect();
         lanes.sort_unstable_by_key(|(head, _)| *head);

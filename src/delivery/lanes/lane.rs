@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use super::{stop::StopState, turns::Turns};
 use crate::{
-    delivery::work::Items,
+    delivery::work::{Item, Items},
     handler::Entry,
     record::{Lane, RecordId},
     rules::crashes::Care,
@@ -18,7 +18,7 @@ pub(super) struct LaneState {
     pub(super) hash: u64,
     /// Records that wait for their run, in id order. Added by `admit`, taken by a run, a stop or a cut.
     pub(super) queue: Items,
-    /// The entry of its handler. Set with the first queued record.
+    /// The handler of its next run, in whose queue a ready lane waits. Set when the lane is offered.
     pub(super) entry: Option<Arc<Entry>>,
     /// Whether a run of the lane is under way. Set by `take`, cleared by the report that ends the run.
     pub(super) running: bool,
@@ -56,6 +56,12 @@ impl LaneState {
         self.queue.first().map(|item| item.record.delivery.id)
     }
 
+    /// The handler of the first queued record, if that is not the handler in `entry`.
+    pub(super) fn other_handler(&self) -> Option<usize> {
+        let next = self.queue.first()?.handler;
+        self.entry.as_ref().is_none_or(|entry| entry.number != next).then_some(next)
+    }
+
     /// Whether the next record of the lane runs by itself, because it is suspected.
     pub(super) fn is_suspected(&self) -> bool {
         self.queue.first().is_some_and(|item| item.care != Care::Usual)
@@ -85,11 +91,14 @@ impl LaneState {
         becomes
     }
 
-    /// Begins a run. Returns its records, at most `most`.
+    /// Begins a run. Returns its records, at most `most`, all of one handler.
     pub(super) fn take(&mut self, most: usize) -> Items {
         (self.ready, self.running) = (false, true);
         // A record that stops its lane runs alone, because its outcome decides what follows.
         let most = if self.stop.is_some() || self.is_suspected() { 1 } else { most };
+        let handler = self.queue.first().map(|item| item.handler);
+        let alike = |item: &&Item| Some(item.handler) == handler && item.care == Care::Usual;
+        let most = 1 + self.queue.iter().take(most).skip(1).take_while(alike).count();
         match most < self.queue.len() {
             true => self.queue.drain(..most).collect(),
             false => std::mem::take(&mut self.queue),

@@ -6,6 +6,7 @@ mod fetches;
 mod lane;
 mod limits;
 mod memory;
+mod names;
 mod ready;
 mod releases;
 mod station;

@@ -34,12 +34,21 @@ pub(super) struct Ready {
     limits: Limits,
     /// The turns of the records that run alone.
     turns: Turns,
+    /// The handlers by number. Added by `push`.
+    entries: Vec<Option<Arc<Entry>>>,
 }
 
 impl Ready {
     pub(super) fn new(shares: Shares) -> Self {
         let (plain, transactional) = Default::default();
-        Self { shares, plain, transactional, limits: Limits::default(), turns: Turns::default() }
+        Self {
+            shares,
+            plain,
+            transactional,
+            limits: Limits::default(),
+            turns: Turns::default(),
+            entries: Vec::new(),
+        }
     }
 
     /// Queues a record in id order.
@@ -49,7 +58,10 @@ impl Ready {
             self.turns.add(id, lane);
         }
         let Some(state) = table.get_mut(lane) else { return };
-        state.entry.get_or_insert_with(|| Arc::clone(entry));
+        if self.entries.len() <= entry.number {
+            self.entries.resize(entry.number + 1, None);
+        }
+        self.entries[entry.number].get_or_insert_with(|| Arc::clone(entry));
         let place = state.queue.iter().rposition(|queued| queued.id() < id);
         state.queue.insert(place.map_or(0, |place| place + 1), item);
         self.offer(state, lane);
@@ -57,6 +69,11 @@ impl Ready {
 
     /// Makes a lane ready if it may run.
     pub(super) fn offer(&mut self, state: &mut LaneState, lane: LaneId) {
+        if !state.ready
+            && let Some(handler) = state.other_handler()
+        {
+            state.entry = self.entries.get(handler).cloned().flatten();
+        }
         if state.becomes_ready(&self.turns)
             && let Some(entry) = &state.entry
         {
@@ -77,6 +94,12 @@ impl Ready {
                 Some(lane) => lane,
                 None => self.next_unlimited(table, vacancy)?,
             };
+            // The head has changed since the lane became ready, so it has waited for the limits of the wrong handler.
+            if let Some(state) = table.get_mut(lane).filter(|state| state.other_handler().is_some()) {
+                state.ready = false;
+                self.offer(state, lane);
+                continue;
+            }
             let longest_run = |entry: &Entry| self.shares.longest_run(entry.number, vacancy);
             if let Some((entry, items)) = take(table, lane, longest_run) {
                 break (lane, entry, items);
@@ -134,7 +157,9 @@ impl Ready {
             let is_same = |lane: &LaneId| {
                 let state = table.get(*lane);
                 let same = |state: &LaneState| state.entry.as_ref().is_some_and(|of| Arc::ptr_eq(of, entry));
-                state.is_some_and(|state| same(state) && !state.is_suspected())
+                state.is_some_and(|state| {
+                    same(state) && state.other_handler().is_none() && !state.is_suspected()
+                })
             };
             let Some(place) = waiting.iter().position(is_same) else { return };
             let Some(lane) = waiting.remove(place) else { return };

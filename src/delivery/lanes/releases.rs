@@ -127,7 +127,12 @@ impl Releases {
             release.asked = true;
             (lane.clone(), release.record)
         });
-        due.collect()
+        let due: Vec<_> = due.collect();
+        // The lanes of a former group still share their stop, so a step of one moves them all.
+        let shared =
+            self.lanes.values_mut().filter(|release| due.iter().any(|(_, of)| *of == release.record));
+        shared.for_each(|release| release.asked = true);
+        due
     }
 
     /// When a step that is due may be asked for, if the pause delays one.

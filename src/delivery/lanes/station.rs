@@ -1,13 +1,12 @@
 //! The station of the lanes: the records in memory, the order in which they run, and the stopped lanes.
 
-use std::{collections::HashSet, sync::Arc, time::Duration};
+use std::{sync::Arc, time::Duration};
 
 use tokio::time::Instant;
 
 use super::{
     admission::{Admission, admission},
     book::Book,
-    stop::StopState,
     table::Name,
     wishes::Wishes,
 };
@@ -18,7 +17,7 @@ use crate::{
         signals::{crashed, failed},
         work::{Batch, Item, Items, LaneId, Origin, Write},
     },
-    handler::Entry,
+    handler::{Entry, Groups},
     ownership::Permit,
     partition::{Partition, PartitionSet},
     record::{Change, Lane, OnFailure, Record, RecordId, Settlement, Stop, StopReason},
@@ -32,8 +31,8 @@ pub(in crate::delivery) struct Lanes(Book);
 
 impl Lanes {
     /// A station without lanes. A record that has met `max_crashes` crashes fails.
-    pub(in crate::delivery) fn new(max_crashes: u32, shares: Shares) -> Self {
-        Self(Book::new(max_crashes, shares))
+    pub(in crate::delivery) fn new(max_crashes: u32, shares: Shares, groups: Groups) -> Self {
+        Self(Book::new(max_crashes, shares, groups))
     }
 
     /// The wishes since the last call.
@@ -72,32 +71,7 @@ impl Lanes {
         if of.is_empty() {
             return;
         }
-        let listed = stops.iter().filter(|stop| stop.stands_still());
-        let listed: HashSet<&Lane> = listed.map(|stop| &stop.lane).collect();
-        let released = self.0.table.iter().filter(|(_, state)| {
-            let refuted = state.stop.is_some_and(|stop| stop.is_refuted_by(seq));
-            refuted && of.contains(state.name.partition) && !listed.contains(&state.name)
-        });
-        let released: Vec<(LaneId, Partition)> =
-            released.map(|(lane, state)| (lane, state.name.partition)).collect();
-        released.iter().for_each(|(lane, _)| self.0.end_stop(*lane));
-        for Stop { lane, reason, record, .. } in stops.iter().filter(|stop| stop.stands_still()) {
-            let lane = self.0.table.of_or_insert(lane);
-            let (durable_since, own) = (Some(seq.saturating_sub(1)), false);
-            let stop = StopState { record: *record, reason: *reason, durable_since, own };
-            if let Some(state) = self.0.table.get_mut(lane) {
-                state.stop.get_or_insert(stop);
-            }
-        }
-        let table = &self.0.table;
-        let is_stopped = |lane: &Lane| {
-            table.of(lane).and_then(|lane| table.get(lane)).is_some_and(|state| state.stop.is_some())
-        };
-        let returned = self.0.releases.take_list(stops, of, is_stopped);
-        let released: PartitionSet = released.into_iter().map(|(_, partition)| partition).collect();
-        // A fetch may have left out records of these lanes that are pending again.
-        self.0.wishes.released = self.0.wishes.released.union(released).union(returned);
-        self.0.wishes.fetch |= !released.union(returned).is_empty();
+        self.0.take_stops(stops, seq, of);
     }
 
     /// The partitions with lanes that are released in steps.
@@ -121,7 +95,7 @@ impl Lanes {
     /// Resumes each listed lane whose stopping record is gone, or whose handler this build has.
     pub(in crate::delivery) fn resume_unstopped(&mut self, stops: &[Stop], knows: impl Fn(&str) -> bool) {
         for Stop { lane: name, record, record_exists, .. } in stops {
-            let Some(lane) = self.0.table.of(name) else { continue };
+            let Some(lane) = self.0.table.of(&self.0.names.of(name)) else { continue };
             let Some(stop) = self.0.stop_of(lane).filter(|stop| stop.record == *record) else { continue };
             if !record_exists || stop.may_be_adopted() && knows(&name.handler) {
                 self.0.write(lane, (*record, 0), Change::Resume, None);
@@ -149,18 +123,20 @@ impl Lanes {
             return;
         }
         let Some(permit) = permit else { return self.0.wishes.missed.insert(partition) };
-        let name = Name { partition, key: &delivery.key, handler: &delivery.handler };
-        let (hash, found) = self.0.table.find(name);
+        let handler = self.0.names.of_record(&record, entry.map(Arc::as_ref));
+        let name =
+            |record: &Record| Lane { partition, key: record.delivery.key.clone(), handler: handler.clone() };
+        let (hash, found) = self.0.table.find(Name { partition, key: &delivery.key, handler: &handler });
         let state = found.and_then(|lane| self.0.table.get(lane));
-        let release = if self.0.releases.is_empty() { None } else { self.0.releases.of(&record.lane()) };
-        let stale = !self.0.fetches.all_fresh() && self.0.fetches.is_stale(&record.lane());
+        let release = if self.0.releases.is_empty() { None } else { self.0.releases.of(&name(&record)) };
+        let stale = !self.0.fetches.all_fresh() && self.0.fetches.is_stale(&name(&record));
         let admitted = admission((id, partition, Partition::of(&delivery.key)), state, release, stale);
         if admitted == Admission::Miss {
             return self.0.wishes.missed.insert(partition);
         }
         Arc::make_mut(&mut record).delivery.generation = permit.generation();
-        self.0.memory.add(id, partition, record.payload.len(), entry.map(|entry| entry.number));
-        let lane = found.unwrap_or_else(|| self.0.table.insert(hash, record.lane()));
+        self.0.memory.add(id, partition, record.payload.len(), entry.map(|entry| entry.group_number));
+        let lane = found.unwrap_or_else(|| self.0.table.insert(hash, name(&record)));
         match (admitted, entry) {
             (Admission::Miss, _) => {}
             (Admission::Misplaced { belongs }, _) => {
@@ -176,7 +152,7 @@ impl Lanes {
             (Admission::Queue { stops_lane }, Some(entry)) => {
                 let care = self.0.suspects.care(partition, Some(id));
                 let expires = record.delivery.expires_in.map(|left| began.saturating_add(left));
-                let item = Item { record, permit, stops_lane, care, expires };
+                let item = Item { record, handler: entry.number, permit, stops_lane, care, expires };
                 match self.0.suspects.spent(id) {
                     Some(crashes) => self.give_up(lane, item, crashes, entry),
                     None => self.0.ready.push(&mut self.0.table, lane, entry, item),

@@ -146,6 +146,13 @@ impl AdminStore for MemoryStore {
         .await
     }
 
+    async fn publish_successor(&self, alias: &str, id: &str) -> Result<(), StoreError> {
+        self.call("publish successor", |outbox, _| {
+            drop(outbox.successors.insert(alias.to_owned(), id.to_owned()))
+        })
+        .await
+    }
+
     async fn routes(&self) -> Result<Vec<Route>, StoreError> {
         self.call("routes", |outbox, _| outbox.routes.iter().cloned().collect()).await
     }
@@ -153,6 +160,12 @@ impl AdminStore for MemoryStore {
     async fn retire_handler(&self, handler: &str) -> Result<bool, StoreError> {
         self.call("retire handler", |outbox, _| {
             outbox.cluster_changes += 1;
+            if let Some(id) = outbox.successors.remove(handler) {
+                let retired = outbox.routes.iter().filter(|route| route.handler == handler);
+                let inherited: Vec<_> =
+                    retired.map(|route| Route { handler: id.clone(), ..route.clone() }).collect();
+                outbox.routes.extend(inherited);
+            }
             let before = outbox.routes.len();
             outbox.routes.retain(|route| route.handler != handler);
             outbox.routes.len() < before

@@ -23,6 +23,7 @@ mod records;
 mod rows;
 mod settle;
 mod state;
+mod stops;
 mod store;
 mod transaction;
 mod transactional;

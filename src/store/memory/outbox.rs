@@ -21,7 +21,7 @@ use crate::{
         horizon::{Bystanders, Horizon, Server},
         witnesses::{Snapshot, Witness},
     },
-    store::{CLOSED, FenceRow, Mode, RETURNED_AT_ONCE, RETURNED_BY_A_STEP},
+    store::{CLOSED, FenceRow, Mode},
 };
 
 /// The tables of one outbox.
@@ -46,7 +46,7 @@ pub(super) struct Outbox {
     /// Stopped lanes by the record that stops them.
     pub(super) lanes: BTreeMap<RecordId, StoppedRow>,
     /// The record that has stopped each of those lanes. A lane has at most one stop.
-    stopped_by: HashMap<Lane, RecordId>,
+    pub(super) stopped_by: HashMap<Lane, RecordId>,
     pub(super) instances: BTreeMap<InstanceId, InstanceRow>,
     pub(super) fences: BTreeMap<(InstanceId, u32), i64>,
     pub(super) claims: [Claim; PARTITION_COUNT],
@@ -58,6 +58,8 @@ pub(super) struct Outbox {
     pub(super) starts: BTreeMap<RecordId, StartRow>,
     pub(super) cluster_changes: i64,
     pub(super) routes: BTreeSet<Route>,
+    /// The new ids of renamed handlers, by their former ids.
+    pub(super) successors: BTreeMap<String, String>,
     /// The time at which each key was inserted.
     pub(super) dedup_keys: HashMap<String, Instant>,
     /// How the records are delivered. Set by a process that starts in claimed mode.
@@ -67,7 +69,10 @@ pub(super) struct Outbox {
 /// One row of `outbox_lane`.
 #[derive(Clone, Debug)]
 pub(super) struct StoppedRow {
+    /// The lane of the stopping record.
     pub(super) lane: Lane,
+    /// All lanes that share the stop, that one included.
+    pub(super) lanes: BTreeSet<Lane>,
     pub(super) reason: StopReason,
     pub(super) held: u64,
     pub(super) since: Instant,
@@ -117,6 +122,7 @@ impl Outbox {
             starts: BTreeMap::new(),
             cluster_changes: 0,
             routes: BTreeSet::new(),
+            successors: BTreeMap::new(),
             dedup_keys: HashMap::new(),
             mode: Mode::default(),
         };
@@ -252,66 +258,6 @@ impl Outbox {
     /// Whether an instance may own partitions.
     pub(super) fn is_live(&self, instance: InstanceId) -> bool {
         self.instances.get(&instance).is_some_and(|row| row.state.is_live())
-    }
-
-    /// Stops the lane of this record, or changes the reason of the stop. If another record has stopped the
-    /// lane, nothing changes.
-    pub(super) fn stop_lane(&mut self, id: RecordId, reason: StopReason, now: Instant) {
-        if let Some(stopped) = self.lanes.get_mut(&id) {
-            stopped.reason = reason;
-            return;
-        }
-        let Some(lane) = self.records.get(id).map(Row::lane) else { return };
-        if !self.stopped_by.contains_key(&lane) {
-            self.stopped_by.insert(lane.clone(), id);
-            self.lanes.insert(id, StoppedRow { lane, reason, held: 0, since: now, released_to: 0 });
-        }
-    }
-
-    /// Removes the stop of this record: the held records return, at once or, if they are many, in steps.
-    /// Returns whether they return in steps.
-    pub(super) fn resume_lane(&mut self, id: RecordId) -> bool {
-        let Some(stopped) = self.lanes.get_mut(&id) else { return false };
-        if stopped.reason == StopReason::Releasing {
-            return true;
-        }
-        if stopped.held > RETURNED_AT_ONCE {
-            (stopped.reason, stopped.released_to) = (StopReason::Releasing, 0);
-            return true;
-        }
-        self.remove_stop(id, usize::MAX);
-        false
-    }
-
-    /// Returns the next held records of a releasing lane. With the last of them the row of the lane is
-    /// deleted.
-    pub(super) fn release_step(&mut self, id: RecordId) {
-        let releasing = |row: &&mut StoppedRow| row.reason == StopReason::Releasing;
-        let Some(row) = self.lanes.get_mut(&id).filter(releasing) else { return };
-        let held = self.records.held_after(&row.lane, row.released_to);
-        if held.len() < RETURNED_BY_A_STEP {
-            return self.remove_stop(id, held.len());
-        }
-        let (lane, last) = (row.lane.clone(), held[RETURNED_BY_A_STEP - 1]);
-        (row.released_to, row.held) = (last, row.held.saturating_sub(RETURNED_BY_A_STEP as u64));
-        self.records.return_held(&lane, RETURNED_BY_A_STEP);
-    }
-
-    fn remove_stop(&mut self, id: RecordId, held: usize) {
-        if let Some(stopped) = self.lanes.remove(&id) {
-            self.stopped_by.remove(&stopped.lane);
-            self.records.return_held(&stopped.lane, held);
-        }
-    }
-
-    /// Stops a releasing lane by another of its records.
-    pub(super) fn stop_release(&mut self, id: RecordId, by: RecordId) {
-        if self.lanes.get(&id).is_some_and(|row| row.reason == StopReason::Releasing)
-            && let Some(row) = self.lanes.remove(&id)
-        {
-            self.stopped_by.insert(row.lane.clone(), by);
-            self.lanes.insert(by, StoppedRow { reason: StopReason::Retrying, released_to: 0, ..row });
-        }
     }
 
     /// Deletes archived rows and dedup keys of these ages. Returns their number.

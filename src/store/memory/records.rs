@@ -11,7 +11,7 @@ use super::{
 use crate::{
     instance::InstanceId,
     partition::{Partition, PartitionSet},
-    record::{Record, RecordId, Settlement, Stop},
+    record::{Lane, Record, RecordId, Settlement, Stop},
     rules::{
         horizon::{Bystanders, Head, Horizon, Server},
         witnesses::Witness,
@@ -97,14 +97,17 @@ impl RecordStore for MemoryStore {
     async fn stops(&self, partitions: PartitionSet) -> Result<Vec<Stop>, StoreError> {
         self.call("stops", |outbox, _| {
             let stopped = outbox.lanes.iter().filter(|(_, row)| partitions.contains(row.lane.partition));
-            let stop = |(id, row): (&RecordId, &super::outbox::StoppedRow)| Stop {
-                lane: row.lane.clone(),
+            let stop = |(id, row, lane): (&RecordId, &super::outbox::StoppedRow, &Lane)| Stop {
+                lane: lane.clone(),
                 reason: row.reason,
                 record: *id,
                 record_exists: outbox.records.get(*id).is_some(),
                 released_to: row.released_to,
             };
-            stopped.map(stop).collect()
+            stopped
+                .flat_map(|(id, row)| row.lanes.iter().map(move |lane| (id, row, lane)))
+                .map(stop)
+                .collect()
         })
         .await
     }

@@ -223,9 +223,10 @@ impl Rows {
         above.take(RETURNED_BY_A_STEP).copied().collect()
     }
 
-    /// Makes the first held records of a lane pending again, at most `most`.
-    pub(super) fn return_held(&mut self, lane: &Lane, most: usize) {
-        let first: Vec<RecordId> = self.held.get(lane).into_iter().flatten().take(most).copied().collect();
+    /// Makes the held records of a lane pending again, up to the id `last`.
+    pub(super) fn return_held(&mut self, lane: &Lane, last: RecordId) {
+        let first: Vec<RecordId> =
+            self.held.get(lane).into_iter().flat_map(|held| held.range(..=last)).copied().collect();
         for id in first {
             self.change(id, |row| row.status = Status::Pending);
         }

@@ -133,6 +133,7 @@ impl Outbox {
         if let Some(stopped) = self.lanes.get_mut(&behind) {
             stopped.held += 1;
         }
+        self.share_stop(id, behind);
         true
     }
 

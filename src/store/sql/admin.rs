@@ -120,6 +120,12 @@ impl<D: Driver> AdminStore for SqlStore<D> {
         .await
     }
 
+    async fn publish_successor(&self, alias: &str, id: &str) -> Result<(), StoreError> {
+        self.write("publish successor", &self.sql.publish_successor, vec![id.into(), alias.into()])
+            .await
+            .map(drop)
+    }
+
     async fn routes(&self) -> Result<Vec<Route>, StoreError> {
         // Workers have the control connection. A process that only schedules may be behind any pooler, so it
         // uses the plain one.
@@ -138,6 +144,12 @@ impl<D: Driver> AdminStore for SqlStore<D> {
         let retired = self.call("retire handler", async {
             let mut conn = self.control.borrow().await?;
             begin::<D>(&mut conn).await?;
+            let successors =
+                query::<D>(&mut conn, safe(&self.sql.successor_of), vec![handler.into()], &[Kind::Text])
+                    .await?;
+            if !successors.is_empty() {
+                D::execute(&mut conn, safe(&self.sql.inherit_routes), vec![handler.into()]).await?;
+            }
             let retired = D::execute(&mut conn, safe(&self.sql.retire_handler), vec![handler.into()]).await?;
             D::execute(&mut conn, safe(&self.sql.count_change), Vec::new()).await?;
             commit::<D>(&mut conn).await?;

@@ -5,13 +5,12 @@
 //! returned. The owner of the partition returns the next records when it has fetched most of the returned
 //! ones.
 
-use std::{collections::BTreeSet, sync::Arc};
+use std::collections::{BTreeMap, BTreeSet};
 
 use super::{
-    call::query,
     dialect::Family,
-    driver::{Driver, Kind, Row, Value},
-    statements::{Statements, fill, list, safe},
+    driver::{Driver, Kind, Row},
+    statements::{Statements, fill, filled, list, together},
 };
 use crate::{
     record::{RecordId, StopReason},
@@ -21,36 +20,37 @@ use crate::{
 /// The rows that a step reads on a database without an index of the held records per lane (MySQL).
 const READ_BY_A_STEP: usize = 5_000;
 
-/// A row of `outbox_lane` that is about to go on.
+/// A stop: the rows of `outbox_lane` that name one record, one row per handler of its group.
 pub(super) struct StoppedRow {
     partition: i64,
-    key: String,
-    handler: String,
     pub(super) record: RecordId,
     in_steps: bool,
     pub(super) releasing: bool,
     pub(super) released_to: RecordId,
 }
 
-/// The lanes that these records have stopped.
+/// The stops of these records, after the statement `first` in the same round trip.
 pub(super) async fn lanes_of<D: Driver>(
     conn: &mut D::Connection,
     sql: &Statements,
+    first: Option<String>,
     records: impl IntoIterator<Item = RecordId>,
 ) -> Result<Vec<StoppedRow>, sqlx::Error> {
-    const KINDS: &[Kind] = &[Kind::Int, Kind::Text, Kind::Text, Kind::Int, Kind::Int, Kind::Text, Kind::Int];
+    const KINDS: &[Kind] = &[Kind::Int, Kind::Int, Kind::Int, Kind::Text, Kind::Int];
     let lists = [("{ids}", list(records)), ("{limit}", RETURNED_AT_ONCE.to_string())];
-    let rows = query::<D>(conn, fill(&sql.lanes_of, &lists), Vec::new(), KINDS).await?;
-    let stopped = |row: &Row| StoppedRow {
-        partition: row.int(0),
-        key: row.text(1),
-        handler: row.text(2),
-        record: row.int(3),
-        in_steps: row.int(4) == 1,
-        releasing: row.text(5) == StopReason::Releasing.as_str(),
-        released_to: row.int(6),
-    };
-    Ok(rows.iter().map(stopped).collect())
+    let text = together(first.into_iter().chain([filled(&sql.lanes_of, &lists)]));
+    let mut stops = BTreeMap::new();
+    for row in D::query_text(conn, text, KINDS).await? {
+        let stop = stops.entry(row.int(1)).or_insert_with(|| StoppedRow {
+            partition: row.int(0),
+            record: row.int(1),
+            in_steps: false,
+            releasing: row.text(3) == StopReason::Releasing.as_str(),
+            released_to: row.int(4),
+        });
+        stop.in_steps |= row.int(2) == 1;
+    }
+    Ok(stops.into_values().collect())
 }
 
 /// Removes the stops of these records. The rows of the stops are written first: a concurrent hold either
@@ -63,25 +63,24 @@ pub(super) async fn resume_lanes<D: Driver>(
     if records.is_empty() {
         return Ok(0);
     }
-    let lanes = lanes_of::<D>(conn, sql, records.iter().copied()).await?;
+    let lock = filled(&sql.lock_lanes, &[("{ids}", list(records.iter().copied()))]);
+    let lanes = lanes_of::<D>(conn, sql, Some(lock), records.iter().copied()).await?;
+    if lanes.is_empty() {
+        return Ok(0);
+    }
     let (in_steps, at_once): (Vec<_>, Vec<_>) =
         lanes.into_iter().partition(|lane| lane.in_steps || lane.releasing);
-    if !in_steps.is_empty() {
-        let ids = [("{ids}", list(in_steps.iter().map(|lane| lane.record)))];
-        D::execute(conn, fill(&sql.begin_release, &ids), Vec::new()).await?;
-    }
-    if !at_once.is_empty() {
-        let ids = [("{ids}", list(at_once.iter().map(|lane| lane.record)))];
-        D::execute(conn, fill(&sql.resume_lanes, &ids), Vec::new()).await?;
-    }
-    for lane in at_once {
-        let values = vec![lane.partition.into(), lane.key.into(), lane.handler.into()];
-        D::execute(conn, safe(&sql.return_held), values).await?;
-    }
+    let writes =
+        [(&sql.begin_release, &in_steps), (&sql.return_held, &at_once), (&sql.resume_lanes, &at_once)];
+    let writes = writes.into_iter().filter(|(_, lanes)| !lanes.is_empty());
+    let text = together(
+        writes.map(|(sql, lanes)| filled(sql, &[("{ids}", list(lanes.iter().map(|lane| lane.record)))])),
+    );
+    D::script(conn, text).await?;
     Ok(in_steps.len())
 }
 
-/// Takes one step for each of these lanes that is still releasing.
+/// Takes one step for each of these lanes that is still releasing, in three round trips for all.
 pub(super) async fn release_steps<D: Driver>(
     conn: &mut D::Connection,
     sql: &Statements,
@@ -90,53 +89,50 @@ pub(super) async fn release_steps<D: Driver>(
     if records.is_empty() {
         return Ok(());
     }
-    for lane in lanes_of::<D>(conn, sql, records.iter().copied()).await? {
-        if lane.releasing {
-            release_step::<D>(conn, sql, &lane).await?;
-        }
+    let mut lanes = lanes_of::<D>(conn, sql, None, records.iter().copied()).await?;
+    lanes.retain(|lane| lane.releasing);
+    if lanes.is_empty() {
+        return Ok(());
     }
-    Ok(())
-}
-
-async fn release_step<D: Driver>(
-    conn: &mut D::Connection,
-    sql: &Statements,
-    lane: &StoppedRow,
-) -> Result<(), sqlx::Error> {
     let read = match D::FAMILY {
         Family::MySql => READ_BY_A_STEP,
         Family::Postgres | Family::Sqlite => RETURNED_BY_A_STEP,
     };
-    let held = fill(&sql.held_of_lane, &[("{limit}", read.to_string())]);
-    let values: Vec<Value> = vec![
-        lane.key.as_str().into(),
-        lane.handler.as_str().into(),
-        lane.partition.into(),
-        lane.released_to.into(),
-    ];
-    let rows = query::<D>(conn, held, values, &[Kind::Int, Kind::Int]).await?;
-    let mut ids: Vec<RecordId> = rows.iter().filter(|row| row.int(1) == 1).map(|row| row.int(0)).collect();
+    let reads = together(lanes.iter().map(|lane| {
+        let values = [
+            ("{ids}", lane.record),
+            ("{partitions}", lane.partition),
+            ("{from}", lane.released_to),
+            ("{limit}", read as i64),
+        ];
+        filled(&sql.held_of_lane, &values.map(|(token, value)| (token, value.to_string())))
+    }));
+    let mut rows = D::query_text(conn, reads, &[Kind::Int, Kind::Int, Kind::Int]).await?;
+    rows.sort_unstable_by_key(|row| row.int(1));
+    let writes = together(lanes.iter().flat_map(|lane| release_step(sql, lane, &rows, read)));
+    D::script(conn, writes).await
+}
+
+/// The statements of one step. `rows` are the held records of all lanes in id order; of this lane's, only the first
+/// `read` are known to have no gaps.
+fn release_step(sql: &Statements, lane: &StoppedRow, rows: &[Row], read: usize) -> Vec<String> {
+    let rows: Vec<&Row> = rows.iter().filter(|row| row.int(0) == lane.record).take(read).collect();
+    let mut ids: Vec<RecordId> = rows.iter().filter(|row| row.int(2) == 1).map(|row| row.int(1)).collect();
     let is_last = rows.len() < read && ids.len() <= RETURNED_BY_A_STEP;
     // Rows of other lanes that this step has read are not read again.
     let cut = ids.len() > RETURNED_BY_A_STEP;
     ids.truncate(RETURNED_BY_A_STEP);
-    let to = if cut { ids.last().copied() } else { rows.last().map(|row| row.int(0)) };
-    match is_last {
-        true => {
-            let row = [("{ids}", lane.record.to_string())];
-            D::execute(conn, fill(&sql.resume_lanes, &row), Vec::new()).await?;
-        }
-        false => {
-            let step = fill(&sql.release_step, &[("{returned}", ids.len().to_string())]);
-            let to = to.unwrap_or(lane.released_to);
-            D::execute(conn, step, vec![to.into(), lane.record.into()]).await?;
-        }
-    }
+    let to = if cut { ids.last().copied() } else { rows.last().map(|row| row.int(1)) };
+    let values = [
+        ("{ids}", lane.record.to_string()),
+        ("{returned}", ids.len().to_string()),
+        ("{to}", to.unwrap_or(lane.released_to).to_string()),
+    ];
+    let mut statements = vec![filled(if is_last { &sql.resume_lanes } else { &sql.release_step }, &values)];
     if !ids.is_empty() {
-        let ids = [("{ids}", list(ids))];
-        D::execute(conn, fill(&sql.return_some, &ids), Vec::new()).await?;
+        statements.push(filled(&sql.return_some, &[("{ids}", list(ids))]));
     }
-    Ok(())
+    statements
 }
 
 /// Whether a record may be held behind this lane. A record that has returned is not held again.
@@ -144,14 +140,23 @@ pub(super) fn takes_holds_of(lane: &StoppedRow, id: RecordId) -> bool {
     !lane.releasing || id > lane.released_to
 }
 
-/// Stops lanes that are releasing by other records of theirs.
-pub(super) async fn stop_releases<D: Driver>(
+/// Gives a row to each lane whose records were held behind another handler of their group. `held` maps each record to
+/// the one it is held behind.
+pub(super) async fn share_stops<D: Driver>(
     conn: &mut D::Connection,
-    sql: &Arc<str>,
-    stopped: &[(RecordId, RecordId)],
+    sql: &Statements,
+    held: &BTreeMap<RecordId, RecordId>,
 ) -> Result<(), sqlx::Error> {
-    for (record, by) in stopped {
-        D::execute(conn, safe(sql), vec![(*by).into(), (*record).into()]).await?;
+    if held.is_empty() {
+        return Ok(());
     }
-    Ok(())
+    let find = fill(&sql.held_without_lane, &[("{ids}", list(held.keys().copied()))]);
+    let firsts: Vec<RecordId> =
+        D::query_text(conn, find, &[Kind::Int]).await?.iter().map(|row| row.int(0)).collect();
+    if firsts.is_empty() {
+        return Ok(());
+    }
+    let behind: String =
+        firsts.iter().filter_map(|id| Some(format!("WHEN {id} THEN {} ", held.get(id)?))).collect();
+    D::script(conn, fill(&sql.share_stops, &[("{ids}", list(firsts)), ("{counts}", behind)])).await
 }

@@ -13,8 +13,8 @@ use super::{
     call::{begin, commit, query, rollback},
     driver::{Driver, Kind, Value},
     ranges::{AtOnce, among, ranges},
-    release::{lanes_of, release_steps, resume_lanes, stop_releases, takes_holds_of},
-    statements::{Statements, fill, list, safe},
+    release::{lanes_of, release_steps, resume_lanes, share_stops, takes_holds_of},
+    statements::{Statements, fill, filled, list, safe, together},
 };
 use crate::{
     record::{Change, OnFailure, RecordId, Settlement, Status, StopReason},
@@ -228,10 +228,7 @@ impl<D: Driver> SqlStore<D> {
         batch: &Batch,
     ) -> Result<(Settled, bool), sqlx::Error> {
         let applied = self.write_outcomes(conn, batch).await?;
-        stop_releases::<D>(conn, &self.sql.stop_release, &batch.stopped_again).await?;
-        self.stop_lanes(conn, StopReason::Retrying, &batch.retrying).await?;
-        self.stop_lanes(conn, StopReason::Blocked, &batch.blocked).await?;
-        self.stop_lanes(conn, StopReason::Unroutable, &batch.unroutable).await?;
+        self.stop_lanes(conn, batch).await?;
         let (held, is_counted) = self.write_holds(conn, batch).await?;
         Ok((Settled { applied, held, ..Settled::default() }, is_counted && applied == batch.outcomes()))
     }
@@ -268,20 +265,25 @@ impl<D: Driver> SqlStore<D> {
         Ok(D::execute(conn, safe(&self.sql.write_failures), vec![json.into()]).await? as usize)
     }
 
-    async fn stop_lanes(
-        &self,
-        conn: &mut D::Connection,
-        reason: StopReason,
-        ids: &[RecordId],
-    ) -> Result<(), sqlx::Error> {
-        if ids.is_empty() {
-            return Ok(());
+    async fn stop_lanes(&self, conn: &mut D::Connection, batch: &Batch) -> Result<(), sqlx::Error> {
+        let mut statements = Vec::new();
+        for (record, by) in &batch.stopped_again {
+            statements.push(filled(
+                &self.sql.stop_release,
+                &[("{ids}", record.to_string()), ("{to}", by.to_string())],
+            ));
         }
-        let ids = [("{ids}", list(ids.iter().copied()))];
-        for sql in [&self.sql.reason_of_lanes, &self.sql.stop_lanes] {
-            D::execute(conn, fill(sql, &ids), vec![reason.as_str().into()]).await?;
+        let stops = [
+            (StopReason::Retrying, &batch.retrying),
+            (StopReason::Blocked, &batch.blocked),
+            (StopReason::Unroutable, &batch.unroutable),
+        ];
+        for (reason, ids) in stops.into_iter().filter(|(_, ids)| !ids.is_empty()) {
+            let values = [("{ids}", list(ids.iter().copied())), ("{reason}", format!("'{reason}'"))];
+            statements
+                .extend([&self.sql.reason_of_lanes, &self.sql.stop_lanes].map(|sql| filled(sql, &values)));
         }
-        Ok(())
+        if statements.is_empty() { Ok(()) } else { D::script(conn, together(statements)).await }
     }
 
     /// Takes records out of the pending set. Returns their number.
@@ -307,13 +309,14 @@ impl<D: Driver> SqlStore<D> {
         let behind = ("{ids}", list(batch.held.keys().copied()));
         let counts = batch.held.iter().map(|(record, held)| format!("WHEN {record} THEN {}", held.len()));
         let counts = ("{counts}", counts.collect::<Vec<_>>().join(" "));
-        D::execute(conn, fill(&self.sql.count_held, &[behind, counts]), Vec::new()).await?;
-        let mut held = Vec::new();
-        for lane in lanes_of::<D>(conn, &self.sql, batch.held.keys().copied()).await? {
+        let count = filled(&self.sql.count_held, &[behind, counts]);
+        let mut held = BTreeMap::new();
+        for lane in lanes_of::<D>(conn, &self.sql, Some(count), batch.held.keys().copied()).await? {
             let ids = batch.held.get(&lane.record).into_iter().flatten().copied();
-            held.extend(ids.filter(|id| takes_holds_of(&lane, *id)));
+            held.extend(ids.filter(|id| takes_holds_of(&lane, *id)).map(|id| (id, lane.record)));
         }
-        let written = self.set_aside(conn, &held).await?;
+        let written = self.set_aside(conn, &Vec::from_iter(held.keys().copied())).await?;
+        share_stops::<D>(conn, &self.sql, &held).await?;
         Ok((written, written == held.len()))
     }
 }

@@ -67,16 +67,16 @@ statements! {
         join_instance join_fence beat view evict_silent evict_overdue close_fences
         claim owned release release_all drain_instance stop_instance old_instances purge_instances purge_fences
         move_fence move_marked_fence lock_records invalidate_fence read_fence complete_delete complete_keep copy_to_archive reason_of_lanes stop_lanes
-        set_aside count_held resume_lanes return_held begin_release release_step stop_release return_some stops
+        set_aside count_held lock_lanes held_without_lane share_stops resume_lanes begin_release release_step stop_release return_some stops
         suspicions end_tracking calm_partitions calls_of_gone count_crash count_crash_of_calls
         counts count_lanes stopped_lanes failed failed_ids lock_failed repair_retry repair_replace repair_discard end_tracking_of instances partitions
         old_completed old_archived old_dedup still_due
         copy_to_dead_letters dead_letters dead_letter_ids lock_dead_letters schedule_dead_letters delete_dead_letters
-        routes retire_handler
+        routes retire_handler publish_successor successor_of inherit_routes
         insert_rows insert_dedup_key free_dedup_key
         mode claimed_enter claimed_take claimed_renew claimed_held claimed_delete claimed_keep claimed_archive claimed_release claimed_crashes
         meta shape write_version identity count_change count_partitions probe_write;
-    own: publish_routes fetch_by_partition fetch_due cancel write_failures scan_by_id last_id find_head lanes_of held_of_lane track_call delete_old
+    own: publish_routes fetch_by_partition fetch_due cancel write_failures scan_by_id last_id find_head lanes_of return_held held_of_lane track_call delete_old
         claimed_find_pending claimed_find_by_id claimed_find_due claimed_read claimed_fail;
     postgres: beat_and_view bystanders scan_others scan_plain settle_delete settle_archive settle_keep draw_number
         insert_many lock_hashes;
@@ -128,6 +128,11 @@ pub(crate) fn filled(sql: &str, values: &[(&str, String)]) -> String {
     sql
 }
 
+/// Statements without parameters as one text, which costs one round trip.
+pub(crate) fn together(statements: impl IntoIterator<Item = String>) -> AssertSqlSafe<Arc<str>> {
+    AssertSqlSafe(Vec::from_iter(statements).join("; ").into())
+}
+
 /// Integers of the library as a list in a statement. An empty list matches nothing.
 pub(crate) fn list(numbers: impl IntoIterator<Item = i64>) -> String {
     let mut text = String::new();
@@ -147,6 +152,9 @@ pub(crate) fn of_handlers(handlers: &Handlers) -> String {
     match handlers {
         Handlers::Every => String::new(),
         Handlers::Only(one) => format!(" AND handler = {}", quoted(one)),
+        Handlers::AnyOf(some) => {
+            format!(" AND handler IN ({})", Vec::from_iter(some.iter().map(quoted)).join(", "))
+        }
         Handlers::Except(others) if others.is_empty() => String::new(),
         Handlers::Except(others) => {
             let others: Vec<String> = others.iter().map(quoted).collect();

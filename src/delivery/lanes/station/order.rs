@@ -91,7 +91,7 @@ impl World {
             generation: 1,
             read_for: 0,
             entry: fixtures::entry(),
-            lanes: Lanes::new(3, fixtures::shares()),
+            lanes: Lanes::new(3, fixtures::shares(), Default::default()),
             writes: Batch::default(),
             fetching: None,
             running: Vec::new(),

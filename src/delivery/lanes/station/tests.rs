@@ -26,7 +26,12 @@ struct Stage {
 impl Stage {
     fn new() -> Self {
         let (ownership, entry) = (fixtures::owning_all(), fixtures::entry());
-        Self { ownership, entry, lanes: Lanes::new(3, fixtures::shares()), writes: Vec::new() }
+        Self {
+            ownership,
+            entry,
+            lanes: Lanes::new(3, fixtures::shares(), Default::default()),
+            writes: Vec::new(),
+        }
     }
 
     /// A stage with a handler of this form.

@@ -1,2 +1,2 @@
--- Stopped lanes by reason.
-SELECT reason, count(*) FROM {outbox}lane GROUP BY reason
+-- Stopped lanes by reason. The rows of a group count once.
+SELECT reason, count(DISTINCT record_id) FROM {outbox}lane GROUP BY reason

@@ -1,5 +1,9 @@
--- Stopped lanes with the records that stop them. {matching} are conditions, the order and the limit.
+-- Stopped lanes with the records that stop them. {matching} are conditions, the order and the limit. Of the rows
+-- of a group, that of the record's handler stands for all.
 SELECT {int:l.partition_no}, l.record_key, l.handler, l.reason, l.record_id, r.event_id, r.record_type,
-       {int:coalesce(r.attempts, 0)}, r.last_error, l.held, {age:l.since}
+       {int:coalesce(r.attempts, 0)}, r.last_error,
+       (SELECT max(g.held) FROM {outbox}lane g WHERE g.record_id = l.record_id), {age:l.since}
 FROM {outbox}lane l LEFT JOIN {outbox}record r ON r.id = l.record_id
-WHERE l.record_id > $1 AND {matching}
+WHERE l.handler = (SELECT coalesce(min(CASE WHEN g.handler = s.handler THEN g.handler END), min(g.handler))
+                   FROM {outbox}lane g LEFT JOIN {outbox}record s ON s.id = g.record_id WHERE g.record_id = l.record_id)
+  AND l.record_id > $1 AND {matching}

@@ -1,4 +1,7 @@
--- The first held records of a lane, in their order.
-SELECT id, 1 FROM {outbox}record
-WHERE record_key = $1 AND handler = $2 AND partition_no = $3 AND status = 3 AND id > $4
-ORDER BY id LIMIT {limit}
+-- The first held records of each lane that a record has stopped.
+SELECT l.record_id, x.id, 1 FROM {outbox}lane l CROSS JOIN LATERAL (
+    SELECT h.id FROM {outbox}record h
+    WHERE h.partition_no = l.partition_no AND h.status = 3 AND h.record_key = l.record_key AND h.handler = l.handler
+      AND h.id > {from}
+    ORDER BY h.id LIMIT {limit}) x
+WHERE l.record_id IN ({ids})

@@ -1,0 +1,48 @@
+//! Checks of the handlers against the settings and against each other.
+
+use std::sync::Arc;
+
+use crate::{
+    config::{Config, ConfigError},
+    handler::{Entry, Registry},
+    rules::lease,
+    store::OpenError,
+};
+
+/// Refuses a pool with fewer connections than transactional handlers need.
+pub(super) fn check_pool(config: &Config, registry: &Registry, size: Option<u32>) -> Result<(), OpenError> {
+    let needs = registry.transactional().then_some(config.delivery.transactional_concurrency as u32 + 1);
+    match (needs, size) {
+        (Some(needs), Some(has)) if has < needs => Err(OpenError::PoolTooSmall { has, needs }),
+        _ => Ok(()),
+    }
+}
+
+/// Refuses a handler that may take longer than other instances wait for its partition, because its instance would be
+/// evicted.
+pub(super) fn check_timeouts(config: &Config, registry: &Registry) -> Result<(), ConfigError> {
+    let (handover, call) = (config.cluster.handover_timeout, config.database.call_timeout);
+    let hold = |entry: &Arc<Entry>| lease::longest_hold(entry.timeout, call, entry.form.is_transactional());
+    let too_long = registry.entries().filter(|entry| hold(entry) > handover).map(|entry| {
+        let limit = handover.saturating_sub(hold(entry).saturating_sub(entry.timeout));
+        format!(
+            "handler {:?} has a timeout of {:?}, but cluster.handover_timeout less the database.call_timeout of \
+             its writes is {limit:?}: raise handover_timeout or lower the handler's timeout",
+            entry.id, entry.timeout
+        )
+    });
+    let problems: Vec<String> = too_long.collect();
+    if problems.is_empty() { Ok(()) } else { Err(ConfigError { problems }) }
+}
+
+pub(super) fn warn_of_ungrouped(registry: &Registry) {
+    let handlers = registry.ungrouped_with_similar_keys();
+    if !handlers.is_empty() {
+        tracing::warn!(
+            handlers = handlers.join(", "),
+            "these handlers take different event types with similar keys, but are not ordered among each other; \
+             call group_handlers(..) on the builder to order them per key, or independent_handlers() if that is \
+             intended"
+        );
+    }
+}

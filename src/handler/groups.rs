@@ -1,0 +1,118 @@
+//! Handler groups and aliases: which stored handler ids share a lane.
+//!
+//! A record always stores the id of one handler, so producers know nothing of groups. The worker maps that id to the
+//! name of a lane.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use super::record_types::Route;
+use crate::{name::Name, record::Lane};
+
+/// Whether a handler shares its lanes.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) enum Grouping {
+    Group(String),
+    Independent,
+}
+
+/// The name of a handler's lanes. Shared names start with a character that no handler id has.
+pub(super) fn lane_name(id: &str, grouping: Option<&Grouping>, aliases: &[String]) -> Name {
+    match grouping {
+        Some(Grouping::Group(group)) => format!("#{group}").as_str().into(),
+        _ if aliases.is_empty() => id.into(),
+        _ => format!("@{id}").as_str().into(),
+    }
+}
+
+/// The lane names of all stored handler ids.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct Groups {
+    pub(super) lanes: BTreeMap<String, Name>,
+    /// The lane name of unknown ids, if the builder put every handler in one group. A handler that the next version
+    /// adds is then not overtaken during the rollout.
+    pub(super) unknown: Option<Name>,
+}
+
+impl Groups {
+    /// The lane in which the records of this stored lane are ordered.
+    pub(crate) fn shared(&self, stored: &Lane) -> Lane {
+        Lane { handler: self.lane_name(&stored.handler).clone(), ..stored.clone() }
+    }
+
+    pub(crate) fn lane_name<'a>(&'a self, handler: &'a Name) -> &'a Name {
+        self.lanes.get(handler.as_str()).or(self.unknown.as_ref()).unwrap_or(handler)
+    }
+
+    /// All stored ids that share lanes with this one, itself included.
+    pub(crate) fn members(&self, handler: &Name) -> Vec<Name> {
+        let lane = self.lane_name(handler);
+        self.lanes.iter().filter(|(_, of)| *of == lane).map(|(id, _)| id.as_str().into()).collect()
+    }
+}
+
+/// Handler ids by their former ids.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct Aliases(pub(crate) BTreeMap<String, String>);
+
+impl Aliases {
+    /// The routes with the ids that new records store. While `published` lists a handler only under a former id,
+    /// that id stays in use: older processes still write it, and a second id would deliver each event twice.
+    pub(crate) fn resolve<'a>(
+        &self,
+        routes: impl IntoIterator<Item = &'a Route>,
+        published: &[Route],
+    ) -> BTreeSet<Route> {
+        let listed: BTreeSet<&String> = published.iter().map(|route| &route.handler).collect();
+        let stored = |route: &Route| {
+            let id = self.0.get(&route.handler).unwrap_or(&route.handler);
+            let former = self.0.iter().find(|(alias, of)| *of == id && listed.contains(alias));
+            let handler = former.filter(|_| !listed.contains(id)).map_or(id, |(alias, _)| alias);
+            Route { record_type: route.record_type.clone(), handler: handler.clone() }
+        };
+        routes.into_iter().map(stored).collect()
+    }
+}
+
+/// The handlers that probably expect an order they do not have: they take different record types whose key templates
+/// differ only in field names. Each item is a handler id, its record type and its key template.
+pub(super) fn with_similar_keys<'a>(
+    handlers: impl Iterator<Item = (&'a str, &'a str, &'a str)>,
+) -> Vec<&'a str> {
+    let mut by_shape: BTreeMap<Vec<&str>, Vec<(&str, &str)>> = BTreeMap::new();
+    for (id, record_type, template) in handlers {
+        let shape = template.split(['{', '}']).step_by(2).collect();
+        by_shape.entry(shape).or_default().push((id, record_type));
+    }
+    let mixed =
+        by_shape.into_values().filter(|similar| similar.windows(2).any(|pair| pair[0].1 != pair[1].1));
+    mixed.flatten().map(|(id, _)| id).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn templates_are_similar_if_only_their_fields_differ() {
+        let handlers = [
+            ("placed", "order.placed", "order-{id}"),
+            ("paid", "order.paid", "order-{order.id}"),
+            ("mail", "user.joined", "user-{id}"),
+            ("audit", "user.joined", "user-{id}"),
+        ];
+        assert_eq!(with_similar_keys(handlers.into_iter()), ["placed", "paid"]);
+    }
+
+    #[test]
+    fn a_renamed_handler_has_exactly_one_stored_id() {
+        let route = |id: &&str| Route { record_type: "t".to_owned(), handler: (*id).to_owned() };
+        let aliases = Aliases([("old".to_owned(), "new".to_owned())].into());
+        for (listed, stored) in
+            [(&[][..], "new"), (&["old"], "old"), (&["new"], "new"), (&["new", "old"], "new")]
+        {
+            let published: Vec<Route> = listed.iter().map(route).collect();
+            let resolved = aliases.resolve(published.iter().chain([&route(&"new")]), &published);
+            assert_eq!(resolved, [route(&stored)].into(), "{listed:?}");
+        }
+    }
+}

@@ -1,0 +1,100 @@
+//! Stopped lanes and the return of their held records.
+
+use tokio::time::Instant;
+
+use super::{
+    outbox::{Outbox, StoppedRow},
+    rows::Row,
+};
+use crate::{
+    record::{RecordId, StopReason},
+    store::{RETURNED_AT_ONCE, RETURNED_BY_A_STEP},
+};
+
+impl Outbox {
+    /// Stops the lane of this record, or changes the reason of the stop. If another record has stopped the
+    /// lane, nothing changes.
+    pub(super) fn stop_lane(&mut self, id: RecordId, reason: StopReason, now: Instant) {
+        if let Some(stopped) = self.lanes.get_mut(&id) {
+            stopped.reason = reason;
+            return self.share_stop(id, id);
+        }
+        let Some(lane) = self.records.get(id).map(Row::lane) else { return };
+        if !self.stopped_by.contains_key(&lane) {
+            self.stopped_by.insert(lane.clone(), id);
+            self.lanes.insert(
+                id,
+                StoppedRow {
+                    lanes: [lane.clone()].into(),
+                    lane,
+                    reason,
+                    held: 0,
+                    since: now,
+                    released_to: 0,
+                },
+            );
+        }
+    }
+
+    /// Removes the stop of this record: the held records return, at once or, if they are many, in steps.
+    /// Returns whether they return in steps.
+    pub(super) fn resume_lane(&mut self, id: RecordId) -> bool {
+        let Some(stopped) = self.lanes.get_mut(&id) else { return false };
+        if stopped.reason == StopReason::Releasing {
+            return true;
+        }
+        if stopped.held > RETURNED_AT_ONCE {
+            (stopped.reason, stopped.released_to) = (StopReason::Releasing, 0);
+            return true;
+        }
+        self.remove_stop(id);
+        false
+    }
+
+    /// Returns the next held records of a releasing lane. With the last of them the row of the lane is
+    /// deleted.
+    pub(super) fn release_step(&mut self, id: RecordId) {
+        let releasing = |row: &&mut StoppedRow| row.reason == StopReason::Releasing;
+        let Some(row) = self.lanes.get_mut(&id).filter(releasing) else { return };
+        let mut held: Vec<_> =
+            row.lanes.iter().flat_map(|lane| self.records.held_after(lane, row.released_to)).collect();
+        held.sort_unstable();
+        if held.len() < RETURNED_BY_A_STEP {
+            return self.remove_stop(id);
+        }
+        let last = held[RETURNED_BY_A_STEP - 1];
+        (row.released_to, row.held) = (last, row.held.saturating_sub(RETURNED_BY_A_STEP as u64));
+        row.lanes.iter().for_each(|lane| self.records.return_held(lane, last));
+    }
+
+    fn remove_stop(&mut self, id: RecordId) {
+        for lane in self.lanes.remove(&id).into_iter().flat_map(|stopped| stopped.lanes) {
+            self.stopped_by.remove(&lane);
+            self.records.return_held(&lane, RecordId::MAX);
+        }
+    }
+
+    /// Stops a releasing lane by another of its records.
+    pub(super) fn stop_release(&mut self, id: RecordId, by: RecordId) {
+        if self.lanes.get(&id).is_some_and(|row| row.reason == StopReason::Releasing)
+            && let Some(row) = self.lanes.remove(&id)
+        {
+            self.stopped_by.extend(row.lanes.iter().map(|lane| (lane.clone(), by)));
+            self.lanes.insert(by, StoppedRow { reason: StopReason::Retrying, released_to: 0, ..row });
+        }
+    }
+
+    /// Makes the lane of a record share the stop of `behind`, if it has the same key and no stop yet.
+    pub(super) fn share_stop(&mut self, id: RecordId, behind: RecordId) {
+        let (Some(lane), Some(stop)) = (self.records.get(id).map(Row::lane), self.lanes.get_mut(&behind))
+        else {
+            return;
+        };
+        if lane.key == stop.lane.key && *self.stopped_by.entry(lane.clone()).or_insert(behind) == behind {
+            if id == behind {
+                stop.lane = lane.clone();
+            }
+            stop.lanes.insert(lane);
+        }
+    }
+}
