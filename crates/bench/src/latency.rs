@@ -9,7 +9,7 @@ use super::{
     arrivals::Arrivals,
     commits,
     meter::Figure,
-    options::{Load, Show, Tuning, seconds},
+    options::{Load, Show, Tuning, round_trip, seconds},
     plot::Histogram,
     quantile::quantile,
     report::Report,
@@ -34,6 +34,9 @@ pub(crate) struct Options {
     /// How long they arrive at each rate.
     #[arg(long, default_value = "5", value_parser = seconds)]
     pub(super) seconds: Duration,
+    /// Adds this round-trip time, in milliseconds, between the database and whatever delivers. Not for SQLite.
+    #[arg(long, value_name = "MS", value_parser = round_trip)]
+    pub(super) rtt: Option<Duration>,
     #[command(flatten)]
     pub(super) load: Load,
     #[command(flatten)]
@@ -97,6 +100,9 @@ pub(super) async fn run<E: Engine>(stage: &Stage<E>, options: &Options) -> Resul
     }
     let Load { keys, payload_bytes } = options.load;
     report.note(format!("{payload_bytes} bytes, {keys} keys, each event in a transaction of its own"));
+    if let Some(rtt) = options.rtt {
+        report.note(format!("delivered through a proxy that adds a round-trip time of {rtt:?}"));
+    }
     if options.other_process {
         let interval = stage.config.delivery.poll_interval;
         report.note(format!("committed by another process; polls every {interval:?}"));
@@ -129,9 +135,16 @@ async fn measure<E: Engine>(
             config.database.notifications = false;
         }
     }
-    let outbox = arrivals.outbox(stage, config.clone()).build().await?;
+    let (remote, proxy) = stage.delayed(options.rtt)?;
+    let outbox = arrivals.outbox(&remote, config.clone()).build().await?;
     let running = outbox.start().await?;
     match way {
+        // Commits bypass the proxy, which would limit their rate.
+        Way::Woken if proxy.is_some() => {
+            config.database.notifications = false;
+            let producer = arrivals.outbox(stage, config).build().await?;
+            Arc::clone(&arrivals).send(vec![producer, outbox], rate).await?;
+        }
         Way::Woken => Arc::clone(&arrivals).send(vec![outbox], rate).await?,
         Way::Elsewhere => commits::elsewhere(&arrivals, stage, &config, rate).await?,
         // An outbox without workers: its commits wake no worker of this process.

@@ -14,6 +14,7 @@ mod backlog;
 mod claimed;
 mod cluster;
 mod commits;
+mod delay;
 mod drain;
 mod engine;
 mod goals;

@@ -7,6 +7,7 @@ use std::{
     env,
     num::NonZeroUsize,
     process::{Command, Stdio},
+    sync::Arc,
 };
 
 use clap::Args;
@@ -24,8 +25,12 @@ use super::{
     report::Report,
     resident,
     stage::Stage,
+    tally::{Event, Tally},
     trial,
 };
+
+/// The payload of a large event.
+const LARGE_BYTES: usize = 1_000_000;
 
 /// Options of `bench memory`.
 #[derive(Clone, Debug, Args)]
@@ -33,6 +38,9 @@ pub(crate) struct Options {
     /// Records of the backlog.
     #[arg(long, default_value = "1000000")]
     records: NonZeroUsize,
+    /// Events of 1 MB that follow these records.
+    #[arg(long, default_value_t = 0)]
+    large: usize,
     #[command(flatten)]
     load: Load,
     #[command(flatten)]
@@ -72,14 +80,33 @@ pub(super) async fn run<E: Engine>(stage: &Stage<E>, options: &Options) -> Resul
         stage.bar.set_message(format!("run {run} of {runs}"));
         let pile = Pile::new(stage, options.load).await?;
         pile.add(options.records.get(), Keys::All, Stored::Pending).await?;
-        let arguments = ["instance", "--settings", &settings, "--records", &options.records.to_string()];
+        add_large(stage, options).await?;
+        let records = options.records.saturating_add(options.large).to_string();
+        let arguments = ["instance", "--settings", &settings, "--records", &records];
         let Resident { before, peak } = in_a_process(stage, &arguments).await?;
         let resident = |name, value| Figure { name, unit: "MiB", value };
         report.add_all("instance", &[resident("resident before", before), resident("most resident", peak)]);
+        let limit = resident("limit", Some(config.delivery.max_in_flight_bytes as f64 / (1024.0 * 1024.0)));
+        report.add_all("instance / max_in_flight_bytes", &[resident("most resident", peak).over(&limit)]);
     }
     let Load { keys, payload_bytes } = options.load;
     report.note(format!("{} records of {payload_bytes} bytes, {keys} keys", options.records));
+    if options.large > 0 {
+        report.note(format!("followed by {} records of {LARGE_BYTES} bytes", options.large));
+    }
     Ok(report)
+}
+
+/// Schedules the large events behind the small ones, so that a fetch size learnt from those meets them.
+async fn add_large<E: Engine>(stage: &Stage<E>, options: &Options) -> Result<()> {
+    let unused = Arc::new(Tally::new(0, 0..=0));
+    let handler = Registration::typed(HANDLER, Count(Arc::clone(&unused)));
+    let outbox = stage.outbox(stage.config.clone(), [handler], &unused).await?;
+    for number in 0..options.large {
+        let event = Event::numbered(number, Load { payload_bytes: LARGE_BYTES, ..options.load });
+        outbox.transaction(async |tx| outbox.schedule(tx, &event).await).await?;
+    }
+    Ok(())
 }
 
 /// Runs `bench` with these arguments in a process of its own. Returns the figures that it has printed.

@@ -56,6 +56,14 @@ pub(super) fn seconds(text: &str) -> std::result::Result<Duration, String> {
     Duration::try_from_secs_f64(seconds).map_err(|error| error.to_string())
 }
 
+/// Reads a round-trip time in milliseconds, as `25` or `25ms`.
+pub(super) fn round_trip(text: &str) -> std::result::Result<Duration, String> {
+    match text.strip_suffix("ms").unwrap_or(text).parse::<f64>() {
+        Ok(millis) if (0.0..=1000.0).contains(&millis) => Ok(Duration::from_secs_f64(millis / 1e3)),
+        _ => Err("a round-trip time is a number of milliseconds from 0 to 1000".to_owned()),
+    }
+}
+
 impl Tuning {
     /// The settings with these instead of their own.
     pub(super) fn applied_to(self, mut config: Config) -> Config {

@@ -8,6 +8,7 @@ use tokio::time::Instant;
 
 use super::{
     Engine, PREFIX, Result,
+    delay::DelayProxy,
     handler::{Count, HANDLER},
     options::Load,
     tally::{Event, Settles, Tally},
@@ -36,6 +37,13 @@ impl<E: Engine> Stage<E> {
         let mut config = config.table_prefix(PREFIX);
         config.schema = None;
         Self { pool, config, bar: progress_bar() }
+    }
+
+    /// The same tables behind a proxy that adds this round-trip time, if one is given. The caller keeps the proxy alive.
+    pub(super) fn delayed(&self, rtt: Option<Duration>) -> Result<(Self, Option<DelayProxy>)> {
+        let Some(rtt) = rtt else { return Ok((self.clone(), None)) };
+        let proxy = DelayProxy::start(&E::url(&self.pool), rtt)?;
+        Ok((Self { pool: E::pool_at(proxy.url())?, ..self.clone() }, Some(proxy)))
     }
 
     /// Creates the tables. If a killed bench has left tables, they are dropped first.

@@ -1,5 +1,6 @@
 //! `bench drain`: a backlog, from the start of a consumer to its last outcome written.
 
+mod group;
 mod references;
 mod subject;
 
@@ -40,10 +41,14 @@ pub(super) async fn run<E: Engine>(stage: &Stage<E>, options: &Options) -> Resul
         return Err("--handlers is for handlers that are not transactional: give 1, or another form".into());
     }
     let mut report = Report::new("drain", E::NAME);
-    let bench = Drain { stage, options, meter: Meter::open(&stage.pool).await? };
+    let (remote, _proxy) = stage.delayed(options.rtt)?;
+    let bench = Drain { stage, remote, options, meter: Meter::open(&stage.pool).await? };
     let subjects = options.subjects::<E>();
     let references = subjects.iter().copied().filter(|subject| *subject != Subject::Library);
-    let pairs: Vec<_> = references.map(|reference| (Subject::Library, reference)).collect();
+    let pairs: Vec<_> = match options.variant() {
+        Some(variant) => vec![(variant, Subject::Library)],
+        None => references.map(|reference| (Subject::Library, reference)).collect(),
+    };
     let measure = |subject| bench.measure(subject).boxed();
     in_turn(stage, &options.show, &mut report, subjects, &pairs, measure).await?;
     describe(stage, options, &mut report);
@@ -61,6 +66,9 @@ fn describe<E: Engine>(stage: &Stage<E>, options: &Options, report: &mut Report)
         "library: batch {batch}, concurrency {concurrency}, handlers: {} {}",
         options.handlers, options.handler_form
     ));
+    if let Some(rtt) = options.rtt {
+        report.note(format!("delivered through a proxy that adds a round-trip time of {rtt:?}"));
+    }
     for subject in options.subjects::<E>() {
         let fewer = options.records_of(subject);
         if fewer < records {
@@ -71,6 +79,8 @@ fn describe<E: Engine>(stage: &Stage<E>, options: &Options, report: &mut Report)
 
 struct Drain<'a, E: Engine> {
     stage: &'a Stage<E>,
+    /// The stage as the subjects reach it.
+    remote: Stage<E>,
     options: &'a Options,
     meter: Meter<E>,
 }
@@ -78,7 +88,7 @@ struct Drain<'a, E: Engine> {
 impl<E: Engine> Drain<'_, E> {
     async fn measure(&self, subject: Subject) -> Result<([Figure; 4], Curve)> {
         let records = self.options.records_of(subject);
-        let tally = self.fill(records).await?;
+        let tally = self.fill(subject, records).await?;
         if self.transactional() {
             self.stage.fill_effects(self.options.load).await?;
         }
@@ -94,11 +104,22 @@ impl<E: Engine> Drain<'_, E> {
     }
 
     /// Fills the emptied table: each event is a record per handler.
-    async fn fill(&self, records: usize) -> Result<Arc<Tally>> {
+    async fn fill(&self, subject: Subject, records: usize) -> Result<Arc<Tally>> {
+        if self.options.variant().is_some() {
+            // Routes and crash counts of the previous subject must not carry over.
+            self.stage.set_up().await?;
+        }
         let Options { handlers, load, .. } = *self.options;
         let unused = Arc::new(Tally::new(0, 0..=0));
         let others = self.names().skip(1).map(|name| Registration::typed(name, Count(Arc::clone(&unused))));
         self.stage.fill_for(others, records / handlers, |number| Event::numbered(number, load)).await?;
+        if subject == Subject::Grouped {
+            group::interleave(self.stage).await?;
+        }
+        if subject == Subject::AfterCrashes {
+            let mut conn = E::connect(&self.stage.pool).await?;
+            E::execute(&mut conn, "UPDATE keylane_bench_partition SET crashes = 2").await?;
+        }
         self.stage.tally(records).await
     }
 
@@ -114,9 +135,11 @@ impl<E: Engine> Drain<'_, E> {
 
     /// Drains to the end. The library goes on until it is shut down.
     async fn work(&self, subject: Subject, tally: &Arc<Tally>) -> Result<Option<Running>> {
-        let pool = &self.stage.pool;
+        let pool = &self.remote.pool;
         match subject {
-            Subject::Library => return self.library(tally).await.map(Some),
+            Subject::Library | Subject::Grouped | Subject::AfterCrashes => {
+                return self.library(subject, tally).await.map(Some);
+            }
             Subject::Loop if self.transactional() => references::in_transactions::<E>(pool, tally).await?,
             Subject::Loop => references::in_batches::<E>(pool, tally).await?,
             Subject::Best => references::overlapping::<E>(pool, tally).await?,
@@ -125,7 +148,7 @@ impl<E: Engine> Drain<'_, E> {
         Ok(None)
     }
 
-    async fn library(&self, tally: &Arc<Tally>) -> Result<Running> {
+    async fn library(&self, subject: Subject, tally: &Arc<Tally>) -> Result<Running> {
         let registration = |name: String| {
             let count = Count(Arc::clone(tally));
             match self.options.handler_form {
@@ -138,7 +161,11 @@ impl<E: Engine> Drain<'_, E> {
             }
         };
         let config = self.options.tuning.applied_to(self.stage.config.clone());
-        let running = self.stage.outbox(config, self.names().map(registration), tally).await?.start().await?;
+        let handlers: Vec<Registration> = match subject {
+            Subject::Grouped => group::members(tally),
+            _ => self.names().map(registration).collect(),
+        };
+        let running = self.remote.outbox(config, handlers, tally).await?.start().await?;
         tally.all_handled().await;
         match self.transactional() {
             false => tally.all_settled().await,

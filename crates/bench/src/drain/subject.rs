@@ -1,12 +1,12 @@
 //! The subjects that drain, and the options of the command line.
 
-use std::{fmt, num::NonZeroUsize};
+use std::{fmt, num::NonZeroUsize, time::Duration};
 
 use clap::{Args, ValueEnum};
 
 use super::{
     engine::Engine,
-    options::{Load, Show, Tuning},
+    options::{Load, Show, Tuning, round_trip},
 };
 
 /// Records that the slowest references are given.
@@ -25,6 +25,15 @@ pub(crate) struct Options {
     /// Of the references, only the hand-written loop.
     #[arg(long)]
     pub(super) loop_only: bool,
+    /// Instead of the references: three grouped handlers, whose event types alternate per key, against one handler.
+    #[arg(long, conflicts_with_all = ["handlers", "handler_form", "loop_only", "after_crashes"])]
+    grouped: bool,
+    /// Instead of the references: partitions whose last two owners crashed, against partitions without crashes.
+    #[arg(long, conflicts_with = "loop_only")]
+    after_crashes: bool,
+    /// Adds this round-trip time, in milliseconds, between the database and whatever delivers. Not for SQLite.
+    #[arg(long, value_name = "MS", value_parser = round_trip)]
+    pub(super) rtt: Option<Duration>,
     #[command(flatten)]
     pub(super) load: Load,
     #[command(flatten)]
@@ -60,6 +69,10 @@ impl Form {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Subject {
     Library,
+    /// The library with a group of three handlers.
+    Grouped,
+    /// The library after two evictions.
+    AfterCrashes,
     Loop,
     Best,
     /// On this many connections.
@@ -67,13 +80,24 @@ pub(super) enum Subject {
 }
 
 impl Options {
+    /// The variant of the library that is compared with the plain one, if any.
+    pub(super) fn variant(&self) -> Option<Subject> {
+        self.grouped.then_some(Subject::Grouped).or(self.after_crashes.then_some(Subject::AfterCrashes))
+    }
+
     /// All subjects, the library first.
     pub(super) fn subjects<E: Engine>(&self) -> Vec<Subject> {
+        if let Some(variant) = self.variant() {
+            return vec![Subject::Library, variant];
+        }
         let mut subjects = vec![Subject::Library, Subject::Loop];
         // A transactional handler takes one record per transaction anyway, so the single references are left out.
         if !self.handler_form.transactional() && !self.loop_only {
             subjects.push(Subject::Best);
-            subjects.extend(E::SINGLY.iter().map(|connections| Subject::Naive(*connections)));
+            // Four round trips per record would take minutes.
+            if self.rtt.is_none() {
+                subjects.extend(E::SINGLY.iter().map(|connections| Subject::Naive(*connections)));
+            }
         }
         subjects
     }
@@ -109,6 +133,8 @@ impl fmt::Display for Subject {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::Library => f.write_str("library"),
+            Self::Grouped => f.write_str("grouped"),
+            Self::AfterCrashes => f.write_str("after crashes"),
             Self::Loop => f.write_str("loop"),
             Self::Best => f.write_str("best"),
             Self::Naive(connections) => write!(f, "naive{connections}"),

@@ -83,6 +83,9 @@ pub(crate) trait Engine: Census + Insert {
     /// The address of the database, with all that is needed to connect.
     fn url(pool: &Self::Pool) -> String;
 
+    /// A pool for this address. Opens no connection.
+    fn pool_at(url: &str) -> Result<Self::Pool>;
+
     /// The statements that set up a session.
     fn session(session: Session) -> &'static str;
 
@@ -155,6 +158,10 @@ macro_rules! by_sqlx {
 
         fn url(pool: &Self::Pool) -> String {
             pool.connect_options().to_url_lossy().to_string()
+        }
+
+        fn pool_at(url: &str) -> Result<Self::Pool> {
+            Ok(sqlx::Pool::<Self>::connect_lazy(url)?)
         }
 
         async fn begin_work(conn: &mut Self::Connection) -> Result<()> {

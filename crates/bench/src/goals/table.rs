@@ -37,6 +37,17 @@ const MYSQL: &str = "MySQL";
 const SQLITE: &str = "SQLite";
 
 const DRAIN: Measurement = Measurement { words: "drain", quick: "drain --records 20000" };
+const GROUPED: Measurement =
+    Measurement { words: "drain --grouped", quick: "drain --grouped --records 20000" };
+const REMOTE: Measurement = Measurement { words: "drain --rtt 2", quick: "drain --rtt 2 --records 20000" };
+const CRASHES_2: Measurement = Measurement {
+    words: "drain --after-crashes --rtt 2",
+    quick: "drain --after-crashes --rtt 2 --records 20000",
+};
+const CRASHES_25: Measurement = Measurement {
+    words: "drain --after-crashes --rtt 25",
+    quick: "drain --after-crashes --rtt 25 --records 20000",
+};
 const TRANSACTIONAL: Measurement = Measurement {
     words: "drain --handler-form transactional-batch",
     quick: "drain --handler-form transactional-batch --records 2000",
@@ -63,6 +74,12 @@ const IDLE_64: Measurement =
     Measurement { words: "idle --instances 64", quick: "idle --instances 64 --seconds 5" };
 const TAKEOVER: Measurement = Measurement { words: "takeover --defaults", quick: "takeover" };
 const MEMORY: Measurement = Measurement { words: "memory", quick: "memory --records 100000" };
+const LARGE: Measurement =
+    Measurement { words: "memory --records 50000 --large 1000", quick: "memory --records 20000 --large 300" };
+const MANY_LARGE: Measurement = Measurement {
+    words: "memory --records 50000 --large 10000",
+    quick: "memory --records 20000 --large 1000",
+};
 const INBOX: Measurement = Measurement { words: "inbox", quick: "inbox --messages 2000" };
 const LOCK: Measurement =
     Measurement { words: "lock", quick: "lock --waiters 16 --handovers 640 --idle-seconds 5" };
@@ -102,6 +119,10 @@ pub(super) const GOALS: &[Goal] = &[
     goal("drain-best", &DRAIN, "library / best", "rate", AtLeast(0.75)),
     goal("drain-naive1", &DRAIN, "library / naive1", "rate", AtLeast(30.0)),
     goal("drain-naive8", &DRAIN, "library / naive8", "rate", AtLeast(15.0)),
+    goal("drain-grouped", &GROUPED, "grouped / library", "rate", AtLeast(0.9)),
+    goal("drain-rtt-2", &REMOTE, "library / best", "rate", AtLeast(0.9)),
+    goal("crashes-rtt-2", &CRASHES_2, "after crashes / library", "rate", AtLeast(0.5)),
+    goal("crashes-rtt-25", &CRASHES_25, "after crashes / library", "rate", AtLeast(0.5)),
     goal("server-cpu", &DRAIN, "library / best", "server processor", AtMost(1.3)),
     goal("client-cpu", &DRAIN, "library / best", "client processor", AtMost(2.0)),
     goal("transactional", &TRANSACTIONAL, "library / loop", "rate", AtLeast(0.6)),
@@ -135,6 +156,7 @@ pub(super) const GOALS: &[Goal] = &[
     goal("backlog-kept-cpu", &BACKLOG, "kept / keeping", "server processor", AtMost(2.0)),
     goal("writers-long", &WRITERS, "long transaction / plain", "rate", AtLeast(0.8)),
     goal("writers-long-end", &WRITERS, "long transaction", "until the last is handled", AtMost(1_000.0)),
+    goal("writers-restart", &WRITERS, "started during a long one / plain", "rate", AtLeast(0.7)),
     goal("writers-many", &WRITERS, "50 writers / plain", "rate", AtLeast(0.8)),
     goal("writers-small", &WRITERS, "200 commits/s / plain", "rate", AtLeast(0.8)),
     goal("writers-long-keep", &WRITERS_KEEP, "long transaction / plain", "rate", AtLeast(0.8)),
@@ -150,6 +172,8 @@ pub(super) const GOALS: &[Goal] = &[
     goal("handover", &TAKEOVER, "handover", "all taken over", AtMost(2_000.0)),
     goal("takeover", &TAKEOVER, "crash / bound", "all taken over", AtMost(1.0)),
     goal("memory", &MEMORY, "instance", "most resident", AtMost(100.0)),
+    goal("large-1000", &LARGE, "instance / max_in_flight_bytes", "most resident", AtMost(3.0)),
+    goal("large-10000", &MANY_LARGE, "instance / max_in_flight_bytes", "most resident", AtMost(3.0)),
     goal("inbox", &INBOX, "inbox / by hand", "rate", AtLeast(0.6)),
     goal("inbox-batch", &INBOX, "inbox in batches / inbox", "rate", AtLeast(3.0)),
     goal("claimed", &CLAIMED, "library / loops, 1", "rate", AtLeast(0.9)),

@@ -11,6 +11,8 @@ pub(crate) enum Case {
     Plain,
     /// A transaction that has inserted the first record of all, and stays open.
     Long,
+    /// The same, and the measured instance starts while it is open, after another has settled records.
+    Restart,
     /// A transaction that began before all others, has written to another table, and stays open.
     Elsewhere,
     /// A transaction that only reads. Its snapshot is older than all records, and stays open.
@@ -28,7 +30,15 @@ impl Case {
         match E::ONE_WRITER {
             true => vec![Self::Plain, Self::Snapshot, Self::Many, Self::Small],
             false => {
-                vec![Self::Plain, Self::Long, Self::Elsewhere, Self::Snapshot, Self::Many, Self::Small]
+                vec![
+                    Self::Plain,
+                    Self::Long,
+                    Self::Restart,
+                    Self::Elsewhere,
+                    Self::Snapshot,
+                    Self::Many,
+                    Self::Small,
+                ]
             }
         }
     }
@@ -40,12 +50,12 @@ impl Case {
 
     /// Whether one transaction ends after the measured part.
     pub(super) fn is_long(self) -> bool {
-        matches!(self, Self::Long | Self::Elsewhere | Self::Snapshot)
+        matches!(self, Self::Long | Self::Restart | Self::Elsewhere | Self::Snapshot)
     }
 
     /// The number of records that become visible at its end.
     pub(super) fn written_late(self) -> usize {
-        usize::from(self == Self::Long)
+        usize::from(matches!(self, Self::Long | Self::Restart))
     }
 }
 
@@ -54,6 +64,7 @@ impl fmt::Display for Case {
         f.write_str(match self {
             Self::Plain => "plain",
             Self::Long => "long transaction",
+            Self::Restart => "started during a long one",
             Self::Elsewhere => "long one elsewhere",
             Self::Snapshot => "long snapshot",
             Self::Many => "50 writers",

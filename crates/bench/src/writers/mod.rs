@@ -12,7 +12,7 @@ mod others;
 use std::{num::NonZeroUsize, sync::Arc, time::Duration};
 
 use clap::Args;
-use keylane::{Completed, Outbox, Registration};
+use keylane::{Completed, Outbox, Registration, Running};
 use tokio::time::Instant;
 
 use self::{case::Case, count::Counted, others::Others};
@@ -101,29 +101,22 @@ async fn measure<E: Engine>(stage: &Stage<E>, options: &Options, case: Case) -> 
     let [records, settled] = [options.records, options.settled].map(NonZeroUsize::get);
     let pile = Pile::new(stage, options.load).await?;
     let counted = Arc::new(Counted::default());
-    let mut config = options.tuning.applied_to(stage.config.clone());
-    if options.keep {
-        config.retention.completed = Completed::Keep;
-    }
-    let handler = Registration::typed(HANDLER, counted.handler());
-    let builder = Outbox::builder(stage.pool.clone()).config(config).handler(handler);
-    let outbox: Outbox<E> = builder.build().await?;
-    let running = outbox.start().await?;
-    let schedule_one = async || {
-        let event = Event::of_key(0, options.load);
-        outbox.transaction(async |tx| outbox.schedule(tx, &event).await).await.map(drop)
-    };
+    let (mut outbox, mut running) = start(stage, options, &counted).await?;
     // From its first settles the instance knows how to bound the ids of later transactions.
     for handled in 1..=FIRST {
-        schedule_one().await?;
+        schedule_one(&outbox, options.load).await?;
         counted.until(handled).await?;
     }
 
     let began = Instant::now();
     let mut others = Others::begin(stage, case, options.load).await?;
     pile.add(settled, Keys::All, Stored::Pending).await?;
-    schedule_one().await?;
+    schedule_one(&outbox, options.load).await?;
     counted.until(FIRST + settled + 1).await?;
+    if case == Case::Restart {
+        running.shutdown().await;
+        (outbox, running) = start(stage, options, &counted).await?;
+    }
     tokio::time::sleep_until(began + case.open_for(options.open)).await;
     let mut conn = E::connect(&stage.pool).await?;
     for refresh in E::REFRESH {
@@ -135,7 +128,7 @@ async fn measure<E: Engine>(stage: &Stage<E>, options: &Options, case: Case) -> 
     let meter = Meter::<E>::open(&stage.pool).await?;
     let committed = meter.start().await?;
     E::execute(&mut conn, "COMMIT").await?;
-    schedule_one().await?;
+    schedule_one(&outbox, options.load).await?;
     counted.until(before + records).await?;
     let mut figures = meter.stop(committed).await?.per_record(records).to_vec();
     let written = others.end().await?;
@@ -143,7 +136,7 @@ async fn measure<E: Engine>(stage: &Stage<E>, options: &Options, case: Case) -> 
     if case.is_long() {
         let ended = Instant::now();
         others.commit_long().await?;
-        schedule_one().await?;
+        schedule_one(&outbox, options.load).await?;
         counted.until(FIRST + settled + 3 + case.written_late() + records + written).await?;
         let stall = ended.elapsed().as_secs_f64() * 1e3;
         figures.push(Figure { name: "until the last is handled", unit: "ms", value: Some(stall) });
@@ -152,4 +145,27 @@ async fn measure<E: Engine>(stage: &Stage<E>, options: &Options, case: Case) -> 
     counted
         .check(FIRST + settled + 2 + usize::from(case.is_long()) + case.written_late() + records + written)?;
     Ok(figures)
+}
+
+/// Starts an instance that shares no state with earlier ones.
+async fn start<E: Engine>(
+    stage: &Stage<E>,
+    options: &Options,
+    counted: &Arc<Counted>,
+) -> Result<(Outbox<E>, Running)> {
+    let mut config = options.tuning.applied_to(stage.config.clone());
+    if options.keep {
+        config.retention.completed = Completed::Keep;
+    }
+    let handler = Registration::typed(HANDLER, counted.handler());
+    let builder = Outbox::builder(stage.pool.clone()).config(config).handler(handler);
+    let outbox: Outbox<E> = builder.build().await?;
+    let running = outbox.start().await?;
+    Ok((outbox, running))
+}
+
+async fn schedule_one<E: Engine>(outbox: &Outbox<E>, load: Load) -> Result<()> {
+    let event = Event::of_key(0, load);
+    outbox.transaction(async |tx| outbox.schedule(tx, &event).await).await?;
+    Ok(())
 }

@@ -37,7 +37,7 @@ impl<E: Engine> Others<E> {
         let keys = load.keys.get();
         match case {
             Case::Plain => {}
-            Case::Long => {
+            Case::Long | Case::Restart => {
                 let mut conn = E::connect(&stage.pool).await?;
                 E::execute(&mut conn, E::BEGIN).await?;
                 E::execute(&mut conn, insert(1)).await?;
