@@ -26,6 +26,9 @@ pub struct Expect {
     pub unavailable_counts: bool,
     /// Whether the history has all producers, so that an event without a producer is a ghost.
     pub writers: bool,
+    /// The group of each handler that has one. The handlers of a group share one lane per key. The records of one event
+    /// are ordered by id or, without rows, as its producer lists the handlers.
+    pub groups: BTreeMap<String, String>,
     /// Handlers whose lanes go on while a record waits for its next attempt (`stop_on_first_failure = false`).
     pub passes_failures: BTreeSet<String>,
     /// Handlers whose lanes go on past a record that has failed for good.
@@ -71,6 +74,7 @@ impl Default for Expect {
             may_fail: false,
             unavailable_counts: false,
             writers: true,
+            groups: BTreeMap::new(),
             passes_failures: BTreeSet::new(),
             passes_failed: BTreeSet::new(),
             all_stopped: false,

@@ -80,6 +80,8 @@ pub struct Judge {
     transactional: BTreeSet<Name>,
     passes_failures: BTreeSet<Name>,
     passes_failed: BTreeSet<Name>,
+    /// The group of each handler that has one.
+    groups: HashMap<Name, Name>,
     ended: bool,
 }
 
@@ -91,6 +93,12 @@ impl Judge {
         let mut of = |set: &BTreeSet<String>| set.iter().map(|name| names.of(name)).collect();
         let transactional = of(&expect.transactional);
         let (passes_failures, passes_failed) = (of(&expect.passes_failures), of(&expect.passes_failed));
+        // The prefix keeps a group apart from a handler of the same name.
+        let groups = expect
+            .groups
+            .iter()
+            .map(|(handler, group)| (names.of(handler), names.of(&format!("group {group}"))))
+            .collect();
         Self {
             report: Report::default(),
             judged: [0; Invariant::ALL.len()],
@@ -116,6 +124,7 @@ impl Judge {
             transactional,
             passes_failures,
             passes_failed,
+            groups,
             ended: false,
             names,
             expect,

@@ -16,7 +16,7 @@ use crate::{Plan, play};
 const ENOUGH: u64 = 500;
 /// The number of seeds between two reports of the progress.
 const PROGRESS: u64 = 10_000;
-const SOMETIMES: [&str; 47] = [
+const SOMETIMES: [&str; 48] = [
     "batch",
     "call of a forgotten record",
     "call of a former owner",
@@ -51,6 +51,7 @@ const SOMETIMES: [&str; 47] = [
     "repair",
     "repeat",
     "retry",
+    "retry in a group",
     "rollback",
     "savepoint left open",
     "savepoint undone",

@@ -81,6 +81,14 @@ fn completed(plan: &HandlerPlan, (one, fallback): (Registration, Registration)) 
         Some(calls) => one.concurrency(calls),
         None => one,
     };
+    let one = match plan.group {
+        Some(group) => one.group(group),
+        None => one,
+    };
+    let one = match &plan.retry {
+        Some(policy) => one.retry(policy.clone()),
+        None => one,
+    };
     [one].into_iter().chain(plan.fallback.then_some(fallback)).collect()
 }
 

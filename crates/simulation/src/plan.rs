@@ -96,6 +96,9 @@ pub(crate) struct HandlerPlan {
     pub(crate) stop_on_first_failure: bool,
     pub(crate) on_failure: OnFailure,
     pub(crate) concurrency: Option<usize>,
+    pub(crate) group: Option<&'static str>,
+    /// The retry policy, if it is not that of the outbox.
+    pub(crate) retry: Option<RetryPolicy>,
     /// Whether the first and the second build have the handler.
     pub(crate) builds: (bool, bool),
 }
@@ -157,7 +160,27 @@ impl Plan {
         if dice.bool() {
             plan.config.retry.undecodable = OnUndecodable::Fail;
         }
+        if !plan.is_claimed() && count > 1 && dice.u8(..5) < 2 {
+            plan = plan.grouped(&mut dice);
+        }
         plan
+    }
+
+    /// The same plan with two or more handlers in a group. They keep their forms, limits and fallbacks.
+    fn grouped(mut self, dice: &mut Rng) -> Self {
+        let members = dice.usize(2..=self.handlers.len());
+        let stops = (self.handlers[0].stop_on_first_failure, self.handlers[0].on_failure);
+        for handler in &mut self.handlers[..members] {
+            handler.group = Some("group");
+            // A build without a member cannot know which lane its records belong to.
+            handler.builds = (true, true);
+            (handler.stop_on_first_failure, handler.on_failure) = stops;
+            let own = RetryPolicy::fixed(ms(dice, 20, 500)).max_retries(dice.u32(1..8));
+            handler.retry = dice.bool().then_some(own.undecodable(self.config.retry.undecodable));
+        }
+        // The members take turns, so this keeps the load of a lane the same.
+        self.pause *= members as u32;
+        self
     }
 
     /// The same plan in claimed mode: no lane stops, and nobody joins a cluster.
@@ -201,9 +224,9 @@ impl Plan {
     }
 
     /// The pauses before retries, without the times of polls and queues.
-    fn backoff(&self) -> Backoff {
-        let pauses =
-            (1..=16).map_while(|failures| self.config.retry.delay(failures, Default::default(), 0.5));
+    fn backoff(&self, handler: &HandlerPlan) -> Backoff {
+        let retry = handler.retry.as_ref().unwrap_or(&self.config.retry);
+        let pauses = (1..=16).map_while(|failures| retry.delay(failures, Default::default(), 0.5));
         let pauses: Vec<Duration> = pauses.collect();
         let least = |pause: &Duration| nanoseconds((*pause * 97 / 100).saturating_sub(self.turn));
         let most = |pause: &Duration| nanoseconds(slow(*pause) + self.bounds().settled);
@@ -223,12 +246,15 @@ impl Plan {
             (PLAIN_CALLS.to_owned(), delivery.concurrency as u64),
             (TRANSACTIONAL_CALLS.to_owned(), delivery.transactional_concurrency as u64),
         ];
-        let backoff = self.handlers.iter().map(|handler| (handler.id.clone(), self.backoff()));
+        let backoff = self.handlers.iter().map(|handler| (handler.id.clone(), self.backoff(handler)));
+        let groups =
+            self.handlers.iter().filter_map(|handler| Some((handler.id.clone(), handler.group?.to_owned())));
         Expect {
             takeover: self.rests.then_some(takeover),
             head_waits: self.rests.then_some(settled),
             handover: settled,
             backoff: backoff.collect(),
+            groups: groups.collect(),
             bounds: bounds.into(),
             order: match self.config.schedule.order {
                 OrderLevel::Strict => Order::Strict,
@@ -272,6 +298,8 @@ impl HandlerPlan {
             stop_on_first_failure,
             on_failure: if goes_on { OnFailure::Continue } else { OnFailure::Block },
             concurrency: (dice.u8(..5) == 0).then(|| dice.usize(1..4)),
+            group: None,
+            retry: None,
             builds,
         }
     }

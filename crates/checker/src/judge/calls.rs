@@ -145,9 +145,10 @@ impl Judge {
         self.count(Invariant::NoGhost);
         if let Some(id) = self.find(called) {
             let lane = self.lane_of(called);
+            let handler = self.names.of(&called.handler);
             let Some(record) = self.records.get_mut(id) else { return Ok(None) };
             let misplaced = record.partition.is_some_and(|partition| partition != called.partition);
-            if record.lane != lane || misplaced {
+            if record.lane != lane || record.handler != handler || misplaced {
                 let text = format!("{} is called with a lane that is not its own", called.id);
                 let shown = [record.stored.as_ref(), Some(line)];
                 return Err(violation(Invariant::NoGhost, text, shown));
@@ -256,7 +257,7 @@ impl Judge {
             let end = ends.get(place).copied().unwrap_or(End::Dropped);
             // After a failure in its lane, a record's result does not count.
             let end = if stopped.contains(&lane) { End::Dropped } else { end };
-            if end != End::Ok && !self.passes_failures.contains(&lane.1) {
+            if end != End::Ok && !self.expect.passes_failures.contains(&called.handler) {
                 stopped.insert(lane);
             }
             let end = if self.still_owns(called, open.instance) { end } else { End::Dropped };

@@ -73,8 +73,8 @@ impl Judge {
         if !self.has_rows() {
             let done =
                 self.records.iter().filter(|record| record.state == State::Done && !record.by_fallback);
-            let done = done.filter(|record| self.transactional.contains(&record.lane.1));
-            self.completed = done.map(|record| ((record.event, record.lane.1), 1)).collect();
+            let done = done.filter(|record| self.transactional.contains(&record.handler));
+            self.completed = done.map(|record| ((record.event, record.handler), 1)).collect();
         }
         for ((event, handler), lines) in std::mem::take(&mut self.effects) {
             let name = self.names.of(&handler);

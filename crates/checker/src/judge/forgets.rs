@@ -138,7 +138,7 @@ impl Judge {
     fn reopen(&mut self, mut record: Record) {
         self.gone.remove(record.id);
         self.kept.remove(record.id);
-        if let Some(count) = self.completed.get_mut(&(record.event, record.lane.1)) {
+        if let Some(count) = self.completed.get_mut(&(record.event, record.handler)) {
             *count = count.saturating_sub(1);
         }
         record.state = State::Done;

@@ -7,7 +7,7 @@ use uuid::Uuid;
 use super::{Judge, line::Line, names::Name, writers::Written};
 use crate::{Called, End, Status, What};
 
-/// Key and handler, whose records come one after another.
+/// Key and handler, or key and group, whose records come one after another.
 pub(super) type Lane = (Name, Name);
 
 /// The state of a record's calls.
@@ -33,6 +33,7 @@ pub(super) struct Record {
     /// The id of the record in calls.
     pub(super) called_id: Option<i64>,
     pub(super) event: Uuid,
+    pub(super) handler: Name,
     pub(super) lane: Lane,
     pub(super) partition: Option<u16>,
     pub(super) status: Status,
@@ -69,11 +70,12 @@ pub(super) struct Record {
 }
 
 impl Record {
-    pub(super) fn new(id: i64, event: Uuid, lane: Lane, status: Status) -> Self {
+    pub(super) fn new(id: i64, event: Uuid, handler: Name, lane: Lane, status: Status) -> Self {
         Self {
             id,
             called_id: None,
             event,
+            handler,
             lane,
             partition: None,
             status,
@@ -151,7 +153,13 @@ impl Judge {
     /// The lane of a record. In claimed mode it is the record's own.
     pub(super) fn lane(&mut self, event: &Uuid, key: &str, handler: &str) -> Lane {
         let key = if self.expect.claimed { self.names.of(&event.to_string()) } else { self.names.of(key) };
-        (key, self.names.of(handler))
+        let handler = self.names.of(handler);
+        (key, self.group_of(handler))
+    }
+
+    /// The group of a handler, or the handler itself if it is independent.
+    fn group_of(&self, handler: Name) -> Name {
+        self.groups.get(&handler).copied().unwrap_or(handler)
     }
 
     /// The lane of a called record.
@@ -184,7 +192,8 @@ impl Judge {
             // The numbers are far enough apart for the handlers of one event.
             let first = (line.position as i64).saturating_mul(1024);
             for (place, handler) in handlers.into_iter().enumerate() {
-                let record = Record::new(first + place as i64, event, (key, handler), status);
+                let record =
+                    Record::new(first + place as i64, event, handler, (key, self.group_of(handler)), status);
                 self.admit(record);
             }
         }
@@ -203,7 +212,7 @@ impl Judge {
     /// Adds a new record.
     pub(super) fn admit(&mut self, record: Record) {
         if let Some(event) = self.writers.events.get_mut(&record.event) {
-            event.records.push((record.lane.1, record.id));
+            event.records.push((record.handler, record.id));
             event.open += 1;
         }
         self.enter_lane(&record);

@@ -17,7 +17,8 @@ impl Judge {
             return Ok(());
         };
         let lane = self.lane(event, key, handler);
-        let of = (self.names.of(key), lane.1);
+        let handler = self.names.of(handler);
+        let of = (self.names.of(key), handler);
         self.count(Invariant::NoGhost);
         if let Some(why) = self.stray(*id, event, of, *partition) {
             let text = format!("record {id} is stored, but {why}");
@@ -27,7 +28,7 @@ impl Judge {
                 self.writers.lines(event).into_iter().chain([Some(line)]),
             ));
         }
-        let mut record = Record::new(*id, *event, lane, *status);
+        let mut record = Record::new(*id, *event, handler, lane, *status);
         record.partition = Some(*partition);
         record.stored = Some(Arc::clone(line));
         if let Some(scheduled) = self.writers.events.get(event) {
@@ -128,7 +129,7 @@ impl Judge {
         if record.status == Status::Held && *status == Status::Pending {
             self.lanes.release(record.lane, line.event.at);
         }
-        record.exempt |= *status == Status::Failed && passes_failed.contains(&record.lane.1);
+        record.exempt |= *status == Status::Failed && passes_failed.contains(&record.handler);
         (record.status, record.attempts) = (*status, *attempts);
         record.changed = Some(Arc::clone(line));
         let lane = record.lane;
@@ -274,8 +275,8 @@ impl Judge {
         let Some(record) = self.records.remove(id) else { return };
         let ids = if status == Status::Completed { &mut self.kept } else { &mut self.gone };
         ids.insert(id);
-        if delivered && !record.by_fallback && self.transactional.contains(&record.lane.1) {
-            *self.completed.entry((record.event, record.lane.1)).or_default() += 1;
+        if delivered && !record.by_fallback && self.transactional.contains(&record.handler) {
+            *self.completed.entry((record.event, record.handler)).or_default() += 1;
         }
         self.leave_lane(&record);
         let event = record.event;

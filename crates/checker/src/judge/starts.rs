@@ -42,6 +42,7 @@ impl Judge {
         record.overtaken = None;
         let (retry, repeat) =
             (record.state == State::Failed, matches!(record.state, State::Done | State::Redo));
+        let grouped = self.groups.contains_key(&record.handler);
         let enters = record.delayed || record.state == State::Done;
         record.delayed = false;
         record.state = State::Running;
@@ -55,6 +56,9 @@ impl Judge {
         }
         if retry {
             self.reach("retry");
+        }
+        if retry && grouped {
+            self.reach("retry in a group");
         }
         if repeat {
             self.reach("repeat");
@@ -90,7 +94,7 @@ impl Judge {
             if (first.later || record.later) && !self.is_under_way(first, generation) {
                 continue;
             }
-            if first.state == State::Failed && self.passes_failed.contains(&record.lane.1) {
+            if first.state == State::Failed && self.passes_failed.contains(&first.handler) {
                 passed.push(*id);
                 continue;
             }
@@ -130,7 +134,7 @@ impl Judge {
 
     /// Whether the lane goes on without this record.
     pub(super) fn is_passed(&self, record: &Record) -> bool {
-        let handler = record.lane.1;
+        let handler = record.handler;
         let failed = record.status == Status::Failed && self.passes_failed.contains(&handler);
         failed || self.passes_failures.contains(&handler) && self.has_failed(record)
     }
@@ -212,7 +216,7 @@ impl Judge {
             && attempt == record.attempt + 1
             && !record.turned_back
             && kind != CallKind::Fallback;
-        let backoff = self.expect.backoff.get(self.names.text(record.lane.1));
+        let backoff = self.expect.backoff.get(self.names.text(record.handler));
         let (Some(backoff), Some(ended), true) = (backoff, &record.ended, again) else { return Ok(false) };
         let nth = |pauses: &[u64]| pauses.get(record.attempt as usize - 1).or(pauses.last()).copied();
         let pause = line.event.at.saturating_sub(ended.event.at);

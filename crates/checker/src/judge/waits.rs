@@ -39,7 +39,7 @@ impl Judge {
             let record = self.records.get(*id)?;
             let ended = record.ended.as_ref().map(|line| line.position);
             if record.status == Status::Failed {
-                if self.passes_failed.contains(&lane.1) {
+                if self.passes_failed.contains(&record.handler) {
                     continue;
                 }
                 return None;
@@ -52,7 +52,7 @@ impl Judge {
                 (State::Running, _) => None,
                 (State::New | State::Redo | State::Interrupted, _) => Some((*id, ended, bound)),
                 (State::Failed, Some(End::Failed | End::Panicked | End::TimedOut)) => {
-                    let backoff = self.expect.backoff.get(self.names.text(lane.1))?;
+                    let backoff = self.expect.backoff.get(self.names.text(record.handler))?;
                     let nth = (record.attempt as usize).saturating_sub(1);
                     let pause = backoff.most.get(nth).or(backoff.most.last())?;
                     Some((*id, ended, bound.saturating_add(*pause)))

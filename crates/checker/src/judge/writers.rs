@@ -136,6 +136,7 @@ impl Judge {
     /// Whether the first record must come before the second, if its position in the lane is lower.
     pub(super) fn precedes(&self, first: &Record, second: &Record) -> bool {
         self.expect.order == Order::Strict && self.has_rows()
+            || first.event == second.event
             || self.writers.precedes(&first.event, &second.event)
     }
 

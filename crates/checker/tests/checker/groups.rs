@@ -1,0 +1,121 @@
+//! Handlers of a group share one lane per key.
+
+use keylane_checker::{Backoff, CallKind, Called, End, Expect, Invariant, Status, What};
+use uuid::Uuid;
+
+use crate::script::{Script, processes};
+
+/// The id, event and handler of a record.
+type Row = (i64, u64, &'static str);
+
+const PLACED: Row = (1, 1, "placed");
+const PAID: Row = (2, 2, "paid");
+
+impl Script {
+    fn event_for(self, tx: u64, handlers: &[&str]) -> Self {
+        let handlers = handlers.iter().map(|handler| (*handler).to_owned()).collect();
+        let (event, key) = (Uuid::from_u128(tx.into()), "key".to_owned());
+        self.then(What::Scheduling { call: tx, tx, event, key, handlers, delayed: false })
+    }
+
+    fn row(self, (id, event, handler): Row) -> Self {
+        let (event, handler, key) = (Uuid::from_u128(event.into()), handler.to_owned(), "key".to_owned());
+        self.then(What::Stored { id, event, handler, key, partition: 7, status: Status::Pending })
+    }
+
+    fn attempt(self, call: u64, (id, event, handler): Row, attempt: u32) -> Self {
+        let (event, handler, key) = (Uuid::from_u128(event.into()), handler.to_owned(), "key".to_owned());
+        let records = vec![Called { id, event, handler, key, partition: 7, generation: 1, attempt }];
+        self.then(What::CallBegan { call, instance: "a".to_owned(), kind: CallKind::Single, records })
+    }
+
+    fn succeeds(self, call: u64, row: Row) -> Self {
+        self.attempt(call, row, 1).end(call, End::Ok)
+    }
+
+    fn settles(self, id: i64) -> Self {
+        self.then(What::Changed { id, status: Status::Gone, attempts: 0, by: Some("a".to_owned()) })
+    }
+
+    fn violates(self, expect: Expect) -> Option<Invariant> {
+        self.judged(expect).err().map(|violation| violation.invariant)
+    }
+}
+
+fn grouped(expect: Expect) -> Expect {
+    let groups = ["placed", "paid"].map(|handler| (handler.to_owned(), "orders".to_owned())).into();
+    Expect { groups, ..expect }
+}
+
+fn two_events() -> Script {
+    Script::default().event_for(1, &["placed"]).committed(1).event_for(2, &["paid"]).committed(2)
+}
+
+/// The history is valid for independent handlers, and violates this invariant in a group.
+#[track_caller]
+fn only_a_group_violates(invariant: Invariant, history: Script) {
+    assert_eq!(Script(history.0.clone()).violates(processes()), None);
+    assert_eq!(history.violates(grouped(processes())), Some(invariant));
+}
+
+#[test]
+fn members_are_called_in_the_order_of_their_events() {
+    assert_eq!(two_events().succeeds(1, PLACED).succeeds(2, PAID).violates(grouped(processes())), None);
+    only_a_group_violates(Invariant::FirstAttempts, two_events().succeeds(1, PAID).succeeds(2, PLACED));
+}
+
+#[test]
+fn calls_of_members_do_not_overlap_even_if_their_events_have_no_order() {
+    let crossed =
+        Script::default().event_for(1, &["placed"]).event_for(2, &["paid"]).committed(1).committed(2);
+    only_a_group_violates(
+        Invariant::StopOnFailure,
+        crossed.attempt(1, PLACED, 1).succeeds(2, PAID).end(1, End::Ok),
+    );
+}
+
+#[test]
+fn a_failure_of_one_member_blocks_the_others() {
+    let failed = two_events().attempt(1, PLACED, 1).end(1, End::Failed);
+    only_a_group_violates(
+        Invariant::StopOnFailure,
+        failed.succeeds(2, PAID).attempt(3, PLACED, 2).end(3, End::Ok),
+    );
+}
+
+#[test]
+fn each_member_has_its_own_backoff() {
+    for (slow, expected) in [("paid", None), ("placed", Some(Invariant::RetryTiming))] {
+        let retried =
+            two_events().attempt(1, PLACED, 1).end(1, End::Failed).attempt(2, PLACED, 2).end(2, End::Ok);
+        let backoff = [(slow.to_owned(), Backoff { least: vec![100], most: Vec::new() })].into();
+        assert_eq!(retried.succeeds(3, PAID).violates(grouped(Expect { backoff, ..processes() })), expected);
+    }
+}
+
+#[test]
+fn members_for_one_event_run_in_order_and_are_retried_separately() {
+    let second: Row = (2, 1, "paid");
+    let event = || Script::default().event_for(1, &["placed", "paid"]).committed(1);
+    only_a_group_violates(Invariant::FirstAttempts, event().succeeds(1, second).succeeds(2, PLACED));
+    let failed = || event().succeeds(1, PLACED).attempt(2, second, 1).end(2, End::Failed);
+    assert_eq!(failed().attempt(3, second, 2).end(3, End::Ok).violates(grouped(processes())), None);
+    assert_eq!(failed().succeeds(3, PLACED).violates(grouped(processes())), Some(Invariant::Replays));
+}
+
+#[test]
+fn a_handler_with_the_name_of_a_group_is_not_a_member() {
+    let both =
+        Script::default().event_for(1, &["placed"]).committed(1).event_for(2, &["orders"]).committed(2);
+    assert_eq!(both.succeeds(1, (2, 2, "orders")).succeeds(2, PLACED).violates(grouped(processes())), None);
+}
+
+#[test]
+fn rows_go_to_their_own_member_and_are_settled_in_order() {
+    let rows = || grouped(Expect { ownership: false, ..Expect::default() });
+    let stored = || two_events().row(PLACED).row(PAID);
+    let called = || stored().succeeds(1, PLACED).succeeds(2, PAID);
+    assert_eq!(called().settles(1).settles(2).violates(rows()), None);
+    assert_eq!(called().settles(2).settles(1).violates(rows()), Some(Invariant::Outcomes));
+    assert_eq!(stored().succeeds(1, (1, 1, "paid")).violates(rows()), Some(Invariant::NoGhost));
+}
