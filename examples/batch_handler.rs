@@ -77,6 +77,7 @@ async fn show(dir: &Path) -> Result<(), Box<dyn Error>> {
         .config(config)
         .state(Calls { total: total_calls, archive: archive_calls })
         .handlers(handlers![total, archive])
+        .independent_handlers()
         .build()
         .await?;
     outbox.migrate().await?;

@@ -1,4 +1,4 @@
-//! The first step: an event is scheduled in a transaction, and its handler greets.
+//! The first step: two events of one key are scheduled in a transaction, and their handlers run in that order.
 #![allow(clippy::print_stdout)]
 
 use std::error::Error;
@@ -16,12 +16,22 @@ struct GuestArrived {
     name: String,
 }
 
+#[derive(Serialize, Deserialize, OutboxEvent)]
+#[outbox(record_type = "guest.left", key = "guest-{name}")]
+struct GuestLeft {
+    name: String,
+}
+
+type Host = UnboundedSender<String>;
+
 #[outbox_handler(id = "greeter")]
-async fn greet(
-    guest: GuestArrived,
-    State(host): State<UnboundedSender<String>>,
-) -> Result<(), SendError<String>> {
+async fn greet(guest: GuestArrived, State(host): State<Host>) -> Result<(), SendError<String>> {
     host.send(format!("hello, {}", guest.name))
+}
+
+#[outbox_handler(id = "farewell")]
+async fn see_off(guest: GuestLeft, State(host): State<Host>) -> Result<(), SendError<String>> {
+    host.send(format!("goodbye, {}", guest.name))
 }
 
 #[tokio::main]
@@ -30,17 +40,26 @@ async fn main() -> Result<(), Box<dyn Error>> {
     let options = SqliteConnectOptions::new().filename(&file).create_if_missing(true);
     let pool = SqlitePool::connect_with(options).await?;
     let (host, mut greetings) = unbounded_channel::<String>();
-    let outbox = Outbox::builder(pool.clone()).state(host).handlers(handlers![greet]).build().await?;
+    let outbox = Outbox::builder(pool.clone())
+        .state(host)
+        .handlers(handlers![greet, see_off])
+        // One order per key across both event types.
+        .group_handlers("guests")
+        .build()
+        .await?;
     outbox.migrate().await?;
     let running = outbox.start().await?;
 
     let mut tx = pool.begin().await?;
     // Your own statements go here.
     outbox.schedule(&mut tx, &GuestArrived { name: "Ada".to_owned() }).await?;
+    outbox.schedule(&mut tx, &GuestLeft { name: "Ada".to_owned() }).await?;
     tx.commit().await?;
     outbox.wake();
 
-    println!("{}", greetings.recv().await.unwrap_or_default());
+    for _ in 0..2 {
+        println!("{}", greetings.recv().await.unwrap_or_default());
+    }
     running.shutdown().await;
     std::fs::remove_file(file)?;
     Ok(())

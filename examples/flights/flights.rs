@@ -11,9 +11,24 @@ use serde::{Deserialize, Serialize};
 /// See `DATA.md`.
 const WEEK: &str = include_str!("flights-week.csv");
 
+/// A flight left at its scheduled time or earlier.
+#[derive(Serialize, Deserialize, OutboxEvent)]
+#[outbox(record_type = "flight.on_time", key = "{aircraft}")]
+pub(crate) struct OnTime {
+    pub(crate) aircraft: String,
+    pub(crate) flight: Flight,
+}
+
+/// A flight left after its scheduled time, or was cancelled.
+#[derive(Serialize, Deserialize, OutboxEvent)]
+#[outbox(record_type = "flight.late", key = "{aircraft}")]
+pub(crate) struct Late {
+    pub(crate) aircraft: String,
+    pub(crate) flight: Flight,
+}
+
 /// A departure, or a flight that was to depart.
-#[derive(Clone, Debug, Serialize, Deserialize, OutboxEvent)]
-#[outbox(record_type = "flight.departed", key_with = Flight::aircraft)]
+#[derive(Clone, Debug, Serialize, Deserialize)]
 pub(crate) struct Flight {
     /// Line of the file, from 1.
     #[serde(default)]
@@ -36,6 +51,11 @@ impl Flight {
             Some(tail) => format!("aircraft-{tail}"),
             None => format!("flight-{}{}", self.carrier, self.number),
         }
+    }
+
+    /// Which of the two events it is. The times are in ISO 8601, so they compare as text.
+    pub(crate) fn is_on_time(&self) -> bool {
+        self.departed.as_ref().is_some_and(|departed| *departed <= self.scheduled)
     }
 
     /// How long the bookkeeper works on it: 20 to 60 ms, and for one flight in eight more than a

@@ -7,7 +7,7 @@
 //! ```
 //!
 //! 6,099 flights are scheduled in the order in which they happened, each in a transaction with its
-//! business row, keyed by aircraft. Three processes deliver them to a handler that keeps books. In the
+//! business row, keyed by aircraft. Three processes deliver them to two grouped handlers. In the
 //! middle of it one process is killed; the others take over, and a fourth joins. At the end the books
 //! are compared with the week: is every flight there, and in order? The exit code says so too.
 //!

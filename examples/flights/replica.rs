@@ -8,15 +8,33 @@ use keylane::{
 
 use keylane_checker::{CallKind, End};
 
-use crate::{database::Place, flights::Flight, ledger::Ledger, settings};
+use crate::{
+    database::Place,
+    flights::{Flight, Late, OnTime},
+    ledger::Ledger,
+    settings,
+};
 
-/// Enters flights into the books. Cancelled ones it refuses; some it fails to enter at once.
-#[outbox_handler(id = "bookkeeper", retry(exponential, initial = "1s", max_retries = 3), timeout = "3s")]
-async fn keep_books(
-    flight: Flight,
+#[outbox_handler(id = "on-time", retry(fixed, delay = "1s", max_retries = 3), timeout = "3s")]
+async fn enter_on_time(
+    event: OnTime,
     delivery: &Delivery,
     State(ledger): State<Ledger>,
 ) -> Result<(), HandlerError> {
+    keep_books(&event.flight, delivery, &ledger).await
+}
+
+#[outbox_handler(id = "late", retry(exponential, initial = "1s", max_retries = 3), timeout = "3s")]
+async fn enter_late(
+    event: Late,
+    delivery: &Delivery,
+    State(ledger): State<Ledger>,
+) -> Result<(), HandlerError> {
+    keep_books(&event.flight, delivery, &ledger).await
+}
+
+/// Enters a flight into the books. It refuses cancelled flights, and fails once for some others.
+async fn keep_books(flight: &Flight, delivery: &Delivery, ledger: &Ledger) -> Result<(), HandlerError> {
     let call = ledger.begin(CallKind::Single, delivery)?;
     tokio::time::sleep(flight.work()).await;
     if flight.departed.is_none() {
@@ -30,9 +48,9 @@ async fn keep_books(
     Ok(call.end(&[End::Ok])?)
 }
 
-/// Takes what the bookkeeper has refused.
-#[outbox_fallback_handler(of = "bookkeeper")]
-async fn note_cancelled(_: Flight, failure: &Failure, State(ledger): State<Ledger>) -> std::io::Result<()> {
+/// Takes the cancelled flights.
+#[outbox_fallback_handler(of = "late")]
+async fn note_cancelled(_: Late, failure: &Failure, State(ledger): State<Ledger>) -> std::io::Result<()> {
     ledger.begin(CallKind::Fallback, &failure.delivery)?.end(&[End::Ok])
 }
 
@@ -49,7 +67,9 @@ pub(crate) async fn run<DB: Place>(
         .config(settings::of(prefix, number))
         .observer(ledger.clone())
         .state(ledger)
-        .handlers(handlers![keep_books, note_cancelled])
+        .handlers(handlers![enter_on_time, enter_late, note_cancelled])
+        // Without the group, a flight could overtake an earlier one of the other type.
+        .group_handlers("flights")
         .build()
         .await?;
     let mut told_to_stop = pin!(end_of_input());

@@ -34,14 +34,14 @@ fn rows(verdict: &Verdict, course: &Course, limit: Duration) -> [(&'static str, 
     let until = format!("until others owned its partitions (limit {:.1} s)", limit.as_secs_f64());
     [
         ("records in", number(verdict.records), format!("flights with {} keys", number(verdict.keys))),
-        ("delivered", number(verdict.delivered), "entered by the bookkeeper".to_owned()),
-        ("by fallback", number(verdict.fallback), "cancelled, refused by the bookkeeper".to_owned()),
+        ("delivered", number(verdict.delivered), "entered by the handlers of two event types".to_owned()),
+        ("by fallback", number(verdict.fallback), "cancelled, refused by their handler".to_owned()),
         ("retried", number(verdict.retried), "failed once; later flights of the aircraft waited".to_owned()),
         ("lost", number(verdict.lost), "in no ledger".to_owned()),
         (
             "out of order",
             number(verdict.violations(&order)),
-            format!("per aircraft; {} had to wait for an earlier flight", number(verdict.waited)),
+            format!("per aircraft, across both types; {} had to wait", number(verdict.waited)),
         ),
         ("duplicates", number(verdict.unreported + verdict.interrupted), killed),
         ("", number(verdict.violations(&[Invariant::Replays])), "for any other reason".to_owned()),

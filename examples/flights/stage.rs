@@ -3,13 +3,13 @@
 use std::{cell::Cell, path::Path, time::Duration};
 
 use futures::future::try_join_all;
-use keylane::{Outbox, OutboxEvent, ScheduleError, TransactionError, sqlx};
+use keylane::{Outbox, ScheduleError, TransactionError, sqlx};
 use keylane_checker::{Journal, What};
 use tokio::time::{Instant, sleep_until};
 
 use crate::{
     database::{Owner, Place, create},
-    flights::Flight,
+    flights::{Flight, Late, OnTime},
     ledger, settings,
 };
 
@@ -84,8 +84,13 @@ impl<DB: Place> Stage<DB> {
         let tx = flight.row as u64;
         let work = async |conn: &mut DB::Connection| {
             DB::insert_flight(conn, &self.prefix, flight).await?;
-            let event = self.outbox.schedule(conn, flight).await?.event_id;
-            let (key, handlers) = (flight.key().into_owned(), vec!["bookkeeper".to_owned()]);
+            let key = flight.aircraft();
+            let (aircraft, flight) = (key.clone(), flight.clone());
+            let (scheduled, handler) = match flight.is_on_time() {
+                true => (self.outbox.schedule(conn, &OnTime { aircraft, flight }).await?, "on-time"),
+                false => (self.outbox.schedule(conn, &Late { aircraft, flight }).await?, "late"),
+            };
+            let (event, handlers) = (scheduled.event_id, vec![handler.to_owned()]);
             self.enter(What::Scheduling { call: tx, tx, event, key, handlers, delayed: false })?;
             Ok(self.enter(What::Committing { tx })?)
         };

@@ -94,7 +94,9 @@ fn judge(history: &[Event]) -> Result<Report, Violation> {
     let (truth, repeats) = (Truth::Calls, Repeats::Explained);
     let mut excusing = Expect::default().excusing;
     excusing.insert(LAPSE.to_owned());
-    let mut judge = Judge::new(Expect { truth, repeats, excusing, ownership: false, ..Expect::default() });
+    let groups = ["on-time", "late"].map(|handler| (handler.to_owned(), "flights".to_owned())).into();
+    let mut judge =
+        Judge::new(Expect { truth, repeats, excusing, groups, ownership: false, ..Expect::default() });
     history.iter().try_for_each(|event| judge.take(event))?;
     judge.finish()
 }
