@@ -19,8 +19,12 @@ mod connections;
 mod crossing;
 mod dead_letters;
 mod declarations;
+#[allow(dead_code, reason = "shared with the benchmarks")]
+#[path = "../../crates/bench/src/delay.rs"]
+mod delay;
 mod delayed;
 mod delivering;
+mod distance;
 mod durability;
 mod expiring;
 mod fallbacks;
@@ -28,8 +32,10 @@ mod fallbacks;
 mod failures_list;
 mod faults;
 mod finishing;
+mod groups;
 mod health;
 mod hostile;
+mod large;
 mod leases;
 mod ledger;
 mod messages;
@@ -63,6 +69,8 @@ mod triggers;
 mod unavailable;
 mod unroutable;
 mod user;
+#[macro_use]
+mod workloads_list;
 
 /// One test per case, on a new stage that is removed if the case passes.
 macro_rules! stamp {
@@ -351,6 +359,7 @@ macro_rules! several_writers {
 mod postgres {
     everywhere!(PostgresTarget);
     failures!(PostgresTarget);
+    workloads!(PostgresTarget, remote);
     claimed!(PostgresTarget, by_sql);
     several_writers!(PostgresTarget);
     by_sql!(PostgresTarget);
@@ -360,6 +369,7 @@ mod postgres {
 mod mariadb {
     everywhere!(MariaDbTarget);
     failures!(MariaDbTarget);
+    workloads!(MariaDbTarget, remote);
     claimed!(MariaDbTarget, by_sql);
     several_writers!(MariaDbTarget);
     by_sql!(MariaDbTarget);
@@ -371,6 +381,7 @@ mod mariadb {
 mod mysql {
     everywhere!(MySqlTarget);
     failures!(MySqlTarget);
+    workloads!(MySqlTarget, remote);
     claimed!(MySqlTarget, by_sql);
     by_sql!(MySqlTarget);
     by_hand!(MySqlTarget);
@@ -381,6 +392,7 @@ mod mysql {
 mod sqlite {
     everywhere!(SqliteTarget);
     failures!(SqliteTarget);
+    workloads!(SqliteTarget);
     claimed!(SqliteTarget, by_sql);
     by_sql!(SqliteTarget);
     by_hand!(SqliteTarget);
@@ -389,6 +401,7 @@ mod sqlite {
 mod memory {
     everywhere!(MemoryTarget);
     failures!(MemoryTarget);
+    workloads!(MemoryTarget);
     claimed!(MemoryTarget);
     several_writers!(MemoryTarget);
 }

@@ -1,0 +1,56 @@
+//! Large payloads: fetches and inserts are bounded by bytes.
+
+use keylane::{Mode, OutboxEvent, Signal};
+use serde::{Deserialize, Serialize};
+
+use crate::{
+    ledger::Ledger,
+    stage::{Stage, until_empty},
+    user::User,
+};
+
+/// A [`Placed`](crate::ledger::Placed) with ballast.
+#[derive(Serialize, Deserialize, OutboxEvent)]
+#[outbox(record_type = "order.placed", key = "{key}")]
+struct Large {
+    key: String,
+    number: u32,
+    ballast: String,
+}
+
+fn large(key: &str, number: u32) -> Large {
+    Large { key: key.to_owned(), number, ballast: "x".repeat(140_000) }
+}
+
+/// 128 of these exceed MariaDB's packet limit; seven fit in the worker's memory.
+async fn deliver<T: User>(stage: &Stage<T>, mode: Mode) -> Ledger {
+    let (mut config, ledger) = (stage.config.clone(), Ledger::default());
+    config.mode = mode;
+    config.delivery.max_in_flight_bytes = 1 << 20;
+    let outbox = stage.builder().await.config(config).handler(ledger.keeper("h")).build().await.unwrap();
+    let mut work = T::begin(&stage.pool).await;
+    let events = Vec::from_iter((0..128).map(|at| large(&format!("key-{}", at % 4), at / 4 + 1)));
+    outbox.schedule_all(&mut work, &events).await.unwrap();
+    for at in 0..20 {
+        let due = std::time::Duration::from_millis(1);
+        outbox.schedule_after(&mut work, &large(&format!("due-{at}"), 1), due).await.unwrap();
+    }
+    T::commit(work).await;
+    let running = outbox.start().await.unwrap();
+    until_empty(&outbox).await;
+    running.shutdown().await;
+    let fetched = stage.signals.picked(|signal| match signal {
+        Signal::Fetched { records, .. } => Some(*records),
+        _ => None,
+    });
+    assert!(fetched.iter().max().is_some_and(|most| *most <= 8), "{fetched:?}");
+    ledger
+}
+
+pub(crate) async fn fetches_and_inserts_are_bounded_by_bytes<T: User>(stage: &Stage<T>) {
+    assert_eq!(deliver(stage, Mode::Partitioned).await.assert_in_order(), 148);
+}
+
+pub(crate) async fn claims_are_bounded_by_bytes<T: User>(stage: &Stage<T>) {
+    assert_eq!(deliver(stage, Mode::Claimed).await.steps(crate::ledger::Step::Done).len(), 148);
+}

@@ -1,0 +1,31 @@
+//! The cases of handler groups, large payloads and distant databases.
+
+macro_rules! workloads {
+    ($target:ident) => {
+        stamp! { $target;
+            groups {
+                members_of_every_form_keep_one_order_through_retries
+                a_retry_of_the_second_member_does_not_rerun_the_first
+                a_blocked_group_is_one_lane_and_resumes_in_order_after_a_restart
+                a_group_is_adopted_while_two_members_are_blocked
+                a_worker_without_the_group_returns_all_its_held_records
+                a_member_of_the_next_version_is_not_overtaken
+                a_renamed_handler_gets_each_event_once_and_in_order
+            }
+            large {
+                fetches_and_inserts_are_bounded_by_bytes
+                claims_are_bounded_by_bytes
+            }
+        }
+    };
+    ($target:ident, remote) => {
+        workloads!($target);
+        stamp! { $target;
+            distance {
+                migrate_and_start_work_at_200_ms
+                delivery_after_two_crashes_takes_no_round_trip_per_record
+                many_keys_resume_without_a_round_trip_each
+            }
+        }
+    };
+}
