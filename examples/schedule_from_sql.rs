@@ -7,7 +7,7 @@
 //! `outbox_schedule(record_type, record_key, payload)` is created by `migrate`. It runs in the caller's
 //! transaction and puts the record into the same partition as the Rust side would, so that both keep
 //! one order. Here a trigger schedules for each row, in turn with Rust. On MariaDB, MySQL and SQLite
-//! the same is one INSERT; see `migrations/*/0002_schedule_from_sql.sql`. The tables live in a schema
+//! it is a procedure or a view; see `docs/other-clients.md`. The tables live in a schema
 //! that is dropped at the end. Prints what was delivered, and what the function refuses.
 #![allow(clippy::print_stdout)]
 

@@ -36,10 +36,7 @@ impl FromSql for PostgresTarget {
         conn: &mut Connection<Self>,
         arguments: [&str; 5],
     ) -> Result<(), sqlx::Error> {
-        let [record_type, key, payload, headers, event_id] = arguments;
-        let event_id = if event_id == "NULL" { "gen_random_uuid()" } else { event_id };
-        let call =
-            format!("SELECT {{outbox}}schedule({record_type}, {key}, {payload}, {headers}, {event_id})");
+        let call = format!("SELECT {{outbox}}schedule({})", arguments.join(", "));
         Self::execute(conn, outbox.sql(&call)).await.map(drop)
     }
 
@@ -146,7 +143,7 @@ pub(crate) async fn a_key_that_is_empty_or_too_long_is_refused_in_sql<T: FromSql
 const ORDER: [&str; 5] =
     ["'order.placed'", "'order-42'", r#"'{"id": 42}'"#, r#"'{"trace_id": "t"}'"#, "NULL"];
 
-async fn list_handlers<T: FromSql>(outbox: &Outbox<T>) {
+pub(crate) async fn list_handlers<T: FromSql>(outbox: &Outbox<T>) {
     let listed = [
         ("order.placed", "billing"),
         ("order.placed", "mail"),
@@ -230,4 +227,16 @@ pub(crate) async fn what_workers_could_not_read_is_refused_in_sql<T: FromSql>(ou
         assert!(error.to_lowercase().contains(expected), "{call:?}: {error}");
     }
     assert!(outbox.pending().await.is_empty());
+}
+
+/// Members of a group run in the order of their ids, which must be the same for every producer.
+pub(crate) async fn the_records_of_an_event_are_in_bytewise_order<T: FromSql>(outbox: &Outbox<T>) {
+    let listed = "('*', 'a_b'), ('*', 'a'), ('order.placed', 'B'), ('order.*', 'a-c')";
+    outbox.execute(&format!("INSERT INTO {{outbox}}handler (record_type, handler) VALUES {listed}")).await;
+    let mut tx = outbox.begin().await;
+    T::schedule(outbox, &mut tx, ORDER).await.unwrap();
+    outbox.commit(tx).await;
+    let records = outbox.pending().await;
+    let handlers: Vec<&str> = records.iter().map(|record| record.delivery.handler.as_str()).collect();
+    assert_eq!(handlers, ["B", "a", "a-c", "a_b"]);
 }

@@ -28,7 +28,9 @@ impl Engine for Postgres {
         WHERE relkind = 'r' AND relnamespace = current_schema()::regnamespace AND relname LIKE 'keylane\_bench\_%'
         UNION ALL
         SELECT format('DROP FUNCTION IF EXISTS %s CASCADE', oid::regprocedure) FROM pg_proc
-        WHERE pronamespace = current_schema()::regnamespace AND proname LIKE 'keylane\_bench\_%'";
+        WHERE pronamespace = current_schema()::regnamespace AND proname LIKE 'keylane\_bench\_%'
+        UNION ALL
+        SELECT 'DROP DOMAIN IF EXISTS keylane_bench_text CASCADE'";
     const EFFECTS: &'static str = "SELECT COALESCE(sum(applied), 0)::int8 FROM keylane_bench_effect";
     const CLEAR: &'static [&'static str] = &["TRUNCATE keylane_bench_record, keylane_bench_effect"];
     const NOTIFIES: bool = true;

@@ -26,8 +26,8 @@ impl Engine for Sqlite {
     const BEGIN: &'static str = "BEGIN IMMEDIATE";
     const BEGIN_SNAPSHOT: &'static str = "BEGIN; SELECT MAX(id) FROM keylane_bench_record";
     const DROPS: &'static str = r"
-        SELECT 'DROP TABLE IF EXISTS ' || name FROM sqlite_schema
-        WHERE type = 'table' AND name LIKE 'keylane\_bench\_%' ESCAPE '\'";
+        SELECT 'DROP ' || type || ' IF EXISTS ' || name FROM sqlite_schema
+        WHERE type IN ('table', 'view') AND name LIKE 'keylane\_bench\_%' ESCAPE '\'";
     const EFFECTS: &'static str = "SELECT COALESCE(SUM(applied), 0) FROM keylane_bench_effect";
     const CLEAR: &'static [&'static str] =
         &["DELETE FROM keylane_bench_record", "DELETE FROM keylane_bench_effect"];
