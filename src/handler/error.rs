@@ -1,8 +1,12 @@
 //! The error of a handler, and the failure that a fallback handler receives.
 
-use std::{borrow::Cow, error::Error, fmt, time::Duration};
+use std::{borrow::Cow, error::Error, fmt, sync::Arc, time::Duration};
 
-use crate::{record::Delivery, rules::retry::Fault, unwind::caught};
+use crate::{
+    record::Delivery,
+    rules::retry::{Fault, RetryPolicy},
+    unwind::caught,
+};
 
 /// An error that declares how it is retried.
 ///
@@ -81,6 +85,7 @@ struct Facts {
     permanent: bool,
     unavailable: bool,
     retry_after: Option<Duration>,
+    policy: Option<Arc<RetryPolicy>>,
     kind: FailureKind,
 }
 
@@ -178,6 +183,19 @@ impl HandlerError {
         self
     }
 
+    /// Applies this retry policy to the failure instead of the handler's. For handlers that deliver to several
+    /// targets, such as a sink with a policy per route. An invalid policy is ignored.
+    #[must_use]
+    pub fn with_policy(mut self, policy: Arc<RetryPolicy>) -> Self {
+        self.0.policy = policy.problems("retry").is_empty().then_some(policy);
+        self
+    }
+
+    /// The policy set by [`with_policy`](Self::with_policy), if any.
+    pub fn policy(&self) -> Option<&RetryPolicy> {
+        self.0.policy.as_deref()
+    }
+
     pub(crate) fn of_kind(kind: FailureKind, error: impl Into<Box<dyn Error + Send + Sync>>) -> Self {
         let permanent = matches!(kind, FailureKind::Decode | FailureKind::Expired);
         Facts { kind, permanent, ..Facts::of(error) }.into_error()
@@ -253,6 +271,7 @@ impl Facts {
             permanent: false,
             unavailable: false,
             retry_after: None,
+            policy: None,
             kind: FailureKind::Error,
         }
     }
@@ -304,7 +323,7 @@ impl fmt::Display for HandlerError {
 
 impl fmt::Debug for HandlerError {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let Facts { source, class, permanent, unavailable, retry_after, kind } = &*self.0;
+        let Facts { source, class, permanent, unavailable, retry_after, kind, .. } = &*self.0;
         let source = caught(|| format!("{:?}", source.0)).unwrap_or_else(|panic| panic);
         f.debug_struct("HandlerError")
             .field("source", &format_args!("{source}"))

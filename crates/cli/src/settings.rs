@@ -1,5 +1,6 @@
 //! The file of settings: those of the outbox, and in its table `[relay]` those of the relay.
 
+pub(crate) mod database_url;
 mod refusal;
 mod secrets;
 

@@ -1,0 +1,89 @@
+//! Checks a connection URL before the driver sees it. The driver ignores parameters that it does not know, including
+//! other drivers' ways to require TLS, and logs their values.
+
+const MODES: &[&str] = &["sslmode", "ssl-mode"];
+const SHARED: &[&str] = &["ssl-ca", "sslcert", "ssl-cert", "sslkey", "ssl-key", "statement-cache-capacity"];
+const POSTGRES: &[&str] = &[
+    "sslrootcert",
+    "ssl-root-cert",
+    "host",
+    "hostaddr",
+    "port",
+    "dbname",
+    "user",
+    "password",
+    "application_name",
+    "options",
+];
+const MYSQL: &[&str] = &["sslca", "charset", "collation", "socket", "timezone", "time-zone"];
+
+/// Returns the URL without unknown parameters, and a warning for each of them. No message contains a value.
+///
+/// # Errors
+/// The password is not percent-encoded, or the URL asks for TLS in a way that the driver would ignore.
+pub(crate) fn check(url: &str) -> Result<(String, Vec<String>), String> {
+    let (own, remedy, rest) = match url.split_once("://") {
+        Some(("postgres" | "postgresql", rest)) => (POSTGRES, "sslmode=verify-full or sslmode=require", rest),
+        Some(("mysql" | "mariadb", rest)) => (MYSQL, "ssl-mode=VERIFY_IDENTITY or ssl-mode=REQUIRED", rest),
+        // The SQLite driver rejects unknown parameters itself.
+        _ => return Ok((url.to_owned(), Vec::new())),
+    };
+    if has_raw_delimiter(rest) {
+        let remedy = "percent-encode # as %23, / as %2F and ? as %3F";
+        return Err(format!("the user or password in the database URL has a reserved character: {remedy}"));
+    }
+    let (base, query) = url.split_once('?').unwrap_or((url, ""));
+    let is_encrypted = query.split('&').map(split).rfind(|(name, _)| MODES.contains(name));
+    let is_encrypted = is_encrypted.is_some_and(|(_, mode)| !is_optional(mode));
+    let (mut kept, mut warnings) = (Vec::new(), Vec::new());
+    for pair in query.split('&').filter(|pair| !pair.is_empty()) {
+        let (name, value) = split(pair);
+        // PostgreSQL also takes `options[name]`, whose bracket may be percent-encoded.
+        let stem = name.split(['[', '%']).next().unwrap_or(name);
+        if [MODES, SHARED, own].iter().any(|known| known.contains(&stem)) {
+            kept.push(pair);
+        } else if is_about_tls(name) && !is_optional(value) && !is_encrypted {
+            return Err(format!(
+                "the database URL parameter {name:?} is not supported, so the connection could be unencrypted: \
+                 use {remedy}"
+            ));
+        } else {
+            warnings.push(format!("ignoring the unknown database URL parameter {name:?}"));
+        }
+    }
+    let url = if kept.is_empty() { base.to_owned() } else { format!("{base}?{}", kept.join("&")) };
+    Ok((url, warnings))
+}
+
+/// Like [`check`], and prints the warnings to stderr.
+pub(crate) fn checked(url: &str) -> Result<String, String> {
+    let (url, warnings) = check(url)?;
+    warnings.iter().for_each(|warning| eprintln!("keylane: warning: {warning}"));
+    Ok(url)
+}
+
+fn split(pair: &str) -> (&str, &str) {
+    pair.split_once('=').unwrap_or((pair, ""))
+}
+
+fn is_about_tls(name: &str) -> bool {
+    let name = name.to_ascii_lowercase();
+    ["ssl", "tls", "encrypt", "certificate", "channel_binding"].iter().any(|word| name.contains(word))
+}
+
+/// Whether this value of a TLS parameter permits plain text.
+fn is_optional(value: &str) -> bool {
+    let words = ["false", "0", "no", "off", "none", "disable", "disabled", "allow", "prefer", "preferred"];
+    words.iter().any(|word| value.eq_ignore_ascii_case(word))
+}
+
+/// Whether a delimiter ends the authority in the middle of the credentials. `rest` follows the scheme.
+fn has_raw_delimiter(rest: &str) -> bool {
+    let (authority, tail) = rest.split_once(['/', '?']).unwrap_or((rest, ""));
+    let Some((before, _)) = tail.split_once('@').filter(|_| !authority.contains('@')) else {
+        return rest.contains('#');
+    };
+    let port = authority.rsplit_once(':').map(|(_, port)| port).filter(|port| !port.ends_with(']'));
+    // An `@` is legitimate in the value of a parameter.
+    rest.contains('#') || port.is_some_and(|port| port.parse::<u16>().is_err() || !before.contains('='))
+}
