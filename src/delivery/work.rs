@@ -15,11 +15,14 @@ use crate::{
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub(super) struct LaneId(pub(super) u32);
 
+/// Marks an unroutable record. It waits in its queue like any other, and stops the lane when its turn comes.
+pub(super) const NO_HANDLER: usize = usize::MAX;
+
 /// A record in memory with its permit.
 pub(super) struct Item {
     /// Shared with the call of its handler, which can outlast the item's place in its run.
     pub(super) record: Arc<Record>,
-    /// The number of its handler.
+    /// The number of its handler, or [`NO_HANDLER`].
     pub(super) handler: usize,
     /// Keeps the partition of the record from being handed over.
     pub(super) permit: Permit,

@@ -1,6 +1,6 @@
 //! The book of the lanes: all state of the lanes station, and the steps that change it.
 
-use std::{collections::HashSet, time::Duration};
+use std::{collections::HashSet, sync::Arc, time::Duration};
 
 use super::{
     fetches::Fetches, lane::LaneState, memory::Memory, names::Names, ready::Ready, releases::Releases,
@@ -9,12 +9,13 @@ use super::{
 use crate::{
     delivery::{
         shares::Shares,
-        work::{Item, Items, LaneId, Origin, Write},
+        work::{Item, Items, LaneId, NO_HANDLER, Origin, Write},
     },
     handler::Groups,
     ownership::Permit,
     partition::{Partition, PartitionSet},
     record::{Change, Lane, OnFailure, Record, RecordId, Settlement, Stop, StopReason},
+    rules::crashes::Care,
     telemetry::Signal,
 };
 
@@ -289,8 +290,26 @@ impl Book {
         }
     }
 
-    /// Stops the lane at a record without a handler in this build.
-    pub(super) fn stop_as_unroutable(&mut self, lane: LaneId, record: &Record, permit: Permit) {
+    /// Queues a record without a handler in this build, so that the records before it are still delivered.
+    pub(super) fn queue_unroutable(&mut self, lane: LaneId, record: Arc<Record>, permit: Permit) {
+        let Some(state) = self.table.get_mut(lane) else { return };
+        state.insert(Item { record, handler: NO_HANDLER, permit, stops_lane: false, care: Care::Usual, expires: None });
+        self.ready.offer(state, lane);
+        self.stop_unroutable_lanes();
+    }
+
+    /// Stops the lanes that have reached an unroutable record.
+    pub(super) fn stop_unroutable_lanes(&mut self) {
+        while let Some(lane) = self.ready.unroutable.pop() {
+            let Some(state) = self.table.get_mut(lane) else { continue };
+            if !state.running && state.other_handler() == Some(NO_HANDLER) {
+                let Item { record, permit, .. } = state.queue.remove(0);
+                self.stop_as_unroutable(lane, &record, permit);
+            }
+        }
+    }
+
+    fn stop_as_unroutable(&mut self, lane: LaneId, record: &Record, permit: Permit) {
         let record_type = record.delivery.record_type.to_string();
         let id = record.delivery.id;
         self.wishes.signals.push(Signal::Unroutable { record: id, lane: record.lane(), record_type });

@@ -51,6 +51,12 @@ impl LaneState {
         }
     }
 
+    /// Queues a record in id order.
+    pub(super) fn insert(&mut self, item: Item) {
+        let place = self.queue.iter().rposition(|queued| queued.id() < item.id());
+        self.queue.insert(place.map_or(0, |place| place + 1), item);
+    }
+
     /// The id of the first queued record.
     pub(super) fn head(&self) -> Option<RecordId> {
         self.queue.first().map(|item| item.record.delivery.id)

@@ -11,7 +11,7 @@ use crate::{
     delivery::{
         outcome::{LaneRun, Run},
         shares::{Shares, Vacancy},
-        work::{Item, Items, LaneId},
+        work::{Item, Items, LaneId, NO_HANDLER},
     },
     handler::Entry,
     record::RecordId,
@@ -34,6 +34,8 @@ pub(super) struct Ready {
     limits: Limits,
     /// The turns of the records that run alone.
     turns: Turns,
+    /// Lanes whose next record is unroutable. Pushed by `offer`, taken by the book.
+    pub(super) unroutable: Vec<LaneId>,
     /// The handlers by number. Added by `push`.
     entries: Vec<Option<Arc<Entry>>>,
 }
@@ -47,7 +49,7 @@ impl Ready {
             transactional,
             limits: Limits::default(),
             turns: Turns::default(),
-            entries: Vec::new(),
+            entries: Vec::new(), unroutable: Vec::new(),
         }
     }
 
@@ -62,13 +64,15 @@ impl Ready {
             self.entries.resize(entry.number + 1, None);
         }
         self.entries[entry.number].get_or_insert_with(|| Arc::clone(entry));
-        let place = state.queue.iter().rposition(|queued| queued.id() < id);
-        state.queue.insert(place.map_or(0, |place| place + 1), item);
+        state.insert(item);
         self.offer(state, lane);
     }
 
     /// Makes a lane ready if it may run.
     pub(super) fn offer(&mut self, state: &mut LaneState, lane: LaneId) {
+        if state.other_handler() == Some(NO_HANDLER) {
+            return self.unroutable.push(lane);
+        }
         if !state.ready
             && let Some(handler) = state.other_handler()
         {

@@ -37,6 +37,7 @@ impl Lanes {
 
     /// The wishes since the last call.
     pub(in crate::delivery) fn take_wishes(&mut self) -> Wishes {
+        self.0.stop_unroutable_lanes();
         // The next event is likely to bring about as many writes.
         let next = Wishes { writes: Vec::with_capacity(self.0.wishes.writes.len()), ..Wishes::default() };
         std::mem::replace(&mut self.0.wishes, next)
@@ -148,7 +149,7 @@ impl Lanes {
             (Admission::Hold { behind }, _) => {
                 self.0.write(lane, (id, record.failures()), Change::Hold { behind }, Some(permit));
             }
-            (Admission::Queue { .. }, None) => self.0.stop_as_unroutable(lane, &record, permit),
+            (Admission::Queue { .. }, None) => self.0.queue_unroutable(lane, record, permit),
             (Admission::Queue { stops_lane }, Some(entry)) => {
                 let care = self.0.suspects.care(partition, Some(id));
                 let expires = record.delivery.expires_in.map(|left| began.saturating_add(left));
