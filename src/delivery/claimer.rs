@@ -186,10 +186,11 @@ impl Claimer {
                 others => others.clone(),
             },
             limit: wanted.limit,
+            bytes: wanted.bytes,
         };
         let (store, sent) = (Arc::clone(&self.store), self.ownership.clock().now());
         self.claim_sent = Some(sent);
-        Some(Task::start(async move { (wanted, sent, store.claim_records(claim).await) }))
+        Some(Task::start(async move { (wanted, sent, claim_what_fits(&*store, claim).await) }))
     }
 
     fn claimed(&mut self, (wanted, sent, answer): Answer) {
@@ -298,6 +299,15 @@ impl Claimer {
     fn failed(&mut self, error: &StoreError) {
         self.failing = true;
         self.observers.emit(Signal::StoreFailed { call: error.call, error: error.chain() });
+    }
+}
+
+async fn claim_what_fits(store: &dyn Store, mut claim: Claiming) -> Result<Claimed, StoreError> {
+    loop {
+        match store.claim_records(claim.clone()).await {
+            Err(error) => claim.limit = error.into_smaller_limit(claim.limit)?,
+            claimed => return claimed,
+        }
     }
 }
 

@@ -28,6 +28,12 @@ pub fn fetch_size(limits: FetchLimits, in_flight: usize, in_flight_bytes: usize,
     limits.batch_size.min(slots).min(by_bytes).max(least)
 }
 
+/// The payload bytes at which a fetch is abandoned and repeated with fewer rows: what is free, plus a quarter of the
+/// limit, so that the usual variation in size does not cost a repetition.
+pub fn fetch_bytes(max_in_flight_bytes: usize, in_flight_bytes: usize) -> usize {
+    max_in_flight_bytes.saturating_sub(in_flight_bytes).saturating_add(max_in_flight_bytes / 4)
+}
+
 /// The processor time that one task of runs should take.
 const TASK_TIME: Duration = Duration::from_micros(500);
 /// The most runs per task.

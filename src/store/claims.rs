@@ -79,6 +79,8 @@ pub struct Claiming {
     pub handlers: Handlers,
     /// The most records.
     pub limit: usize,
+    /// The most payload bytes. A read of several records that exceeds it fails.
+    pub bytes: usize,
 }
 
 /// Which records are claimed.

@@ -12,6 +12,7 @@
 //! checks *by writing the row* in the same transaction; see `docs/guarantees.md`, "The fence".
 
 mod admin;
+mod allowance;
 mod backend;
 mod claims;
 mod cluster;
@@ -46,6 +47,7 @@ pub use tables::{BadName, Tables};
 pub use transactional::{Transacted, TransactionalRun, Work};
 
 pub(crate) use admin::PURGED_AT_ONCE;
+pub(crate) use allowance::Allowance;
 pub(crate) use home::{HomeServer, OTHER_SERVER};
 pub(crate) use records::{RETURNED_AT_ONCE, RETURNED_BY_A_STEP};
 pub(crate) use schema::SCHEMA_VERSIONS;

@@ -123,12 +123,20 @@ pub struct Pick<'a> {
     pub handlers: &'a Handlers,
     /// The most records.
     pub limit: usize,
+    /// The most payload bytes. A read of several records that exceeds it fails.
+    pub bytes: usize,
 }
 
 impl<'a> Pick<'a> {
     /// The records of all handlers.
     pub fn new(skip: &'a [RecordId], limit: usize) -> Self {
-        Self { skip, handlers: &Handlers::Every, limit }
+        Self { skip, handlers: &Handlers::Every, limit, bytes: usize::MAX }
+    }
+
+    /// What may be read in addition to these records: at least one more.
+    pub(crate) fn after(self, records: &[Arc<Record>]) -> Self {
+        let bytes = self.bytes.saturating_sub(records.iter().map(|record| record.payload.len()).sum());
+        Self { limit: self.limit.saturating_sub(records.len()).max(1), bytes, ..self }
     }
 }
 

@@ -43,7 +43,7 @@ async fn deliver<T: User>(stage: &Stage<T>, mode: Mode) -> Ledger {
         Signal::Fetched { records, .. } => Some(*records),
         _ => None,
     });
-    assert!(fetched.iter().max().is_some_and(|most| *most <= 8), "{fetched:?}");
+    assert!(fetched.iter().max().is_some_and(|most| *most <= 10), "{fetched:?}");
     ledger
 }
 

@@ -21,7 +21,7 @@ pub(super) const LONG: Duration = Duration::from_secs(3600);
 pub(super) const SHORT: Duration = Duration::from_millis(1);
 
 pub(super) fn of(owner: InstanceId, source: Source, lease: Duration, limit: usize) -> Claiming {
-    Claiming { owner, lease, source, handlers: Handlers::Every, limit }
+    Claiming { bytes: usize::MAX, owner, lease, source, handlers: Handlers::Every, limit }
 }
 
 pub(super) fn pending() -> Source {

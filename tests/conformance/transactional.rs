@@ -324,8 +324,14 @@ pub(crate) async fn an_evicted_instance_commits_none_of_many<T: Target>(outbox: 
 /// The tokens of claims take the place of the fence row: a handler that outlived its lease commits no effect.
 pub(crate) async fn a_transaction_completes_what_is_claimed_and_nothing_else<T: Target>(outbox: &Outbox<T>) {
     let (owner, other) = (InstanceId::generate(), InstanceId::generate());
-    let claim =
-        |owner, source, lease| Claiming { owner, lease, source, handlers: Handlers::Every, limit: 10 };
+    let claim = |owner, source, lease| Claiming {
+        bytes: usize::MAX,
+        owner,
+        lease,
+        source,
+        handlers: Handlers::Every,
+        limit: 10,
+    };
     let pending = Source::Pending(Reading::Index { from: Partition::new(0).unwrap() });
     let states = States::default();
     let runs = async |who, then, records: &[Arc<Record>]| {

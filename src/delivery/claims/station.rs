@@ -21,7 +21,7 @@ use crate::{
     rules::{
         claim::{Found, claim_size, crashes_of_a_suspect, renew_after},
         crashes::{Care, is_spent},
-        pacing::FetchLimits,
+        pacing::{FetchLimits, fetch_bytes},
     },
     store::{ClaimEnd, ClaimOutcome, Claimed, Handlers, Source},
     telemetry::Signal,
@@ -46,6 +46,8 @@ pub(in crate::delivery) struct Claims {
     held: HashMap<RecordId, Held>,
     /// The payload bytes of the claims. Follows `held`.
     bytes: usize,
+    /// The mean payload of the last claim, which sizes the next one when nothing is held.
+    mean_bytes: usize,
     /// The claimed records that wait for their calls.
     waiting: Queues,
     /// Outcomes that wait for a write. Pushed by `land`, `admit` and `stop`, taken by `next_outcomes`.
@@ -83,6 +85,7 @@ impl Claims {
         Self {
             held: HashMap::new(),
             bytes: 0,
+            mean_bytes: 0,
             waiting: Queues::new(shares, now),
             outcomes: Outcomes::default(),
             wants: Wants::new(me, config.poll_interval, now),
@@ -128,7 +131,9 @@ impl Claims {
             Source::Due => limit,
             Source::Suspect => 1,
         };
-        Some(Wanted { source, handlers: Handlers::Except(full), limit })
+        let most = self.limits.max_in_flight_bytes;
+        let limit = limit.min(most / self.mean_bytes.max(1)).max(1);
+        Some(Wanted { source, handlers: Handlers::Except(full), limit, bytes: fetch_bytes(most, self.bytes) })
     }
 
     /// A claim has failed: the next one waits.
@@ -154,7 +159,10 @@ impl Claims {
         let found = Found { ids: ids.clone().min().zip(ids.max()), last, is_full };
         self.pace.claimed(wanted.source, found.ids, claimed, now);
         self.wants.found(wanted.source, found);
-        if claimed > 0 {
+        if let Some(mean) =
+            records.iter().map(|record| record.payload.len()).sum::<usize>().checked_div(claimed)
+        {
+            self.mean_bytes = mean;
             self.signals.push(Signal::Fetched { records: claimed });
             self.renew_at.get_or_insert(now + renew_after(self.lease));
         }

@@ -20,6 +20,8 @@ pub(in crate::delivery) struct Wanted {
     pub(in crate::delivery) source: Source,
     pub(in crate::delivery) handlers: Handlers,
     pub(in crate::delivery) limit: usize,
+    /// The most payload bytes.
+    pub(in crate::delivery) bytes: usize,
 }
 
 /// What is wanted, and when.

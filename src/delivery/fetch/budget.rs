@@ -213,9 +213,10 @@ impl Budget {
         self.released = self.released.without(partitions);
     }
 
-    /// A fetch has brought records with this mean payload, in bytes.
+    /// A fetch has brought records with this mean payload, in bytes. An underestimate costs a repeated fetch, so
+    /// the estimate rises at once and falls gradually.
     pub(super) fn brought(&mut self, mean_bytes: usize) {
-        self.mean_bytes = (self.mean_bytes + mean_bytes) / 2;
+        self.mean_bytes = mean_bytes.max((self.mean_bytes + mean_bytes) / 2);
     }
 
     /// What to fetch next, and how many records. The arguments are the records and payload bytes in memory,
@@ -278,6 +279,11 @@ impl Budget {
         let partitions = if wanted.news { ownership.idle() } else { PartitionSet::EMPTY };
         let (handlers, limit) = (self.handlers.others(), size(kept, records, bytes));
         some(FetchBudget { partitions, handlers, limit, part: true })
+    }
+
+    /// The byte limit of a fetch, with this many payload bytes in memory.
+    pub(super) fn bytes(&self, in_memory: usize) -> usize {
+        pacing::fetch_bytes(self.config.max_in_flight_bytes, in_memory)
     }
 
     /// The owned partitions that are not hot.

@@ -32,8 +32,8 @@ pub(in crate::delivery) enum Step {
     Wait,
 }
 
-/// A fetch that is to begin.
-pub(in crate::delivery) struct Begin(FetchBudget);
+/// A fetch that is to begin, and its limit of payload bytes.
+pub(in crate::delivery) struct Begin(FetchBudget, usize);
 
 /// Plans the fetches of one instance.
 pub(in crate::delivery) struct Planner {
@@ -180,7 +180,7 @@ impl Planner {
         }
         let wanted = Wanted { at_all: self.wanted || self.due_wanted, news: self.news };
         match self.budget.next_step(in_memory, of_handler, wanted, ownership, now) {
-            BudgetStep::Fetch(budget) => Step::Fetch(Begin(budget)),
+            BudgetStep::Fetch(budget) => Step::Fetch(Begin(budget, self.budget.bytes(in_memory.1))),
             BudgetStep::CutQueues(share) => Step::CutQueues(share),
             BudgetStep::Wait => Step::Wait,
         }
@@ -189,7 +189,7 @@ impl Planner {
     /// Begins the fetch with number `seq`; `skip` has the records in memory.
     pub(in crate::delivery) fn begin(
         &mut self,
-        Begin(FetchBudget { partitions, handlers, limit, part }): Begin,
+        Begin(FetchBudget { partitions, handlers, limit, part }, bytes): Begin,
         (seq, skip): (u64, Vec<RecordId>),
         ownership: &Ownership,
         now: Instant,
@@ -225,6 +225,7 @@ impl Planner {
             version: self.listening.version,
             skip,
             limit,
+            bytes,
             handlers,
             part,
             reading,

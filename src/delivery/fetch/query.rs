@@ -55,6 +55,8 @@ pub(in crate::delivery) struct FetchRequest {
     pub(in crate::delivery) version: Option<i64>,
     pub(in crate::delivery) skip: Vec<RecordId>,
     pub(in crate::delivery) limit: usize,
+    /// The most payload bytes.
+    pub(in crate::delivery) bytes: usize,
     /// The handlers whose records are fetched: one hot handler, or all that are not hot. A group
     /// goes by its first member.
     pub(in crate::delivery) handlers: Handlers,
@@ -116,25 +118,36 @@ async fn fill(store: &dyn Store, handlers: &Handlers, result: &mut FetchResult) 
     if result.request.is_in_vain(store).await? {
         return Ok(());
     }
-    let FetchRequest { turn, stops, unread, due, skip, limit, part, reading, .. } = &mut result.request;
+    let FetchRequest { turn, stops, unread, due, skip, limit, bytes, part, reading, .. } =
+        &mut result.request;
     if !stops.is_empty() {
         result.stops = store.stops(*stops).await?;
     }
     if !unread.is_empty() {
         result.suspicions = store.suspicions(*unread).await?;
     }
+    let mut pick = Pick { skip, handlers, limit: *limit, bytes: *bytes };
     if *due {
-        let (records, changes) =
-            store.fetch_due(turn.partitions, Pick { skip, handlers, limit: *limit }).await?;
+        let (records, changes) = loop {
+            match store.fetch_due(turn.partitions, pick).await {
+                Ok(found) => break found,
+                Err(error) => pick.limit = error.into_smaller_limit(pick.limit)?,
+            }
+        };
         (result.records, result.cluster_changes) = (records, Some(changes));
-        result.more_due = result.records.len() >= *limit;
+        result.more_due = result.records.len() >= pick.limit;
         result.more = result.more_due;
     }
-    let left = limit.saturating_sub(result.records.len()).max(1);
-    let pick = Pick { skip, handlers, limit: left };
-    let (pending, more) = match *part {
-        true => by_partition(store, *turn, pick, &mut result.walked).await?,
-        false => behind_the_watermark(store, reading, *turn, pick, &mut result.walked).await?,
+    pick = pick.after(&result.records);
+    let (pending, more) = loop {
+        let read = match *part {
+            true => by_partition(store, *turn, pick, &mut result.walked).await,
+            false => behind_the_watermark(store, reading, *turn, pick, &mut result.walked).await,
+        };
+        match read {
+            Ok(found) => break found,
+            Err(error) => pick.limit = error.into_smaller_limit(pick.limit)?,
+        }
     };
     result.more |= more;
     result.new = !pending.is_empty();
@@ -261,6 +274,7 @@ mod tests {
 
     fn request(limit: usize, skip: &BTreeSet<RecordId>) -> FetchRequest {
         FetchRequest {
+            bytes: usize::MAX,
             seq: 1,
             began: Duration::ZERO,
             turn: Turn { partitions: PartitionSet::ALL, first: 0 },

@@ -293,7 +293,14 @@ impl Book {
     /// Queues a record without a handler in this build, so that the records before it are still delivered.
     pub(super) fn queue_unroutable(&mut self, lane: LaneId, record: Arc<Record>, permit: Permit) {
         let Some(state) = self.table.get_mut(lane) else { return };
-        state.insert(Item { record, handler: NO_HANDLER, permit, stops_lane: false, care: Care::Usual, expires: None });
+        state.insert(Item {
+            record,
+            handler: NO_HANDLER,
+            permit,
+            stops_lane: false,
+            care: Care::Usual,
+            expires: None,
+        });
         self.ready.offer(state, lane);
         self.stop_unroutable_lanes();
     }

@@ -49,7 +49,8 @@ impl Ready {
             transactional,
             limits: Limits::default(),
             turns: Turns::default(),
-            entries: Vec::new(), unroutable: Vec::new(),
+            entries: Vec::new(),
+            unroutable: Vec::new(),
         }
     }
 

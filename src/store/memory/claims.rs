@@ -11,7 +11,9 @@ use crate::{
     partition::{Partition, PartitionSet},
     record::{Record, RecordId, Status},
     rules::claim::Reading,
-    store::{ClaimEnd, ClaimOutcome, ClaimStore, Claimed, Claiming, Completed, Mode, Source, StoreError},
+    store::{
+        Allowance, ClaimEnd, ClaimOutcome, ClaimStore, Claimed, Claiming, Completed, Mode, Source, StoreError,
+    },
 };
 
 #[async_trait]
@@ -55,6 +57,7 @@ impl ClaimStore for MemoryStore {
                     due.filter(is_wanted).filter(is_free).take(claim.limit).collect()
                 }
             };
+            Allowance::new(claim.bytes).take_all(&found)?;
             let (selected, is_full) = (found.len(), found.len() >= claim.limit);
             let mut claimed = Claimed { records: found, selected, is_full, crashes: 0 };
             for record in &mut claimed.records {
@@ -67,9 +70,9 @@ impl ClaimStore for MemoryStore {
                 claimed.crashes = row.and_then(|row| row.lock_crashes).unwrap_or_default();
             }
             claimed.records.sort_unstable_by_key(|record| record.delivery.id);
-            claimed
+            Ok(claimed)
         })
-        .await
+        .await?
     }
 
     async fn renew_claims(

@@ -17,8 +17,8 @@ use crate::{
         witnesses::Witness,
     },
     store::{
-        CLOSED, FenceRow, Handlers, IdScan, Pick, RecordStore, Resolution, SettleError, Settled, StoreError,
-        Suspicion,
+        Allowance, CLOSED, FenceRow, Handlers, IdScan, Pick, RecordStore, Resolution, SettleError, Settled,
+        StoreError, Suspicion,
     },
 };
 
@@ -38,6 +38,7 @@ impl RecordStore for MemoryStore {
             pending.filter(is_wanted).take(pick.limit).collect()
         })
         .await
+        .and_then(|found: Vec<_>| Allowance::new(pick.bytes).take_all(&found).map(|()| found))
     }
 
     async fn find_head(&self, partitions: PartitionSet, skip: &[RecordId]) -> Result<Head, StoreError> {
@@ -77,6 +78,7 @@ impl RecordStore for MemoryStore {
             (found.take(scan.pick.limit).collect(), horizon)
         })
         .await
+        .and_then(|found| Allowance::new(scan.pick.bytes).take_all(&found.0).map(|()| found))
     }
 
     async fn fetch_due(
@@ -92,6 +94,7 @@ impl RecordStore for MemoryStore {
             (due.take(pick.limit).collect(), outbox.cluster_changes)
         })
         .await
+        .and_then(|found: (Vec<_>, _)| Allowance::new(pick.bytes).take_all(&found.0).map(|()| found))
     }
 
     async fn stops(&self, partitions: PartitionSet) -> Result<Vec<Stop>, StoreError> {

@@ -109,7 +109,8 @@ impl<D: Driver> ClaimStore for SqlStore<D> {
             if !found.is_empty() {
                 let values = [owned(claim.owner), leased(claim.lease), among(&D::DIALECT, &found)];
                 D::execute(&mut conn, fill(&self.sql.claimed_take, &values), Vec::new()).await?;
-                claimed.records = D::read_claimed(&mut conn, fill(&self.sql.claimed_read, &values)).await?;
+                claimed.records =
+                    D::read_claimed(&mut conn, fill(&self.sql.claimed_read, &values), claim.bytes).await?;
                 if claim.source == Source::Suspect {
                     let crashes = ids::<D>(&mut conn, &self.sql.claimed_crashes, &values).await?;
                     claimed.crashes =

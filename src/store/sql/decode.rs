@@ -2,6 +2,7 @@
 
 use std::{str::from_utf8, sync::Arc, time::Duration};
 
+use futures::{TryStreamExt, stream::BoxStream};
 use uuid::Uuid;
 
 use super::driver::AFTER_RECORD;
@@ -10,6 +11,7 @@ use crate::{
     name::Name,
     partition::Partition,
     record::{BoxedError, Delivery, Record},
+    store::Allowance,
 };
 
 /// A row that can be decoded as a record. NULL is `None`.
@@ -26,17 +28,44 @@ pub(super) trait RecordRow {
     }
 }
 
-/// Decodes the rows of a read of due records, and the count of the cluster's changes, which is in the one row
-/// that is no record.
-pub(super) fn records_and_changes(rows: &[impl RecordRow]) -> Result<(Vec<Arc<Record>>, i64), sqlx::Error> {
-    let (mut records, mut changes) = (Vec::with_capacity(rows.len()), 0);
-    for row in rows {
-        match row.int(AFTER_RECORD)? {
-            Some(count) => changes = count,
-            None => records.push(record(row, records.last())?),
+/// Decodes rows as they arrive, up to a limit of payload bytes. `decode` also gets the previous record, and returns
+/// `None` for a row that is no record.
+pub(super) async fn read_records<R>(
+    mut rows: BoxStream<'_, Result<R, sqlx::Error>>,
+    bytes: usize,
+    mut decode: impl FnMut(&R, Option<&Arc<Record>>) -> Result<Option<Arc<Record>>, sqlx::Error>,
+) -> Result<Vec<Arc<Record>>, sqlx::Error> {
+    let (mut records, mut allowance) = (Vec::new(), Allowance::new(bytes));
+    while let Some(row) = rows.try_next().await? {
+        if let Some(record) = decode(&row, records.last())? {
+            allowance.take(record.payload.len())?;
+            records.push(record);
         }
     }
-    Ok((records, changes))
+    Ok(records)
+}
+
+/// Decodes rows that are all records.
+pub(super) async fn records<R: RecordRow>(
+    rows: BoxStream<'_, Result<R, sqlx::Error>>,
+    bytes: usize,
+) -> Result<Vec<Arc<Record>>, sqlx::Error> {
+    read_records(rows, bytes, |row, before| record(row, before).map(Some)).await
+}
+
+/// Decodes the rows of a read of due records, and the count of the cluster's changes, which is in the one row
+/// that is no record.
+pub(super) async fn records_and_changes<R: RecordRow>(
+    rows: BoxStream<'_, Result<R, sqlx::Error>>,
+    bytes: usize,
+) -> Result<(Vec<Arc<Record>>, i64), sqlx::Error> {
+    let mut changes = 0;
+    let records = read_records(rows, bytes, |row, before| {
+        let Some(count) = row.int(AFTER_RECORD)? else { return record(row, before).map(Some) };
+        changes = count;
+        Ok(None)
+    });
+    Ok((records.await?, changes))
 }
 
 /// Decodes a claimed record, whose generation is the token of its claim.

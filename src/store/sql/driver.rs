@@ -215,6 +215,7 @@ pub(crate) trait Driver: Database {
     fn read_claimed(
         conn: &mut Self::Connection,
         sql: AssertSqlSafe<Arc<str>>,
+        bytes: usize,
     ) -> DriverResult<'_, Vec<Arc<Record>>>;
     /// Reads delayed records that are due, and the count of the cluster's changes from the row before them.
     fn fetch_due<'c>(

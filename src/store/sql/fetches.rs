@@ -2,10 +2,7 @@
 
 use std::{collections::HashSet, sync::Arc};
 
-use super::{
-    decode::{RecordRow, record},
-    statements::{list, of_handlers},
-};
+use super::statements::{list, of_handlers};
 use crate::{
     partition::PartitionSet,
     record::{Record, RecordId},
@@ -95,15 +92,6 @@ pub(super) fn left_ahead(
     ahead
 }
 
-/// Decodes rows that are all records.
-pub(super) fn records(rows: &[impl RecordRow]) -> Result<Vec<Arc<Record>>, sqlx::Error> {
-    let mut records = Vec::with_capacity(rows.len());
-    for row in rows {
-        records.push(record(row, records.last())?);
-    }
-    Ok(records)
-}
-
 /// Rows whose cells sqlx decodes.
 macro_rules! sqlx_cells {
     ($row:ty) => {
@@ -133,9 +121,9 @@ macro_rules! sqlx_fetches {
                 // Ascending numbers are one range scan in index order.
                 for part in partitions.chunk_by(|a, b| a < b) {
                     let part = part.iter().copied().collect();
-                    let left = crate::store::Pick { limit: pick.limit - records.len(), ..pick };
+                    let left = pick.after(&records);
                     let lists = crate::store::sql::fetches::fetch_lists(part, left);
-                    records.extend(read(conn, sql, &lists).await?);
+                    records.extend(read(conn, sql, &lists, left.bytes).await?);
                     if records.len() >= pick.limit {
                         break;
                     }
@@ -153,7 +141,7 @@ macro_rules! sqlx_fetches {
             use crate::store::sql::{fetches, statements::fill};
             Box::pin(async move {
                 let sql = fill(sql, &fetches::fetch_lists(partitions, pick));
-                records_and_changes(&sqlx::raw_sql(sql).fetch_all(conn).await?)
+                records_and_changes(sqlx::raw_sql(sql).fetch(conn), pick.bytes).await
             })
         }
 
@@ -169,7 +157,7 @@ macro_rules! sqlx_fetches {
             Box::pin(async move {
                 let last_id = sqlx::query_scalar(safe(&sql.last_id)).fetch_one(&mut *conn).await?;
                 let mut horizon = Horizon { last_id, ..Horizon::default() };
-                let mut records = read(conn, &sql.scan_by_id, &fetches::scan_lists(&scan)).await?;
+                let mut records = read(conn, &sql.scan_by_id, &fetches::scan_lists(&scan), scan.pick.bytes).await?;
                 if let Some(seen) = scan.ahead {
                     records.retain(|record| seen.binary_search(&record.delivery.id).is_ok());
                     return Ok((records, horizon));
@@ -197,7 +185,8 @@ macro_rules! sqlx_fetches {
                 }
                 let late_ids = fetches::late_ids(ids(&rows)?, &scan);
                 if !late_ids.is_empty() {
-                    records.extend(read(conn, late, &fetches::late_lists(&late_ids, &scan)).await?);
+                    let (lists, bytes) = (fetches::late_lists(&late_ids, &scan), scan.pick.after(&records).bytes);
+                    records.extend(read(conn, late, &lists, bytes).await?);
                     records.sort_unstable_by_key(|record| record.delivery.id);
                     records.truncate(scan.pick.limit);
                 }

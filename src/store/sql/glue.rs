@@ -44,17 +44,19 @@ macro_rules! sqlx_driver {
         fn read_claimed(
             conn: &mut $connection,
             sql: sqlx::AssertSqlSafe<std::sync::Arc<str>>,
+            bytes: usize,
         ) -> crate::store::sql::driver::DriverResult<'_, Vec<std::sync::Arc<crate::record::Record>>> {
             Box::pin(async move {
                 // The text differs each time. PostgreSQL sends times in the form that is read here only to a
                 // query that was prepared; on MySQL, preparing would cost a round trip.
                 let rows = match Self::FAMILY {
                     crate::store::sql::dialect::Family::Postgres => {
-                        sqlx::query(sql).persistent(false).fetch_all(conn).await?
+                        sqlx::query(sql).persistent(false).fetch(conn)
                     }
-                    _ => sqlx::raw_sql(sql).fetch_all(conn).await?,
+                    _ => sqlx::raw_sql(sql).fetch(conn),
                 };
-                rows.iter().map(crate::store::sql::decode::claimed_record).collect()
+                use crate::store::sql::decode::{claimed_record, read_records};
+                read_records(rows, bytes, |row, _| claimed_record(row).map(Some)).await
             })
         }
 

@@ -9,11 +9,11 @@ use sqlx::{
 
 use super::{
     cancel,
-    decode::records_and_changes,
+    decode::{records, records_and_changes},
     dialect::{Dialect, Family, Mark},
     driver::{Driver, DriverResult, Kind, Role, Session, Value},
     engine,
-    fetches::{records, sqlx_cells, sqlx_fetches},
+    fetches::{sqlx_cells, sqlx_fetches},
     files::blame,
     glue::{sqlx_codec, sqlx_database, sqlx_driver},
     insert::{Producer, key_value},
@@ -147,8 +147,9 @@ async fn read(
     conn: &mut MySqlConnection,
     sql: &str,
     lists: &[(&'static str, String)],
+    bytes: usize,
 ) -> Result<Vec<Arc<crate::record::Record>>, sqlx::Error> {
-    records(&sqlx::raw_sql(fill(sql, lists)).fetch_all(conn).await?)
+    records(sqlx::raw_sql(fill(sql, lists)).fetch(conn), bytes).await
 }
 
 fn number_of(error: &dyn sqlx::error::DatabaseError) -> u16 {

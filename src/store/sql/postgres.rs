@@ -8,7 +8,7 @@ use sqlx::{AssertSqlSafe, PgConnection, Postgres, postgres::PgArguments};
 use super::{
     arrays::bind_columns,
     cancel,
-    decode::{RecordRow, record, records_and_changes},
+    decode::{RecordRow, record, records, records_and_changes},
     dialect::{Dialect, Family, Mark},
     driver::{AFTER_RECORD, Driver, DriverResult, Kind, Session, Value},
     engine,
@@ -26,7 +26,7 @@ use crate::{
         horizon::{Bystanders, Head, Horizon, Server},
         witnesses::{Snapshot, Witness},
     },
-    store::{ErrorClass, FenceRow, IdScan, Notifier, Pick, SchemaError, StoreSettings, Tables},
+    store::{Allowance, ErrorClass, FenceRow, IdScan, Notifier, Pick, SchemaError, StoreSettings, Tables},
 };
 
 /// The starts of PgBouncer's texts that waiting does not fix. PgBouncer has one SQLSTATE for all its errors.
@@ -130,13 +130,7 @@ impl Driver for Postgres {
         let limit = i64::try_from(pick.limit).unwrap_or(i64::MAX);
         Box::pin(async move {
             let query = sqlx::query(of(sql, pick));
-            let mut rows = query.bind(numbers).bind(pick.skip).bind(limit).bind(limit).fetch(conn);
-            let mut records = Vec::new();
-            // Rows are decoded one by one, while the server still searches for more.
-            while let Some(row) = rows.try_next().await? {
-                records.push(record(&row, records.last())?);
-            }
-            Ok(records)
+            records(query.bind(numbers).bind(pick.skip).bind(limit).bind(limit).fetch(conn), pick.bytes).await
         })
     }
 
@@ -150,7 +144,7 @@ impl Driver for Postgres {
         let limit = i64::try_from(pick.limit).unwrap_or(i64::MAX);
         Box::pin(async move {
             let query = sqlx::query(of(sql, pick)).bind(numbers).bind(pick.skip);
-            records_and_changes(&query.bind(limit).bind(limit).fetch_all(conn).await?)
+            records_and_changes(query.bind(limit).bind(limit).fetch(conn), pick.bytes).await
         })
     }
 
@@ -205,7 +199,8 @@ impl Driver for Postgres {
             };
             let mut rows = query.fetch(conn);
             let mut horizon = Horizon { snapshot: Some(Snapshot::default()), ..Horizon::default() };
-            let mut records = Vec::with_capacity(scan.pick.limit);
+            let (mut records, mut allowance) =
+                (Vec::with_capacity(scan.pick.limit), Allowance::new(scan.pick.bytes));
             // Rows are decoded one by one, while the server still searches for more.
             while let Some(row) = rows.try_next().await? {
                 match row.int(AFTER_RECORD)? {
@@ -217,10 +212,14 @@ impl Driver for Postgres {
                         let visible = get::<Vec<i64>>(&row, AFTER_RECORD + 3)?.unwrap_or_default();
                         horizon = Horizon { server, last_id, snapshot, visible, ahead: Vec::new() };
                     }
-                    None => records.push(record(&row, records.last())?),
+                    None if records.len() >= scan.pick.limit => {}
+                    None => {
+                        let record = record(&row, records.last())?;
+                        allowance.take(record.payload.len())?;
+                        records.push(record);
+                    }
                 }
             }
-            records.truncate(scan.pick.limit);
             Ok((records, horizon))
         })
     }

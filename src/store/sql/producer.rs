@@ -11,12 +11,29 @@ use super::{
 use crate::{
     record::{Deadline, Due, NewRecord},
     statement::{Statement, Step},
-    store::{ErrorClass, StoreError},
+    store::{Allowance, ErrorClass, StoreError},
 };
 
 /// The most rows per statement. With at most eleven parameters per row, the number stays below the limit of
 /// every driver.
 const CHUNK: usize = 1000;
+
+/// The most bytes per statement of several rows: half of the smallest `max_allowed_packet` that servers have shipped
+/// with in recent years.
+const CHUNK_BYTES: usize = 2 << 20;
+/// An upper bound of a row's key, names and id.
+const ROW_BYTES: usize = 1024;
+
+/// Splits rows with equal headers into the statements that insert them.
+fn chunks(mut rows: &[NewRecord]) -> impl Iterator<Item = &[NewRecord]> {
+    std::iter::from_fn(move || {
+        let headers: usize = rows.first()?.headers.iter().map(|(name, value)| name.len() + value.len()).sum();
+        let mut allowance = Allowance::new(CHUNK_BYTES);
+        let fits = |row: &&NewRecord| allowance.take(ROW_BYTES + headers + row.payload.len()).is_ok();
+        let count = rows.iter().take(CHUNK).take_while(fits).count();
+        rows.split_off(..count)
+    })
+}
 
 /// Inserts records in the order given, in few statements.
 pub(crate) async fn insert<D: Driver>(
@@ -29,7 +46,7 @@ pub(crate) async fn insert<D: Driver>(
         extra(a) == extra(b) && a.dedup_key == b.dedup_key && a.headers == b.headers
     };
     for group in records.chunk_by(alike) {
-        for rows in group.chunks(CHUNK) {
+        for rows in chunks(group) {
             let insert = Insert { producer, rows, extras: extras::<D>(&group[0])? };
             D::insert_rows(conn, insert).await.map_err(|error| store_error::<D>("insert", error))?;
         }

@@ -101,10 +101,9 @@ impl<D: Driver> RecordStore for SqlStore<D> {
             let mut conn = self.poll.borrow().await?;
             let (mut records, mut skip) = (Vec::new(), Cow::Borrowed(pick.skip));
             let changes = loop {
-                let limit = pick.limit - records.len();
-                let pick = Pick { skip: &skip, limit, ..pick };
+                let pick = Pick { skip: &skip, ..pick.after(&records) };
                 let (found, changes) = D::fetch_due(&mut conn, &self.sql.fetch_due, partitions, pick).await?;
-                let full = found.len() >= limit;
+                let full = found.len() >= pick.limit;
                 let (kept, gone) = still_due::<D>(&mut conn, &self.sql, found).await?;
                 records.extend(kept);
                 if gone.is_empty() || !full {

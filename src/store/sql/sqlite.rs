@@ -9,10 +9,10 @@ use sqlx::{
 
 use super::{
     cancel,
-    decode::records_and_changes,
+    decode::{records, records_and_changes},
     dialect::{Dialect, Family, Mark},
     driver::{Driver, DriverResult, Kind, Role, Session},
-    fetches::{records, sqlx_cells, sqlx_fetches},
+    fetches::{sqlx_cells, sqlx_fetches},
     glue::{sqlx_codec, sqlx_database, sqlx_driver},
     insert::Producer,
     rows::sqlx_insert,
@@ -36,8 +36,8 @@ fn check_pool(pool: &sqlx::SqlitePool) -> Result<(), OpenError> {
 }
 
 /// The most rows that the thread of a connection reads ahead of its task. With the driver's 50, the two wait for each
-/// other during a batch.
-const ROWS_AHEAD: usize = 1_000;
+/// other during a batch. These rows are not counted in the byte limit of a fetch.
+const ROWS_AHEAD: usize = 100;
 
 impl Driver for Sqlite {
     const FAMILY: Family = Family::Sqlite;
@@ -102,8 +102,9 @@ async fn read(
     conn: &mut SqliteConnection,
     sql: &str,
     lists: &[(&'static str, String)],
+    bytes: usize,
 ) -> Result<Vec<Arc<crate::record::Record>>, sqlx::Error> {
-    records(&sqlx::raw_sql(fill(sql, lists)).fetch_all(conn).await?)
+    records(sqlx::raw_sql(fill(sql, lists)).fetch(conn), bytes).await
 }
 
 /// Whether a transaction is open that was begun by a statement: then a second one cannot begin.

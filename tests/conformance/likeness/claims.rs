@@ -42,8 +42,10 @@ impl<T: Likened> World<'_, T> {
                     _ => (Source::Suspect, ALL),
                 };
                 let (lease, handlers) = (lease(*lasts), of_handlers(*handlers));
-                let claimed =
-                    self.store.claim_records(Claiming { owner, lease, source, handlers, limit }).await;
+                let claimed = self
+                    .store
+                    .claim_records(Claiming { bytes: usize::MAX, owner, lease, source, handlers, limit })
+                    .await;
                 let claimed = claimed.unwrap();
                 let tokens: Vec<i64> =
                     claimed.records.iter().map(|record| record.delivery.generation.0).collect();
