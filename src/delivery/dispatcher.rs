@@ -316,7 +316,7 @@ impl Dispatcher {
         }
         signals.into_iter().for_each(|signal| self.outside.observers.emit(signal));
         for record in tracks_ended {
-            self.executor.call(|store| async move { store.end_tracking(record).await });
+            self.executor.end_tracking(record);
         }
         let now = Instant::now();
         due_in.into_iter().for_each(|pause| self.planner.due_in(pause, now));

@@ -31,6 +31,13 @@ pub fn care(partition_crashes: u32, crashes: u32, limit: u32) -> Care {
     }
 }
 
+/// How many records an owner settles with tracked calls, after `crashes` crashes, before it stops tracking. A record
+/// that crashes its process is among the oldest. If tracking ends too early, the next owner starts closer to that
+/// record and tracks sixteen times as many.
+pub fn tracked_records(crashes: u32) -> u32 {
+    16_u32.saturating_pow(crashes.saturating_sub(TRACKED_FROM)).saturating_mul(256)
+}
+
 /// Whether so many crashes count against a record that it is not tried again.
 pub fn is_spent(crashes: u32, limit: u32) -> bool {
     limit > 0 && crashes >= limit

@@ -66,13 +66,24 @@ pub trait RecordStore: Send + Sync + 'static {
     /// partitions.
     async fn suspicions(&self, partitions: PartitionSet) -> Result<Vec<Suspicion>, StoreError>;
 
-    /// Writes that an instance is about to handle a record. A crash of the instance then counts against the
-    /// record until [`RecordStore::end_tracking`].
-    async fn track_call(&self, me: InstanceId, partition: Partition, id: RecordId) -> Result<(), StoreError>;
+    /// Stops tracking the calls of `ended`, then records that an instance is about to handle `begun`, in one round
+    /// trip. A crash of the instance counts against the records whose calls are tracked.
+    async fn track_calls(
+        &self,
+        me: InstanceId,
+        ended: &[RecordId],
+        begun: &[(RecordId, Partition)],
+    ) -> Result<(), StoreError>;
 
-    /// Deletes what [`RecordStore::track_call`] wrote of a record: its call has ended, or the record is not
-    /// tried again.
-    async fn end_tracking(&self, id: RecordId) -> Result<(), StoreError>;
+    /// Tracks the call of one record.
+    async fn track_call(&self, me: InstanceId, partition: Partition, id: RecordId) -> Result<(), StoreError> {
+        self.track_calls(me, &[], &[(id, partition)]).await
+    }
+
+    /// Stops tracking the call of one record, whoever began it.
+    async fn end_tracking(&self, id: RecordId) -> Result<(), StoreError> {
+        self.track_calls(InstanceId::generate(), &[id], &[]).await
+    }
 
     /// Clears the counts of crashes of partitions that `me` owns, because no owner has crashed for a long
     /// time.

@@ -14,6 +14,7 @@ use super::{
     slot::{Slot, SlotPool},
     task::fly,
     tracked::{fly_tracked, tell, to_track},
+    tracker::Tracker,
     watch::Watch,
 };
 use crate::{
@@ -23,6 +24,7 @@ use crate::{
         shares::Vacancy,
     },
     instance::InstanceId,
+    record::RecordId,
     rules::pacing::{self, Pace},
     store::{FenceRow, Store, StoreError},
     wake::{Wake, unhindered},
@@ -60,6 +62,8 @@ pub(in crate::delivery) struct Executor {
     store: Arc<dyn Store>,
     /// This instance, the owner of tracked calls. Never changes.
     instance: InstanceId,
+    /// Started by the first tracked call.
+    tracker: Option<Tracker>,
     /// What attempts share. Never changes.
     context: Arc<ExecContext>,
     /// The most runs of non-transactional handlers under way. Never changes.
@@ -95,6 +99,7 @@ impl Executor {
         Self {
             store,
             instance: fence.instance,
+            tracker: None,
             context: Arc::new(context),
             concurrency: config.concurrency,
             plain_runs: 0,
@@ -137,8 +142,8 @@ impl Executor {
         if let Some(record) = to_track(&run) {
             let mut alone = self.no_runs();
             alone.push(run, slot, 1);
-            let store = (Arc::clone(&self.store), self.instance);
-            self.tasks.spawn(unhindered(fly_tracked(Arc::new(alone), record, store)));
+            let tracker = self.tracker().clone();
+            self.tasks.spawn(unhindered(fly_tracked(Arc::new(alone), record, tracker)));
             return;
         }
         let share = pacing::runs_per_task(self.pace);
@@ -147,6 +152,16 @@ impl Executor {
             let next = self.no_runs();
             self.spawn(std::mem::replace(runs, next));
         }
+    }
+
+    fn tracker(&mut self) -> &Tracker {
+        let start = || Tracker::start(Arc::clone(&self.store), self.instance, self.context.observers.clone());
+        self.tracker.get_or_insert_with(start)
+    }
+
+    /// Forgets the crashes that count against a record.
+    pub(in crate::delivery) fn end_tracking(&mut self, record: RecordId) {
+        self.tracker().end(record);
     }
 
     fn spawn(&mut self, runs: Runs) {

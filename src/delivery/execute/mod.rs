@@ -11,6 +11,7 @@ mod runs;
 mod slot;
 mod task;
 mod tracked;
+mod tracker;
 mod transactional;
 mod watch;
 

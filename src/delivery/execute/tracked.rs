@@ -7,14 +7,10 @@ use super::{
     context::ExecContext,
     runs::{Runs, Taken},
     task::one,
+    tracker::Tracker,
 };
 use crate::{
-    delivery::{ERROR_PAUSE, outcome::Run},
-    instance::InstanceId,
-    partition::Partition,
-    record::RecordId,
-    rules::crashes::Care,
-    store::{Store, StoreError},
+    delivery::outcome::Run, partition::Partition, record::RecordId, rules::crashes::Care, store::StoreError,
     telemetry::Signal,
 };
 
@@ -31,14 +27,14 @@ pub(super) fn to_track(run: &Run) -> Option<(RecordId, Partition)> {
 pub(super) async fn fly_tracked(
     runs: Arc<Runs>,
     (record, partition): (RecordId, Partition),
-    (store, me): (Arc<dyn Store>, InstanceId),
+    tracker: Tracker,
 ) {
-    if !tell(store.track_call(me, partition, record), &runs.context).await {
-        // An untried run is ready again at once, so this task waits first.
-        return tokio::time::sleep(ERROR_PAUSE).await;
+    if tracker.begin(record, partition).await {
+        let taken = one(Taken::new(runs, 0)).await;
+        // Before the report, so that the end is written no later than the start of the lane's next call.
+        tracker.end(record);
+        drop(taken);
     }
-    drop(one(Taken::new(Arc::clone(&runs), 0)).await);
-    tell(store.end_tracking(record), &runs.context).await;
 }
 
 /// Awaits a call of the store. Returns whether it succeeded; a failure becomes a signal.
@@ -58,7 +54,8 @@ mod tests {
 
     use super::*;
     use crate::{
-        delivery::{fixtures, outcome::Outcome},
+        delivery::{ERROR_PAUSE, fixtures, outcome::Outcome},
+        instance::InstanceId,
         memory::{Fault, MemoryPool},
     };
 
@@ -77,7 +74,10 @@ mod tests {
             let context = Arc::new(fixtures::context(&ownership));
             let (mut runs, of) = (Runs::new(context, done), (1, Partition::of("a")));
             runs.push(Run::new(entry, fixtures::lanes(&ownership, 1)), None, 1);
-            let (writer, began) = ((fixtures::store(&pool), InstanceId::generate()), Instant::now());
+            let (writer, began) = (
+                Tracker::start(fixtures::store(&pool), InstanceId::generate(), Default::default()),
+                Instant::now(),
+            );
             fly_tracked(Arc::new(runs), of, writer).await;
             assert_eq!(calls.load(Ordering::Relaxed), called);
             let untried = matches!(reports.try_recv().unwrap().runs[0].lanes[0].items[0].1, Outcome::Untried);

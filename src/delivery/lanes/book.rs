@@ -175,9 +175,23 @@ impl Book {
 
     /// The outcome of the record is durable.
     pub(super) fn end(&mut self, id: RecordId) {
-        self.remove(id);
         if self.suspects.end(id) {
             self.wishes.tracks_ended.push(id);
+        }
+        if self.remove(id).is_some_and(|partition| self.suspects.settled(partition)) {
+            self.review_tracking();
+        }
+    }
+
+    /// Stops tracking the queued records of partitions that are no longer tracked.
+    pub(super) fn review_tracking(&mut self) {
+        for state in self.table.states_mut() {
+            let care = self.suspects.care(state.name.partition, None);
+            state
+                .queue
+                .iter_mut()
+                .filter(|item| item.care == Care::Tracked)
+                .for_each(|item| item.care = care);
         }
     }
 
@@ -197,8 +211,8 @@ impl Book {
     /// The transaction of the handler has completed the record.
     pub(super) fn written_by_its_handler(&mut self, lane: LaneId, item: &Item) {
         let id = item.id();
-        self.remove(id);
         self.suspects.end(id);
+        self.end(id);
         if item.stops_lane {
             self.resume(lane, id);
             self.wishes.read_stops_of([item.record.delivery.partition].into_iter().collect());

@@ -359,7 +359,11 @@ impl Lanes {
 
     /// Partitions that were owned for `after` without a crash. They are no longer suspected.
     pub(in crate::delivery) fn calm(&mut self, after: Duration, now: Instant) -> PartitionSet {
-        self.0.suspects.calm(after, now)
+        let calm = self.0.suspects.calm(after, now);
+        if !calm.is_empty() {
+            self.0.review_tracking();
+        }
+        calm
     }
 
     /// The partitions with a lane that waits for a person or for another build.

@@ -21,11 +21,13 @@ pub(super) struct Suspects {
     partitions: HashMap<Partition, (u32, Instant)>,
     /// Crashes per record. Written by `take_list`, removed by `end` and `end_where`.
     records: HashMap<RecordId, (Partition, u32)>,
+    /// The records to settle in tracked partitions before tracking ends. Raised by `take_list`, lowered by `settled`.
+    to_track: u32,
 }
 
 impl Suspects {
     pub(super) fn new(limit: u32) -> Self {
-        Self { limit, partitions: HashMap::new(), records: HashMap::new() }
+        Self { limit, partitions: HashMap::new(), records: HashMap::new(), to_track: 0 }
     }
 
     /// Takes over the suspicions of these partitions. Returns the partitions whose calls are tracked from now
@@ -33,6 +35,9 @@ impl Suspects {
     pub(super) fn take_list(&mut self, of: PartitionSet, list: &[Suspicion], now: Instant) -> PartitionSet {
         self.end_where(|partition| of.contains(partition));
         for Suspicion { partition, record, crashes } in list {
+            if record.is_none() && crashes::care(*crashes, 0, self.limit) == Care::Tracked {
+                self.to_track = self.to_track.max(crashes::tracked_records(*crashes));
+            }
             match record {
                 None => drop(self.partitions.insert(*partition, (*crashes, now))),
                 Some(record) => drop(self.records.insert(*record, (*partition, *crashes))),
@@ -44,7 +49,8 @@ impl Suspects {
     /// How careful to run a record of this partition.
     pub(super) fn care(&self, partition: Partition, record: Option<RecordId>) -> Care {
         let crashes = record.and_then(|record| self.records.get(&record)).map_or(0, |(_, crashes)| *crashes);
-        let partition_crashes = self.partitions.get(&partition).map_or(0, |(crashes, _)| *crashes);
+        let partition_crashes =
+            self.partitions.get(&partition).filter(|_| self.to_track > 0).map_or(0, |(crashes, _)| *crashes);
         crashes::care(partition_crashes, crashes, self.limit)
     }
 
@@ -57,6 +63,15 @@ impl Suspects {
     /// The outcome of a record is durable. Returns whether the record was suspected.
     pub(super) fn end(&mut self, record: RecordId) -> bool {
         !self.records.is_empty() && self.records.remove(&record).is_some()
+    }
+
+    /// A record of this partition is settled. Returns whether that ends the tracking of partitions. It does not end
+    /// while a record is suspected, which would then be blamed for the crash of an untracked call.
+    pub(super) fn settled(&mut self, partition: Partition) -> bool {
+        let least = u32::from(!self.records.is_empty());
+        let counts = self.to_track > least && self.care(partition, None) == Care::Tracked;
+        self.to_track -= u32::from(counts);
+        counts && self.to_track == 0
     }
 
     /// Partitions that were owned for `after` without a crash. They are no longer suspected.

@@ -82,6 +82,10 @@ impl LaneTable {
         self.places.iter().map(|(place, state)| (LaneId(place as u32), state))
     }
 
+    pub(super) fn states_mut(&mut self) -> impl Iterator<Item = &mut LaneState> {
+        self.places.iter_mut().map(|(_, state)| state)
+    }
+
     /// Frees the place of an idle lane.
     pub(super) fn remove_if_idle(&mut self, lane: LaneId) {
         let Some(state) = self.places.get(lane.0 as usize).filter(|state| state.is_idle()) else { return };

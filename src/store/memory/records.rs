@@ -133,17 +133,21 @@ impl RecordStore for MemoryStore {
         .await
     }
 
-    async fn track_call(&self, me: InstanceId, partition: Partition, id: RecordId) -> Result<(), StoreError> {
+    async fn track_calls(
+        &self,
+        me: InstanceId,
+        ended: &[RecordId],
+        begun: &[(RecordId, Partition)],
+    ) -> Result<(), StoreError> {
         self.call("track call", |outbox, _| {
-            let start = outbox.starts.entry(id).or_insert(StartRow { partition, instance: None, crashes: 0 });
-            start.instance = Some(me);
-        })
-        .await
-    }
-
-    async fn end_tracking(&self, id: RecordId) -> Result<(), StoreError> {
-        self.call("end tracking", |outbox, _| {
-            outbox.starts.remove(&id);
+            for id in ended {
+                outbox.starts.remove(id);
+            }
+            for &(id, partition) in begun {
+                let start =
+                    outbox.starts.entry(id).or_insert(StartRow { partition, instance: None, crashes: 0 });
+                start.instance = Some(me);
+            }
         })
         .await
     }

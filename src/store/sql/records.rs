@@ -9,7 +9,7 @@ use super::{
     call::query,
     cancel::still_due,
     driver::{Driver, Kind, Value},
-    statements::{fill, list, safe},
+    statements::{fill, filled, list, safe, together},
 };
 use crate::{
     instance::InstanceId,
@@ -152,13 +152,17 @@ impl<D: Driver> RecordStore for SqlStore<D> {
         Ok(suspicions.collect())
     }
 
-    async fn track_call(&self, me: InstanceId, partition: Partition, id: RecordId) -> Result<(), StoreError> {
-        let values = vec![id.into(), i64::from(partition.number()).into(), me.to_string().into()];
-        self.write("track call", &self.sql.track_call, values).await.map(drop)
-    }
-
-    async fn end_tracking(&self, id: RecordId) -> Result<(), StoreError> {
-        self.write("end tracking", &self.sql.end_tracking, vec![id.into()]).await.map(drop)
+    async fn track_calls(
+        &self,
+        me: InstanceId,
+        ended: &[RecordId],
+        begun: &[(RecordId, Partition)],
+    ) -> Result<(), StoreError> {
+        let rows = begun.iter().map(|(id, partition)| format!("({id}, {}, '{me}')", partition.number()));
+        let values = [("{ids}", list(ended.iter().copied())), ("{rows}", Vec::from_iter(rows).join(", "))];
+        let end = (!ended.is_empty()).then(|| filled(&self.sql.end_tracking_of, &values));
+        let begin = (!begun.is_empty()).then(|| filled(&self.sql.track_call, &values));
+        self.write("track call", &together(end.into_iter().chain(begin)).0, Vec::new()).await.map(drop)
     }
 
     async fn calm(&self, me: InstanceId, partitions: PartitionSet) -> Result<(), StoreError> {
