@@ -75,9 +75,11 @@ impl<D: Driver> ClusterStore for SqlStore<D> {
             let values =
                 vec![id(instance.id), instance.name.as_str().into(), instance.version.as_str().into()];
             D::execute(&mut conn, safe(&self.sql.join_instance), values).await?;
-            for slot in 0..instance.fence_rows {
-                let values = vec![id(instance.id), Value::Int(i64::from(slot))];
-                D::execute(&mut conn, safe(&self.sql.join_fence), values).await?;
+            let rows = Vec::from_iter(
+                (0..instance.fence_rows).map(|slot| format!("('{}', {slot}, 0)", instance.id)),
+            );
+            if !rows.is_empty() {
+                D::script(&mut conn, fill(&self.sql.join_fence, &[("{rows}", rows.join(", "))])).await?;
             }
             D::execute(&mut conn, safe(&self.sql.count_change), Vec::new()).await?;
             commit::<D>(&mut conn).await?;

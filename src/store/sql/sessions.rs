@@ -16,6 +16,8 @@ use crate::store::SchemaError;
 /// How often two connections trade places. On a quiet pooler the first round shows it; on a busy pooler each
 /// round shows it with a probability of at least a half.
 const ROUNDS: usize = 16;
+/// No further round starts after this time: a round takes four round trips, and the server may be distant.
+const ROUNDS_WITHIN: std::time::Duration = std::time::Duration::from_millis(750);
 /// The capacity of the statement cache: more than any connection of the workers prepares.
 const STATEMENTS: usize = 100;
 const BACKEND: &str = "SELECT pg_backend_pid()";
@@ -92,7 +94,7 @@ fn settings(session: Session) -> String {
 /// other clients could find.
 pub(super) async fn find_pooler(pool: &PgPool) -> Result<Option<SchemaError>, sqlx::Error> {
     let options = options(pool);
-    let (mut one, mut other) = (open(&options).await?, open(&options).await?);
+    let (mut one, mut other) = futures::try_join!(open(&options), open(&options))?;
     let mode = match stay(&mut one, &mut other).await {
         Ok(stayed) => (!stayed).then_some("transaction"),
         Err(sqlx::Error::Database(refusal)) if refusal.message().contains(NO_TRANSACTIONS) => {
@@ -123,7 +125,8 @@ async fn stay(one: &mut PgConnection, other: &mut PgConnection) -> Result<bool, 
         chance >>= 1;
         chance & 1 == 1
     };
-    for _ in 0..ROUNDS {
+    let began = tokio::time::Instant::now();
+    for _ in (0..ROUNDS).take_while(|round| *round == 0 || began.elapsed() < ROUNDS_WITHIN) {
         if toss() {
             pair.reverse();
         }

@@ -9,6 +9,8 @@ use sqlx::{ConnectOptions, Connection, PgConnection, Row, postgres::PgConnectOpt
 /// How often two connections trade places. On a quiet pooler the first time shows it. On a busy pooler each time
 /// shows it with a probability of at least a half.
 const ROUNDS: usize = 16;
+/// No further round starts after this time: a round takes four round trips, and the server may be distant.
+const ROUNDS_WITHIN: std::time::Duration = std::time::Duration::from_millis(750);
 const BACKEND: &str = "SELECT pg_backend_pid()";
 const BEGIN: &str = "BEGIN; SELECT pg_backend_pid()";
 const ROLLBACK: &str = "ROLLBACK";
@@ -46,7 +48,8 @@ async fn stay(one: &mut PgConnection, other: &mut PgConnection) -> Result<bool, 
         chance >>= 1;
         chance & 1 == 1
     };
-    for _ in 0..ROUNDS {
+    let began = tokio::time::Instant::now();
+    for _ in (0..ROUNDS).take_while(|round| *round == 0 || began.elapsed() < ROUNDS_WITHIN) {
         if toss() {
             pair.reverse();
         }

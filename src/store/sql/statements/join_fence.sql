@@ -1,2 +1,2 @@
--- A fence row of a process that joins. Called by ClusterStore::join, once per slot.
-INSERT INTO {outbox}fence (instance_id, slot, counter) VALUES ($1, $2, 0)
+-- The fence rows of a process that joins. Called by ClusterStore::join.
+INSERT INTO {outbox}fence (instance_id, slot, counter) VALUES {rows}
