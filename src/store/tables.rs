@@ -51,6 +51,12 @@ impl Tables {
         self.schema.as_deref()
     }
 
+    /// The notification channel of these tables: a hash, because PostgreSQL limits the length of a name.
+    pub fn channel(&self) -> String {
+        let name = format!("{}.{}", self.schema().unwrap_or_default(), self.prefix);
+        format!("keylane_{:016x}", xxhash_rust::xxh3::xxh3_64(name.as_bytes()))
+    }
+
     /// The prefix, `outbox_` by default.
     pub fn prefix(&self) -> &str {
         &self.prefix

@@ -149,6 +149,7 @@ macro_rules! from_sql {
     ($target:ident) => {
         stamp! { $target;
             from_sql {
+                the_records_of_an_event_are_in_bytewise_order
                 the_partition_of_a_key_is_the_same_in_sql
                 the_partition_of_any_key_is_the_same_in_sql
                 a_key_that_is_empty_or_too_long_is_refused_in_sql

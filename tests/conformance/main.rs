@@ -12,7 +12,7 @@
 //! | [`on_servers`] | SQLite | as above: the two transactions of the case cannot both be open |
 //! | | memory | a settle is one critical section: there is no open settle to wait for, no deadlock, and no commit in two phases |
 //! | [`on_a_file`] | all but SQLite | about the one file and its one writer |
-//! | [`from_sql`] | SQLite | it has a documented statement, and no functions of its own |
+//! | [`from_sql`] | SQLite | it has a view instead of routines: [`sql_sqlite`] |
 //! | | memory | it has no SQL |
 //! | [`by_numbers`] | all but PostgreSQL | numbers of transactions that SQL can draw and ask for |
 //! | [`likeness`] | memory | all others are compared with it |
@@ -60,6 +60,8 @@ mod routes;
 mod scanning;
 mod schema;
 mod settling;
+mod sql_postgres;
+mod sql_sqlite;
 mod statements;
 mod strict;
 mod target;
@@ -76,6 +78,16 @@ mod postgres {
     on_servers!(PostgresTarget);
     from_sql!(PostgresTarget);
     by_numbers!(PostgresTarget);
+    stamp! { PostgresTarget;
+        sql_postgres {
+            json_jsonb_and_untyped_arguments_mix
+            untyped_parameters_are_inferred_as_jsonb
+            any_granted_role_schedules_whatever_its_session
+            the_hash_ignores_how_a_session_reads_backslashes
+            the_order_of_handlers_ignores_the_collation
+            a_wake_up_from_sql_reaches_the_workers
+        }
+    }
 }
 
 mod mariadb {
@@ -103,6 +115,13 @@ mod sqlite {
     by_sql!(SqliteTarget);
     likeness!(SqliteTarget);
     on_a_file!(SqliteTarget);
+    stamp! { SqliteTarget;
+        sql_sqlite {
+            the_documented_insert_works_from_python
+            an_event_id_is_kept_or_generated_once_per_event
+            the_view_refuses_what_workers_could_not_read
+        }
+    }
 }
 
 mod memory {

@@ -8,7 +8,6 @@ use sqlx::{
     postgres::{PgListener, PgPoolOptions},
 };
 use uuid::Uuid;
-use xxhash_rust::xxh3::xxh3_64;
 
 use super::{
     call::{store_error, within},
@@ -17,7 +16,7 @@ use super::{
     proof::Proof,
     sessions,
 };
-use crate::store::{ErrorClass, Listener, Notifier, StoreError, StoreSettings, Tables};
+use crate::store::{ErrorClass, Listener, Notifier, StoreError, StoreSettings};
 
 /// The start of a text that a listener sends to itself. It announces no commit.
 const PROBE: &str = "probe ";
@@ -44,7 +43,7 @@ impl PgNotifier {
         let timeout = settings.call_timeout;
         let session = Session { role: Role::Plain, timeout, async_commit: false };
         Arc::new(Self {
-            channel: channel(&settings.tables),
+            channel: settings.tables.channel(),
             sender: Uuid::now_v7().to_string(),
             timeout,
             notifying: Link::new(pool.clone(), session, Arc::default(), Proof::default(), None),
@@ -84,12 +83,6 @@ async fn recv_probe(listener: &mut PgListener, probe: &str) -> Result<(), StoreE
             Err(error) => return Err(store_error::<Postgres>("listen", error)),
         }
     }
-}
-
-/// The channel of these tables: a hash, because the server limits the length of a name.
-fn channel(tables: &Tables) -> String {
-    let name = format!("{}.{}", tables.schema().unwrap_or_default(), tables.prefix());
-    format!("keylane_{:016x}", xxh3_64(name.as_bytes()))
 }
 
 #[async_trait]
@@ -144,11 +137,11 @@ impl Listener for PgNotifyListener {
 
 #[cfg(test)]
 mod tests {
-    use super::*;
+    use crate::store::Tables;
 
     #[test]
     fn channels_are_short_and_of_one_set_of_tables() {
-        let of = |schema, prefix| channel(&Tables::new(schema, prefix).unwrap());
+        let of = |schema, prefix| Tables::new(schema, prefix).unwrap().channel();
         let long = "a".repeat(32);
         assert!(of(Some("billing"), &long).len() < 64, "the limit of PostgreSQL");
         assert_ne!(of(None, "a_"), of(None, "b_"));

@@ -300,6 +300,7 @@ fn for_mysql_client(text: &str) -> String {
 }
 
 fn named(text: &str, tables: &crate::store::Tables) -> String {
+    let text = text.replace("{channel}", &tables.channel());
     text.replace("{outbox}", &tables.qualifier()).replace("{index}", tables.prefix())
 }
 
