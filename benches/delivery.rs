@@ -98,7 +98,7 @@ fn settle(bencher: Bencher<'_, '_>) {
     let runtime = runtime();
     let file = std::env::temp_dir().join(format!("keylane-bench-{}.sqlite", std::process::id()));
     let (store, mut fence) = runtime.block_on(settler(&file)).expect("SQLite");
-    let settlement = |id| Settlement { id, failures: 0, change: Change::Complete };
+    let settlement = |id| Settlement { id, event: None, failures: 0, change: Change::Complete };
     let settlements: Vec<Settlement> = (1..=OUTCOMES).map(settlement).collect();
     bencher.counter(ItemsCount::new(settlements.len())).bench_local(|| {
         let settled = runtime.block_on(store.settle(fence, &settlements)).expect("a settle");

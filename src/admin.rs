@@ -25,6 +25,7 @@
 //! ```
 
 mod dead_letters;
+mod held;
 
 use std::sync::Arc;
 
@@ -33,7 +34,7 @@ use crate::{
     config::RetentionConfig,
     notifications::Announcer,
     record::RecordId,
-    store::{PURGED_AT_ONCE, Repair, Store, StoreError},
+    store::{Held, PURGED_AT_ONCE, Repair, Store, StoreError},
 };
 pub use crate::{
     instance::{Generation, InstanceId, InstanceState},
@@ -167,7 +168,7 @@ impl Admin {
     }
 
     /// Delivers a failed record again, from attempt 1. If the record blocks its lane, the lane goes on after
-    /// it. Returns false if no failed record has this id.
+    /// it. An unroutable or undecodable record is tried again, too. Returns false if no such record has this id.
     ///
     /// ```
     #[doc = include_str!("doc/failed.txt")]
@@ -179,8 +180,8 @@ impl Admin {
         self.repair(record, Repair::Retry).await
     }
 
-    /// Deletes a failed record. If the record blocks its lane, the lane goes on without it. Returns false if
-    /// no failed record has this id.
+    /// Deletes a failed, unroutable or undecodable record. If the record blocks its lane, the lane continues
+    /// without it. Returns false if no such record has this id.
     ///
     /// ```
     #[doc = include_str!("doc/failed.txt")]
@@ -302,7 +303,8 @@ impl Admin {
     }
 
     async fn repair(&self, record: RecordId, repair: Repair) -> Result<bool, StoreError> {
-        let repaired = self.store.repair(record, &repair).await?;
+        let repaired = self.store.repair(record, &repair).await?
+            || self.store.repair_held(&[record], Held::Unroutable, &repair).await? == 1;
         self.tell_workers();
         Ok(repaired)
     }

@@ -6,6 +6,7 @@ use std::{sync::Arc, time::Duration};
 use tokio::time::Instant;
 
 use crate::{
+    audit::keep_auditing,
     clock::Clock,
     database::Database,
     delivery::{Claimer, ClaimerSetup},
@@ -77,6 +78,7 @@ impl Worker {
             }
             () = self.0.overtime() => Some(ShutdownReport { graceful: false, cancelled: 0 }),
             () = self.housekeeping(&*store) => None,
+            () = keep_auditing(&self.0, &*store, &ownership) => None,
             () = self.0.listen_to_others(ownership.vitals().listen_state()) => None,
         };
         self.0.owned.send_replace(None);

@@ -92,11 +92,25 @@ pub(crate) fn content_type<E: OutboxEvent>() -> Name {
 /// Encodes an event with its codec.
 pub fn encode<E: OutboxEvent>(event: &E) -> Result<Vec<u8>, EncodeError> {
     match E::CODEC.other() {
-        None => serde_json::to_vec(event).map_err(EncodeError::Json),
+        None => to_json(event).map_err(EncodeError::Json),
         Some(Other { content_type, encode, .. }) => {
             encode(event).map_err(|problem| EncodeError::Other { content_type, problem })
         }
     }
+}
+
+/// JSON has no NaN and no infinity: `serde_json` writes `null`, which no build could read back as a float.
+fn to_json<E: OutboxEvent>(event: &E) -> Result<Vec<u8>, serde_json::Error> {
+    let payload = serde_json::to_vec(event)?;
+    let has_null = std::str::from_utf8(&payload).is_ok_and(|text| text.contains("null"));
+    let is_of_float =
+        |text: String| text.contains("null, expected f64") || text.contains("null, expected f32");
+    if has_null && serde_json::from_slice::<E>(&payload).is_err_and(|error| is_of_float(error.to_string())) {
+        let problem =
+            "a float is NaN or infinite, which JSON cannot represent: use an Option or another codec";
+        return Err(serde::ser::Error::custom(problem));
+    }
+    Ok(payload)
 }
 
 /// Decodes a payload by its media type. If the payload has an older version, the event's upcast converts it

@@ -82,6 +82,24 @@ pub enum Degradation {
     /// Notifications are enabled, but this process cannot listen: it finds the commits of other processes by
     /// polls only.
     NotificationsAbsent,
+    /// The database keeps refusing outcomes, so their keys are blocked.
+    OutcomesRefused {
+        /// The time since the first refusal.
+        refused_for: Duration,
+    },
+    /// Records have been unroutable or undecodable for longer than
+    /// [`RetryPolicy::unavailable_alarm`](crate::RetryPolicy), on any instance.
+    Unroutable {
+        /// The id of their handler.
+        handler: Name,
+        /// The longest wait, as of the last check.
+        waiting_for: Duration,
+    },
+    /// A setting of the database breaks a guarantee.
+    Misconfigured {
+        /// The problem, and the statement that corrects it.
+        problem: String,
+    },
 }
 
 impl Health {
@@ -127,8 +145,13 @@ fn amiss(session: &Ownership, lease_holds: bool, limit: Duration) -> impl Iterat
         waiting.map(|waiting_for| Degradation::SettleWaits { waiting_for }),
         unowned.map(|partitions| Degradation::PartitionsUnowned { partitions }),
         absent,
+        vitals.refused_for().filter(long).map(|refused_for| Degradation::OutcomesRefused { refused_for }),
     ];
-    reasons.into_iter().flatten().chain(away)
+    let unroutable = vitals.unroutable().into_iter();
+    let unroutable =
+        unroutable.map(|(handler, waiting_for)| Degradation::Unroutable { handler, waiting_for });
+    let settings = vitals.misconfigured().into_iter().map(|problem| Degradation::Misconfigured { problem });
+    reasons.into_iter().flatten().chain(away).chain(unroutable).chain(settings)
 }
 
 impl fmt::Display for HealthState {
@@ -158,6 +181,14 @@ impl fmt::Display for Degradation {
             Self::TargetAway { handler, waiting_for } => {
                 write!(f, "records of the handler {handler} have waited {waiting_for:.1?} for its target")
             }
+            Self::OutcomesRefused { refused_for } => {
+                write!(f, "the database has refused outcomes for {refused_for:.1?}")
+            }
+            Self::Unroutable { handler, waiting_for } => {
+                let handler = handler.escape_debug();
+                write!(f, "records of the handler {handler} have been unroutable for {waiting_for:.1?}")
+            }
+            Self::Misconfigured { problem } => f.write_str(problem),
             Self::NotificationsAbsent => f.write_str("commits of other processes are found by polls alone"),
         }
     }

@@ -94,6 +94,7 @@ pub mod telemetry;
 #[cfg(all(doctest, feature = "macros", feature = "postgres"))]
 mod pages;
 
+mod audit;
 mod builder;
 mod claiming;
 mod clock;

@@ -4,6 +4,7 @@ use std::{sync::Arc, time::Duration};
 
 use crate::{
     database::Database,
+    partition::PartitionSet,
     parts::Parts,
     patience::Patience,
     store::{Mode, SchemaError, Store},
@@ -37,6 +38,7 @@ pub(crate) async fn prepare<DB: Database>(inner: &Arc<Parts<DB>>) -> Result<(), 
         let ready = async {
             inner.store.check().await?;
             compare(&*inner.store, inner.own.as_deref()).await?;
+            inner.store.release_orphans(PartitionSet::ALL).await?;
             enter(&*inner.store, inner.config.mode).await?;
             inner.scheduler.routes.publish(&*inner.store).await?;
             Ok::<_, SchemaError>(inner.scheduler.routes.refresh(&*inner.store).await?)

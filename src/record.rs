@@ -5,8 +5,10 @@ use std::{borrow::Cow, collections::BTreeMap, fmt, time::Duration};
 use serde::{Deserialize, Serialize, de::DeserializeOwned};
 use uuid::Uuid;
 
+mod defect;
 mod scheduled;
 
+pub(crate) use defect::Defect;
 pub use scheduled::{Cancel, Deadline, Due, Named, NewRecord};
 
 use crate::{encoding::Codec, instance::Generation, name::Name, partition::Partition};
@@ -163,6 +165,8 @@ pub struct Delivery {
     /// The time until the record expires, by the database's clock at the fetch. `None` if the record has no
     /// deadline.
     pub expires_in: Option<Duration>,
+    /// Why the row cannot be delivered as it is stored. Such a record never reaches a handler.
+    pub(crate) defect: Option<Defect>,
 }
 
 impl Delivery {
@@ -280,6 +284,9 @@ impl Stop {
 pub struct Settlement {
     /// The id of the record.
     pub id: RecordId,
+    /// The event of the record. If its id has been given to another event, nothing is written. `None` compares
+    /// the id alone.
+    pub event: Option<Uuid>,
     /// The count of failures at the fetch. If another instance has counted a failure since, the write is
     /// refused.
     pub failures: u32,

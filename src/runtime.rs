@@ -8,6 +8,7 @@ use tokio::{
 };
 
 use crate::{
+    audit::keep_auditing,
     cluster::{Departure, Heartbeat, Pulse, Rebalancer},
     database::Database,
     delivery::{Dispatcher, Ended, Setup},
@@ -185,6 +186,7 @@ impl Worker {
             }
             () = pulse.keep(self.parts.config.cluster.heartbeat_interval) => Session::Evicted,
             () = self.housekeeping(&**store, ownership) => Session::Evicted,
+            () = keep_auditing(&self.parts, &**store, ownership) => Session::Evicted,
             () = self.parts.listen_to_others(vitals.listen_state()) => Session::Evicted,
             () = heartbeat.report_unowned(vitals) => Session::Evicted,
             () = self.stop_when_drained() => Session::Evicted,

@@ -10,7 +10,7 @@ use std::{
 
 use tokio::time::Instant;
 
-use crate::{partition::PartitionSet, targets::Targets};
+use crate::{name::Name, partition::PartitionSet, targets::Targets};
 
 /// The signs of health of one session. The wings write them, [`Running::health`](crate::Running::health)
 /// reads them.
@@ -35,6 +35,14 @@ struct Signs {
     unowned: PartitionSet,
     /// The partitions without a live owner in the view before it. Set by `set_unowned`.
     unowned_before: PartitionSet,
+    /// Since when the database has refused outcomes. Written by `set_refused`.
+    refused_since: Option<Instant>,
+    /// The settings that break a guarantee, as of the last audit.
+    misconfigured: Vec<String>,
+    /// The handlers whose records have been unroutable for too long, as of the last audit.
+    unroutable: Vec<(Name, Duration)>,
+    /// The partitions in which an audit has released lanes. Taken by the dispatcher.
+    released: PartitionSet,
 }
 
 impl Vitals {
@@ -85,6 +93,40 @@ impl Vitals {
     pub(crate) fn unowned(&self) -> PartitionSet {
         let signs = self.signs();
         signs.unowned.iter().filter(|partition| signs.unowned_before.contains(*partition)).collect()
+    }
+
+    /// Sets whether any outcome that the database has refused is still not durable.
+    pub(crate) fn set_refused(&self, any: bool) {
+        let mut signs = self.signs();
+        signs.refused_since = any.then(|| signs.refused_since.unwrap_or_else(Instant::now));
+    }
+
+    pub(crate) fn refused_for(&self) -> Option<Duration> {
+        self.signs().refused_since.map(|since| since.elapsed())
+    }
+
+    pub(crate) fn set_misconfigured(&self, problems: Vec<String>) {
+        self.signs().misconfigured = problems;
+    }
+
+    pub(crate) fn misconfigured(&self) -> Vec<String> {
+        self.signs().misconfigured.clone()
+    }
+
+    pub(crate) fn set_unroutable(&self, handlers: Vec<(Name, Duration)>) {
+        self.signs().unroutable = handlers;
+    }
+
+    pub(crate) fn unroutable(&self) -> Vec<(Name, Duration)> {
+        self.signs().unroutable.clone()
+    }
+
+    pub(crate) fn set_released(&self, partitions: PartitionSet) {
+        self.signs().released = partitions;
+    }
+
+    pub(crate) fn take_released(&self) -> PartitionSet {
+        std::mem::take(&mut self.signs().released)
     }
 
     fn signs(&self) -> MutexGuard<'_, Signs> {

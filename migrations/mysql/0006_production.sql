@@ -3,4 +3,7 @@
 -- The new id of a renamed handler, which inherits this route when the former id is retired.
 ALTER TABLE {outbox}handler ADD COLUMN successor VARCHAR(128) CHARACTER SET ascii COLLATE ascii_bin NULL;
 
+-- Record ids repeat after a TRUNCATE, so a dead letter is recognized by its event.
+ALTER TABLE {outbox}dead_letter ADD KEY {index}dead_letter_event (event_id);
+
 UPDATE {outbox}meta SET schema_version = 6 WHERE id = 1;

@@ -47,4 +47,7 @@ BEGIN
     ORDER BY handler;
 END;
 
+-- Record ids repeat after a TRUNCATE, so a dead letter is recognized by its event.
+CREATE INDEX {index}dead_letter_event ON {outbox}dead_letter (event_id);
+
 UPDATE {outbox}meta SET schema_version = 6 WHERE id = 1;

@@ -167,6 +167,7 @@ impl Claimer {
                 Ok(()) = self.stopped.changed() => {}
                 () = tokio::time::sleep_until(timer) => {
                     self.claims.fire(Instant::now());
+                    self.ownership.vitals().set_refused(self.claims.has_refused());
                     self.check_lease();
                 }
             }

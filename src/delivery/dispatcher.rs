@@ -297,6 +297,7 @@ impl Dispatcher {
         let (batch, lanes) = self.queue.refuse(batch, refused, Instant::now());
         lanes.into_iter().for_each(|lane| self.lanes.refused(lane));
         self.lanes.settled(&batch, settled);
+        self.outside.ownership.vitals().set_refused(self.queue.has_refused());
         self.follow_wishes();
     }
 
@@ -350,6 +351,7 @@ impl Dispatcher {
         let now = Instant::now();
         if self.planner.fire(self.lanes.in_memory().0, now) {
             self.planner.read_stops_again(self.lanes.waiting_for_others());
+            self.planner.read_stops_again(self.outside.ownership.vitals().take_released());
             // If a partition was owned for as long as a call may take, without a crash, it is no longer
             // suspected.
             let calm = self.lanes.calm(self.outside.longest_hold, now);
@@ -373,6 +375,7 @@ impl Dispatcher {
         self.lanes.close(|partition| ownership.is_open(partition));
         for write in self.queue.retry(Instant::now()) {
             self.lanes.write_given_up(write);
+            ownership.vitals().set_refused(false);
         }
         self.follow_wishes();
     }

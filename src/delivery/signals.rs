@@ -1,7 +1,7 @@
 //! The signal of a failed record, for all places that find one.
 
 use crate::{
-    record::{OnFailure, Record},
+    record::{Defect, OnFailure, Record},
     rules::lifecycle::LaneRules,
     telemetry::Signal,
 };
@@ -25,4 +25,10 @@ pub(super) fn failed(record: &Record, attempts: u32, error: &str, rules: LaneRul
         error: error.to_owned(),
         blocked: rules.on_failure == OnFailure::Block,
     }
+}
+
+/// The signal and the stored error of a malformed row.
+pub(super) fn malformed(record: &Record, defect: Defect, on_failure: OnFailure) -> (Signal, String) {
+    let error = format!("malformed row: {defect}; correct it with SQL and retry the record, or discard it");
+    (failed(record, 0, &error, LaneRules { stop_on_first_failure: true, on_failure }), error)
 }

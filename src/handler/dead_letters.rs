@@ -65,7 +65,8 @@ impl DeadLetterTable {
             class: failure.class.clone(),
             kind: failure.kind.as_str(),
         };
-        let copied = store.copy_to_dead_letters(record.delivery.id, &cause).await;
+        let copied =
+            store.copy_to_dead_letters(record.delivery.id, Some(record.delivery.event_id), &cause).await;
         copied.map_err(|error| HandlerError::new(error).uncounted(RETRY_AFTER))
     }
 }

@@ -107,6 +107,11 @@ impl Routes {
         if known { Ok(()) } else { read }
     }
 
+    /// All handlers that events are scheduled for.
+    pub(crate) fn handlers(&self) -> BTreeSet<Name> {
+        self.read().handlers.values().flat_map(|handlers| handlers.iter().cloned()).collect()
+    }
+
     fn is_stale(&self, max_age: Duration) -> bool {
         self.read().refreshed.is_none_or(|at| at.elapsed() > max_age)
     }

@@ -6,6 +6,7 @@
 use std::{sync::Arc, time::Duration};
 
 use async_trait::async_trait;
+use uuid::Uuid;
 
 use super::{Handlers, StoreError};
 use crate::{
@@ -13,6 +14,10 @@ use crate::{
     record::{Record, RecordId},
     rules::claim::Reading,
 };
+
+/// The stored error of a record that waits for an instance that can handle it. The statements on held records
+/// recognize it by this text.
+pub(crate) const NO_HANDLER: &str = "the instance that claimed it has no handler for it";
 
 /// How the records of an outbox are delivered. In settings: `partitioned` or `claimed`.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
@@ -116,6 +121,9 @@ pub struct Claimed {
 pub struct ClaimOutcome {
     /// The id of the record.
     pub id: RecordId,
+    /// The event of the record. If its id has been given to another event, nothing is written. `None` compares
+    /// the id alone.
+    pub event: Option<Uuid>,
     /// The token of the claim.
     pub token: i64,
     /// What is written.

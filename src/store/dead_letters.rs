@@ -28,7 +28,7 @@ pub struct DeadLetterCause {
 #[derive(Clone, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct DeadLetter {
-    /// The id of the record, whose row is deleted.
+    /// The id of the record, whose row is deleted; the next free id if an older dead letter has that one.
     pub id: RecordId,
     /// The identity of its event.
     pub event_id: Uuid,
@@ -73,8 +73,14 @@ impl fmt::Debug for DeadLetter {
 #[async_trait]
 #[doc(hidden)]
 pub trait DeadLetterStore: Send + Sync + 'static {
-    /// Copies a record into the table of dead letters, unless the copy exists or the record is gone.
-    async fn copy_to_dead_letters(&self, id: RecordId, cause: &DeadLetterCause) -> Result<(), StoreError>;
+    /// Copies a record into the table of dead letters, unless the copy exists, the record is gone, or its id
+    /// belongs to another event than the given one.
+    async fn copy_to_dead_letters(
+        &self,
+        id: RecordId,
+        event: Option<Uuid>,
+        cause: &DeadLetterCause,
+    ) -> Result<(), StoreError>;
     /// At most `limit` dead letters with an id above `after`, in id order.
     async fn dead_letters(
         &self,

@@ -223,6 +223,14 @@ pub enum SchemaError {
         /// The step.
         step: i64,
     },
+    /// A setting of the id sequence, the tables or the server breaks a guarantee.
+    #[error("{problem}: run `{repair}`")]
+    Misconfigured {
+        /// What is wrong, and its consequence.
+        problem: String,
+        /// The statements that correct it.
+        repair: String,
+    },
     /// The engine speaks the dialect, but would break the order of a key.
     #[error(
         "{engine} is not supported: {reason}, so records of a key would lose their order; use PostgreSQL, MariaDB, MySQL or SQLite"

@@ -24,9 +24,14 @@ impl HomeServer {
     pub(crate) fn is(&self, answering: Server) -> bool {
         let same = answering == self.server;
         if !same {
-            self.changed.nudge();
+            self.invalidate();
         }
         same
+    }
+
+    /// What the instance knows of this server no longer holds: [`changed`](Self::changed) returns.
+    pub(crate) fn invalidate(&self) {
+        self.changed.nudge();
     }
 
     /// Returns when another server has answered. Cancel safe.

@@ -1,10 +1,12 @@
-//! The store: all that Keylane needs of a database, as six traits over plain values, one file per trait.
+//! The store: all that Keylane needs of a database, as eight traits over plain values, one file per trait.
 //!
 //! * [`RecordStore`]: the delivery wing reads records and writes outcomes.
 //! * [`ClusterStore`]: the cluster wing reads and writes members and claims.
 //! * [`ClaimStore`]: claimed mode takes records and writes their outcomes.
 //! * [`AdminStore`]: what people read and do, and the list of handlers.
 //! * [`DeadLetterStore`]: records that have failed for good are moved away, if their route says so.
+//! * [`HeldStore`]: people repair records that are held.
+//! * [`AuditStore`]: checks that are repeated while the workers run.
 //! * [`SchemaStore`]: the tables are created, upgraded and checked.
 //!
 //! A [`Store`] has all of them. Only ages and delays cross this seam, never timestamps: the clock of the
@@ -13,12 +15,14 @@
 
 mod admin;
 mod allowance;
+mod audit;
 mod backend;
 mod claims;
 mod cluster;
 mod dead_letters;
 mod error;
 mod fence;
+mod held;
 mod home;
 pub(crate) mod memory;
 mod notifier;
@@ -32,12 +36,14 @@ mod tables;
 mod transactional;
 
 pub use admin::{AdminStore, Repair};
+pub use audit::{AuditStore, Finding};
 pub use backend::Store;
 pub use claims::{ClaimEnd, ClaimOutcome, ClaimStore, Claimed, Claiming, Mode, Source};
 pub use cluster::{ClusterStore, NewInstance};
 pub use dead_letters::{DeadLetter, DeadLetterCause, DeadLetterStore};
 pub use error::{ErrorClass, OpenError, SchemaError, StoreError};
 pub use fence::{CLOSED, FenceRow, Resolution, SETTLER_SLOT, SPARE_ROWS};
+pub use held::{Held, HeldStore};
 pub use notifier::{Listener, Notifier};
 pub use overview::{Counts, FailedRecord, Filter, Instance, PartitionOwner, StoppedLane};
 pub use records::{Handlers, IdScan, Pick, RecordStore, SettleError, Settled, Suspicion};
@@ -48,6 +54,7 @@ pub use transactional::{Transacted, TransactionalRun, Work};
 
 pub(crate) use admin::PURGED_AT_ONCE;
 pub(crate) use allowance::Allowance;
+pub(crate) use claims::NO_HANDLER;
 pub(crate) use home::{HomeServer, OTHER_SERVER};
 pub(crate) use records::{RETURNED_AT_ONCE, RETURNED_BY_A_STEP};
 pub(crate) use schema::SCHEMA_VERSIONS;

@@ -64,8 +64,13 @@ impl Tables {
 
     /// The text before the own name of a table in a statement: `schema.prefix`.
     pub fn qualifier(&self) -> String {
+        self.quoted("")
+    }
+
+    /// The qualifier with its schema between these quotes.
+    pub(crate) fn quoted(&self, quote: &str) -> String {
         match &self.schema {
-            Some(schema) => format!("{schema}.{}", self.prefix),
+            Some(schema) => format!("{quote}{schema}{quote}.{}", self.prefix),
             None => self.prefix.clone(),
         }
     }

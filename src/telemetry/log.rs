@@ -114,6 +114,14 @@ fn alarm(signal: &Signal) -> bool {
             target: "keylane", record, partition = %lane.partition, handler = %lane.handler, record_type, error,
             "[ALERT] this build cannot decode this record; its key waits"
         ),
+        Signal::Misconfigured { problem } => tracing::error!(
+            target: "keylane", problem, "[ALERT] a database setting breaks a guarantee"
+        ),
+        Signal::HandlersMissing { handlers } => tracing::warn!(
+            target: "keylane", ?handlers,
+            "this process lacks published handlers, so their records wait; unless a rollout is in progress, give \
+             each service its own outbox (table_prefix), or call Admin::retire_handler for removed handlers"
+        ),
         Signal::Quarantined { record, partition, belongs } => tracing::error!(
             target: "keylane", record, %partition, %belongs, "[ALERT] record stood in a wrong partition"
         ),

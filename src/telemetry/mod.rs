@@ -194,6 +194,16 @@ pub enum Signal {
         /// The partition of the key.
         belongs: Partition,
     },
+    /// Events are scheduled for handlers that this process lacks. Their records wait in the partitions it owns.
+    HandlersMissing {
+        /// The ids of the handlers.
+        handlers: Vec<Name>,
+    },
+    /// A setting of the database was changed and breaks a guarantee. Delivery continues.
+    Misconfigured {
+        /// The problem, and the statement that corrects it.
+        problem: String,
+    },
     /// A database call has failed and is tried again.
     StoreFailed {
         /// The name of the call.

@@ -43,7 +43,7 @@ fn token(record: &Record) -> i64 {
 }
 
 fn end(record: &Record, end: ClaimEnd) -> ClaimOutcome {
-    ClaimOutcome { id: record.delivery.id, token: token(record), end }
+    ClaimOutcome { id: record.delivery.id, event: None, token: token(record), end }
 }
 
 fn retry(delay: Duration) -> ClaimEnd {

@@ -26,7 +26,7 @@ pub(crate) async fn a_dead_letter_has_its_record_and_its_cause<T: Target>(outbox
     let new = NewRecord { headers, ..record("order-1") };
     outbox.schedule(std::slice::from_ref(&new)).await;
     let id = outbox.ids_of(std::slice::from_ref(&new)).await[0];
-    outbox.store.copy_to_dead_letters(id, &cause("too large: é")).await.unwrap();
+    outbox.store.copy_to_dead_letters(id, None, &cause("too large: é")).await.unwrap();
 
     let [letter] = &letters(outbox, &Filter::all()).await[..] else { panic!("one letter") };
     assert_eq!((letter.id, letter.event_id), (id, new.event_id));
@@ -47,21 +47,21 @@ pub(crate) async fn a_dead_letter_is_kept_once_and_outlives_its_record<T: Target
     let mut worker = outbox.join().await;
     let id = outbox.schedule_keys(&["order-1"]).await[0];
     let no_class = DeadLetterCause { class: None, ..cause("first") };
-    outbox.store.copy_to_dead_letters(id, &no_class).await.unwrap();
-    outbox.store.copy_to_dead_letters(id, &cause("second")).await.unwrap();
+    outbox.store.copy_to_dead_letters(id, None, &no_class).await.unwrap();
+    outbox.store.copy_to_dead_letters(id, None, &cause("second")).await.unwrap();
     worker.settle([(id, 0, Change::Complete)]).await;
-    outbox.store.copy_to_dead_letters(id, &cause("third")).await.unwrap();
+    outbox.store.copy_to_dead_letters(id, None, &cause("third")).await.unwrap();
     let found = letters(outbox, &Filter::all()).await;
     let found: Vec<_> = found.iter().map(|letter| (letter.error.as_str(), &letter.error_class)).collect();
     assert_eq!(found, [("first", &None)]);
-    outbox.store.copy_to_dead_letters(id + 1, &cause("of nothing")).await.unwrap();
+    outbox.store.copy_to_dead_letters(id + 1, None, &cause("of nothing")).await.unwrap();
     assert_eq!(letters(outbox, &Filter::all()).await.len(), 1);
 }
 
 pub(crate) async fn dead_letters_are_listed_by_filters_and_in_pages<T: Target>(outbox: &Outbox<T>) {
     let ids = outbox.schedule_keys(&["order-1", "order-2", "order-1", "order-3"]).await;
     for id in &ids {
-        outbox.store.copy_to_dead_letters(*id, &cause("refused")).await.unwrap();
+        outbox.store.copy_to_dead_letters(*id, None, &cause("refused")).await.unwrap();
     }
     let of = async |filter: Filter, after, limit| {
         let listed = outbox.store.dead_letters(&filter, after, limit).await.unwrap();
@@ -80,7 +80,7 @@ pub(crate) async fn dead_letters_are_scheduled_again_in_their_order<T: Target>(o
     let ids = outbox.schedule_keys(&["order-1", "order-1", "order-1"]).await;
     let events: Vec<_> = outbox.pending().await.iter().map(|record| record.delivery.event_id).collect();
     for id in &ids {
-        outbox.store.copy_to_dead_letters(*id, &cause("refused")).await.unwrap();
+        outbox.store.copy_to_dead_letters(*id, None, &cause("refused")).await.unwrap();
         worker.settle([(*id, 0, Change::Complete)]).await;
     }
     assert_eq!(outbox.store.take_dead_letters(&[ids[2], ids[0], 9_999_999], true).await.unwrap(), 2);

@@ -28,12 +28,13 @@ fn with_values(statement: &str, worker: &Worker, id: RecordId) -> String {
             .replace("$4", &server)
             .replace("$5", &format!("'{{{id}}}'"))
             .replace("$6", "0")
+            .replace("$7", "NULL::uuid[]")
             .replace("{server}", &format!("{server}::int8"))
             .replacen('?', &instance, 1)
             .replacen('?', "0", 1)
             .replacen('?', &counter, 1)
             .replacen('?', &server, 1),
-        false => statement.replace("{attempts}", "0"),
+        false => statement.replace("{attempts}", "0").replace("{events}", ""),
     }
 }
 

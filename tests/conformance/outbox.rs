@@ -204,7 +204,7 @@ impl Worker {
 }
 
 pub(crate) fn settlement((id, failures, change): (RecordId, u32, Change)) -> Settlement {
-    Settlement { id, failures, change }
+    Settlement { id, event: None, failures, change }
 }
 
 /// A first retry that stops the lane for an hour.

@@ -27,6 +27,8 @@ const SMALL: &[&str] = &[
     "claimed_enter",
     "end_tracking_of",
     "lock_dead_letters",
+    "lock_routes",
+    "resumed_migration",
     "delete_dead_letters",
 ];
 
@@ -56,6 +58,7 @@ fn filled(name: &str, sql: &str, home: i64) -> String {
         .replace("{returned}", "1")
         .replace("{ids}", &ids.map(|id| id.to_string()).collect::<Vec<_>>().join(","))
         .replace("{attempts}", "0")
+        .replace("{events}", "")
         .replace("{token}", "1")
         .replace("{lease}", "30000000")
         .replace("{instances}", "'1','2'")
@@ -172,10 +175,11 @@ pub(crate) async fn settles_find_their_records_by_id(outbox: &Outbox<PostgresTar
         for (name, sql) in statements.filter(|(name, _)| ["settle_delete", "settle_by_range"].contains(name))
         {
             let types = if name == "settle_delete" { "" } else { ", int8[]" };
-            let prepare = format!("PREPARE {name} (text, int8, int8, int8, int8[], int4{types}) AS {sql}");
+            let prepare =
+                format!("PREPARE {name} (text, int8, int8, int8, int8[], int4, uuid[]{types}) AS {sql}");
             PostgresTarget::execute(&mut tx, prepare).await.unwrap();
             let values = if name == "settle_delete" { "" } else { ", '{3}'" };
-            let execute = format!("EXECUTE {name} ('i', 0, 1, 1, '{{1}}', 0{values})");
+            let execute = format!("EXECUTE {name} ('i', 0, 1, 1, '{{1}}', 0, NULL{values})");
             let plan = PostgresTarget::plan(&mut tx, &execute).await.join("\n");
             let by_id = plan.lines().skip_while(|line| !line.contains("record_pkey")).nth(1);
             let by_id = by_id.is_some_and(|line| line.contains("Index Cond: ") && line.contains("id"));

@@ -37,6 +37,7 @@ fn place(suite: &str, module: &str) -> Option<(String, &'static [&'static str])>
     match suite {
         "behaviour" => Some((format!("tests/behaviour/{module}.rs"), BEHAVIOUR)),
         "conformance" => Some((format!("tests/conformance/{module}.rs"), CONFORMANCE)),
+        "production" => Some((format!("tests/production/{module}.rs"), &["tests/production/main.rs"])),
         "cluster" => Some((
             format!("crates/cluster-tests/tests/cluster/{module}.rs"),
             &["crates/cluster-tests/tests/cluster/main.rs"],

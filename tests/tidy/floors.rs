@@ -39,6 +39,7 @@ const FLOORS: &[(&str, u8)] = &[
     ("schedule", 5),
     ("sql", 5),
     ("admin", 5),
+    ("audit", 5),
     ("builder", 5),
     ("claiming", 5),
     ("parts", 5),

@@ -109,6 +109,9 @@ enum Command {
     /// Lists records that have failed for good, delivers them again, corrects and deletes them.
     #[command(subcommand)]
     Failed(repair::Failed),
+    /// Lists, corrects and deletes unroutable and undecodable records, and those waiting behind another record.
+    #[command(subcommand)]
+    Held(repair::Held),
     /// Lists dead letters of the table outbox_dead_letter, schedules them again and deletes them.
     #[command(subcommand)]
     DeadLetters(repair::DeadLetters),
@@ -145,6 +148,7 @@ where
             println!("the outbox schema is up to date");
         }
         Command::Failed(command) => repair::failed(&outbox.admin(), command).await?,
+        Command::Held(command) => repair::held(&outbox.admin(), command).await?,
         Command::DeadLetters(command) => repair::dead_letters(&outbox.admin(), command).await?,
         Command::Status => {
             let counts = outbox.admin().counts().await?;

@@ -91,6 +91,11 @@ impl Outcomes {
         self.refused.iter().map(|(at, _)| *at).min()
     }
 
+    /// Whether a refused outcome is still not durable.
+    pub(super) fn has_refused(&self) -> bool {
+        !self.pauses.is_empty()
+    }
+
     /// Whether nothing is to be written.
     pub(super) fn is_empty(&self) -> bool {
         self.waiting.is_empty() && self.refused.is_empty()
@@ -103,7 +108,7 @@ mod tests {
     use crate::store::ClaimEnd;
 
     fn outcome(id: RecordId) -> ClaimOutcome {
-        ClaimOutcome { id, token: 1, end: ClaimEnd::Complete }
+        ClaimOutcome { id, event: None, token: 1, end: ClaimEnd::Complete }
     }
 
     #[tokio::test(start_paused = true)]

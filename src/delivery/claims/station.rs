@@ -11,26 +11,24 @@ use crate::{
         config::DeliveryConfig,
         outcome::{Outcome, Run},
         shares::{Shares, Vacancy},
-        signals::{crashed, failed},
+        signals::{crashed, failed, malformed},
         work::Item,
     },
     handler::{Entry, Registry},
     instance::InstanceId,
     ownership::Ownership,
-    record::{Change, Record, RecordId},
+    record::{Change, OnFailure, Record, RecordId},
     rules::{
         claim::{Found, claim_size, crashes_of_a_suspect, renew_after},
         crashes::{Care, is_spent},
         pacing::{FetchLimits, fetch_bytes},
     },
-    store::{ClaimEnd, ClaimOutcome, Claimed, Handlers, Source},
+    store::{ClaimEnd, ClaimOutcome, Claimed, Handlers, NO_HANDLER, Source},
     telemetry::Signal,
 };
 
 /// The pause until a record without a handler in this build may be claimed again, by any instance.
 const UNKNOWN_PAUSE: Duration = Duration::from_secs(30);
-/// The stored error of such a record.
-const UNKNOWN: &str = "the instance that claimed it has no handler for it";
 
 /// A record that this instance has claimed.
 struct Held {
@@ -190,6 +188,11 @@ impl Claims {
         if let Some(before) = self.held.insert(id, Held { token, bytes }) {
             self.bytes = self.bytes.saturating_sub(before.bytes);
         }
+        if let Some(defect) = record.delivery.defect {
+            let (signal, error) = malformed(&record, defect, OnFailure::Continue);
+            self.signals.push(signal);
+            return self.end(&record, ClaimEnd::Fail { error, counted: false });
+        }
         match (entry, ownership.permit(record.delivery.partition)) {
             (Some(entry), Some(_)) if is_spent(crashes, self.max_crashes) => {
                 self.give_up(&record, crashes, entry);
@@ -209,16 +212,16 @@ impl Claims {
             _ => {
                 let record_type = record.delivery.record_type.to_string();
                 self.signals.push(Signal::Unroutable { record: id, lane: record.lane(), record_type });
-                self.wait_for_another_build(id, token);
+                self.wait_for_another_build(&record);
             }
         }
     }
 
     /// A suspect that has met too many crashes has failed. Its fallback is not called either.
     fn give_up(&mut self, record: &Record, crashes: u32, entry: &Entry) {
-        let (id, token, error) = (record.delivery.id, record.delivery.generation.0, crashed(crashes));
+        let error = crashed(crashes);
         self.signals.push(failed(record, record.delivery.attempt, &error, entry.lane_rules));
-        self.end(id, token, ClaimEnd::Fail { error, counted: true });
+        self.end(record, ClaimEnd::Fail { error, counted: true });
     }
 
     /// The next run of a kind.
@@ -236,10 +239,10 @@ impl Claims {
         for (item, outcome) in run.lanes.into_iter().rev().flat_map(|lane| lane.items.into_iter().rev()) {
             let (id, token) = (item.id(), item.record.delivery.generation.0);
             match outcome {
-                Outcome::Completed => self.end(id, token, ClaimEnd::Complete),
-                Outcome::Changed(change) => self.change(id, token, *change, now),
+                Outcome::Completed => self.end(&item.record, ClaimEnd::Complete),
+                Outcome::Changed(change) => self.change(&item.record, *change, now),
                 Outcome::Written | Outcome::Lost => self.remove(id, token),
-                Outcome::Untried if self.stopping => self.end(id, token, ClaimEnd::Release),
+                Outcome::Untried if self.stopping => self.end(&item.record, ClaimEnd::Release),
                 // A lapse has removed it.
                 Outcome::Untried if !self.holds(id, token) => {}
                 Outcome::Untried => self.waiting.put_back(run.entry.number, item),
@@ -247,33 +250,34 @@ impl Claims {
                     self.signals.push(Signal::StoreFailed { call: error.call, error: error.chain() });
                     let error = error.chain();
                     let (delay, counted) = (ERROR_PAUSE, false);
-                    self.change(id, token, Change::Retry { delay, error, stop: false, counted }, now);
+                    self.change(&item.record, Change::Retry { delay, error, stop: false, counted }, now);
                 }
             }
         }
     }
 
-    fn change(&mut self, id: RecordId, token: i64, change: Change, now: Instant) {
+    fn change(&mut self, record: &Record, change: Change, now: Instant) {
         match change {
             Change::Retry { delay, error, counted, .. } => {
                 self.wants.due_in(delay, now);
-                self.end(id, token, ClaimEnd::Retry { delay, error, counted });
+                self.end(record, ClaimEnd::Retry { delay, error, counted });
             }
-            Change::Fail { error, counted, .. } => self.end(id, token, ClaimEnd::Fail { error, counted }),
-            Change::Unroutable => self.wait_for_another_build(id, token),
-            Change::Complete | Change::CompleteAndResume => self.end(id, token, ClaimEnd::Complete),
+            Change::Fail { error, counted, .. } => self.end(record, ClaimEnd::Fail { error, counted }),
+            Change::Unroutable => self.wait_for_another_build(record),
+            Change::Complete | Change::CompleteAndResume => self.end(record, ClaimEnd::Complete),
             // Changes of lanes, of which claimed mode has none.
             Change::Resume | Change::Release | Change::StopRelease { .. } | Change::Hold { .. } => {}
         }
     }
 
-    fn wait_for_another_build(&mut self, id: RecordId, token: i64) {
-        let error = UNKNOWN.to_owned();
-        self.end(id, token, ClaimEnd::Retry { delay: UNKNOWN_PAUSE, error, counted: false });
+    fn wait_for_another_build(&mut self, record: &Record) {
+        let error = NO_HANDLER.to_owned();
+        self.end(record, ClaimEnd::Retry { delay: UNKNOWN_PAUSE, error, counted: false });
     }
 
-    fn end(&mut self, id: RecordId, token: i64, end: ClaimEnd) {
-        self.outcomes.push(ClaimOutcome { id, token, end });
+    fn end(&mut self, record: &Record, end: ClaimEnd) {
+        let (id, event) = (record.delivery.id, Some(record.delivery.event_id));
+        self.outcomes.push(ClaimOutcome { id, event, token: record.delivery.generation.0, end });
     }
 
     /// The outcomes of the next write, the oldest first. They wait a moment for runs under way.
@@ -356,12 +360,16 @@ impl Claims {
     }
 
     fn release(&mut self, item: &Item) {
-        self.end(item.id(), item.record.delivery.generation.0, ClaimEnd::Release);
+        self.end(&item.record, ClaimEnd::Release);
     }
 
     /// Whether nothing is held and nothing is to be written.
     pub(in crate::delivery) fn is_empty(&self) -> bool {
         self.held.is_empty() && self.outcomes.is_empty()
+    }
+
+    pub(in crate::delivery) fn has_refused(&self) -> bool {
+        self.outcomes.has_refused()
     }
 
     /// The records in memory.

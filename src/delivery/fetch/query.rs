@@ -366,7 +366,7 @@ mod tests {
         store.join(&NewInstance { id, name, version, fence_rows: 1 }).await.unwrap();
         store.track_call(id, Partition::of("a"), 1).await.unwrap();
         let change = Change::Fail { error: String::new(), lane: OnFailure::Block, counted: true };
-        store.settle(fence, &[Settlement { id: 1, failures: 0, change }]).await.unwrap();
+        store.settle(fence, &[Settlement { id: 1, event: None, failures: 0, change }]).await.unwrap();
         let beat = store.view().await.unwrap().members[0].beat;
         assert!(store.evict(id, Some(beat)).await.unwrap());
         let found = async |stops, unread| {

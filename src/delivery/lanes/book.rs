@@ -99,7 +99,7 @@ impl Book {
         if !self.releases.is_empty()
             && let Some(release) = self.releases.end(&state.name)
         {
-            self.write(lane, (release.record, 0), Change::StopRelease { by: record }, None);
+            self.write_lane(lane, release.record, Change::StopRelease { by: record });
         }
         for item in queued {
             self.hold(lane, item, record);
@@ -107,21 +107,24 @@ impl Book {
     }
 
     pub(super) fn hold(&mut self, lane: LaneId, item: Item, behind: RecordId) {
-        self.write(lane, (item.id(), item.record.failures()), Change::Hold { behind }, Some(item.permit));
+        self.write(lane, &item.record, Change::Hold { behind }, item.permit);
     }
 
-    pub(super) fn write(
-        &mut self,
-        lane: LaneId,
-        (id, failures): (RecordId, u32),
-        change: Change,
-        permit: Option<Permit>,
-    ) {
+    pub(super) fn write(&mut self, lane: LaneId, record: &Record, change: Change, permit: Permit) {
+        let (id, event) = (record.delivery.id, Some(record.delivery.event_id));
+        self.push_write(lane, Settlement { id, event, failures: record.failures(), change }, Some(permit));
+    }
+
+    /// Writes a change of the lane alone, which is named by the record that stopped it.
+    pub(super) fn write_lane(&mut self, lane: LaneId, id: RecordId, change: Change) {
+        self.push_write(lane, Settlement { id, event: None, failures: 0, change }, None);
+    }
+
+    fn push_write(&mut self, lane: LaneId, settlement: Settlement, permit: Option<Permit>) {
         if let Some(state) = self.table.get_mut(lane) {
             state.writes += 1;
-            state.holds += u32::from(matches!(change, Change::Hold { .. }));
+            state.holds += u32::from(matches!(settlement.change, Change::Hold { .. }));
         }
-        let settlement = Settlement { id, failures, change };
         let origin = Origin { lane, permit, pause: Duration::ZERO };
         self.wishes.writes.push(Write { settlement, origin });
     }
@@ -335,6 +338,6 @@ impl Book {
         let id = record.delivery.id;
         self.wishes.signals.push(Signal::Unroutable { record: id, lane: record.lane(), record_type });
         self.stop(lane, id, StopReason::Unroutable);
-        self.write(lane, (id, record.failures()), Change::Unroutable, Some(permit));
+        self.write(lane, record, Change::Unroutable, permit);
     }
 }

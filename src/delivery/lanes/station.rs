@@ -14,13 +14,13 @@ use crate::{
     delivery::{
         outcome::{LaneRun, Outcome, Run},
         shares::{Shares, Vacancy},
-        signals::{crashed, failed},
+        signals::{crashed, failed, malformed},
         work::{Batch, Item, Items, LaneId, Origin, Write},
     },
     handler::{Entry, Groups},
     ownership::Permit,
     partition::{Partition, PartitionSet},
-    record::{Change, Lane, OnFailure, Record, RecordId, Settlement, Stop, StopReason},
+    record::{Change, Defect, Lane, OnFailure, Record, RecordId, Settlement, Stop, StopReason},
     rules::lifecycle::lane_goes_on,
     store::{Settled, Suspicion},
     telemetry::Signal,
@@ -99,7 +99,7 @@ impl Lanes {
             let Some(lane) = self.0.table.of(&self.0.names.of(name)) else { continue };
             let Some(stop) = self.0.stop_of(lane).filter(|stop| stop.record == *record) else { continue };
             if !record_exists || stop.may_be_adopted() && knows(&name.handler) {
-                self.0.write(lane, (*record, 0), Change::Resume, None);
+                self.0.write_lane(lane, *record, Change::Resume);
             }
         }
     }
@@ -138,16 +138,30 @@ impl Lanes {
         Arc::make_mut(&mut record).delivery.generation = permit.generation();
         self.0.memory.add(id, partition, record.payload.len(), entry.map(|entry| entry.group_number));
         let lane = found.unwrap_or_else(|| self.0.table.insert(hash, name(&record)));
+        if let Some(defect) = record.delivery.defect.filter(|_| !matches!(admitted, Admission::Hold { .. })) {
+            // A row whose lane is unknown has no place in any order.
+            let in_lane = defect != Defect::Lane && matches!(admitted, Admission::Queue { .. });
+            let rule = entry.map_or(OnFailure::Block, |entry| entry.lane_rules.on_failure);
+            let rule = if in_lane { rule } else { OnFailure::Continue };
+            let (signal, error) = malformed(&record, defect, rule);
+            self.0.wishes.signals.push(signal);
+            return self.write_outcome(
+                lane,
+                &record,
+                permit,
+                Change::Fail { error, lane: rule, counted: false },
+            );
+        }
         match (admitted, entry) {
             (Admission::Miss, _) => {}
             (Admission::Misplaced { belongs }, _) => {
                 self.0.wishes.signals.push(Signal::Quarantined { record: id, partition, belongs });
                 let error = format!("stood in partition {partition}, but its key belongs to {belongs}");
                 let change = Change::Fail { error, lane: OnFailure::Continue, counted: true };
-                self.0.write(lane, (id, record.failures()), change, Some(permit));
+                self.0.write(lane, &record, change, permit);
             }
             (Admission::Hold { behind }, _) => {
-                self.0.write(lane, (id, record.failures()), Change::Hold { behind }, Some(permit));
+                self.0.write(lane, &record, Change::Hold { behind }, permit);
             }
             (Admission::Queue { .. }, None) => self.0.queue_unroutable(lane, record, permit),
             (Admission::Queue { stops_lane }, Some(entry)) => {
@@ -231,7 +245,7 @@ impl Lanes {
             };
             self.0.stop(lane, id, reason);
         }
-        self.0.write(lane, (id, record.failures()), change, Some(permit));
+        self.0.write(lane, record, change, permit);
     }
 
     /// Untried records return to the queue, unless their lane is stopped or abandoned.
@@ -273,7 +287,7 @@ impl Lanes {
         };
         for (lane, record) in self.0.releases.due(pause, now, has_few) {
             let lane = self.0.table.of_or_insert(&lane);
-            self.0.write(lane, (record, 0), Change::Release, None);
+            self.0.write_lane(lane, record, Change::Release);
         }
         true
     }

@@ -99,6 +99,11 @@ impl SettleQueue {
         given_up
     }
 
+    /// Whether a refused write waits for its next try.
+    pub(in crate::delivery) fn has_refused(&self) -> bool {
+        !self.refused.is_empty() || self.waiting.origins.iter().any(|origin| !origin.pause.is_zero())
+    }
+
     /// When the next try of a refused write is due.
     pub(in crate::delivery) fn next_retry(&self) -> Option<Instant> {
         self.refused.iter().map(|refused| refused.at).min()
@@ -135,7 +140,7 @@ mod tests {
                 for step in steps.iter().copied().chain([i64::MAX; 400]) {
                     for _ in 0..step % 9 {
                         pushed += 1;
-                        let settlement = Settlement { id: pushed, failures: 0, change: Change::Complete };
+                        let settlement = Settlement { id: pushed, event: None, failures: 0, change: Change::Complete };
                         let permit = ownership.permit(Partition::of("a"));
                         let origin = Origin { lane: LaneId(0), permit, pause: Duration::ZERO };
                         queue.push(Write { settlement, origin });
@@ -164,7 +169,7 @@ mod tests {
     async fn a_refused_write_is_tried_at_growing_distances() {
         let ownership = fixtures::owning_all();
         let (mut queue, mut now, mut pauses) = (SettleQueue::default(), Instant::now(), Vec::new());
-        let settlement = Settlement { id: 1, failures: 0, change: Change::Complete };
+        let settlement = Settlement { id: 1, event: None, failures: 0, change: Change::Complete };
         let origin =
             Origin { lane: LaneId(0), permit: ownership.permit(Partition::of("a")), pause: Duration::ZERO };
         queue.push(Write { settlement, origin });
@@ -184,7 +189,7 @@ mod tests {
         let ownership = fixtures::owning_all();
         let partition = Partition::of("a");
         let (mut queue, now) = (SettleQueue::default(), Instant::now());
-        let settlement = Settlement { id: 1, failures: 0, change: Change::Complete };
+        let settlement = Settlement { id: 1, event: None, failures: 0, change: Change::Complete };
         let permit = ownership.permit(partition);
         queue.push(Write { settlement, origin: Origin { lane: LaneId(0), permit, pause: Duration::ZERO } });
         let batch = queue.next_batch().unwrap();

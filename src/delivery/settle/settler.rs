@@ -203,7 +203,7 @@ mod tests {
 
     fn settlements() -> [Settlement; 2] {
         let stop = Change::Retry { delay: Duration::ZERO, error: String::new(), stop: true, counted: true };
-        let of = |id, change| Settlement { id, failures: 0, change };
+        let of = |id, change| Settlement { id, event: None, failures: 0, change };
         [of(1, stop), of(2, Change::Hold { behind: 1 })]
     }
 
@@ -275,7 +275,7 @@ mod tests {
 
     #[test]
     fn an_outcome_without_its_text_is_the_same_outcome() {
-        let settlement = |change| Settlement { id: 1, failures: 2, change };
+        let settlement = |change| Settlement { id: 1, event: None, failures: 2, change };
         assert_eq!(without_text(&settlement(Change::Complete)), settlement(Change::Complete));
         let retry = |error: &str| Change::Retry {
             delay: Duration::ZERO,

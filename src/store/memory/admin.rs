@@ -9,11 +9,12 @@ use super::{outbox::Outbox, rows::Row, store::MemoryStore};
 use crate::{
     handler::Route,
     instance::Claim,
-    partition::Partition,
-    record::{RecordId, Status},
+    name::Name,
+    partition::{Partition, PartitionSet},
+    record::{RecordId, Status, StopReason},
     store::{
-        AdminStore, Counts, FailedRecord, Filter, Instance, PartitionOwner, Repair, Rights, SchemaError,
-        SchemaStore, StoppedLane, StoreError,
+        AdminStore, AuditStore, Counts, FailedRecord, Filter, Finding, Instance, PartitionOwner, Repair,
+        Rights, SchemaError, SchemaStore, StoppedLane, StoreError,
     },
 };
 
@@ -183,7 +184,7 @@ fn failed<'a>(
     failed.filter(|(_, row)| filter.fits(&row.lane()))
 }
 
-fn failed_record(id: RecordId, row: &Row, now: Instant) -> FailedRecord {
+pub(super) fn failed_record(id: RecordId, row: &Row, now: Instant) -> FailedRecord {
     FailedRecord {
         id,
         event_id: row.new.event_id,
@@ -234,5 +235,29 @@ impl SchemaStore for MemoryStore {
 
     fn script(&self, _: i64) -> String {
         "-- an outbox in memory has no schema\n".to_owned()
+    }
+}
+
+/// Memory has no settings, and no rows that could be deleted by hand.
+#[async_trait]
+impl AuditStore for MemoryStore {
+    async fn findings(&self) -> Result<Vec<Finding>, StoreError> {
+        Ok(Vec::new())
+    }
+
+    async fn unroutable(&self) -> Result<Vec<(Name, Duration)>, StoreError> {
+        self.call("audit", |outbox, now| {
+            let mut longest = BTreeMap::<Name, Duration>::new();
+            for stop in outbox.lanes.values().filter(|stop| stop.reason == StopReason::Unroutable) {
+                let wait = longest.entry(stop.lane.handler.clone()).or_default();
+                *wait = now.saturating_duration_since(stop.since).max(*wait);
+            }
+            longest.into_iter().take(100).collect()
+        })
+        .await
+    }
+
+    async fn release_orphans(&self, _: PartitionSet) -> Result<bool, StoreError> {
+        Ok(false)
     }
 }

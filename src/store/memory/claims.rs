@@ -115,7 +115,7 @@ impl Outbox {
     fn end_claim(
         &mut self,
         owner: InstanceId,
-        ClaimOutcome { id, token, end }: &ClaimOutcome,
+        ClaimOutcome { id, token, end, .. }: &ClaimOutcome,
         completed: Completed,
         now: Instant,
     ) -> bool {

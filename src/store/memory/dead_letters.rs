@@ -14,7 +14,12 @@ use crate::{
 
 #[async_trait]
 impl DeadLetterStore for MemoryStore {
-    async fn copy_to_dead_letters(&self, id: RecordId, cause: &DeadLetterCause) -> Result<(), StoreError> {
+    async fn copy_to_dead_letters(
+        &self,
+        id: RecordId,
+        _: Option<uuid::Uuid>,
+        cause: &DeadLetterCause,
+    ) -> Result<(), StoreError> {
         self.call("copy to dead letters", |outbox, now| {
             let Some(row) = outbox.records.get(id).cloned() else { return };
             let letter = || DeadLetterRow { row, cause: cause.clone(), failed: now };

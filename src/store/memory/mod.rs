@@ -14,6 +14,7 @@ mod connection;
 mod database;
 mod dead_letters;
 mod faults;
+mod held;
 mod journal;
 mod letters;
 mod locks;

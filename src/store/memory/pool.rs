@@ -166,7 +166,7 @@ mod tests {
             let partitions = [Partition::of("order-1")];
             let id = store.fetch_by_partition(&partitions, Pick::new(&[], 10)).await.unwrap()[0].delivery.id;
             pool.fail_next("settle", 1, fault);
-            let settlement = Settlement { id, failures: 0, change: Change::Complete };
+            let settlement = Settlement { id, event: None, failures: 0, change: Change::Complete };
             assert!(store.settle(fence, std::slice::from_ref(&settlement)).await.is_err());
             assert_eq!(store.resolve(fence).await.unwrap(), resolution);
             assert_eq!(store.fetch_by_partition(&partitions, Pick::new(&[], 10)).await.unwrap().len(), left);

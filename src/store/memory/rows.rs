@@ -83,6 +83,7 @@ impl Row {
         let new = self.new.clone();
         Arc::new(Record {
             delivery: Delivery {
+                defect: None,
                 id,
                 event_id: new.event_id,
                 key: new.key.into(),

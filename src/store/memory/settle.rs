@@ -30,7 +30,7 @@ impl Outbox {
             }
         }
         let (mut resumed, mut stopped) = (Vec::new(), Vec::new());
-        for Settlement { id, failures, change } in settlements {
+        for Settlement { id, failures, change, .. } in settlements {
             let (applied, goes_on) = match change {
                 Change::Complete => (self.complete(*id, *failures, completed, now), false),
                 Change::CompleteAndResume => (self.complete(*id, *failures, completed, now), true),
@@ -202,8 +202,10 @@ mod tests {
 
     /// Settles, and moves the fence row on.
     fn settle(outbox: &mut Outbox, fence: &mut FenceRow, changes: Vec<(RecordId, u32, Change)>) -> Settled {
-        let settlements: Vec<Settlement> =
-            changes.into_iter().map(|(id, failures, change)| Settlement { id, failures, change }).collect();
+        let settlements: Vec<Settlement> = changes
+            .into_iter()
+            .map(|(id, failures, change)| Settlement { id, event: None, failures, change })
+            .collect();
         let settled = outbox.settle(*fence, &settlements, Completed::Delete, Instant::now()).unwrap();
         *fence = fence.moved();
         settled
@@ -218,7 +220,7 @@ mod tests {
         let (mut outbox, fence) = with_records(2);
         let before = rows(&outbox);
         for change in [Change::Complete, retry(), fail(), Change::Unroutable] {
-            let settlement = Settlement { id: 1, failures: 0, change };
+            let settlement = Settlement { id: 1, event: None, failures: 0, change };
             for fence in [fence.moved(), FenceRow { slot: 7, ..fence }] {
                 let refused = outbox.settle(
                     fence,

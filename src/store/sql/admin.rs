@@ -9,7 +9,7 @@ use super::{
     SqlStore,
     call::{begin, commit, query},
     driver::{Driver, Kind, Row, Value},
-    overview::reason,
+    overview::{Page, reason},
     release::resume_lanes,
     statements::{fill, list, safe},
 };
@@ -60,7 +60,8 @@ impl<D: Driver> AdminStore for SqlStore<D> {
         after: RecordId,
         limit: usize,
     ) -> Result<Vec<FailedRecord>, StoreError> {
-        self.list_failed(filter, after, limit).await
+        // The page is found by ids alone: a database that sorts would otherwise sort payloads.
+        self.list_records("failed", &self.sql.failed, &self.failed_ids(filter, after, limit).await?).await
     }
 
     async fn failed_ids(
@@ -69,7 +70,7 @@ impl<D: Driver> AdminStore for SqlStore<D> {
         after: RecordId,
         limit: usize,
     ) -> Result<Vec<RecordId>, StoreError> {
-        self.list_failed_ids(filter, after, limit).await
+        self.list_ids("failed ids", &self.sql.failed_ids, Page { filter, after, limit }).await
     }
 
     async fn repair_all(&self, ids: &[RecordId], repair: &Repair) -> Result<usize, StoreError> {

@@ -4,12 +4,14 @@ use std::{collections::BTreeMap, time::Duration};
 
 use async_trait::async_trait;
 use serde::Serialize;
+use uuid::Uuid;
 
 use super::{
     SqlStore,
     call::{begin, commit, query},
     driver::{Driver, Kind},
     ranges::among,
+    reused_ids::of_events,
     statements::{Statements, fill, list, of_handlers, safe},
 };
 use crate::{
@@ -45,12 +47,14 @@ struct Sorted<'a> {
     /// Released ids per token.
     released: BTreeMap<i64, Vec<RecordId>>,
     failures: Vec<FailureRow<'a>>,
+    events: Option<Vec<Uuid>>,
 }
 
 impl<'a> Sorted<'a> {
-    fn new(outcomes: &'a [ClaimOutcome]) -> Self {
-        let mut sorted = Self::default();
-        for ClaimOutcome { id, token, end } in outcomes {
+    fn new(outcomes: impl Iterator<Item = &'a ClaimOutcome> + Clone) -> Self {
+        let mut sorted =
+            Self { events: outcomes.clone().map(|outcome| outcome.event).collect(), ..Self::default() };
+        for ClaimOutcome { id, token, end, .. } in outcomes {
             let (id, token) = (*id, *token);
             let mut fail = |status: Status, delay, error, counted| {
                 let (status, counted) = (status.code(), u32::from(counted));
@@ -148,17 +152,24 @@ impl<D: Driver> ClaimStore for SqlStore<D> {
     }
 
     async fn settle_claims(&self, owner: InstanceId, outcomes: &[ClaimOutcome]) -> Result<usize, StoreError> {
-        let sorted = Sorted::new(outcomes);
+        let mut sorted = Sorted::new(outcomes.iter());
+        let only_completes = sorted.released.is_empty() && sorted.failures.is_empty();
         // One statement is a transaction of its own.
-        let alone = sorted.completed.len() + sorted.released.len() + usize::from(!sorted.failures.is_empty())
-            < 2
-            && self.settings.completed != Completed::Archive;
+        let alone =
+            only_completes && sorted.completed.len() < 2 && self.settings.completed != Completed::Archive;
         // One writer claims and settles in turn: the pages that a claim has written are still in its connection.
         let link = if D::DIALECT.has_one_writer() { &self.claims } else { &self.settle };
-        self.call("settle", async {
+        let written = self.call("settle", async {
             let mut conn = link.borrow().await?;
             if !alone {
                 begin::<D>(&mut conn).await?;
+            }
+            if !only_completes {
+                let found = self.lock_records(&mut conn, outcomes.iter().map(|one| one.id).collect()).await?;
+                let event_of = |id| found.get(&id).and_then(|row| row.uuid(3));
+                sorted = Sorted::new(
+                    outcomes.iter().filter(|one| one.event.is_none() || one.event == event_of(one.id)),
+                );
             }
             let written = self.write_claims(&mut conn, owner, &sorted).await?;
             if !alone {
@@ -166,8 +177,11 @@ impl<D: Driver> ClaimStore for SqlStore<D> {
             }
             conn.keep();
             Ok(written as usize)
-        })
-        .await
+        });
+        match written.await {
+            Err(error) => Err(self.free_archive(error, list(outcomes.iter().map(|one| one.id))).await),
+            written => written,
+        }
     }
 }
 
@@ -179,8 +193,15 @@ impl<D: Driver> SqlStore<D> {
         sorted: &Sorted<'_>,
     ) -> Result<u64, sqlx::Error> {
         let mut written = 0;
-        written +=
-            complete_claims::<D>(conn, &self.sql, self.settings.completed, owner, &sorted.completed).await?;
+        written += complete_claims::<D>(
+            conn,
+            &self.sql,
+            self.settings.completed,
+            owner,
+            &sorted.completed,
+            sorted.events.as_deref(),
+        )
+        .await?;
         for (token, ids) in &sorted.released {
             let values = [owned(owner), among(&D::DIALECT, ids), ("{token}", token.to_string())];
             written += D::execute(conn, fill(&self.sql.claimed_release, &values), Vec::new()).await?;
@@ -202,10 +223,12 @@ pub(super) async fn complete_claims<D: Driver>(
     completed: Completed,
     owner: InstanceId,
     records: &BTreeMap<i64, Vec<RecordId>>,
+    events: Option<&[Uuid]>,
 ) -> Result<u64, sqlx::Error> {
     let mut written = 0;
     for (token, ids) in records {
-        let values = [owned(owner), among(&D::DIALECT, ids), ("{token}", token.to_string())];
+        let values =
+            [owned(owner), among(&D::DIALECT, ids), ("{token}", token.to_string()), of_events::<D>(events)];
         let write = match completed {
             Completed::Keep => &sql.claimed_keep,
             Completed::Delete => &sql.claimed_delete,

@@ -1,14 +1,16 @@
 //! The table of dead letters. The database copies records into it and back.
 
 use async_trait::async_trait;
+use uuid::Uuid;
 
 use super::{
     SqlStore,
     call::{begin, commit, query},
     driver::{Driver, Kind, Value},
+    insert::uuid_value,
     overview::{Page, lane, micros},
     records::numbers,
-    statements::{fill, list},
+    statements::{fill, filled, list},
 };
 use crate::{
     record::RecordId,
@@ -17,16 +19,31 @@ use crate::{
 
 #[async_trait]
 impl<D: Driver> DeadLetterStore for SqlStore<D> {
-    async fn copy_to_dead_letters(&self, id: RecordId, cause: &DeadLetterCause) -> Result<(), StoreError> {
+    async fn copy_to_dead_letters(
+        &self,
+        id: RecordId,
+        event: Option<Uuid>,
+        cause: &DeadLetterCause,
+    ) -> Result<(), StoreError> {
         let DeadLetterCause { attempts, target, error, class, kind } = cause;
-        let class = class.as_deref().map_or(Value::Null, Value::from);
-        let (attempts, target, error) = (i64::from(*attempts), target.as_str(), error.as_str());
-        let values = vec![attempts.into(), target.into(), error.into(), class, (*kind).into(), id.into()];
-        match self.write("copy to dead letters", &self.sql.copy_to_dead_letters, values).await {
-            // An earlier owner has copied the record.
-            Err(StoreError { class: ErrorClass::Duplicate, .. }) => Ok(()),
-            copied => copied.map(drop),
+        let of_event = event.map(|_| format!(" AND r.event_id = {}", D::DIALECT.parameter(7)));
+        let sql =
+            filled(&self.sql.copy_to_dead_letters, &[("{events}", of_event.unwrap_or_default())]).into();
+        let copy = |text: fn(&str) -> String| {
+            let class = class.as_deref().map_or(Value::Null, |class| text(class).into());
+            let (attempts, target, error) = (i64::from(*attempts), text(target), text(error));
+            let mut values =
+                vec![attempts.into(), target.into(), error.into(), class, (*kind).into(), id.into()];
+            values.extend(event.map(|event| uuid_value(D::FAMILY, event)));
+            self.write("copy to dead letters", &sql, values)
+        };
+        match copy(str::to_owned).await {
+            // Another process has just taken the id, for this record or for another one.
+            Err(StoreError { class: ErrorClass::Duplicate, .. }) => copy(str::to_owned).await,
+            Err(StoreError { class: ErrorClass::Record, .. }) => copy(in_ascii).await,
+            copied => copied,
         }
+        .map(drop)
     }
 
     async fn dead_letters(
@@ -112,4 +129,13 @@ impl<D: Driver> DeadLetterStore for SqlStore<D> {
         })
         .await
     }
+}
+
+/// A text in a form that every database encoding can store, cut to 1,000 bytes.
+fn in_ascii(text: &str) -> String {
+    let escaped =
+        |c: char| if matches!(c, ' '..='~') { c.to_string() } else { c.escape_default().to_string() };
+    let mut ascii: String = text.chars().map(escaped).collect();
+    ascii.truncate(1_000);
+    ascii
 }

@@ -1,6 +1,6 @@
 //! Decodes records. A record is shared from here on, so that nothing copies it on its way to its handler.
 
-use std::{str::from_utf8, sync::Arc, time::Duration};
+use std::{cell::Cell, str::from_utf8, sync::Arc, time::Duration};
 
 use futures::{TryStreamExt, stream::BoxStream};
 use uuid::Uuid;
@@ -10,7 +10,7 @@ use crate::{
     instance::Generation,
     name::Name,
     partition::Partition,
-    record::{BoxedError, Delivery, Record},
+    record::{Defect, Delivery, Record},
     store::Allowance,
 };
 
@@ -81,37 +81,57 @@ pub(super) fn record(row: &impl RecordRow, before: Option<&Arc<Record>>) -> Resu
     let before = before.map(|before| &before.delivery);
     let bytes = |column| row.bytes(column)?.ok_or_else(required(column));
     let int = |column| row.int(column)?.ok_or_else(required(column));
-    let name = |column, before: Option<&Name>| {
+    // A malformed row must not fail the fetch of the others: it gets placeholders, and is marked.
+    let defect = Cell::new(None);
+    let mark = |found| defect.set(defect.get().or(Some(found)));
+    let name = |column, before: Option<&Name>, kind| {
         let bytes = bytes(column)?;
-        match before.filter(|before| before.as_bytes() == bytes) {
-            Some(before) => Ok(before.clone()),
-            None => from_utf8(bytes).map(Name::from).map_err(unfit(column)),
-        }
+        Ok::<_, sqlx::Error>(match before.filter(|before| before.as_bytes() == bytes) {
+            Some(before) => before.clone(),
+            None => from_utf8(bytes).map(Name::from).unwrap_or_else(|_| {
+                mark(kind);
+                String::from_utf8_lossy(bytes).as_ref().into()
+            }),
+        })
     };
-    let headers = row.bytes(8)?.map(|text| serde_json::from_slice(text).unwrap_or_default());
+    let key = name(3, None, Defect::Lane)?;
+    let handler = name(4, before.map(|before| &before.handler), Defect::Lane)?;
+    let headers = row.bytes(8)?.filter(|text| !text.is_empty());
+    let headers =
+        headers.and_then(|text| serde_json::from_slice(text).inspect_err(|_| mark(Defect::Headers)).ok()?);
+    let attempts = int(9)?;
+    if i64::from(failures_of(attempts)) != attempts {
+        mark(Defect::Attempts);
+    }
     let micros = |count| Duration::from_micros(u64::try_from(count).unwrap_or(0));
     Ok(Arc::new(Record {
         delivery: Delivery {
             id: int(0)?,
-            event_id: Uuid::from_slice(bytes(1)?).map_err(unfit(1))?,
+            event_id: Uuid::from_slice(bytes(1)?).inspect_err(|_| mark(Defect::EventId)).unwrap_or_default(),
             partition: Partition::new(int(2)?).ok_or_else(required(2))?,
-            // A key that is not UTF-8 was written by hand. It no longer hashes to its partition.
-            key: String::from_utf8_lossy(bytes(3)?).as_ref().into(),
-            handler: name(4, before.map(|before| &before.handler))?,
-            record_type: name(5, before.map(|before| &before.record_type))?,
-            content_type: name(6, before.map(|before| &before.content_type))?,
+            key,
+            handler,
+            record_type: name(5, before.map(|before| &before.record_type), Defect::Type)?,
+            content_type: name(6, before.map(|before| &before.content_type), Defect::Type)?,
             generation: Generation::default(),
             headers: headers.unwrap_or_default(),
-            attempt: u32::try_from(int(9)?).unwrap_or(u32::MAX).saturating_add(1),
+            attempt: failures_of(attempts) + 1,
             age: micros(row.micros(10)?.unwrap_or(0)),
             // The time since the deadline is negative before the deadline.
             expires_in: row.micros(11)?.map(|since| micros(since.saturating_neg())),
+            defect: defect.get(),
         },
         payload: bytes(7)?.to_vec(),
     }))
 }
 
+/// The count of failures for a stored number of attempts, which leaves room to count another one.
+pub(super) fn failures_of(attempts: i64) -> u32 {
+    attempts.clamp(0, i64::from(i32::MAX) - 1) as u32
+}
+
 /// The error about a value that does not fit its column.
-pub(super) fn unfit<E: Into<BoxedError>>(column: usize) -> impl Fn(E) -> sqlx::Error {
+#[cfg(feature = "postgres")]
+pub(super) fn unfit<E: Into<crate::record::BoxedError>>(column: usize) -> impl Fn(E) -> sqlx::Error {
     move |error| sqlx::Error::ColumnDecode { index: column.to_string(), source: error.into() }
 }

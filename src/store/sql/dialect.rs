@@ -1,6 +1,10 @@
 //! The fragments of statements that differ between the databases: data, not code.
 
-use crate::store::Tables;
+use crate::store::{NO_HANDLER, Tables};
+
+/// The interval since a time on PostgreSQL, where subtracting an infinite time would fail the whole statement.
+const SINCE: &str =
+    "CASE WHEN isfinite(@) THEN clock_timestamp() - @ WHEN @ = '-infinity' THEN interval '0' END";
 
 /// The families of databases that share statements.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -15,6 +19,8 @@ pub(crate) enum Family {
 pub(crate) struct Dialect {
     /// Whether `$1` becomes `?`. The statements name each parameter once, in order.
     pub(crate) question_marks: bool,
+    /// What stands around the name of a schema, which may be a reserved word.
+    pub(crate) quote: &'static str,
     /// The clock of the database.
     pub(crate) now: &'static str,
     /// The microseconds since a time; `@` is the column.
@@ -107,6 +113,7 @@ impl Dialect {
     fn pattern(&self, name: &str) -> Option<&'static str> {
         Some(match name {
             "age" => self.age,
+            "since" => SINCE,
             "ago" => self.ago,
             "later" => self.later,
             "int" => self.int,
@@ -130,7 +137,8 @@ impl Dialect {
                     self.expand(&filled, tables, sql);
                 }
                 None => match (token, self.text(token)) {
-                    ("outbox", _) => sql.push_str(&tables.qualifier()),
+                    ("outbox", _) => sql.push_str(&tables.quoted(self.quote)),
+                    ("held", _) => sql.push_str(&held()),
                     ("index", _) => sql.push_str(tables.prefix()),
                     (_, Some(fragment)) => sql.push_str(fragment),
                     _ => sql.push_str(&text[..end]),
@@ -168,6 +176,11 @@ fn end_of_token(text: &str) -> usize {
         depth == 0
     };
     text.char_indices().find(closes).map_or(text.len(), |(at, _)| at + 1)
+}
+
+/// The condition that a record is held. Claimed mode has no lanes, and delays an unroutable record instead.
+fn held() -> String {
+    format!("(status = 3 OR status = 4 AND lock_owner IS NULL AND last_error = '{NO_HANDLER}')")
 }
 
 #[cfg(test)]

@@ -197,7 +197,7 @@ pub(crate) trait Driver: Database {
         partitions: &'c [Partition],
         pick: Pick<'c>,
     ) -> DriverResult<'c, Vec<Arc<Record>>>;
-    /// Moves the fence row on and completes records with this count of failures, in one statement. The
+    /// Moves the fence row on and completes records with this count of failures and these events. The
     /// records have these ids, or ids from each of these to its last one. Returns the numbers of written
     /// fence rows and records, and the number of the transaction. Only called if
     /// [`Statements::settle_at_once`] is `Some`.
@@ -207,7 +207,7 @@ pub(crate) trait Driver: Database {
         _: FenceRow,
         _: &'c [RecordId],
         _: Option<&'c [RecordId]>,
-        _: u32,
+        _: (u32, Option<&'c [Uuid]>),
     ) -> DriverResult<'c, (i64, usize, (i64, Server))> {
         Box::pin(async { Err(elsewhere()) })
     }

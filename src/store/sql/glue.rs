@@ -164,9 +164,18 @@ macro_rules! sqlx_codec {
             for (column, kind) in kinds.iter().enumerate() {
                 cells.push(match kind {
                     Kind::Int => get::<i64>(row, column)?.map_or(Cell::Null, Cell::Int),
-                    Kind::Text => get::<String>(row, column)?.map_or(Cell::Null, Cell::Text),
+                    // A malformed row is listed with placeholders, so that it can be repaired.
+                    Kind::Text => match get::<String>(row, column) {
+                        Ok(text) => text.map_or(Cell::Null, Cell::Text),
+                        Err(_) => {
+                            let bytes = get::<Vec<u8>>(row, column)?.unwrap_or_default();
+                            Cell::Text(String::from_utf8_lossy(&bytes).into_owned())
+                        }
+                    },
                     Kind::Bytes => get::<Vec<u8>>(row, column)?.map_or(Cell::Null, Cell::Bytes),
-                    Kind::Uuid => get::<uuid::Uuid>(row, column)?.map_or(Cell::Null, Cell::Uuid),
+                    Kind::Uuid => {
+                        get(row, column).unwrap_or(Some(uuid::Uuid::nil())).map_or(Cell::Null, Cell::Uuid)
+                    }
                 });
             }
             Ok(crate::store::sql::driver::Row(cells))

@@ -80,6 +80,11 @@ impl<D: Driver> Link<D> {
         Ok(())
     }
 
+    /// Whether the connection is open and not in use.
+    pub(crate) fn is_open(&self) -> bool {
+        self.place.try_lock().is_ok_and(|place| place.idle.is_some())
+    }
+
     /// Closes the idle connection, so that the next borrower opens another one.
     pub(crate) async fn discard(&self) {
         self.place.lock().await.idle = None;

@@ -14,6 +14,7 @@ use self::{
     patience::Patience,
     proof::Proof,
     ranges::AtOnce,
+    reused_ids::Sentinel,
     statements::Statements,
 };
 use super::{HomeServer, Notifier, Store, StoreError, StoreSettings};
@@ -22,6 +23,7 @@ use crate::rules::horizon::Server;
 mod admin;
 #[cfg(feature = "postgres")]
 mod arrays;
+mod audit;
 #[cfg(feature = "postgres")]
 mod binary;
 mod call;
@@ -42,6 +44,7 @@ mod fetches;
 mod files;
 pub(crate) mod glue;
 mod grants;
+mod held;
 mod insert;
 mod link;
 #[cfg(feature = "mysql")]
@@ -60,6 +63,7 @@ mod purge;
 mod ranges;
 mod records;
 mod release;
+mod reused_ids;
 #[cfg(any(feature = "mysql", feature = "sqlite"))]
 mod rows;
 mod schema;
@@ -100,6 +104,7 @@ pub(crate) struct SqlStore<D: Driver> {
     plain: Link<D>,
     /// The time given to the reads of fetches.
     patience: Patience,
+    sentinel: Sentinel,
     proof: Proof,
     /// The server that the store is bound to, if any. Never changes.
     home: Option<HomeServer>,
@@ -129,6 +134,7 @@ impl<D: Driver> SqlStore<D> {
             control: link(Role::Control, false),
             plain: link(Role::Plain, false),
             patience: Patience::default(),
+            sentinel: Sentinel::default(),
             at_once: sql.settle_at_once(settings.completed).map(AtOnce::new),
             settings,
             sql,

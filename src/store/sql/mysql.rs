@@ -38,6 +38,8 @@ impl Driver for MySql {
     const FAMILY: Family = Family::MySql;
     const DIALECT: Dialect = Dialect {
         question_marks: true,
+        // A word before a period is always read as a name.
+        quote: "",
         now: "UTC_TIMESTAMP(6)",
         age: "TIMESTAMPDIFF(MICROSECOND, @, UTC_TIMESTAMP(6))",
         ago: "UTC_TIMESTAMP(6) - INTERVAL @ MICROSECOND",

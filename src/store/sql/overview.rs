@@ -90,11 +90,11 @@ impl<D: Driver> SqlStore<D> {
         lanes.collect()
     }
 
-    pub(super) async fn list_failed(
+    pub(super) async fn list_records(
         &self,
-        filter: &Filter,
-        after: RecordId,
-        limit: usize,
+        call: &'static str,
+        sql: &str,
+        ids: &[RecordId],
     ) -> Result<Vec<FailedRecord>, StoreError> {
         const KINDS: &[Kind] = &[
             Kind::Int,
@@ -110,10 +110,8 @@ impl<D: Driver> SqlStore<D> {
             Kind::Text,
             Kind::Int,
         ];
-        // The page is found by ids alone: a database that sorts would otherwise sort payloads.
-        let ids = self.list_failed_ids(filter, after, limit).await?;
-        let sql = fill(&self.sql.failed, &[("{ids}", list(ids))]);
-        let rows = self.read("failed", sql, Vec::new(), KINDS).await?;
+        let sql = fill(sql, &[("{ids}", list(ids.iter().copied()))]);
+        let rows = self.read(call, sql, Vec::new(), KINDS).await?;
         let failed = rows.iter().filter_map(|row| {
             let headers = row.optional_text(10);
             Some(FailedRecord {
@@ -132,17 +130,16 @@ impl<D: Driver> SqlStore<D> {
         Ok(failed.collect())
     }
 
-    pub(super) async fn list_failed_ids(
+    pub(super) async fn list_ids(
         &self,
-        filter: &Filter,
-        after: RecordId,
-        limit: usize,
+        call: &'static str,
+        sql: &str,
+        page: Page<'_>,
     ) -> Result<Vec<RecordId>, StoreError> {
-        let page = Page { filter, after, limit };
         let (matching, values) = page.conditions(&D::DIALECT, "", "id");
-        let lists = [("{matching}", matching), ("{partitions}", numbers(filter.partitions()))];
-        let sql = fill(&self.sql.failed_ids, &lists);
-        let rows = self.read("failed ids", sql, values, &[Kind::Int]).await?;
+        let lists = [("{matching}", matching), ("{partitions}", numbers(page.filter.partitions()))];
+        let sql = fill(sql, &lists);
+        let rows = self.read(call, sql, values, &[Kind::Int]).await?;
         Ok(rows.iter().map(|row| row.int(0)).collect())
     }
 }

@@ -42,8 +42,9 @@ impl Driver for Postgres {
     const FAMILY: Family = Family::Postgres;
     const DIALECT: Dialect = Dialect {
         question_marks: false,
+        quote: "\"",
         now: "clock_timestamp()",
-        age: "(extract(epoch FROM clock_timestamp() - @) * 1000000)::int8",
+        age: "(extract(epoch FROM {since:@}) * 1000000)::int8",
         ago: "clock_timestamp() - @ * interval '1 microsecond'",
         later: "clock_timestamp() + @::int8 * interval '1 microsecond'",
         at: "timestamptz 'epoch' + @::int8 * interval '1 microsecond'",
@@ -154,7 +155,7 @@ impl Driver for Postgres {
         fence: FenceRow,
         ids: &'c [RecordId],
         last: Option<&'c [RecordId]>,
-        failures: u32,
+        (failures, events): (u32, Option<&'c [uuid::Uuid]>),
     ) -> DriverResult<'c, (i64, usize, (i64, Server))> {
         Box::pin(async move {
             let query = sqlx::query_as(AssertSqlSafe(Arc::clone(sql)))
@@ -163,7 +164,8 @@ impl Driver for Postgres {
                 .bind(fence.counter)
                 .bind(fence.server.0)
                 .bind(ids)
-                .bind(i32::try_from(failures).unwrap_or(i32::MAX));
+                .bind(i32::try_from(failures).unwrap_or(i32::MAX))
+                .bind(events);
             let query = last.into_iter().fold(query, |query, last| query.bind(last));
             let (moved, applied, number, server): (i64, i64, i64, i64) = query.fetch_one(conn).await?;
             Ok((moved, usize::try_from(applied).unwrap_or(0), (number, Server(server))))

@@ -53,7 +53,7 @@ pub(super) struct AtOnce {
 
 impl AtOnce {
     pub(super) fn new(by_id: &Arc<str>) -> Self {
-        let ranges = "fence, unnest($5, $7) AS x (first, last) WHERE r.id BETWEEN x.first AND x.last";
+        let ranges = "fence, unnest($5, $8) AS x (first, last) WHERE r.id BETWEEN x.first AND x.last";
         let by_range = by_id.replace("fence WHERE r.id = ANY ($5)", ranges);
         Self { by_id: Arc::clone(by_id), by_range: by_range.into() }
     }
@@ -82,7 +82,7 @@ mod tests {
             include_str!("statements/postgres/settle_keep.sql"),
         ] {
             let at_once = AtOnce::new(&template.into());
-            assert!(!at_once.of(false).contains("$7") && at_once.of(true).contains("$7"), "{template}");
+            assert!(!at_once.of(false).contains("$8") && at_once.of(true).contains("$8"), "{template}");
             assert!(!at_once.of(true).contains("ANY"), "{template}");
         }
     }

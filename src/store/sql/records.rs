@@ -35,6 +35,9 @@ impl<D: Driver> RecordStore for SqlStore<D> {
             let mut conn = self.poll.borrow().await?;
             let sql = &self.sql.fetch_by_partition;
             let records = D::fetch_by_partition(&mut conn, sql, partitions, pick).await?;
+            self.sentinel
+                .verify::<D>(&mut conn, (&self.sql, self.home.as_ref()), pick.skip, &records)
+                .await?;
             conn.keep();
             Ok(records)
         })
@@ -75,6 +78,9 @@ impl<D: Driver> RecordStore for SqlStore<D> {
         self.read_patiently("scan by id", async {
             let mut conn = self.poll.borrow().await?;
             let scanned = D::scan_by_id(&mut conn, &self.sql, scan).await?;
+            self.sentinel
+                .verify::<D>(&mut conn, (&self.sql, self.home.as_ref()), scan.pick.skip, &scanned.0)
+                .await?;
             conn.keep();
             Ok(scanned)
         })

@@ -21,7 +21,7 @@ use super::{
 };
 use crate::{
     partition::{PARTITION_COUNT, PARTITION_HASH},
-    store::{ErrorClass, Rights, SCHEMA_VERSIONS, SchemaError, SchemaStore, StoreError},
+    store::{AuditStore, ErrorClass, Rights, SCHEMA_VERSIONS, SchemaError, SchemaStore, StoreError},
 };
 
 /// The schema version that this build makes: the number of its last migration.
@@ -107,6 +107,14 @@ impl<D: Driver> SchemaStore for SqlStore<D> {
         })
         .await?
         .map_or(Ok(()), Err)?;
+        let (problems, repairs): (Vec<_>, Vec<_>) =
+            self.findings().await?.into_iter().map(|found| (found.problem, found.repair)).unzip();
+        if !problems.is_empty() {
+            return Err(SchemaError::Misconfigured {
+                problem: problems.join("; "),
+                repair: repairs.join("; "),
+            });
+        }
         match self.write("probe write", &self.sql.probe_write, Vec::new()).await {
             Err(StoreError { class: ErrorClass::WrongNode, .. }) => Err(SchemaError::ReadOnly),
             answer => answer.map(|_| ()).map_err(SchemaError::from),

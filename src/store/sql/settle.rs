@@ -7,13 +7,16 @@ use std::{
 };
 
 use serde::Serialize;
+use uuid::Uuid;
 
 use super::{
     SqlStore,
-    call::{begin, commit, query, rollback},
-    driver::{Driver, Kind, Value},
+    call::{begin, commit, rollback},
+    decode::failures_of,
+    driver::{Driver, Kind, Row, Value},
     ranges::{AtOnce, among, ranges},
     release::{lanes_of, release_steps, resume_lanes, share_stops, takes_holds_of},
+    reused_ids::{after_collision, of_events, release_orphans, renumber_archived},
     statements::{Statements, fill, filled, list, safe, together},
 };
 use crate::{
@@ -26,6 +29,8 @@ use crate::{
 pub(super) struct Batch {
     /// Completed ids per count of failures.
     completed: BTreeMap<u32, Vec<RecordId>>,
+    /// The events of the records, unless they were compared before.
+    events: Option<Vec<Uuid>>,
     failures: Vec<FailureRow>,
     retrying: Vec<RecordId>,
     blocked: Vec<RecordId>,
@@ -44,7 +49,7 @@ pub(super) struct Batch {
 #[derive(Serialize)]
 struct FailureRow {
     id: RecordId,
-    attempts: u32,
+    attempts: i64,
     /// 1 if the failed attempt counts, else 0.
     counted: u32,
     status: i64,
@@ -54,7 +59,7 @@ struct FailureRow {
 }
 
 impl Batch {
-    pub(super) fn sort(settlements: &[Settlement]) -> Self {
+    fn sort<'a>(settlements: impl Iterator<Item = &'a Settlement>) -> Self {
         let mut batch = Self::default();
         for settlement in settlements {
             batch.add(settlement);
@@ -62,13 +67,13 @@ impl Batch {
         batch
     }
 
-    fn add(&mut self, Settlement { id, failures, change }: &Settlement) {
+    fn add(&mut self, Settlement { id, failures, change, .. }: &Settlement) {
         let mut fail = |status: Status, delay: Option<Duration>, error: &str, counted: bool| {
             let delay = delay.map(|delay| u64::try_from(delay.as_micros()).unwrap_or(u64::MAX >> 1));
             let error = error.to_owned();
             self.failures.push(FailureRow {
                 id: *id,
-                attempts: *failures,
+                attempts: i64::from(*failures),
                 counted: u32::from(counted),
                 status: status.code(),
                 delay,
@@ -102,37 +107,6 @@ impl Batch {
         }
     }
 
-    /// The number of outcomes to write, without holds.
-    fn outcomes(&self) -> usize {
-        self.completed.values().map(Vec::len).sum::<usize>() + self.failures.len() + self.unroutable.len()
-    }
-
-    /// Leaves out records that another write has settled: they write nothing, stop no lane and release none.
-    /// `found` has the current attempts and status per record.
-    fn leave_out_stale(&mut self, found: &BTreeMap<RecordId, (i64, i64)>) {
-        let open = [Status::Pending.code(), Status::Delayed.code()];
-        let is_open = |id: RecordId, failures: u32| {
-            found
-                .get(&id)
-                .is_some_and(|(attempts, status)| *attempts == i64::from(failures) && open.contains(status))
-        };
-        let mut stale = BTreeSet::new();
-        let mut keep = |id: RecordId, kept: bool| kept || !stale.insert(id);
-        for (failures, ids) in &mut self.completed {
-            ids.retain(|id| keep(*id, is_open(*id, *failures)));
-        }
-        self.failures.retain(|row| keep(row.id, is_open(row.id, row.attempts)));
-        self.unroutable
-            .retain(|id| keep(*id, found.get(id).is_some_and(|(_, status)| open.contains(status))));
-        self.retrying.retain(|id| !stale.contains(id));
-        self.blocked.retain(|id| !stale.contains(id));
-        self.resumed.retain(|id| !stale.contains(id));
-        for ids in self.held.values_mut() {
-            ids.retain(|id| found.get(id).is_some_and(|(_, status)| open.contains(status)));
-        }
-        self.held.retain(|_, ids| !ids.is_empty());
-    }
-
     /// The count of failures and the ids, if the batch has only completions with one count.
     fn completes_alike(&self) -> Option<(u32, &[RecordId])> {
         let alone = self.failures.is_empty()
@@ -152,12 +126,31 @@ impl<D: Driver> SqlStore<D> {
         fence: FenceRow,
         settlements: &[Settlement],
     ) -> Result<Settled, SettleError> {
-        let batch = Batch::sort(settlements);
+        let mut batch = Batch::sort(settlements.iter());
+        batch.events = settlements.iter().map(|settlement| settlement.event).collect();
         let done = match (&self.at_once, batch.completes_alike()) {
-            (Some(sql), Some((failures, ids))) => self.settle_at_once(sql, fence, ids, failures).await?,
-            _ => self.settle_in_steps(fence, batch).await?,
+            (Some(sql), Some((failures, ids))) => {
+                self.settle_at_once(sql, fence, ids, (failures, batch.events.as_deref())).await
+            }
+            _ => self.settle_in_steps(fence, batch, settlements).await,
         };
-        done.ok_or(SettleError::Fenced)
+        match done {
+            Ok(done) => done.ok_or(SettleError::Fenced),
+            Err(error) => {
+                Err(self.free_archive(error, list(settlements.iter().map(|one| one.id))).await.into())
+            }
+        }
+    }
+
+    /// Frees these ids in the archive, if they are the cause of the error.
+    pub(super) async fn free_archive(&self, error: StoreError, ids: String) -> StoreError {
+        after_collision::<D>(&self.settings, error, async {
+            let mut conn = self.settle.borrow().await?;
+            let moved = renumber_archived::<D>(&mut conn, &self.sql, ids).await?;
+            conn.keep();
+            Ok(moved)
+        })
+        .await
     }
 
     /// Writes the fence row and completions with one count of failures in one statement.
@@ -166,7 +159,7 @@ impl<D: Driver> SqlStore<D> {
         sql: &AtOnce,
         fence: FenceRow,
         ids: &[RecordId],
-        failures: u32,
+        expected: (u32, Option<&[Uuid]>),
     ) -> Result<Option<Settled>, StoreError> {
         let ranges: Option<(Vec<_>, Vec<_>)> = ranges(ids).map(|ranges| ranges.into_iter().unzip());
         let ranges = ranges.as_ref().map(|(first, last)| (&first[..], &last[..]));
@@ -175,9 +168,9 @@ impl<D: Driver> SqlStore<D> {
             let mut conn = self.settle.borrow().await?;
             let done = match ranges {
                 Some((first, last)) => {
-                    D::complete_at_once(&mut conn, sql, fence, first, Some(last), failures).await?
+                    D::complete_at_once(&mut conn, sql, fence, first, Some(last), expected).await?
                 }
-                None => D::complete_at_once(&mut conn, sql, fence, ids, None, failures).await?,
+                None => D::complete_at_once(&mut conn, sql, fence, ids, None, expected).await?,
             };
             let (moved, applied, number) = done;
             conn.keep();
@@ -191,6 +184,7 @@ impl<D: Driver> SqlStore<D> {
         &self,
         fence: FenceRow,
         mut batch: Batch,
+        settlements: &[Settlement],
     ) -> Result<Option<Settled>, StoreError> {
         self.call("settle", async {
             let mut conn = self.settle.borrow().await?;
@@ -200,18 +194,11 @@ impl<D: Driver> SqlStore<D> {
                 conn.keep();
                 return Ok(None);
             }
-            let (mut settled, is_as_expected) = self.write_batch(&mut conn, &batch).await?;
-            if !is_as_expected {
-                // The counts do not tell which records differ, so the settle begins again and reads the
-                // records first.
-                rollback::<D>(&mut conn).await?;
-                begin::<D>(&mut conn).await?;
-                if !move_fence::<D>(&mut conn, &self.sql.move_fence, fence).await? {
-                    return Ok(None);
-                }
-                batch.leave_out_stale(&self.read_records(&mut conn, &batch).await?);
-                (settled, _) = self.write_batch(&mut conn, &batch).await?;
+            // A completion compares the row in its own statement. Other outcomes also change lanes.
+            if batch.completes_alike().is_none() {
+                batch = self.without_stale(&mut conn, settlements).await?;
             }
+            let mut settled = self.write_batch(&mut conn, &batch).await?;
             settled.releasing = resume_lanes::<D>(&mut conn, &self.sql, &batch.resumed).await?;
             release_steps::<D>(&mut conn, &self.sql, &batch.released).await?;
             commit::<D>(&mut conn).await?;
@@ -221,39 +208,55 @@ impl<D: Driver> SqlStore<D> {
         .await
     }
 
-    /// Writes outcomes, stops and holds. Returns also whether all records were as expected.
-    async fn write_batch(
-        &self,
-        conn: &mut D::Connection,
-        batch: &Batch,
-    ) -> Result<(Settled, bool), sqlx::Error> {
+    /// Writes outcomes, stops and holds.
+    async fn write_batch(&self, conn: &mut D::Connection, batch: &Batch) -> Result<Settled, sqlx::Error> {
+        let stopping = [&batch.retrying[..], &batch.blocked, &batch.unroutable].concat();
+        release_orphans::<D>(conn, &self.sql, &stopping).await?;
         let applied = self.write_outcomes(conn, batch).await?;
         self.stop_lanes(conn, batch).await?;
-        let (held, is_counted) = self.write_holds(conn, batch).await?;
-        Ok((Settled { applied, held, ..Settled::default() }, is_counted && applied == batch.outcomes()))
+        let held = self.write_holds(conn, batch).await?;
+        Ok(Settled { applied, held, ..Settled::default() })
     }
 
     /// Writes the outcomes of records. Returns the number of records that were as expected.
     async fn write_outcomes(&self, conn: &mut D::Connection, batch: &Batch) -> Result<usize, sqlx::Error> {
-        Ok(complete::<D>(conn, &self.sql, self.settings.completed, &batch.completed).await?
+        Ok(complete::<D>(conn, &self.sql, self.settings.completed, &batch.completed, batch.events.as_deref())
+            .await?
             + self.write_failures(conn, batch).await?
             + self.set_aside(conn, &batch.unroutable).await?)
     }
 
-    /// Locks the records of a batch and reads their attempts and status.
-    async fn read_records(
+    /// Locks the records, and leaves out those that are no longer as they were fetched: they write nothing, stop
+    /// no lane and release none.
+    async fn without_stale(
         &self,
         conn: &mut D::Connection,
-        batch: &Batch,
-    ) -> Result<BTreeMap<RecordId, (i64, i64)>, sqlx::Error> {
-        const KINDS: &[Kind] = &[Kind::Int, Kind::Int, Kind::Int];
-        let completed = batch.completed.values().flatten().copied();
-        let failed = batch.failures.iter().map(|row| row.id);
-        let held = batch.held.values().flatten().copied();
-        let ids = completed.chain(failed).chain(batch.unroutable.iter().copied()).chain(held);
-        let sql = fill(&self.sql.lock_records, &[("{ids}", list(ids))]);
-        let rows = query::<D>(conn, sql, Vec::new(), KINDS).await?;
-        Ok(rows.iter().map(|row| (row.int(0), (row.int(1), row.int(2)))).collect())
+        settlements: &[Settlement],
+    ) -> Result<Batch, sqlx::Error> {
+        let ids = settlements.iter().filter(|one| !one.change.is_of_lane()).map(|one| one.id).collect();
+        let found = self.lock_records(conn, ids).await?;
+        let mut batch = Batch::sort(settlements.iter().filter(|one| {
+            one.change.is_of_lane() || found.get(&one.id).is_some_and(|row| is_current(one, row))
+        }));
+        // The stored count of a malformed row is not the one that its record has.
+        for failure in &mut batch.failures {
+            failure.attempts = found.get(&failure.id).map_or(failure.attempts, |row| row.int(1));
+        }
+        Ok(batch)
+    }
+
+    /// Locks records and reads the id, attempts, status and event of each.
+    pub(super) async fn lock_records(
+        &self,
+        conn: &mut D::Connection,
+        ids: Vec<RecordId>,
+    ) -> Result<BTreeMap<RecordId, Row>, sqlx::Error> {
+        const KINDS: &[Kind] = &[Kind::Int, Kind::Int, Kind::Int, Kind::Uuid];
+        if ids.is_empty() {
+            return Ok(BTreeMap::new());
+        }
+        let rows = D::query_text(conn, fill(&self.sql.lock_records, &[("{ids}", list(ids))]), KINDS).await?;
+        Ok(rows.into_iter().map(|row| (row.int(0), row)).collect())
     }
 
     async fn write_failures(&self, conn: &mut D::Connection, batch: &Batch) -> Result<usize, sqlx::Error> {
@@ -296,15 +299,10 @@ impl<D: Driver> SqlStore<D> {
     }
 
     /// Holds records behind lanes that are still stopped; the other records stay pending. Returns the number
-    /// of held records, and whether the counts of the lanes are right: they are not if a record was not open
-    /// any more.
-    async fn write_holds(
-        &self,
-        conn: &mut D::Connection,
-        batch: &Batch,
-    ) -> Result<(usize, bool), sqlx::Error> {
+    /// of held records.
+    async fn write_holds(&self, conn: &mut D::Connection, batch: &Batch) -> Result<usize, sqlx::Error> {
         if batch.held.is_empty() {
-            return Ok((0, true));
+            return Ok(0);
         }
         let behind = ("{ids}", list(batch.held.keys().copied()));
         let counts = batch.held.iter().map(|(record, held)| format!("WHEN {record} THEN {}", held.len()));
@@ -317,8 +315,16 @@ impl<D: Driver> SqlStore<D> {
         }
         let written = self.set_aside(conn, &Vec::from_iter(held.keys().copied())).await?;
         share_stops::<D>(conn, &self.sql, &held).await?;
-        Ok((written, written == held.len()))
+        Ok(written)
     }
+}
+
+/// Whether a row of `lock_records` is still the record that this outcome is about.
+fn is_current(settlement: &Settlement, row: &Row) -> bool {
+    let is_untried = matches!(settlement.change, Change::Unroutable | Change::Hold { .. });
+    (is_untried || failures_of(row.int(1)) == settlement.failures)
+        && matches!(Status::from_code(row.int(2)), Some(Status::Pending | Status::Delayed))
+        && settlement.event.is_none_or(|event| row.uuid(3) == Some(event))
 }
 
 /// Completes records per count of failures. Returns the number of records that were as expected.
@@ -327,12 +333,13 @@ pub(super) async fn complete<D: Driver>(
     sql: &Statements,
     completed: Completed,
     records: &BTreeMap<u32, Vec<RecordId>>,
+    events: Option<&[Uuid]>,
 ) -> Result<usize, sqlx::Error> {
     let mut applied = 0;
     for (failures, ids) in records {
         // All values are in the text. The text differs each time, so preparing it would cost a round trip
         // without gain.
-        let lists = [among(&D::DIALECT, ids), ("{attempts}", failures.to_string())];
+        let lists = [among(&D::DIALECT, ids), ("{attempts}", failures.to_string()), of_events::<D>(events)];
         let write = match completed {
             Completed::Keep => &sql.complete_keep,
             Completed::Delete => &sql.complete_delete,

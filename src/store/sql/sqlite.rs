@@ -44,6 +44,7 @@ impl Driver for Sqlite {
     const VERSION: Option<&'static str> = Some("PRAGMA data_version");
     const DIALECT: Dialect = Dialect {
         question_marks: true,
+        quote: "\"",
         now: "CAST(unixepoch('subsec') * 1000000 AS INTEGER)",
         age: "(CAST(unixepoch('subsec') * 1000000 AS INTEGER) - @)",
         ago: "CAST(unixepoch('subsec') * 1000000 AS INTEGER) - @",

@@ -71,6 +71,8 @@ statements! {
         suspicions calm_partitions calls_of_gone count_crash count_crash_of_calls
         counts count_lanes stopped_lanes failed failed_ids lock_failed repair_retry repair_replace repair_discard end_tracking_of instances partitions
         old_completed old_archived old_dedup still_due
+        event_of orphaned_lanes lowest_archived renumber_archived unroutable_handlers
+        held held_ids lock_held held_behind discard_held replace_held retry_held
         copy_to_dead_letters dead_letters dead_letter_ids lock_dead_letters schedule_dead_letters delete_dead_letters
         routes retire_handler publish_successor successor_of inherit_routes
         insert_rows insert_dedup_key free_dedup_key
@@ -79,8 +81,9 @@ statements! {
     own: publish_routes fetch_by_partition fetch_due cancel write_failures scan_by_id last_id find_head lanes_of return_held held_of_lane track_call delete_old
         claimed_find_pending claimed_find_by_id claimed_find_due claimed_read claimed_fail;
     postgres: beat_and_view bystanders scan_others scan_plain settle_delete settle_archive settle_keep draw_number
-        insert_many lock_hashes;
-    mysql: ahead below below_by_partition below_of_handlers late unlocked_keys find_cancelled claimed_lock lock_keys;
+        insert_many lock_hashes id_sequence ids_ahead;
+    mysql: ahead below below_by_partition below_of_handlers late unlocked_keys find_cancelled claimed_lock lock_keys
+        id_step other_engines;
 }
 
 impl Statements {

@@ -3,15 +3,18 @@
 use std::{collections::BTreeMap, sync::Arc};
 
 use async_trait::async_trait;
+use uuid::Uuid;
 
 use super::{
     call::within,
     claims::complete_claims,
     driver::{Driver, Value},
+    insert::uuid_value,
     release::resume_lanes,
+    reused_ids::{after_collision, renumber_archived},
     settle::complete,
-    statements::{Statements, filled, safe},
-    work::{Fence, begin_marked, move_marked_fence, take_mark},
+    statements::{Statements, filled, list, safe},
+    work::{Fence, begin, begin_marked, move_marked_fence, take_mark},
 };
 use crate::{
     handler::{HandlerError, TransactionalBatchCall, guarded},
@@ -56,7 +59,11 @@ impl<D: Driver> SqlTransactional<D> {
             Completed::Delete => vec![&sql.complete_delete],
             Completed::Archive => vec![&sql.copy_to_archive, &sql.complete_delete],
         };
-        let one = [("{ids}", D::DIALECT.parameter(1)), ("{attempts}", D::DIALECT.parameter(2))];
+        let one = [
+            ("{ids}", D::DIALECT.parameter(1)),
+            ("{attempts}", D::DIALECT.parameter(2)),
+            ("{events}", format!(" AND event_id = {}", D::DIALECT.parameter(3))),
+        ];
         let complete_one = complete_one.into_iter().map(|sql| filled(sql, &one).into()).collect();
         let named = D::may_name(&pool);
         Self { pool, settings, sql, named, complete_one, call }
@@ -108,7 +115,7 @@ impl<D: Driver> SqlTransactional<D> {
                 for record in work.records {
                     ids.entry(record.failures()).or_default().push(record.delivery.id);
                 }
-                complete::<D>(conn, &self.sql, self.settings.completed, &ids).await?
+                complete::<D>(conn, &self.sql, self.settings.completed, &ids, Some(&events(work))).await?
             }
         };
         resume_lanes::<D>(conn, &self.sql, &work.stopping.iter().copied().collect()).await?;
@@ -129,14 +136,34 @@ impl<D: Driver> SqlTransactional<D> {
         for record in work.records {
             ids.entry(record.delivery.generation.0).or_default().push(record.delivery.id);
         }
-        let completed = complete_claims::<D>(conn, &self.sql, self.settings.completed, owner, &ids).await?;
+        let completed =
+            complete_claims::<D>(conn, &self.sql, self.settings.completed, owner, &ids, Some(&events(work)))
+                .await?;
         Ok(if completed as usize == work.records.len() { Fence::Moved } else { Fence::Lost })
+    }
+
+    /// Frees the ids of these records in the archive, if they are the cause of the error.
+    async fn free_archive(&self, error: StoreError, work: &Work<'_>) -> StoreError {
+        let ids = list(work.records.iter().map(|record| record.delivery.id));
+        after_collision::<D>(&self.settings, error, async {
+            let mut conn = D::lend(&self.pool).await?;
+            begin::<D>(&mut conn).await?;
+            let moved = renumber_archived::<D>(&mut conn, &self.sql, ids).await?;
+            D::commit_work(&mut conn).await?;
+            D::return_connection(conn);
+            Ok(moved)
+        })
+        .await
     }
 
     async fn complete_one(&self, conn: &mut D::Connection, record: &Record) -> Result<usize, sqlx::Error> {
         let mut completed = 0;
         for sql in &self.complete_one {
-            let values = vec![Value::Int(record.delivery.id), Value::Int(i64::from(record.failures()))];
+            let values = vec![
+                Value::Int(record.delivery.id),
+                Value::Int(i64::from(record.failures())),
+                uuid_value(D::FAMILY, record.delivery.event_id),
+            ];
             completed = D::execute(conn, safe(sql), values).await?;
         }
         Ok(completed as usize)
@@ -186,7 +213,10 @@ impl<D: Driver> SqlTransactional<D> {
             Ok(Fence::Lost) => return Transacted::Fenced,
             Ok(Fence::Ended) => return Transacted::Failed(HandlerError::permanent(ENDED)),
             Ok(Fence::Nested) => return Transacted::Failed(HandlerError::permanent(NESTED)),
-            Err(error) => return Transacted::Aborted(error),
+            Err(error) => {
+                drop(conn);
+                return Transacted::Aborted(self.free_archive(error, work).await);
+            }
         }
         match within::<D, _>("commit", limit, D::commit_work(&mut conn)).await {
             Ok(()) => {
@@ -196,4 +226,8 @@ impl<D: Driver> SqlTransactional<D> {
             Err(error) => Transacted::Unknown(error),
         }
     }
+}
+
+fn events(work: &Work<'_>) -> Vec<Uuid> {
+    work.records.iter().map(|record| record.delivery.event_id).collect()
 }

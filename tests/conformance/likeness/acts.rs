@@ -71,7 +71,7 @@ impl<T: Likened> World<'_, T> {
             let failures = self.known[number].failures + u32::from(*is_stale);
             let Some(change) = self.change(number, outcome) else { continue };
             if settlements.iter().all(|settlement| settlement.id != id) {
-                settlements.push(Settlement { id, failures, change });
+                settlements.push(Settlement { id, event: None, failures, change });
             }
         }
         settlements
@@ -182,7 +182,7 @@ impl<T: Likened> World<'_, T> {
                 let (attempts, target, class) = (1, "orders".to_owned(), None);
                 let error = format!("refused {number}");
                 let cause = DeadLetterCause { attempts, target, error, class, kind: "error" };
-                told(self.store.copy_to_dead_letters(id, &cause).await)
+                told(self.store.copy_to_dead_letters(id, None, &cause).await)
             }
             Command::TakeDeadLetters { records, schedule } => {
                 let picked = self.unlocked(records);

@@ -69,7 +69,7 @@ impl<T: Likened> World<'_, T> {
                     let Some(&(number, id)) = self.unlocked(&[*record]).first() else { continue };
                     let token = self.known[number].token - i64::from(*is_stale);
                     if ended.iter().all(|outcome| outcome.id != id) {
-                        ended.push(ClaimOutcome { id, token, end: end(number, outcome) });
+                        ended.push(ClaimOutcome { id, event: None, token, end: end(number, outcome) });
                     }
                 }
                 told(self.store.settle_claims(owner, &ended).await)

@@ -1,4 +1,4 @@
-//! `keylane failed` and `keylane dead-letters`: list failed records and dead letters, deliver them
+//! `keylane failed`, `keylane held` and `keylane dead-letters`: list such records, deliver them
 //! again, correct and delete them.
 
 mod listed;
@@ -36,6 +36,30 @@ pub(crate) enum Failed {
         payload: PathBuf,
     },
     /// Deletes failed records. A lane that such a record blocks goes on without it.
+    Discard {
+        #[command(flatten)]
+        selection: Selection,
+        /// Deletes the records that a filter or --all selects. Without --yes these records are only counted.
+        #[arg(long)]
+        yes: bool,
+    },
+}
+
+/// The subcommands for held records.
+#[derive(Debug, Subcommand)]
+pub(crate) enum Held {
+    /// Lists held records by their ids.
+    List(Page),
+    /// Gives one held record another payload. It keeps its place in its lane.
+    Replace {
+        /// The record.
+        #[arg(value_parser = selection::id)]
+        id: RecordId,
+        /// A file with the payload, in the media type of the record; - for the standard input.
+        #[arg(long)]
+        payload: PathBuf,
+    },
+    /// Deletes held records. A lane that such a record has stopped continues without it.
     Discard {
         #[command(flatten)]
         selection: Selection,
@@ -92,6 +116,25 @@ pub(crate) async fn dead_letters(admin: &Admin, command: DeadLetters) -> Answer 
         DeadLetters::List(page) => page.print(admin, target).await,
         DeadLetters::Retry(selection) => selection.retry(admin, target).await,
         DeadLetters::Discard { selection, yes } => selection.discard(admin, target, yes).await,
+    }
+}
+
+/// Runs a subcommand for held records.
+///
+/// # Errors
+/// An error of the database, or the ids that do not exist.
+pub(crate) async fn held(admin: &Admin, command: Held) -> Answer {
+    let target = Target::Held;
+    match command {
+        Held::List(page) => page.print(admin, target).await,
+        Held::Discard { selection, yes } => selection.discard(admin, target, yes).await,
+        Held::Replace { id, payload } => {
+            if !admin.replace_held_payload(id, read(&payload)?).await? {
+                return Err(target.none_with(&[id], 1).into());
+            }
+            println!("the record has its new payload");
+            Ok(())
+        }
     }
 }
 

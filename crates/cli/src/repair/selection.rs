@@ -73,14 +73,21 @@ impl Selection {
     }
 
     /// Deletes them. A selection by a filter is only counted, unless `yes` is given.
-    pub(super) async fn discard(self, admin: &Admin, target: Target, yes: bool) -> Answer {
+    pub(super) async fn discard(mut self, admin: &Admin, target: Target, yes: bool) -> Answer {
         self.check()?;
         if !yes && self.ids.is_empty() {
             let most = self.limit.map_or(COUNTED, |limit| COUNTED.min(limit as usize));
-            let count = self.count(admin, target, most).await?;
+            let count = self.first(admin, target, most).await?.len();
             let more = if count == COUNTED { " or more" } else { "" };
             let counted = target.count(count);
             return Err(format!("this would delete {counted}{more} for good: add --yes to do it").into());
+        }
+        if target == Target::Held {
+            if let Some(limit) = self.limit {
+                self.ids = self.first(admin, target, limit as usize).await?;
+            }
+            // Discarding the first record of a lane releases the others, so it goes last.
+            self.ids.sort_unstable_by(|a, b| b.cmp(a));
         }
         self.repair(admin, target, Repair::Discard).await
     }
@@ -92,15 +99,23 @@ impl Selection {
             .ok_or("nothing is selected: give ids, --handler, --key or --partition, or --all for all of them")
     }
 
-    /// Counts the selected ones, up to a limit.
-    async fn count(&self, admin: &Admin, target: Target, most: usize) -> Result<usize, keylane::StoreError> {
-        let (filter, mut after, mut count) = (self.filters.filter(), 0, 0);
-        while count < most {
-            let page = target.page(admin, &filter, after, AT_ONCE.min(most - count)).await?;
-            let Some(last) = page.last() else { break };
-            (after, count) = (last.id, count + page.len());
+    /// The lowest ids that the filter selects, up to a limit.
+    async fn first(
+        &self,
+        admin: &Admin,
+        target: Target,
+        most: usize,
+    ) -> Result<Vec<RecordId>, keylane::StoreError> {
+        let (filter, mut ids) = (self.filters.filter(), Vec::new());
+        while ids.len() < most {
+            let after = ids.last().copied().unwrap_or(0);
+            let page = target.page(admin, &filter, after, AT_ONCE.min(most - ids.len())).await?;
+            if page.is_empty() {
+                break;
+            }
+            ids.extend(page.iter().map(|listed| listed.id));
         }
-        Ok(count)
+        Ok(ids)
     }
 
     async fn repair(self, admin: &Admin, target: Target, repair: Repair) -> Answer {

@@ -1,4 +1,4 @@
-//! The two tables of failed events, failed records and dead letters, with the same calls for both.
+//! Failed records, held records and dead letters, with the same calls for all.
 
 use std::{fmt, time::Duration};
 
@@ -18,6 +18,8 @@ const RESOLUTION: Duration = Duration::from_millis(5);
 pub(super) enum Target {
     /// Records that have failed and are still in their lanes.
     Failed,
+    /// Records that are unroutable or wait behind another record. They are never retried in bulk.
+    Held,
     /// Records that were moved into the table of dead letters.
     DeadLetters,
 }
@@ -41,6 +43,7 @@ impl Target {
         limit: usize,
     ) -> Result<Vec<Listed>, StoreError> {
         Ok(match self {
+            Self::Held => admin.held(filter, after, limit).await?.into_iter().map(Listed::from).collect(),
             Self::Failed => admin.failed(filter, after, limit).await?.into_iter().map(Listed::from).collect(),
             Self::DeadLetters => {
                 admin.dead_letters(filter, after, limit).await?.into_iter().map(Listed::from).collect()
@@ -51,7 +54,8 @@ impl Target {
     /// Changes one of them. Returns false if the id does not exist.
     pub(super) async fn one(self, admin: &Admin, id: RecordId, repair: Repair) -> Result<bool, StoreError> {
         match (self, repair) {
-            (Self::Failed, Repair::Retry) => admin.retry(id).await,
+            (Self::Failed | Self::Held, Repair::Retry) => admin.retry(id).await,
+            (Self::Held, Repair::Discard) => admin.discard_held(id).await,
             (Self::Failed, Repair::Discard) => admin.discard(id).await,
             (Self::DeadLetters, Repair::Retry) => admin.retry_dead_letter(id).await,
             (Self::DeadLetters, Repair::Discard) => admin.discard_dead_letter(id).await,
@@ -73,6 +77,8 @@ impl Target {
         let step = match (self, repair) {
             (Self::Failed, Repair::Retry) => admin.retry_all(filter, after).await?,
             (Self::Failed, Repair::Discard) => admin.discard_all(filter, after).await?,
+            (Self::Held, Repair::Retry) => return Ok((0, None)),
+            (Self::Held, Repair::Discard) => return Ok((admin.discard_all_held(filter).await?, None)),
             (Self::DeadLetters, _) => {
                 // Before the question: the database answers for a later moment, so nothing older is left.
                 let elapsed = begun.elapsed();
@@ -94,6 +100,8 @@ impl Target {
         let noun = match (self, count) {
             (Self::Failed, 1) => "failed record",
             (Self::Failed, _) => "failed records",
+            (Self::Held, 1) => "held record",
+            (Self::Held, _) => "held records",
             (Self::DeadLetters, 1) => "dead letter",
             (Self::DeadLetters, _) => "dead letters",
         };

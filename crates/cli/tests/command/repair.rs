@@ -269,3 +269,35 @@ async fn what_has_failed_is_listed_and_repaired_on_sqlite() {
     let file = File::new("repair");
     repairs(&file.url(), SqlitePool::connect(&file.url()).await.unwrap()).await;
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn held_records_are_listed_corrected_and_discarded() {
+    let file = File::new("held");
+    let url = &file.url();
+    let service = async |handler| {
+        let builder = Outbox::builder(SqlitePool::connect(url).await.unwrap());
+        let handler = Registration::generic(handler, RecordTypes::types([handler]), Refuses);
+        builder.handler(handler).build().await.unwrap()
+    };
+    let (mailer, other) = (service("mailer").await, service("other").await);
+    mailer.migrate().await.unwrap();
+    for key in ["a", "a", "b", "b", "c", "c"] {
+        let event = RawEvent::new("mailer", key, "1");
+        mailer
+            .transaction(async |tx| mailer.schedule_raw(tx, event, ScheduleOptions::new()).await)
+            .await
+            .unwrap();
+    }
+    deliver(&other, 0, 0).await;
+    assert_eq!(ids(&lines(url, &["held", "list", "--key", "b"])), ["3", "4"]);
+    with_input(url, &["held", "replace", "2", "--payload", "-"], b"corrected");
+    assert!(printed(url, &["held", "list", "--payload"]).contains("corrected"));
+    assert!(refused(url, &["held", "discard", "--all"]).1.contains("6 held records"));
+    for selection in [&["1", "2"][..], &["--all", "--limit", "2"], &["--handler", "mailer"]] {
+        assert_eq!(
+            printed(url, &[&["held", "discard", "--yes"], selection].concat()),
+            "2 held records deleted\n"
+        );
+    }
+    assert_eq!(printed(url, &["status"]), "");
+}

@@ -203,7 +203,7 @@ impl World {
     /// Writes a batch as a store would.
     fn write(&mut self, batch: &Batch) -> Settled {
         let mut settled = Settled::default();
-        for Settlement { id, failures, change } in &batch.settlements {
+        for Settlement { id, failures, change, .. } in &batch.settlements {
             let row = self.rows.get(id).copied().filter(|(_, _, counted)| counted == failures);
             let key = row.map(|(key, ..)| key);
             match (change, key) {

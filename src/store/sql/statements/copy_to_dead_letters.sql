@@ -1,8 +1,14 @@
--- A record that has failed for good is copied to the dead letters with its cause, once. A settle then completes it.
+-- Copies a failed record to the dead letters with its cause, once. A settle then completes it. If an older event has
+-- its id there, it takes the next free one.
 INSERT INTO {outbox}dead_letter
        (id, created_at, event_id, partition_no, record_key, handler, record_type, content_type, payload, headers,
         attempts, target, error, error_class, error_kind)
-SELECT r.id, r.created_at, r.event_id, r.partition_no, r.record_key, r.handler, r.record_type, r.content_type, r.payload, r.headers,
+SELECT coalesce((SELECT (SELECT max(highest.id) FROM {outbox}dead_letter AS highest) + 1
+                 FROM {outbox}dead_letter AS taken WHERE taken.id = r.id), r.id),
+       r.created_at, r.event_id, r.partition_no, r.record_key, r.handler, r.record_type, r.content_type, r.payload, r.headers,
        $1, $2, $3, $4, $5
 FROM {outbox}record AS r {by:PRIMARY}
-WHERE r.id = $6 AND NOT EXISTS (SELECT 1 FROM {outbox}dead_letter AS there WHERE there.id = r.id)
+WHERE r.id = $6{events} AND NOT EXISTS
+      (SELECT 1 FROM {outbox}dead_letter AS there {by:{index}dead_letter_event}
+       WHERE there.event_id = r.event_id AND there.id >= r.id AND there.created_at = r.created_at
+         AND there.handler = r.handler AND there.record_key = r.record_key AND there.payload = r.payload)

@@ -1,2 +1,2 @@
--- The present state of records, for a settle that has found some of them changed.
-SELECT id, {int:attempts}, {int:status} FROM {outbox}record {by:PRIMARY} WHERE id IN ({ids}) {lock}
+-- The present state of records, locked until the end of the transaction.
+SELECT id, {int:attempts}, {int:status}, event_id FROM {outbox}record {by:PRIMARY} WHERE id IN ({ids}) {lock}

@@ -2,7 +2,7 @@
 -- records of one partition, the outer one all. It always uses the partial index (partition_no, id), in spite of the
 -- statistics. NOT IN over a subquery is hashed; `<> ALL` of a parameter would be searched from its start for each row.
 SELECT r.id, r.event_id, r.partition_no::int8, r.record_key, r.handler, r.record_type, r.content_type,
-       r.payload, r.headers, r.attempts::int8, clock_timestamp() - r.created_at, clock_timestamp() - r.expires_at
+       r.payload, r.headers, r.attempts::int8, {since:r.created_at}, {since:r.expires_at}
 FROM unnest($1::int2[]) AS p (no)
 CROSS JOIN LATERAL (
     SELECT * FROM {outbox}record o

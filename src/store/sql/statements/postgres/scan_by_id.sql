@@ -9,7 +9,7 @@ SELECT NULL, NULL, NULL, NULL, NULL, NULL, NULL, NULL, NULL, NULL, NULL, NULL,
             SELECT id FROM {outbox}record WHERE id >= $1 AND id < $2 ORDER BY id LIMIT $7) l) AS visible
 UNION ALL (
     SELECT id, event_id, partition_no::int8, record_key, handler, record_type, content_type,
-           payload, headers, attempts::int8, clock_timestamp() - created_at, clock_timestamp() - expires_at,
+           payload, headers, attempts::int8, {since:created_at}, {since:expires_at},
            NULL, NULL, NULL, NULL
     FROM {outbox}record
     WHERE id >= $1 AND id < $2 AND status = 0 AND get_bit($3, partition_no) = 1

@@ -13,7 +13,7 @@ SELECT NULL, NULL, NULL, NULL, NULL, NULL, NULL, NULL, NULL, NULL, NULL, NULL,
             SELECT id FROM {outbox}record WHERE id >= $8 AND id < $9 ORDER BY id LIMIT $7) l) AS visible
 UNION ALL (
     SELECT r.id, r.event_id, r.partition_no::int8, r.record_key, r.handler, r.record_type, r.content_type,
-           r.payload, r.headers, r.attempts::int8, clock_timestamp() - r.created_at, clock_timestamp() - r.expires_at,
+           r.payload, r.headers, r.attempts::int8, {since:r.created_at}, {since:r.expires_at},
            NULL, NULL, NULL, NULL
     FROM unnest($1::int8[], $2::int8[]) AS o (first, last)
     CROSS JOIN LATERAL (
@@ -27,7 +27,7 @@ UNION ALL (
 )
 UNION ALL (
     SELECT id, event_id, partition_no::int8, record_key, handler, record_type, content_type,
-           payload, headers, attempts::int8, clock_timestamp() - created_at, clock_timestamp() - expires_at,
+           payload, headers, attempts::int8, {since:created_at}, {since:expires_at},
            NULL, NULL, NULL, NULL
     FROM {outbox}record
     WHERE id >= $8 AND id < $9 AND status = 0 AND get_bit($3, partition_no) = 1

@@ -5,6 +5,7 @@ WITH fence AS (
 ), done AS (
     DELETE FROM {outbox}record r USING fence WHERE r.id = ANY ($5)
       AND r.attempts = $6 AND r.status IN (0, 4)
+      AND ($7::uuid[] IS NULL OR r.event_id IN (SELECT unnest($7)))
     RETURNING r.*
 ), archived AS (
     INSERT INTO {outbox}archive

@@ -6,6 +6,7 @@ WITH fence AS (
     UPDATE {outbox}record r SET status = 1, completed_at = clock_timestamp(), next_attempt_at = NULL
     FROM fence WHERE r.id = ANY ($5)
       AND r.attempts = $6 AND r.status IN (0, 4)
+      AND ($7::uuid[] IS NULL OR r.event_id IN (SELECT unnest($7)))
     RETURNING 1
 )
 SELECT (SELECT count(*) FROM fence), (SELECT count(*) FROM done), pg_current_xact_id()::text::int8,

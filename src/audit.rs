@@ -1,0 +1,54 @@
+//! Periodic checks for problems that make no call fail: altered settings, and records that no worker takes.
+
+use std::time::Duration;
+
+use crate::{
+    ownership::Ownership,
+    partition::Partition,
+    parts::WorkerParts,
+    store::{Store, StoreError},
+    telemetry::Signal,
+};
+
+/// The time between two audits in poll intervals, and its bounds.
+const POLLS: u32 = 15;
+const SHORTEST: Duration = Duration::from_secs(1);
+const LONGEST: Duration = Duration::from_secs(60);
+
+/// Audits until it is dropped. A problem is signalled when it appears, and stays in the health until it is gone.
+pub(crate) async fn keep_auditing(parts: &WorkerParts, store: &dyn Store, ownership: &Ownership) {
+    let interval = parts.config.delivery.poll_interval.saturating_mul(POLLS).clamp(SHORTEST, LONGEST);
+    let mut reported = Vec::new();
+    loop {
+        let missing = parts.routes.handlers().into_iter().filter(|handler| !parts.registry.knows(handler));
+        let handlers = Vec::from_iter(missing);
+        if handlers.iter().any(|handler| !reported.contains(handler)) {
+            parts.observers.emit(Signal::HandlersMissing { handlers: handlers.clone() });
+        }
+        reported = handlers;
+        tokio::time::sleep(interval).await;
+        if let Err(error) = audit(parts, store, ownership).await {
+            parts.report(&error);
+        }
+    }
+}
+
+async fn audit(parts: &WorkerParts, store: &dyn Store, ownership: &Ownership) -> Result<(), StoreError> {
+    let vitals = ownership.vitals();
+    let problems: Vec<String> = store.findings().await?.iter().map(ToString::to_string).collect();
+    let known = vitals.misconfigured();
+    for problem in problems.iter().filter(|problem| !known.contains(problem)) {
+        parts.observers.emit(Signal::Misconfigured { problem: problem.clone() });
+    }
+    vitals.set_misconfigured(problems);
+
+    let mut unroutable = store.unroutable().await?;
+    unroutable.retain(|(_, waited)| *waited >= parts.config.retry.unavailable_alarm);
+    vitals.set_unroutable(unroutable);
+
+    let owned = Partition::all().filter(|partition| ownership.is_open(*partition)).collect();
+    if store.release_orphans(owned).await? {
+        vitals.set_released(owned);
+    }
+    Ok(())
+}

@@ -1,0 +1,43 @@
+//! Repairs of held records: those that are unroutable or undecodable, and those that wait behind another record.
+
+use async_trait::async_trait;
+
+use super::{FailedRecord, Filter, Repair, StoreError};
+use crate::record::RecordId;
+
+/// Which held records a repair changes.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[doc(hidden)]
+pub enum Held {
+    /// Those that are unroutable or undecodable themselves.
+    Unroutable,
+    /// Those that wait behind another record.
+    Behind,
+    /// Both.
+    Any,
+}
+
+impl Held {
+    /// Whether it includes a record whose lane is stopped by `behind`.
+    pub(crate) fn includes(self, id: RecordId, behind: RecordId) -> bool {
+        self == Self::Any || (self == Self::Unroutable) == (id == behind)
+    }
+}
+
+/// The calls on held records.
+#[async_trait]
+#[doc(hidden)]
+pub trait HeldStore: Send + Sync + 'static {
+    /// The ids of at most `limit` held records above `after`, in order.
+    async fn held_ids(
+        &self,
+        filter: &Filter,
+        after: RecordId,
+        limit: usize,
+    ) -> Result<Vec<RecordId>, StoreError>;
+    /// The records of `ids` that are held, in id order.
+    async fn held(&self, ids: &[RecordId]) -> Result<Vec<FailedRecord>, StoreError>;
+    /// Repairs held records in one transaction, and releases the lanes that they have stopped. A record behind
+    /// another one keeps its place. Returns the number of repaired records.
+    async fn repair_held(&self, ids: &[RecordId], which: Held, repair: &Repair) -> Result<usize, StoreError>;
+}

@@ -1,0 +1,96 @@
+//! Lists and repairs of held records.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use async_trait::async_trait;
+
+use super::{
+    SqlStore,
+    call::{begin, commit},
+    driver::{Driver, Kind},
+    overview::Page,
+    release::resume_lanes,
+    statements::{fill, list},
+};
+use crate::{
+    record::RecordId,
+    store::{FailedRecord, Filter, Held, HeldStore, Repair, StoreError},
+};
+
+#[async_trait]
+impl<D: Driver> HeldStore for SqlStore<D> {
+    async fn held_ids(
+        &self,
+        filter: &Filter,
+        after: RecordId,
+        limit: usize,
+    ) -> Result<Vec<RecordId>, StoreError> {
+        self.list_ids("held ids", &self.sql.held_ids, Page { filter, after, limit }).await
+    }
+
+    async fn held(&self, ids: &[RecordId]) -> Result<Vec<FailedRecord>, StoreError> {
+        self.list_records("held", &self.sql.held, ids).await
+    }
+
+    async fn repair_held(&self, ids: &[RecordId], which: Held, repair: &Repair) -> Result<usize, StoreError> {
+        self.call("repair", async {
+            let mut conn = self.control.borrow().await?;
+            begin::<D>(&mut conn).await?;
+            let lock = fill(&self.sql.lock_held, &[("{ids}", list(ids.iter().copied()))]);
+            let locked = D::query_text(&mut conn, lock, &[Kind::Int]).await?;
+            let read = fill(&self.sql.held_behind, &[("{ids}", list(locked.iter().map(|row| row.int(0))))]);
+            let rows = D::query_text(&mut conn, read, &[Kind::Int; 2]).await?;
+            let mut records: Vec<_> = rows.iter().map(|row| (row.int(0), row.int(1))).collect();
+            records.retain(|(id, behind)| which.includes(*id, *behind));
+            if !records.is_empty() {
+                self.repair_locked(&mut conn, &records, repair).await?;
+            }
+            commit::<D>(&mut conn).await?;
+            conn.keep();
+            Ok(records.len())
+        })
+        .await
+    }
+}
+
+impl<D: Driver> SqlStore<D> {
+    /// `records` are the ids, each with the record that stops its lane.
+    async fn repair_locked(
+        &self,
+        conn: &mut D::Connection,
+        records: &[(RecordId, RecordId)],
+        repair: &Repair,
+    ) -> Result<(), sqlx::Error> {
+        let (mut stopping, mut waiting) = (BTreeSet::new(), BTreeMap::<RecordId, usize>::new());
+        for (id, behind) in records {
+            match id == behind {
+                true => drop(stopping.insert(*id)),
+                false => *waiting.entry(*behind).or_default() += 1,
+            }
+        }
+        let all = [("{ids}", list(records.iter().map(|(id, _)| *id)))];
+        match repair {
+            Repair::Retry => 0,
+            Repair::Replace(payload) => {
+                D::execute(conn, fill(&self.sql.replace_held, &all), vec![payload.clone().into()]).await?
+            }
+            Repair::Discard => D::execute(conn, fill(&self.sql.discard_held, &all), Vec::new()).await?,
+        };
+        if *repair == Repair::Discard && !waiting.is_empty() {
+            // Only the first row of a group's stop counts all of its records.
+            let fewer = |(stop, gone)| {
+                format!("WHEN {stop} THEN CASE WHEN held < {gone} THEN -held ELSE -{gone} END ")
+            };
+            let counts = [
+                ("{ids}", list(waiting.keys().copied())),
+                ("{counts}", waiting.into_iter().map(fewer).collect()),
+            ];
+            D::execute(conn, fill(&self.sql.count_held, &counts), Vec::new()).await?;
+        }
+        if *repair != Repair::Discard && !stopping.is_empty() {
+            let ids = [("{ids}", list(stopping.iter().copied()))];
+            D::execute(conn, fill(&self.sql.retry_held, &ids), Vec::new()).await?;
+        }
+        resume_lanes::<D>(conn, &self.sql, &stopping).await.map(drop)
+    }
+}
