@@ -122,6 +122,7 @@ impl<DB: LockDatabase> LockClientBuilder<DB> {
             name: self.name.chars().take(100).collect(),
             lease: self.lease,
             named: DB::may_name(&self.pool),
+            draw_in: std::sync::OnceLock::new(),
             waiters,
             tickets: Default::default(),
             pool: self.pool,

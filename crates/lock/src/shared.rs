@@ -30,6 +30,8 @@ pub(crate) struct Shared<DB: LockDatabase> {
     pub(crate) lease: Duration,
     /// Whether statements may have names on the server.
     pub(crate) named: bool,
+    /// The statement that draws a token in a transaction of the caller, once the server is known.
+    pub(crate) draw_in: std::sync::OnceLock<String>,
     pub(crate) waiters: Arc<Waiters>,
     pub(crate) wake: DB::Wake,
     pub(crate) tickets: Tickets,

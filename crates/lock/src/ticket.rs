@@ -20,17 +20,17 @@ pub(crate) struct NewTicket {
 /// Draws the next token of a resource. The row of the resource stays locked until the transaction ends.
 pub(crate) async fn draw<DB: SqlDatabase>(
     conn: &mut DB::Connection,
-    sql: &Statements,
+    sql: &str,
     resource: &str,
     named: bool,
 ) -> Result<i64, sqlx::Error> {
     let values = vec![Value::Exact(resource.to_owned())];
     match DB::DIALECT.family {
         Family::MySql => {
-            let drawn = DB::execute(conn, &sql.draw, values, named).await?.last_insert_id;
+            let drawn = DB::execute(conn, sql, values, named).await?.last_insert_id;
             i64::try_from(drawn).map_err(|_| sqlx::Error::RowNotFound)
         }
-        Family::Postgres | Family::Sqlite => token::<DB>(conn, &sql.draw, values, named).await,
+        Family::Postgres | Family::Sqlite => token::<DB>(conn, sql, values, named).await,
     }
 }
 
@@ -53,7 +53,7 @@ pub(crate) async fn queue<DB: SqlDatabase>(
     }
     let begin = sqlx::SqlSafeStr::into_sql_str(DB::DIALECT.begin);
     DB::TransactionManager::begin(conn, Some(begin)).await?;
-    let token = draw::<DB>(conn, sql, &new.resource, named).await?;
+    let token = draw::<DB>(conn, &sql.draw, &new.resource, named).await?;
     let values = [resource, Value::Int(token)].into_iter().chain(rest).collect();
     DB::execute(conn, &sql.queue, values, named).await?;
     DB::TransactionManager::commit(conn).await?;

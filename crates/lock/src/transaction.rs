@@ -1,6 +1,6 @@
 //! A lock that lasts until the caller's own transaction ends.
 
-use keylane_sql::{Kind, Value};
+use keylane_sql::{Family, Kind, Value};
 use sqlx::Connection;
 use tokio::time::{Instant, timeout_at};
 
@@ -48,7 +48,8 @@ impl<DB: LockDatabase> LockClient<DB> {
             return Err(LockError::NoTransaction);
         }
         let shared = &self.shared;
-        let token = ticket::draw::<DB>(conn, &shared.sql, resource, shared.named).await;
+        let draw = self.draw_statement(conn).await?;
+        let token = ticket::draw::<DB>(conn, draw, resource, shared.named).await;
         let token = token.map_err(LockError::of::<DB>("draw"))?;
         if !self.can_wait(conn).await? {
             return self.first_or_held(conn, resource, token).await;
@@ -59,6 +60,22 @@ impl<DB: LockDatabase> LockClient<DB> {
             Ok(waited) => waited.map(|_| token),
             Err(_) => Err(LockError::TimedOut { resource: resource.to_owned(), waited: self.timeout }),
         }
+    }
+
+    /// With `innodb_snapshot_isolation`, MariaDB refuses to write a row that the previous holder has changed since
+    /// the caller's snapshot. This one statement turns the check off, if the server has it.
+    async fn draw_statement(&self, conn: &mut DB::Connection) -> Result<&str, LockError> {
+        let shared = &self.shared;
+        if DB::DIALECT.family == Family::MySql && shared.draw_in.get().is_none() {
+            let found =
+                DB::query(conn, "SHOW VARIABLES LIKE 'innodb_snapshot_isolation'", Vec::new(), &[], true);
+            let prefix = match found.await.map_err(LockError::of::<DB>("isolation"))?.is_empty() {
+                true => "",
+                false => "SET STATEMENT innodb_snapshot_isolation = OFF FOR ",
+            };
+            shared.draw_in.get_or_init(|| format!("{prefix}{}", shared.sql.draw));
+        }
+        Ok(shared.draw_in.get().unwrap_or(&shared.sql.draw))
     }
 
     async fn can_wait(&self, conn: &mut DB::Connection) -> Result<bool, LockError> {

@@ -49,8 +49,13 @@ impl Dialect {
     /// places, each becomes `?`. A token that is not in the table above stays, and the caller fills it.
     pub fn render(&self, template: &str, tables: &Tables) -> String {
         let mut sql = String::with_capacity(template.len() * 2);
-        self.expand(&tables.name(template), &mut sql);
+        self.expand(&self.names(tables).name(template), &mut sql);
         sql
+    }
+
+    /// The names as this family needs them. MySQL always reads a word before a period as a name.
+    pub(crate) fn names(&self, tables: &Tables) -> Tables {
+        if self.family == Family::MySql { tables.clone() } else { tables.quoted() }
     }
 
     /// Appends a text with its tokens and parameters filled, from left to right.

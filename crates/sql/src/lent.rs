@@ -3,7 +3,7 @@
 use sqlx::{Pool, SqlSafeStr, pool::PoolConnection};
 use sqlx_core::transaction::TransactionManager;
 
-use crate::database::SqlDatabase;
+use crate::{database::SqlDatabase, dialect::Family};
 
 /// A connection that is lent from a pool, with or without a transaction.
 ///
@@ -58,6 +58,9 @@ impl<DB: SqlDatabase> Lent<DB> {
     pub async fn commit(mut self) -> Result<(), sqlx::Error> {
         if self.is_transaction {
             DB::TransactionManager::commit(self.conn()).await?;
+        } else if DB::DIALECT.family == Family::MySql {
+            // The session is the user's, and may have autocommit off.
+            DB::script(self.conn(), "COMMIT AND NO CHAIN NO RELEASE").await?;
         }
         drop(self.conn.take());
         Ok(())

@@ -16,8 +16,9 @@ impl Schema {
     /// `migration` creates the tables if they do not exist. One of them is `meta`, with the version in its column
     /// `schema_version`. The number tells these tables from those of another crate.
     pub fn new<DB: SqlDatabase>(migration: &str, tables: &Tables, number: i64) -> Self {
-        let version = format!("SELECT {{int:schema_version}} FROM {}meta", tables.qualifier());
-        Self { script: tables.name(migration), version: DB::DIALECT.render(&version, tables), number }
+        let names = DB::DIALECT.names(tables);
+        let version = format!("SELECT {{int:schema_version}} FROM {}meta", names.qualifier());
+        Self { script: names.name(migration), version: DB::DIALECT.render(&version, tables), number }
     }
 
     /// The statements that create the tables.

@@ -86,6 +86,12 @@ impl Tables {
         text.replace(&self.token, &self.qualifier).replace("{index}", &self.prefix)
     }
 
+    /// The same names with the schema in double quotes, so that it can be a reserved word.
+    pub(crate) fn quoted(&self) -> Self {
+        let Some((schema, prefix)) = self.qualifier.split_once('.') else { return self.clone() };
+        Self { qualifier: format!("\"{schema}\".{prefix}"), ..self.clone() }
+    }
+
     /// What stands before a table's own name: the schema and the prefix.
     pub fn qualifier(&self) -> &str {
         &self.qualifier

@@ -16,6 +16,7 @@ mod process;
 mod queueing;
 mod register;
 mod relay;
+mod servers;
 mod signals;
 mod stage;
 #[path = "../../../sql/tests/sql/target.rs"]

@@ -15,7 +15,7 @@ impl SqlDatabase for MySql {
         left: "TIMESTAMPDIFF(MICROSECOND, UTC_TIMESTAMP(6), @) / 1000",
         int: "CAST(@ AS SIGNED)",
         is_in: "IN ({list})",
-        alone: ("", ""),
+        alone: ("SET autocommit = 1;", ""),
     };
 
     fn is_passing(error: &dyn sqlx::error::DatabaseError) -> bool {

@@ -20,7 +20,9 @@ impl SqlDatabase for Postgres {
     };
 
     fn may_name(pool: &sqlx::PgPool) -> bool {
-        let address = sqlx::ConnectOptions::to_url_lossy(&*pool.connect_options());
+        // sqlx panics on a host that no URL can have, such as a socket directory or an IPv6 address.
+        let options = (*pool.connect_options()).clone().host("host").username("user");
+        let address = sqlx::ConnectOptions::to_url_lossy(&options);
         address.query_pairs().all(|(name, value)| name != "statement-cache-capacity" || value != "0")
     }
 
