@@ -6,4 +6,7 @@ ALTER TABLE {outbox}handler ADD COLUMN successor VARCHAR(128) CHARACTER SET asci
 -- Record ids repeat after a TRUNCATE, so a dead letter is recognized by its event.
 ALTER TABLE {outbox}dead_letter ADD KEY {index}dead_letter_event (event_id);
 
+-- A record that is newer than this has only inherited the id, and not the crashes.
+ALTER TABLE {outbox}start ADD COLUMN tracked_at DATETIME(6);
+
 UPDATE {outbox}meta SET schema_version = 6 WHERE id = 1;

@@ -104,4 +104,7 @@ ALTER FUNCTION {outbox}partition_of(text) SET standard_conforming_strings = on;
 -- Record ids repeat after a TRUNCATE, so a dead letter is recognized by its event.
 CREATE INDEX {index}dead_letter_event ON {outbox}dead_letter (event_id);
 
+-- A record that is newer than this has only inherited the id, and not the crashes.
+ALTER TABLE {outbox}start ADD COLUMN tracked_at timestamptz;
+
 UPDATE {outbox}meta SET schema_version = 6 WHERE id = 1;

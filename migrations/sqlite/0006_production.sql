@@ -50,4 +50,7 @@ END;
 -- Record ids repeat after a TRUNCATE, so a dead letter is recognized by its event.
 CREATE INDEX {index}dead_letter_event ON {outbox}dead_letter (event_id);
 
+-- A record that is newer than this has only inherited the id, and not the crashes.
+ALTER TABLE {outbox}start ADD COLUMN tracked_at INTEGER;
+
 UPDATE {outbox}meta SET schema_version = 6 WHERE id = 1;

@@ -26,6 +26,7 @@ pub trait AuditStore: Send + Sync + 'static {
     async fn findings(&self) -> Result<Vec<Finding>, StoreError>;
     /// Up to 100 handlers with unroutable lanes, each with its longest wait.
     async fn unroutable(&self) -> Result<Vec<(Name, Duration)>, StoreError>;
-    /// Releases lanes of these partitions whose stopping record was deleted by hand. Returns whether there were any.
+    /// Releases lanes of these partitions whose stopping record was deleted by hand, and drops the crash counts of
+    /// such records. Returns whether a lane was released.
     async fn release_orphans(&self, partitions: PartitionSet) -> Result<bool, StoreError>;
 }

@@ -85,6 +85,12 @@ impl StoreError {
         Self { call, class, cause: cause.into(), line }
     }
 
+    /// The same error, with what to do about it.
+    #[cfg(any(feature = "postgres", feature = "mysql", feature = "sqlite"))]
+    pub(crate) fn with_remedy(self, remedy: &str) -> Self {
+        Self { line: format!("{}; {remedy}", self.line), ..self }
+    }
+
     /// The error and its cause in one line, the same as `Display`.
     pub fn chain(&self) -> String {
         self.to_string()

@@ -94,7 +94,7 @@ pub(crate) async fn a_check_tells_a_lost_table_from_a_good_schema<T: SqlTarget>(
 }
 
 pub(crate) async fn the_script_names_every_table<T: SqlTarget>(outbox: &Outbox<T>) {
-    let script = outbox.store.script(0);
+    let script = outbox.store.script(0).replace('"', "");
     for table in TABLES {
         let name = outbox.sql(&format!("{{outbox}}{table}"));
         assert!(script.contains(&name), "{name} is not in the script");

@@ -157,7 +157,7 @@ fn statements_stand_in_files_of_their_own() {
             let is_fragment =
                 ["insert_new:", "delete:", "lock:", "unlocked:"].iter().any(|field| line.contains(field));
             let listed = WRITES_SQL.iter().any(|(listed, _)| *listed == name) && is_fragment;
-            let names_tables = line.contains("tables.qualifier()");
+            let names_tables = line.contains("tables.qualifier()") || line.contains("tables.quoted(");
             if !listed && !names_tables {
                 problems.push(format!("{file}: a statement in the code: {}", line.trim()));
             }

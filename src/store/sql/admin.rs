@@ -7,7 +7,7 @@ use sqlx::AssertSqlSafe;
 
 use super::{
     SqlStore,
-    call::{begin, commit, query},
+    call::{begin, commit, query, rollback},
     driver::{Driver, Kind, Row, Value},
     overview::{Page, reason},
     release::resume_lanes,
@@ -17,9 +17,16 @@ use crate::{
     handler::Route,
     record::{RecordId, Status},
     store::{
-        AdminStore, Counts, FailedRecord, Filter, Instance, PartitionOwner, Repair, StoppedLane, StoreError,
+        AdminStore, Counts, ErrorClass, FailedRecord, Filter, Instance, PartitionOwner, Repair, StoppedLane,
+        StoreError,
     },
 };
+
+/// The tries to lock the list of handlers, and the pause in which producers pass.
+const LOCK_TRIES: u32 = 3;
+const LOCK_PAUSE: Duration = Duration::from_millis(500);
+const LOCKED: &str = "the list of handlers is locked, probably by an open transaction that has scheduled from SQL: \
+                      see information_schema.innodb_trx";
 
 #[async_trait]
 impl<D: Driver> AdminStore for SqlStore<D> {
@@ -111,8 +118,13 @@ impl<D: Driver> AdminStore for SqlStore<D> {
         let json = serde_json::to_string(&sorted).map_err(|error| sqlx::Error::Encode(error.into()));
         self.call("publish routes", async {
             let mut conn = self.control.borrow().await?;
+            let listed = D::query_text(&mut conn, safe(&self.sql.routes), &[Kind::Text; 2]).await?;
+            let listed: BTreeSet<Route> = listed.iter().map(route).collect();
             begin::<D>(&mut conn).await?;
-            D::execute(&mut conn, safe(&self.sql.publish_routes), vec![json?.into()]).await?;
+            if !routes.iter().all(|route| listed.contains(route)) {
+                self.lock_routes(&mut conn).await?;
+                D::execute(&mut conn, safe(&self.sql.publish_routes), vec![json?.into()]).await?;
+            }
             D::execute(&mut conn, safe(&self.sql.count_change), Vec::new()).await?;
             commit::<D>(&mut conn).await?;
             conn.keep();
@@ -122,9 +134,22 @@ impl<D: Driver> AdminStore for SqlStore<D> {
     }
 
     async fn publish_successor(&self, alias: &str, id: &str) -> Result<(), StoreError> {
-        self.write("publish successor", &self.sql.publish_successor, vec![id.into(), alias.into()])
-            .await
-            .map(drop)
+        self.call("publish successor", async {
+            let mut conn = self.control.borrow().await?;
+            let outdated =
+                query::<D>(&mut conn, safe(&self.sql.other_successors), vec![alias.into(), id.into()], &[])
+                    .await?;
+            if !outdated.is_empty() {
+                begin::<D>(&mut conn).await?;
+                self.lock_routes(&mut conn).await?;
+                D::execute(&mut conn, safe(&self.sql.publish_successor), vec![id.into(), alias.into()])
+                    .await?;
+                commit::<D>(&mut conn).await?;
+            }
+            conn.keep();
+            Ok(())
+        })
+        .await
     }
 
     async fn routes(&self) -> Result<Vec<Route>, StoreError> {
@@ -138,13 +163,14 @@ impl<D: Driver> AdminStore for SqlStore<D> {
             Ok(rows)
         });
         let rows = rows.await?;
-        Ok(rows.iter().map(|row| Route { record_type: row.text(0), handler: row.text(1) }).collect())
+        Ok(rows.iter().map(route).collect())
     }
 
     async fn retire_handler(&self, handler: &str) -> Result<bool, StoreError> {
         let retired = self.call("retire handler", async {
             let mut conn = self.control.borrow().await?;
             begin::<D>(&mut conn).await?;
+            self.lock_routes(&mut conn).await?;
             let successors =
                 query::<D>(&mut conn, safe(&self.sql.successor_of), vec![handler.into()], &[Kind::Text])
                     .await?;
@@ -163,6 +189,21 @@ impl<D: Driver> AdminStore for SqlStore<D> {
 }
 
 impl<D: Driver> SqlStore<D> {
+    /// Locks the list of handlers, on databases where producers lock it too.
+    async fn lock_routes(&self, conn: &mut D::Connection) -> Result<(), sqlx::Error> {
+        let Some(lock) = &self.sql.lock_routes else { return Ok(()) };
+        for _ in 0..LOCK_TRIES {
+            match D::script(conn, safe(lock)).await {
+                Err(sqlx::Error::Database(error)) if D::class_of(&*error) == ErrorClass::Retry => {}
+                done => return done,
+            }
+            rollback::<D>(conn).await?;
+            tokio::time::sleep(LOCK_PAUSE).await;
+            begin::<D>(conn).await?;
+        }
+        Err(sqlx::Error::Io(std::io::Error::other(LOCKED)))
+    }
+
     /// Runs one query outside of a transaction.
     pub(super) async fn read(
         &self,
@@ -179,4 +220,8 @@ impl<D: Driver> SqlStore<D> {
         })
         .await
     }
+}
+
+fn route(row: &Row) -> Route {
+    Route { record_type: row.text(0), handler: row.text(1) }
 }

@@ -12,7 +12,7 @@ use super::{
     overview::micros,
     records::numbers,
     reused_ids::{orphans, release_orphans},
-    statements::safe,
+    statements::{fill, list, safe},
 };
 use crate::{
     name::Name,
@@ -50,6 +50,12 @@ impl<D: Driver> AuditStore for SqlStore<D> {
             let mut conn = self.audit_link().borrow().await?;
             let matching = format!("l.partition_no IN ({})", numbers(partitions));
             let found = Vec::from_iter(orphans::<D>(&mut conn, &self.sql, matching).await?);
+            let calls = fill(&self.sql.calls_of_gone, &[("{partitions}", numbers(partitions))]);
+            let calls = D::query_text(&mut conn, calls, &[Kind::Int]).await?;
+            if !calls.is_empty() {
+                let ids = [("{ids}", list(calls.iter().map(|row| row.int(0))))];
+                D::execute(&mut conn, fill(&self.sql.end_tracking_of, &ids), Vec::new()).await?;
+            }
             conn.keep();
             // Up to a thousand held records return behind each.
             for ids in found.chunks(100) {

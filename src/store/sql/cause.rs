@@ -32,6 +32,9 @@ pub(super) fn line<D: Driver>(error: &sqlx::Error) -> String {
             if is_missing_table(family, &code, text) {
                 return format!("{text} (code {code}); {MIGRATE}");
             }
+            if let Some(remedy) = remedy(family, &code) {
+                return format!("{remedy} (code {code})");
+            }
             if is_missing_right(family, &code) {
                 return format!("{text} (code {code}); {GRANT}");
             }
@@ -51,6 +54,21 @@ pub(super) fn line<D: Driver>(error: &sqlx::Error) -> String {
     }
 }
 
+/// The cause and the remedy of an error that comes from a setting of the database.
+fn remedy(family: Family, code: &str) -> Option<&'static str> {
+    match (family, code) {
+        (Family::MySql, "1665") => Some(
+            "binlog_format is STATEMENT, under which InnoDB refuses writes at READ COMMITTED: run \
+             `SET GLOBAL binlog_format = 'ROW'`, and set it in the server's configuration",
+        ),
+        (Family::Postgres, "22P05") => Some(
+            "a key, a header or another text has a character that the encoding of the database lacks: use a UTF8 \
+             database, or leave the character out",
+        ),
+        _ => None,
+    }
+}
+
 fn is_missing_table(family: Family, code: &str, text: &str) -> bool {
     match family {
         Family::Postgres => matches!(code, "42P01" | "3F000"),
@@ -62,13 +80,14 @@ fn is_missing_table(family: Family, code: &str, text: &str) -> bool {
 fn is_missing_right(family: Family, code: &str) -> bool {
     match family {
         Family::Postgres => code == "42501",
-        Family::MySql => matches!(code, "1044" | "1142" | "1143"),
+        Family::MySql => matches!(code, "1044" | "1142" | "1143" | "1370"),
         Family::Sqlite => false,
     }
 }
 
 /// The error numbers of MySQL and MariaDB whose texts name only tables, columns, users, hosts and limits.
-const PLAIN_ON_MYSQL: &str = "1020 1021 1040 1041 1044 1045 1047 1049 1050 1053 1054 1077 1114 1130 1142 1143 1146 \
+const PLAIN_ON_MYSQL: &str = "1020 1021 1040 1041 1044 1045 1047 1049 1050 1053 1054 \
+     1060 1061 1067 1077 1104 1114 1130 1142 1143 1146 \
      1153 1203 1205 1213 1226 1227 1290 1305 1364 1370 1406 1792 1836 1927 1969 3024 3572 4031";
 
 /// Whether the text is known to hold only names and numbers. An unknown text is treated as one that may quote
@@ -83,7 +102,7 @@ fn is_plain(family: Family, code: &str, text: &str) -> bool {
         Family::MySql => PLAIN_ON_MYSQL.split(' ').any(|plain| plain == code),
         Family::Sqlite => match code.parse::<i64>().map(|code| (code, code & 0xff)) {
             // A syntax error quotes the statement, and 1811 has the text of a trigger.
-            Ok((_, 1)) => text.starts_with("no such"),
+            Ok((_, 1)) => text.starts_with("no such") || text.starts_with("unknown database"),
             Ok((1811, _)) => false,
             Ok((_, 3..=11 | 13..=17 | 19 | 21..=26)) => true,
             _ => false,

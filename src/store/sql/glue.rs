@@ -292,8 +292,9 @@ macro_rules! sqlx_database {
                 cancel: &'a crate::record::Cancel,
             ) -> crate::handler::BoxFuture<'a, Result<u64, crate::store::StoreError>> {
                 Box::pin(async move {
-                    let cancelled = cancel_records(conn, &producer.sql, cancel).await;
-                    cancelled.map_err(|error| crate::store::sql::store_error::<$database>("cancel", error))
+                    let failed = |error| crate::store::sql::store_error::<$database>("cancel", error);
+                    let sql = producer.statements::<$database>(conn).await.map_err(failed)?;
+                    cancel_records(conn, sql, cancel).await.map_err(failed)
                 })
             }
 

@@ -6,7 +6,7 @@ use uuid::Uuid;
 
 use super::{
     dialect::{Dialect, Family},
-    statements::{Statements, filled},
+    statements::{Statements, Unchecked, filled},
 };
 use crate::{
     partition::Partition,
@@ -23,6 +23,7 @@ pub struct Producer {
     )]
     pub(super) tables: Tables,
     pub(super) sql: Statements,
+    pub(super) unchecked: Unchecked,
     /// The complete insert of one record without extra columns.
     insert_one: Arc<str>,
 }
@@ -31,7 +32,7 @@ impl Producer {
     pub(super) fn new(dialect: &Dialect, family: Family, tables: &Tables) -> Self {
         let sql = Statements::render(dialect, family, tables);
         let insert_one = rows_text(dialect, &sql.insert_rows, &[], 1);
-        Self { tables: tables.clone(), sql, insert_one }
+        Self { tables: tables.clone(), sql, unchecked: Unchecked::new(), insert_one }
     }
 }
 

@@ -46,6 +46,7 @@ pub(crate) mod glue;
 mod grants;
 mod held;
 mod insert;
+mod interrupted;
 mod link;
 #[cfg(feature = "mysql")]
 mod mysql;
@@ -70,6 +71,7 @@ mod schema;
 #[cfg(feature = "postgres")]
 mod sessions;
 mod settle;
+mod snapshots;
 #[cfg(feature = "sqlite")]
 mod sqlite;
 pub(crate) mod statements;

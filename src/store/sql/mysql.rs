@@ -1,4 +1,4 @@
-//! MySQL 8 and later, MariaDB 10.6 and later.
+//! MySQL 8.0.20 and later, MariaDB 10.6 and later.
 
 use std::{sync::Arc, time::Duration};
 
@@ -29,6 +29,12 @@ use crate::{
 /// How long MySQL lets a connection of the workers that writes rest, also within a transaction. It is longer than
 /// any rest between two statements of the library, and shorter than the time until an instance is declared dead.
 const REST_SECONDS: u64 = 30;
+
+/// What the statements assume, whatever the defaults of the server are. The mode leaves out `NO_ZERO_DATE`, under
+/// which early releases of MySQL 8.0 cannot alter a table that has an expression as the default of a time.
+const SESSION: &str = "SET NAMES utf8mb4, SESSION sql_mode = 'STRICT_ALL_TABLES,NO_ENGINE_SUBSTITUTION', \
+    SESSION completion_type = 'NO_CHAIN', SESSION sql_safe_updates = 0, SESSION sql_big_selects = 1, \
+    SESSION sql_select_limit = 18446744073709551615, SESSION sql_auto_is_null = 0";
 
 sqlx_codec!(MySql, MySqlArguments);
 sqlx_cells!(MySqlRow);
@@ -72,7 +78,12 @@ impl Driver for MySql {
         let options = pool.connect_options();
         Box::pin(async move {
             let connected = options.connect().await;
-            connected.map_err(|error| blame(error, &*options, &["ssl-ca", "ssl-cert", "ssl-key"]))
+            let printable = || (*options).clone().host("host").username("user");
+            let mut conn =
+                connected.map_err(|error| blame(error, &printable(), &["ssl-ca", "ssl-cert", "ssl-key"]))?;
+            // Before the statements of the user, which would otherwise open a transaction.
+            Self::script(&mut conn, AssertSqlSafe("SET SESSION autocommit = 1".into())).await?;
+            Ok(conn)
         })
     }
 
@@ -90,7 +101,7 @@ impl Driver for MySql {
                 Role::Poll | Role::Plain => String::new(),
             };
             let setup = format!(
-                "SET SESSION TRANSACTION ISOLATION LEVEL READ COMMITTED; \
+                "{SESSION}; SET SESSION TRANSACTION ISOLATION LEVEL READ COMMITTED; \
                  SET SESSION innodb_lock_wait_timeout = {wait} {rest} \
                  /*M! , SESSION in_predicate_conversion_threshold = 0, SESSION idle_transaction_timeout = {wait} */"
             );
@@ -126,8 +137,9 @@ impl Driver for MySql {
                 return Ok(Some(SchemaError::IdStep { step }));
             }
             let (oldest, needed) = match version.contains("MariaDB") {
-                true => ((10, 6), "MariaDB 10.6"),
-                false => ((8, 0), "MySQL 8.0"),
+                true => ([10, 6, 0], "MariaDB 10.6"),
+                // Before the INDEX hint, a completion could scan the table and wait for open producers.
+                false => ([8, 0, 20], "MySQL 8.0.20"),
             };
             let too_old = release(&version) < oldest;
             Ok(too_old.then_some(SchemaError::Server { server: version, needed }))
@@ -173,10 +185,10 @@ async fn finds_transaction(conn: &mut MySqlConnection) -> Result<bool, sqlx::Err
     }
 }
 
-/// The major and minor number of a version text such as `10.11.19-MariaDB`.
-fn release(version: &str) -> (u32, u32) {
+/// The three numbers of a version text such as `10.11.19-MariaDB`.
+fn release(version: &str) -> [u32; 3] {
     let mut numbers = version.split(['.', '-']).map(|part| part.parse().unwrap_or(0));
-    (numbers.next().unwrap_or(0), numbers.next().unwrap_or(0))
+    [(); 3].map(|()| numbers.next().unwrap_or(0))
 }
 
 /// Locks keys until the end of the user's transaction, so that the ids of a key follow its commits.
@@ -186,7 +198,7 @@ async fn lock_keys(
     producer: &Producer,
     keys: &[&str],
 ) -> Result<(), sqlx::Error> {
-    let sql = here(&producer.sql.lock_keys)?;
+    let sql = here(&producer.statements::<MySql>(conn).await?.lock_keys)?;
     for keys in kept_parts(keys) {
         let values = keys.iter().map(|key| key_value(MySql::FAMILY, key)).collect();
         bind(sqlx::query(AssertSqlSafe(lock_text(sql, keys.len()))), values).execute(&mut *conn).await?;
@@ -228,6 +240,7 @@ pub fn class_of_number(number: u16) -> ErrorClass {
         1040 | 1041 | 1021 | 1114 | 1203 | 1226 => ErrorClass::Resource,
         1153 | 1406 | 1366 | 1264 | 1265 | 1292 | 1048 | 1364 | 3140 | 3819 | 4025 => ErrorClass::Record,
         1062 | 1586 => ErrorClass::Duplicate,
+        1665 => ErrorClass::Setup,
         // The numbers from 1130 on refuse a user or the way of its login.
         1044 | 1045 | 1049 | 1050 | 1054 | 1064 | 1142 | 1143 | 1146 | 1227 | 1305 | 1370 | 1130 | 1251 | 1524
         | 1698 | 1820 | 1862 | 3118 | 4151 => ErrorClass::Setup,

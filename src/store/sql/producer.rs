@@ -60,9 +60,9 @@ pub(crate) async fn insert_dedup_key<D: Driver>(
     producer: &Producer,
     dedup_key: &str,
 ) -> Result<bool, StoreError> {
-    let sql = safe(&producer.sql.insert_dedup_key);
-    let inserted = D::execute(conn, sql, vec![dedup_key.into()]).await;
-    Ok(inserted.map_err(|error| store_error::<D>("insert dedup key", error))? == 1)
+    let failed = |error| store_error::<D>("insert dedup key", error);
+    let sql = safe(&producer.statements::<D>(conn).await.map_err(failed)?.insert_dedup_key);
+    Ok(D::execute(conn, sql, vec![dedup_key.into()]).await.map_err(failed)? == 1)
 }
 
 /// The statements of one event in their order, for users who run them without sqlx.

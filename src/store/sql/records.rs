@@ -164,7 +164,9 @@ impl<D: Driver> RecordStore for SqlStore<D> {
         ended: &[RecordId],
         begun: &[(RecordId, Partition)],
     ) -> Result<(), StoreError> {
-        let rows = begun.iter().map(|(id, partition)| format!("({id}, {}, '{me}')", partition.number()));
+        let rows = begun
+            .iter()
+            .map(|(id, partition)| format!("({id}, {}, '{me}', {})", partition.number(), D::DIALECT.now));
         let values = [("{ids}", list(ended.iter().copied())), ("{rows}", Vec::from_iter(rows).join(", "))];
         let end = (!ended.is_empty()).then(|| filled(&self.sql.end_tracking_of, &values));
         let begin = (!begun.is_empty()).then(|| filled(&self.sql.track_call, &values));

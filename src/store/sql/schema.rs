@@ -15,7 +15,7 @@ use super::{
     connecting::connect,
     dialect::Family,
     driver::{Driver, Kind},
-    grants,
+    grants, interrupted,
     proof::as_schema_error,
     statements::safe,
 };
@@ -31,6 +31,10 @@ pub(crate) const SCHEMA_VERSION: i64 = 6;
 const MIGRATION_LIMIT: std::time::Duration = std::time::Duration::from_secs(300);
 /// The most tries of a migration that meets another one.
 const MIGRATION_TRIES: u32 = 20;
+
+/// The server names at most one missing privilege.
+const PRIVILEGES: &str = "a migration needs SELECT, INSERT, UPDATE, CREATE, ALTER, CREATE ROUTINE and ALTER ROUTINE \
+                          on the database: grant them and migrate again, which resumes where it stopped";
 
 macro_rules! migrations {
     ($($number:literal $name:literal),* $(,)?) => {
@@ -76,6 +80,9 @@ impl<D: Driver> SchemaStore for SqlStore<D> {
                 Found::Version(version) if version < SCHEMA_VERSION => version,
                 Found::Version(_) => return self.fits().await,
             };
+            if let Err(too_old @ SchemaError::Server { .. }) = self.check_server().await {
+                return Err(too_old);
+            }
             tries += 1;
             match self.migrate_from(from).await {
                 Ok(()) => return self.fits().await,
@@ -83,6 +90,9 @@ impl<D: Driver> SchemaStore for SqlStore<D> {
                     let pause = std::time::Duration::from_millis(50) * tries;
                     tracing::debug!(target: "keylane", error = %error, "migration tried again");
                     tokio::time::sleep(pause).await;
+                }
+                Err(error) if D::FAMILY == Family::MySql && lacks_right::<D>(&error) => {
+                    return Err(error.with_remedy(PRIVILEGES).into());
                 }
                 Err(error) => return Err(error.into()),
             }
@@ -99,14 +109,7 @@ impl<D: Driver> SchemaStore for SqlStore<D> {
             Found::Version(_) => self.fits().await?,
         }
         self.check_partitions().await?;
-        self.call("check server", async {
-            let mut conn = self.control.borrow().await?;
-            let problem = D::check_server(&mut conn).await?;
-            conn.keep();
-            Ok(problem)
-        })
-        .await?
-        .map_or(Ok(()), Err)?;
+        self.check_server().await?;
         let (problems, repairs): (Vec<_>, Vec<_>) =
             self.findings().await?.into_iter().map(|found| (found.problem, found.repair)).unzip();
         if !problems.is_empty() {
@@ -145,7 +148,7 @@ impl<D: Driver> SchemaStore for SqlStore<D> {
         let mut script = String::new();
         for (_, name, text) in migrations(D::FAMILY).into_iter().filter(|(number, ..)| *number > from) {
             script.push_str(&format!("-- {name}\n"));
-            let text = named(text, tables);
+            let text = named::<D>(text, tables);
             script.push_str(&if D::FAMILY == Family::MySql { for_mysql_client(&text) } else { text });
             script.push('\n');
         }
@@ -167,6 +170,17 @@ impl<D: Driver> SqlStore<D> {
     async fn prove(&self) -> Result<(), SchemaError> {
         let proven = self.call("find pooler", self.proof.of::<D>(&self.pool)).await;
         proven.map_err(as_schema_error)
+    }
+
+    async fn check_server(&self) -> Result<(), SchemaError> {
+        self.call("check server", async {
+            let mut conn = self.control.borrow().await?;
+            let problem = D::check_server(&mut conn).await?;
+            conn.keep();
+            Ok(problem)
+        })
+        .await?
+        .map_or(Ok(()), Err)
     }
 
     async fn found(&self) -> Result<Found, SchemaError> {
@@ -251,13 +265,13 @@ impl<D: Driver> SqlStore<D> {
         let tables = &self.settings.tables;
         let migrations = migrations(D::FAMILY).into_iter().filter(|(number, ..)| *number > from);
         let migrations = migrations.map(|(number, name, text)| {
-            let sql = AssertSqlSafe(named(text, tables)).into_sql_str();
+            let sql = AssertSqlSafe(named::<D>(text, tables)).into_sql_str();
             let name = name.get(5..).unwrap_or(name).replace('_', " ");
             Migration::new(number, Cow::Owned(name), MigrationType::Simple, sql, false)
         });
         let mut migrator = Migrator::with_migrations(migrations.collect());
         migrator.set_ignore_missing(true);
-        migrator.dangerous_set_table_name(format!("{}migration", tables.qualifier()));
+        migrator.dangerous_set_table_name(format!("{}migration", tables.quoted(D::DIALECT.quote)));
         let session =
             super::Session { role: super::Role::Control, timeout: MIGRATION_LIMIT, async_commit: false };
         within::<D, ()>("migrate", MIGRATION_LIMIT, async {
@@ -271,6 +285,7 @@ impl<D: Driver> SqlStore<D> {
                 let (name, limit) = (tables.prefix(), MIGRATION_LIMIT.as_secs());
                 let lock = AssertSqlSafe(Arc::from(format!("DO GET_LOCK('keylane {name}', {limit})")));
                 D::script(&mut conn, lock).await?;
+                interrupted::resume::<D>(&mut conn, &self.sql, &migrator).await?;
             }
             // The error of the server is classified as that of any other statement.
             D::migrate(&mut conn, &migrator).await.map_err(|error| match error {
@@ -288,7 +303,7 @@ async fn create_schema<D: Driver>(conn: &mut D::Connection, schema: &str) -> Res
     if has_schema::<D>(conn, schema).await? {
         return Ok(());
     }
-    let create = format!("CREATE SCHEMA IF NOT EXISTS {schema}");
+    let create = format!("CREATE SCHEMA IF NOT EXISTS \"{schema}\"");
     match D::script(conn, AssertSqlSafe(Arc::from(create))).await {
         Err(error) if !has_schema::<D>(conn, schema).await? => Err(error),
         _ => Ok(()),
@@ -307,9 +322,9 @@ fn for_mysql_client(text: &str) -> String {
         .replace("\nEND;\n", "\nEND//\nDELIMITER ;\n")
 }
 
-fn named(text: &str, tables: &crate::store::Tables) -> String {
+fn named<D: Driver>(text: &str, tables: &crate::store::Tables) -> String {
     let text = text.replace("{channel}", &tables.channel());
-    text.replace("{outbox}", &tables.qualifier()).replace("{index}", tables.prefix())
+    text.replace("{outbox}", &tables.quoted(D::DIALECT.quote)).replace("{index}", tables.prefix())
 }
 
 #[cfg(test)]

@@ -38,14 +38,19 @@ pub(super) fn options(pool: &PgPool) -> PgConnectOptions {
 
 pub(super) async fn open(options: &PgConnectOptions) -> Result<PgConnection, sqlx::Error> {
     let opened = options.connect().await;
-    opened.map_err(|error| blame(error, options, &["sslrootcert", "sslcert", "sslkey"]))
+    opened.map_err(|error| blame(error, &printable(options), &["sslrootcert", "sslcert", "sslkey"]))
 }
 
 /// Whether connections of the pool keep prepared statements, which is not so behind a pooler that loses
 /// them. The options show this setting only in their address.
 pub(super) fn caches_statements(pool: &PgPool) -> bool {
-    let address = pool.connect_options().to_url_lossy();
+    let address = printable(&pool.connect_options()).to_url_lossy();
     address.query_pairs().all(|(name, value)| name != "statement-cache-capacity" || value != "0")
+}
+
+/// Options that `to_url_lossy` accepts: it panics on a host such as a socket directory or an IPv6 address.
+fn printable(options: &PgConnectOptions) -> PgConnectOptions {
+    options.clone().host("host").username("user")
 }
 
 /// Sets up a connection for its role, in one round trip.

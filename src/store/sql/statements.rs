@@ -38,6 +38,17 @@ macro_rules! statements {
                 }
             }
 
+            /// The same statements, each after this text.
+            pub(crate) fn prefixed(&self, prefix: &str) -> Self {
+                let prefixed = |sql: &Arc<str>| Arc::from(format!("{prefix}{sql}"));
+                Self {
+                    $($shared: prefixed(&self.$shared),)*
+                    $($own: prefixed(&self.$own),)*
+                    $($postgres: self.$postgres.as_ref().map(prefixed),)*
+                    $($mysql: self.$mysql.as_ref().map(prefixed),)*
+                }
+            }
+
             /// All statements with their names.
             pub(crate) fn named(&self) -> Vec<(&'static str, Arc<str>)> {
                 let everywhere = [
@@ -74,7 +85,7 @@ statements! {
         event_of orphaned_lanes lowest_archived renumber_archived unroutable_handlers
         held held_ids lock_held held_behind discard_held replace_held retry_held
         copy_to_dead_letters dead_letters dead_letter_ids lock_dead_letters schedule_dead_letters delete_dead_letters
-        routes retire_handler publish_successor successor_of inherit_routes
+        routes retire_handler publish_successor successor_of other_successors inherit_routes
         insert_rows insert_dedup_key free_dedup_key
         mode claimed_enter claimed_take claimed_renew claimed_held claimed_delete claimed_keep claimed_archive claimed_release claimed_crashes
         meta shape write_version identity count_change count_partitions probe_write;
@@ -83,7 +94,7 @@ statements! {
     postgres: beat_and_view bystanders scan_others scan_plain settle_delete settle_archive settle_keep draw_number
         insert_many lock_hashes id_sequence ids_ahead;
     mysql: ahead below below_by_partition below_of_handlers late unlocked_keys find_cancelled claimed_lock lock_keys
-        id_step other_engines;
+        id_step other_engines lock_routes interrupted_migrations resumed_migration;
 }
 
 impl Statements {
@@ -165,6 +176,9 @@ pub(crate) fn of_handlers(handlers: &Handlers) -> String {
         }
     }
 }
+
+/// The statements without MariaDB's snapshot check, once the server is known to have it.
+pub(super) type Unchecked = std::sync::OnceLock<Option<Box<Statements>>>;
 
 #[cfg(test)]
 mod tests {

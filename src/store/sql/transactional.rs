@@ -13,7 +13,8 @@ use super::{
     release::resume_lanes,
     reused_ids::{after_collision, renumber_archived},
     settle::complete,
-    statements::{Statements, filled, list, safe},
+    snapshots::unchecked,
+    statements::{Statements, Unchecked, filled, list, safe},
     work::{Fence, begin, begin_marked, move_marked_fence, take_mark},
 };
 use crate::{
@@ -40,6 +41,7 @@ pub(crate) struct SqlTransactional<D: Driver> {
     pool: D::Pool,
     settings: StoreSettings,
     sql: Arc<Statements>,
+    unchecked: Unchecked,
     /// Whether the server may keep named statements of the pool's connections.
     named: bool,
     /// The statements that complete one record, prepared once.
@@ -66,7 +68,7 @@ impl<D: Driver> SqlTransactional<D> {
         ];
         let complete_one = complete_one.into_iter().map(|sql| filled(sql, &one).into()).collect();
         let named = D::may_name(&pool);
-        Self { pool, settings, sql, named, complete_one, call }
+        Self { pool, settings, sql, unchecked: Unchecked::new(), named, complete_one, call }
     }
 
     async fn open(&self) -> Result<D::Lent, StoreError> {
@@ -118,7 +120,8 @@ impl<D: Driver> SqlTransactional<D> {
                 complete::<D>(conn, &self.sql, self.settings.completed, &ids, Some(&events(work))).await?
             }
         };
-        resume_lanes::<D>(conn, &self.sql, &work.stopping.iter().copied().collect()).await?;
+        let sql = unchecked::<D>(conn, &self.sql, &self.unchecked).await?;
+        resume_lanes::<D>(conn, sql, &work.stopping.iter().copied().collect()).await?;
         Ok(if completed == work.records.len() { Fence::Moved } else { Fence::Lost })
     }
 
@@ -136,8 +139,9 @@ impl<D: Driver> SqlTransactional<D> {
         for record in work.records {
             ids.entry(record.delivery.generation.0).or_default().push(record.delivery.id);
         }
+        let sql = unchecked::<D>(conn, &self.sql, &self.unchecked).await?;
         let completed =
-            complete_claims::<D>(conn, &self.sql, self.settings.completed, owner, &ids, Some(&events(work)))
+            complete_claims::<D>(conn, sql, self.settings.completed, owner, &ids, Some(&events(work)))
                 .await?;
         Ok(if completed as usize == work.records.len() { Fence::Moved } else { Fence::Lost })
     }

@@ -1,0 +1,2 @@
+-- An interrupted migration has been completed.
+UPDATE {outbox}migration SET success = TRUE WHERE version = $1

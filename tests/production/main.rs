@@ -1,0 +1,80 @@
+//! Databases as they are operated: truncated tables, altered sequences, unusual server settings and rows
+//! written by hand.
+
+#![allow(clippy::unwrap_used, clippy::expect_used, clippy::panic, reason = "a case fails by panicking")]
+#![allow(dead_code, reason = "the other suites use more of the shared modules")]
+
+mod health;
+mod held;
+mod ids;
+#[path = "../behaviour/ledger.rs"]
+mod ledger;
+mod malformed;
+mod mysql_family;
+mod postgres_server;
+#[cfg(unix)]
+mod private_mariadb;
+#[path = "../behaviour/recorder.rs"]
+mod recorder;
+mod snapshots;
+#[path = "../behaviour/stage.rs"]
+mod stage;
+#[path = "../conformance/target.rs"]
+mod target;
+#[path = "../behaviour/user.rs"]
+mod user;
+
+/// Runs each case on each of these databases, with tables of its own.
+macro_rules! cases {
+    ($targets:tt $($theme:ident { $($case:ident)* })*) => {$($(
+        cases!(@ $theme $case $targets);
+    )*)*};
+    (@ $theme:ident $case:ident [$($name:ident: $target:ident),*]) => {
+        mod $case {$(
+            #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+            async fn $name() {
+                let Some(mut stage) = crate::stage::Stage::<crate::target::$target>::open().await else { return };
+                crate::$theme::$case(&mut stage).await;
+                stage.erase().await;
+            }
+        )*}
+    };
+}
+
+cases! {
+    [postgres: PostgresTarget, mariadb: MariaDbTarget, mysql: MySqlTarget, sqlite: SqliteTarget]
+    ids {
+        a_dead_letter_with_a_reused_id_is_kept
+        an_archived_record_with_a_reused_id_is_kept
+        a_truncate_during_a_call_loses_nothing
+        an_outcome_never_applies_to_another_event
+        a_lane_of_a_truncated_record_is_released
+        a_reused_id_inherits_no_crashes
+    }
+    malformed {
+        a_malformed_row_fails_alone_and_unchanged
+    }
+    health {
+        a_handler_of_another_service_is_reported
+        refused_outcomes_degrade_health
+    }
+}
+
+cases! {
+    [mariadb: MariaDbTarget, mysql: MySqlTarget]
+    mysql_family {
+        an_open_sql_producer_does_not_block_a_start
+        a_new_handler_does_not_block_sql_producers
+        a_migration_names_the_missing_privilege_and_resumes
+        an_interrupted_migration_resumes
+        a_table_without_transactions_is_refused
+    }
+}
+
+cases! {
+    [postgres: PostgresTarget, mariadb: MariaDbTarget, mysql: MySqlTarget, sqlite: SqliteTarget, memory: MemoryTarget]
+    held {
+        records_of_a_removed_handler_are_discarded
+        an_undecodable_record_is_corrected_in_its_place
+    }
+}

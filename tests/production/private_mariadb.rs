@@ -1,0 +1,72 @@
+//! Global settings of MariaDB, on a server that only this test uses.
+
+use std::{env, path::Path, process::Stdio};
+
+use keylane::{
+    HandlerError, Outbox,
+    admin::{Filter, Status},
+    inner::Tables,
+};
+use sqlx::{ConnectOptions, Executor, MySqlPool, mysql::MySqlConnectOptions};
+use tokio::process::Command;
+
+use crate::{
+    ledger::{Ledger, dealt},
+    recorder::{bounded, eventually},
+    stage::{quick_config, until_count},
+};
+
+fn program(name: &str, directory: &Path) -> Command {
+    let user = std::process::Command::new("id").arg("-un").output().unwrap().stdout;
+    let mut command = Command::new(name);
+    command.env("PATH", env::var("PATH").unwrap() + ":/usr/sbin:/usr/local/sbin");
+    command.args(["--no-defaults", "--innodb-log-file-size=8M"]);
+    command.arg(format!("--user={}", String::from_utf8(user).unwrap().trim()));
+    command.arg(format!("--datadir={}", directory.display()));
+    command.stdout(Stdio::null()).stderr(Stdio::null()).kill_on_drop(true);
+    command
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn server_defaults_are_overridden_or_named() {
+    let directory = env::temp_dir().join(format!("keylane-mariadb-{}", std::process::id()));
+    let mut install = program("mariadb-install-db", &directory);
+    assert!(install.arg("--auth-root-authentication-method=normal").status().await.unwrap().success());
+    let socket = directory.join("socket");
+    let mut server = program("mariadbd", &directory);
+    server.args(["--skip-networking", "--log-bin=binlog"]).arg(format!("--socket={}", socket.display()));
+    let mut server = server.spawn().unwrap();
+    let options = MySqlConnectOptions::new().socket(socket).username("root");
+    let mut root = eventually("the server", async || options.connect().await.ok()).await;
+    let defaults = "CREATE DATABASE `order` CHARACTER SET latin1; \
+        SET GLOBAL autocommit = 0, GLOBAL completion_type = 'CHAIN', GLOBAL sql_safe_updates = 1, \
+        GLOBAL sql_select_limit = 3, GLOBAL max_join_size = 10, GLOBAL sql_mode = 'ANSI,EMPTY_STRING_IS_NULL'";
+    root.execute(defaults).await.unwrap();
+
+    let ledger = Ledger::default();
+    let pool = MySqlPool::connect_lazy_with(options.database("order"));
+    let builder = || {
+        Outbox::builder(pool.clone()).config(quick_config(&Tables::new(Some("order"), "outbox_").unwrap()))
+    };
+    let handler = ledger.handler("books", |event, _| match event.number {
+        3 => Err(HandlerError::permanent("no 📦")),
+        _ => Ok(()),
+    });
+    let outbox = builder().handler(handler).build().await.unwrap();
+    outbox.migrate().await.unwrap();
+    let running = bounded("the start", outbox.start()).await.unwrap();
+    outbox.transaction(async |tx| outbox.schedule_all(tx, &dealt(5, 3)).await).await.unwrap();
+    until_count(&outbox, Status::Failed, 5).await;
+    assert_eq!(ledger.assert_in_order(), 10);
+    let failed = outbox.admin().failed(&Filter::all(), 0, 10).await.unwrap();
+    assert_eq!((failed.len(), failed[0].last_error.as_deref()), (5, Some("no 📦")));
+    let beaten = "SELECT 1 FROM `order`.outbox_instance WHERE beat > 1";
+    eventually("committed heartbeats", async || root.fetch_optional(beaten).await.unwrap()).await;
+    assert!(running.shutdown().await.graceful);
+
+    root.execute("SET GLOBAL binlog_format = 'STATEMENT'").await.unwrap();
+    let error = builder().build().await.unwrap().check().await.unwrap_err().to_string();
+    assert!(error.contains("SET GLOBAL binlog_format = 'ROW'"), "{error}");
+    server.kill().await.unwrap();
+    std::fs::remove_dir_all(directory).unwrap();
+}
