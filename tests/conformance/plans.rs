@@ -42,7 +42,7 @@ fn filled(name: &str, sql: &str, home: i64) -> String {
         .replace("{extra_columns}", "")
         .replace("{extra}", "")
         .replace("{named}", "dedup_key")
-        .replace("{rows}", "(1, 1)")
+        .replace("{rows}", if name == "track_call" { "(1, 1, '1', NULL)" } else { "(1, 1)" })
         .replace("{table}", "record")
         .replace("{key}", "id")
         .replace("{keys}", "1,2")

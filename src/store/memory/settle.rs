@@ -125,7 +125,9 @@ impl Outbox {
 
     /// Holds a record, unless its lane was released meanwhile.
     fn hold(&mut self, id: RecordId, behind: RecordId) -> bool {
-        let standing = self.lanes.get(&behind);
+        let lane = self.records.get(id).map(super::rows::Row::lane);
+        let standing =
+            self.lanes.get(&behind).filter(|stop| lane.is_some_and(|lane| lane.key == stop.lane.key));
         let takes = standing.is_some_and(|row| row.reason != StopReason::Releasing || id > row.released_to);
         if !takes || !self.set_aside(id) {
             return false;

@@ -304,13 +304,19 @@ impl<D: Driver> SqlStore<D> {
         if batch.held.is_empty() {
             return Ok(0);
         }
-        let behind = ("{ids}", list(batch.held.keys().copied()));
-        let counts = batch.held.iter().map(|(record, held)| format!("WHEN {record} THEN {}", held.len()));
+        // A reused id may stop another key now, whose release would not return these records.
+        let read = fill(&self.sql.stops_of_keys, &[("{ids}", list(batch.held.values().flatten().copied()))]);
+        let stops = D::query_text(conn, read, &[Kind::Int; 2]).await?;
+        let stops: BTreeSet<_> = stops.iter().map(|row| (row.int(0), row.int(1))).collect();
+        let mut holds = batch.held.clone();
+        holds.iter_mut().for_each(|(behind, ids)| ids.retain(|id| stops.contains(&(*id, *behind))));
+        let behind = ("{ids}", list(holds.keys().copied()));
+        let counts = holds.iter().map(|(record, held)| format!("WHEN {record} THEN {}", held.len()));
         let counts = ("{counts}", counts.collect::<Vec<_>>().join(" "));
         let count = filled(&self.sql.count_held, &[behind, counts]);
         let mut held = BTreeMap::new();
-        for lane in lanes_of::<D>(conn, &self.sql, Some(count), batch.held.keys().copied()).await? {
-            let ids = batch.held.get(&lane.record).into_iter().flatten().copied();
+        for lane in lanes_of::<D>(conn, &self.sql, Some(count), holds.keys().copied()).await? {
+            let ids = holds.get(&lane.record).into_iter().flatten().copied();
             held.extend(ids.filter(|id| takes_holds_of(&lane, *id)).map(|id| (id, lane.record)));
         }
         let written = self.set_aside(conn, &Vec::from_iter(held.keys().copied())).await?;

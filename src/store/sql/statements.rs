@@ -82,7 +82,7 @@ statements! {
         suspicions calm_partitions calls_of_gone count_crash count_crash_of_calls
         counts count_lanes stopped_lanes failed failed_ids lock_failed repair_retry repair_replace repair_discard end_tracking_of instances partitions
         old_completed old_archived old_dedup still_due
-        event_of orphaned_lanes lowest_archived renumber_archived unroutable_handlers
+        event_of stops_of_keys orphaned_lanes lowest_archived renumber_archived unroutable_handlers
         held held_ids lock_held held_behind discard_held replace_held retry_held
         copy_to_dead_letters dead_letters dead_letter_ids lock_dead_letters schedule_dead_letters delete_dead_letters
         routes retire_handler publish_successor successor_of other_successors inherit_routes
