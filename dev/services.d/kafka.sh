@@ -77,7 +77,8 @@ controller.quorum.voters=1@$controller
 listeners=PLAINTEXT://127.0.0.1:$(<"$S/kafka/port"),CONTROLLER://$controller,SECURE://$secure
 advertised.listeners=PLAINTEXT://127.0.0.1:$(<"$S/kafka/port"),SECURE://$secure
 listener.security.protocol.map=PLAINTEXT:PLAINTEXT,CONTROLLER:PLAINTEXT,SECURE:SASL_SSL
-listener.name.secure.sasl.enabled.mechanisms=PLAIN
+listener.name.secure.sasl.enabled.mechanisms=PLAIN,OAUTHBEARER
+listener.name.secure.oauthbearer.sasl.jaas.config=org.apache.kafka.common.security.oauthbearer.OAuthBearerLoginModule required unsecuredLoginStringClaim_sub="keylane";
 listener.name.secure.plain.sasl.jaas.config=org.apache.kafka.common.security.plain.PlainLoginModule required user_keylane="keylane" user_stranger="stranger";
 listener.name.secure.ssl.keystore.type=PEM
 listener.name.secure.ssl.keystore.location=$S/data/kafka/keystore.pem

@@ -173,6 +173,7 @@ async fn dispatch(arguments: Arguments) -> Result<ExitCode, Box<dyn Error + Send
     };
     let url = nowhere.or_else(|| arguments.database_url.clone()).or_else(|| settings.database_url());
     let url = url.ok_or("give --database-url, or set DATABASE_URL")?;
+    let url = settings::database_url::checked(&url)?;
     #[cfg(feature = "bench")]
     if let Command::Bench(bench) = arguments.command {
         keylane_bench::run(&url, settings.config, bench).await?;

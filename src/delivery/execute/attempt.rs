@@ -36,7 +36,8 @@ pub(super) async fn decide(
     let waited = context.targets.waited(record.delivery.id, || context.clock.now());
     let mut unavailable = fault.is_some_and(|fault| fault.unavailable);
     let fallback = entry.fallback.as_deref();
-    let mut step = lifecycle::after_handler(fault, failures, waited, &entry.retry, fallback.is_some(), roll);
+    let policy = result.as_ref().err().and_then(HandlerError::policy).unwrap_or(&entry.retry);
+    let mut step = lifecycle::after_handler(fault, failures, waited, policy, fallback.is_some(), roll);
     let mut error = result.as_ref().err().map(|error| error.text(ERROR_LIMIT_BYTES)).unwrap_or_default();
     if let (Step::Fallback, Err(cause), Some(fallback)) = (step, &result, fallback) {
         let may_start = may_fall_back(flight, lane, entry, context);
@@ -51,14 +52,14 @@ pub(super) async fn decide(
         let called = flight.wait(called).await;
         let fault = called.as_ref().err().map(HandlerError::fault);
         unavailable = fault.is_some_and(|fault| fault.unavailable);
-        step = lifecycle::after_fallback(fault, waited, &entry.retry, counted);
+        step = lifecycle::after_fallback(fault, waited, policy, counted);
         if let Err(failed) = &called {
             error = format!("{error}; fallback: {}", failed.text(ERROR_LIMIT_BYTES / 2));
             error.truncate(error.floor_char_boundary(ERROR_LIMIT_BYTES));
         }
     }
     report(record, failures, step, &error, entry, context);
-    track_wait(record, step, unavailable, entry, context);
+    track_wait(record, step, unavailable, policy.unavailable_alarm, context);
     // `Step::Fallback` has no change, and the block above has replaced it.
     let change = lifecycle::change(step, stops_lane, entry.lane_rules, &error);
     Outcome::of(change.unwrap_or(Change::Complete))
@@ -76,13 +77,13 @@ fn may_fall_back(flight: &Flight<'_>, lane: usize, entry: &Entry, context: &Exec
 
 /// Tracks whether the record waits for the target of its handler. Failures that count keep the wait, so that
 /// it does not start again with the next failure.
-fn track_wait(record: &Record, step: Step, unavailable: bool, entry: &Entry, context: &ExecContext) {
+fn track_wait(record: &Record, step: Step, unavailable: bool, alarm: Duration, context: &ExecContext) {
     let id = record.delivery.id;
     let told = match step {
         Step::Wait { delay } | Step::Retry { delay } if unavailable => {
             let handler = &record.delivery.handler;
             let now = context.clock.now();
-            context.targets.wait(id, handler, (now, now + delay), entry.retry.unavailable_alarm)
+            context.targets.wait(id, handler, (now, now + delay), alarm)
         }
         _ => context.targets.end(id, || context.clock.now()),
     };
@@ -122,7 +123,8 @@ fn failure(record: &Record, attempts: u32, cause: &HandlerError, took: Duration,
         chain: cause.chain(),
         class: cause.fault().class.map(str::to_owned),
         kind: cause.kind(),
-        retries_exhausted: attempts > entry.retry.max_retries && !cause.fault().permanent,
+        retries_exhausted: attempts > cause.policy().unwrap_or(&entry.retry).max_retries
+            && !cause.fault().permanent,
         since_scheduled: record.delivery.age + took,
         last_attempt_took: took,
     }
