@@ -2,18 +2,19 @@
 
 use std::{fmt, time::Duration};
 
-use serde::{Deserializer, Serializer, de};
+use serde::{Deserializer, de};
+
+/// The keys for which months are plausible. Elsewhere `5M` is more likely a typo for five minutes.
+const IN_MONTHS: [&str; 3] =
+    ["retention.completed_for", "retention.dedup_for", "cluster.purge_instances_after"];
 
 macro_rules! keys {
     ($($name:ident $path:literal),* $(,)?) => {$(
         pub(crate) mod $name {
             use std::time::Duration;
 
-            use serde::{Deserializer, Serializer};
-
-            pub(crate) fn serialize<S: Serializer>(duration: &Duration, to: S) -> Result<S::Ok, S::Error> {
-                super::write(*duration, to)
-            }
+            pub(crate) use humantime_serde::serialize;
+            use serde::Deserializer;
 
             pub(crate) fn deserialize<'de, D: Deserializer<'de>>(from: D) -> Result<Duration, D::Error> {
                 super::read($path, from)
@@ -46,8 +47,19 @@ keys! {
     call_timeout "database.call_timeout",
 }
 
-fn write<S: Serializer>(duration: Duration, to: S) -> Result<S::Ok, S::Error> {
-    to.collect_str(&humantime::format_duration(duration))
+pub(crate) mod delays {
+    use std::time::Duration;
+
+    use serde::{Deserialize, Deserializer, Serializer, de::Visitor};
+
+    pub(crate) fn serialize<S: Serializer>(delays: &[Duration], to: S) -> Result<S::Ok, S::Error> {
+        to.collect_seq(delays.iter().map(humantime_serde::Serde::from))
+    }
+
+    pub(crate) fn deserialize<'de, D: Deserializer<'de>>(from: D) -> Result<Vec<Duration>, D::Error> {
+        let texts = Vec::<String>::deserialize(from)?;
+        texts.iter().map(|text| super::Text("retry.delays").visit_str(text)).collect()
+    }
 }
 
 fn read<'de, D: Deserializer<'de>>(path: &'static str, from: D) -> Result<Duration, D::Error> {
@@ -64,6 +76,11 @@ impl de::Visitor<'_> for Text {
     }
 
     fn visit_str<E: de::Error>(self, text: &str) -> Result<Duration, E> {
-        humantime::parse_duration(text).map_err(|_| E::invalid_value(de::Unexpected::Str(text), &self))
+        if text.split(|c: char| !c.is_alphabetic()).any(|unit| unit == "M") && !IN_MONTHS.contains(&self.0) {
+            let problem = "the unit M is ambiguous: write m for minutes, or months";
+            return Err(E::custom(format_args!("{} is {text:?}, but {problem}", self.0)));
+        }
+        humantime_serde::deserialize(de::value::StrDeserializer::<E>::new(text))
+            .map_err(|_| E::invalid_value(de::Unexpected::Str(text), &self))
     }
 }

@@ -185,6 +185,13 @@ impl HandlerError {
 
     /// Applies this retry policy to the failure instead of the handler's. For handlers that deliver to several
     /// targets, such as a sink with a policy per route. An invalid policy is ignored.
+    ///
+    /// ```
+    /// use keylane::{HandlerError, RetryPolicy};
+    ///
+    /// let error = HandlerError::new("status 500").with_policy(RetryPolicy::standard_webhooks().into());
+    /// assert_eq!(error.policy().map(|policy| policy.max_retries), Some(9));
+    /// ```
     #[must_use]
     pub fn with_policy(mut self, policy: Arc<RetryPolicy>) -> Self {
         self.0.policy = policy.problems("retry").is_empty().then_some(policy);

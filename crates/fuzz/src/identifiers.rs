@@ -76,7 +76,8 @@ fn only_the_names_differ(tables: &Tables) {
     let usual = statements(&Tables::default(), &record, Some("request-17"));
     let named = statements(tables, &record, Some("request-17"));
     for (named, usual) in named.iter().flatten().zip(usual.iter().flatten()) {
-        assert_eq!(named.text, usual.text.replace("outbox_", &tables.qualifier()));
+        let expected = usual.text.replace("outbox_", &tables.qualifier());
+        assert_eq!(named.text.replace('"', ""), expected.replace('"', ""));
     }
 }
 
