@@ -92,6 +92,8 @@ async fn service(shop: Arc<Shop>, redis: Redis) -> Result<Router, Box<dyn Error>
     let limit = Limit::per_minute(6).burst(6);
     let limit = RateLimitLayer::builder(format!("example-{run}"), limit).store(redis.clone()).build()?;
     let once = IdempotencyLayer::builder(redis, format!("example-{run}"));
+    // This shop has one customer. A real service returns the user that its authentication layer has verified.
+    let once = once.by(|_| Some("ann".to_owned()));
     let once = once.required().keep(Duration::from_secs(60)).build()?;
     let guards =
         ServiceBuilder::new().layer(TraceIdLayer::new()).layer(EnvelopeLayer::new()).layer(limit).layer(once);

@@ -16,7 +16,7 @@ pub use layer::{IdempotencyBuilder, IdempotencyLayer, IdempotencyService};
 
 use crate::error::StoreError;
 
-/// The header with the key of a request.
+/// One of the two headers with the key of a request. The other is the standard `Idempotency-Key`.
 pub const IDEMPOTENCY_KEY_HEADER: HeaderName = HeaderName::from_static("x-idempotency-key");
 /// The header that says, with `true`, that an answer is that of an earlier request.
 pub const REPLAYED_HEADER: HeaderName = HeaderName::from_static("idempotent-replayed");
@@ -40,6 +40,11 @@ pub struct Claim {
     pub lease: Duration,
     /// How long the answer is kept.
     pub keep: Duration,
+    /// A digest of the full path and, without a subject, of the credentials. It is stored with the response and not
+    /// in the fingerprint, which stays comparable with that of version 0.1.0.
+    binding: Arc<str>,
+    /// Whether the scope has subjects and this request has none.
+    anonymous: bool,
 }
 
 /// The state of a key when a request begins.

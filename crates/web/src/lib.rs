@@ -5,7 +5,7 @@
 //! | [`TraceIdLayer`] | one trace id per request: taken or made, in the log, in the response, with scheduled events |
 //! | [`EnvelopeLayer`] | one form for all errors: `{"code", "message", "traceId", "data"}` or Problem+JSON |
 //! | [`RateLimitLayer`] | a token bucket per name, user or address, in Redis or in memory |
-//! | [`IdempotencyLayer`] | one execution per `X-Idempotency-Key`, and its answer for each repeat, in Redis or in your database |
+//! | [`IdempotencyLayer`] | one execution per `Idempotency-Key`, and its answer for each repeat, in Redis or in your database |
 //!
 //! Each works alone. Together they stand in this order, outermost first:
 //!
@@ -20,7 +20,11 @@
 //!
 //! let redis = Redis::open("redis://127.0.0.1/").await?;
 //! let limit = RateLimitLayer::builder("api", Limit::per_second(200)).store(redis.clone()).build()?;
-//! let once = IdempotencyLayer::builder(redis, "orders").build()?;
+//! # struct User(String);
+//! // `User` is put into the request by your authentication layer.
+//! let once = IdempotencyLayer::builder(redis, "orders")
+//!     .by(|request| Some(request.extensions.get::<User>()?.0.clone()))
+//!     .build()?;
 //! let guards =
 //!     ServiceBuilder::new().layer(TraceIdLayer::new()).layer(EnvelopeLayer::new()).layer(limit).layer(once);
 //! let app: Router = Router::new()

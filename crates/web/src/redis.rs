@@ -1,9 +1,13 @@
 //! Redis, as the guards use it: scripts, each with a time limit.
 
-use std::{fmt, time::Duration};
+use std::{
+    fmt,
+    sync::{Arc, Mutex, PoisonError},
+    time::Duration,
+};
 
 use redis::{
-    Client, FromRedisValue, IntoConnectionInfo, ScriptInvocation,
+    Client, ConnectionAddr, FromRedisValue, IntoConnectionInfo, RedisResult, ScriptInvocation,
     aio::{ConnectionManager, ConnectionManagerConfig},
 };
 
@@ -11,15 +15,25 @@ use crate::error::{SettingError, StoreError};
 
 /// How long an answer may take.
 const CALL_TIMEOUT: Duration = Duration::from_millis(500);
-/// How long a connection may take to be made.
+/// How long a connection may take to be made, unless calls have a longer timeout.
 const CONNECTION_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// A Redis server, or a server with its protocol, for the guards of one process. Clones are cheap and share one
-/// connection. The first call opens the connection, and it is opened again when it is lost.
+/// connection. The first call opens the connection, and it is opened again when it is lost or its server has
+/// become a replica.
 #[derive(Clone)]
 pub struct Redis {
-    connection: ConnectionManager,
+    connection: Arc<Connection>,
     timeout: Duration,
+}
+
+enum Connection {
+    /// The service's own, which cannot be replaced.
+    Given(ConnectionManager),
+    Managed {
+        client: Box<Client>,
+        current: Mutex<Option<Arc<ConnectionManager>>>,
+    },
 }
 
 impl fmt::Debug for Redis {
@@ -29,25 +43,26 @@ impl fmt::Debug for Redis {
 }
 
 impl Redis {
-    /// A server by its address, `redis://host:port/`. No connection is opened. A call waits for 500 ms at most.
+    /// A server by its address, `redis://host:port/` or, for TLS, `rediss://host:port/`. No connection is opened.
+    /// A call waits for 500 ms at most.
     ///
     /// # Errors
     /// [`SettingError::Address`], which has nothing of the address, because it may have a password.
     pub async fn open(url: &str) -> Result<Self, SettingError> {
         let info = url.into_connection_info().map_err(|_| SettingError::Address)?;
-        let client = Client::open(info).map_err(|_| SettingError::Address)?;
-        // A call that finds no connection fails at once. A new connection is opened meanwhile.
-        let config = ConnectionManagerConfig::new()
-            .set_number_of_retries(0)
-            .set_connection_timeout(Some(CONNECTION_TIMEOUT))
-            .set_response_timeout(Some(CALL_TIMEOUT));
-        let connection = ConnectionManager::new_lazy_with_config(client, config);
-        Ok(Self::with(connection.map_err(|_| SettingError::Address)?))
+        if matches!(info.addr(), ConnectionAddr::TcpTls { .. }) {
+            // The client panics if rustls has two providers and no default. An installed default stays.
+            let _ = rustls::crypto::ring::default_provider().install_default();
+        }
+        let client = Box::new(Client::open(info).map_err(|_| SettingError::Address)?);
+        let connection = Arc::new(Connection::Managed { client, current: Mutex::default() });
+        Ok(Self { connection, timeout: CALL_TIMEOUT })
     }
 
-    /// A connection of the service, with settings of its own.
+    /// A connection of the service, with settings of its own. Its timeouts apply as well, and it is not replaced
+    /// when its server becomes a replica.
     pub fn with(connection: ConnectionManager) -> Self {
-        Self { connection, timeout: CALL_TIMEOUT }
+        Self { connection: Arc::new(Connection::Given(connection)), timeout: CALL_TIMEOUT }
     }
 
     /// How long a guard waits for an answer; 500 ms by default.
@@ -66,10 +81,36 @@ impl Redis {
         call: &'static str,
         script: &ScriptInvocation<'_>,
     ) -> Result<T, StoreError> {
-        let mut connection = self.connection.clone();
-        match tokio::time::timeout(self.timeout, script.invoke_async(&mut connection)).await {
+        match tokio::time::timeout(self.timeout, self.invoke(script)).await {
             Ok(answer) => answer.map_err(|error| StoreError::Store { call, source: error.into() }),
             Err(_) => Err(StoreError::NoAnswer { call, limit: self.timeout }),
         }
+    }
+
+    async fn invoke<T: FromRedisValue>(&self, script: &ScriptInvocation<'_>) -> RedisResult<T> {
+        let (client, current) = match &*self.connection {
+            Connection::Given(connection) => return script.invoke_async(&mut connection.clone()).await,
+            Connection::Managed { client, current } => (client, current),
+        };
+        let lock = || current.lock().unwrap_or_else(PoisonError::into_inner);
+        let used = match &mut *lock() {
+            Some(connection) => Arc::clone(connection),
+            empty => Arc::clone(empty.insert(Arc::new(self.connect(client)?))),
+        };
+        let result = script.invoke_async(&mut ConnectionManager::clone(&used)).await;
+        // The client reconnects only after I/O errors: it would keep a demoted primary, or a failed handshake.
+        if result.as_ref().is_err_and(|error| !error.is_io_error() && error.code() != Some("OOM")) {
+            lock().take_if(|connection| Arc::ptr_eq(connection, &used));
+        }
+        result
+    }
+
+    fn connect(&self, client: &Client) -> RedisResult<ConnectionManager> {
+        // A call that finds no connection fails at once. `run` limits the time of each call.
+        let config = ConnectionManagerConfig::new()
+            .set_number_of_retries(0)
+            .set_connection_timeout(Some(CONNECTION_TIMEOUT.max(self.timeout)))
+            .set_response_timeout(None);
+        ConnectionManager::new_lazy_with_config(client.clone(), config)
     }
 }

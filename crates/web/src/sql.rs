@@ -143,7 +143,7 @@ impl<DB: SqlDatabase> SqlStore<DB> {
         if DB::TransactionManager::get_transaction_depth(conn) == 0 {
             return Err(StoreError::NoTransaction);
         }
-        let (sql, values) = (&self.shared.sql.finish, finish(claim, answer));
+        let (sql, values) = (&self.shared.sql.finish, finish(claim, &answer.clone().bound_to(claim)));
         match DB::execute(conn, sql, values, self.shared.named).await {
             Ok(Executed { rows: 1, .. }) => Ok(()),
             Ok(_) => Err(StoreError::Lost { key: claim.key.to_string() }),

@@ -1,11 +1,13 @@
 //! The answer of an execution, as it is kept.
 
+use std::sync::Arc;
+
 use base64::{Engine, engine::general_purpose::STANDARD};
 use bytes::Bytes;
 use http::{HeaderMap, HeaderName, HeaderValue, Response, StatusCode, header};
 use serde::{Deserialize, Serialize};
 
-use super::REPLAYED_HEADER;
+use super::{Claim, REPLAYED_HEADER};
 use crate::{
     body::{GuardBody, full},
     refusal::{Refusal, code},
@@ -28,6 +30,8 @@ pub struct Answer {
     headers: HeaderMap,
     /// `None` if the answer was too large to be kept.
     body: Option<Bytes>,
+    /// The binding of the claim that stored it. Version 0.1.0 stores none.
+    binding: Option<Arc<str>>,
 }
 
 /// The text in a store.
@@ -38,13 +42,28 @@ struct Text {
     headers: Vec<(String, String)>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     body: Option<String>,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    binding: Option<String>,
 }
 
 impl Answer {
     /// An answer. Headers of the connection are left out.
     pub fn new(status: StatusCode, mut headers: HeaderMap, body: Bytes) -> Self {
         NOT_KEPT.iter().for_each(|name| _ = headers.remove(name));
-        Self { status, headers, body: Some(body) }
+        Self { status, headers, body: Some(body), binding: None }
+    }
+
+    /// Restricts replays to the caller and the full path of this claim. The layer and `SqlStore::finish_in` do this
+    /// themselves; call it when a handler writes the response to a store of your own.
+    #[must_use]
+    pub fn bound_to(mut self, claim: &Claim) -> Self {
+        self.binding = Some(Arc::clone(&claim.binding));
+        self
+    }
+
+    /// Whether the response may be replayed for this claim.
+    pub(super) fn is_for(&self, claim: &Claim) -> bool {
+        self.binding.as_ref().is_none_or(|binding| *binding == claim.binding)
     }
 
     /// An answer in JSON.
@@ -67,7 +86,7 @@ impl Answer {
 
     /// Of an execution whose answer was too large: a repeat learns that it was done.
     pub(super) fn not_kept(status: StatusCode) -> Self {
-        Self { status, headers: HeaderMap::new(), body: None }
+        Self { status, headers: HeaderMap::new(), body: None, binding: None }
     }
 
     /// The length of its headers and its body, in bytes.
@@ -85,6 +104,7 @@ impl Answer {
             status: self.status.as_u16(),
             headers: self.headers.iter().map(header).collect(),
             body: self.body.as_ref().map(|body| STANDARD.encode(body)),
+            binding: self.binding.as_deref().map(str::to_owned),
         };
         // Texts and numbers can always be written.
         serde_json::to_string(&text).unwrap_or_default()
@@ -92,14 +112,19 @@ impl Answer {
 
     /// Reads what [`to_text`](Self::to_text) has written; `None` if it is anything else.
     pub fn from_text(text: &str) -> Option<Self> {
-        let Text { status, headers, body } = serde_json::from_str(text).ok()?;
+        let Text { status, headers, body, binding } = serde_json::from_str(text).ok()?;
         let mut read = HeaderMap::new();
         for (name, value) in headers {
             let value = HeaderValue::from_bytes(&STANDARD.decode(value).ok()?).ok()?;
             read.append(HeaderName::try_from(name).ok()?, value);
         }
         let body = body.map(|body| STANDARD.decode(body).map(Bytes::from)).transpose().ok()?;
-        Some(Self { status: StatusCode::from_u16(status).ok()?, headers: read, body })
+        Some(Self {
+            status: StatusCode::from_u16(status).ok()?,
+            headers: read,
+            body,
+            binding: binding.map(Arc::from),
+        })
     }
 
     /// The response to a repeat.

@@ -54,7 +54,8 @@ impl Execution {
             Ok(Begun::Execute) => {}
             Ok(Begun::InProgress) => return Ok(in_progress().response()),
             Ok(Begun::OtherRequest) => return Ok(other_request().response()),
-            Ok(Begun::Done(answer)) => return Ok(answer.replay()),
+            Ok(Begun::Done(answer)) if answer.is_for(&self.claim) => return Ok(answer.replay()),
+            Ok(Begun::Done(_)) => return Ok(other_caller().response()),
             Err(error) => {
                 away(&error);
                 // The key may be claimed nevertheless.
@@ -72,7 +73,10 @@ impl Execution {
             }
         });
         let (response, end) = match timeout_at(end, work).await {
-            Ok(Ok(Ok((response, end)))) => (Ok(response), end),
+            Ok(Ok(Ok((response, End::Kept(answer))))) => {
+                (Ok(response), End::Kept(answer.bound_to(&self.claim)))
+            }
+            Ok(Ok(Ok((response, End::Freed)))) => (Ok(response), End::Freed),
             Ok(Ok(Err(error))) => (Err(error), End::Freed),
             Ok(Err(_)) => {
                 tracing::error!(target: "keylane_web", "a handler has panicked");
@@ -165,6 +169,11 @@ fn in_progress() -> Refusal {
 
 fn other_request() -> Refusal {
     let message = "another request had this idempotency key: take a new key";
+    Refusal::new(StatusCode::UNPROCESSABLE_ENTITY, code::OTHER_REQUEST, message)
+}
+
+fn other_caller() -> Refusal {
+    let message = "this idempotency key was already used with different credentials or a different path";
     Refusal::new(StatusCode::UNPROCESSABLE_ENTITY, code::OTHER_REQUEST, message)
 }
 

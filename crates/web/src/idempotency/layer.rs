@@ -37,7 +37,7 @@ const BODY_LIMIT: usize = 1024 * 1024;
 
 type SubjectOf = Box<dyn Fn(&Parts) -> Option<String> + Send + Sync>;
 
-/// Executes a request with the header `X-Idempotency-Key` once, and answers its repeats from a store.
+/// Executes a request with an `Idempotency-Key` (or `X-Idempotency-Key`) once, and answers its repeats from a store.
 ///
 /// Requests without the header, and those whose method is safe (`GET`, `HEAD`, `OPTIONS`, `TRACE`), pass unchanged.
 /// The execution is a task of its own: it goes on if the client disconnects, and is stopped after nine tenths of the
@@ -77,8 +77,8 @@ impl IdempotencyLayer {
 }
 
 impl IdempotencyBuilder {
-    /// A scope for each subject, such as the verified user of a request. Without it, a client that knows the key and the
-    /// request of another client gets that client's answer.
+    /// A scope for each subject, such as the verified user of a request. Without a subject, a repeat must carry the
+    /// same `Authorization`, `Cookie`, `X-Api-Key` and `Api-Key` headers as the first request, or it is rejected.
     pub fn by(mut self, subject: impl Fn(&Parts) -> Option<String> + Send + Sync + 'static) -> Self {
         self.subject = Some(Box::new(subject));
         self
@@ -132,12 +132,14 @@ impl IdempotencyBuilder {
     }
 
     /// The claim of a request on its key.
-    fn claim(&self, scope: String, key: String, fingerprint: String) -> Claim {
+    fn claim(&self, subject: Option<&str>, key: String, parts: &Parts, body: &[u8]) -> Claim {
         Claim {
-            scope: scope.into(),
+            scope: keyed(&self.scope, subject).into(),
+            binding: rules::binding(&key, parts, subject.is_some()).into(),
+            anonymous: self.subject.is_some() && subject.is_none(),
             key: key.into(),
             token: uuid::Uuid::now_v7().simple().to_string().into(),
-            fingerprint: fingerprint.into(),
+            fingerprint: rules::fingerprint(&parts.method, &parts.uri, body).into(),
             trace_id: Trace::current().map(|trace| trace.id().into()),
             lease: self.lease,
             keep: self.keep,
@@ -213,7 +215,7 @@ where
                 return Box::pin(async move { Ok(inner.call(request).await?.map(boxed)) });
             }
         };
-        let scope = keyed(&settings.scope, settings.subject.as_ref().and_then(|of| of(&parts)).as_deref());
+        let subject = settings.subject.as_ref().and_then(|of| of(&parts));
         Box::pin(async move {
             // A client that sends its body slowly has no more time than a handler that answers slowly.
             let read = tokio::time::timeout(settings.lease, read(boxed(body), settings.request_limit));
@@ -222,8 +224,7 @@ where
                 Ok(Ok(Read::TooLong(_))) => return Ok(settings.body_too_large().response()),
                 Ok(Err(_)) | Err(_) => return Ok(broken_body().response()),
             };
-            let fingerprint = rules::fingerprint(&parts.method, &parts.uri, &body);
-            let claim = settings.claim(scope, key, fingerprint);
+            let claim = settings.claim(subject.as_deref(), key, &parts, &body);
             let mut request = Request::from_parts(parts, full(body));
             request.extensions_mut().insert(claim.clone());
             let store = Arc::clone(&settings.store);
@@ -247,14 +248,13 @@ where
 }
 
 fn no_key() -> Refusal {
-    let message = "the header X-Idempotency-Key is missing: send a new key with each new request";
+    let message = "the header Idempotency-Key is missing: send a new key with each new request";
     Refusal::new(StatusCode::BAD_REQUEST, code::BAD_REQUEST, message)
 }
 
 fn bad_key() -> Refusal {
     let limit = rules::LONGEST_KEY;
-    let message =
-        format!("the header X-Idempotency-Key must come once, with 1 to {limit} visible ASCII characters");
+    let message = format!("the idempotency key must come once, with 1 to {limit} visible ASCII characters");
     Refusal::new(StatusCode::BAD_REQUEST, code::BAD_REQUEST, message)
 }
 

@@ -21,6 +21,10 @@ impl Redis {
     ) -> Result<(String, bool, String), StoreError> {
         let Claim { scope, key, token, fingerprint, trace_id, .. } = claim;
         let mut script = RECORD.key(format!("idempotent:{scope}:{key}"));
+        // `a:1` without a subject would share its name with `1` of the subject `a`. No scope contains `#`.
+        if claim.anonymous && key.contains(':') {
+            script.key(format!("idempotent:{scope}#:{key}"));
+        }
         script.arg(verb).arg(&**token).arg(&**fingerprint).arg(&**key).arg(trace_id.as_deref().unwrap_or(""));
         script.arg(kept_for.as_millis() as u64).arg(result);
         self.run(verb, &script).await

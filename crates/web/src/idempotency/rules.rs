@@ -2,7 +2,8 @@
 
 use std::time::Duration;
 
-use http::{HeaderMap, Method, StatusCode, Uri};
+use axum::extract::OriginalUri;
+use http::{HeaderMap, Method, StatusCode, Uri, request::Parts};
 use sha2::{Digest, Sha256};
 
 use super::{Answer, Begun, IDEMPOTENCY_KEY_HEADER};
@@ -10,6 +11,9 @@ use crate::subject::hex;
 
 /// The longest key, in bytes.
 pub(super) const LONGEST_KEY: usize = 128;
+
+/// The headers that identify a caller without a subject.
+const CREDENTIALS: [&str; 4] = ["authorization", "cookie", "x-api-key", "api-key"];
 
 /// The status in a store of a key that is under way.
 pub(super) const PROCESSING: &str = "PROCESSING";
@@ -25,15 +29,48 @@ pub(super) enum Key {
     Bad,
 }
 
+/// `X-Idempotency-Key` takes precedence and is used verbatim, as stored entries have it.
 pub(super) fn key(headers: &HeaderMap) -> Key {
-    let mut values = headers.get_all(IDEMPOTENCY_KEY_HEADER).iter();
+    let is_standard = !headers.contains_key(IDEMPOTENCY_KEY_HEADER);
+    let values = if is_standard {
+        headers.get_all("idempotency-key")
+    } else {
+        headers.get_all(IDEMPOTENCY_KEY_HEADER)
+    };
+    let mut values = values.iter();
     let Some(value) = values.next() else { return Key::Absent };
     let is_visible = |text: &&str| text.bytes().all(|byte| byte.is_ascii_graphic());
-    let text = value.to_str().ok().filter(is_visible);
-    match text.filter(|text| (1..=LONGEST_KEY).contains(&text.len()) && values.next().is_none()) {
-        Some(text) => Key::Given(text.to_owned()),
-        None => Key::Bad,
+    let text = value.to_str().ok().filter(is_visible).and_then(|text| match text.strip_prefix('"') {
+        Some(rest) if is_standard => unquote(rest),
+        _ => Some(text.to_owned()),
+    });
+    let text = text.filter(|text| (1..=LONGEST_KEY).contains(&text.len()) && values.next().is_none());
+    text.map_or(Key::Bad, Key::Given)
+}
+
+/// The content of a quoted string, given what follows its opening quote.
+fn unquote(rest: &str) -> Option<String> {
+    let (mut text, mut chars) = (String::new(), rest.chars());
+    loop {
+        match chars.next()? {
+            '"' => return chars.as_str().is_empty().then_some(text),
+            '\\' => text.push(chars.next()?),
+            other => text.push(other),
+        }
     }
+}
+
+/// What a repeat must share with the first request, in addition to the fingerprint. The key salts the digest.
+pub(super) fn binding(key: &str, parts: &Parts, has_subject: bool) -> String {
+    let path = parts.extensions.get::<OriginalUri>().map_or(&parts.uri, |original| &original.0).path();
+    let mut digest = Sha256::new().chain_update(key).chain_update("\n").chain_update(path);
+    for name in CREDENTIALS.into_iter().filter(|_| !has_subject) {
+        for value in parts.headers.get_all(name) {
+            // None of the parts can contain a line feed.
+            digest = digest.chain_update("\n").chain_update(name).chain_update(":").chain_update(value);
+        }
+    }
+    hex(&digest.finalize())
 }
 
 /// Whether a repeat of such a request could have an effect at all.

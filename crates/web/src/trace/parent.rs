@@ -6,6 +6,9 @@ use super::single;
 
 /// The longest `tracestate` that goes on, in bytes: what the recommendation asks for at least.
 const LONGEST_STATE: usize = 512;
+/// Entries above this length are the first to be dropped from a `tracestate` that is too long.
+const LONG_ENTRY: usize = 128;
+const MAX_ENTRIES: usize = 32;
 /// The length of a version 00: `00-{trace id}-{parent id}-{flags}`.
 const LENGTH: usize = 55;
 
@@ -19,12 +22,7 @@ pub(super) struct Parent {
 impl Parent {
     pub(super) fn of(headers: &HeaderMap) -> Option<Self> {
         let text = single(headers, "traceparent").filter(|text| is_valid(text))?.to_owned();
-        let state = single(headers, "tracestate");
-        let plain = |state: &&str| {
-            (1..=LONGEST_STATE).contains(&state.len())
-                && state.bytes().all(|byte| (b' '..=b'~').contains(&byte))
-        };
-        Some(Self { text, state: state.filter(plain).map(str::to_owned) })
+        Some(Self { text, state: state(headers) })
     }
 
     pub(super) fn text(&self) -> &str {
@@ -38,6 +36,19 @@ impl Parent {
     pub(super) fn trace_id(&self) -> &str {
         self.text.split('-').nth(1).unwrap_or_default()
     }
+}
+
+/// All `tracestate` headers as one list, truncated by whole entries.
+fn state(headers: &HeaderMap) -> Option<String> {
+    let lists = headers.get_all("tracestate").iter().filter_map(|value| value.to_str().ok());
+    let entries = lists.flat_map(|list| list.split(',')).map(str::trim);
+    let mut entries: Vec<&str> =
+        entries.filter(|entry| !entry.is_empty() && !entry.contains('\t')).take(MAX_ENTRIES).collect();
+    while entries.iter().map(|entry| entry.len() + 1).sum::<usize>() > LONGEST_STATE + 1 {
+        let long = entries.iter().rposition(|entry| entry.len() > LONG_ENTRY);
+        entries.remove(long.unwrap_or(entries.len() - 1));
+    }
+    (!entries.is_empty()).then(|| entries.join(","))
 }
 
 /// Whether it is version 00, or begins as one of a later version, which may have more after it.

@@ -3,6 +3,8 @@
 
 #![allow(clippy::unwrap_used, clippy::expect_used, clippy::panic, missing_docs)]
 
+mod callers;
+mod connections;
 mod envelopes;
 mod failures;
 mod keys;

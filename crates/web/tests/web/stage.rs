@@ -41,7 +41,7 @@ pub(crate) fn address() -> String {
 
 /// The Redis of `dev/services`.
 pub(crate) async fn redis() -> Redis {
-    Redis::open(&address()).await.unwrap()
+    Redis::open(&address()).await.unwrap().timeout(PATIENCE)
 }
 
 /// A connection that reads what the guards have written.
@@ -147,8 +147,8 @@ pub(crate) fn gated<A: Send + 'static>(
 
 /// A Redis process of a test, which keeps what it has acknowledged.
 pub(crate) struct OwnRedis {
-    port: u16,
-    folder: PathBuf,
+    pub(crate) port: u16,
+    pub(crate) folder: PathBuf,
     process: Option<Child>,
 }
 

@@ -15,6 +15,7 @@ use tokio::{task::JoinSet, time::Instant};
 use tower::{Layer, Service, service_fn};
 
 use crate::{
+    callers::with,
     failures::{claim, late_owner},
     processes::Worker,
     stage::{Calls, PATIENCE, code, counting, header, post, send, until},
@@ -22,6 +23,7 @@ use crate::{
 };
 
 on_each!(
+    a_response_stored_by_the_handler_is_not_replayed_to_another_caller,
     repeats_at_once_have_their_effect_once,
     an_answer_commits_with_its_effect_whatever_is_killed,
     a_late_owner_commits_nothing,
@@ -269,5 +271,15 @@ async fn tables_are_made_once_and_have_a_version<T: Target>() {
     assert!(matches!(none, Err(StoreError::Schema { found: 0, needed: 1 })), "{none:?}");
     let refused = SqlStore::builder(stage.pool.clone()).table_prefix("a;b").build();
     assert!(matches!(refused, Err(keylane_web::SettingError::Tables { .. })));
+    stage.end().await;
+}
+
+async fn a_response_stored_by_the_handler_is_not_replayed_to_another_caller<T: Target>() {
+    let Some(stage) = Stage::<T>::new().await else { return };
+    let service = stage.layer_of(PATIENCE).layer(stage.handler());
+    let first = send(&service, with("key", "authorization", "ann")).await;
+    assert_eq!(send(&service, with("key", "authorization", "bob")).await.status(), 422);
+    let repeat = send(&service, with("key", "authorization", "ann")).await;
+    assert_eq!((repeat.body(), header(&repeat, "idempotent-replayed")), (first.body(), Some("true")));
     stage.end().await;
 }

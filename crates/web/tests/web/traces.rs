@@ -61,3 +61,17 @@ async fn a_trace_id_that_is_none_is_replaced() {
     assert_eq!(header(&answer, "x-trace-id").map(str::len), Some(32));
     assert!(Trace::current().is_none());
 }
+
+#[test]
+fn tracestate_headers_are_combined_and_truncated_by_whole_entries() {
+    let state = |values: &[&str]| {
+        let request = Request::builder().header("traceparent", PARENT);
+        let request = values.iter().fold(request, |request, value| request.header("tracestate", *value));
+        Trace::of(request.headers_ref().unwrap()).headers().remove("tracestate")
+    };
+    assert_eq!(state(&["a=1,\tb=2", "", "c=3"]).as_deref(), Some("a=1,b=2,c=3"));
+    assert_eq!(state(&[" , "]), None);
+    let entry = |name: char, length: usize| format!("{name}={}", "x".repeat(length));
+    let short: Vec<String> = ('a'..='f').map(|name| entry(name, 100)).collect();
+    assert_eq!(state(&[&entry('z', 200), &short.join(",")]), Some(short[..4].join(",")));
+}

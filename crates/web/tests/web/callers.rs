@@ -1,0 +1,101 @@
+//! A stored response is replayed only to its own caller, for its own request.
+
+use axum::{Router, routing};
+use bytes::Bytes;
+use http::{Request, request::Parts};
+use http_body_util::Full;
+use keylane_web::{IdempotencyLayer, redis_client::AsyncCommands};
+use tower::Layer;
+
+use crate::stage::{Calls, counting, post, raw_redis, redis, send, unique};
+
+/// The fingerprint that version 0.1.0 stores for `POST /orders` with the body `order`.
+const FINGERPRINT: &str = "84dff3164f84675cff7aef0f10403cd74b8c74d4ecdb522f4b278cb986db41a8";
+
+pub(crate) fn with(key: &str, name: &'static str, value: &str) -> Request<Full<Bytes>> {
+    let mut request = post(key, "order");
+    request.headers_mut().append(name, value.parse().unwrap());
+    request
+}
+
+fn user(parts: &Parts) -> Option<String> {
+    Some(parts.headers.get("user")?.to_str().ok()?.to_owned())
+}
+
+#[tokio::test]
+async fn other_credentials_are_rejected_unless_the_subject_is_the_same() {
+    let calls = Calls::default();
+    let builder = async || IdempotencyLayer::builder(redis().await, unique("credentials"));
+    let service = builder().await.build().unwrap().layer(counting(&calls));
+    for name in ["authorization", "cookie", "x-api-key"] {
+        let first = send(&service, with(name, name, "ann")).await;
+        assert_eq!(send(&service, with(name, name, "bob")).await.status(), 422, "{name}");
+        assert_eq!(send(&service, post(name, "order")).await.status(), 422, "{name}");
+        assert_eq!(send(&service, with(name, name, "ann")).await.body(), first.body());
+    }
+    assert_eq!(calls.count(), 3);
+    let service = builder().await.by(|_| Some("ann".into())).build().unwrap().layer(counting(&calls));
+    for token in ["expired", "refreshed"] {
+        assert_eq!(send(&service, with("key", "authorization", token)).await.body(), "4");
+    }
+}
+
+#[tokio::test]
+async fn an_anonymous_key_never_collides_with_a_subject() {
+    let (calls, scope) = (Calls::default(), unique("colon"));
+    let builder = async || IdempotencyLayer::builder(redis().await, &scope);
+    let service = builder().await.by(user).build().unwrap().layer(counting(&calls));
+    for _ in 0..2 {
+        assert_eq!(send(&service, with("1", "user", "a")).await.body(), "1");
+        assert_eq!(send(&service, post("a:1", "order")).await.body(), "2");
+        assert_eq!(send(&service, post("b:1", "order")).await.body(), "3");
+        assert_eq!(send(&service, with("1", "user", "b")).await.body(), "4");
+    }
+    let same_scope = builder().await.build().unwrap().layer(counting(&calls));
+    assert_eq!(send(&same_scope, post("a:1", "order")).await.status(), 422);
+}
+
+#[tokio::test]
+async fn the_prefix_of_a_nested_router_is_part_of_the_request() {
+    let layer = IdempotencyLayer::builder(redis().await, unique("nest")).build().unwrap();
+    let account = Router::new().route("/close", routing::post(async || "closed")).layer(layer);
+    let app: Router = Router::new().nest("/accounts/{id}", account);
+    for (id, status) in [(1, 200), (2, 422), (1, 200)] {
+        let mut request = post("key", "");
+        *request.uri_mut() = format!("/accounts/{id}/close").parse().unwrap();
+        assert_eq!(send(&app, request).await.status(), status);
+    }
+}
+
+#[tokio::test]
+async fn the_standard_header_is_accepted_with_or_without_quotes() {
+    let layer = IdempotencyLayer::builder(redis().await, unique("standard")).build().unwrap();
+    let service = layer.layer(counting(&Calls::default()));
+    let standard = |key| with("", "idempotency-key", key);
+    let both = with(r"k\1", "idempotency-key", "other");
+    for request in [standard(r"k\1"), standard(r#""k\\1""#), post(r"k\1", "order"), both] {
+        assert_eq!(send(&service, request).await.body(), "1");
+    }
+    for bad in [r#""""#, r#""open"#, r#""a","b""#] {
+        assert_eq!(send(&service, standard(bad)).await.status(), 400, "{bad}");
+    }
+}
+
+#[tokio::test]
+async fn entries_are_shared_with_the_first_release() {
+    let (scope, mut raw) = (unique("upgrade"), raw_redis().await);
+    for (name, key) in [("k", "k"), ("urn:1", "urn:1"), ("a:1", "1")] {
+        let result = r#"{"status":200,"body":"b2xk"}"#;
+        let fields = [("key", key), ("status", "SUCCESS"), ("fingerprint", FINGERPRINT), ("result", result)];
+        let () = raw.hset_multiple(format!("idempotent:{scope}:{name}"), &fields).await.unwrap();
+    }
+    let layer = IdempotencyLayer::builder(redis().await, &scope).by(user).build().unwrap();
+    let service = layer.layer(counting(&Calls::default()));
+    for request in [with("k", "authorization", "ann"), post("urn:1", "order"), with("1", "user", "a")] {
+        assert_eq!(send(&service, request).await.body(), "old");
+    }
+    assert_eq!(send(&service, post("a:1", "order")).await.body(), "1");
+    send(&service, with("new", "authorization", "ann")).await;
+    let written: String = raw.hget(format!("idempotent:{scope}:new"), "fingerprint").await.unwrap();
+    assert_eq!(written, FINGERPRINT);
+}

@@ -1,0 +1,89 @@
+//! Connections to Redis: TLS, timeouts and failover.
+
+use std::{env, fs, time::Duration};
+
+use keylane_web::{IdempotencyLayer, Redis, redis_client};
+use tokio::{
+    net::{TcpListener, TcpStream},
+    process::Command,
+    sync::watch,
+};
+use tower::Layer;
+
+use crate::stage::{Calls, OwnRedis, PATIENCE, counting, post, send, unique, until};
+
+const TLS_URL: &str = "KEYLANE_WEB_TEST_TLS_URL";
+
+async fn command(own: &OwnRedis, words: &[&str]) {
+    let client = redis_client::Client::open(own.address()).unwrap();
+    let mut connection = client.get_multiplexed_async_connection().await.unwrap();
+    connection.set_response_timeout(PATIENCE);
+    redis_client::cmd(words[0]).arg(&words[1..]).exec_async(&mut connection).await.unwrap();
+}
+
+/// The status of a request with a new key.
+async fn status(redis: &Redis) -> u16 {
+    let layer = IdempotencyLayer::builder(redis.clone(), unique("connection")).build().unwrap();
+    send(&layer.layer(counting(&Calls::default())), post("key", "")).await.status().as_u16()
+}
+
+#[tokio::test]
+async fn a_timeout_above_the_default_is_honoured() {
+    let own = OwnRedis::start().await;
+    let redis = own.open().await.timeout(PATIENCE);
+    // Once while connecting, and once on the open connection.
+    for millis in ["2500", "1000"] {
+        command(&own, &["CLIENT", "PAUSE", millis]).await;
+        assert_eq!(status(&redis).await, 200);
+    }
+}
+
+#[tokio::test]
+async fn a_demoted_primary_is_left_for_the_new_one() {
+    let (old, new) = (OwnRedis::start().await, OwnRedis::start().await);
+    // Like the endpoint of a managed Redis: only new connections follow a failover.
+    let endpoint = TcpListener::bind("127.0.0.1:0").await.unwrap();
+    let url = format!("redis://{}/", endpoint.local_addr().unwrap());
+    let (promote, primary) = watch::channel(old.port);
+    tokio::spawn(async move {
+        while let Ok((mut client, _)) = endpoint.accept().await {
+            let port = *primary.borrow();
+            let mut server = TcpStream::connect(("127.0.0.1", port)).await.unwrap();
+            tokio::spawn(async move { tokio::io::copy_bidirectional(&mut client, &mut server).await });
+        }
+    });
+    let redis = Redis::open(&url).await.unwrap().timeout(Duration::from_secs(10));
+    assert_eq!(status(&redis).await, 200);
+    command(&old, &["REPLICAOF", "127.0.0.1", &new.port.to_string()]).await;
+    promote.send_replace(new.port);
+    until(async || status(&redis).await == 200).await;
+}
+
+/// Root certificates come from the environment, so the test runs itself again in a process that trusts the server.
+#[tokio::test]
+async fn tls_is_used_and_the_certificate_is_verified() {
+    if let Ok(url) = env::var(TLS_URL) {
+        return assert_eq!(status(&Redis::open(&url).await.unwrap().timeout(PATIENCE)).await, 200);
+    }
+    let own = OwnRedis::start().await;
+    let issued = rcgen::generate_simple_self_signed(["127.0.0.1".to_owned()]).unwrap();
+    let [certificate, key] = ["certificate", "key"].map(|name| own.folder.join(name).display().to_string());
+    fs::write(&certificate, issued.cert.pem()).unwrap();
+    fs::write(&key, issued.signing_key.serialize_pem()).unwrap();
+    let port = TcpListener::bind("127.0.0.1:0").await.unwrap().local_addr().unwrap().port().to_string();
+    let settings = [
+        ("tls-cert-file", &*certificate),
+        ("tls-key-file", &key),
+        ("tls-auth-clients", "no"),
+        ("tls-port", &port),
+    ];
+    for (name, value) in settings {
+        command(&own, &["CONFIG", "SET", name, value]).await;
+    }
+    let url = format!("rediss://127.0.0.1:{port}/");
+    assert_eq!(status(&Redis::open(&url).await.unwrap().timeout(PATIENCE)).await, 503);
+    let mut trusting = Command::new(env::current_exe().unwrap());
+    trusting.args(["--exact", "connections::tls_is_used_and_the_certificate_is_verified"]);
+    let output = trusting.env(TLS_URL, url).env("SSL_CERT_FILE", certificate).output().await.unwrap();
+    assert!(String::from_utf8_lossy(&output.stdout).contains("1 passed"), "{output:?}");
+}
