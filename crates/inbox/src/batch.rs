@@ -63,7 +63,7 @@ impl<DB: InboxDatabase> Inbox<DB> {
         work: impl AsyncFnOnce(&mut DB::Connection, &[usize]) -> Result<T, E>,
     ) -> Result<Batch<T>, OnceError<E>> {
         let mut lent = self.begin().await?;
-        let taken = self.shared.take::<DB>(lent.conn(), group, event_ids).await?;
+        let taken = self.shared.take::<DB>(lent.conn(), group, event_ids, &self.sources).await?;
         let mut batch = Batch::of(event_ids, &taken);
         if batch.fresh.is_empty() {
             lent.roll_back().await;
@@ -115,7 +115,7 @@ impl<DB: InboxDatabase> Inbox<DB> {
             DB::script(&mut inner, set).await.map_err(in_call)?;
         }
         let depth = DB::TransactionManager::get_transaction_depth(&inner);
-        let taken = self.shared.take::<DB>(&mut inner, group, event_ids).await?;
+        let taken = self.shared.take::<DB>(&mut inner, group, event_ids, &self.sources).await?;
         let mut batch = Batch::of(event_ids, &taken);
         if batch.fresh.is_empty() {
             inner.rollback().await.map_err(in_call)?;

@@ -67,7 +67,7 @@ impl<DB: InboxDatabase> Inbox<DB> {
         group: &str,
     ) -> Result<Option<Claim<DB>>, OnceError<Infallible>> {
         let mut lent = self.lend().await.map_err(InboxError::of::<DB>("connect"))?;
-        let mut taken = self.shared.take::<DB>(lent.conn(), group, &[event_id]).await?;
+        let mut taken = self.shared.take::<DB>(lent.conn(), group, &[event_id], &self.sources).await?;
         lent.commit().await.map_err(InboxError::of::<DB>("claim"))?;
         match taken.met.pop() {
             Some((_, Met::Seen)) => Ok(None),
@@ -186,7 +186,7 @@ impl<DB: InboxDatabase> Claim<DB> {
         [
             Value::Exact(self.group.clone()),
             Value::Text(self.taken.token.clone()),
-            Value::Exact(self.event_id.clone()),
+            Value::Exact(self.taken.ours.first().unwrap_or(&self.event_id).clone()),
         ]
     }
 

@@ -7,6 +7,7 @@ use keylane_sql::{Lent, Placement, Schema, SqlDatabase, Tables, Value};
 use crate::{
     core::{LONGEST_GROUP, Shared},
     error::InboxError,
+    sources::Sources,
     statements::Statements,
     templates::Templates,
 };
@@ -25,11 +26,12 @@ impl<DB: SqlDatabase> InboxDatabase for DB {}
 pub struct Inbox<DB: InboxDatabase> {
     pub(crate) pool: sqlx::Pool<DB>,
     pub(crate) shared: Arc<Shared>,
+    pub(crate) sources: Sources,
 }
 
 impl<DB: InboxDatabase> Clone for Inbox<DB> {
     fn clone(&self) -> Self {
-        Self { pool: self.pool.clone(), shared: Arc::clone(&self.shared) }
+        Self { pool: self.pool.clone(), shared: Arc::clone(&self.shared), sources: self.sources.clone() }
     }
 }
 
@@ -94,7 +96,7 @@ impl<DB: InboxDatabase> InboxBuilder<DB> {
             lease: self.lease,
             named: DB::may_name(&self.pool),
         };
-        Inbox { pool: self.pool.clone(), shared: Arc::new(shared) }
+        Inbox { pool: self.pool.clone(), shared: Arc::new(shared), sources: Sources::default() }
     }
 }
 

@@ -37,6 +37,7 @@ mod inbox;
 mod once;
 mod overview;
 mod purge;
+mod sources;
 mod statements;
 mod take;
 mod templates;

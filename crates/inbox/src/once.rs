@@ -108,7 +108,8 @@ impl<DB: InboxDatabase> Inbox<DB> {
         cost: Duration,
     ) -> Result<(), InboxError> {
         let mut lent = self.begin().await?;
-        self.shared.write_failure::<DB>(lent.conn(), group, event_id, error, cost).await?;
+        let row = self.shared.row_of::<DB>(lent.conn(), group, event_id, &self.sources).await?;
+        self.shared.write_failure::<DB>(lent.conn(), group, &row, error, cost).await?;
         lent.commit().await.map_err(InboxError::of::<DB>("commit"))
     }
 }

@@ -2,7 +2,7 @@
 
 use keylane_sql::{SqlDatabase, Tables};
 
-use crate::templates::Templates;
+use crate::{sources::TAG_BYTES, templates::Templates};
 
 /// Takes messages: fresh ones, failed ones, and those whose owner's lease has ended.
 macro_rules! take_upsert {
@@ -74,6 +74,9 @@ const FAIL: &str = "UPDATE {inbox}message SET status = 'FAILED', cost_ms = $1, e
     WHERE consumer_group = $3 AND token = $4 AND event_id = $5 AND status NOT IN ('SUCCESS', 'FAILED')";
 const RENEW: &str = "UPDATE {inbox}message SET lease_until = {later:$1} \
     WHERE consumer_group = $2 AND token = $3 AND event_id = $4 AND status NOT IN ('SUCCESS', 'FAILED')";
+/// The row of an id leads to the rows of its other sources, so a purge must not delete it before them.
+const RETAIN: &str =
+    "UPDATE {inbox}message SET finished_at = {now} WHERE consumer_group = $1 AND event_id {in:$2}";
 /// What a purge takes of the finished messages.
 const OLD_FINISHED: &str = "finished_at < {ago:$2} ORDER BY finished_at";
 // A message in PROCESSING has no `finished_at`. With this condition the index leads to the leases that have ended, and
@@ -88,6 +91,9 @@ const COSTS: &str = "SELECT consumer_group, {int:count(*)}, {int:avg(cost_ms)}, 
 #[derive(Debug)]
 pub(crate) struct Statements {
     pub(crate) take: String,
+    /// Like `take`, for a list whose ids each follow a tag of fixed width. Not used on MySQL.
+    pub(crate) take_tagged: String,
+    pub(crate) retain: String,
     pub(crate) take_row: String,
     pub(crate) states: String,
     pub(crate) finish: String,
@@ -109,8 +115,13 @@ impl Statements {
             let template = template.replace("{each}", each).replace("{from}", from);
             DB::DIALECT.render(&template.replace("{latest}", templates.latest), tables)
         };
+        let tagged = (templates.take)
+            .replace("{each}", &format!("substr({each}, {})", TAG_BYTES + 1))
+            .replace("$3", &format!("$3 || rtrim(substr({each}, 1, {TAG_BYTES}))"));
         Self {
             take: text(templates.take),
+            take_tagged: text(&tagged),
+            retain: text(RETAIN),
             take_row: text(TAKE_MYSQL_ROW),
             states: text(STATES),
             finish: text(FINISH),

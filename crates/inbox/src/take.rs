@@ -1,10 +1,18 @@
 //! The taking of messages, and the states of those that could not be taken.
 
-use std::{collections::BTreeSet, time::Duration};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    time::Duration,
+};
 
 use keylane_sql::{Family, Kind, Value};
 
-use crate::{core::Shared, error::InboxError, inbox::InboxDatabase};
+use crate::{
+    core::{LONGEST_GROUP, Shared},
+    error::InboxError,
+    inbox::InboxDatabase,
+    sources::{Sources, TAG_BYTES, split_owner},
+};
 
 /// A message that could not be taken.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -20,9 +28,17 @@ pub(crate) enum Met {
 pub(crate) struct Taken {
     /// The token in the rows.
     pub(crate) token: String,
-    /// The messages that are to be consumed now.
+    /// The rows of the messages that are to be consumed now.
     pub(crate) ours: BTreeSet<String>,
     pub(crate) met: Vec<(String, Met)>,
+}
+
+/// The messages that could not be taken under their own ids.
+#[derive(Default)]
+pub(crate) struct States {
+    pub(crate) met: Vec<(String, Met)>,
+    /// Ids that were consumed from another source.
+    shared: Vec<String>,
 }
 
 /// Id, status, token, owner, and the rest of the lease.
@@ -35,30 +51,78 @@ impl Shared {
         conn: &mut DB::Connection,
         group: &str,
         ids: &[&str],
+        sources: &Sources,
     ) -> Result<Taken, InboxError> {
         Self::check(group, ids)?;
         let wanted: BTreeSet<String> = ids.iter().map(|id| (*id).to_owned()).collect();
         let token = uuid::Uuid::now_v7().simple().to_string();
-        let ids = wanted.iter().cloned().collect();
-        let taken = match DB::DIALECT.family {
-            Family::MySql => self.take_and_look::<DB>(conn, group, &token, ids).await,
-            Family::Postgres | Family::Sqlite => self.take_returning::<DB>(conn, group, &token, ids).await,
-        };
-        let ours = taken.map_err(InboxError::of::<DB>("take"))?;
-        let others: Vec<String> = wanted.difference(&ours).cloned().collect();
-        let met = match others.is_empty() {
-            true => Vec::new(),
-            false => self.states::<DB>(conn, group, others).await?,
-        };
+        let (mut ours, States { mut met, shared }) =
+            self.take_rows::<DB>(conn, group, &token, wanted, sources).await?;
+        if !shared.is_empty() {
+            let mut ids: BTreeMap<_, _> =
+                shared.iter().map(|id| (sources.qualified(id), id.clone())).collect();
+            let values = vec![Value::Exact(group.to_owned()), Value::Exacts(shared)];
+            DB::execute(conn, &self.sql.retain, values, self.named)
+                .await
+                .map_err(InboxError::of::<DB>("take"))?;
+            let rows = ids.keys().cloned().collect();
+            let (more, states) = self.take_rows::<DB>(conn, group, &token, rows, &Sources::default()).await?;
+            ours.extend(more);
+            met.extend(states.met.into_iter().filter_map(|(row, met)| Some((ids.remove(&row)?, met))));
+        }
         Ok(Taken { token, ours, met })
     }
 
+    async fn take_rows<DB: InboxDatabase>(
+        &self,
+        conn: &mut DB::Connection,
+        group: &str,
+        token: &str,
+        wanted: BTreeSet<String>,
+        sources: &Sources,
+    ) -> Result<(BTreeSet<String>, States), InboxError> {
+        let ids = wanted.iter().cloned().collect();
+        let taken = match DB::DIALECT.family {
+            Family::MySql => self.take_and_look::<DB>(conn, group, token, ids, sources).await,
+            Family::Postgres | Family::Sqlite => {
+                self.take_returning::<DB>(conn, group, token, ids, sources).await
+            }
+        };
+        let ours = taken.map_err(InboxError::of::<DB>("take"))?;
+        let others: Vec<String> = wanted.difference(&ours).cloned().collect();
+        let states = match others.is_empty() {
+            true => States::default(),
+            false => self.states::<DB>(conn, group, others, sources).await?,
+        };
+        Ok((ours, states))
+    }
+
+    /// The id of a message's row.
+    pub(crate) async fn row_of<DB: InboxDatabase>(
+        &self,
+        conn: &mut DB::Connection,
+        group: &str,
+        id: &str,
+        sources: &Sources,
+    ) -> Result<String, InboxError> {
+        Self::check(group, &[id])?;
+        let is_own = sources.is_empty()
+            || self.states::<DB>(conn, group, vec![id.to_owned()], sources).await?.shared.is_empty();
+        Ok(if is_own { id.to_owned() } else { sources.qualified(id) })
+    }
+
+    /// The name of this process, with room for a tag if there are sources.
+    fn owner_for(&self, sources: &Sources) -> &str {
+        let limit = if sources.is_empty() { self.owner.len() } else { LONGEST_GROUP - TAG_BYTES };
+        &self.owner[..self.owner.floor_char_boundary(limit)]
+    }
+
     /// The first values of each row of a taking.
-    fn head(&self, group: &str, token: &str) -> [Value; 4] {
+    fn head(&self, group: &str, token: &str, owner: String) -> [Value; 4] {
         [
             Value::Exact(group.to_owned()),
             Value::Text(token.to_owned()),
-            Value::Text(self.owner.clone()),
+            Value::Text(owner),
             Value::millis(self.lease),
         ]
     }
@@ -70,9 +134,16 @@ impl Shared {
         group: &str,
         token: &str,
         ids: Vec<String>,
+        sources: &Sources,
     ) -> Result<BTreeSet<String>, sqlx::Error> {
-        let values = self.head(group, token).into_iter().chain([Value::Exacts(ids)]).collect();
-        let taken = DB::query(conn, &self.sql.take, values, &[Kind::Text], self.named).await?;
+        let tagged = |id: String| format!("{:TAG_BYTES$}{id}", sources.tag(&id));
+        let (sql, ids) = match sources.is_empty() {
+            true => (&self.sql.take, ids),
+            false => (&self.sql.take_tagged, ids.into_iter().map(tagged).collect()),
+        };
+        let head = self.head(group, token, self.owner_for(sources).to_owned());
+        let values = head.into_iter().chain([Value::Exacts(ids)]).collect();
+        let taken = DB::query(conn, sql, values, &[Kind::Text], self.named).await?;
         Ok(taken.into_iter().map(|mut row| row.take_text(0)).collect())
     }
 
@@ -83,11 +154,12 @@ impl Shared {
         group: &str,
         token: &str,
         ids: Vec<String>,
+        sources: &Sources,
     ) -> Result<BTreeSet<String>, sqlx::Error> {
         let row = &*self.sql.take_row;
         let sql = self.sql.take.replace("{rows}", &vec![row; ids.len()].join(", "));
-        let head = self.head(group, token);
-        let each = |id: &String| head.iter().cloned().chain([Value::Exact(id.clone())]);
+        let head = |id: &str| self.head(group, token, [self.owner_for(sources), sources.tag(id)].concat());
+        let each = |id: &String| head(id).into_iter().chain([Value::Exact(id.clone())]);
         // A text with many rows would fill the server's cache of statements.
         let named = self.named && ids.len() == 1;
         let done = DB::execute(conn, &sql, ids.iter().flat_map(each).collect(), named).await?;
@@ -101,30 +173,36 @@ impl Shared {
     }
 
     /// The states of messages that could not be taken.
-    async fn states<DB: InboxDatabase>(
+    pub(crate) async fn states<DB: InboxDatabase>(
         &self,
         conn: &mut DB::Connection,
         group: &str,
         ids: Vec<String>,
-    ) -> Result<Vec<(String, Met)>, InboxError> {
+        sources: &Sources,
+    ) -> Result<States, InboxError> {
         let values = vec![Value::Exact(group.to_owned()), Value::Exacts(ids.clone())];
         let rows = DB::query(conn, &self.sql.states, values, STATES, self.named).await;
         let rows = rows.map_err(InboxError::of::<DB>("read states"))?;
         let mut met: Vec<(String, Met)> = Vec::with_capacity(ids.len());
+        let mut shared = Vec::new();
         for mut row in rows {
             let state = match row.text(1) {
+                "SUCCESS" if sources.is_other(row.text(0), row.text(3)) => {
+                    shared.push(row.take_text(0));
+                    continue;
+                }
                 "SUCCESS" => Met::Seen,
-                _ => Met::Busy { owner: row.take_text(3), left: row.millis(4) },
+                _ => Met::Busy { owner: split_owner(row.text(3)).0.to_owned(), left: row.millis(4) },
             };
             met.push((row.take_text(0), state));
         }
         // Rows that have gone since: the owner has rolled back, or a purge has deleted them. The messages are neither
         // taken nor consumed.
         for id in ids {
-            if !met.iter().any(|(known, _)| *known == id) {
+            if !shared.contains(&id) && !met.iter().any(|(known, _)| *known == id) {
                 met.push((id, Met::Busy { owner: String::new(), left: Duration::ZERO }));
             }
         }
-        Ok(met)
+        Ok(States { met, shared })
     }
 }

@@ -9,6 +9,7 @@ mod duplicates;
 mod failures;
 mod poolers;
 mod retention;
+mod sources;
 mod stage;
 #[path = "../../../sql/tests/sql/target.rs"]
 mod target;
