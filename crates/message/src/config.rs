@@ -1,8 +1,9 @@
 //! Routes as plain data, as a configuration file has them.
 
-use std::collections::BTreeMap;
+use std::{collections::BTreeMap, fmt};
 
-use serde::{Deserialize, Serialize};
+use keylane::RetryPolicy;
+use serde::{Deserialize, Deserializer, Serialize, de};
 
 use crate::{
     form::Form,
@@ -31,7 +32,7 @@ use crate::{
 /// assert!(unknown.to_string().contains("unknown field `topic`, expected one of `events`, `to`"));
 /// # Ok::<(), Box<dyn std::error::Error>>(())
 /// ```
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 #[non_exhaustive]
 pub struct RouteConfig {
@@ -56,6 +57,40 @@ pub struct RouteConfig {
     /// Whether a record that fails for good goes to the table `outbox_dead_letter`. Not with `dead_letters`.
     #[serde(default)]
     pub dead_letter_table: bool,
+    /// The retry policy of the route: `"standard-webhooks"`, or a table like `[retry]`. Default: that of the handler.
+    #[serde(default, deserialize_with = "retry", skip_serializing_if = "Option::is_none")]
+    pub retry: Option<RetryPolicy>,
+    /// Whether the records are sent to Kafka as tombstones.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub tombstone: bool,
+}
+
+// A valid retry policy contains no NaN.
+impl Eq for RouteConfig {}
+
+fn retry<'de, D: Deserializer<'de>>(from: D) -> Result<Option<RetryPolicy>, D::Error> {
+    from.deserialize_any(NameOrTable).map(Some)
+}
+
+struct NameOrTable;
+
+impl<'de> de::Visitor<'de> for NameOrTable {
+    type Value = RetryPolicy;
+
+    fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str("\"standard-webhooks\", or a table such as { max_retries = 10 }")
+    }
+
+    fn visit_str<E: de::Error>(self, name: &str) -> Result<RetryPolicy, E> {
+        match name {
+            "standard-webhooks" => Ok(RetryPolicy::standard_webhooks()),
+            other => Err(E::invalid_value(de::Unexpected::Str(other), &self)),
+        }
+    }
+
+    fn visit_map<A: de::MapAccess<'de>>(self, table: A) -> Result<RetryPolicy, A::Error> {
+        RetryPolicy::deserialize(de::value::MapAccessDeserializer::new(table))
+    }
 }
 
 /// What is wrong with a route.
@@ -81,6 +116,9 @@ pub enum RouteProblem {
     /// Dead letters have two places.
     #[error("dead letters go to a target or to the table: take out dead_letters or dead_letter_table")]
     TwoPlaces,
+    /// The retry policy is not valid.
+    #[error("{0}")]
+    Retry(String),
 }
 
 impl RouteConfig {
@@ -94,13 +132,15 @@ impl RouteConfig {
             form: Form::default(),
             dead_letters: None,
             dead_letter_table: false,
+            retry: None,
+            tombstone: false,
         }
     }
 
     /// The route.
     ///
     /// # Errors
-    /// A text is no template, or dead letters have two places.
+    /// A text is no template, the retry policy is not valid, or dead letters have two places.
     pub fn route(&self) -> Result<Route, RouteError> {
         let error =
             |field: &str, problem| RouteError { to: self.to.clone(), field: field.to_owned(), problem };
@@ -126,7 +166,13 @@ impl RouteConfig {
             }
             route = route.dead_letter_table();
         }
-        Ok(route)
+        if let Some(policy) = &self.retry {
+            if let Some(problem) = policy.problems("retry").pop() {
+                return Err(error("retry", RouteProblem::Retry(problem)));
+            }
+            route = route.retry(policy.clone());
+        }
+        Ok(if self.tombstone { route.tombstone() } else { route })
     }
 }
 

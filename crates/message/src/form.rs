@@ -28,6 +28,15 @@ impl Form {
     pub const ALL: [Self; 5] =
         [Self::CloudEvents, Self::CloudEventsJson, Self::BaseEvent, Self::Debezium, Self::Plain];
 
+    /// The form for a message without a body: binary CloudEvents replace the two JSON envelopes.
+    #[must_use]
+    pub const fn without_envelope(self) -> Self {
+        match self {
+            Self::CloudEventsJson | Self::BaseEvent => Self::CloudEvents,
+            other => other,
+        }
+    }
+
     /// The name in settings.
     pub const fn as_str(self) -> &'static str {
         match self {

@@ -28,6 +28,8 @@ mod route;
 mod routes;
 mod sink;
 mod template;
+mod topic;
+mod url;
 mod write;
 
 pub use cause::Cause;
@@ -39,4 +41,5 @@ pub use route::{Message, Route};
 pub use routes::Routes;
 pub use sink::{Routed, Routing, Sink, route};
 pub use template::{Template, TemplateError};
+pub use topic::is_topic_name;
 pub use write::MessageHeaders;

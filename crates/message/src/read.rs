@@ -10,7 +10,7 @@ use serde_json::value::RawValue;
 use crate::{
     event::trace_id,
     form::Form,
-    write::{CLOUD_EVENTS_JSON, CONTENT_TYPE, PAYLOAD_TYPE, SEQUENCE, TYPE},
+    write::{CLOUD_EVENTS_JSON, CONTENT_TYPE, PAYLOAD_TYPE, SEQUENCE, TYPE, is_json},
 };
 
 /// The facts of an event as its message has them. A fact without a place in the form is `None`.
@@ -172,7 +172,7 @@ impl Headers {
                 Form::CloudEvents
             }
             _ if self.get(PAYLOAD_TYPE).is_some() => Form::BaseEvent,
-            _ if self.get("id").and(self.get("eventType")).is_some() => Form::Debezium,
+            _ if self.get("id").is_some() => Form::Debezium,
             _ => Form::Plain,
         })
     }
@@ -217,9 +217,17 @@ impl Headers {
         let mut fields: BTreeMap<String, &'a RawValue> =
             serde_json::from_slice(body).map_err(|error| unfit(form, &error))?;
         self.take(CONTENT_TYPE);
-        let (data, encoded) = (fields.remove("data"), fields.remove("data_base64").map(text));
-        received.payload = payload(data, encoded, "data_base64")?;
+        let data = fields.remove("data");
+        // Everywhere but in `data`, null means unset.
+        fields.retain(|_, value| value.get() != "null");
+        let encoded = fields.remove("data_base64").map(text);
         let content_type = fields.remove("datacontenttype").map(text);
+        let is_text = encoded.is_none() && content_type.as_deref().is_some_and(|media| !is_json(media));
+        let data = data.filter(|data| encoded.is_none() && !(is_text && data.get() == "null"));
+        received.payload = match data {
+            Some(data) if is_text => Cow::Owned(text(data).into_bytes()),
+            _ => payload(data, encoded, "data_base64")?,
+        };
         // The default value in the JSON format of CloudEvents.
         let content_type = content_type.or_else(|| data.map(|_| "application/json".to_owned()));
         event(received, content_type, |name| fields.remove(name).map(text))?;
@@ -247,12 +255,14 @@ impl Headers {
     }
 
     fn debezium(mut self, received: &mut Received<'_>) -> Result<(), ReadError> {
+        // With nothing but `id` it may be any producer's message, whose readers expect all its headers.
+        let all = self.get("eventType").is_none().then(|| self.0.clone());
         let id = self.take("id").ok_or(ReadError::Missing { form: Form::Debezium, what: "header id" })?;
         received.event_id = Some(id);
         received.record_type = self.take("eventType");
         received.content_type = self.take(CONTENT_TYPE);
         received.sequence = self.take(SEQUENCE).and_then(|number| number.parse().ok());
-        received.headers = self.0;
+        received.headers = all.unwrap_or(self.0);
         Ok(())
     }
 }

@@ -1,8 +1,10 @@
 //! Routes: the target and the form of each record's message. Pure functions of the record.
 
-use std::{borrow::Cow, fmt};
+mod check;
 
-use keylane::{Failure, Record, RecordTypes};
+use std::{borrow::Cow, fmt, sync::Arc};
+
+use keylane::{Failure, HandlerError, Record, RecordTypes, RetryPolicy};
 
 use crate::{
     cause::Cause,
@@ -24,6 +26,8 @@ pub struct Message<'a> {
     pub headers: MessageHeaders<'a>,
     /// The body. In most forms it is the payload of the record, as stored.
     pub body: Cow<'a, [u8]>,
+    /// Whether the message has no body at all, as opposed to an empty one: see [`Route::tombstone`].
+    pub tombstone: bool,
 }
 
 /// The route of some record types: a pure function from a record to a message.
@@ -47,6 +51,8 @@ pub struct Route {
     headers: Vec<(String, Text)>,
     form: Form,
     dead_letters: Option<DeadLetters>,
+    retry: Option<Arc<RetryPolicy>>,
+    tombstone: bool,
 }
 
 /// The target of dead letters.
@@ -66,6 +72,13 @@ impl Text {
         match self {
             Self::Template(template) => template.text(event),
             Self::By(text) => text(record).into(),
+        }
+    }
+
+    fn target<'a>(&'a self, record: &Record, event: &Event<'a>, binding: Binding) -> Cow<'a, str> {
+        match self {
+            Self::Template(template) if binding == Binding::Http => template.url(event),
+            _ => self.of(record, event),
         }
     }
 
@@ -97,6 +110,8 @@ impl fmt::Debug for Route {
             .field("headers", &headers)
             .field("form", &self.form)
             .field("dead_letters", &self.dead_letters)
+            .field("retry", &self.retry)
+            .field("tombstone", &self.tombstone)
             .finish()
     }
 }
@@ -125,6 +140,8 @@ impl Route {
             headers: Vec::new(),
             form: Form::default(),
             dead_letters: None,
+            retry: None,
+            tombstone: false,
         }
     }
 
@@ -202,6 +219,28 @@ impl Route {
         self
     }
 
+    /// Sets the retry policy of this route's records, such as [`RetryPolicy::standard_webhooks`]. Default: the policy
+    /// of the handler.
+    pub fn retry(mut self, policy: RetryPolicy) -> Self {
+        self.retry = Some(Arc::new(policy));
+        self
+    }
+
+    /// Sends the records to Kafka as tombstones, which delete their keys from a compacted topic. The payload is not
+    /// sent.
+    pub fn tombstone(mut self) -> Self {
+        self.tombstone = true;
+        self
+    }
+
+    /// Attaches the route's retry policy, if it has one, to the failure of one of its records.
+    pub fn failure(&self, error: HandlerError) -> HandlerError {
+        match &self.retry {
+            Some(policy) => error.with_policy(Arc::clone(policy)),
+            None => error,
+        }
+    }
+
     /// Whether the route accepts records of this type.
     pub fn takes(&self, record_type: &str) -> bool {
         self.record_types().takes(record_type)
@@ -230,7 +269,7 @@ impl Route {
 
     /// The target of a record, as a cause names it.
     fn named_target<'a>(&'a self, record: &Record, event: &Event<'a>, binding: Binding) -> Cow<'a, str> {
-        let target = self.target.of(record, event);
+        let target = self.target.target(record, event, binding);
         if binding == Binding::Http { origin(target) } else { target }
     }
 
@@ -250,14 +289,19 @@ impl Route {
         target: &'a Text,
         cause: Option<&Cause<'a>>,
     ) -> Message<'a> {
-        let (mut headers, body) = event.write_form(self.form, binding);
+        // A dead letter keeps its payload.
+        let tombstone = self.tombstone && binding == Binding::Kafka && cause.is_none();
+        let (mut headers, body) = match tombstone {
+            true => (event.write_form(self.form.without_envelope(), binding).0, Cow::default()),
+            false => event.write_form(self.form, binding),
+        };
         headers.extend(cause.into_iter().flat_map(Cause::headers));
         for (name, value) in &self.headers {
             write::add(&mut headers, Cow::Borrowed(name), value.of(record, event));
         }
         event.add_own(&mut headers);
         let key = self.key.as_ref().map_or(Cow::Borrowed(event.key), |key| key.of(record, event));
-        Message { target: target.of(record, event), key, headers, body }
+        Message { target: target.target(record, event, binding), key, headers, body, tombstone }
     }
 
     /// Whether the route has dead letters.

@@ -34,6 +34,14 @@ impl Routes {
         self.0.iter().find(|route| route.takes(&record.delivery.record_type))
     }
 
+    /// Attaches the retry policy of a record's route, if it has one, to the record's failure.
+    pub fn failure(&self, record: &Record, error: HandlerError) -> HandlerError {
+        match self.of(record) {
+            Some(route) => route.failure(error),
+            None => error,
+        }
+    }
+
     /// The record types for which to register a sink: the types of its routes, or all types if a route names
     /// none.
     pub fn record_types(&self) -> RecordTypes {

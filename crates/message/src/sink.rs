@@ -1,6 +1,6 @@
 //! A sink and its routes in one expression.
 
-use keylane::{Record, Registration};
+use keylane::{Record, Registration, RetryPolicy};
 
 use crate::{form::Form, route::Route};
 
@@ -118,6 +118,16 @@ impl<S: Sink> Routed<S> {
     /// Like [`Route::dead_letter_table`].
     pub fn dead_letter_table(self) -> Self {
         self.with(Route::dead_letter_table)
+    }
+
+    /// Like [`Route::retry`].
+    pub fn retry(self, policy: RetryPolicy) -> Self {
+        self.with(|route| route.retry(policy))
+    }
+
+    /// Like [`Route::tombstone`].
+    pub fn tombstone(self) -> Self {
+        self.with(Route::tombstone)
     }
 
     /// Ends this route and begins the next one of the sink.

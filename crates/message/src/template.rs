@@ -2,7 +2,7 @@
 
 use std::borrow::Cow;
 
-use crate::event::Event;
+use crate::{event::Event, url::push_value};
 
 /// A text with names in braces, which an event fills in.
 ///
@@ -102,6 +102,30 @@ impl Template {
             [piece] => piece.text(event),
             pieces => pieces.iter().map(|piece| piece.text(event)).collect::<String>().into(),
         }
+    }
+
+    /// The text for an event, as a URL. Values are percent-encoded, except for one at the start of the template,
+    /// which is the URL or its base.
+    pub fn url<'a>(&'a self, event: &Event<'a>) -> Cow<'a, str> {
+        let Some((first, rest)) = self.0.split_first() else { return Cow::Borrowed("") };
+        let mut url = first.text(event);
+        for (at, piece) in rest.iter().enumerate() {
+            match piece {
+                Piece::Text(text) => url.to_mut().push_str(text),
+                _ => push_value(url.to_mut(), &piece.text(event), at + 1 == rest.len()),
+            }
+        }
+        url
+    }
+
+    /// The text with a harmless value in every placeholder. `first` is the value of one at the start.
+    pub(crate) fn sample(&self, first: &str) -> String {
+        let pieces = self.0.iter().enumerate().map(|(at, piece)| match piece {
+            Piece::Text(text) => text.as_str(),
+            _ if at == 0 => first,
+            _ => "1",
+        });
+        pieces.collect()
     }
 
     /// The text, if it is the same for all events.

@@ -2,6 +2,8 @@
 
 use std::{fmt, time::Duration};
 
+use keylane_message::{Binding, Route};
+
 use crate::{address::Network, sign::Secret};
 
 /// The settings of a sink. `docs/webhook.md` lists all of them.
@@ -57,6 +59,9 @@ pub enum ConfigError {
     /// TLS cannot be set up.
     #[error("TLS cannot be set up: {0}")]
     Tls(String),
+    /// A route can never deliver.
+    #[error("{0}")]
+    Route(String),
 }
 
 /// The debug form shows neither secrets nor values of headers, which can be secrets.
@@ -169,6 +174,18 @@ impl WebhookConfig {
     pub fn allow_network(mut self, network: Network) -> Self {
         self.networks.push(network);
         self
+    }
+
+    /// Checks the URLs and headers of a route as the sink does for each request. Nothing is resolved or sent.
+    ///
+    /// # Errors
+    /// [`ConfigError::Route`] if the route can never deliver with these settings.
+    pub fn check_route(&self, route: &Route) -> Result<(), ConfigError> {
+        let url = |url: &str| crate::request::check_url(url, self).map_err(|error| error.to_string());
+        let header = |name: &str, value: &str| {
+            crate::request::message_header(name, value).map(drop).map_err(|error| error.to_string())
+        };
+        route.check(Binding::Http, url, header).map_err(ConfigError::Route)
     }
 
     pub(crate) fn check(&self) -> Result<(), ConfigError> {

@@ -13,10 +13,17 @@ use std::{
 
 use http::Uri;
 use hyper_util::rt::TokioIo;
-use tokio::{net::TcpStream, time::timeout};
+use tokio::{
+    net::TcpStream,
+    task::JoinSet,
+    time::{sleep, timeout},
+};
 use tower_service::Service;
 
 use crate::address::{Network, not_public};
+
+/// How long an address is tried alone before the next one is tried as well.
+const HEAD_START: Duration = Duration::from_millis(250);
 
 type BoxFuture<T> = Pin<Box<dyn Future<Output = T> + Send>>;
 
@@ -65,30 +72,39 @@ impl Connector {
             Err(_) => self.resolver.resolve(host, port).await.map_err(ConnectError::Name)?,
         };
         let mut error = ConnectError::Name(io::ErrorKind::NotFound.into());
+        let mut permitted = Vec::new();
         for address in addresses {
-            if let Some(kind) = self.refusal(address.ip()) {
-                // The error of an address that was tried says more.
-                if !matches!(error, ConnectError::Refused(_)) {
-                    error = ConnectError::NotPublic { address: address.ip(), kind };
-                }
-                continue;
+            match refusal(&self.networks, address.ip()) {
+                Some(refused) => error = refused,
+                None => permitted.push(address),
             }
-            match TcpStream::connect(address).await {
-                Ok(stream) => {
+        }
+        // Every address gets its turn within the first half of the timeout.
+        let head_start = HEAD_START.min(self.timeout.div_f64(2.0 * permitted.len().max(1) as f64));
+        let (mut permitted, mut attempts) = (permitted.into_iter(), JoinSet::new());
+        loop {
+            attempts.extend(permitted.next().map(TcpStream::connect));
+            let ended = tokio::select! {
+                ended = attempts.join_next() => ended,
+                () = sleep(head_start), if permitted.len() > 0 => continue,
+            };
+            match ended.map(|ended| ended?) {
+                Some(Ok(stream)) => {
                     // Each request is written at once, so that waiting for more bytes would only cost time.
                     let _ = stream.set_nodelay(true);
                     return Ok(TokioIo::new(stream));
                 }
-                Err(refused) => error = ConnectError::Refused(refused),
+                Some(Err(refused)) => error = ConnectError::Refused(refused),
+                None => return Err(error),
             }
         }
-        Err(error)
     }
+}
 
-    fn refusal(&self, address: IpAddr) -> Option<&'static str> {
-        let is_allowed = self.networks.iter().any(|network| network.contains(address));
-        not_public(address).filter(|_| !is_allowed)
-    }
+/// The error for an address that is neither public nor in one of these networks.
+pub(crate) fn refusal(networks: &[Network], address: IpAddr) -> Option<ConnectError> {
+    let is_allowed = networks.iter().any(|network| network.contains(address));
+    not_public(address).filter(|_| !is_allowed).map(|kind| ConnectError::NotPublic { address, kind })
 }
 
 impl Service<Uri> for Connector {
@@ -167,5 +183,20 @@ mod tests {
                 "{host}: {refused:?}"
             );
         }
+    }
+
+    #[tokio::test]
+    async fn a_silent_address_does_not_block_the_next_one() {
+        let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let port = listener.local_addr().unwrap().port();
+        // A listener whose backlog is full leaves further attempts unanswered.
+        let (socket, silent) = (tokio::net::TcpSocket::new_v4().unwrap(), ([127, 0, 0, 2], port).into());
+        socket.bind(silent).unwrap();
+        let _silent = socket.listen(0).unwrap();
+        let _backlog = TcpStream::connect(silent).await.unwrap();
+        assert!(timeout(Duration::from_millis(100), TcpStream::connect(silent)).await.is_err());
+        connect(&format!("http://hooks.test:{port}/"), "127.0.0.2 127.0.0.1", &["127.0.0.0/8"])
+            .await
+            .unwrap();
     }
 }

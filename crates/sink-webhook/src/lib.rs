@@ -5,13 +5,13 @@
 //! request.
 //!
 //! ```no_run
-//! use keylane::{Outbox, memory::MemoryPool};
+//! use keylane::{Outbox, RetryPolicy, memory::MemoryPool};
 //! use keylane_webhook::{Route, Secret, WebhookConfig, WebhookSink};
 //!
 //! # async fn run() -> Result<(), Box<dyn std::error::Error>> {
 //! let secret = Secret::parse(&std::env::var("WEBHOOK_SECRET")?)?; // whsec_…
 //! let sink = WebhookSink::new(WebhookConfig::new().secret(secret).source("/shop"))?
-//!     .route(Route::to("https://example.com/hooks").events(["order.*"]));
+//!     .route(Route::to("https://example.com/hooks").events(["order.*"]).retry(RetryPolicy::standard_webhooks()));
 //! let outbox = Outbox::builder(MemoryPool::new()).handler(sink.registration("webhook")).build().await?;
 //! # Ok(())
 //! # }

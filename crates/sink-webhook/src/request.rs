@@ -8,7 +8,7 @@ use http_body_util::Full;
 use keylane::Record;
 use keylane_message::Message;
 
-use crate::{config::WebhookConfig, verdict::SendError};
+use crate::{config::WebhookConfig, connect::refusal, verdict::SendError};
 
 /// Headers that belong to the sink or to the connection. Such a header of a record or a route is left out.
 const OWN: &[&str] = &[
@@ -32,7 +32,9 @@ const OWN: &[&str] = &[
 /// The URL of the request, and its name in errors, without path and query, which can be secrets.
 pub(crate) fn endpoint(url: &str, config: &WebhookConfig) -> Result<(Uri, String), SendError> {
     let wrong = |problem| SendError::Url { problem };
-    let uri: Uri = url.parse().map_err(|_| wrong("no URL"))?;
+    let uri: Uri = url
+        .parse()
+        .map_err(|_| wrong("not a valid URL: look for spaces and other characters that need encoding"))?;
     let authority = uri.authority().ok_or(wrong("no URL with a scheme and a host"))?;
     match uri.scheme_str() {
         Some("https") => {}
@@ -46,8 +48,37 @@ pub(crate) fn endpoint(url: &str, config: &WebhookConfig) -> Result<(Uri, String
     if authority.host().is_empty() {
         return Err(wrong("a URL without a host"));
     }
+    // The client would fall back to the default port.
+    if authority.port().is_none() && authority.as_str().trim_end_matches(':') != authority.host() {
+        return Err(wrong("a URL whose port is not a number up to 65535"));
+    }
+    // Servers resolve dot segments even when they are encoded.
+    if uri.path().split('/').any(|part| matches!(part, "%2E" | "%2E%2E" | ".%2E" | "%2E.")) {
+        return Err(wrong("a URL with . or .. from the record as a path segment"));
+    }
     let endpoint = format!("{}://{authority}", uri.scheme_str().unwrap_or_default());
     Ok((uri, endpoint))
+}
+
+/// Checks a URL as far as that is possible without resolving its host.
+pub(crate) fn check_url(url: &str, config: &WebhookConfig) -> Result<(), SendError> {
+    let (uri, endpoint) = endpoint(url, config)?;
+    let address = uri.host().and_then(|host| host.trim_matches(['[', ']']).parse().ok());
+    match address.and_then(|address| refusal(&config.networks, address)) {
+        Some(problem) => Err(SendError::NotPublic { endpoint, problem: problem.to_string() }),
+        None => Ok(()),
+    }
+}
+
+/// A header of a message. `None` if it is left out.
+pub(crate) fn message_header(
+    name: &str,
+    value: &str,
+) -> Result<Option<(HeaderName, HeaderValue)>, SendError> {
+    if OWN.iter().any(|own| own.eq_ignore_ascii_case(name)) {
+        return Ok(None);
+    }
+    header(name, value).map(Some).map_err(|problem| SendError::Header { name: name.to_owned(), problem })
 }
 
 /// The request of a record, signed with the present time.
@@ -64,12 +95,9 @@ pub(crate) fn request(
     let headers = request.headers_mut();
     let own = config.headers.iter().map(|(name, value)| (name.as_str(), value.as_str()));
     for (name, value) in own.chain(message.headers.iter().map(|(name, value)| (&**name, &**value))) {
-        if OWN.iter().any(|own| own.eq_ignore_ascii_case(name)) {
-            continue;
+        if let Some((field, value)) = message_header(name, value)? {
+            headers.entry(field).or_insert(value);
         }
-        let (field, value) =
-            header(name, value).map_err(|problem| SendError::Header { name: name.to_owned(), problem })?;
-        headers.entry(field).or_insert(value);
     }
     // The form `plain` adds no headers, but HTTP has a standard header for the media type.
     if let Ok(value) = HeaderValue::from_str(&record.delivery.content_type) {

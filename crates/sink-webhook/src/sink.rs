@@ -52,6 +52,9 @@ impl WebhookSink {
 
     /// Adds a route, whose target is a URL. A record takes the first route that accepts its type.
     pub fn route(mut self, route: Route) -> Self {
+        if let Err(error) = self.sender.config.check_route(&route) {
+            tracing::warn!(target: "keylane_webhook", route = self.routes.count() + 1, %error, "invalid route");
+        }
         self.routes.add(route);
         self
     }
@@ -94,7 +97,7 @@ impl GenericHandler for WebhookSink {
         match self.routes.of(record) {
             Some(route) => {
                 let message = route.message(record, &self.sender.config.source, Binding::Http);
-                self.sender.deliver(record, message).await
+                self.sender.deliver(record, message).await.map_err(|error| route.failure(error))
             }
             None if self.skip_unrouted => Ok(()),
             None => {
@@ -179,6 +182,7 @@ impl Sender {
             Verdict::Away => self.endpoints.set_away(&endpoint, pause),
             _ => self.endpoints.set_back(&endpoint),
         }
-        Err(error.told(pause))
+        let error = error.told(pause);
+        Err(if asked.is_some() { error.retry_after(pause) } else { error })
     }
 }

@@ -107,3 +107,30 @@ fn an_envelope_has_the_fields_of_its_consumers() {
     let expected = r#"{"messageId":"7","eventId":"7","bizKey":"order-42","payload":{"id":42}}"#;
     assert_eq!(std::str::from_utf8(&body), Ok(expected));
 }
+
+#[test]
+fn structured_data_is_decoded_by_its_media_type_and_null_means_unset() {
+    let headers = [("content-type", "application/cloudevents+json")];
+    let event = |rest: &str| format!(r#"{{"specversion":"1.0","type":"t","source":"/s",{rest}}}"#);
+    for (rest, payload) in [
+        (r#""datacontenttype":"text/xml","data":"<a b=\"c\"/>""#, r#"<a b="c"/>"#),
+        (r#""datacontenttype":"text/xml","data":null"#, ""),
+        (r#""datacontenttype":null,"data":"text""#, r#""text""#),
+        (r#""data":{"a":1},"data_base64":null"#, r#"{"a":1}"#),
+        (r#""data":null,"data_base64":"YQ==""#, "a"),
+        (r#""data":null"#, "null"),
+    ] {
+        let body = event(&format!(r#""id":"1","subject":null,"partitionkey":null,{rest}"#));
+        let received = read(&headers, &body).unwrap();
+        assert_eq!(String::from_utf8_lossy(&received.payload), payload, "{rest}");
+        assert_eq!((received.key.as_deref(), received.headers.len()), (Some("of-the-message"), 0));
+    }
+    assert!(matches!(read(&headers, &event(r#""id":null"#)), Err(ReadError::Missing { what: "id", .. })));
+}
+
+#[test]
+fn the_default_message_of_debezium_has_an_id_and_keeps_its_headers() {
+    let received = read(&[("id", "7")], "{}").unwrap();
+    assert_eq!((received.form, received.event_id.as_deref()), (Form::Debezium, Some("7")));
+    assert_eq!(received.headers["id"], "7");
+}

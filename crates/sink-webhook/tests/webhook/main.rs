@@ -5,6 +5,7 @@
 mod answers;
 mod refusals;
 mod requests;
+mod routes;
 mod server;
 mod stage;
 mod tls;

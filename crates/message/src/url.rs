@@ -1,0 +1,22 @@
+//! Record data in URLs: it is percent-encoded so that it stays within the component where the template puts it.
+
+use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
+
+const WITH_DOTS: &AsciiSet = &NON_ALPHANUMERIC.remove(b'-').remove(b'_').remove(b'~');
+const COMPONENT: &AsciiSet = &WITH_DOTS.remove(b'.');
+const AUTHORITY: &AsciiSet = &COMPONENT.remove(b':').remove(b'[').remove(b']');
+
+/// Appends the value of a placeholder. `is_last` if the template ends with it.
+pub(crate) fn push_value(url: &mut String, value: &str, is_last: bool) {
+    let encoded = match url.split_once("://").map(|(_, rest)| rest) {
+        // `https://{header.url}` is a whole URL but for its scheme.
+        Some("") if is_last => return url.push_str(value),
+        Some("") => AUTHORITY,
+        // Dots after the start of a host would let the value choose another domain.
+        Some(host) if !host.contains(['/', '?', '#']) && !host.ends_with('.') => WITH_DOTS,
+        // The sink rejects these if they make up a path segment.
+        _ if matches!(value, "." | "..") => WITH_DOTS,
+        _ => COMPONENT,
+    };
+    url.extend(utf8_percent_encode(value, encoded));
+}

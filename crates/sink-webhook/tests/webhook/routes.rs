@@ -1,0 +1,81 @@
+//! URL templates and retry policies of routes.
+
+use std::time::Duration;
+
+use keylane::{RetryPolicy, Signal};
+use keylane_webhook::{Route, Template, WebhookSink};
+
+use crate::{
+    server::{Server, answer},
+    stage::{Stage, config},
+};
+
+async fn scheduled(template: &str, key: &str) -> Stage {
+    let route = Route::to_template(Template::parse(template).unwrap());
+    let stage = Stage::of(WebhookSink::new(config()).unwrap().route(route)).await;
+    stage.schedule([(key.to_owned(), "1".to_owned())]).await;
+    stage
+}
+
+#[tokio::test]
+async fn record_data_stays_data_in_a_url() {
+    let server = Server::start(|_| answer(200).body("".into()).ok()).await;
+    let (orders, host) = (server.url("/orders/{key}/events?k={key}"), server.address.to_string());
+    for (template, key, expected) in [
+        (&*orders, "order#42", "/orders/order%2342/events?k=order%2342"),
+        (&orders, "INV/2024/7", "/orders/INV%2F2024%2F7/events?k=INV%2F2024%2F7"),
+        (&orders, "R&D +%?.", "/orders/R%26D%20%2B%25%3F./events?k=R%26D%20%2B%25%3F."),
+        ("{key}", &server.url("/a/b?c=d%20"), "/a/b?c=d%20"),
+        ("{key}/{header.tenant}", &server.url("/base"), "/base/acm%C3%A9"),
+        ("http://{key}", &format!("{host}/a?b"), "/a?b"),
+        ("http://{key}/hook", &host, "/hook"),
+    ] {
+        let stage = scheduled(template, key).await;
+        assert_eq!(server.next().await.parts.uri, expected);
+        stage.end().await;
+    }
+}
+
+#[tokio::test]
+async fn data_that_would_redirect_the_request_fails_its_record() {
+    let server = Server::start(|_| answer(400).body("".into()).ok()).await;
+    let (orders, host) = (server.url("/orders/{key}/events"), format!("{}/other?", server.address));
+    for (template, key) in [(&*orders, ".."), (&orders, "."), ("http://{key}/hook", &host)] {
+        let mut stage = scheduled(template, key).await;
+        let failure = stage.failure().await;
+        assert!(failure.starts_with("the route's target is"), "{failure}");
+        stage.end().await;
+    }
+    assert!(server.rest().await.is_empty());
+}
+
+/// The delay of the first retry after a status 500 with this header.
+async fn first_delay(policy: RetryPolicy, header: &'static str) -> Duration {
+    let server = Server::start(move |_| answer(500).header(header, "600").body("".into()).ok()).await;
+    let sink = WebhookSink::new(config()).unwrap().route(Route::to(server.url("/")).retry(policy));
+    let mut stage = Stage::of(sink).await;
+    stage.schedule_one("1").await;
+    stage.until(|signal| matches!(signal, Signal::RetryScheduled { .. })).await;
+    let Some(Signal::RetryScheduled { delay, .. }) = stage.seen.pop() else { panic!("no retry") };
+    stage.end().await;
+    delay
+}
+
+#[tokio::test]
+async fn a_route_can_wait_longer_than_its_handler() {
+    let hour = Duration::from_secs(3600);
+    assert_eq!(first_delay(RetryPolicy::schedule([hour]), "other").await, hour);
+    assert_eq!(first_delay(RetryPolicy::standard_webhooks(), "retry-after").await, hour / 6);
+}
+
+#[tokio::test]
+async fn a_route_has_its_own_number_of_retries() {
+    let server = Server::start(|_| answer(500).body("".into()).ok()).await;
+    let other = Route::to(server.url("/")).events(["other"]).retry(RetryPolicy::never());
+    let route = Route::to(server.url("/")).retry(RetryPolicy::schedule([Duration::from_millis(1); 5]));
+    let mut stage = Stage::of(WebhookSink::new(config()).unwrap().route(other).route(route)).await;
+    stage.schedule_one("1").await;
+    stage.failure().await;
+    assert_eq!(server.rest().await.len(), 6);
+    stage.end().await;
+}
