@@ -4,7 +4,7 @@
 //! of a key, its later answers do not count: those records are sent again, after the failed one.
 
 use std::{
-    collections::{HashMap, VecDeque},
+    collections::{HashMap, HashSet, VecDeque},
     sync::Arc,
 };
 
@@ -57,6 +57,8 @@ pub(crate) struct Call<'a, R, W> {
     results: Vec<Option<Result<(), NotSent>>>,
     queues: Vec<Queue>,
     began: Instant,
+    /// Whether the call has replaced a producer whose view of a topic was in doubt.
+    refreshed: bool,
 }
 
 /// Retires a session unless the call has all its answers. Otherwise the client could send the messages of a
@@ -81,7 +83,15 @@ impl<'a, R: Keyed, W: Fn(&'a R) -> Option<Outgoing<'a>>> Call<'a, R, W> {
         write: W,
     ) -> Self {
         let results = Vec::with_capacity(records.len());
-        let mut call = Self { producers, records, write, results, queues: Vec::new(), began: Instant::now() };
+        let mut call = Self {
+            producers,
+            records,
+            write,
+            results,
+            queues: Vec::new(),
+            began: Instant::now(),
+            refreshed: false,
+        };
         let mut of_key: HashMap<&str, (usize, bool)> = HashMap::new();
         for (index, record) in records.iter().enumerate() {
             let (queue, closed) = of_key.entry(record.key()).or_insert_with(|| {
@@ -154,7 +164,7 @@ impl<'a, R: Keyed, W: Fn(&'a R) -> Option<Outgoing<'a>>> Call<'a, R, W> {
         if complete && session.fatal().is_none() {
             retire.0 = None;
         }
-        let answers = answers.known();
+        let mut answers = answers.known();
         // This comes before the end of the session, so that other calls do not send its dropped messages
         // again.
         if answers.contains(&Answer::Acknowledged) {
@@ -163,11 +173,42 @@ impl<'a, R: Keyed, W: Fn(&'a R) -> Option<Outgoing<'a>>> Call<'a, R, W> {
             self.producers.set_away(true);
         }
         drop(retire);
+        if !self.refreshed && self.is_stale(&session, indices, &answers, deadline).await {
+            // A new producer has no cache, and the next round sends these messages through it.
+            self.refreshed = true;
+            session.retire();
+            answers
+                .iter_mut()
+                .filter(|answer| may_be_cached(answer))
+                .for_each(|answer| *answer = Answer::None);
+        }
         self.note(indices, &answers, alone, &session);
         if !complete {
             let waited = self.began.elapsed();
             self.give_up(|message| SendError::NoAnswer { topic: message.topic.to_string(), waited });
         }
+    }
+
+    /// Whether the client has rejected a topic and the brokers do not confirm it.
+    async fn is_stale(
+        &self,
+        session: &Arc<Session>,
+        indices: &[usize],
+        answers: &[Answer],
+        deadline: Instant,
+    ) -> bool {
+        let mut confirmed = HashSet::new();
+        for (index, answer) in indices.iter().zip(answers) {
+            let Some(message) = may_be_cached(answer).then(|| self.message(*index)).flatten() else {
+                continue;
+            };
+            let (topic, left) =
+                (message.topic.into_owned(), deadline.saturating_duration_since(Instant::now()));
+            if confirmed.insert(topic.clone()) && !Arc::clone(session).brokers_reject(topic, left).await {
+                return true;
+            }
+        }
+        false
     }
 
     async fn send(&self, session: &Session, indices: &[usize], answers: &Arc<Answers>) {
@@ -226,7 +267,13 @@ impl<'a, R: Keyed, W: Fn(&'a R) -> Option<Outgoing<'a>>> Call<'a, R, W> {
             return;
         }
         let Some(message) = self.message(index) else { return };
-        let error = refused(&message, size(&message), code);
+        let (bytes, limit) = (size(&message), self.producers.config.max_message_bytes());
+        let error = match code {
+            Code::MessageSizeTooLarge if bytes > limit => {
+                SendError::TooLarge { topic: message.topic.to_string(), bytes, limit }
+            }
+            _ => refused(&message, bytes, code),
+        };
         self.results[index] = Some(Err(NotSent::of(error, verdict)));
         self.close(queue);
     }
@@ -263,9 +310,21 @@ impl Queue {
     }
 }
 
+/// Whether the client can give this answer from its metadata, which may be minutes old.
+fn may_be_cached(answer: &Answer) -> bool {
+    let cached = [
+        Code::UnknownTopic,
+        Code::UnknownPartition,
+        Code::UnknownTopicOrPartition,
+        Code::TopicAuthorizationFailed,
+    ];
+    matches!(answer, Answer::Failed(code) if cached.contains(code))
+}
+
 fn size(message: &Outgoing<'_>) -> usize {
     let headers: usize = message.headers.iter().map(|(name, value)| name.len() + value.len() + 4).sum();
-    message.body.len() + message.key.len() + message.topic.len() + headers + 64
+    let body = message.body.as_deref().map_or(0, <[u8]>::len);
+    body + message.key.len() + message.topic.len() + headers + 64
 }
 
 fn refused(message: &Outgoing<'_>, bytes: usize, code: Code) -> SendError {

@@ -1,8 +1,11 @@
 //! The settings of a sink, and the client properties that follow from them.
 
-use std::{collections::BTreeMap, fmt, time::Duration};
+use std::{collections::BTreeMap, error::Error, fmt, sync::Arc, time::Duration};
 
-use rdkafka::ClientConfig;
+use keylane_message::{Binding, Route, is_topic_name};
+use rdkafka::{ClientConfig, client::OAuthToken};
+
+use crate::oauth::Tokens;
 
 /// The properties that the sink's guarantees rest on.
 const OWN: &[&str] = &[
@@ -27,6 +30,9 @@ const OWN: &[&str] = &[
     "transactional.id",
 ];
 
+/// The highest `message.max.bytes` of the client. The limit of the topic decides.
+const MAX_MESSAGE_BYTES: usize = 1_000_000_000;
+
 /// The settings of a sink. `docs/kafka.md` lists all of them.
 #[derive(Clone)]
 #[must_use = "give it to KafkaSink::new"]
@@ -40,6 +46,7 @@ pub struct KafkaConfig {
     pub(crate) queue_bytes: usize,
     pub(crate) batch_size: usize,
     pub(crate) concurrency: usize,
+    pub(crate) tokens: Tokens,
     properties: BTreeMap<String, String>,
 }
 
@@ -69,6 +76,9 @@ pub enum ConfigError {
     /// secret.
     #[error("the kafka client refuses its properties: {0}")]
     Client(String),
+    /// A route can never deliver.
+    #[error("{0}")]
+    Route(String),
 }
 
 /// The debug form shows only the names of properties, because a value can be a secret.
@@ -102,6 +112,7 @@ impl KafkaConfig {
             queue_bytes: 32 * 1024 * 1024,
             batch_size: 500,
             concurrency: 32,
+            tokens: Tokens::default(),
             properties: BTreeMap::new(),
         }
     }
@@ -163,6 +174,40 @@ impl KafkaConfig {
         self
     }
 
+    /// Authenticates with SASL/OAUTHBEARER, which needs the feature `ssl`. `security.protocol` then defaults to
+    /// `sasl_ssl`.
+    ///
+    /// The callback is called for each new client and before its token expires. It runs outside the async runtime and
+    /// may block briefly. An error is logged, and the callback is called again after 10 s.
+    pub fn oauth_token(
+        mut self,
+        callback: impl Fn() -> Result<OAuthToken, Box<dyn Error + Send + Sync>> + Send + Sync + 'static,
+    ) -> Self {
+        self.tokens = Tokens(Some(Arc::new(callback)));
+        self.properties.entry("security.protocol".to_owned()).or_insert_with(|| "sasl_ssl".to_owned());
+        self.property("sasl.mechanism", "OAUTHBEARER")
+    }
+
+    /// Checks the topic names of a route as the sink does for each message. The brokers are not asked.
+    ///
+    /// # Errors
+    /// [`ConfigError::Route`] if the route can never deliver.
+    pub fn check_route(&self, route: &Route) -> Result<(), ConfigError> {
+        let topic = |name: &str| match is_topic_name(name) {
+            true => Ok(()),
+            false => Err("a topic name has 1 to 249 letters, digits, `.`, `_` and `-`".to_owned()),
+        };
+        route.check(Binding::Kafka, topic, |_, _| Ok(())).map_err(ConfigError::Route)
+    }
+
+    /// The size above which the client itself rejects a message.
+    pub(crate) fn max_message_bytes(&self) -> usize {
+        self.properties
+            .get("message.max.bytes")
+            .and_then(|bytes| bytes.parse().ok())
+            .unwrap_or(MAX_MESSAGE_BYTES)
+    }
+
     pub(crate) fn check(&self) -> Result<(), ConfigError> {
         if let Some(name) = self.properties.keys().find(|name| OWN.contains(&name.as_str())) {
             return Err(ConfigError::Own { name: name.clone() });
@@ -187,6 +232,7 @@ impl KafkaConfig {
         client.set("partitioner", "murmur2_random"); // as the JVM's clients
         client.set("reconnect.backoff.ms", "50");
         client.set("reconnect.backoff.max.ms", "1000");
+        client.set("message.max.bytes", MAX_MESSAGE_BYTES.to_string());
         self.properties.iter().for_each(|(name, value)| {
             client.set(name, value);
         });
@@ -203,7 +249,8 @@ impl KafkaConfig {
         // meanwhile.
         let kib = self.queue_bytes / 1024;
         client.set("queue.buffering.max.messages", (2 * kib).to_string());
-        client.set("queue.buffering.max.kbytes", (2 * kib).to_string());
+        // A message that is larger than the queue is sent alone.
+        client.set("queue.buffering.max.kbytes", (2 * kib + MAX_MESSAGE_BYTES / 1024).to_string());
         if alone {
             client.set("batch.num.messages", "1");
             client.set("linger.ms", "0");

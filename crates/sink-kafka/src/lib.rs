@@ -36,6 +36,7 @@
 
 mod call;
 mod config;
+mod oauth;
 mod probe;
 mod producer;
 mod producers;
@@ -47,6 +48,7 @@ pub use config::{ConfigError, KafkaConfig};
 pub use keylane_message::{Event, Form, Message, Route, RouteConfig, Sink, Template, route};
 pub use probe::{ProbeError, TopicState};
 pub use producer::KafkaProducer;
+pub use rdkafka::client::OAuthToken;
 pub use rdkafka::error::RDKafkaErrorCode;
 pub use sink::KafkaSink;
 pub use verdict::{NotSent, SendError, Verdict, verdict};

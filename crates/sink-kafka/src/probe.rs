@@ -10,7 +10,7 @@ use rdkafka::{
     error::{KafkaError, RDKafkaErrorCode as Code},
 };
 
-use crate::config::KafkaConfig;
+use crate::{config::KafkaConfig, oauth::Tokens, session::Events};
 
 /// A topic as the brokers describe it.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -43,13 +43,17 @@ impl KafkaConfig {
     /// [`ProbeError`] if no broker answers within this time, or if the brokers refuse the client.
     pub async fn topics(&self, names: &[String], within: Duration) -> Result<Vec<TopicState>, ProbeError> {
         let config = self.client(true);
-        let (asked, reader) = (names.to_vec(), config.clone());
-        let counted = tokio::task::spawn_blocking(move || partitions(&reader, &asked, within)).await;
+        let (asked, reader, tokens) = (names.to_vec(), config.clone(), self.tokens.clone());
+        let counted = tokio::task::spawn_blocking(move || partitions(&reader, tokens, &asked, within)).await;
         let code = |error: KafkaError| error.rdkafka_error_code().unwrap_or(Code::Unknown);
         let counted = counted.map_or(Err(Code::Fail), |counted| counted.map_err(code));
         let counted = counted.map_err(|code| ProbeError { brokers: self.brokers.clone(), code })?;
         let known = names.iter().zip(&counted).filter(|(_, partitions)| partitions.is_ok());
-        let mut limits = limits(&config, known.map(|(name, _)| name.as_str()), within).await.into_iter();
+        // The admin client never calls a token callback.
+        let mut limits = match self.tokens.0 {
+            Some(_) => Vec::new().into_iter(),
+            None => limits(&config, known.map(|(name, _)| name.as_str()), within).await.into_iter(),
+        };
         let state = |(name, partitions): (&String, Result<usize, Code>)| TopicState {
             max_message_bytes: partitions.is_ok().then(|| limits.next()).flatten().flatten(),
             name: name.clone(),
@@ -62,12 +66,22 @@ impl KafkaConfig {
 /// Asks as a consumer. A producer that asks for a topic creates it if the brokers allow that.
 fn partitions(
     config: &ClientConfig,
+    tokens: Tokens,
     names: &[String],
     within: Duration,
 ) -> Result<Vec<Result<usize, Code>>, KafkaError> {
     let mut config = config.clone();
     config.set("allow.auto.create.topics", "false").set("group.id", "keylane-check");
-    let reader: BaseConsumer = config.create()?;
+    // A consumer derives the size of its buffers from this one.
+    config.remove("message.max.bytes");
+    let needs_token = tokens.0.is_some();
+    let reader: BaseConsumer<Events> = config.create_with_context(Events(tokens))?;
+    if needs_token {
+        // The client asks for its token when it is polled, after the log lines of its start.
+        for _ in 0..20 {
+            reader.poll(Duration::from_millis(5));
+        }
+    }
     // Without a topic to ask about, the brokers must at least identify themselves.
     if names.is_empty() && reader.client().fetch_cluster_id(within).is_none() {
         return Err(KafkaError::MetadataFetch(Code::BrokerTransportFailure));

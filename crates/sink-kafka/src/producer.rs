@@ -60,6 +60,20 @@ impl KafkaProducer {
     /// # Cancel safety
     /// If the future is dropped, the message may be sent or not.
     pub async fn send(&self, topic: &str, event: &Event<'_>) -> Result<(), NotSent> {
+        self.deliver(topic, event, false).await
+    }
+
+    /// Like [`send`](Self::send), as a tombstone, which deletes the event's key from a compacted topic. The payload is
+    /// not sent.
+    ///
+    /// # Errors
+    /// [`NotSent`].
+    pub async fn send_tombstone(&self, topic: &str, event: &Event<'_>) -> Result<(), NotSent> {
+        self.deliver(topic, event, true).await
+    }
+
+    async fn deliver(&self, topic: &str, event: &Event<'_>, tombstone: bool) -> Result<(), NotSent> {
+        let form = if tombstone { self.form.without_envelope() } else { self.form };
         let mut event = event.clone();
         event.source = &self.producers.config.source;
         let events = [&event];
@@ -68,7 +82,8 @@ impl KafkaProducer {
             &events,
             |_| Some(Ok(())),
             |event| {
-                let (headers, body) = event.write(self.form, Binding::Kafka);
+                let (headers, body) = event.write(form, Binding::Kafka);
+                let body = (!tombstone).then_some(body);
                 Some(Outgoing { topic: topic.into(), key: event.key.into(), headers, body })
             },
         );

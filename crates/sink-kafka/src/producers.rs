@@ -34,7 +34,7 @@ impl Producers {
         config.check()?;
         for alone in [false, true] {
             // The client checks its properties when it creates a producer.
-            Session::open(&config.client(alone)).map_err(|error| refused(&error))?;
+            Session::open(&config, alone).map_err(|error| refused(&error))?;
         }
         let room = Arc::new(Semaphore::new(config.queue_bytes / 1024));
         let (many, alone) = (Mutex::new(None), Mutex::new(None));
@@ -48,7 +48,7 @@ impl Producers {
         if let Some(session) = place.as_ref().filter(|session| !session.is_retired()) {
             return Ok(Arc::clone(session));
         }
-        let session = Session::open(&self.config.client(alone))?;
+        let session = Session::open(&self.config, alone)?;
         *place = Some(Arc::clone(&session));
         Ok(session)
     }

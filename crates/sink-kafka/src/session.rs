@@ -10,30 +10,40 @@ use std::{
         Arc, Mutex, MutexGuard, PoisonError,
         atomic::{AtomicBool, Ordering::Relaxed},
     },
+    time::Duration,
 };
 
-use keylane_message::{Message, MessageHeaders};
+use keylane_message::{Message, MessageHeaders, is_topic_name};
 use rdkafka::{
     ClientContext,
-    config::{ClientConfig, FromClientConfigAndContext, RDKafkaLogLevel},
+    client::OAuthToken,
+    config::{FromClientConfigAndContext, RDKafkaLogLevel},
+    consumer::ConsumerContext,
     error::{KafkaError, RDKafkaErrorCode as Code},
     message::{Header, OwnedHeaders},
     producer::{BaseRecord, DeliveryResult, Producer, ProducerContext, PurgeConfig, ThreadedProducer},
 };
 use tokio::sync::{Notify, OwnedSemaphorePermit};
 
+use crate::{
+    config::KafkaConfig,
+    oauth::Tokens,
+    verdict::{Verdict, verdict},
+};
+
 /// What the client is given of a message.
 pub(crate) struct Outgoing<'a> {
     pub(crate) topic: Cow<'a, str>,
     pub(crate) key: Cow<'a, str>,
     pub(crate) headers: MessageHeaders<'a>,
-    pub(crate) body: Cow<'a, [u8]>,
+    /// `None` for a tombstone.
+    pub(crate) body: Option<Cow<'a, [u8]>>,
 }
 
 impl<'a> From<Message<'a>> for Outgoing<'a> {
     fn from(message: Message<'a>) -> Self {
-        let Message { target, key, headers, body, .. } = message;
-        Self { topic: target, key, headers, body }
+        let Message { target, key, headers, body, tombstone, .. } = message;
+        Self { topic: target, key, headers, body: (!tombstone).then_some(body) }
     }
 }
 
@@ -105,10 +115,17 @@ impl Ticket {
     }
 }
 
-#[derive(Default)]
-pub(crate) struct Events;
+pub(crate) struct Events(pub(crate) Tokens);
+
+impl ConsumerContext for Events {}
 
 impl ClientContext for Events {
+    const ENABLE_REFRESH_OAUTH_TOKEN: bool = true;
+
+    fn generate_oauth_token(&self, _: Option<&str>) -> Result<OAuthToken, Box<dyn std::error::Error>> {
+        self.0.fetch()
+    }
+
     fn log(&self, _: RDKafkaLogLevel, facility: &str, text: &str) {
         tracing::debug!(target: "keylane_kafka", facility, text, "the kafka client reports");
     }
@@ -139,8 +156,9 @@ pub(crate) struct Session {
 }
 
 impl Session {
-    pub(crate) fn open(config: &ClientConfig) -> Result<Arc<Self>, KafkaError> {
-        let producer = ThreadedProducer::from_config_and_context(config, Events)?;
+    pub(crate) fn open(config: &KafkaConfig, alone: bool) -> Result<Arc<Self>, KafkaError> {
+        let producer =
+            ThreadedProducer::from_config_and_context(&config.client(alone), Events(config.tokens.clone()))?;
         Ok(Arc::new(Self { producer: Some(producer), retired: AtomicBool::new(false) }))
     }
 
@@ -152,19 +170,32 @@ impl Session {
             ticket.answers.end(ticket.index, Answer::Failed(Code::PurgeQueue));
             return false;
         };
+        // The name can come from the record, and the client reports some invalid names as retryable errors.
+        if !is_topic_name(&message.topic) {
+            ticket.answers.end(ticket.index, Answer::Failed(Code::InvalidTopic));
+            return false;
+        }
         let mut headers = OwnedHeaders::new_with_capacity(message.headers.len());
         for (key, value) in &message.headers {
             headers = headers.insert(Header { key, value: Some(&**value) });
         }
-        let record = BaseRecord::with_opaque_to(&message.topic, ticket)
-            .key(&*message.key)
-            .payload(&*message.body)
-            .headers(headers);
+        let mut record =
+            BaseRecord::with_opaque_to(&message.topic, ticket).key(&*message.key).headers(headers);
+        record.payload = message.body.as_deref();
         let Err((error, record)) = producer.send(record) else { return true };
         let ticket = record.delivery_opaque;
         let code = error.rdkafka_error_code().unwrap_or(Code::Unknown);
         ticket.answers.end(ticket.index, Answer::Failed(code));
         false
+    }
+
+    /// Asks the brokers, and not the client's cache, whether they reject a topic. False without a response.
+    pub(crate) async fn brokers_reject(self: Arc<Self>, topic: String, within: Duration) -> bool {
+        let ask = move || {
+            let metadata = self.producer.as_ref()?.client().fetch_metadata(Some(&topic), within).ok()?;
+            metadata.topics().first()?.error().map(|error| verdict(error.into()))
+        };
+        matches!(tokio::task::spawn_blocking(ask).await, Ok(Some(Verdict::TopicRejected)))
     }
 
     /// Drops the messages that wait in the client. Each of them gets an answer; some may have reached Kafka.

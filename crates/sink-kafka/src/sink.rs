@@ -36,6 +36,9 @@ impl KafkaSink {
 
     /// Adds a route. A record takes the first route that accepts its type.
     pub fn route(mut self, route: Route) -> Self {
+        if let Err(error) = self.producers.config.check_route(&route) {
+            tracing::warn!(target: "keylane_kafka", route = self.routes.count() + 1, %error, "invalid route");
+        }
         self.routes.add(route);
         self
     }
@@ -94,7 +97,9 @@ impl GenericBatchHandler for KafkaSink {
             Call::new(&self.producers, records, |record| self.fate(record), |record| self.message(record));
         let sent = call.run().await;
         let retry_after = self.producers.config.retry_after;
-        sent.into_iter().map(|sent| sent.map_err(|error| error.told(retry_after))).collect()
+        let sent = sent.into_iter().zip(records);
+        sent.map(|(sent, record)| sent.map_err(|error| self.routes.failure(record, error.told(retry_after))))
+            .collect()
     }
 }
 

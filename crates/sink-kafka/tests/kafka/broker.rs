@@ -41,7 +41,10 @@ pub(crate) fn unused_topic() -> String {
 
 /// A new topic with these settings.
 pub(crate) async fn topic(settings: &[(&str, &str)]) -> String {
-    let name = unused_topic();
+    create(unused_topic(), settings).await
+}
+
+pub(crate) async fn create(name: String, settings: &[(&str, &str)]) -> String {
     let admin: AdminClient<DefaultClientContext> = client().create().unwrap();
     let mut topic = NewTopic::new(&name, PARTITIONS, TopicReplication::Fixed(1));
     for (key, value) in settings {

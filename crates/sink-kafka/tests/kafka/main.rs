@@ -8,6 +8,7 @@ mod clients;
 mod dead_letters;
 mod headers;
 mod leaders;
+mod limits;
 mod ordering;
 mod outages;
 mod producer;
@@ -16,3 +17,4 @@ mod relay;
 #[cfg(feature = "ssl")]
 mod secure;
 mod stage;
+mod tombstones;
