@@ -3,6 +3,8 @@
 //! librdkafka keeps a commit that the brokers cannot take yet and sends it again later, with its old offsets. A later
 //! commit may have succeeded by then, and is taken back. So no commit begins before the one before it has ended.
 
+mod ledger;
+
 use std::{
     convert::Infallible,
     io,
@@ -21,6 +23,7 @@ use rdkafka::{
 };
 use tokio::time::Instant;
 
+pub(crate) use self::ledger::Ledger;
 use crate::source::{Client, Place};
 
 /// The pause between two commits of what is finished.
@@ -75,7 +78,7 @@ impl Commits {
             while let Err(RecvTimeoutError::Timeout) = ended.recv_timeout(COMMIT_EVERY) {
                 let client = Arc::clone(&client.client());
                 let _turn = client.context().turn.take();
-                let failed = client.commit_consumer_state(CommitMode::Sync).err();
+                let failed = commit_stored(&client).err();
                 let failed = failed.filter(|error| error.rdkafka_error_code() != Some(Code::NoOffset));
                 // One line for an outage.
                 if let Some(error) = failed.as_ref().filter(|_| !fails) {
@@ -86,7 +89,7 @@ impl Commits {
                 fails = failed.is_some();
             }
             let client = Arc::clone(&client.client());
-            patiently(&client, || client.commit_consumer_state(CommitMode::Sync));
+            patiently(&client, || commit_stored(&client));
         };
         let thread = thread::Builder::new().name("kafka-commits".to_owned()).spawn(commits)?;
         Ok(Self { ends, thread })
@@ -99,13 +102,46 @@ impl Commits {
     }
 }
 
-/// Commits these offsets and waits for the broker.
-pub(crate) fn commit(client: &Client, finished: Vec<(Place, i64)>) {
+fn commit_stored(client: &Client) -> KafkaResult<()> {
+    let ledger = &client.context().ledger;
+    let incomplete = ledger.review(client);
+    ledger.commit_forced(client);
+    client.commit_consumer_state(CommitMode::Sync)?;
+    if incomplete {
+        // It may have been the first commit of a partition.
+        ledger.review(client);
+    }
+    Ok(())
+}
+
+/// Waits for the calls in flight in revoked partitions, and commits their finished messages.
+pub(crate) fn release(client: &Client, places: Vec<(String, i32)>, lost: bool) {
+    let context = client.context();
+    if !lost {
+        // The deletion of their topic may be why they are revoked.
+        let _turn = context.turn.take();
+        context.ledger.review(client);
+        context.ledger.commit_forced(client);
+    }
+    let finished = context.hand_over(places.clone(), lost);
+    context.ledger.forget(&places);
+    if let Some(finished) = finished.filter(|_| !lost) {
+        commit(client, finished);
+    }
+}
+
+fn list_of(finished: impl IntoIterator<Item = (Place, i64)>) -> TopicPartitionList {
     let mut offsets = TopicPartitionList::new();
     for ((topic, partition), next) in finished {
         // It fails only for an invalid offset.
         let _ = offsets.add_partition_offset(&topic, partition, Offset::Offset(next));
     }
+    offsets
+}
+
+/// Commits these offsets and waits for the broker.
+pub(crate) fn commit(client: &Client, finished: Vec<(Place, i64)>) {
+    let offsets = list_of(finished);
     if offsets.count() > 0 {
         patiently(client, || client.commit(&offsets, CommitMode::Sync));
     }

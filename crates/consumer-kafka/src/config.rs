@@ -1,9 +1,11 @@
 //! The settings of a consumer, and the client properties that follow from them.
 
-use std::{collections::BTreeMap, fmt, time::Duration};
+use std::{collections::BTreeMap, error::Error, fmt, sync::Arc, time::Duration};
 
 use keylane::RetryPolicy;
-use rdkafka::ClientConfig;
+use rdkafka::{ClientConfig, client::OAuthToken, error::KafkaError};
+
+use crate::oauth::Tokens;
 
 /// The properties that the consumer's guarantees rest on.
 const OWN: &[&str] = &[
@@ -38,6 +40,7 @@ pub struct ConsumerConfig {
     pub(crate) drain_timeout: Duration,
     pub(crate) shutdown_timeout: Duration,
     pub(crate) retry: RetryPolicy,
+    pub(crate) tokens: Tokens,
     properties: BTreeMap<String, String>,
 }
 
@@ -77,6 +80,11 @@ pub enum ConfigError {
     /// There is no topic, or a topic has two handlers.
     #[error("the consumer has {0}: give each topic one handler")]
     Topics(String),
+    /// A topic name is not valid.
+    #[error(
+        "{0:?} is not a topic name: use 1 to 249 letters, digits, `.`, `_` and `-`; patterns are not supported"
+    )]
+    TopicName(String),
     /// The client refuses the properties. The text names the property, but not its value, which can be a
     /// secret.
     #[error("the kafka client refuses its properties: {0}")]
@@ -84,6 +92,16 @@ pub enum ConfigError {
     /// The thread of the client could not be started.
     #[error("the thread of the kafka client could not be started: {0}")]
     Thread(std::io::Error),
+}
+
+impl ConfigError {
+    /// The client's own text quotes the value of a property, which can be a secret.
+    pub(crate) fn client(error: KafkaError) -> Self {
+        Self::Client(match error {
+            KafkaError::ClientConfig(_, _, name, _) => format!("{name} is unknown or has an invalid value"),
+            other => other.to_string(),
+        })
+    }
 }
 
 /// The debug form shows only the names of properties, because a value can be a secret.
@@ -122,6 +140,7 @@ impl ConsumerConfig {
             drain_timeout: Duration::from_secs(10),
             shutdown_timeout: Duration::from_secs(15),
             retry: RetryPolicy::exponential(),
+            tokens: Tokens::default(),
             properties: BTreeMap::new(),
         }
     }
@@ -133,6 +152,8 @@ impl ConsumerConfig {
     }
 
     /// Sets whether a group that has committed nothing yet begins with the oldest message. Default true.
+    ///
+    /// If false, it begins with the messages that are sent after the consumer starts, and commits that position.
     pub fn from_start(mut self, from_start: bool) -> Self {
         self.from_start = from_start;
         self
@@ -196,6 +217,20 @@ impl ConsumerConfig {
         self
     }
 
+    /// Authenticates with SASL/OAUTHBEARER, which needs the feature `ssl`. `security.protocol` then defaults to
+    /// `sasl_ssl`.
+    ///
+    /// The callback is called for each new client and before its token expires. It runs outside the async runtime and
+    /// may block briefly. An error is logged, and the callback is called again after 10 s.
+    pub fn oauth_token(
+        mut self,
+        callback: impl Fn() -> Result<OAuthToken, Box<dyn Error + Send + Sync>> + Send + Sync + 'static,
+    ) -> Self {
+        self.tokens = Tokens(Some(Arc::new(callback)));
+        self.properties.entry("security.protocol".to_owned()).or_insert_with(|| "sasl_ssl".to_owned());
+        self.property("sasl.mechanism", "OAUTHBEARER")
+    }
+
     pub(crate) fn check(&self) -> Result<(), ConfigError> {
         if let Some(name) = self.properties.keys().find(|name| OWN.contains(&name.as_str())) {
             return Err(ConfigError::Own { name: name.clone() });
@@ -251,9 +286,17 @@ impl ConsumerConfig {
         client
     }
 
+    /// Whether partitions without a commit skip the messages from before the start.
+    pub(crate) fn skips_history(&self) -> bool {
+        let is_end =
+            |reset: &String| ["latest", "largest", "end"].iter().any(|end| reset.eq_ignore_ascii_case(end));
+        self.properties.get("auto.offset.reset").map_or(!self.from_start, is_end)
+    }
+
     pub(crate) fn consumer(&self) -> ClientConfig {
         let mut client = self.client();
-        client.set("auto.offset.reset", if self.from_start { "earliest" } else { "latest" });
+        // Even without `from_start`: after an offset out of range, `latest` would skip unread messages.
+        client.set("auto.offset.reset", "earliest");
         let mut client = self.with_properties(client);
         client.set("group.id", &self.group);
         // A thread commits the stored offsets. An offset is stored when all messages before it are finished.
@@ -270,7 +313,7 @@ impl ConsumerConfig {
         client.set("partitioner", "murmur2_random"); // as the JVM's clients
         for (name, value) in &self.properties {
             // All other properties concern the consumer alone.
-            if ["security.", "sasl.", "ssl.", "socket.", "message.max"]
+            if ["security.", "sasl.", "ssl.", "socket.", "enable.ssl.", "enable.sasl.", "broker.address."]
                 .iter()
                 .any(|start| name.starts_with(start))
             {
@@ -282,6 +325,9 @@ impl ConsumerConfig {
         client.set("enable.idempotence", "true");
         client.set("acks", "all");
         client.set("linger.ms", "0");
+        // Only the topic limits a dead letter. The message may have fitted its own topic by being compressed.
+        client.set("message.max.bytes", "1000000000");
+        client.set("compression.type", "gzip");
         client.set("message.timeout.ms", "10000");
         client
     }

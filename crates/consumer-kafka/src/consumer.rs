@@ -3,6 +3,7 @@
 use std::{collections::HashMap, sync::Arc};
 
 use keylane_inbox::{Inbox, InboxDatabase};
+use keylane_message::is_topic_name;
 use tokio::{
     sync::{oneshot, watch},
     task::JoinHandle,
@@ -15,7 +16,8 @@ use crate::{
     handler::{
         Claimed, Declared, Execute, MessageHandler, Plain, Transactional, TransactionalMessageHandler,
     },
-    pump::Pump,
+    health::{Finished, Health},
+    pump::{Pump, Status},
     source::{PartitionLag, Source},
 };
 
@@ -40,7 +42,7 @@ pub struct ConsumerBuilder {
 pub struct Running {
     stop: oneshot::Sender<()>,
     task: JoinHandle<ShutdownReport>,
-    lags: watch::Receiver<Vec<PartitionLag>>,
+    status: watch::Receiver<Status>,
 }
 
 /// The result of a shutdown.
@@ -136,6 +138,10 @@ impl ConsumerBuilder {
         if let Some((topic, declared)) = self.groups.iter().find(|(_, group)| *group != self.config.group) {
             return Err(ConfigError::Group { topic, declared, group: self.config.group });
         }
+        let mut names = self.topics.iter().map(|(topic, _)| topic).chain(&self.dead);
+        if let Some(name) = names.find(|name| !is_topic_name(name)) {
+            return Err(ConfigError::TopicName(name.clone()));
+        }
         let mut topics: HashMap<Arc<str>, Arc<dyn Execute>> = HashMap::new();
         for (topic, execute) in self.topics {
             if topics.insert(topic.as_str().into(), execute).is_some() {
@@ -148,17 +154,39 @@ impl ConsumerBuilder {
         let dead = self.dead.map(|topic| DeadLetters::new(&self.config, &topic)).transpose()?;
         let names: Vec<&str> = topics.keys().map(|topic| &**topic).collect();
         let source = Source::start(&self.config, &names)?;
-        let (lag_sender, lags) = watch::channel(Vec::new());
+        let (reports, status) = watch::channel(Status::default());
         let (stop, stopped) = oneshot::channel();
-        let pump = Pump::new(self.config, topics, dead, source, lag_sender);
-        Ok(Running { stop, task: tokio::spawn(unhindered(pump.run(stopped))), lags })
+        let pump = Pump::new(self.config, topics, dead, source, reports);
+        Ok(Running { stop, task: tokio::spawn(unhindered(pump.run(stopped))), status })
     }
 }
 
 impl Running {
     /// The lag of each partition of this member, from the client's last report. Reports come every 5 s.
     pub fn lag(&self) -> Vec<PartitionLag> {
-        self.lags.borrow().clone()
+        self.status.borrow().lags.clone()
+    }
+
+    /// The health of the consumer. It makes no request.
+    pub fn health(&self) -> Health {
+        let is_running = self.status.has_changed().is_ok();
+        let status = self.status.borrow();
+        let live = is_running && status.finished.is_none();
+        Health { live, ready: live && status.ready }
+    }
+
+    /// Resolves when the consumer has ended. Await it alongside the service's shutdown signal, so that a failed
+    /// consumer ends the process.
+    ///
+    /// # Cancel safety
+    /// It may be dropped at any time.
+    pub fn finished(&self) -> impl Future<Output = Finished> + Send + use<> {
+        let mut status = self.status.clone();
+        async move {
+            // The task holds the sender until it ends.
+            while status.changed().await.is_ok() {}
+            status.borrow().finished.clone().unwrap_or_else(Finished::unexpectedly)
+        }
     }
 
     /// Starts no more calls, waits for calls under way, commits, and leaves the group. If the brokers are away, it gives

@@ -11,15 +11,17 @@ use std::{
 use keylane::HandlerError;
 use keylane_message::Cause;
 use rdkafka::{
-    Message as _,
+    ClientContext, Message as _,
+    client::OAuthToken,
     error::{KafkaError, RDKafkaErrorCode as Code},
-    message::{Header, Headers, OwnedHeaders},
+    message::{Header, OwnedHeaders},
     producer::{FutureProducer, FutureRecord, Producer},
 };
 
 use crate::{
     config::{ConfigError, ConsumerConfig},
-    message::Message,
+    message::{Message, headers_of},
+    oauth::Tokens,
 };
 
 /// The headers beside those of every dead letter.
@@ -29,20 +31,28 @@ const LONGEST_ERROR: usize = 1000;
 
 #[derive(Clone)]
 pub(crate) struct DeadLetters {
-    producer: FutureProducer,
-    /// Whether a message got no answer in time. The producer may have forgotten its brokers, as the client of the
-    /// consumer may.
-    timed_out: Arc<AtomicBool>,
+    producer: FutureProducer<Tokens>,
+    /// Whether a message failed for a reason other than its size. The producer may have forgotten its brokers, or
+    /// cached an error of the topic.
+    suspect: Arc<AtomicBool>,
     topic: Arc<str>,
     group: Arc<str>,
 }
 
+impl ClientContext for Tokens {
+    const ENABLE_REFRESH_OAUTH_TOKEN: bool = true;
+
+    fn generate_oauth_token(&self, _: Option<&str>) -> Result<OAuthToken, Box<dyn std::error::Error>> {
+        self.fetch()
+    }
+}
+
 impl DeadLetters {
     pub(crate) fn new(config: &ConsumerConfig, topic: &str) -> Result<Self, ConfigError> {
-        let producer = config.producer().create();
-        let producer = producer.map_err(|error| ConfigError::Client(error.to_string()))?;
+        let producer = config.producer().create_with_context(config.tokens.clone());
+        let producer = producer.map_err(ConfigError::client)?;
         let (topic, group) = (topic.into(), config.group.as_str().into());
-        Ok(Self { producer, timed_out: Arc::default(), topic, group })
+        Ok(Self { producer, suspect: Arc::default(), topic, group })
     }
 
     /// Sends a message and waits for the acknowledgement.
@@ -63,7 +73,7 @@ impl DeadLetters {
         ours.push((PARTITION.into(), message.partition().to_string().into()));
         ours.push((OFFSET.into(), message.offset().to_string().into()));
         let mut headers = OwnedHeaders::new_with_capacity(ours.len() + 8);
-        for header in message.raw.headers().into_iter().flat_map(Headers::iter) {
+        for header in headers_of(&message.raw) {
             // The headers of an earlier dead letter would contradict these.
             if !ours.iter().any(|(name, _)| *name == header.key) {
                 headers = headers.insert(Header { key: header.key, value: header.value });
@@ -81,8 +91,8 @@ impl DeadLetters {
         }
         let sent = self.producer.send(record, Duration::from_secs(10)).await;
         sent.map(drop).map_err(|(error, _)| {
-            if error.rdkafka_error_code() == Some(Code::MessageTimedOut) {
-                self.timed_out.store(true, Relaxed);
+            if error.rdkafka_error_code() != Some(Code::MessageSizeTooLarge) {
+                self.suspect.store(true, Relaxed);
             }
             error
         })
@@ -90,7 +100,7 @@ impl DeadLetters {
 
     /// Whether the client cannot send any more, or has not for long, so that a new one is needed.
     pub(crate) fn is_broken(&self) -> bool {
-        self.timed_out.load(Relaxed) || self.producer.client().fatal_error().is_some()
+        self.suspect.load(Relaxed) || self.producer.client().fatal_error().is_some()
     }
 
     pub(crate) fn topic(&self) -> &Arc<str> {

@@ -1,6 +1,6 @@
 //! The traits that a service implements, and the run of each form.
 
-use std::{future::Future, pin::Pin, sync::Arc, time::Duration};
+use std::{collections::HashMap, future::Future, pin::Pin, sync::Arc, time::Duration};
 
 use keylane::HandlerError;
 use keylane_inbox::{Inbox, InboxDatabase, InboxError, OnceError, ProcessError};
@@ -126,8 +126,12 @@ impl<H: MessageHandler> Execute for Plain<H> {
 
 impl<H: MessageHandler, DB: InboxDatabase> One for Claimed<H, DB> {
     async fn one(&self, message: &Message, call: &Call) -> Result<(), HandlerError> {
+        if consumed_formerly(&self.1, message.former_id().into_iter().collect(), call).await? {
+            return Ok(());
+        }
+        let inbox = self.1.with_sources(message.scoped_id());
         let work = async || guarded(call.timeout, self.0.handle(message)).await;
-        match self.1.process(message.event_id(), &call.group, work).await {
+        match inbox.process(message.event_id(), &call.group, work).await {
             Ok(_) => Ok(()),
             Err(ProcessError::Once(error)) => Err(of_once(error)),
             Err(error) => Err(HandlerError::new(error).class("inbox").uncounted(AGAIN_AFTER)),
@@ -143,9 +147,13 @@ impl<H: MessageHandler, DB: InboxDatabase> Execute for Claimed<H, DB> {
 
 impl<H: TransactionalMessageHandler<DB>, DB: InboxDatabase> One for Transactional<H, DB> {
     async fn one(&self, message: &Message, call: &Call) -> Result<(), HandlerError> {
+        if consumed_formerly(&self.1, message.former_id().into_iter().collect(), call).await? {
+            return Ok(());
+        }
+        let inbox = self.1.with_sources(message.scoped_id());
         let ran = guarded(call.timeout, async {
             let work = async |tx: &mut DB::Connection| self.0.handle(tx, message).await;
-            match self.1.run(message.event_id(), &call.group, work).await {
+            match inbox.run(message.event_id(), &call.group, work).await {
                 Ok(_) => Ok(Ok(())),
                 // The inbox has the failure.
                 Err(error) => Ok(Err(of_once(error))),
@@ -157,7 +165,7 @@ impl<H: TransactionalMessageHandler<DB>, DB: InboxDatabase> One for Transactiona
         };
         // A panic or a timeout has rolled back the transaction, and the entry with it.
         let text = error.to_string();
-        let written = self.1.write_failure(message.event_id(), &call.group, &text, call.timeout);
+        let written = inbox.write_failure(message.event_id(), &call.group, &text, call.timeout);
         if let Err(error) = written.await {
             tracing::warn!(target: "keylane_consumer", %error, "a failure was not written to the inbox");
         }
@@ -168,6 +176,11 @@ impl<H: TransactionalMessageHandler<DB>, DB: InboxDatabase> One for Transactiona
 impl<H: TransactionalMessageHandler<DB>, DB: InboxDatabase> Transactional<H, DB> {
     /// Runs all messages in one transaction. Returns false if nothing was written.
     async fn all(&self, messages: &[Arc<Message>], call: &Call) -> bool {
+        let former = messages.iter().filter_map(|message| message.former_id()).collect();
+        if share_an_id(messages) || consumed_formerly(&self.1, former, call).await.unwrap_or(true) {
+            return false;
+        }
+        let inbox = self.1.with_sources(messages.iter().filter_map(|message| message.scoped_id()));
         let ids: Vec<&str> = messages.iter().map(|message| message.event_id()).collect();
         let work = async |tx: &mut DB::Connection, fresh: &[usize]| {
             for place in fresh {
@@ -177,7 +190,7 @@ impl<H: TransactionalMessageHandler<DB>, DB: InboxDatabase> Transactional<H, DB>
             Ok::<_, HandlerError>(())
         };
         let ran = guarded(call.timeout, async {
-            let ran = self.1.run_batch(&ids, &call.group, work).await;
+            let ran = inbox.run_batch(&ids, &call.group, work).await;
             Ok(ran.is_ok_and(|batch| batch.in_progress.is_empty()))
         });
         ran.await.unwrap_or(false)
@@ -198,6 +211,26 @@ impl<H: TransactionalMessageHandler<DB>, DB: InboxDatabase> Execute for Transact
     fn batches(&self) -> bool {
         true
     }
+}
+
+/// Whether two different events have the same id, which one batch of the inbox cannot tell apart.
+fn share_an_id(messages: &[Arc<Message>]) -> bool {
+    let mut sources = HashMap::with_capacity(messages.len());
+    let mut ids = messages.iter().filter_map(|message| message.scoped_id());
+    ids.any(|(id, source)| sources.insert(id, source).is_some_and(|other| other != source))
+}
+
+/// Whether version 0.1.0 has consumed a message under one of these ids.
+async fn consumed_formerly<DB: InboxDatabase>(
+    inbox: &Inbox<DB>,
+    ids: Vec<String>,
+    call: &Call,
+) -> Result<bool, HandlerError> {
+    if ids.is_empty() {
+        return Ok(false);
+    }
+    let found = inbox.any_consumed_without_source(ids, &call.group);
+    guarded(call.timeout, async { found.await.map_err(|error| of_once(error.into())) }).await
 }
 
 /// Runs the messages one after another. After a failure, the later messages of its key are left out.

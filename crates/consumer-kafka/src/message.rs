@@ -1,16 +1,29 @@
 //! A message, as a handler receives it.
 
-use std::{borrow::Cow, collections::BTreeMap, fmt, sync::Arc};
+use std::{
+    borrow::Cow,
+    collections::BTreeMap,
+    fmt,
+    panic::{AssertUnwindSafe, catch_unwind},
+    sync::Arc,
+};
 
 use keylane::HandlerError;
-use keylane_message::{Received, TraceContext};
-use rdkafka::{Message as _, message::Headers, message::OwnedMessage};
+use keylane_message::{Form, Received, TraceContext};
+use rdkafka::{
+    Message as _,
+    message::{Header, Headers, OwnedMessage},
+};
+use xxhash_rust::xxh3::{xxh3_64, xxh3_64_with_seed};
 
 /// A message of a topic.
 pub struct Message {
     pub(crate) raw: OwnedMessage,
     topic: Arc<str>,
     event_id: String,
+    scope: Scope,
+    /// How often the offsets of the partition had gone back when the message arrived.
+    pub(crate) rewinds: u32,
     record_type: Option<String>,
     key: Option<String>,
     content_type: Option<String>,
@@ -20,6 +33,43 @@ pub struct Message {
     payload: Option<Vec<u8>>,
     /// The reason why the message cannot be handled, if any.
     pub(crate) unreadable: Option<String>,
+}
+
+/// Where an event id is unique.
+enum Scope {
+    Everywhere,
+    /// In the source of a CloudEvent.
+    Source(String),
+    /// Among messages with this timestamp: the id is an offset, which a recreated topic uses again.
+    Timestamp(String),
+    /// Among messages with this digest of topic, key and body: a bare `id` header need not be an event id.
+    Content(String),
+}
+
+impl Scope {
+    fn of(read: &mut Received<'_>, raw: &OwnedMessage) -> Self {
+        if read.event_id.as_deref().is_none_or(str::is_empty) {
+            return Self::Timestamp(raw.timestamp().to_millis().unwrap_or_default().to_string());
+        }
+        if read.form == Form::Debezium && read.record_type.is_none() {
+            let parts = [raw.key(), raw.payload()].into_iter().flatten();
+            let digest =
+                parts.fold(xxh3_64(raw.topic().as_bytes()), |seed, part| xxh3_64_with_seed(part, seed));
+            return Self::Content(digest.to_string());
+        }
+        read.source.take().map_or(Self::Everywhere, Self::Source)
+    }
+}
+
+/// The headers of a message, without those whose name is not UTF-8: the client panics at such a name.
+pub(crate) fn headers_of(raw: &OwnedMessage) -> impl Iterator<Item = Header<'_, &[u8]>> {
+    raw.headers().into_iter().flat_map(|headers| {
+        (0..headers.count()).filter_map(|at| catch_unwind(AssertUnwindSafe(|| headers.try_get(at))).ok()?)
+    })
+}
+
+fn position_of(raw: &OwnedMessage) -> String {
+    format!("{}:{}:{}", raw.topic(), raw.partition(), raw.offset())
 }
 
 /// The debug form shows neither payload nor key.
@@ -35,11 +85,13 @@ impl fmt::Debug for Message {
 }
 
 impl Message {
-    pub(crate) fn read(topic: &Arc<str>, raw: OwnedMessage) -> Self {
-        let place = || format!("{}:{}:{}", raw.topic(), raw.partition(), raw.offset());
+    pub(crate) fn read(topic: &Arc<str>, raw: OwnedMessage, rewinds: u32) -> Self {
+        let place = || position_of(&raw);
         let mut message = Self {
             topic: Arc::clone(topic),
             event_id: String::new(),
+            scope: Scope::Everywhere,
+            rewinds,
             record_type: None,
             key: None,
             content_type: None,
@@ -49,10 +101,15 @@ impl Message {
             unreadable: None,
             raw: OwnedMessage::new(None, None, String::new(), rdkafka::Timestamp::NotAvailable, 0, 0, None),
         };
-        let headers = raw.headers().into_iter().flat_map(Headers::iter);
-        let headers = headers.filter_map(|header| Some((header.key, header.value?)));
-        match Received::read(headers, raw.key(), raw.payload().unwrap_or_default()) {
-            Ok(read) => {
+        let headers = || headers_of(&raw).filter_map(|header| Some((header.key, header.value?)));
+        let read = match Received::read(headers(), raw.key(), raw.payload().unwrap_or_default()) {
+            // A tombstone has no envelope, whatever its headers announce.
+            Err(_) if raw.payload().is_none() => Received::read_as(Form::Plain, headers(), raw.key(), &[]),
+            read => read,
+        };
+        match read {
+            Ok(mut read) => {
+                message.scope = Scope::of(&mut read, &raw);
                 // A message without an id is identified by its place.
                 message.event_id = read.event_id.filter(|id| !id.is_empty()).unwrap_or_else(place);
                 message.record_type = read.record_type;
@@ -95,6 +152,34 @@ impl Message {
         &self.event_id
     }
 
+    /// The source of a CloudEvent. Its event id is unique only within that source.
+    pub fn source(&self) -> Option<&str> {
+        match &self.scope {
+            Scope::Source(source) => Some(source),
+            _ => None,
+        }
+    }
+
+    /// The event id with its source for the inbox, unless the id is unique by itself.
+    pub(crate) fn scoped_id(&self) -> Option<(&str, &str)> {
+        match &self.scope {
+            Scope::Everywhere => None,
+            Scope::Source(scope) | Scope::Timestamp(scope) | Scope::Content(scope) => {
+                Some((&self.event_id, scope))
+            }
+        }
+    }
+
+    /// The id under which version 0.1.0 recorded the message, if that differs.
+    pub(crate) fn former_id(&self) -> Option<String> {
+        matches!(self.scope, Scope::Content(_)).then(|| position_of(&self.raw))
+    }
+
+    /// Whether the message has no value, as opposed to an empty one. In a compacted topic it deletes its key.
+    pub fn is_tombstone(&self) -> bool {
+        self.raw.payload().is_none()
+    }
+
     /// The record type.
     pub fn record_type(&self) -> Option<&str> {
         self.record_type.as_deref()
@@ -120,16 +205,20 @@ impl Message {
         &self.trace
     }
 
-    /// The payload of the event.
+    /// The payload of the event. Empty for a [tombstone](Self::is_tombstone).
     pub fn payload(&self) -> &[u8] {
         self.payload.as_deref().or_else(|| self.raw.payload()).unwrap_or_default()
     }
 
-    /// The payload as JSON.
+    /// The payload as JSON. A tombstone is read as `null`, so an `Option` becomes `None`.
     ///
     /// # Errors
     /// A permanent error, which names the place in the text and not its content.
     pub fn json<T: serde::de::DeserializeOwned>(&self) -> Result<T, HandlerError> {
+        if self.is_tombstone() {
+            let text = "the message is a tombstone: decode it into an Option, or check Message::is_tombstone";
+            return serde_json::from_str("null").map_err(|_| HandlerError::permanent(text).class("decode"));
+        }
         serde_json::from_slice(self.payload()).map_err(|error| {
             let (line, column) = (error.line(), error.column());
             let text = format!("the payload is not the expected JSON at line {line}, column {column}");

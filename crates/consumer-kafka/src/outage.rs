@@ -34,6 +34,10 @@ struct Current {
 }
 
 impl Outage {
+    pub(crate) fn is_ongoing(&self) -> bool {
+        self.0.is_some()
+    }
+
     /// An attempt to connect has failed.
     pub(crate) fn failed(&mut self, now: Instant) -> Option<Line> {
         let Some(current) = &mut self.0 else {

@@ -44,12 +44,35 @@ pub(crate) struct Partition<M> {
     /// Whether the partition goes to another consumer, so that no new run begins.
     revoked: bool,
     last: i64,
+    /// The timestamp of the last message.
+    stamp: Option<i64>,
+    /// How often the offsets have gone back.
+    pub(crate) rewinds: u32,
 }
 
 impl<M> Partition<M> {
     pub(crate) fn new(epoch: u64) -> Self {
         let (offsets, lanes) = (VecDeque::new(), HashMap::new());
-        Self { epoch, offsets, lanes, busy: 0, revoked: false, last: -1 }
+        Self { epoch, offsets, lanes, busy: 0, revoked: false, last: -1, stamp: None, rewinds: 0 }
+    }
+
+    /// Notes the arrival of a message, and returns whether the offsets have gone back. A pause can make the client
+    /// repeat the last message, which is recognised by its timestamp.
+    pub(crate) fn goes_back(&mut self, offset: i64, stamp: Option<i64>) -> bool {
+        let before = std::mem::replace(&mut self.stamp, stamp);
+        !self.revoked && (offset < self.last || (offset == self.last && stamp != before))
+    }
+
+    /// Forgets the offsets so far. Their messages are still handled, in order, but they move no commit.
+    pub(crate) fn rewind(&mut self) {
+        self.offsets.clear();
+        (self.last, self.rewinds) = (-1, self.rewinds + 1);
+    }
+
+    /// Whether everything before the client's position is finished. After a rewind the position is stale until a
+    /// message arrives.
+    pub(crate) fn is_caught_up(&self) -> bool {
+        self.offsets.is_empty() && !self.revoked && (self.rewinds == 0 || self.last >= 0)
     }
 
     /// Adds a message. Returns whether its lane has become ready, or `None` if the message was added before.
@@ -82,8 +105,11 @@ impl<M> Partition<M> {
     }
 
     /// Finishes a message that was taken. Returns the next offset to commit, if it has moved.
-    pub(crate) fn finish(&mut self, offset: i64) -> Option<i64> {
+    pub(crate) fn finish(&mut self, offset: i64, rewinds: u32) -> Option<i64> {
         self.busy -= 1;
+        if rewinds != self.rewinds {
+            return None;
+        }
         if let Ok(place) = self.offsets.binary_search_by_key(&offset, |(offset, _)| *offset) {
             self.offsets[place].1 = true;
         }
@@ -176,8 +202,8 @@ mod tests {
         for name in ["a", "b", "c"] {
             assert_eq!(partition.take(&key(name), 8).len(), 1);
         }
-        assert_eq!((partition.finish(6), partition.finish(5), partition.ahead()), (None, None, 3));
-        assert_eq!((partition.finish(3), partition.ahead(), partition.is_idle()), (Some(7), 0, true));
+        assert_eq!((partition.finish(6, 0), partition.finish(5, 0), partition.ahead()), (None, None, 3));
+        assert_eq!((partition.finish(3, 0), partition.ahead(), partition.is_idle()), (Some(7), 0, true));
     }
 
     #[test]
@@ -208,5 +234,19 @@ mod tests {
         assert!(!partition.is_idle());
         assert_eq!(partition.put_back(&key("a"), vec![Arc::new(0)]), [Arc::new(0)], "dropped");
         assert!(!partition.release(&key("a"), false) && partition.is_idle());
+    }
+
+    #[test]
+    fn messages_from_before_a_rewind_keep_their_order_and_commit_nothing() {
+        let mut partition = Partition::new(0);
+        assert!(!partition.goes_back(0, Some(100)));
+        partition.receive(0, &key("a"), Arc::new("old"));
+        assert!(!partition.goes_back(0, Some(100)) && partition.goes_back(0, Some(200)));
+        partition.rewind();
+        assert!(!partition.is_caught_up());
+        partition.receive(0, &key("a"), Arc::new("new"));
+        assert_eq!(partition.take(&key("a"), 2), [Arc::new("old"), Arc::new("new")]);
+        assert_eq!((partition.finish(0, 0), partition.finish(0, 1)), (None, Some(1)));
+        assert!(partition.is_caught_up());
     }
 }

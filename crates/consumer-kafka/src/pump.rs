@@ -1,6 +1,7 @@
 //! The task that connects all parts: messages come in, runs go out, offsets follow the finished messages.
 
 mod drain;
+mod offsets;
 mod settle;
 
 use std::{
@@ -24,6 +25,7 @@ use crate::{
     consumer::ShutdownReport,
     dead::DeadLetters,
     handler::{Call, Execute, Outcome},
+    health::Finished,
     message::Message,
     partition::{LaneKey, Partition},
     shares::Shares,
@@ -46,13 +48,21 @@ enum Report {
     Dead(Result<(), HandlerError>),
 }
 
+/// What the task publishes for `Running`.
+#[derive(Debug, Default)]
+pub(crate) struct Status {
+    pub(crate) lags: Vec<PartitionLag>,
+    pub(crate) ready: bool,
+    pub(crate) finished: Option<Finished>,
+}
+
 pub(crate) struct Pump {
     pub(crate) config: ConsumerConfig,
     pub(crate) call: Arc<Call>,
     pub(crate) topics: HashMap<Arc<str>, Arc<dyn Execute>>,
     pub(crate) dead: Option<DeadLetters>,
     pub(crate) source: Source,
-    pub(crate) lags: watch::Sender<Vec<PartitionLag>>,
+    status: watch::Sender<Status>,
     partitions: HashMap<Place, Partition<Message>>,
     /// The next offset of each partition: all messages before it are finished.
     finished: HashMap<Place, i64>,
@@ -75,7 +85,7 @@ impl Pump {
         topics: HashMap<Arc<str>, Arc<dyn Execute>>,
         dead: Option<DeadLetters>,
         source: Source,
-        lags: watch::Sender<Vec<PartitionLag>>,
+        status: watch::Sender<Status>,
     ) -> Self {
         let limits = (config.concurrency, config.queue_bytes);
         let shares = Shares::new(topics.keys().cloned(), limits);
@@ -86,7 +96,7 @@ impl Pump {
             topics,
             dead,
             source,
-            lags,
+            status,
             partitions: HashMap::new(),
             finished: HashMap::new(),
             paused: HashSet::new(),
@@ -102,35 +112,44 @@ impl Pump {
 
     /// Runs until the stop.
     pub(crate) async fn run(mut self, mut stop: oneshot::Receiver<()>) -> ShutdownReport {
-        loop {
+        let finished = loop {
             self.wake_due();
             self.start_runs();
             self.end_drains();
             let due = self.next_deadline();
             tokio::select! {
                 event = self.source.events.recv() => match event {
-                    Some(event) => self.take_events(event),
-                    None => break,
+                    Some(event) => if let Err(failed) = self.take_events(event) {
+                        break failed;
+                    },
+                    None => break Finished::unexpectedly(),
                 },
                 Some(ended) = self.runs.join_next_with_id() => self.ended(ended),
                 () = tokio::time::sleep_until(due) => {}
-                _ = &mut stop => break,
+                _ = &mut stop => break Finished::Shutdown,
             }
+        };
+        if let Finished::Failed { error } = &finished {
+            tracing::error!(target: "keylane_consumer", error, "[ALERT] the consumer has failed and stops");
         }
+        self.status.send_replace(Status { finished: Some(finished), ..Status::default() });
         self.stop().await
     }
 
-    fn take_events(&mut self, first: Event) {
+    fn take_events(&mut self, first: Event) -> Result<(), Finished> {
         let mut next = Some(first);
         while let Some(event) = next {
             match event {
                 Event::Message(message) => self.receive(message),
                 Event::Revoked { places, lost, drained } => self.revoke(&places, lost, drained),
-                Event::Lag(lags) => drop(self.lags.send_replace(lags)),
+                Event::Progress(progress) => self.progress(progress),
+                Event::Recreated(place) => self.rewind(&place, 0),
+                Event::Ended(why) => return Err(why),
                 Event::Reopened { client, before } => self.reopened(client, &before),
             }
             next = self.source.events.try_recv().ok();
         }
+        Ok(())
     }
 
     fn reopened(&mut self, client: Arc<Client>, before: &sync_mpsc::SyncSender<Arc<Client>>) {
@@ -145,20 +164,27 @@ impl Pump {
             Some(key) => LaneKey::Key(key.to_vec()),
             None => LaneKey::Alone(raw.offset()),
         };
-        let message = Arc::new(Message::read(topic, raw));
-        let (offset, size) = (message.offset(), message.size());
-        let number = &mut self.number;
-        let partition = self.partitions.entry(place.clone()).or_insert_with(|| {
-            *number += 1;
-            Partition::new(*number)
-        });
+        let offset = raw.offset();
+        let mut partition = self.partition_at(&place);
+        if partition.goes_back(offset, raw.timestamp().to_millis()) {
+            self.rewind(&place, offset);
+            partition = self.partition_at(&place);
+        }
+        let message = Arc::new(Message::read(&place.0, raw, partition.rewinds));
+        let (epoch, size) = (partition.epoch, message.size());
         let Some(ready) = partition.receive(offset, &key, message) else { return };
         self.shares.receive(&place.0, size);
         if ready {
-            let epoch = partition.epoch;
             self.shares.push(&place.0, Arc::new(Lane { place: place.clone(), epoch, key }));
         }
         self.throttle(&place);
+    }
+
+    fn partition_at(&mut self, place: &Place) -> &mut Partition<Message> {
+        self.partitions.entry(place.clone()).or_insert_with(|| {
+            self.number += 1;
+            Partition::new(self.number)
+        })
     }
 
     /// Gives ready lanes to handlers, up to the most calls at once.

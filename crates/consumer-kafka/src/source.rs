@@ -1,19 +1,24 @@
 //! The client. A separate thread polls it, so that a rebalance can wait for calls under way, and no handler
 //! keeps the client from the broker.
 
+mod poll;
+
 use std::{
+    collections::HashMap,
+    panic::{AssertUnwindSafe, catch_unwind},
     sync::{
-        Arc, Mutex, PoisonError,
+        Arc, Mutex, MutexGuard, OnceLock, PoisonError,
         atomic::{AtomicBool, AtomicU32, Ordering::Relaxed},
         mpsc as sync_mpsc,
     },
-    time::Duration,
+    time::{Duration, UNIX_EPOCH},
 };
 
 use rdkafka::{
-    ClientConfig, ClientContext, Statistics, TopicPartitionList,
+    ClientContext, Offset, Statistics, TopicPartitionList,
+    client::OAuthToken,
     consumer::{BaseConsumer, Consumer, ConsumerContext, Rebalance},
-    error::{KafkaError, KafkaResult},
+    error::KafkaError,
     message::OwnedMessage,
 };
 use tokio::{
@@ -21,15 +26,18 @@ use tokio::{
     time::Instant,
 };
 
+use self::poll::{Opener, poll};
 use crate::{
-    commits::{Commits, InUse, Turn, commit},
+    commits::{Commits, InUse, Ledger, Turn, release},
     config::{ConfigError, ConsumerConfig},
+    health::Finished,
+    oauth::Tokens,
     outage::{Line, Outage, is_away},
+    start,
 };
 
 /// The most messages between the thread and the task.
 const EVENTS: usize = 512;
-const POLL: Duration = Duration::from_millis(100);
 /// The reports without any broker after which the client is opened again.
 const REPORTS_OF_NOBODY: u32 = 2;
 /// The longest wait of a shutdown for its last commit and for the end of the client.
@@ -50,6 +58,15 @@ pub struct PartitionLag {
 /// A partition of a topic.
 pub(crate) type Place = (Arc<str>, i32);
 
+/// A report of the client.
+pub(crate) struct Progress {
+    pub(crate) ready: bool,
+    /// Each with the end offset of its partition.
+    pub(crate) lags: Vec<(PartitionLag, i64)>,
+    /// The next offset that the client delivers.
+    pub(crate) positions: HashMap<Place, i64>,
+}
+
 /// An event from the thread.
 pub(crate) enum Event {
     Message(OwnedMessage),
@@ -59,7 +76,11 @@ pub(crate) enum Event {
         lost: bool,
         drained: sync_mpsc::SyncSender<Vec<(Place, i64)>>,
     },
-    Lag(Vec<PartitionLag>),
+    Progress(Progress),
+    /// The topic was deleted, and the partition is read again from its beginning.
+    Recreated(Place),
+    /// The thread has ended by itself.
+    Ended(Finished),
     /// Another client takes over, without partitions at first. The thread waits for the one before, to close it.
     Reopened {
         client: Arc<Client>,
@@ -71,8 +92,14 @@ pub(crate) type Client = BaseConsumer<Context>;
 
 pub(crate) struct Context {
     events: mpsc::Sender<Event>,
-    /// Whether a group that has finished nothing yet begins with the oldest message.
-    from_start: bool,
+    /// The start of the consumer in milliseconds since 1970, if partitions without a commit skip older messages.
+    since_ms: Option<i64>,
+    tokens: Tokens,
+    /// Why the client must be replaced before it is polled again.
+    broken: OnceLock<&'static str>,
+    /// The last report, until the thread passes it on.
+    progress: Mutex<Option<Progress>>,
+    pub(crate) ledger: Ledger,
     /// The number of reports in a row in which the client knew no broker. A client that is told of no brokers, as by a
     /// broker that has just started, forgets all of them and never connects again (librdkafka, issue 5301).
     reports_of_nobody: AtomicU32,
@@ -82,9 +109,22 @@ pub(crate) struct Context {
     pub(crate) turn: Turn,
 }
 
+fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
+    mutex.lock().unwrap_or_else(PoisonError::into_inner)
+}
+
 impl Context {
+    /// Sends an event, unless the task has ended.
+    pub(crate) fn send(&self, event: Event) {
+        let _ = self.events.blocking_send(event);
+    }
+
+    fn set_broken(&self, problem: &'static str) {
+        let _ = self.broken.set(problem);
+    }
+
     /// The finished messages of these partitions, when their calls have ended. `None` if the task has ended.
-    fn hand_over(&self, places: Vec<(String, i32)>, lost: bool) -> Option<Vec<(Place, i64)>> {
+    pub(crate) fn hand_over(&self, places: Vec<(String, i32)>, lost: bool) -> Option<Vec<(Place, i64)>> {
         let (drained, answer) = sync_mpsc::sync_channel(1);
         self.events.blocking_send(Event::Revoked { places, lost, drained }).ok()?;
         answer.recv().ok()
@@ -109,14 +149,15 @@ impl Context {
     }
 
     fn outage(&self, changes: impl FnOnce(&mut Outage) -> Option<Line>) -> Option<Line> {
-        changes(&mut self.outage.lock().unwrap_or_else(PoisonError::into_inner))
+        changes(&mut lock(&self.outage))
     }
 
     /// The client reports whether it knows a broker, and whether it is connected to one.
     fn reported(&self, knows: bool, connected: bool) {
         match knows {
             true => self.reports_of_nobody.store(0, Relaxed),
-            false => drop(self.reports_of_nobody.fetch_add(1, Relaxed)),
+            false if self.reports_of_nobody.fetch_add(1, Relaxed) + 1 < REPORTS_OF_NOBODY => {}
+            false => self.set_broken("the kafka client knows no broker any more"),
         }
         if let Some(Line::Ends { lasted, failures }) = self.outage(|outage| outage.reported(connected)) {
             tracing::warn!(target: "keylane_consumer", ?lasted, failures, "the brokers are there again");
@@ -125,28 +166,40 @@ impl Context {
 }
 
 impl ClientContext for Context {
+    const ENABLE_REFRESH_OAUTH_TOKEN: bool = true;
+
+    fn generate_oauth_token(&self, _: Option<&str>) -> Result<OAuthToken, Box<dyn std::error::Error>> {
+        self.tokens.fetch()
+    }
+
     fn stats(&self, statistics: Statistics) {
         let mut states = (statistics.brokers.values())
             .filter(|broker| !matches!(broker.source.as_str(), "internal" | "logical"))
             .map(|broker| broker.state.as_str());
-        self.reported(states.clone().next().is_some(), states.any(|state| state == "UP"));
+        let (knows, connected) = (states.clone().next().is_some(), states.any(|state| state == "UP"));
+        self.reported(knows, connected);
+        // A rebalance does not interrupt a member that keeps partitions. The coordinator has a connection of its own.
+        let ready = statistics.cgrp.is_some_and(|group| {
+            group.state == "up" && (group.join_state == "steady" || group.assignment_size > 0)
+        });
         let mut lags = Vec::new();
         for (topic, of_topic) in statistics.topics {
             for (partition, found) in of_topic.partitions {
                 // Counts from the last finished offset, or from the last committed one, or else from the
                 // beginning. A number below zero is unknown.
-                let unfinished = (self.from_start && found.lo_offset >= 0)
+                let unfinished = (self.since_ms.is_none() && found.lo_offset >= 0)
                     .then(|| found.ls_offset.saturating_sub(found.lo_offset));
                 let mut known = [found.consumer_lag_stored, found.consumer_lag].into_iter().chain(unfinished);
                 let Some(messages) = known.find(|messages| *messages >= 0) else { continue };
                 if partition >= 0 && found.desired {
-                    lags.push(PartitionLag { topic: topic.clone(), partition, messages });
+                    lags.push((PartitionLag { topic: topic.clone(), partition, messages }, found.ls_offset));
                 }
             }
         }
-        lags.sort_by(|one, other| (&one.topic, one.partition).cmp(&(&other.topic, other.partition)));
-        // The next report comes in 5 s anyway.
-        let _ = self.events.try_send(Event::Lag(lags));
+        lags.sort_by(|(one, _), (other, _)| {
+            (&one.topic, one.partition).cmp(&(&other.topic, other.partition))
+        });
+        *lock(&self.progress) = Some(Progress { ready, lags, positions: HashMap::new() });
     }
 
     fn error(&self, error: KafkaError, reason: &str) {
@@ -155,8 +208,20 @@ impl ClientContext for Context {
 }
 
 impl ConsumerContext for Context {
-    /// Waits for the calls under way in these partitions, and commits their finished messages.
     fn pre_rebalance(&self, client: &Client, rebalance: &Rebalance<'_>) {
+        // A client that is closing has committed already.
+        if self.events.is_closed() || self.broken.get().is_some() {
+            return;
+        }
+        if let Rebalance::Assign(assigned) = rebalance
+            && assigned.count() > 0
+        {
+            self.ledger.forget(&places_of(assigned));
+            if let Some(Err(error)) = self.since_ms.map(|since| start::position(client, assigned, since)) {
+                self.failed(&error, "the first offsets could not be determined");
+                self.set_broken("the kafka client does not know where to start");
+            }
+        }
         let Rebalance::Revoke(revoked) = rebalance else { return };
         let places = places_of(revoked);
         if places.is_empty() {
@@ -164,15 +229,22 @@ impl ConsumerContext for Context {
         }
         let lost = client.assignment_lost();
         tracing::info!(target: "keylane_consumer", partitions = places.len(), lost, "partitions are revoked");
-        let Some(finished) = self.hand_over(places, lost) else { return };
-        if !lost {
-            commit(client, finished);
-        }
+        release(client, places, lost);
     }
 }
 
 fn places_of(list: &TopicPartitionList) -> Vec<(String, i32)> {
     list.elements().iter().map(|element| (element.topic().to_owned(), element.partition())).collect()
+}
+
+/// The partitions of the list that have an offset.
+pub(crate) fn offsets_of(list: &TopicPartitionList) -> HashMap<Place, i64> {
+    let offsets =
+        list.elements().into_iter().filter_map(|element| match (element.error(), element.offset()) {
+            (Ok(()), Offset::Offset(offset)) => Some(((element.topic().into(), element.partition()), offset)),
+            _ => None,
+        });
+    offsets.collect()
 }
 
 /// The running threads.
@@ -188,14 +260,25 @@ impl Source {
     pub(crate) fn start(config: &ConsumerConfig, topics: &[&str]) -> Result<Self, ConfigError> {
         let (sender, events) = mpsc::channel(EVENTS);
         let topics = topics.iter().map(|topic| (*topic).to_owned()).collect();
-        let opener =
-            Opener { config: config.consumer(), from_start: config.from_start, topics, events: sender };
-        let client = Arc::new(opener.open().map_err(|error| ConfigError::Client(error.to_string()))?);
+        let since_ms =
+            config.skips_history().then(|| UNIX_EPOCH.elapsed().unwrap_or_default().as_millis() as i64);
+        let opener = Opener {
+            config: config.consumer(),
+            since_ms,
+            tokens: config.tokens.clone(),
+            topics,
+            events: sender,
+        };
+        let client = Arc::new(opener.open().map_err(ConfigError::client)?);
         let stop = Arc::new(AtomicBool::new(false));
         let in_use = InUse::new(&client);
         let commits = Commits::start(in_use.clone()).map_err(ConfigError::Thread)?;
         let (polled, stopped) = (Arc::clone(&client), Arc::clone(&stop));
-        let poll = move || poll(&opener, polled, &in_use, &stopped);
+        let poll = move || {
+            if catch_unwind(AssertUnwindSafe(|| poll(&opener, polled, &in_use, &stopped))).is_err() {
+                let _ = opener.events.blocking_send(Event::Ended(Finished::unexpectedly()));
+            }
+        };
         let thread = std::thread::Builder::new().name("kafka-consumer".to_owned()).spawn(poll);
         Ok(Self { client, events, stop, thread: thread.map_err(ConfigError::Thread)?, commits })
     }
@@ -218,76 +301,6 @@ impl Source {
         let spawned = std::thread::Builder::new().name("kafka-close".to_owned()).spawn(close);
         if spawned.is_err() || tokio::time::timeout(END_WITHIN, ended).await.is_err() {
             tracing::warn!(target: "keylane_consumer", "the brokers are away: offsets may not be committed");
-        }
-    }
-}
-
-/// Opens the clients of a consumer, one after another.
-struct Opener {
-    config: ClientConfig,
-    from_start: bool,
-    topics: Vec<String>,
-    events: mpsc::Sender<Event>,
-}
-
-impl Opener {
-    fn open(&self) -> KafkaResult<Client> {
-        let context = Context {
-            events: self.events.clone(),
-            from_start: self.from_start,
-            reports_of_nobody: AtomicU32::new(0),
-            outage: Mutex::default(),
-            turn: Turn::default(),
-        };
-        let client: Client = self.config.create_with_context(context)?;
-        client.subscribe(&self.topics.iter().map(String::as_str).collect::<Vec<_>>())?;
-        Ok(client)
-    }
-
-    /// Opens a client in the place of one that knows no broker, once the calls of its partitions have ended. `None` if
-    /// the task has ended.
-    fn reopen(&self, before: Arc<Client>) -> Option<Arc<Client>> {
-        tracing::warn!(target: "keylane_consumer", "the kafka client knows no broker any more: it is opened again");
-        let places = before.assignment().as_ref().map(places_of).unwrap_or_default();
-        before.context().hand_over(places, true)?;
-        let client = match self.open() {
-            Ok(client) => Arc::new(client),
-            Err(error) => {
-                tracing::warn!(target: "keylane_consumer", %error, "the kafka client was not opened again");
-                before.context().reports_of_nobody.store(0, Relaxed);
-                return Some(before);
-            }
-        };
-        let (sender, held) = sync_mpsc::sync_channel(1);
-        let reopened = Event::Reopened { client: Arc::clone(&client), before: sender };
-        self.events.blocking_send(reopened).ok()?;
-        // The last holder closes the client, which takes a moment and would block the task.
-        drop(held.recv());
-        drop(before);
-        Some(client)
-    }
-}
-
-fn poll(opener: &Opener, mut client: Arc<Client>, in_use: &InUse, stop: &AtomicBool) {
-    while !stop.load(Relaxed) {
-        if client.context().reports_of_nobody.load(Relaxed) >= REPORTS_OF_NOBODY {
-            let Some(reopened) = opener.reopen(client) else { return };
-            client = reopened;
-            in_use.replace(&client);
-        }
-        match client.poll(POLL) {
-            Some(Ok(message)) => {
-                let told = opener.events.blocking_send(Event::Message(message.detach()));
-                if told.is_err() {
-                    return;
-                }
-            }
-            Some(Err(error)) => {
-                client.context().failed(&error, "a poll has failed");
-                // The pause keeps a failure that returns at once from spinning.
-                std::thread::park_timeout(POLL);
-            }
-            None => {}
         }
     }
 }

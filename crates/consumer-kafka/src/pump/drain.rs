@@ -158,7 +158,8 @@ impl Pump {
                 Some(event) = self.source.events.recv() => match event {
                     Event::Revoked { places, lost, drained } => self.revoke(&places, lost, drained),
                     Event::Reopened { client, before } => self.reopened(client, &before),
-                    Event::Message(_) | Event::Lag(_) => {}
+                    Event::Recreated(place) => self.rewind(&place, 0),
+                    Event::Message(_) | Event::Progress(_) | Event::Ended(_) => {}
                 },
                 () = tokio::time::sleep_until(wait) => {
                     if Instant::now() >= deadline {

@@ -7,13 +7,12 @@ use std::{
 };
 
 use keylane::HandlerError;
-use rdkafka::consumer::Consumer;
 use tokio::time::Instant;
 
 use super::{Lane, Pump, Report};
 use crate::{dead::DeadLetters, handler::Outcome, message::Message};
 
-/// The wait of a message whose dead letter could not be sent.
+/// The shortest wait of a message whose dead letter could not be sent.
 const DEAD_AGAIN: Duration = Duration::from_secs(1);
 
 impl Pump {
@@ -30,7 +29,7 @@ impl Pump {
         }
         let Some((message, error)) = failure else { return self.release(lane, back, None) };
         let since = *self.away.entry((lane.place.clone(), message.offset())).or_insert_with(Instant::now);
-        let (policy, fault) = (self.config.retry.clone(), error.fault());
+        let (policy, fault) = (error.policy().unwrap_or(&self.config.retry).clone(), error.fault());
         let wait = policy.wait(fault, since.elapsed());
         let failures = match self.partition(lane).and_then(|partition| partition.lane(&lane.key)) {
             Some(state) => {
@@ -120,7 +119,10 @@ impl Pump {
             // The end of a client takes up to half a second.
             drop(tokio::task::spawn_blocking(move || drop(broken)));
         }
-        self.release(lane, messages, Some(DEAD_AGAIN));
+        // Each round calls the handler again, so the wait grows with the time since the first failure.
+        let since = messages.first().and_then(|first| self.away.get(&(lane.place.clone(), first.offset())));
+        let wait = since.map_or(DEAD_AGAIN, |since| since.elapsed() / 2).min(self.config.retry.max_delay);
+        self.release(lane, messages, Some(wait.max(DEAD_AGAIN)));
     }
 
     /// Finishes a message, whatever its outcome.
@@ -131,10 +133,8 @@ impl Pump {
         if let Some(state) = partition.lane(&lane.key) {
             state.failures = 0;
         }
-        let Some(next) = partition.finish(message.offset()) else { return };
-        self.finished.insert(lane.place.clone(), next);
-        // The client refuses it if the partition belongs to another consumer by now.
-        let _ = self.source.client.store_offset(&lane.place.0, lane.place.1, next - 1);
+        let Some(next) = partition.finish(message.offset(), message.rewinds) else { return };
+        self.store(&lane.place, next);
         self.throttle(&lane.place);
     }
 

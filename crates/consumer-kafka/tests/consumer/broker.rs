@@ -30,7 +30,7 @@ pub(crate) fn address() -> String {
     std::env::var("KEYLANE_TEST_KAFKA").expect("KEYLANE_TEST_KAFKA is not set: eval \"$(dev/services env)\"")
 }
 
-fn client() -> ClientConfig {
+pub(crate) fn client() -> ClientConfig {
     let mut config = ClientConfig::new();
     config.set("bootstrap.servers", address()).set("partitioner", "murmur2_random");
     config
@@ -57,6 +57,24 @@ pub(crate) async fn topic_of(partitions: i32) -> String {
 pub(crate) async fn shared_topic(name: &str) {
     let made = create(name, 1).await;
     assert!(matches!(made, Ok(_) | Err((_, RDKafkaErrorCode::TopicAlreadyExists))), "{made:?}");
+}
+
+/// Deletes a topic and creates it again with one partition.
+pub(crate) async fn recreate(name: &str) {
+    let admin: AdminClient<DefaultClientContext> = client().create().unwrap();
+    admin.delete_topics(&[name], &AdminOptions::new()).await.unwrap().remove(0).unwrap();
+    create(name, 1).await.unwrap();
+}
+
+/// Sends a message with the key `key`, as another producer would.
+pub(crate) async fn send_raw(topic: &str, headers: &[(&str, &str)], body: Option<&str>) {
+    let producer: FutureProducer =
+        client().set("message.max.bytes", "10000000").set("compression.type", "zstd").create().unwrap();
+    let headers = headers.iter().map(|(key, value)| Header { key, value: Some(*value) });
+    let mut record =
+        FutureRecord::to(topic).key("key").headers(headers.fold(OwnedHeaders::new(), OwnedHeaders::insert));
+    record.payload = body;
+    producer.send(record, SILENCE).await.map_err(|(error, _)| error).unwrap();
 }
 
 async fn create(name: &str, partitions: i32) -> TopicResult {

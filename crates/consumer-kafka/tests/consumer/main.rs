@@ -12,6 +12,7 @@ mod claimed;
 mod clients;
 mod crashes;
 mod declared;
+mod foreign;
 mod forgetful;
 mod lag;
 #[path = "../../../sink-kafka/tests/kafka/leaders.rs"]
@@ -19,6 +20,7 @@ mod leaders;
 mod letters;
 #[path = "../../../web/tests/web/log.rs"]
 mod log;
+mod offsets;
 mod ordering;
 mod outages;
 mod poison;
@@ -28,4 +30,5 @@ mod relay;
 #[cfg(feature = "ssl")]
 mod secure;
 mod stage;
+mod supervision;
 mod traced;

@@ -1,6 +1,13 @@
 //! TLS, passwords and rights, on the broker's listener that asks for them.
 
-use keylane_consumer::{Consumer, ConsumerConfig};
+use std::{
+    error::Error,
+    time::{Duration, UNIX_EPOCH},
+};
+
+use base64::{Engine, prelude::BASE64_URL_SAFE_NO_PAD};
+use keylane_consumer::{Consumer, ConsumerConfig, HandlerError, OAuthToken};
+use keylane_kafka::{Event, KafkaConfig, KafkaProducer};
 
 use crate::{
     away::BROKER,
@@ -40,4 +47,36 @@ async fn who_may_read_gets_everything_through_tls_and_who_may_not_gets_nothing()
     assert!(seen.try_recv().is_err(), "who may not read is in nobody's way");
     assert!(bounded(user.shutdown()).await.graceful);
     assert!(bounded(stranger.shutdown()).await.graceful);
+}
+
+/// An unsigned token, which the broker of the tests accepts.
+fn token() -> Result<OAuthToken, Box<dyn Error + Send + Sync>> {
+    let expires = UNIX_EPOCH.elapsed()?.as_secs() as i64 + 600;
+    let claims = format!(r#"{{"sub":"keylane","exp":{expires}}}"#);
+    let token = [r#"{"alg":"none"}"#, &claims, ""].map(|part| BASE64_URL_SAFE_NO_PAD.encode(part)).join(".");
+    Ok(OAuthToken { token, principal_name: "keylane".to_owned(), lifetime_ms: expires * 1000 })
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn producer_consumer_and_dead_letters_authenticate_with_a_token_callback() {
+    let _shared = BROKER.read().await;
+    let (topic, dead) = (broker::topic_of(1).await, broker::topic_of(1).await);
+    let (brokers, authority) = (variable("KEYLANE_TEST_KAFKA_TLS"), variable("KEYLANE_TEST_KAFKA_CA"));
+    let config = KafkaConfig::new(&brokers).property("ssl.ca.location", &authority).oauth_token(token);
+    let states = config.topics(std::slice::from_ref(&topic), Duration::from_secs(30)).await.unwrap();
+    assert_eq!(states[0].partitions, Ok(1));
+    let producer = KafkaProducer::new(config).unwrap();
+    for body in ["poison", "good"] {
+        producer.send(&topic, &Event::new(body, "t", "key", body.as_bytes())).await.unwrap();
+    }
+    let (handler, mut seen) = Told::new(async |(_, body): Seen| match &*body {
+        "poison" => Err(HandlerError::permanent("rejected")),
+        _ => Ok(()),
+    });
+    let config = ConsumerConfig::new(brokers, broker::unused_name()).property("ssl.ca.location", authority);
+    let builder = Consumer::builder(config.oauth_token(token));
+    let running = builder.topic(&topic, handler).dead_letters(&dead).start().unwrap();
+    assert_eq!(take(&mut seen, 1).await[0].1, "good");
+    assert_eq!(broker::read(&dead).await.len(), 1);
+    running.shutdown().await;
 }

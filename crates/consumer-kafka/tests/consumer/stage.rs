@@ -3,7 +3,9 @@
 use std::{env, future::Future, process::Stdio, time::Duration};
 
 use keylane::{HandlerError, RetryPolicy};
-use keylane_consumer::{ConsumerConfig, Message, MessageHandler, TransactionalMessageHandler};
+use keylane_consumer::{
+    Consumer, ConsumerConfig, Message, MessageHandler, Running, TransactionalMessageHandler,
+};
 use keylane_inbox::Inbox;
 use sqlx::{AssertSqlSafe, PgConnection, PgPool, Postgres, Row, postgres::PgPoolOptions};
 use tokio::{
@@ -75,6 +77,33 @@ pub(crate) async fn take(seen: &mut UnboundedReceiver<Seen>, count: usize) -> Ve
         taken.push(bounded(seen.recv()).await.expect("the consumer is gone"));
     }
     taken
+}
+
+/// The bodies that are handled before the body `end`.
+pub(crate) async fn until_end(seen: &mut UnboundedReceiver<Seen>) -> Vec<String> {
+    let mut bodies = Vec::new();
+    loop {
+        match take(seen, 1).await.remove(0).1 {
+            body if body == "end" => return bodies,
+            body => bodies.push(body),
+        }
+    }
+}
+
+/// Waits until the condition holds.
+pub(crate) async fn until(holds: impl Fn() -> bool) {
+    bounded(async {
+        while !holds() {
+            tokio::time::sleep(Duration::from_millis(50)).await;
+        }
+    })
+    .await;
+}
+
+/// A consumer whose handler accepts every message.
+pub(crate) fn accepting(config: ConsumerConfig, topic: &str) -> (Running, UnboundedReceiver<Seen>) {
+    let (handler, seen) = Told::new(async |_: Seen| Ok(()));
+    (Consumer::builder(config).topic(topic, handler).start().unwrap(), seen)
 }
 
 /// A process of this test binary that runs one of its tests, and is killed.

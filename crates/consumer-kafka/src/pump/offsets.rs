@@ -1,0 +1,47 @@
+//! Offsets that move without a finished message: back, or past transaction markers.
+
+use rdkafka::consumer::Consumer;
+
+use super::{Pump, Status};
+use crate::{
+    partition::Partition,
+    source::{Place, Progress},
+};
+
+impl Pump {
+    /// Stores the next offset of a partition for the next commit.
+    pub(super) fn store(&mut self, place: &Place, next: i64) {
+        self.finished.insert(place.clone(), next);
+        // The client refuses it if the partition belongs to another consumer by now.
+        let _ = self.source.client.store_offset(&place.0, place.1, next - 1);
+    }
+
+    /// The partition starts again at this offset.
+    pub(super) fn rewind(&mut self, place: &Place, offset: i64) {
+        tracing::warn!(
+            target: "keylane_consumer", topic = &*place.0, partition = place.1, offset,
+            "offsets went back: the topic was recreated or truncated"
+        );
+        self.partition_at(place).rewind();
+        self.store(place, offset);
+        self.source.client.context().ledger.force(place.clone(), offset);
+        self.throttle(place);
+    }
+
+    /// Publishes a report of the client. Transaction markers and aborted messages take offsets but never arrive, so
+    /// a partition with nothing unfinished moves on to the client's position.
+    pub(super) fn progress(&mut self, progress: Progress) {
+        let mut lags = Vec::new();
+        for (mut lag, end) in progress.lags {
+            let place = (lag.topic.as_str().into(), lag.partition);
+            if let Some(&position) = progress.positions.get(&place)
+                && self.partitions.get(&place).is_none_or(Partition::is_caught_up)
+            {
+                self.store(&place, position);
+                lag.messages = (end - position).max(0);
+            }
+            lags.push(lag);
+        }
+        self.status.send_replace(Status { lags, ready: progress.ready, finished: None });
+    }
+}

@@ -1,0 +1,136 @@
+//! The thread that polls the client, and replaces it when that is safe.
+
+use std::{
+    sync::{
+        Arc, Mutex, OnceLock,
+        atomic::{AtomicBool, AtomicU32, Ordering::Relaxed},
+        mpsc as sync_mpsc,
+    },
+    time::Duration,
+};
+
+use rdkafka::{
+    ClientConfig,
+    consumer::Consumer,
+    error::{KafkaError, KafkaResult, RDKafkaErrorCode as Code},
+};
+use tokio::sync::mpsc;
+
+use super::{Client, Context, Event, lock, offsets_of, places_of};
+use crate::{
+    commits::{InUse, Ledger, Turn},
+    health::Finished,
+    oauth::Tokens,
+};
+
+const POLL: Duration = Duration::from_millis(100);
+
+/// Opens the clients of a consumer, one after another.
+pub(super) struct Opener {
+    pub(super) config: ClientConfig,
+    pub(super) since_ms: Option<i64>,
+    pub(super) tokens: Tokens,
+    pub(super) topics: Vec<String>,
+    pub(super) events: mpsc::Sender<Event>,
+}
+
+impl Opener {
+    pub(super) fn open(&self) -> KafkaResult<Client> {
+        let context = Context {
+            events: self.events.clone(),
+            since_ms: self.since_ms,
+            tokens: self.tokens.clone(),
+            broken: OnceLock::new(),
+            progress: Mutex::default(),
+            ledger: Ledger::default(),
+            reports_of_nobody: AtomicU32::new(0),
+            outage: Mutex::default(),
+            turn: Turn::default(),
+        };
+        let client: Client = self.config.create_with_context(context)?;
+        client.subscribe(&self.topics.iter().map(String::as_str).collect::<Vec<_>>())?;
+        Ok(client)
+    }
+
+    /// Opens a client in the place of a broken one, once the calls of its partitions have ended. `None` if
+    /// the task has ended.
+    fn reopen(&self, before: Arc<Client>) -> Option<Arc<Client>> {
+        let places = before.assignment().as_ref().map(places_of).unwrap_or_default();
+        before.context().hand_over(places, true)?;
+        let client = match self.open() {
+            Ok(client) => Arc::new(client),
+            Err(error) => {
+                tracing::warn!(target: "keylane_consumer", %error, "the kafka client was not opened again");
+                std::thread::park_timeout(10 * POLL);
+                return Some(before);
+            }
+        };
+        let (sender, held) = sync_mpsc::sync_channel(1);
+        let reopened = Event::Reopened { client: Arc::clone(&client), before: sender };
+        self.events.blocking_send(reopened).ok()?;
+        // The last holder closes the client, which takes a moment and would block the task.
+        drop(held.recv());
+        drop(before);
+        Some(client)
+    }
+}
+
+pub(super) fn poll(opener: &Opener, mut client: Arc<Client>, in_use: &InUse, stop: &AtomicBool) {
+    while !stop.load(Relaxed) {
+        if let Some(problem) = client.context().broken.get() {
+            tracing::warn!(target: "keylane_consumer", "{problem}: it is opened again");
+            let Some(reopened) = opener.reopen(client) else { return };
+            client = reopened;
+            in_use.replace(&client);
+            continue;
+        }
+        let progress = lock(&client.context().progress).take();
+        if let Some(mut progress) = progress {
+            // Here, between two polls, the task has been sent every message before these positions.
+            progress.positions = client.position().as_ref().map(offsets_of).unwrap_or_default();
+            client.context().send(Event::Progress(progress));
+        }
+        match client.poll(POLL) {
+            Some(Ok(message)) => {
+                let told = opener.events.blocking_send(Event::Message(message.detach()));
+                if told.is_err() {
+                    return;
+                }
+            }
+            Some(Err(error)) => {
+                if let Err(error) = recover(&client, &error) {
+                    return client.context().send(Event::Ended(Finished::Failed { error }));
+                }
+                client.context().failed(&error, "a poll has failed");
+                // The pause keeps a failure that returns at once from spinning.
+                std::thread::park_timeout(POLL);
+            }
+            None => {}
+        }
+    }
+}
+
+/// Decides what follows a failed poll. An error ends the consumer.
+fn recover(client: &Client, error: &KafkaError) -> Result<(), String> {
+    let context = client.context();
+    let Some((code, reason)) = client.client().fatal_error() else {
+        return match error.rdkafka_error_code() {
+            Some(Code::NotImplemented | Code::UnsupportedCompressionType) => {
+                Err(format!("a batch cannot be read: {error}; zstd needs the feature `zstd`"))
+            }
+            _ => Ok(()),
+        };
+    };
+    // Another process owns the partitions now, or soon.
+    context.hand_over(client.assignment().as_ref().map(places_of).unwrap_or_default(), true);
+    match code {
+        // Around an outage, a repeated join request can fence its own member. The new client has seen no outage, so
+        // two processes with one id do not keep fencing each other.
+        Code::FencedInstanceId if lock(&context.outage).is_ongoing() => {
+            context.set_broken("the kafka client was fenced during an outage");
+            Ok(())
+        }
+        Code::FencedInstanceId => Err(format!("{code}: give each process its own group.instance.id")),
+        _ => Err(format!("{code}: {reason}")),
+    }
+}
