@@ -1,6 +1,7 @@
 //! The file of settings: those of the outbox, and in its table `[relay]` those of the relay.
 
 pub(crate) mod database_url;
+mod lenient;
 mod refusal;
 mod secrets;
 
@@ -9,8 +10,8 @@ use std::path::{Path, PathBuf};
 use keylane::Config;
 use toml::{Table, Value};
 
-use self::refusal::refusal;
 pub(crate) use self::secrets::Secrets;
+use self::{lenient::Lenient, refusal::refusal};
 
 /// The most records that a relay has in memory, unless the file sets it. Brokers answer in batches, and several
 /// batches are under way at once.
@@ -91,8 +92,8 @@ impl Settings {
         if relay.is_some() {
             let delivery = table.entry("delivery").or_insert_with(|| Table::new().into());
             if let Value::Table(delivery) = delivery {
-                let in_memory =
-                    delivery.entry("max_in_flight").or_insert(RELAY_IN_FLIGHT.into()).as_integer();
+                let in_memory = delivery.entry("max_in_flight").or_insert(RELAY_IN_FLIGHT.into());
+                let in_memory = in_memory.as_integer().or_else(|| in_memory.as_str()?.trim().parse().ok());
                 // A batch must have room in memory.
                 if let Some(in_memory) = in_memory.filter(|in_memory| *in_memory > 0) {
                     delivery.entry("batch_size").or_insert(RELAY_BATCH.min(in_memory).into());
@@ -111,10 +112,10 @@ impl Secrets {
         within: &str,
         table: Table,
     ) -> Result<T, SettingsError> {
-        let read = Value::Table(table).try_into();
+        let read = serde_path_to_error::deserialize(Lenient(Value::Table(table)));
         // This comes before the text is split into lines: a value can have more than one line.
-        read.map_err(|error: toml::de::Error| {
-            SettingsError::Refused(refusal(within, &self.redact(&error.to_string())))
+        read.map_err(|error| {
+            SettingsError::Refused(refusal(within, error.path(), &self.redact(error.inner().message())))
         })
     }
 }

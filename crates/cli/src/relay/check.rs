@@ -6,7 +6,12 @@ use keylane::SchemaError;
 use keylane_message::Route;
 use tokio::time::timeout;
 
-use super::{Plan, Source, config::Routes, database::Opened, rights};
+use super::{
+    Plan, Source,
+    config::Routes,
+    database::{Family, Opened},
+    rights,
+};
 
 /// How long a server may take to answer.
 const PATIENCE: Duration = Duration::from_secs(5);
@@ -47,10 +52,16 @@ pub(crate) async fn run(source: &Source) -> ExitCode {
 
 async fn all(plan: &Plan, report: &mut Report) {
     report.good("settings", "every key is known and in its range");
+    plan.warnings.iter().for_each(|warning| report.warning("settings", warning));
     match plan.open().await {
         Ok(opened) => {
             let Routes { topics, endpoints } = plan.relay.routes().unwrap_or_default();
-            report.good("routes", &format!("{} to topics, {} to endpoints", topics.len(), endpoints.len()));
+            let problems = plan.relay.route_problems();
+            problems.iter().for_each(|problem| report.bad("routes", &plan.secrets.redact(problem)));
+            if problems.is_empty() {
+                report
+                    .good("routes", &format!("{} to topics, {} to endpoints", topics.len(), endpoints.len()));
+            }
             database(plan, &opened, report).await;
         }
         Err(error) => report.bad("routes", &error.to_string()),
@@ -76,7 +87,10 @@ async fn database(plan: &Plan, opened: &Opened, report: &mut Report) {
         Err(_) => return report.bad("schema", &format!("no answer within {PATIENCE:?}")),
     }
     match rights::missing(outbox, &plan.config).await {
-        None => report.good("rights", "the user may do what workers do"),
+        None => {
+            report.good("rights", "the user may do what workers do");
+            routines(plan, opened, report).await;
+        }
         Some(missing) => {
             let fix = "run what `keylane grants worker --to USER` prints";
             report.bad("rights", &format!("{}; {fix}", plan.secrets.redact(&missing)));
@@ -96,6 +110,20 @@ async fn database(plan: &Plan, opened: &Opened, report: &mut Report) {
                         handlers";
             report.warning("handlers", &format!("{handler} {}: {text}", left.join(", ")));
         }
+    }
+}
+
+async fn routines(plan: &Plan, opened: &Opened, report: &mut Report) {
+    if opened.outbox.family() == Family::Sqlite {
+        return;
+    }
+    match timeout(PATIENCE, rights::routines(&*opened.outbox, &plan.config)).await {
+        Ok(Ok(())) => report.good("routines", "SQL producers have what they need"),
+        Ok(Err(problem)) => {
+            let fix = "restore the routines from `keylane migrate --print`, and their privileges from `keylane grants`";
+            report.bad("routines", &format!("{}; {fix}", plan.secrets.redact(&problem)));
+        }
+        Err(_) => report.bad("routines", &format!("no response within {PATIENCE:?}")),
     }
 }
 

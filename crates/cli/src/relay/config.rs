@@ -99,6 +99,28 @@ impl RelayConfig {
         Ok(routes)
     }
 
+    /// Why routes can never deliver, by the validation of their sinks. Errors of [`routes`](Self::routes) are left out.
+    pub(crate) fn route_problems(&self) -> Vec<String> {
+        let (webhook, kafka) = (self.webhook.config().ok(), self.kafka.as_ref().map(KafkaTable::config));
+        let (mut routes, mut problems) = (Routes::default(), Vec::new());
+        for (at, config) in self.route.iter().enumerate() {
+            let Ok(route) = compiled(config) else { continue };
+            let (earlier, invalid) = if is_url(config) {
+                let error = webhook.as_ref().and_then(|webhook| webhook.check_route(&route).err());
+                (&mut routes.endpoints, error.map(|error| with_keys(&error.to_string())))
+            } else {
+                let error = kafka.as_ref().and_then(|kafka| kafka.check_route(&route).err());
+                (&mut routes.topics, error.map(|error| error.to_string()))
+            };
+            let shadowed =
+                "earlier routes take all of its types, so it is never used: move it up or remove it";
+            let problem = invalid.or_else(|| route.is_shadowed_by(earlier).then(|| shadowed.to_owned()));
+            problems.extend(problem.map(|problem| format!("relay.route {}: {problem}", at + 1)));
+            earlier.push(route);
+        }
+        problems
+    }
+
     /// The topics, including those of dead letters, whose names depend on the record.
     pub(crate) fn open_topics(&self) -> impl Iterator<Item = &str> {
         let of_topics = self.route.iter().filter(|config| !is_url(config));
@@ -131,6 +153,13 @@ impl RelayConfig {
     pub(crate) fn handlers(&self) -> [String; 2] {
         [self.handler.clone(), format!("{}-webhook", self.handler)]
     }
+}
+
+/// Names the keys of the file where an error of the sink names its methods.
+fn with_keys(error: &str) -> String {
+    error
+        .replace("call WebhookConfig::allow_http", "set relay.webhook.allow_http = true")
+        .replace("WebhookConfig::allow_network", "relay.webhook.allow_networks")
 }
 
 fn is_url(config: &RouteConfig) -> bool {

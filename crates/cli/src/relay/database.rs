@@ -10,9 +10,18 @@ use keylane::{
     tokio_util::sync::CancellationToken,
 };
 
+/// The kind of database.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Family {
+    Postgres,
+    MySql,
+    Sqlite,
+}
+
 /// The calls of a relay to an outbox, the same for each database.
 #[async_trait]
 pub(crate) trait AnyOutbox: Send + Sync {
+    fn family(&self) -> Family;
     async fn start(&self) -> Result<Running, StartError>;
     async fn check(&self) -> Result<(), SchemaError>;
     async fn publish_handlers(&self) -> Result<(), SchemaError>;
@@ -74,9 +83,13 @@ where
 }
 
 macro_rules! on_each {
-    ($($database:ty),*) => {$(
+    ($($database:ident),*) => {$(
         #[async_trait]
         impl AnyOutbox for On<$database> {
+            fn family(&self) -> Family {
+                Family::$database
+            }
+
             async fn start(&self) -> Result<Running, StartError> {
                 self.outbox.start().await
             }

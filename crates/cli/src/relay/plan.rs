@@ -3,7 +3,7 @@
 use keylane::Config;
 
 use super::{Source, config::RelayConfig, database::Opened};
-use crate::settings::{Secrets, Settings};
+use crate::settings::{Secrets, Settings, database_url};
 
 /// Everything that is needed to build the workers of a relay.
 pub(crate) struct Plan {
@@ -11,6 +11,8 @@ pub(crate) struct Plan {
     pub(crate) relay: RelayConfig,
     pub(crate) database_url: String,
     pub(crate) secrets: Secrets,
+    /// Settings that are ignored.
+    pub(crate) warnings: Vec<String>,
 }
 
 /// Why there is no plan. The text contains no secrets.
@@ -42,9 +44,11 @@ impl Plan {
         let url = url.ok_or_else(|| {
             PlanError("give relay.database_url in the file, --database-url, or set DATABASE_URL".to_owned())
         })?;
+        let (url, warnings) = database_url::check(&url)
+            .map_err(|problem| PlanError(format!("relay.database_url: {problem}")))?;
         secrets.keep("DATABASE_URL", &url);
         config.validate().map_err(|error| PlanError(error.to_string()))?;
-        Ok(Self { config, relay, database_url: url, secrets })
+        Ok(Self { config, relay, database_url: url, secrets, warnings })
     }
 
     /// The outbox with the relay as its handler. It does not connect.
@@ -52,6 +56,9 @@ impl Plan {
     /// # Errors
     /// A mistake in the routes, or settings that contradict each other.
     pub(crate) async fn open(&self) -> Result<Opened, PlanError> {
+        for warning in &self.warnings {
+            tracing::warn!(target: "keylane_relay", "{warning}");
+        }
         let registrations = self.relay.registrations().map_err(|problem| self.error(&problem))?;
         let opened = Opened::new(&self.database_url, &self.config, registrations).await;
         opened.map_err(|error| self.error(&error.to_string()))

@@ -4,7 +4,7 @@
 use keylane::Config;
 use keylane_message::Route;
 
-use super::database::AnyOutbox;
+use super::database::{AnyOutbox, Family};
 
 /// The tables that workers read and write, each with a column.
 const TABLES: &[(&str, &str)] = &[
@@ -23,7 +23,7 @@ const TABLES: &[(&str, &str)] = &[
 /// The first missing right, with the text of the server.
 pub(crate) async fn missing(outbox: &dyn AnyOutbox, config: &Config) -> Option<String> {
     for (table, column) in TABLES {
-        let table = name(config, table);
+        let table = name(outbox, config, table);
         let statements = [
             format!("SELECT {column} FROM {table} WHERE 1 = 0"),
             format!("INSERT INTO {table} SELECT * FROM {table} WHERE 1 = 0"),
@@ -42,7 +42,7 @@ pub(crate) async fn missing(outbox: &dyn AnyOutbox, config: &Config) -> Option<S
 
 /// Handlers that are listed in the relay's outbox and are not of the relay.
 pub(crate) async fn other_handlers(outbox: &dyn AnyOutbox, config: &Config, own: &[String]) -> Vec<String> {
-    let listed = format!("SELECT DISTINCT handler FROM {} ORDER BY handler", name(config, "handler"));
+    let listed = format!("SELECT DISTINCT handler FROM {} ORDER BY handler", name(outbox, config, "handler"));
     let mut listed = outbox.texts(listed).await.unwrap_or_default();
     listed.retain(|handler| !own.contains(handler));
     listed
@@ -56,7 +56,7 @@ pub(crate) async fn left_over(
     routes: &[Route],
 ) -> Vec<String> {
     // The id needs no quoting, because its letters were checked when the outbox was built.
-    let table = name(config, "handler");
+    let table = name(outbox, config, "handler");
     let listed = format!("SELECT record_type FROM {table} WHERE handler = '{handler}' ORDER BY record_type");
     let mut listed = outbox.texts(listed).await.unwrap_or_default();
     let takes_all = routes.iter().any(|route| route.record_types().patterns().is_none());
@@ -68,7 +68,36 @@ pub(crate) async fn left_over(
     listed
 }
 
-fn name(config: &Config, table: &str) -> String {
-    let schema = config.schema.as_ref().map(|schema| format!("{schema}.")).unwrap_or_default();
+/// Checks the routines that SQL producers call. The names were validated when the outbox was built.
+pub(crate) async fn routines(outbox: &dyn AnyOutbox, config: &Config) -> Result<(), String> {
+    if outbox.family() == Family::MySql {
+        let schema = config.schema.as_ref().map_or("DATABASE()".to_owned(), |schema| format!("'{schema}'"));
+        for routine in ["schedule", "partition_of"] {
+            let routine = format!("{}{routine}", config.table_prefix);
+            let sql = format!(
+                "SELECT 'found' FROM information_schema.routines \
+                 WHERE routine_name = '{routine}' AND routine_schema = {schema}"
+            );
+            if outbox.texts(sql).await.map_err(|error| error.to_string())?.is_empty() {
+                return Err(format!("{routine} is missing, or this user may not execute it"));
+            }
+        }
+    }
+    if outbox.family() == Family::Postgres {
+        let schedule = name(outbox, config, "schedule");
+        let sql = format!("SELECT '{schedule}(text,text,jsonb,jsonb,uuid)'::regprocedure::text");
+        outbox.try_statement(sql).await.map_err(|error| error.to_string())?;
+        // The hash calls further functions, which depend on the length of the key.
+        let function = name(outbox, config, "partition_of");
+        let sql = format!("SELECT {function}(repeat('k', n)) FROM unnest(ARRAY[1, 4, 9, 17, 129, 241]) AS n");
+        outbox.try_statement(sql).await.map_err(|error| error.to_string())?;
+    }
+    Ok(())
+}
+
+fn name(outbox: &dyn AnyOutbox, config: &Config, table: &str) -> String {
+    // The schema may be a reserved word.
+    let quote = if outbox.family() == Family::MySql { '`' } else { '"' };
+    let schema = config.schema.as_ref().map(|schema| format!("{quote}{schema}{quote}.")).unwrap_or_default();
     format!("{schema}{}{table}", config.table_prefix)
 }

@@ -13,7 +13,8 @@ pub(crate) struct Secrets(Vec<(String, String)>);
 impl Secrets {
     /// A value from outside the file, which must not be shown.
     pub(crate) fn keep(&mut self, name: &str, value: &str) {
-        if value.is_empty() {
+        // Replacing a small number or a boolean would garble every message, and hide no secret.
+        if value.is_empty() || value.parse::<u8>().is_ok() || value.parse::<bool>().is_ok() {
             return;
         }
         // Sentences quote a value as it is, or with its quotes and line ends escaped.

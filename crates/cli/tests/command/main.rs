@@ -11,5 +11,6 @@ mod measurements;
 mod relay;
 mod repair;
 mod schema;
+mod settings;
 #[cfg(feature = "tls")]
 mod tls;

@@ -5,6 +5,7 @@ pub(crate) mod away;
 mod broker;
 mod check;
 mod check_elsewhere;
+mod check_routes;
 #[path = "../../../../sink-kafka/tests/kafka/clients.rs"]
 mod clients;
 mod databases;
