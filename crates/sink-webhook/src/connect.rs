@@ -149,12 +149,22 @@ mod tests {
         connector.call(uri.parse().unwrap()).await.map(drop)
     }
 
+    /// Without a connector, so that a broken check cannot send anything to these addresses.
+    #[test]
+    fn private_and_metadata_addresses_are_refused() {
+        for address in
+            ["169.254.169.254", "10.0.0.1", "fd00:ec2::254", "::ffff:10.0.0.1", "64:ff9b::a9fe:a9fe"]
+        {
+            assert!(refusal(&[], address.parse().unwrap()).is_some(), "{address}");
+        }
+    }
+
     #[tokio::test]
     async fn an_address_is_refused_after_its_name_is_resolved() {
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let port = listener.local_addr().unwrap().port();
         let name = format!("https://hooks.example.com:{port}/");
-        for says in ["127.0.0.1", "::1", "::ffff:127.0.0.1", "169.254.169.254", "10.0.0.1 fd00:ec2::254"] {
+        for says in ["127.0.0.1", "::1", "::ffff:127.0.0.1", "127.0.0.1 ::1"] {
             let refused = connect(&name, says, &[]).await;
             assert!(matches!(refused, Err(ConnectError::NotPublic { .. })), "{says}: {refused:?}");
         }
@@ -163,7 +173,7 @@ mod tests {
 
     #[tokio::test]
     async fn an_address_in_the_url_is_refused() {
-        for host in ["127.0.0.1", "[::1]", "[::ffff:10.0.0.1]", "[64:ff9b::a9fe:a9fe]", "169.254.169.254"] {
+        for host in ["127.0.0.1", "[::1]", "[::ffff:127.0.0.1]"] {
             let refused = connect(&format!("http://{host}:1/"), "1.1.1.1", &["192.168.0.0/16"]).await;
             assert!(matches!(refused, Err(ConnectError::NotPublic { .. })), "{host}: {refused:?}");
         }
