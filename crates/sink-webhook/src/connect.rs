@@ -168,7 +168,7 @@ mod tests {
             let refused = connect(&name, says, &[]).await;
             assert!(matches!(refused, Err(ConnectError::NotPublic { .. })), "{says}: {refused:?}");
         }
-        connect(&name, "10.0.0.1 127.0.0.1", &["127.0.0.0/8"]).await.unwrap();
+        connect(&name, "::1 127.0.0.1", &["127.0.0.0/8"]).await.unwrap();
     }
 
     #[tokio::test]
