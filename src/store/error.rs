@@ -60,7 +60,7 @@ pub struct StoreError {
     /// The error of the driver, or the timeout. Its text may quote values, so it is not the `source()` of
     /// this error, and no report of an error prints it by default.
     pub cause: Box<dyn Error + Send + Sync>,
-    line: String,
+    pub(crate) line: String,
 }
 
 impl StoreError {
@@ -83,12 +83,6 @@ impl StoreError {
         line: String,
     ) -> Self {
         Self { call, class, cause: cause.into(), line }
-    }
-
-    /// The same error, with what to do about it.
-    #[cfg(any(feature = "postgres", feature = "mysql", feature = "sqlite"))]
-    pub(crate) fn with_remedy(self, remedy: &str) -> Self {
-        Self { line: format!("{}; {remedy}", self.line), ..self }
     }
 
     /// The error and its cause in one line, the same as `Display`.

@@ -59,6 +59,7 @@ fn filled(name: &str, sql: &str, home: i64) -> String {
         .replace("{ids}", &ids.map(|id| id.to_string()).collect::<Vec<_>>().join(","))
         .replace("{attempts}", "0")
         .replace("{events}", "")
+        .replace("{reason}", "'blocked'")
         .replace("{token}", "1")
         .replace("{lease}", "30000000")
         .replace("{instances}", "'1','2'")

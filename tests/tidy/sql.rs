@@ -29,6 +29,7 @@ const TOKENS: &[&str] = &[
     "returned",
     "attempts",
     "events",
+    "reason",
     "since",
     "held",
     "token",

@@ -1,6 +1,8 @@
 //! The station of claims: the records that this instance has claimed, and what to claim next.
 
-use std::{collections::HashMap, sync::Arc, time::Duration};
+mod intake;
+
+use std::{collections::HashMap, time::Duration};
 
 use tokio::time::Instant;
 
@@ -11,16 +13,14 @@ use crate::{
         config::DeliveryConfig,
         outcome::{Outcome, Run},
         shares::{Shares, Vacancy},
-        signals::{crashed, failed, malformed},
         work::Item,
     },
-    handler::{Entry, Registry},
+    handler::Registry,
     instance::InstanceId,
     ownership::Ownership,
-    record::{Change, OnFailure, Record, RecordId},
+    record::{Change, Record, RecordId},
     rules::{
         claim::{Found, claim_size, crashes_of_a_suspect, renew_after},
-        crashes::{Care, is_spent},
         pacing::{FetchLimits, fetch_bytes},
     },
     store::{ClaimEnd, ClaimOutcome, Claimed, Handlers, NO_HANDLER, Source},
@@ -174,54 +174,6 @@ impl Claims {
         if self.stopping {
             self.release_waiting();
         }
-    }
-
-    fn take_in(
-        &mut self,
-        record: Arc<Record>,
-        entry: Option<&Arc<Entry>>,
-        ownership: &Ownership,
-        (began, crashes): (Duration, u32),
-    ) {
-        let (id, token, bytes) = (record.delivery.id, record.delivery.generation.0, record.payload.len());
-        self.bytes += bytes;
-        if let Some(before) = self.held.insert(id, Held { token, bytes }) {
-            self.bytes = self.bytes.saturating_sub(before.bytes);
-        }
-        if let Some(defect) = record.delivery.defect {
-            let (signal, error) = malformed(&record, defect, OnFailure::Continue);
-            self.signals.push(signal);
-            return self.end(&record, ClaimEnd::Fail { error, counted: false });
-        }
-        match (entry, ownership.permit(record.delivery.partition)) {
-            (Some(entry), Some(_)) if is_spent(crashes, self.max_crashes) => {
-                self.give_up(&record, crashes, entry);
-            }
-            (Some(entry), Some(permit)) => {
-                let expires = record.delivery.expires_in.map(|left| began + left);
-                let item = Item {
-                    record,
-                    handler: entry.number,
-                    permit,
-                    stops_lane: false,
-                    care: Care::Usual,
-                    expires,
-                };
-                self.waiting.push(entry, item);
-            }
-            _ => {
-                let record_type = record.delivery.record_type.to_string();
-                self.signals.push(Signal::Unroutable { record: id, lane: record.lane(), record_type });
-                self.wait_for_another_build(&record);
-            }
-        }
-    }
-
-    /// A suspect that has met too many crashes has failed. Its fallback is not called either.
-    fn give_up(&mut self, record: &Record, crashes: u32, entry: &Entry) {
-        let error = crashed(crashes);
-        self.signals.push(failed(record, record.delivery.attempt, &error, entry.lane_rules));
-        self.end(record, ClaimEnd::Fail { error, counted: true });
     }
 
     /// The next run of a kind.
@@ -420,6 +372,8 @@ impl Claims {
 
 #[cfg(test)]
 mod tests {
+    use std::sync::Arc;
+
     use std::collections::BTreeSet;
 
     use proptest::prelude::*;

@@ -80,9 +80,9 @@ impl<D: Driver> Link<D> {
         Ok(())
     }
 
-    /// Whether the connection is open and not in use.
+    /// Whether the connection is open, idle or in use.
     pub(crate) fn is_open(&self) -> bool {
-        self.place.try_lock().is_ok_and(|place| place.idle.is_some())
+        self.place.try_lock().ok().is_none_or(|place| place.idle.is_some())
     }
 
     /// Closes the idle connection, so that the next borrower opens another one.

@@ -92,7 +92,7 @@ impl<D: Driver> SchemaStore for SqlStore<D> {
                     tokio::time::sleep(pause).await;
                 }
                 Err(error) if D::FAMILY == Family::MySql && lacks_right::<D>(&error) => {
-                    return Err(error.with_remedy(PRIVILEGES).into());
+                    return Err(StoreError { line: format!("{}; {PRIVILEGES}", error.line), ..error }.into());
                 }
                 Err(error) => return Err(error.into()),
             }
