@@ -39,8 +39,8 @@ fn place(suite: &str, module: &str) -> Option<(String, &'static [&'static str])>
         "conformance" => Some((format!("tests/conformance/{module}.rs"), CONFORMANCE)),
         "production" => Some((format!("tests/production/{module}.rs"), &["tests/production/main.rs"])),
         "cluster" => Some((
-            format!("crates/cluster-tests/tests/cluster/{module}.rs"),
-            &["crates/cluster-tests/tests/cluster/main.rs"],
+            format!("testing/cluster-tests/tests/cluster/{module}.rs"),
+            &["testing/cluster-tests/tests/cluster/main.rs"],
         )),
         "inbox" => {
             let of_each = &[
@@ -72,7 +72,7 @@ fn place(suite: &str, module: &str) -> Option<(String, &'static [&'static str])>
         "messages" => Some((format!("crates/message/tests/message/{module}.rs"), &[])),
         "webhook" => Some((format!("crates/sink-webhook/tests/webhook/{module}.rs"), &[])),
         "relay" => Some((format!("crates/cli/tests/command/relay/{module}.rs"), &[])),
-        "rules" => Some((format!("crates/rule-tests/tests/rules/{module}.rs"), &[])),
+        "rules" => Some((format!("testing/rule-tests/tests/rules/{module}.rs"), &[])),
         _ => None,
     }
 }
