@@ -7,13 +7,13 @@ use serde::{Deserialize, Serialize};
 use crate::{
     cluster::ClusterConfig,
     delivery::DeliveryConfig,
-    record::{KEY_LIMIT_BYTES, OnFailure},
+    model::record::{KEY_LIMIT_BYTES, OnFailure},
     rules::{
         lease,
         retry::{LONGEST, RetryPolicy},
     },
-    setters::setters,
     store::{Completed, DatabaseConfig, Mode, StoreSettings, Tables},
+    support::setters::setters,
 };
 
 /// All settings of an outbox, from a file or from code. In a file, durations are written as in `5s`, `1m
@@ -119,7 +119,7 @@ pub struct ScheduleConfig {
     /// The greatest age of the list of published handlers that `schedule` uses. Default 10 s. Running
     /// producers schedule for a new handler after this time at the latest. A shorter time costs more reads of
     /// a small table.
-    #[serde(with = "crate::duration::route_refresh")]
+    #[serde(with = "crate::support::duration::route_refresh")]
     pub route_refresh: Duration,
     /// Whether `schedule` refuses a connection without an open transaction. Default true. Set it to false
     /// only for events that belong to no other write: their insert is committed alone.
@@ -148,15 +148,15 @@ pub struct RetentionConfig {
     pub completed: Completed,
     /// The time for which archived and kept records stay. Default 7 days. Set it to the length of the history
     /// that you need.
-    #[serde(with = "crate::duration::completed_for")]
+    #[serde(with = "crate::support::duration::completed_for")]
     pub completed_for: Duration,
     /// The time for which a dedup key is kept. Default 7 days. Set it longer than the time within which a
     /// producer may repeat an event.
-    #[serde(with = "crate::duration::dedup_for")]
+    #[serde(with = "crate::support::duration::dedup_for")]
     pub dedup_for: Duration,
     /// The time between two purges of old rows by the owner of partition 0; in claimed mode, by each instance.
     /// Default 10 min. Shorten it if many rows expire at once.
-    #[serde(with = "crate::duration::purge_interval")]
+    #[serde(with = "crate::support::duration::purge_interval")]
     pub purge_interval: Duration,
 }
 

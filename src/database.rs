@@ -4,8 +4,10 @@ use std::{ops::DerefMut, sync::Arc};
 
 use crate::{
     handler::{BoxFuture, TransactionalBatchCall},
-    record::{Cancel, NewRecord},
-    statement::Statement,
+    model::{
+        record::{Cancel, NewRecord},
+        statement::Statement,
+    },
     store::{Store, StoreError, StoreSettings, Tables, TransactionalRun},
 };
 

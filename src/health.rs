@@ -2,7 +2,7 @@
 
 use std::{fmt, time::Duration};
 
-use crate::{name::Name, ownership::Ownership, partition::PartitionSet};
+use crate::{model::name::Name, partition::PartitionSet, state::ownership::Ownership};
 
 /// The shortest time that a failure must last to count as a reason.
 const LEAST: Duration = Duration::from_secs(1);

@@ -8,8 +8,10 @@ pub use crate::store::sql::class_of_number;
 #[cfg(feature = "postgres")]
 pub use crate::store::sql::class_of_state;
 pub use crate::{
-    codec::{DecodeError, EncodeError, decode, encode},
-    instance::{Claim, ClusterView, Member, seed_identities},
-    record::{BoxedError, Cancel, Change, Deadline, Due, Named, NewRecord, Settlement, Stop},
+    model::{
+        codec::{DecodeError, EncodeError, decode, encode},
+        instance::{Claim, ClusterView, Member, seed_identities},
+        record::{BoxedError, Cancel, Change, Deadline, Due, Named, NewRecord, Settlement, Stop},
+    },
     store::{memory::conditions, *},
 };

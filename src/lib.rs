@@ -94,40 +94,17 @@ pub mod telemetry;
 #[cfg(all(doctest, feature = "macros", feature = "postgres"))]
 mod pages;
 
-mod audit;
-mod builder;
-mod claiming;
-mod clock;
 mod cluster;
-mod codec;
-mod commit_wake;
 mod config;
 mod delivery;
-mod duration;
-mod instance;
-mod membership;
-mod name;
-mod naming;
-mod notifications;
+mod model;
 mod outbox;
-mod ownership;
-mod parts;
-mod patience;
-mod readiness;
-mod record;
-mod running;
 mod runtime;
 mod schedule;
-mod setters;
-mod statement;
+mod state;
 mod store;
-mod targets;
-mod ticker;
-mod unwind;
-mod vitals;
-mod wake;
+mod support;
 
-pub use builder::{BuildError, OutboxBuilder};
 pub use cluster::ClusterConfig;
 pub use config::{Config, ConfigError, OrderLevel, RetentionConfig, ScheduleConfig};
 pub use delivery::DeliveryConfig;
@@ -135,12 +112,13 @@ pub use handler::{
     BatchHandler, BatchResults, ClassifiedError, Failure, FallbackHandler, GenericHandler, Handler,
     HandlerError, RecordTypes, Registration, State, TransactionalHandler,
 };
-pub use name::Name;
+pub use model::name::Name;
+pub use model::record::{Delivery, OnFailure, OutboxEvent, Record, RecordId};
+pub use outbox::builder::{BuildError, OutboxBuilder};
 pub use outbox::{Outbox, TransactionError};
-pub use readiness::StartError;
-pub use record::{Delivery, OnFailure, OutboxEvent, Record, RecordId};
 pub use rules::retry::{Backoff, RetryPolicy};
-pub use running::{Finished, Running, ShutdownReport};
+pub use runtime::readiness::StartError;
+pub use runtime::running::{Finished, Running, ShutdownReport};
 pub use schedule::{RawEvent, ScheduleError, ScheduleOptions, Scheduled};
 pub use sqlx;
 pub use store::{Completed, DatabaseConfig, Mode, SchemaError, StoreError};

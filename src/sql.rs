@@ -21,15 +21,15 @@ use uuid::Uuid;
 
 use crate::{
     config::OrderLevel,
+    model::record::OutboxEvent,
     outbox::Outbox,
     partition::Partition,
-    record::OutboxEvent,
     schedule::{RawEvent, ScheduleError, ScheduleOptions},
 };
 
 pub use crate::{
     database::SqlDatabase,
-    statement::{Statement, Step, Value},
+    model::statement::{Statement, Step, Value},
 };
 
 /// The statements that schedule one event.

@@ -2,7 +2,7 @@
 
 use super::{Admin, STEP, Step, next_of};
 use crate::{
-    record::RecordId,
+    model::record::RecordId,
     store::{DeadLetter, Filter, StoreError},
 };
 

@@ -2,7 +2,7 @@
 
 use super::{Admin, FailedRecord, Filter, STEP};
 use crate::{
-    record::RecordId,
+    model::record::RecordId,
     store::{Held, Repair, StoreError},
 };
 

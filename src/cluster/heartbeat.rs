@@ -13,13 +13,12 @@ use tokio::{sync::watch, task::JoinHandle, time::Instant};
 
 use super::ClusterConfig;
 use crate::{
-    instance::{ClusterView, InstanceId},
-    ownership::Ownership,
+    model::instance::{ClusterView, InstanceId},
     partition::{Partition, PartitionSet},
+    state::{ownership::Ownership, vitals::Vitals},
     store::Store,
+    support::wake::{Wake, unhindered},
     telemetry::{Observers, Signal},
-    vitals::Vitals,
-    wake::{Wake, unhindered},
 };
 
 /// After a failed beat, the pause is the interval divided by this number.
@@ -198,11 +197,11 @@ impl HeartbeatTask {
 mod tests {
     use super::*;
     use crate::{
-        clock::Clock,
         database::Database,
         inner::conditions::{Conditions, Passage, Written},
         memory::{Memory, MemoryPool},
         store::{NewInstance, StoreSettings},
+        support::clock::Clock,
     };
 
     const fn s(seconds: u64) -> Duration {

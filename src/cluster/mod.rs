@@ -35,32 +35,32 @@ pub struct ClusterConfig {
     /// The time between two heartbeats. Default 5 s. Shorten it together with
     /// [`stale_instance_timeout`](field@Self::stale_instance_timeout), nine tenths of which must be at least
     /// two heartbeats. Each beat is one statement per instance.
-    #[serde(with = "crate::duration::heartbeat_interval")]
+    #[serde(with = "crate::support::duration::heartbeat_interval")]
     pub heartbeat_interval: Duration,
     /// The time after which an instance whose beat does not move is declared dead. The instance stops itself
     /// a tenth earlier. Default 30 s. A shorter time means a faster takeover after a crash, and evictions
     /// after shorter pauses of a process. Nine tenths of the time must be at least two heartbeats, and the
     /// whole time at least two rebalance intervals.
-    #[serde(with = "crate::duration::stale_instance_timeout")]
+    #[serde(with = "crate::support::duration::stale_instance_timeout")]
     pub stale_instance_timeout: Duration,
     /// The longest time between two checks of cluster membership. Default 10 s. Normally each heartbeat
     /// includes one, and polls tell of changes, so it rarely needs a change. At most half of
     /// [`stale_instance_timeout`](field@Self::stale_instance_timeout).
-    #[serde(with = "crate::duration::rebalance_interval")]
+    #[serde(with = "crate::support::duration::rebalance_interval")]
     pub rebalance_interval: Duration,
     /// The time in which a stopping instance may finish its calls before it cancels the rest. Default 15 s.
     /// Set it to the time of your slowest handler, and give the supervisor of the process more.
-    #[serde(with = "crate::duration::graceful_shutdown_timeout")]
+    #[serde(with = "crate::support::duration::graceful_shutdown_timeout")]
     pub graceful_shutdown_timeout: Duration,
     /// The time after which an instance is evicted that beats, but does not release partitions that others
     /// wait for. Default 1 min. Raise it for slow handlers: the timeout of each handler plus
     /// [`DatabaseConfig::call_timeout`](crate::DatabaseConfig::call_timeout) (twice, if the handler is
     /// transactional) must fit.
-    #[serde(with = "crate::duration::handover_timeout")]
+    #[serde(with = "crate::support::duration::handover_timeout")]
     pub handover_timeout: Duration,
     /// The time after which rows of stopped and dead instances are deleted. Default 1 day. Lengthen it for a
     /// longer record of past instances; at least ten stale timeouts.
-    #[serde(with = "crate::duration::purge_instances_after")]
+    #[serde(with = "crate::support::duration::purge_instances_after")]
     pub purge_instances_after: Duration,
     /// The name of this process, for people, 1 to 255 bytes. Default: the host name (on Linux) and the process
     /// id. Set it to the name of the pod or unit.

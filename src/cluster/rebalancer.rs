@@ -17,13 +17,13 @@ use tokio::{sync::watch, time::Instant};
 
 use super::{ClusterConfig, heartbeat::ViewSnapshot};
 use crate::{
-    instance::{ClusterView, Generation, InstanceId, InstanceState},
-    ownership::Ownership,
+    model::instance::{ClusterView, Generation, InstanceId, InstanceState},
     partition::{Partition, PartitionSet},
     rules::{
         assignment::{Moves, assign, moves},
         liveness::{Observations, Suspect},
     },
+    state::ownership::Ownership,
     store::{Store, StoreError},
     telemetry::{Observers, Signal},
 };
@@ -349,10 +349,10 @@ mod tests {
 
     use super::*;
     use crate::{
-        clock::Clock,
         database::Database,
         memory::{Memory, MemoryPool},
         store::{NewInstance, StoreSettings},
+        support::clock::Clock,
         telemetry::Observer,
     };
 

@@ -4,7 +4,7 @@ use std::future::{Future, pending};
 
 use tokio::task::JoinHandle;
 
-use crate::wake::unhindered;
+use crate::support::wake::unhindered;
 
 /// Work in a task of its own, so that decoding and encoding do not block a dispatcher. Dropping the task
 /// cancels it.

@@ -17,12 +17,11 @@ use super::{
     shares::Shares,
 };
 use crate::{
-    commit_wake::CommitWake,
     handler::Registry,
-    instance::InstanceId,
-    ownership::Ownership,
-    record::RecordId,
+    model::{instance::InstanceId, record::RecordId},
+    state::ownership::Ownership,
     store::{ClaimOutcome, Claimed, Claiming, FenceRow, Handlers, Store, StoreError},
+    support::commit_wake::CommitWake,
     telemetry::{Observers, Signal},
 };
 

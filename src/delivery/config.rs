@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
-use crate::{record::OnFailure, rules::pacing::FetchLimits};
+use crate::{model::record::OnFailure, rules::pacing::FetchLimits};
 
 /// How an instance fetches, calls handlers and retries. Key `delivery` of the settings.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
@@ -15,12 +15,12 @@ pub struct DeliveryConfig {
     /// process and a notification wake it; without notifications, fetches are closer together while there are
     /// records of other processes. A longer time saves statements of idle instances; a shorter one shortens
     /// the wait of the first record after a silence.
-    #[serde(with = "crate::duration::poll_interval")]
+    #[serde(with = "crate::support::duration::poll_interval")]
     pub poll_interval: Duration,
     /// The length of the lease of a claimed record, in claimed mode. Default 30 s. A lease is renewed while its
     /// record waits or its handler runs. After a crash, the records of the process come again once their leases
     /// have ended. A shorter lease brings them sooner; a longer one outlasts longer pauses of a process.
-    #[serde(with = "crate::duration::claim_lease")]
+    #[serde(with = "crate::support::duration::claim_lease")]
     pub claim_lease: Duration,
     /// The most records per fetch or claim. Default 1000. Raise it for fewer round trips; lower it if payloads
     /// are large. [`max_in_flight`](field@Self::max_in_flight) must be at least as large.
@@ -43,7 +43,7 @@ pub struct DeliveryConfig {
     /// How long one handler call may take. Default 30 s. A handler can set its own. With
     /// [`DatabaseConfig::call_timeout`](crate::DatabaseConfig::call_timeout) it must fit into
     /// [`ClusterConfig::handover_timeout`](crate::ClusterConfig::handover_timeout).
-    #[serde(with = "crate::duration::handler_timeout")]
+    #[serde(with = "crate::support::duration::handler_timeout")]
     pub handler_timeout: Duration,
     /// Whether a failing record stops the later ones of its key. Default true. With false, later records
     /// overtake the failing one, and the order of the key is given up around it.

@@ -15,15 +15,13 @@ use super::{
     work::Batch,
 };
 use crate::{
-    commit_wake::CommitWake,
     handler::Registry,
-    instance::InstanceId,
-    ownership::Ownership,
-    record::Record,
+    model::{instance::InstanceId, record::Record},
     rules::pacing,
+    state::{ownership::Ownership, vitals::ListenState},
     store::{FenceRow, Store},
+    support::commit_wake::CommitWake,
     telemetry::{Observers, Signal},
-    vitals::ListenState,
 };
 
 /// Everything that delivery works with.
@@ -386,7 +384,7 @@ mod tests {
     use super::*;
     use crate::{
         delivery::fixtures,
-        instance::Generation,
+        model::instance::Generation,
         partition::{Partition, PartitionSet},
         rules::reading::Readings,
         store::{ErrorClass, StoreError},
@@ -433,9 +431,9 @@ mod tests {
         for (gone, writes) in [(PartitionSet::EMPTY, 1), (of_a, 0)] {
             let mut dispatcher = fixtures::dispatcher();
             let mut answer = answer(&mut dispatcher).await;
-            answer.stops = vec![crate::record::Stop {
+            answer.stops = vec![crate::model::record::Stop {
                 lane: fixtures::record(1, "a").lane(),
-                reason: crate::record::StopReason::Blocked,
+                reason: crate::model::record::StopReason::Blocked,
                 record: 1,
                 record_exists: false,
                 released_to: 0,

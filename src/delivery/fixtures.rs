@@ -12,18 +12,20 @@ use super::{
     work::{Item, LaneId},
 };
 use crate::{
-    clock::Clock,
     database::Database,
     handler::{
         BoxFuture, Call, Context, Defaults, Entry, HandlerError, RecordTypes, Registration, Registry, States,
     },
-    instance::{Generation, InstanceId},
     memory::{Memory, MemoryPool},
-    ownership::Ownership,
+    model::{
+        instance::{Generation, InstanceId},
+        record::{Delivery, Due, NewRecord, Record},
+    },
     partition::Partition,
-    record::{Delivery, Due, NewRecord, Record},
     rules::horizon::Server,
+    state::ownership::Ownership,
     store::{FenceRow, Store, StoreSettings, Tables},
+    support::clock::Clock,
 };
 
 /// The generation of all owned partitions.

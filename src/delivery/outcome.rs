@@ -7,7 +7,7 @@ use smallvec::SmallVec;
 use super::work::{Item, LaneId};
 use crate::{
     handler::Entry,
-    record::Change,
+    model::record::Change,
     rules::{lifecycle::lane_goes_on, pacing::Pace},
     store::StoreError,
 };

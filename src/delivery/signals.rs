@@ -1,7 +1,7 @@
 //! The signal of a failed record, for all places that find one.
 
 use crate::{
-    record::{Defect, OnFailure, Record},
+    model::record::{Defect, OnFailure, Record},
     rules::lifecycle::LaneRules,
     telemetry::Signal,
 };

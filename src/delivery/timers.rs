@@ -4,7 +4,7 @@ use std::{collections::BTreeSet, time::Duration};
 
 use tokio::time::Instant;
 
-use crate::{delivery::roll::roll, instance::InstanceId, rules::pacing};
+use crate::{delivery::roll::roll, model::instance::InstanceId, rules::pacing};
 
 /// Added to the time of a retry, so that the database's clock has reached that time too.
 const DUE_SLACK: Duration = Duration::from_millis(5);

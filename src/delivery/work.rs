@@ -5,9 +5,9 @@ use std::{sync::Arc, time::Duration};
 use smallvec::SmallVec;
 
 use crate::{
-    ownership::Permit,
-    record::{Record, RecordId, Settlement},
+    model::record::{Record, RecordId, Settlement},
     rules::crashes::Care,
+    state::ownership::Permit,
 };
 
 /// The place of a lane in the table of lanes. A lane keeps its place while it is stopped, a record of it is

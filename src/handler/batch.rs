@@ -4,7 +4,7 @@ use super::{
     error::{FailureKind, HandlerError},
     forms::BatchResults,
 };
-use crate::{
+use crate::model::{
     codec,
     record::{Delivery, OutboxEvent, Record},
 };

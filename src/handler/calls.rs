@@ -11,7 +11,7 @@ use super::{
         GenericHandler, Handler, TransactionalBatchHandler, TransactionalHandler,
     },
 };
-use crate::{database::Database, record::Record};
+use crate::{database::Database, model::record::Record};
 
 /// A boxed future, as the object-safe call traits return it.
 pub type BoxFuture<'a, T> = Pin<Box<dyn Future<Output = T> + Send + 'a>>;

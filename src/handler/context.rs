@@ -7,7 +7,7 @@ use std::{
 };
 
 use super::error::{FailureKind, HandlerError};
-use crate::{
+use crate::model::{
     codec,
     record::{Delivery, OutboxEvent, Record},
 };

@@ -12,7 +12,7 @@ use super::{
     error::{Failure, HandlerError},
 };
 use crate::{
-    record::Record,
+    model::record::Record,
     store::{DeadLetterCause, Store},
 };
 

@@ -3,9 +3,9 @@
 use std::{borrow::Cow, error::Error, fmt, sync::Arc, time::Duration};
 
 use crate::{
-    record::Delivery,
+    model::record::Delivery,
     rules::retry::{Fault, RetryPolicy},
-    unwind::caught,
+    support::unwind::caught,
 };
 
 /// An error that declares how it is retried.

@@ -5,7 +5,7 @@ use std::future::Future;
 use super::error::{Failure, HandlerError};
 use crate::{
     database::Database,
-    record::{Delivery, OutboxEvent, Record},
+    model::record::{Delivery, OutboxEvent, Record},
 };
 
 /// Handles one event at a time. Register it with [`Registration::typed`](super::Registration::typed).

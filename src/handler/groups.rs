@@ -6,7 +6,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::record_types::Route;
-use crate::{name::Name, record::Lane};
+use crate::model::{name::Name, record::Lane};
 
 /// Whether a handler shares its lanes.
 #[derive(Clone, Debug, PartialEq, Eq)]

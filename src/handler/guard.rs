@@ -13,7 +13,7 @@ use tokio::{
 };
 
 use super::{calls::BoxFuture, error::HandlerError};
-use crate::unwind::caught;
+use crate::support::unwind::caught;
 
 /// Makes a call and runs it within its timeout. A panic becomes a failure with the text of the panic: a panic
 /// before the future exists, in the future, or when the future is dropped at its timeout.

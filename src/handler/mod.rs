@@ -46,7 +46,9 @@ pub use registry_error::RegistryError;
 pub use serde_json::Value as JsonValue;
 
 pub use crate::{
-    codec::DecodeError,
-    record::{BoxedError, Headers},
+    model::{
+        codec::DecodeError,
+        record::{BoxedError, Headers},
+    },
     rules::{rate::Rate, retry::OnUndecodable},
 };

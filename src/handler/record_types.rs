@@ -2,7 +2,7 @@
 
 use std::any::type_name;
 
-use crate::record::OutboxEvent;
+use crate::model::record::OutboxEvent;
 
 /// Matches any text in a record type of a handler. By itself it stands for every type.
 pub(crate) const ANY_TEXT: char = '*';

@@ -21,7 +21,7 @@ use super::{
 };
 use crate::{
     database::Database,
-    record::OnFailure,
+    model::record::OnFailure,
     rules::{rate::Rate, retry::RetryPolicy},
 };
 

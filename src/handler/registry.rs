@@ -15,8 +15,10 @@ use super::{
     registry_error::RegistryError,
 };
 use crate::{
-    name::Name,
-    record::{NAME_LIMIT_BYTES, OnFailure},
+    model::{
+        name::Name,
+        record::{NAME_LIMIT_BYTES, OnFailure},
+    },
     rules::{lifecycle::LaneRules, rate::Rate, retry::RetryPolicy},
     store::TransactionalRun,
 };

@@ -8,7 +8,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use crate::{
-    instance::{Claim, InstanceId},
+    model::instance::{Claim, InstanceId},
     partition::{PARTITION_COUNT, Partition, PartitionSet},
 };
 

@@ -15,22 +15,22 @@ pub enum Backoff {
     /// Always the same delay.
     Fixed {
         /// The delay.
-        #[serde(with = "crate::duration::fixed_delay")]
+        #[serde(with = "crate::support::duration::fixed_delay")]
         delay: Duration,
     },
     /// `initial + (failures - 1) * increment`.
     Linear {
         /// The delay after the first failure.
-        #[serde(with = "crate::duration::linear_initial")]
+        #[serde(with = "crate::support::duration::linear_initial")]
         initial: Duration,
         /// The growth per further failure.
-        #[serde(with = "crate::duration::linear_increment")]
+        #[serde(with = "crate::support::duration::linear_increment")]
         increment: Duration,
     },
     /// `initial * multiplier ^ (failures - 1)`.
     Exponential {
         /// The delay after the first failure.
-        #[serde(with = "crate::duration::exponential_initial")]
+        #[serde(with = "crate::support::duration::exponential_initial")]
         initial: Duration,
         /// The factor per further failure, at least 1.
         multiplier: f64,

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use super::pacing::{FetchLimits, fetch_size};
-use crate::{partition::Partition, record::RecordId};
+use crate::{model::record::RecordId, partition::Partition};
 
 /// The part of a lease after which it is renewed: two renewals may fail before it ends.
 const RENEWED_AFTER: u32 = 3;

@@ -1,7 +1,7 @@
 //! What the database tells of its ids with an answer: how far they are resolved, and what lies at the head.
 
 use super::witnesses::Snapshot;
-use crate::record::RecordId;
+use crate::model::record::RecordId;
 
 /// The server behind a result. After a failover or a crash the number differs, and ids have another history.
 /// A database with only one history keeps the default.

@@ -5,7 +5,7 @@
 //! snapshot, so no transaction that ends later adds it. Therefore only the other ids are read again: the ids of
 //! open transactions, and of transactions that were rolled back.
 
-use crate::record::RecordId;
+use crate::model::record::RecordId;
 
 /// The most ranges that are kept.
 const MOST_RANGES: usize = 4_096;

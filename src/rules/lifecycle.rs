@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use super::retry::{Fault, RetryPolicy};
-use crate::record::{Change, OnFailure};
+use crate::model::record::{Change, OnFailure};
 
 /// The next step after one attempt.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

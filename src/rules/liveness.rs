@@ -7,7 +7,7 @@
 use std::{collections::BTreeMap, time::Duration};
 
 use crate::{
-    instance::{InstanceId, Member},
+    model::instance::{InstanceId, Member},
     partition::PartitionSet,
 };
 
@@ -86,7 +86,7 @@ mod tests {
     use uuid::Uuid;
 
     use super::*;
-    use crate::instance::InstanceState;
+    use crate::model::instance::InstanceState;
 
     const fn s(seconds: u64) -> Duration {
         Duration::from_secs(seconds)

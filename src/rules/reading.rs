@@ -9,8 +9,8 @@ use super::{
     witnesses::Witness,
 };
 use crate::{
+    model::record::RecordId,
     partition::{PARTITION_COUNT, PartitionSet},
-    record::RecordId,
 };
 
 /// The most plans of one reading. A statement may find that it has begun too late, because a transaction has

@@ -23,14 +23,14 @@ pub struct RetryPolicy {
     pub backoff: Backoff,
     /// The delay after each failure, in place of `backoff`; the last one repeats. `Retry-After` can only lengthen
     /// them. Default: empty. Set it to follow a published schedule.
-    #[serde(with = "crate::duration::delays", skip_serializing_if = "Vec::is_empty")]
+    #[serde(with = "crate::support::duration::delays", skip_serializing_if = "Vec::is_empty")]
     pub delays: Vec<Duration>,
     /// The number of attempts after the first. Default 3; with 0 a record is never retried. Raise it if failures
     /// usually pass.
     pub max_retries: u32,
     /// The longest delay, before jitter and also for `Retry-After`. Default 1 min. Raise it together with
     /// [`max_retries`](field@Self::max_retries) for long outages.
-    #[serde(with = "crate::duration::max_delay")]
+    #[serde(with = "crate::support::duration::max_delay")]
     pub max_delay: Duration,
     /// A share of the delay, from 0 to 1: the delay is drawn from `delay * (1 ± jitter)`. Default 0. Raise it
     /// if many records fail at the same time and would be retried at the same time.
@@ -45,12 +45,12 @@ pub struct RetryPolicy {
     /// owns it has seen it. Until then these failures do not count. After it, they are failed attempts like all
     /// others. After a restart or a handover the time starts again. Default 24 h. With 0 they always count.
     /// Shorten it if a record is useless after some time.
-    #[serde(with = "crate::duration::max_unavailable")]
+    #[serde(with = "crate::support::duration::max_unavailable")]
     pub max_unavailable: Duration,
     /// How long a record waits for an unreachable target until [`Signal::TargetAway`](crate::Signal) raises
     /// an alarm for its handler, and the health is degraded. Default 5 min. Keep it below `max_unavailable`:
     /// otherwise records fail before the alarm.
-    #[serde(with = "crate::duration::unavailable_alarm")]
+    #[serde(with = "crate::support::duration::unavailable_alarm")]
     pub unavailable_alarm: Duration,
     /// What becomes of a record that this build cannot decode. Default [`OnUndecodable::Wait`]. Change it if no other
     /// build will come.

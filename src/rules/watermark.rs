@@ -15,7 +15,7 @@ use super::{
     horizon::{Bystanders, Head, Horizon, Server},
     witnesses::{Witness, Witnesses},
 };
-use crate::{partition::PartitionSet, record::RecordId};
+use crate::{model::record::RecordId, partition::PartitionSet};
 
 /// The least and the most ids that one scan covers.
 const LEAST_REACH: i64 = 4_096;

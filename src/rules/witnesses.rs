@@ -11,7 +11,7 @@
 //! another moment, a later record could pass an earlier one that became visible in between.
 
 use super::id_ranges::IdRanges;
-use crate::record::RecordId;
+use crate::model::record::RecordId;
 
 /// The most witnesses that are kept. With fewer witnesses, bounds are lower, but never wrong.
 const MOST_WITNESSES: usize = 8;

@@ -11,9 +11,11 @@ pub(crate) use routes::Routes;
 pub(crate) use scheduler::{DefaultHeaders, Scheduler};
 
 use crate::{
-    codec::{self, EncodeError},
-    name::Name,
-    record::{BoxedError, Deadline, Due, Headers, OutboxEvent, TRACE_ID_HEADER},
+    model::{
+        codec::{self, EncodeError},
+        name::Name,
+        record::{BoxedError, Deadline, Due, Headers, OutboxEvent, TRACE_ID_HEADER},
+    },
     store::StoreError,
 };
 

@@ -10,7 +10,7 @@ use tokio::{sync::Mutex, time::Instant};
 
 use crate::{
     handler::{ANY_TEXT, Aliases, EVERY_TYPE, Route, is_of_pattern},
-    name::Name,
+    model::name::Name,
     store::{Store, StoreError},
 };
 

@@ -14,11 +14,13 @@ use crate::{
     config::{OrderLevel, ScheduleConfig},
     database::Database,
     handler::is_valid_name,
-    name::Name,
-    naming::with_names,
+    model::{
+        name::Name,
+        record::{Cancel, Due, Headers, KEY_LIMIT_BYTES, NAME_LIMIT_BYTES, Named, NewRecord},
+    },
     partition::Partition,
-    record::{Cancel, Due, Headers, KEY_LIMIT_BYTES, NAME_LIMIT_BYTES, Named, NewRecord},
     store::Store,
+    support::naming::with_names,
 };
 
 /// The most distinct keys that one call may lock at the strict order level.

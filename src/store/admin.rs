@@ -5,7 +5,7 @@ use std::time::Duration;
 use async_trait::async_trait;
 
 use super::{Counts, FailedRecord, Filter, Instance, PartitionOwner, StoppedLane, StoreError};
-use crate::{handler::Route, record::RecordId};
+use crate::{handler::Route, model::record::RecordId};
 
 /// The most rows per kind that one round of a purge deletes, plus a part of a batch. If a round has deleted
 /// this many, the caller purges again.

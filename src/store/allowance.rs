@@ -7,7 +7,7 @@
 use std::sync::Arc;
 
 use super::{ErrorClass, StoreError};
-use crate::record::Record;
+use crate::model::record::Record;
 
 /// A read was abandoned at its byte limit.
 #[derive(Debug, thiserror::Error)]

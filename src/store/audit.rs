@@ -5,7 +5,7 @@ use std::time::Duration;
 use async_trait::async_trait;
 
 use super::StoreError;
-use crate::{name::Name, partition::PartitionSet};
+use crate::{model::name::Name, partition::PartitionSet};
 
 /// A setting of the database that breaks a guarantee.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]

@@ -10,8 +10,10 @@ use uuid::Uuid;
 
 use super::{Handlers, StoreError};
 use crate::{
-    instance::InstanceId,
-    record::{Record, RecordId},
+    model::{
+        instance::InstanceId,
+        record::{Record, RecordId},
+    },
     rules::claim::Reading,
 };
 

@@ -6,7 +6,7 @@ use async_trait::async_trait;
 
 use super::StoreError;
 use crate::{
-    instance::{ClusterView, Generation, InstanceId},
+    model::instance::{ClusterView, Generation, InstanceId},
     partition::Partition,
     rules::horizon::Server,
 };

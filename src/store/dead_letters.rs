@@ -6,7 +6,7 @@ use async_trait::async_trait;
 use uuid::Uuid;
 
 use super::{Filter, StoreError};
-use crate::record::{Headers, Lane, RecordId};
+use crate::model::record::{Headers, Lane, RecordId};
 
 /// The cause of a dead letter.
 #[derive(Clone, Debug, PartialEq, Eq)]

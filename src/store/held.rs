@@ -3,7 +3,7 @@
 use async_trait::async_trait;
 
 use super::{FailedRecord, Filter, Repair, StoreError};
-use crate::record::RecordId;
+use crate::model::record::RecordId;
 
 /// Which held records a repair changes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -5,10 +5,12 @@ use std::{fmt, time::Duration};
 use uuid::Uuid;
 
 use crate::{
-    instance::{Generation, InstanceId, InstanceState},
-    name::Name,
+    model::{
+        instance::{Generation, InstanceId, InstanceState},
+        name::Name,
+        record::{Headers, Lane, RecordId, Status, StopReason},
+    },
     partition::{Partition, PartitionSet},
-    record::{Headers, Lane, RecordId, Status, StopReason},
 };
 
 /// Numbers of records and of stopped lanes, for people and alarms.

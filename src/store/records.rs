@@ -6,10 +6,12 @@ use async_trait::async_trait;
 
 use super::{FenceRow, Resolution, StoreError};
 use crate::{
-    instance::InstanceId,
-    name::Name,
+    model::{
+        instance::InstanceId,
+        name::Name,
+        record::{Record, RecordId, Settlement, Stop},
+    },
     partition::{Partition, PartitionSet},
-    record::{Record, RecordId, Settlement, Stop},
     rules::{
         horizon::{Bystanders, Head, Horizon, Server},
         witnesses::Witness,

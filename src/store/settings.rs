@@ -33,7 +33,7 @@ pub struct DatabaseConfig {
     /// 5 s. Raise it for a slow database. Must be shorter than
     /// [`stale_instance_timeout`](crate::ClusterConfig::stale_instance_timeout), and together with the timeout
     /// of any handler fit into [`handover_timeout`](crate::ClusterConfig::handover_timeout).
-    #[serde(with = "crate::duration::call_timeout")]
+    #[serde(with = "crate::support::duration::call_timeout")]
     pub call_timeout: Duration,
     /// Whether outcomes are committed without waiting for the disk (PostgreSQL and SQLite). Default true. A
     /// crash of the database may lose the latest outcomes, and their records are delivered again. If that is

@@ -7,8 +7,10 @@ use async_trait::async_trait;
 use super::{FenceRow, StoreError};
 use crate::{
     handler::{HandlerError, States},
-    instance::InstanceId,
-    record::{Record, RecordId},
+    model::{
+        instance::InstanceId,
+        record::{Record, RecordId},
+    },
 };
 
 /// The error of a handler that has ended the transaction of its completion, or has begun another one instead.

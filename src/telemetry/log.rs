@@ -9,7 +9,7 @@ use super::{
     Observer, Signal,
     outage::{Line, Outage},
 };
-use crate::{clock::Clock, name::Name};
+use crate::{model::name::Name, support::clock::Clock};
 
 /// Writes signals to `tracing`, target `keylane`. An outage of the database writes one line when it begins,
 /// one line per minute and one when it ends, however many calls fail. A target that is unavailable writes a

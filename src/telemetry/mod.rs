@@ -16,10 +16,12 @@ pub use log::LogObserver;
 pub(crate) use observers::Observers;
 
 use crate::{
-    instance::InstanceId,
-    name::Name,
+    model::{
+        instance::InstanceId,
+        name::Name,
+        record::{Lane, RecordId},
+    },
     partition::{Partition, PartitionSet},
-    record::{Lane, RecordId},
 };
 
 /// An event of the workers.

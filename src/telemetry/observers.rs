@@ -26,7 +26,7 @@ use tokio::{
 };
 
 use super::{Observer, Signal};
-use crate::unwind::caught;
+use crate::support::unwind::caught;
 
 /// The number of signals that may wait for one observer. A signal takes about 200 bytes, one with the text of an
 /// error up to 1,200 bytes more.

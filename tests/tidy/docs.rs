@@ -230,9 +230,9 @@ fn every_error_is_in_the_errors_page() {
     let page = page("docs/errors.md");
     let enums = [
         ("src/schedule/mod.rs", "ScheduleError"),
-        ("src/builder.rs", "BuildError"),
-        ("src/readiness.rs", "StartError"),
-        ("src/outbox.rs", "TransactionError"),
+        ("src/outbox/builder.rs", "BuildError"),
+        ("src/runtime/readiness.rs", "StartError"),
+        ("src/outbox/mod.rs", "TransactionError"),
         ("src/store/error.rs", "SchemaError"),
         ("src/store/error.rs", "OpenError"),
         ("src/store/error.rs", "ErrorClass"),

@@ -8,7 +8,7 @@ const TYPES: &[&str] =
 
 /// The traits that a service implements, with their files.
 const TRAITS: &[(&str, &str)] = &[
-    ("src/record.rs", "OutboxEvent"),
+    ("src/model/record.rs", "OutboxEvent"),
     ("src/handler/forms.rs", "Handler"),
     ("src/handler/forms.rs", "GenericHandler"),
     ("src/handler/forms.rs", "BatchHandler"),

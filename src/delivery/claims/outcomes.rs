@@ -7,7 +7,7 @@ use std::{collections::HashMap, time::Duration};
 
 use tokio::time::Instant;
 
-use crate::{record::RecordId, rules::claim::gather_time, store::ClaimOutcome};
+use crate::{model::record::RecordId, rules::claim::gather_time, store::ClaimOutcome};
 
 /// The most outcomes per write.
 const SETTLE_LIMIT: usize = 5_000;

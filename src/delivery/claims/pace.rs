@@ -3,7 +3,7 @@
 use tokio::time::Instant;
 
 use crate::{
-    record::RecordId,
+    model::record::RecordId,
     rules::claim::{GATHERED_FOR, Reading, meets_others},
     store::Source,
 };

@@ -16,8 +16,7 @@ use crate::{
         work::{Item, LaneId},
     },
     handler::Entry,
-    name::Name,
-    record::RecordId,
+    model::{name::Name, record::RecordId},
     rules::claim,
 };
 
@@ -210,7 +209,7 @@ mod tests {
     use super::*;
     use crate::{
         delivery::fixtures,
-        record::Record,
+        model::record::Record,
         rules::{pacing::FetchLimits, rate::Rate},
     };
 

@@ -16,13 +16,15 @@ use crate::{
         work::Item,
     },
     handler::Registry,
-    instance::InstanceId,
-    ownership::Ownership,
-    record::{Change, Record, RecordId},
+    model::{
+        instance::InstanceId,
+        record::{Change, Record, RecordId},
+    },
     rules::{
         claim::{Found, claim_size, crashes_of_a_suspect, renew_after},
         pacing::{FetchLimits, fetch_bytes},
     },
+    state::ownership::Ownership,
     store::{ClaimEnd, ClaimOutcome, Claimed, Handlers, NO_HANDLER, Source},
     telemetry::Signal,
 };
@@ -379,7 +381,7 @@ mod tests {
     use proptest::prelude::*;
 
     use super::*;
-    use crate::{delivery::fixtures, instance::Generation, rules::claim::Reading};
+    use crate::{delivery::fixtures, model::instance::Generation, rules::claim::Reading};
 
     fn claims(config: &DeliveryConfig) -> Claims {
         Claims::new(InstanceId::generate(), config, fixtures::shares(), Instant::now())

@@ -6,7 +6,7 @@ use tokio::time::Instant;
 
 use crate::{
     delivery::{ERROR_PAUSE, timers::Timers},
-    instance::InstanceId,
+    model::instance::InstanceId,
     partition::{PARTITION_COUNT, Partition},
     rules::claim::{Found, Progress},
     store::{Handlers, Source},

@@ -7,8 +7,7 @@ use crate::{
         resolve::{FIRST_PAUSE, LAST_PAUSE},
         signals::NO_TEXT,
     },
-    instance::InstanceId,
-    record::RecordId,
+    model::{instance::InstanceId, record::RecordId},
     store::{ClaimEnd, ClaimOutcome, ErrorClass, Store, StoreError},
     telemetry::{Observers, Signal},
 };

@@ -6,7 +6,7 @@ use super::{call::fall_back, context::ExecContext, flight::Flight};
 use crate::{
     delivery::{outcome::Outcome, roll::roll, signals::failed},
     handler::{Entry, Failure, HandlerError},
-    record::{Change, Record},
+    model::record::{Change, Record},
     rules::{
         lease,
         lifecycle::{self, Step},
@@ -162,9 +162,9 @@ mod tests {
     use crate::{
         delivery::fixtures,
         handler::{BoxFuture, Context, FallbackCall},
-        instance::Generation,
-        ownership::Ownership,
+        model::instance::Generation,
         partition::{Partition, PartitionSet},
+        state::ownership::Ownership,
         telemetry::{Observer, Observers},
     };
 

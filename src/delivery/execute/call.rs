@@ -6,7 +6,7 @@ use crate::{
     handler::{
         BatchCall, BatchResults, Call, Context, Entry, Failure, FallbackCall, Guarded, HandlerError, guarded,
     },
-    record::Record,
+    model::record::Record,
 };
 
 /// Calls the handler with one record.

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use crate::{clock::Clock, handler::States, targets::Targets, telemetry::Observers};
+use crate::{handler::States, state::targets::Targets, support::clock::Clock, telemetry::Observers};
 
 /// The context of all attempts of one instance.
 pub(in crate::delivery) struct ExecContext {

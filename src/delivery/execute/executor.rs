@@ -23,11 +23,10 @@ use crate::{
         outcome::{Report, Run},
         shares::Vacancy,
     },
-    instance::InstanceId,
-    record::RecordId,
+    model::{instance::InstanceId, record::RecordId},
     rules::pacing::{self, Pace},
     store::{FenceRow, Store, StoreError},
-    wake::{Wake, unhindered},
+    support::wake::{Wake, unhindered},
 };
 
 /// The most reports that one receive takes.
@@ -248,7 +247,7 @@ mod tests {
         },
         handler::{BoxFuture, Call, Context, HandlerError, RecordTypes, Registration},
         memory::MemoryPool,
-        ownership::Ownership,
+        state::ownership::Ownership,
     };
 
     proptest! {

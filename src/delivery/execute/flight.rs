@@ -12,7 +12,7 @@ use crate::{
         work::Item,
     },
     handler::Entry,
-    wake::offer_woken_task,
+    support::wake::offer_woken_task,
 };
 
 /// The longest time that an outcome waits for its report while later calls of its run go on. A longer time

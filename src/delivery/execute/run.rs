@@ -11,7 +11,7 @@ use super::{
 };
 use crate::{
     handler::{BatchCall, Call, Entry, Form, HandlerError},
-    record::Record,
+    model::record::Record,
 };
 
 /// Runs until the last record, or until the lane may not go on.
@@ -110,9 +110,9 @@ mod tests {
             work::LaneId,
         },
         handler::{BatchResults, BoxFuture, RecordTypes, Registration, States},
-        ownership::Ownership,
+        model::record::{Change, OnFailure},
         partition::{Partition, PartitionSet},
-        record::{Change, OnFailure},
+        state::ownership::Ownership,
     };
 
     /// Runs three records of a key. `meanwhile` happens during each call. Returns how many calls there were,
@@ -141,7 +141,7 @@ mod tests {
         let drained = calls_after(move |owner| owner.drain(PartitionSet::from_iter([partition])));
         assert_eq!(drained.await, (1, 2), "it is to be handed over");
         let moved = calls_after(move |owner| {
-            owner.grant(&[(partition, crate::instance::Generation(9))]);
+            owner.grant(&[(partition, crate::model::instance::Generation(9))]);
         });
         assert_eq!(moved.await, (1, 2), "it was taken and came back");
     }

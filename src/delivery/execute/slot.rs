@@ -10,8 +10,8 @@ use crate::{
     delivery::resolve::resolve,
     handler::HandlerError,
     store::{ErrorClass, FenceRow, Resolution, Store, StoreError, Transacted as Ran, TransactionalRun, Work},
+    support::wake::{Wake, unhindered},
     telemetry::Observers,
-    wake::{Wake, unhindered},
 };
 
 /// The most tries of a transaction that conflicts with others, and the pause before the second try. Each
@@ -210,7 +210,7 @@ mod tests {
 
     use super::*;
     use crate::{
-        delivery::fixtures, handler::States, instance::InstanceId, memory::MemoryPool,
+        delivery::fixtures, handler::States, memory::MemoryPool, model::instance::InstanceId,
         rules::horizon::Server, store::NewInstance,
     };
 

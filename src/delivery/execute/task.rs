@@ -13,7 +13,7 @@ use super::{
 };
 use crate::{
     rules::pacing::Pace,
-    wake::{offer_woken_task, unhindered},
+    support::wake::{offer_woken_task, unhindered},
 };
 
 /// The most runs in one report, of those that have waited.
@@ -134,7 +134,7 @@ mod tests {
             outcome::{Outcome, Report, Run},
         },
         handler::{BoxFuture, Call, Context, HandlerError, RecordTypes, Registration},
-        ownership::Ownership,
+        state::ownership::Ownership,
     };
 
     const LIMIT: Duration = Duration::from_secs(120);

@@ -10,8 +10,8 @@ use super::{
     tracker::Tracker,
 };
 use crate::{
-    delivery::outcome::Run, partition::Partition, record::RecordId, rules::crashes::Care, store::StoreError,
-    telemetry::Signal,
+    delivery::outcome::Run, model::record::RecordId, partition::Partition, rules::crashes::Care,
+    store::StoreError, telemetry::Signal,
 };
 
 /// The first record of the run with its partition, if its call is to be tracked. Such a record runs by
@@ -55,8 +55,8 @@ mod tests {
     use super::*;
     use crate::{
         delivery::{ERROR_PAUSE, fixtures, outcome::Outcome},
-        instance::InstanceId,
         memory::{Fault, MemoryPool},
+        model::instance::InstanceId,
     };
 
     #[tokio::test(start_paused = true)]

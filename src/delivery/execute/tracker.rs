@@ -6,12 +6,11 @@ use tokio::sync::{mpsc, oneshot};
 
 use crate::{
     delivery::ERROR_PAUSE,
-    instance::InstanceId,
+    model::{instance::InstanceId, record::RecordId},
     partition::Partition,
-    record::RecordId,
     store::Store,
+    support::wake::unhindered,
     telemetry::{Observers, Signal},
-    wake::unhindered,
 };
 
 /// The most requests per write.

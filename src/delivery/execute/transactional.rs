@@ -11,8 +11,8 @@ use super::{
 use crate::{
     delivery::outcome::Outcome,
     handler::Entry,
-    ownership::Ticket,
-    record::{Record, RecordId},
+    model::record::{Record, RecordId},
+    state::ownership::Ticket,
     store::{TransactionalRun, Work},
     telemetry::Signal,
 };
@@ -171,13 +171,13 @@ mod tests {
             work::{Item, LaneId},
         },
         handler::HandlerError,
-        instance::InstanceId,
         memory::MemoryPool,
-        ownership::Ownership,
+        model::instance::InstanceId,
         rules::horizon::Server,
+        state::ownership::Ownership,
         store::{ErrorClass, FenceRow, NewInstance, StoreError, Transacted as Ran},
+        support::wake::Wake,
         telemetry::{Observer, Observers},
-        wake::Wake,
     };
 
     /// Keeps the records of each transaction, and which of them may have stopped their lanes. A transaction opens

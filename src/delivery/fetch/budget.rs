@@ -14,9 +14,9 @@ use tokio::time::Instant;
 use super::hot_handlers::HotHandlers;
 use crate::{
     delivery::config::DeliveryConfig,
-    ownership::Ownership,
     partition::{Partition, PartitionSet},
     rules::pacing::{self, FetchLimits},
+    state::ownership::Ownership,
     store::Handlers,
 };
 

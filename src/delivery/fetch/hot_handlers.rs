@@ -10,7 +10,7 @@ use std::time::Duration;
 
 use tokio::time::Instant;
 
-use crate::{name::Name, store::Handlers};
+use crate::{model::name::Name, store::Handlers};
 
 /// The hot handlers together may fill memory divided by this number.
 const PART_OF_MEMORY: usize = 2;

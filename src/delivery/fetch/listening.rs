@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use tokio::time::Instant;
 
-use crate::{rules::pacing, vitals::ListenState};
+use crate::{rules::pacing, state::vitals::ListenState};
 
 /// What this process knows of the commits of other processes.
 pub(super) struct Listening {

@@ -13,13 +13,14 @@ use super::{
 };
 use crate::{
     delivery::{ERROR_PAUSE, config::DeliveryConfig, timers::Timers},
-    instance::{Generation, InstanceId},
-    ownership::Ownership,
+    model::{
+        instance::{Generation, InstanceId},
+        record::RecordId,
+    },
     partition::{Partition, PartitionSet},
-    record::RecordId,
     rules::{horizon::Server, reading::Readings},
+    state::{ownership::Ownership, vitals::ListenState},
     store::Handlers,
-    vitals::ListenState,
 };
 
 /// What the planner asks of the dispatcher.

@@ -6,9 +6,11 @@ use tokio::time::Instant;
 
 use crate::{
     handler::Groups,
-    instance::Generation,
+    model::{
+        instance::Generation,
+        record::{Record, RecordId, Stop},
+    },
     partition::{Partition, PartitionSet},
-    record::{Record, RecordId, Stop},
     rules::reading::{Reading, Statement},
     store::{Handlers, IdScan, Pick, Store, StoreError, Suspicion},
 };
@@ -267,7 +269,7 @@ mod tests {
     use crate::{
         delivery::fixtures,
         memory::MemoryPool,
-        record::{Change, Due, OnFailure, Settlement},
+        model::record::{Change, Due, OnFailure, Settlement},
         rules::reading::Readings,
         store::NewInstance,
     };

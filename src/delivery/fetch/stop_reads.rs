@@ -1,9 +1,9 @@
 //! The partitions whose stops are known, and those whose stops are to be read again.
 
 use crate::{
-    instance::Generation,
-    ownership::Ownership,
+    model::instance::Generation,
     partition::{PARTITION_COUNT, Partition, PartitionSet},
+    state::ownership::Ownership,
 };
 
 /// Reads the stops of a partition once when this instance begins to own it, and again when another process

@@ -1,7 +1,7 @@
 //! Decides what to do with a record that a fetch has brought: a pure function.
 
 use super::{lane::LaneState, releases::Release};
-use crate::{partition::Partition, record::RecordId};
+use crate::{model::record::RecordId, partition::Partition};
 
 /// What to do with a fetched record.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

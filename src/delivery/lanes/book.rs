@@ -12,10 +12,10 @@ use crate::{
         work::{Item, Items, LaneId, NO_HANDLER, Origin, Write},
     },
     handler::Groups,
-    ownership::Permit,
+    model::record::{Change, Lane, OnFailure, Record, RecordId, Settlement, Stop, StopReason},
     partition::{Partition, PartitionSet},
-    record::{Change, Lane, OnFailure, Record, RecordId, Settlement, Stop, StopReason},
     rules::crashes::Care,
+    state::ownership::Permit,
     telemetry::Signal,
 };
 

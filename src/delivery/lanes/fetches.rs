@@ -2,7 +2,7 @@
 
 use std::collections::HashSet;
 
-use crate::record::Lane;
+use crate::model::record::Lane;
 
 /// The number of the fetches so far, and the lanes whose rows in the fetch under way are stale: the lane has
 /// changed since the fetch began.

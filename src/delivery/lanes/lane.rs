@@ -6,7 +6,7 @@ use super::{stop::StopState, turns::Turns};
 use crate::{
     delivery::work::{Item, Items},
     handler::Entry,
-    record::{Lane, RecordId},
+    model::record::{Lane, RecordId},
     rules::crashes::Care,
 };
 
@@ -121,7 +121,7 @@ impl LaneState {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::{delivery::fixtures, record::StopReason};
+    use crate::{delivery::fixtures, model::record::StopReason};
 
     /// The ids that a run of at most `most` records takes of five, and those that stay.
     fn taken(most: usize, change: impl Fn(&mut LaneState)) -> (Vec<RecordId>, Vec<RecordId>) {

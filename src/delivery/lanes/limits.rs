@@ -107,7 +107,7 @@ mod tests {
             fixtures::{self, PLAIN, TRANSACTIONAL},
             outcome::Run,
         },
-        ownership::Ownership,
+        state::ownership::Ownership,
     };
 
     fn limits(concurrency: Option<usize>, rate: Option<Rate>) -> Limits {

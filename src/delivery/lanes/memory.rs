@@ -3,8 +3,8 @@
 use std::collections::HashMap;
 
 use crate::{
+    model::record::RecordId,
     partition::Partition,
-    record::RecordId,
     rules::{
         pacing::FetchLimits,
         sharing::{bytes_per_place, places},

@@ -8,9 +8,11 @@ use std::collections::{HashMap, HashSet};
 
 use crate::{
     handler::{Entry, Groups},
-    name::Name,
+    model::{
+        name::Name,
+        record::{Lane, Record, Stop},
+    },
     partition::PartitionSet,
-    record::{Lane, Record, Stop},
 };
 
 #[derive(Default)]

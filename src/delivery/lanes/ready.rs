@@ -14,7 +14,7 @@ use crate::{
         work::{Item, Items, LaneId, NO_HANDLER},
     },
     handler::Entry,
-    record::RecordId,
+    model::record::RecordId,
     rules::crashes::Care,
 };
 

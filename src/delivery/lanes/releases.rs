@@ -8,8 +8,8 @@ use std::{collections::BTreeMap, time::Duration};
 use tokio::time::Instant;
 
 use crate::{
+    model::record::{Lane, RecordId, Stop, StopReason},
     partition::PartitionSet,
-    record::{Lane, RecordId, Stop, StopReason},
     store::RETURNED_BY_A_STEP,
 };
 

@@ -18,10 +18,10 @@ use crate::{
         work::{Batch, Item, Items, LaneId, Origin, Write},
     },
     handler::{Entry, Groups},
-    ownership::Permit,
+    model::record::{Change, Defect, Lane, OnFailure, Record, RecordId, Settlement, Stop, StopReason},
     partition::{Partition, PartitionSet},
-    record::{Change, Defect, Lane, OnFailure, Record, RecordId, Settlement, Stop, StopReason},
     rules::lifecycle::lane_goes_on,
+    state::ownership::Permit,
     store::{Settled, Suspicion},
     telemetry::Signal,
 };

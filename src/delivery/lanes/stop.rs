@@ -1,6 +1,6 @@
 //! The stops of lanes in memory, and when a list from the database overrules them.
 
-use crate::record::{RecordId, StopReason};
+use crate::model::record::{RecordId, StopReason};
 
 /// The stop of a lane, as this instance knows it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

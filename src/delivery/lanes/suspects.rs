@@ -6,8 +6,8 @@ use std::{collections::HashMap, time::Duration};
 use tokio::time::Instant;
 
 use crate::{
+    model::record::RecordId,
     partition::{Partition, PartitionSet},
-    record::RecordId,
     rules::crashes::{self, Care},
     store::Suspicion,
 };

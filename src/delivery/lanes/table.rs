@@ -6,7 +6,7 @@ use hashbrown::HashTable;
 use slab::Slab;
 
 use super::lane::LaneState;
-use crate::{delivery::work::LaneId, partition::Partition, record::Lane};
+use crate::{delivery::work::LaneId, model::record::Lane, partition::Partition};
 
 /// All lanes in memory.
 #[derive(Default)]

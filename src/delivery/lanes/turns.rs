@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use crate::{delivery::work::LaneId, record::RecordId};
+use crate::{delivery::work::LaneId, model::record::RecordId};
 
 /// The records in memory that run alone.
 #[derive(Default)]

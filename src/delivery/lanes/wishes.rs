@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use crate::{delivery::work::Write, partition::PartitionSet, record::RecordId, telemetry::Signal};
+use crate::{delivery::work::Write, model::record::RecordId, partition::PartitionSet, telemetry::Signal};
 
 /// The wishes since they were last taken.
 #[derive(Default)]

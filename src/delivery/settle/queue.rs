@@ -11,8 +11,8 @@ use tokio::time::Instant;
 
 use crate::{
     delivery::work::{Batch, LaneId, Write},
-    ownership::Permit,
-    record::RecordId,
+    model::record::RecordId,
+    state::ownership::Permit,
 };
 
 /// The most writes per settle.
@@ -119,9 +119,11 @@ mod tests {
     use super::*;
     use crate::{
         delivery::{fixtures, work::Origin},
-        instance::Generation,
+        model::{
+            instance::Generation,
+            record::{Change, Settlement},
+        },
         partition::Partition,
-        record::{Change, Settlement},
     };
 
     proptest! {

@@ -7,7 +7,7 @@ use crate::{
         resolve::{FIRST_PAUSE, LAST_PAUSE, resolve},
         signals::NO_TEXT,
     },
-    record::{Change, RecordId, Settlement},
+    model::record::{Change, RecordId, Settlement},
     store::{ErrorClass, FenceRow, Resolution, SPARE_ROWS, SettleError, Settled, Store, StoreError},
     telemetry::{Observers, Signal},
 };
@@ -171,9 +171,8 @@ mod tests {
     use super::*;
     use crate::{
         delivery::fixtures,
-        instance::InstanceId,
         memory::{Fault, MemoryPool},
-        record::Due,
+        model::{instance::InstanceId, record::Due},
         rules::horizon::Server,
         store::NewInstance,
         telemetry::Observer,

@@ -8,10 +8,12 @@ use tokio::time::Instant;
 use super::{outbox::Outbox, rows::Row, store::MemoryStore};
 use crate::{
     handler::Route,
-    instance::Claim,
-    name::Name,
+    model::{
+        instance::Claim,
+        name::Name,
+        record::{RecordId, Status, StopReason},
+    },
     partition::{Partition, PartitionSet},
-    record::{RecordId, Status, StopReason},
     store::{
         AdminStore, AuditStore, Counts, FailedRecord, Filter, Finding, Instance, PartitionOwner, Repair,
         Rights, SchemaError, SchemaStore, StoppedLane, StoreError,

@@ -4,7 +4,7 @@ use tokio::time::Instant;
 
 use super::{connection::MemoryConnection, locks::Lock, rows::Row};
 use crate::{
-    record::{Cancel, Named, RecordId, Status},
+    model::record::{Cancel, Named, RecordId, Status},
     store::{StoreError, Tables},
 };
 

@@ -7,9 +7,11 @@ use tokio::time::Instant;
 
 use super::{outbox::Outbox, store::MemoryStore};
 use crate::{
-    instance::{InstanceId, InstanceState},
+    model::{
+        instance::{InstanceId, InstanceState},
+        record::{Record, RecordId, Status},
+    },
     partition::{Partition, PartitionSet},
-    record::{Record, RecordId, Status},
     rules::claim::Reading,
     store::{
         Allowance, ClaimEnd, ClaimOutcome, ClaimStore, Claimed, Claiming, Completed, Mode, Source, StoreError,

@@ -11,7 +11,7 @@ use super::{
 };
 use crate::{
     store::{ErrorClass, StoreError},
-    wake::yield_to_others,
+    support::wake::yield_to_others,
 };
 
 /// The conditions that a simulation sets for the calls of one client. The clients of one database can have

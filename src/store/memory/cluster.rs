@@ -10,7 +10,7 @@ use super::{
     store::MemoryStore,
 };
 use crate::{
-    instance::{Claim, ClusterView, Generation, InstanceId, InstanceState, Member},
+    model::instance::{Claim, ClusterView, Generation, InstanceId, InstanceState, Member},
     partition::Partition,
     rules::horizon::Server,
     store::{ClusterStore, ErrorClass, NewInstance, StoreError},

@@ -11,7 +11,7 @@ use super::{
     state::{Data, Shared},
 };
 use crate::{
-    record::{Deadline, Due, NewRecord, RecordId, Status},
+    model::record::{Deadline, Due, NewRecord, RecordId, Status},
     store::{ErrorClass, StoreError, Tables},
 };
 

@@ -9,7 +9,7 @@ use super::{
 use crate::{
     database::{Database, HasDatabase, Pool, sealed::Sealed},
     handler::{BoxFuture, TransactionalBatchCall},
-    record::{Cancel, NewRecord},
+    model::record::{Cancel, NewRecord},
     store::{OpenError, Store, StoreError, StoreSettings, Tables, TransactionalRun},
 };
 

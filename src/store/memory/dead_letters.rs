@@ -8,7 +8,7 @@ use super::{
     store::MemoryStore,
 };
 use crate::{
-    record::RecordId,
+    model::record::RecordId,
     store::{DeadLetter, DeadLetterCause, DeadLetterStore, Filter, StoreError},
 };
 

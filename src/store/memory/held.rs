@@ -4,7 +4,7 @@ use async_trait::async_trait;
 
 use super::{admin::failed_record, outbox::Outbox, rows::Row, store::MemoryStore};
 use crate::{
-    record::{RecordId, Status},
+    model::record::{RecordId, Status},
     store::{FailedRecord, Filter, Held, HeldStore, NO_HANDLER, Repair, StoreError},
 };
 

@@ -5,9 +5,11 @@ use std::time::Duration;
 use uuid::Uuid;
 
 use crate::{
-    instance::{Generation, InstanceId, InstanceState},
+    model::{
+        instance::{Generation, InstanceId, InstanceState},
+        record::{Lane, RecordId, Status},
+    },
     partition::Partition,
-    record::{Lane, RecordId, Status},
 };
 
 /// One committed write.

@@ -6,7 +6,7 @@ use tokio::time::Instant;
 
 use super::rows::Row;
 use crate::{
-    record::RecordId,
+    model::record::RecordId,
     store::{DeadLetter, DeadLetterCause, Filter},
 };
 

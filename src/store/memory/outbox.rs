@@ -14,9 +14,11 @@ use super::{
 };
 use crate::{
     handler::Route,
-    instance::{Claim, InstanceId, InstanceState},
+    model::{
+        instance::{Claim, InstanceId, InstanceState},
+        record::{Lane, RecordId, StopReason},
+    },
     partition::{PARTITION_COUNT, Partition},
-    record::{Lane, RecordId, StopReason},
     rules::{
         horizon::{Bystanders, Horizon, Server},
         witnesses::{Snapshot, Witness},

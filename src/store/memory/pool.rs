@@ -107,9 +107,11 @@ mod tests {
     use super::*;
     use crate::{
         database::Database,
-        instance::InstanceId,
+        model::{
+            instance::InstanceId,
+            record::{Change, Due, NewRecord, Settlement},
+        },
         partition::{Partition, PartitionSet},
-        record::{Change, Due, NewRecord, Settlement},
         rules::horizon::Server,
         store::{ErrorClass, FenceRow, NewInstance, Pick, Resolution, Store, StoreSettings, Tables},
     };

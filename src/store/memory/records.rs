@@ -9,9 +9,11 @@ use super::{
     store::MemoryStore,
 };
 use crate::{
-    instance::InstanceId,
+    model::{
+        instance::InstanceId,
+        record::{Lane, Record, RecordId, Settlement, Stop},
+    },
     partition::{Partition, PartitionSet},
-    record::{Lane, Record, RecordId, Settlement, Stop},
     rules::{
         horizon::{Bystanders, Head, Horizon, Server},
         witnesses::Witness,

@@ -11,9 +11,11 @@ use tokio::time::Instant;
 
 use super::journal::{Journal, Written};
 use crate::{
-    instance::{Generation, InstanceId},
+    model::{
+        instance::{Generation, InstanceId},
+        record::{Delivery, Lane, NewRecord, Record, RecordId, Status},
+    },
     partition::{Partition, PartitionSet},
-    record::{Delivery, Lane, NewRecord, Record, RecordId, Status},
     store::RETURNED_BY_A_STEP,
 };
 

@@ -7,7 +7,7 @@ use tokio::time::Instant;
 
 use super::outbox::Outbox;
 use crate::{
-    record::{Change, OnFailure, RecordId, Settlement, Status, StopReason},
+    model::record::{Change, OnFailure, RecordId, Settlement, Status, StopReason},
     store::{Completed, FenceRow, Settled},
 };
 
@@ -164,9 +164,11 @@ mod tests {
 
     use super::*;
     use crate::{
-        instance::InstanceId,
+        model::{
+            instance::InstanceId,
+            record::{Due, NewRecord},
+        },
         partition::Partition,
-        record::{Due, NewRecord},
         store::memory::rows::Row,
     };
 

@@ -9,7 +9,7 @@ use std::{
 use tokio::time::Instant;
 
 use super::{faults::Faults, journal::Written, locks::Locks, outbox::Outbox};
-use crate::{record::RecordId, store::Tables};
+use crate::{model::record::RecordId, store::Tables};
 
 /// The state shared by all clones of a pool.
 #[derive(Debug)]

@@ -7,7 +7,7 @@ use super::{
     rows::Row,
 };
 use crate::{
-    record::{RecordId, StopReason},
+    model::record::{RecordId, StopReason},
     store::{RETURNED_AT_ONCE, RETURNED_BY_A_STEP},
 };
 

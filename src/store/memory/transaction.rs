@@ -124,8 +124,8 @@ mod tests {
     use crate::{
         database::Database,
         memory::{Memory, MemoryPool},
+        model::record::{Cancel, Due, Named, NewRecord},
         partition::Partition,
-        record::{Cancel, Due, Named, NewRecord},
         store::Tables,
     };
 

@@ -9,8 +9,7 @@ use tokio::time::Instant;
 use super::{Fault, Memory, MemoryPool, MemoryTransaction, client::wait, state::Data};
 use crate::{
     handler::{HandlerError, TransactionalBatchCall, guarded},
-    instance::InstanceId,
-    record::Record,
+    model::{instance::InstanceId, record::Record},
     store::{ENDED, FenceRow, NESTED, StoreSettings, Transacted, TransactionalRun, Work},
 };
 

@@ -15,7 +15,7 @@ use super::{
 };
 use crate::{
     handler::Route,
-    record::{RecordId, Status},
+    model::record::{RecordId, Status},
     store::{
         AdminStore, Counts, ErrorClass, FailedRecord, Filter, Instance, PartitionOwner, Repair, StoppedLane,
         StoreError,

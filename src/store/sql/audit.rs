@@ -15,7 +15,7 @@ use super::{
     statements::{fill, list, safe},
 };
 use crate::{
-    name::Name,
+    model::name::Name,
     partition::PartitionSet,
     store::{AuditStore, Finding, StoreError},
 };

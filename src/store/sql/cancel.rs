@@ -17,7 +17,7 @@ use super::{
     insert::{key_value, partition_value, uuid_value},
     statements::{Statements, fill, list, safe},
 };
-use crate::record::{Cancel, Named, Record, RecordId};
+use crate::model::record::{Cancel, Named, Record, RecordId};
 
 /// A statement that finds the records to cancel, with its parameters.
 pub(super) fn naming<D: Driver>(sql: &str, cancel: &Cancel) -> (AssertSqlSafe<Arc<str>>, Vec<Value>) {

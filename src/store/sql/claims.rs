@@ -15,9 +15,11 @@ use super::{
     statements::{Statements, fill, list, of_handlers, safe},
 };
 use crate::{
-    instance::InstanceId,
+    model::{
+        instance::InstanceId,
+        record::{RecordId, Status},
+    },
     partition::{PARTITION_COUNT, Partition},
-    record::{RecordId, Status},
     rules::claim::Reading,
     store::{ClaimEnd, ClaimOutcome, ClaimStore, Claimed, Claiming, Completed, Mode, Source, StoreError},
 };

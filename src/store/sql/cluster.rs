@@ -12,7 +12,7 @@ use super::{
     statements::{fill, list, safe},
 };
 use crate::{
-    instance::{Claim, ClusterView, Generation, InstanceId, Member},
+    model::instance::{Claim, ClusterView, Generation, InstanceId, Member},
     partition::{PARTITION_COUNT, Partition},
     rules::horizon::Server,
     store::{ClusterStore, NewInstance, StoreError},

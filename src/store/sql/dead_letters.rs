@@ -13,7 +13,7 @@ use super::{
     statements::{fill, filled, list},
 };
 use crate::{
-    record::RecordId,
+    model::record::RecordId,
     store::{DeadLetter, DeadLetterCause, DeadLetterStore, ErrorClass, Filter, StoreError},
 };
 

@@ -7,10 +7,12 @@ use uuid::Uuid;
 
 use super::driver::AFTER_RECORD;
 use crate::{
-    instance::Generation,
-    name::Name,
+    model::{
+        instance::Generation,
+        name::Name,
+        record::{Defect, Delivery, Record},
+    },
     partition::Partition,
-    record::{Defect, Delivery, Record},
     store::Allowance,
 };
 
@@ -132,6 +134,6 @@ pub(super) fn failures_of(attempts: i64) -> u32 {
 
 /// The error about a value that does not fit its column.
 #[cfg(feature = "postgres")]
-pub(super) fn unfit<E: Into<crate::record::BoxedError>>(column: usize) -> impl Fn(E) -> sqlx::Error {
+pub(super) fn unfit<E: Into<crate::model::record::BoxedError>>(column: usize) -> impl Fn(E) -> sqlx::Error {
     move |error| sqlx::Error::ColumnDecode { index: column.to_string(), source: error.into() }
 }

@@ -10,12 +10,12 @@ use super::{
     insert::{Insert, Producer},
     statements::{Statements, elsewhere},
 };
-pub(crate) use crate::statement::Value;
+pub(crate) use crate::model::statement::Value;
 use crate::{
     database::Database,
     handler::BoxFuture,
+    model::record::{Record, RecordId},
     partition::{Partition, PartitionSet},
-    record::{Record, RecordId},
     rules::{
         horizon::{Bystanders, Head, Horizon, Server},
         witnesses::Witness,

@@ -4,8 +4,8 @@ use std::{collections::HashSet, sync::Arc};
 
 use super::statements::{list, of_handlers};
 use crate::{
+    model::record::{Record, RecordId},
     partition::PartitionSet,
-    record::{Record, RecordId},
     store::{IdScan, Pick, sql::records::numbers},
 };
 
@@ -115,7 +115,7 @@ macro_rules! sqlx_fetches {
             sql: &'c std::sync::Arc<str>,
             partitions: &'c [crate::partition::Partition],
             pick: crate::store::Pick<'c>,
-        ) -> crate::store::sql::driver::DriverResult<'c, Vec<std::sync::Arc<crate::record::Record>>> {
+        ) -> crate::store::sql::driver::DriverResult<'c, Vec<std::sync::Arc<crate::model::record::Record>>> {
             Box::pin(async move {
                 let mut records = Vec::new();
                 // Ascending numbers are one range scan in index order.
@@ -137,7 +137,7 @@ macro_rules! sqlx_fetches {
             sql: &'c std::sync::Arc<str>,
             partitions: crate::partition::PartitionSet,
             pick: crate::store::Pick<'c>,
-        ) -> crate::store::sql::driver::DriverResult<'c, (Vec<std::sync::Arc<crate::record::Record>>, i64)> {
+        ) -> crate::store::sql::driver::DriverResult<'c, (Vec<std::sync::Arc<crate::model::record::Record>>, i64)> {
             use crate::store::sql::{fetches, statements::fill};
             Box::pin(async move {
                 let sql = fill(sql, &fetches::fetch_lists(partitions, pick));
@@ -149,7 +149,7 @@ macro_rules! sqlx_fetches {
             conn: &'c mut $connection,
             sql: &'c crate::store::sql::statements::Statements,
             scan: crate::store::IdScan<'c>,
-        ) -> crate::store::sql::driver::DriverResult<'c, (Vec<std::sync::Arc<crate::record::Record>>, Horizon)> {
+        ) -> crate::store::sql::driver::DriverResult<'c, (Vec<std::sync::Arc<crate::model::record::Record>>, Horizon)> {
             use crate::store::sql::{
                 fetches,
                 statements::{fill, safe},
@@ -199,7 +199,7 @@ macro_rules! sqlx_fetches {
             conn: &'c mut $connection,
             sql: &'c crate::store::sql::statements::Statements,
             partitions: crate::partition::PartitionSet,
-            skip: &'c [crate::record::RecordId],
+            skip: &'c [crate::model::record::RecordId],
         ) -> crate::store::sql::driver::DriverResult<'c, crate::rules::horizon::Head> {
             use crate::store::sql::{
                 fetches,

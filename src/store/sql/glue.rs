@@ -45,7 +45,7 @@ macro_rules! sqlx_driver {
             conn: &mut $connection,
             sql: sqlx::AssertSqlSafe<std::sync::Arc<str>>,
             bytes: usize,
-        ) -> crate::store::sql::driver::DriverResult<'_, Vec<std::sync::Arc<crate::record::Record>>> {
+        ) -> crate::store::sql::driver::DriverResult<'_, Vec<std::sync::Arc<crate::model::record::Record>>> {
             Box::pin(async move {
                 // The text differs each time. PostgreSQL sends times in the form that is read here only to a
                 // query that was prepared; on MySQL, preparing would cost a round trip.
@@ -130,7 +130,7 @@ macro_rules! sqlx_codec {
             query: sqlx::query::Query<'q, $database, $arguments>,
             values: Vec<crate::store::sql::driver::Value>,
         ) -> sqlx::query::Query<'q, $database, $arguments> {
-            values.into_iter().fold(query.persistent(crate::naming::are_given()), bind_one)
+            values.into_iter().fold(query.persistent(crate::support::naming::are_given()), bind_one)
         }
 
         fn bind_one<'q>(
@@ -197,10 +197,10 @@ macro_rules! sqlx_database {
         impl crate::database::SqlDatabase for $database {
             fn statements(
                 producer: &Self::Producer,
-                records: &[crate::record::NewRecord],
+                records: &[crate::model::record::NewRecord],
                 dedup_key: Option<&str>,
                 strict: bool,
-            ) -> Result<Vec<crate::statement::Statement>, crate::store::StoreError> {
+            ) -> Result<Vec<crate::model::statement::Statement>, crate::store::StoreError> {
                 crate::store::sql::statements_of::<$database>(producer, records, dedup_key, strict)
             }
         }
@@ -262,7 +262,7 @@ macro_rules! sqlx_database {
             fn insert<'a>(
                 conn: &'a mut Self::Connection,
                 producer: &'a Self::Producer,
-                records: &'a [crate::record::NewRecord],
+                records: &'a [crate::model::record::NewRecord],
             ) -> crate::handler::BoxFuture<'a, Result<(), crate::store::StoreError>> {
                 Box::pin(crate::store::sql::insert::<$database>(conn, producer, records))
             }
@@ -289,7 +289,7 @@ macro_rules! sqlx_database {
             fn cancel<'a>(
                 conn: &'a mut Self::Connection,
                 producer: &'a Self::Producer,
-                cancel: &'a crate::record::Cancel,
+                cancel: &'a crate::model::record::Cancel,
             ) -> crate::handler::BoxFuture<'a, Result<u64, crate::store::StoreError>> {
                 Box::pin(async move {
                     let failed = |error| crate::store::sql::store_error::<$database>("cancel", error);

@@ -13,7 +13,7 @@ use super::{
     statements::{fill, list},
 };
 use crate::{
-    record::RecordId,
+    model::record::RecordId,
     store::{FailedRecord, Filter, Held, HeldStore, Repair, StoreError},
 };
 

@@ -9,9 +9,11 @@ use super::{
     statements::{Statements, Unchecked, filled},
 };
 use crate::{
+    model::{
+        record::{Headers, NewRecord},
+        statement::Value,
+    },
     partition::Partition,
-    record::{Headers, NewRecord},
-    statement::Value,
     store::Tables,
 };
 

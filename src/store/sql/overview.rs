@@ -10,9 +10,11 @@ use super::{
     statements::{fill, list, safe},
 };
 use crate::{
-    instance::Generation,
+    model::{
+        instance::Generation,
+        record::{Lane, RecordId, StopReason},
+    },
     partition::Partition,
-    record::{Lane, RecordId, StopReason},
     store::{ErrorClass, FailedRecord, Filter, Instance, PartitionOwner, StoppedLane, StoreError},
 };
 

@@ -19,14 +19,14 @@ use super::{
     statements::{Statements, fill, filled, here, of_handlers, safe},
 };
 use crate::{
-    naming,
+    model::record::{Cancel, NewRecord, Record, RecordId},
     partition::{Partition, PartitionSet},
-    record::{Cancel, NewRecord, Record, RecordId},
     rules::{
         horizon::{Bystanders, Head, Horizon, Server},
         witnesses::{Snapshot, Witness},
     },
     store::{Allowance, ErrorClass, FenceRow, IdScan, Notifier, Pick, SchemaError, StoreSettings, Tables},
+    support::naming,
 };
 
 /// The starts of PgBouncer's texts that waiting does not fix. PgBouncer has one SQLSTATE for all its errors.

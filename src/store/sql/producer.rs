@@ -9,8 +9,10 @@ use super::{
     statements::safe,
 };
 use crate::{
-    record::{Deadline, Due, NewRecord},
-    statement::{Statement, Step},
+    model::{
+        record::{Deadline, Due, NewRecord},
+        statement::{Statement, Step},
+    },
     store::{Allowance, ErrorClass, StoreError},
 };
 

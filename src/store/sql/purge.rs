@@ -11,7 +11,7 @@ use super::{
     statements::{fill, filled, safe},
 };
 use crate::{
-    instance::InstanceId,
+    model::instance::InstanceId,
     store::{PURGED_AT_ONCE, StoreError},
 };
 

@@ -7,7 +7,7 @@
 use std::sync::Arc;
 
 use super::{dialect::Dialect, statements::list};
-use crate::record::RecordId;
+use crate::model::record::RecordId;
 
 /// The least number of ids per range, on average. Below it, PostgreSQL takes longer for ranges than for ids.
 const LEAST_IDS: usize = 3;

@@ -12,9 +12,11 @@ use super::{
     statements::{fill, filled, list, safe, together},
 };
 use crate::{
-    instance::InstanceId,
+    model::{
+        instance::InstanceId,
+        record::{Lane, Record, RecordId, Settlement, Stop, StopReason},
+    },
     partition::{Partition, PartitionSet},
-    record::{Lane, Record, RecordId, Settlement, Stop, StopReason},
     rules::{
         horizon::{Bystanders, Head, Horizon, Server},
         witnesses::Witness,

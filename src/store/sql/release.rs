@@ -13,7 +13,7 @@ use super::{
     statements::{Statements, fill, filled, list, together},
 };
 use crate::{
-    record::{RecordId, StopReason},
+    model::record::{RecordId, StopReason},
     store::{RETURNED_AT_ONCE, RETURNED_BY_A_STEP},
 };
 

@@ -19,7 +19,7 @@ use super::{
     statements::{Statements, fill, list, safe},
 };
 use crate::{
-    record::{Record, RecordId},
+    model::record::{Record, RecordId},
     store::{Completed, ErrorClass, HomeServer, StoreError, StoreSettings},
 };
 

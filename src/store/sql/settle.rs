@@ -20,7 +20,7 @@ use super::{
     statements::{Statements, fill, filled, list, safe, together},
 };
 use crate::{
-    record::{Change, OnFailure, RecordId, Settlement, Status, StopReason},
+    model::record::{Change, OnFailure, RecordId, Settlement, Status, StopReason},
     store::{Completed, FenceRow, SettleError, Settled, StoreError},
 };
 

@@ -19,7 +19,7 @@ use super::{
     statements::{Statements, fill},
 };
 use crate::{
-    record::Cancel,
+    model::record::Cancel,
     rules::horizon::Horizon,
     store::{ErrorClass, OpenError},
 };
@@ -104,7 +104,7 @@ async fn read(
     sql: &str,
     lists: &[(&'static str, String)],
     bytes: usize,
-) -> Result<Vec<Arc<crate::record::Record>>, sqlx::Error> {
+) -> Result<Vec<Arc<crate::model::record::Record>>, sqlx::Error> {
     records(sqlx::raw_sql(fill(sql, lists)).fetch(conn), bytes).await
 }
 

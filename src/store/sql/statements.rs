@@ -7,7 +7,7 @@ use sqlx::AssertSqlSafe;
 
 use super::dialect::{Dialect, Family};
 use crate::{
-    name::Name,
+    model::name::Name,
     store::{Completed, Handlers, Tables},
 };
 

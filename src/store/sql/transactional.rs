@@ -19,12 +19,14 @@ use super::{
 };
 use crate::{
     handler::{HandlerError, TransactionalBatchCall, guarded},
-    instance::InstanceId,
-    naming::with_names,
-    record::{Record, RecordId},
+    model::{
+        instance::InstanceId,
+        record::{Record, RecordId},
+    },
     store::{
         Completed, ENDED, FenceRow, NESTED, StoreError, StoreSettings, Transacted, TransactionalRun, Work,
     },
+    support::naming::with_names,
 };
 
 /// What refuses the completions of a stale instance.

@@ -9,9 +9,9 @@ use crate::{
         work::Item,
     },
     handler::Entry,
-    ownership::Ownership,
-    record::{OnFailure, Record},
+    model::record::{OnFailure, Record},
     rules::crashes::{Care, is_spent},
+    state::ownership::Ownership,
     store::ClaimEnd,
     telemetry::Signal,
 };

@@ -7,7 +7,7 @@ use std::sync::Arc;
 use proptest::prelude::*;
 
 use super::*;
-use crate::{delivery::fixtures, record::Record, rules::reading::Statement};
+use crate::{delivery::fixtures, model::record::Record, rules::reading::Statement};
 
 const CONFIG: usize = 64;
 

@@ -6,7 +6,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use proptest::prelude::*;
 
 use super::*;
-use crate::{delivery::fixtures, ownership::Ownership};
+use crate::{delivery::fixtures, state::ownership::Ownership};
 
 const KEYS: [&str; 2] = ["a", "b"];
 

@@ -9,9 +9,9 @@ use super::*;
 use crate::{
     delivery::fixtures,
     handler::{BatchCall, BatchResults, BoxFuture, Form, States},
-    instance::{Generation, InstanceId},
-    ownership::Ownership,
+    model::instance::{Generation, InstanceId},
     rules::crashes::Care,
+    state::ownership::Ownership,
     store::{FenceRow, Transacted, TransactionalRun, Work},
 };
 

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use crate::{delivery::roll, instance::InstanceId, rules::pacing};
+use crate::{delivery::roll, model::instance::InstanceId, rules::pacing};
 
 /// The pauses between tries to reach the database, and the number of failed tries.
 pub(crate) struct Patience {

@@ -6,19 +6,19 @@ use tokio_util::sync::CancellationToken;
 
 use self::checks::{check_pool, check_timeouts, warn_of_ungrouped};
 use crate::{
-    commit_wake::CommitWake,
     config::{Config, ConfigError},
     database::{Database, Pool},
     handler::{
         DeadLetterTable, Defaults, Grouping, Registration, Registry, RegistryError, States,
         TransactionalBatchCall,
     },
-    notifications::{Announcer, Owned},
+    model::record::Headers,
     outbox::Outbox,
-    parts::Parts,
-    record::Headers,
+    runtime::parts::Parts,
     schedule::{DefaultHeaders, Routes, Scheduler},
+    state::notifications::{Announcer, Owned},
     store::{Mode, OpenError, TransactionalRun},
+    support::commit_wake::CommitWake,
     telemetry::{LogObserver, Observer, Observers},
 };
 
@@ -65,7 +65,7 @@ impl<DB: Database> Outbox<DB> {
     /// [`MemoryPool`](crate::memory::MemoryPool).
     ///
     /// ```
-    #[doc = include_str!("doc/outbox.txt")]
+    #[doc = include_str!("../doc/outbox.txt")]
     /// let outbox = Outbox::builder(MemoryPool::new()).handlers(handlers![send_mail]).build().await?;
     /// # Ok(())
     /// # }
@@ -96,7 +96,7 @@ impl<DB: Database> OutboxBuilder<DB> {
     /// Sets all settings.
     ///
     /// ```
-    #[doc = include_str!("doc/outbox.txt")]
+    #[doc = include_str!("../doc/outbox.txt")]
     /// let mut config = Config::default();
     /// config.delivery.poll_interval = Duration::from_millis(250);
     /// let outbox = Outbox::builder(pool).config(config).build().await?;
@@ -116,7 +116,7 @@ impl<DB: Database> OutboxBuilder<DB> {
     /// handlers) use the pool of the outbox.
     ///
     /// ```
-    #[doc = include_str!("doc/outbox.txt")]
+    #[doc = include_str!("../doc/outbox.txt")]
     /// let (through_pooler, direct) = (pool.clone(), pool); // two addresses of one database
     /// let outbox = Outbox::builder(through_pooler).worker_pool(direct).build().await?;
     /// # Ok(())
@@ -160,7 +160,7 @@ impl<DB: Database> OutboxBuilder<DB> {
     /// Adds one handler or fallback handler.
     ///
     /// ```
-    #[doc = include_str!("doc/outbox.txt")]
+    #[doc = include_str!("../doc/outbox.txt")]
     /// struct Log;
     ///
     /// impl GenericHandler for Log {
@@ -183,7 +183,7 @@ impl<DB: Database> OutboxBuilder<DB> {
     /// Adds handlers and fallback handlers; see [`handlers!`](crate::handlers).
     ///
     /// ```
-    #[doc = include_str!("doc/outbox.txt")]
+    #[doc = include_str!("../doc/outbox.txt")]
     /// let outbox = Outbox::builder(pool).handlers(handlers![send_mail]).build().await?;
     /// # Ok(())
     /// # }
@@ -197,7 +197,7 @@ impl<DB: Database> OutboxBuilder<DB> {
     /// [`Registration::group`]. A handler that names another group or is `independent` keeps its choice.
     ///
     /// ```
-    #[doc = include_str!("doc/outbox.txt")]
+    #[doc = include_str!("../doc/outbox.txt")]
     /// let outbox = Outbox::builder(pool).handlers(handlers![send_mail]).group_handlers("orders").build().await?;
     /// # Ok(())
     /// # }
@@ -211,7 +211,7 @@ impl<DB: Database> OutboxBuilder<DB> {
     /// call silences the warning about handlers whose events seem to share keys.
     ///
     /// ```
-    #[doc = include_str!("doc/outbox.txt")]
+    #[doc = include_str!("../doc/outbox.txt")]
     /// let outbox = Outbox::builder(pool).handlers(handlers![send_mail]).independent_handlers().build().await?;
     /// # Ok(())
     /// # }
@@ -224,7 +224,7 @@ impl<DB: Database> OutboxBuilder<DB> {
     /// Adds an observer of signals in addition to the log.
     ///
     /// ```
-    #[doc = include_str!("doc/outbox.txt")]
+    #[doc = include_str!("../doc/outbox.txt")]
     /// struct Alarm;
     ///
     /// impl Observer for Alarm {
@@ -250,7 +250,7 @@ impl<DB: Database> OutboxBuilder<DB> {
     /// `schedule` panics before anything is written.
     ///
     /// ```
-    #[doc = include_str!("doc/outbox.txt")]
+    #[doc = include_str!("../doc/outbox.txt")]
     /// tokio::task_local!(static TRACE: String);
     ///
     /// let of_task = || TRACE.try_with(|trace| [("trace_id".to_owned(), trace.clone())].into()).unwrap_or_default();
@@ -288,7 +288,7 @@ impl<DB: Database> OutboxBuilder<DB> {
     /// runtime of tokio, on which it starts the task that notifies other processes of commits.
     ///
     /// ```
-    #[doc = include_str!("doc/outbox.txt")]
+    #[doc = include_str!("../doc/outbox.txt")]
     /// let twice = Outbox::builder(pool).handlers(handlers![send_mail, send_mail]).build().await;
     /// assert!(matches!(twice.err(), Some(BuildError::Handlers { problems }) if problems.len() == 1));
     /// # Ok(())

@@ -13,7 +13,10 @@ use std::{
     time::Duration,
 };
 
-use crate::{name::Name, record::RecordId, telemetry::Signal};
+use crate::{
+    model::{name::Name, record::RecordId},
+    telemetry::Signal,
+};
 
 /// The most records whose waits are known. Those beyond it wait, too, but their failures never count.
 const LIMIT: usize = 65_536;

@@ -4,11 +4,11 @@
 use std::{sync::Arc, time::Duration};
 
 use crate::{
-    clock::Clock,
-    instance::InstanceId,
-    ownership::Ownership,
+    model::instance::InstanceId,
     rules::horizon::Server,
+    state::ownership::Ownership,
     store::{ErrorClass, FenceRow, NewInstance, Store, StoreError},
+    support::clock::Clock,
 };
 
 /// The parts of one stay. Fixed at the join.

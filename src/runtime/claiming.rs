@@ -6,19 +6,21 @@ use std::{sync::Arc, time::Duration};
 use tokio::time::Instant;
 
 use crate::{
-    audit::keep_auditing,
-    clock::Clock,
     database::Database,
     delivery::{Claimer, ClaimerSetup},
-    instance::{Generation, InstanceId},
-    ownership::Ownership,
+    model::instance::{Generation, InstanceId},
     partition::Partition,
-    parts::{Parts, WorkerParts},
-    patience::Patience,
-    readiness::{StartError, prepare},
     rules::horizon::Server,
-    running::{Finished, Running, ShutdownReport},
+    runtime::{
+        audit::keep_auditing,
+        parts::{Parts, WorkerParts},
+        patience::Patience,
+        readiness::{StartError, prepare},
+        running::{Finished, Running, ShutdownReport},
+    },
+    state::ownership::Ownership,
     store::{FenceRow, Store},
+    support::clock::Clock,
     telemetry::Signal,
 };
 

@@ -1,5 +1,6 @@
 //! The outbox: the value that a service holds.
 
+pub(crate) mod builder;
 mod deploy;
 
 use std::{
@@ -11,14 +12,10 @@ use uuid::Uuid;
 
 use crate::{
     admin::Admin,
-    claiming,
     config::Config,
     database::Database,
-    parts::Parts,
-    readiness::StartError,
-    record::{Named, OutboxEvent},
-    running::Running,
-    runtime,
+    model::record::{Named, OutboxEvent},
+    runtime::{claiming, partitioned, parts::Parts, readiness::StartError, running::Running},
     schedule::{RawEvent, ScheduleError, ScheduleOptions, Scheduled},
     store::{Mode, StoreError},
 };
@@ -58,7 +55,7 @@ impl<DB: Database> Outbox<DB> {
     /// record waits for the next poll.
     ///
     /// ```
-    #[doc = include_str!("doc/outbox.txt")]
+    #[doc = include_str!("../doc/outbox.txt")]
     /// let mut tx = pool.begin().await?;
     /// // Your own statements go here, on the same transaction.
     /// let scheduled = outbox.schedule(&mut tx, &OrderPlaced { id: 42 }).await?;
@@ -85,7 +82,7 @@ impl<DB: Database> Outbox<DB> {
     /// Does as [`schedule`](Self::schedule), with headers, a due time, an event id or a dedup key.
     ///
     /// ```
-    #[doc = include_str!("doc/outbox.txt")]
+    #[doc = include_str!("../doc/outbox.txt")]
     /// let options = ScheduleOptions::new().trace_id("4bf92f35").dedup_key("request-17");
     /// outbox.transaction(async |tx| outbox.schedule_with(tx, &OrderPlaced { id: 42 }, options).await).await?;
     /// # Ok(())
@@ -103,7 +100,7 @@ impl<DB: Database> Outbox<DB> {
     /// Does as [`schedule`](Self::schedule), and delivers not before `time` of the database's clock.
     ///
     /// ```
-    #[doc = include_str!("doc/outbox.txt")]
+    #[doc = include_str!("../doc/outbox.txt")]
     /// let morning = SystemTime::now() + Duration::from_secs(8 * 3_600);
     /// outbox.transaction(async |tx| outbox.schedule_at(tx, &OrderPlaced { id: 42 }, morning).await).await?;
     /// # Ok(())
@@ -121,7 +118,7 @@ impl<DB: Database> Outbox<DB> {
     /// Does as [`schedule`](Self::schedule), and delivers after a delay by the database's clock.
     ///
     /// ```
-    #[doc = include_str!("doc/outbox.txt")]
+    #[doc = include_str!("../doc/outbox.txt")]
     /// let week = Duration::from_secs(7 * 24 * 3_600);
     /// outbox.transaction(async |tx| outbox.schedule_after(tx, &OrderPlaced { id: 42 }, week).await).await?;
     /// # Ok(())
@@ -139,7 +136,7 @@ impl<DB: Database> Outbox<DB> {
     /// Schedules many events in few statements, in the given order.
     ///
     /// ```
-    #[doc = include_str!("doc/outbox.txt")]
+    #[doc = include_str!("../doc/outbox.txt")]
     /// let orders = [41, 42, 43].map(|id| OrderPlaced { id });
     /// let scheduled = outbox.transaction(async |tx| outbox.schedule_all(tx, &orders).await).await?;
     /// assert_eq!(scheduled.len(), 3);
@@ -158,7 +155,7 @@ impl<DB: Database> Outbox<DB> {
     /// Schedules an encoded event.
     ///
     /// ```
-    #[doc = include_str!("doc/outbox.txt")]
+    #[doc = include_str!("../doc/outbox.txt")]
     /// let event = RawEvent::new("order.placed", "order-42", r#"{"id":42}"#);
     /// outbox.transaction(async |tx| outbox.schedule_raw(tx, event, ScheduleOptions::new()).await).await?;
     /// # Ok(())
@@ -234,7 +231,7 @@ impl<DB: Database> Outbox<DB> {
     /// Runs work in a transaction of the pool, commits it and wakes the workers of this process.
     ///
     /// ```
-    #[doc = include_str!("doc/outbox.txt")]
+    #[doc = include_str!("../doc/outbox.txt")]
     /// let order = OrderPlaced { id: 42 };
     /// outbox
     ///     .transaction(async |tx| {
@@ -268,7 +265,7 @@ impl<DB: Database> Outbox<DB> {
     /// because there may be work. The call is cheap: many calls count as one.
     ///
     /// ```
-    #[doc = include_str!("doc/outbox.txt")]
+    #[doc = include_str!("../doc/outbox.txt")]
     /// let mut tx = pool.begin().await?;
     /// outbox.schedule(&mut tx, &OrderPlaced { id: 42 }).await?;
     /// tx.commit().await?;
@@ -288,7 +285,7 @@ impl<DB: Database> Outbox<DB> {
     /// and tries again with growing pauses.
     ///
     /// ```
-    #[doc = include_str!("doc/outbox.txt")]
+    #[doc = include_str!("../doc/outbox.txt")]
     /// let running = outbox.start().await?;
     /// // … until the service ends …
     /// running.shutdown().await;
@@ -300,7 +297,7 @@ impl<DB: Database> Outbox<DB> {
     /// [`StartError`] for what waiting cannot fix.
     pub async fn start(&self) -> Result<Running, StartError> {
         match self.inner.config.mode {
-            Mode::Partitioned => runtime::start(&self.inner).await,
+            Mode::Partitioned => partitioned::start(&self.inner).await,
             Mode::Claimed => claiming::start(&self.inner).await,
         }
     }
@@ -308,7 +305,7 @@ impl<DB: Database> Outbox<DB> {
     /// The administration of the outbox: instances, stopped lanes, failed records.
     ///
     /// ```
-    #[doc = include_str!("doc/outbox.txt")]
+    #[doc = include_str!("../doc/outbox.txt")]
     /// for instance in outbox.admin().instances(100).await? {
     ///     println!("{} owns {} partitions", instance.name, instance.partitions);
     /// }

@@ -3,9 +3,9 @@
 use std::time::Duration;
 
 use crate::{
-    ownership::Ownership,
     partition::Partition,
-    parts::WorkerParts,
+    runtime::parts::WorkerParts,
+    state::ownership::Ownership,
     store::{Store, StoreError},
     telemetry::Signal,
 };

@@ -10,7 +10,7 @@ use std::{
 
 use tokio::time::Instant;
 
-use crate::{name::Name, partition::PartitionSet, targets::Targets};
+use crate::{model::name::Name, partition::PartitionSet, state::targets::Targets};
 
 /// The signs of health of one session. The wings write them, [`Running::health`](crate::Running::health)
 /// reads them.

@@ -5,8 +5,7 @@ use std::{sync::Arc, time::Duration};
 use crate::{
     database::Database,
     partition::PartitionSet,
-    parts::Parts,
-    patience::Patience,
+    runtime::{parts::Parts, patience::Patience},
     store::{Mode, SchemaError, Store},
     telemetry::Signal,
 };

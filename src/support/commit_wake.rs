@@ -10,7 +10,7 @@ use tokio::sync::Notify;
 /// A nudge that says that there may be work. Many nudges before a wait count as one.
 ///
 /// The thread that nudges may block next, and tokio keeps the task that it woke (see
-/// [`offer_woken_task`](crate::wake::offer_woken_task)). To offer that task to another thread would take 0.04 ms
+/// [`offer_woken_task`](crate::support::wake::offer_woken_task)). To offer that task to another thread would take 0.04 ms
 /// of the delivery of a record (two cores, `bench latency --rates 100`). Therefore a nudge wakes a small task, the
 /// *relay*, which then wakes the workers. If the thread blocks before the relay has run, the workers still sleep,
 /// and the ticker wakes them from outside.

@@ -5,7 +5,7 @@ use std::time::{Duration, SystemTime};
 use uuid::Uuid;
 
 use super::Headers;
-use crate::{name::Name, partition::Partition};
+use crate::{model::name::Name, partition::Partition};
 
 /// When a record may be delivered for the first time.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Default)]

@@ -6,14 +6,11 @@ use tokio::{sync::watch, task::JoinHandle};
 use tokio_util::{sync::CancellationToken, task::AbortOnDropHandle};
 
 use crate::{
-    commit_wake::CommitWake,
     health::Health,
-    instance::InstanceId,
-    notifications::Owned,
+    model::instance::InstanceId,
+    state::notifications::Owned,
+    support::{commit_wake::CommitWake, ticker::Ticker, unwind::outlived, wake::unhindered},
     telemetry::{Observers, Signal},
-    ticker::Ticker,
-    unwind::outlived,
-    wake::unhindered,
 };
 
 /// The result of a shutdown.
@@ -123,7 +120,7 @@ impl Running {
     /// `cluster.graceful_shutdown_timeout`. Then cancels the rest.
     ///
     /// ```
-    #[doc = include_str!("doc/outbox.txt")]
+    #[doc = include_str!("../doc/outbox.txt")]
     /// let running = outbox.start().await?;
     /// let report = running.shutdown().await;
     /// assert!(report.graceful && report.cancelled == 0);
@@ -144,7 +141,7 @@ impl Running {
     /// holds nothing of `self`. Several callers may wait, before and after the end.
     ///
     /// ```
-    #[doc = include_str!("doc/outbox.txt")]
+    #[doc = include_str!("../doc/outbox.txt")]
     /// let running = outbox.start().await?;
     /// # let requests = tokio::time::sleep(Duration::from_millis(1));
     /// tokio::select! {
@@ -169,7 +166,7 @@ impl Running {
     /// The health of the workers, without a query. A readiness page may call it for every request.
     ///
     /// ```
-    #[doc = include_str!("doc/outbox.txt")]
+    #[doc = include_str!("../doc/outbox.txt")]
     /// let running = outbox.start().await?;
     /// let health = running.health();
     /// assert!(health.live, "{}", health.state);

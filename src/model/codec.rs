@@ -4,8 +4,10 @@ use serde::de::DeserializeOwned;
 
 use crate::{
     encoding::Other,
-    name::Name,
-    record::{BoxedError, OutboxEvent},
+    model::{
+        name::Name,
+        record::{BoxedError, OutboxEvent},
+    },
 };
 
 /// The media type of JSON.

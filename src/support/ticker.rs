@@ -19,7 +19,7 @@ use std::{
 
 use tokio::runtime::{Handle, RuntimeFlavor};
 
-use crate::commit_wake::CommitWake;
+use crate::support::commit_wake::CommitWake;
 
 /// The longest time for which a handler that blocks its thread keeps idle threads of its runtime asleep.
 const TICK: Duration = Duration::from_millis(250);
@@ -72,7 +72,7 @@ mod tests {
     use tokio::time::sleep;
 
     use super::*;
-    use crate::wake::tests::runs_although_the_thread_of_the_nudge_blocks;
+    use crate::support::wake::tests::runs_although_the_thread_of_the_nudge_blocks;
 
     const LIMIT: Duration = Duration::from_secs(120);
 

@@ -11,7 +11,11 @@ mod scheduled;
 pub(crate) use defect::Defect;
 pub use scheduled::{Cancel, Deadline, Due, Named, NewRecord};
 
-use crate::{encoding::Codec, instance::Generation, name::Name, partition::Partition};
+use crate::{
+    encoding::Codec,
+    model::{instance::Generation, name::Name},
+    partition::Partition,
+};
 
 /// The longest record key, in bytes of UTF-8.
 pub(crate) const KEY_LIMIT_BYTES: usize = 255;

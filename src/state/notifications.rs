@@ -8,13 +8,11 @@ use std::{sync::Arc, time::Duration};
 use tokio::sync::watch;
 
 use crate::{
-    commit_wake::CommitWake,
-    ownership::Ownership,
     partition::PartitionSet,
+    state::{ownership::Ownership, vitals::ListenState},
     store::{ErrorClass, Notifier, StoreError},
+    support::{commit_wake::CommitWake, wake::unhindered},
     telemetry::{Observers, Signal},
-    vitals::ListenState,
-    wake::unhindered,
 };
 
 /// The shortest time between two notifications of a process. Commits within it share one notification.
@@ -141,7 +139,8 @@ mod tests {
 
     use super::*;
     use crate::{
-        clock::Clock, instance::Generation, partition::Partition, store::Listener, telemetry::Observer,
+        model::instance::Generation, partition::Partition, store::Listener, support::clock::Clock,
+        telemetry::Observer,
     };
 
     /// Counts how often it notifies.

@@ -17,12 +17,11 @@ use crossbeam_utils::CachePadded;
 use tokio::sync::{Notify, watch};
 
 use crate::{
-    clock::Clock,
-    instance::Generation,
+    model::instance::Generation,
     partition::{PARTITION_COUNT, Partition, PartitionSet},
     rules::lease,
-    vitals::Vitals,
-    wake::Wake,
+    state::vitals::Vitals,
+    support::{clock::Clock, wake::Wake},
 };
 
 /// The largest lead of the wall clock over the monotonic clock since a heartbeat. With a larger lead, the
@@ -343,7 +342,7 @@ mod tests {
     use std::sync::Mutex;
 
     use super::*;
-    use crate::clock::SetClock;
+    use crate::support::clock::SetClock;
 
     const STALE: Duration = Duration::from_secs(10);
 

@@ -8,21 +8,23 @@ use tokio::{
 };
 
 use crate::{
-    audit::keep_auditing,
     cluster::{Departure, Heartbeat, Pulse, Rebalancer},
     database::Database,
     delivery::{Dispatcher, Ended, Setup},
-    instance::{InstanceId, default_name},
-    membership::Membership,
-    ownership::Ownership,
+    model::instance::{InstanceId, default_name},
     partition::Partition,
-    parts::{Parts, WorkerParts},
-    patience::Patience,
-    readiness::{StartError, prepare},
-    running::{Finished, Running, ShutdownReport},
+    runtime::{
+        audit::keep_auditing,
+        membership::Membership,
+        parts::{Parts, WorkerParts},
+        patience::Patience,
+        readiness::{StartError, prepare},
+        running::{Finished, Running, ShutdownReport},
+    },
+    state::ownership::Ownership,
     store::{NewInstance, SPARE_ROWS, SchemaError, Store},
+    support::wake::Wake,
     telemetry::Signal,
-    wake::Wake,
 };
 
 /// Joins, and returns with the workers running.

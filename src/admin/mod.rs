@@ -30,15 +30,17 @@ mod held;
 use std::sync::Arc;
 
 use crate::{
-    commit_wake::CommitWake,
     config::RetentionConfig,
-    notifications::Announcer,
-    record::RecordId,
+    model::record::RecordId,
+    state::notifications::Announcer,
     store::{Held, PURGED_AT_ONCE, Repair, Store, StoreError},
+    support::commit_wake::CommitWake,
 };
 pub use crate::{
-    instance::{Generation, InstanceId, InstanceState},
-    record::{Lane, Status, StopReason},
+    model::{
+        instance::{Generation, InstanceId, InstanceState},
+        record::{Lane, Status, StopReason},
+    },
     store::{Counts, DeadLetter, FailedRecord, Filter, Instance, PartitionOwner, Rights, StoppedLane},
 };
 
@@ -71,7 +73,7 @@ impl Admin {
     /// Counts records by status and stopped lanes by reason. Reads the whole record table.
     ///
     /// ```
-    #[doc = include_str!("doc/failed.txt")]
+    #[doc = include_str!("../doc/failed.txt")]
     /// let counts = admin.counts().await?;
     /// assert_eq!(counts.of(Status::Failed), 1);
     /// # Ok(())
@@ -85,7 +87,7 @@ impl Admin {
     /// `cluster.purge_instances_after`.
     ///
     /// ```
-    #[doc = include_str!("doc/failed.txt")]
+    #[doc = include_str!("../doc/failed.txt")]
     /// for instance in admin.instances(100).await? {
     ///     println!("{}: {:?}, {} partitions", instance.name, instance.state, instance.partitions);
     /// }
@@ -99,7 +101,7 @@ impl Admin {
     /// Lists all partitions with their owners, in the order of their numbers.
     ///
     /// ```
-    #[doc = include_str!("doc/failed.txt")]
+    #[doc = include_str!("../doc/failed.txt")]
     /// let free = admin.partitions().await?.iter().filter(|partition| partition.owner.is_none()).count();
     /// assert_eq!(free, 0);
     /// # Ok(())
@@ -118,7 +120,7 @@ impl Admin {
     /// it joins again with a new id. If the drained instance was the only one, nothing is delivered.
     ///
     /// ```
-    #[doc = include_str!("doc/failed.txt")]
+    #[doc = include_str!("../doc/failed.txt")]
     /// assert!(admin.drain(running.instance()).await?);
     /// assert!(matches!(running.finished().await, Finished::Drained { .. }));
     /// # Ok(())
@@ -131,7 +133,7 @@ impl Admin {
     /// Lists stopped lanes whose stopping record has an id above `after`, in the order of these ids.
     ///
     /// ```
-    #[doc = include_str!("doc/failed.txt")]
+    #[doc = include_str!("../doc/failed.txt")]
     /// for stopped in admin.stopped_lanes(&Filter::all(), 0, 100).await? {
     ///     println!("{}: {}, {} records wait", stopped.lane.key, stopped.reason, stopped.held);
     /// }
@@ -151,7 +153,7 @@ impl Admin {
     /// memory: if payloads are large, keep `limit` small. Two statements.
     ///
     /// ```
-    #[doc = include_str!("doc/failed.txt")]
+    #[doc = include_str!("../doc/failed.txt")]
     /// for record in admin.failed(&Filter::all().handler("mailer"), 0, 100).await? {
     ///     println!("{}: {}", record.id, record.last_error.unwrap_or_default());
     /// }
@@ -171,7 +173,7 @@ impl Admin {
     /// it. An unroutable or undecodable record is tried again, too. Returns false if no such record has this id.
     ///
     /// ```
-    #[doc = include_str!("doc/failed.txt")]
+    #[doc = include_str!("../doc/failed.txt")]
     /// assert!(admin.retry(record).await?);
     /// # Ok(())
     /// # }
@@ -184,7 +186,7 @@ impl Admin {
     /// without it. Returns false if no such record has this id.
     ///
     /// ```
-    #[doc = include_str!("doc/failed.txt")]
+    #[doc = include_str!("../doc/failed.txt")]
     /// assert!(admin.discard(record).await?);
     /// assert!(!admin.discard(record).await?, "it is gone");
     /// # Ok(())
@@ -197,7 +199,7 @@ impl Admin {
     /// Does as [`retry`](Self::retry), with another payload.
     ///
     /// ```
-    #[doc = include_str!("doc/failed.txt")]
+    #[doc = include_str!("../doc/failed.txt")]
     /// assert!(admin.replace_payload(record, br#"{"id":43}"#.to_vec()).await?);
     /// # Ok(())
     /// # }
@@ -210,7 +212,7 @@ impl Admin {
     /// with [`Step::next`] until there is none.
     ///
     /// ```
-    #[doc = include_str!("doc/failed.txt")]
+    #[doc = include_str!("../doc/failed.txt")]
     /// let of_mailer = Filter::all().handler("mailer");
     /// let mut after = Some(0);
     /// while let Some(from) = after {
@@ -227,7 +229,7 @@ impl Admin {
     /// [`retry_all`](Self::retry_all).
     ///
     /// ```
-    #[doc = include_str!("doc/failed.txt")]
+    #[doc = include_str!("../doc/failed.txt")]
     /// let step = admin.discard_all(&Filter::all().key("order-42"), 0).await?;
     /// assert_eq!((step.changed, step.next), (1, None));
     /// # Ok(())
@@ -242,7 +244,7 @@ impl Admin {
     /// separate transaction: after an error, the records before it are replaced.
     ///
     /// ```
-    #[doc = include_str!("doc/failed.txt")]
+    #[doc = include_str!("../doc/failed.txt")]
     /// let corrected = |record: &FailedRecord| Some(record.payload.to_ascii_lowercase());
     /// let step = admin.replace_all(&Filter::all(), 0, corrected).await?;
     /// assert_eq!(step.changed, 1);
@@ -270,7 +272,7 @@ impl Admin {
     /// listed.
     ///
     /// ```
-    #[doc = include_str!("doc/failed.txt")]
+    #[doc = include_str!("../doc/failed.txt")]
     /// assert!(admin.retire_handler("mailer").await?);
     /// # Ok(())
     /// # }
@@ -284,7 +286,7 @@ impl Admin {
     /// at once.
     ///
     /// ```
-    #[doc = include_str!("doc/failed.txt")]
+    #[doc = include_str!("../doc/failed.txt")]
     /// let rows = admin.purge().await?;
     /// println!("{rows} rows were older than their settings");
     /// # Ok(())

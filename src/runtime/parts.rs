@@ -10,17 +10,19 @@ use tokio::{
 use tokio_util::sync::CancellationToken;
 
 use crate::{
-    commit_wake::CommitWake,
     config::Config,
     database::Database,
     handler::Registry,
-    instance::InstanceId,
-    notifications::{Announcer, Owned, listen},
-    running::Controls,
+    model::instance::InstanceId,
+    runtime::running::Controls,
     schedule::{Routes, Scheduler},
+    state::{
+        notifications::{Announcer, Owned, listen},
+        vitals::ListenState,
+    },
     store::{Notifier, PURGED_AT_ONCE, Store, StoreError},
+    support::commit_wake::CommitWake,
     telemetry::{Observers, Signal},
-    vitals::ListenState,
 };
 
 pub(crate) struct Parts<DB: Database> {

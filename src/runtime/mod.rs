@@ -1,0 +1,10 @@
+//! Starts, supervises and stops the workers of an outbox.
+
+pub(crate) mod audit;
+pub(crate) mod claiming;
+pub(crate) mod membership;
+pub(crate) mod partitioned;
+pub(crate) mod parts;
+pub(crate) mod patience;
+pub(crate) mod readiness;
+pub(crate) mod running;
