@@ -171,13 +171,15 @@ impl fmt::Display for Degradation {
             Self::Stopping => f.write_str("the workers have ended or are about to"),
             Self::NotJoined => f.write_str("this process has not joined the cluster"),
             Self::LeaseLapsed { lapsed_for } => {
-                write!(f, "the lease has lapsed {lapsed_for:.1?} ago: heartbeats get no answer")
+                write!(f, "the lease expired {lapsed_for:.1?} ago: heartbeats get no response")
             }
             Self::FetchesFail { failing_for } => write!(f, "fetches have failed for {failing_for:.1?}"),
             Self::SettleWaits { waiting_for } => {
                 write!(f, "outcomes have waited {waiting_for:.1?} to be written")
             }
-            Self::PartitionsUnowned { partitions } => write!(f, "nobody owns the partitions {partitions}"),
+            Self::PartitionsUnowned { partitions } => {
+                write!(f, "no instance owns the partitions {partitions}")
+            }
             Self::TargetAway { handler, waiting_for } => {
                 write!(f, "records of the handler {handler} have waited {waiting_for:.1?} for its target")
             }

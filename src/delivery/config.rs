@@ -94,7 +94,7 @@ impl DeliveryConfig {
         if lease < least {
             problems.push(format!(
                 "delivery.claim_lease is {lease:?}, but must be at least twice database.call_timeout and twice \
-                 delivery.poll_interval ({least:?}): a lease must not end while its renewal is under way"
+                 delivery.poll_interval ({least:?}): a lease must not end while its renewal is in flight"
             ));
         }
         if self.on_failure == Some(OnFailure::Block) {

@@ -103,7 +103,7 @@ pub enum ScheduleError {
     },
     /// The connection is in no transaction.
     #[error(
-        "the connection is in no transaction, so the event would be kept even if the work it tells of is not: begin one (pool.begin()) and schedule on it, use Outbox::transaction, or set schedule.require_transaction to false"
+        "the connection is in no transaction, so the event would be kept even if the business change is not: begin one (pool.begin()) and schedule on it, use Outbox::transaction, or set schedule.require_transaction to false"
     )]
     NoTransaction,
     /// Too many distinct keys for one call at the strict order level.

@@ -175,7 +175,7 @@ pub enum SchemaError {
     /// The tables are delivered from in the other mode, or cannot change to claimed mode now.
     #[error(
         "the tables are in {found} mode, but this process has mode = \"{wanted}\": set the mode of the tables, or shut \
-         down all instances and let no key stand still before the change; see docs/claimed.md"
+         down all instances and resolve all blocked keys before the change; see docs/claimed.md"
     )]
     Mode {
         /// The mode of the tables.
@@ -191,7 +191,7 @@ pub enum SchemaError {
     /// A pooler does not keep sessions: settings that the workers make on a connection would hold for other
     /// clients, and not for the workers.
     #[error(
-        "the address leads through a pooler in {mode} mode, which does not keep the session of a connection: give the workers the address of the server itself, or of a pooler in session mode, by builder.worker_pool(pool)"
+        "the connection goes through a pooler in {mode} mode, which does not keep the session of a connection: give the workers the address of the server itself, or of a pooler in session mode, by builder.worker_pool(pool)"
     )]
     Pooler {
         /// The mode of the pooler: `transaction` or `statement`.

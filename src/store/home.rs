@@ -41,5 +41,4 @@ impl HomeServer {
 }
 
 /// The text of the error of a call that another server has answered.
-pub(crate) const OTHER_SERVER: &str =
-    "another server answers than the one on which this instance has joined, or the server has crashed since";
+pub(crate) const OTHER_SERVER: &str = "the database has failed over or crashed since this instance joined";

@@ -28,11 +28,11 @@ impl Observer for LogObserver {
         }
         match signal {
             Signal::Evicted { instance } => {
-                tracing::warn!(target: "keylane", %instance, "evicted by another instance; joining again");
+                tracing::warn!(target: "keylane", %instance, "evicted by another instance; rejoining");
             }
-            Signal::LeaseLapsed => tracing::warn!(target: "keylane", "lease lapsed; dispatch stands still"),
+            Signal::LeaseLapsed => tracing::warn!(target: "keylane", "lease expired; delivery paused"),
             Signal::ClaimsLost { partitions } => {
-                tracing::warn!(target: "keylane", %partitions, "owner no more by the database; joining again");
+                tracing::warn!(target: "keylane", %partitions, "lost partition ownership; rejoining");
             }
             Signal::ClaimsDiffer { selected, claimed } => tracing::warn!(
                 target: "keylane", selected, claimed, "a claim has selected and updated different numbers of records"
@@ -45,13 +45,13 @@ impl Observer for LogObserver {
             ),
             Signal::ServerChanged { instance } => tracing::warn!(
                 target: "keylane", %instance,
-                "another server answers, or the same one after a crash; joining again"
+                "database failover or crash detected; rejoining"
             ),
             Signal::PeerEvicted { instance, silent_for } => {
                 tracing::warn!(target: "keylane", %instance, ?silent_for, "declared a peer dead");
             }
             Signal::NotificationsAbsent { error } => {
-                tracing::info!(target: "keylane", error, "no notifications of commits here; polls go on alone");
+                tracing::info!(target: "keylane", error, "commit notifications unavailable; polling only");
             }
             Signal::WorkersDropped { instance } => tracing::warn!(
                 target: "keylane", %instance,
@@ -68,10 +68,10 @@ impl Observer for LogObserver {
             }
             Signal::StoreFailed { call, error } => match self.outage().failed(Clock::Boot.now()) {
                 Some(Line::Begins) => tracing::warn!(
-                    target: "keylane", call, error, "database calls fail; trying again, with a line per minute"
+                    target: "keylane", call, error, "database calls fail; retrying (logged once a minute)"
                 ),
                 Some(Line::GoesOn { lasted, failures }) => tracing::warn!(
-                    target: "keylane", call, error, ?lasted, failures, "database calls still fail; trying again"
+                    target: "keylane", call, error, ?lasted, failures, "database calls still fail; retrying"
                 ),
                 Some(Line::Ends { .. }) | None => tracing::trace!(target: "keylane", ?signal),
             },
@@ -83,7 +83,7 @@ impl Observer for LogObserver {
             },
             Signal::RetryScheduled { record, lane, attempts, delay } => tracing::info!(
                 target: "keylane", record, partition = %lane.partition, handler = %lane.handler, attempts, ?delay,
-                "record failed; trying again"
+                "record failed; retrying"
             ),
             Signal::Fetched { .. } | Signal::Settled { .. } => {
                 tracing::trace!(target: "keylane", ?signal);
@@ -99,12 +99,12 @@ fn alarm(signal: &Signal) -> bool {
         Signal::RecordFailed { record, event_id, trace_id, lane, attempts, error, blocked } => {
             tracing::error!(
                 target: "keylane", record, %event_id, trace_id, partition = %lane.partition,
-                handler = %lane.handler, attempts, error, blocked, "[ALERT] record failed for good"
+                handler = %lane.handler, attempts, error, blocked, "[ALERT] record failed permanently"
             )
         }
         Signal::TargetAway { handler, lasted, records } => tracing::error!(
             target: "keylane", %handler, ?lasted, records,
-            "[ALERT] the handler's target has been unavailable for long; its records wait, no attempt counted"
+            "[ALERT] the handler's target has been unavailable for too long; its records wait, no attempt counted"
         ),
         Signal::Unroutable { record, lane, record_type } => tracing::error!(
             target: "keylane", record, partition = %lane.partition, handler = %lane.handler, record_type,
@@ -123,7 +123,7 @@ fn alarm(signal: &Signal) -> bool {
              each service its own outbox (table_prefix), or call Admin::retire_handler for removed handlers"
         ),
         Signal::Quarantined { record, partition, belongs } => tracing::error!(
-            target: "keylane", record, %partition, %belongs, "[ALERT] record stood in a wrong partition"
+            target: "keylane", record, %partition, %belongs, "[ALERT] record was in the wrong partition"
         ),
         _ => return false,
     }
@@ -141,16 +141,16 @@ impl LogObserver {
             Signal::TargetUnavailable { record, lane, delay } => match self.unavailable(&lane.handler) {
                 Some(Line::Begins) => tracing::warn!(
                     target: "keylane", record, partition = %lane.partition, handler = %lane.handler, ?delay,
-                    "the handler's target is unavailable; trying again, no attempt counted, with a line per minute"
+                    "the handler's target is unavailable; retrying, no attempt counted (logged once a minute)"
                 ),
                 Some(Line::GoesOn { lasted, failures }) => tracing::warn!(
                     target: "keylane", handler = %lane.handler, ?lasted, failures,
-                    "the handler's target is still unavailable; trying again, no attempt counted"
+                    "the handler's target is still unavailable; retrying, no attempt counted"
                 ),
                 Some(Line::Ends { .. }) | None => tracing::trace!(target: "keylane", ?signal),
             },
             Signal::TargetBack { handler, lasted } => tracing::warn!(
-                target: "keylane", %handler, ?lasted, "no record waits for the handler's target any more"
+                target: "keylane", %handler, ?lasted, "no records are waiting for the handler's target now"
             ),
             _ => return false,
         }

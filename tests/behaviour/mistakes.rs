@@ -101,7 +101,7 @@ pub(crate) async fn a_user_without_rights_is_told<T: Door>(stage: &Stage<T>) {
     T::order(&stage.pool, &user, T::REVOKE).await;
     let error = told(stage, pool).await;
     assert!(error.contains("denied"), "{error}");
-    assert!(error.ends_with("give this user of the database the rights in docs/schema.md"), "{error}");
+    assert!(error.ends_with("grant this database user the privileges in docs/schema.md"), "{error}");
     T::dismiss(&stage.pool, &user).await;
 }
 

@@ -280,7 +280,7 @@ async fn postgres_where_nothing_arrives_polls_go_on_alone() {
         _ => None,
     };
     let error = stage.signals.first("the absence", absent).await;
-    assert!(error.contains("does not arrive here"), "{error}");
+    assert!(error.contains("do not arrive"), "{error}");
     until_degraded(&running, |reason| matches!(reason, Degradation::NotificationsAbsent)).await;
     let producer = stage.builder().await.build().await.unwrap();
     three_in_turn(&producer, &ledger).await;

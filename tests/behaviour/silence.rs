@@ -36,7 +36,7 @@ impl io::Write for Listener {
     fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
         let line = String::from_utf8_lossy(bytes);
         LINES.fetch_add(1, SeqCst);
-        if line.contains("[ALERT] record failed for good") {
+        if line.contains("[ALERT] record failed permanently") {
             ALERTS.lock().unwrap().push(line.to_string());
         }
         if line.contains(CANARY) {

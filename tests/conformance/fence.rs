@@ -149,7 +149,7 @@ pub(crate) async fn what_is_bound_to_a_server_hears_no_other<T: Target>(outbox: 
     for store in [other.for_heartbeat(), Arc::clone(&other)] {
         let refused = store.view().await.unwrap_err();
         assert_eq!(refused.class, ErrorClass::Reconnect);
-        assert!(refused.to_string().contains("another server answers"), "{refused}");
+        assert!(refused.to_string().contains("has failed over"), "{refused}");
         other.server_changed().await;
     }
     assert!(other.stops(PartitionSet::ALL).await.is_err());

@@ -81,9 +81,9 @@ pub struct Command {
 enum Bench {
     #[command(flatten)]
     Measurement(Box<Measurement>),
-    /// Measures what the library is to reach, one line of JSON a goal.
+    /// Measures the performance goals and prints one JSON line per goal.
     Goals(goals::Options),
-    /// Measures little, and fails only if the library is far from what it was.
+    /// Runs a quick check for large performance regressions.
     Check(goals::CheckOptions),
     #[command(hide = true)]
     Claimant(Box<claimed::process::Options>),
@@ -107,23 +107,23 @@ enum Measurement {
     Schedule(schedule::Options),
     /// From commit to handler, with events that arrive steadily, against an instance that polls.
     Latency(latency::Options),
-    /// What instances cost that have nothing to do, against loops that only poll.
+    /// The cost of idle instances, against loops that only poll.
     Idle(idle::Options),
     /// How long records wait for an instance that starts, leaves or dies.
     Takeover(takeover::Options),
-    /// Handlers that take their time, and one key with more records than all others.
+    /// Slow handlers, and one hot key.
     Handlers(handlers::Options),
     /// Drains a backlog without order by claims, against loops written by hand with the same three steps.
     Claimed(claimed::Options),
     /// Drains with several instances on one database, against one.
     Cluster(cluster::Options),
-    /// Drains beside a large backlog of each kind, against a small one.
+    /// Drains alongside a large backlog of each kind, against a small one.
     Backlog(backlog::Options),
-    /// Drains beside transactions of other writers: a long one, many, small ones.
+    /// Drains alongside transactions of other writers: a long one, many, small ones.
     Writers(writers::Options),
     /// What one instance needs to drain a large backlog.
     Memory(memory::Options),
-    /// Records come and go at a steady rate.
+    /// Schedules and delivers at a steady rate.
     Steady(steady::Options),
     /// Consumes messages once each, against a consumer written by hand; PostgreSQL.
     Inbox(inbox::Options),
@@ -132,7 +132,7 @@ enum Measurement {
     /// Relays a backlog to Kafka, against the drain alone and the client alone.
     #[cfg(feature = "kafka")]
     Kafka(kafka::Options),
-    /// Requests to a handler behind guards, against the handler alone; PostgreSQL and Redis.
+    /// Requests to a handler behind the middleware, against the handler alone; PostgreSQL and Redis.
     #[cfg(feature = "web")]
     Web(web::Options),
     /// Assigns partitions in a cluster of a thousand instances, in memory.

@@ -22,7 +22,7 @@ pub(crate) struct Tuning {
     /// Handler calls at once.
     #[arg(long)]
     concurrency: Option<usize>,
-    /// Records a fetch at most.
+    /// Maximum records per fetch.
     #[arg(long)]
     batch: Option<usize>,
 }

@@ -80,7 +80,7 @@ struct Arguments {
 enum Command {
     /// Creates the tables or brings them up to this build's version.
     Migrate {
-        /// Prints the statements for a DBA to run, and does not connect. Without an address, --database names the
+        /// Prints the statements for a DBA to run, and does not connect. Without a URL, --database names the
         /// database.
         #[arg(long)]
         print: bool,
@@ -91,8 +91,8 @@ enum Command {
         #[arg(long, requires = "print", value_parser = ["postgres", "mysql", "sqlite"])]
         database: Option<String>,
     },
-    /// Prints the statements that give a database user the rights of a role, for a DBA to run, and does not connect.
-    /// Without an address, --database names the database.
+    /// Prints the statements that give a database user the privileges of a role, for a DBA to run, and does not connect.
+    /// Without a URL, --database names the database.
     Grants {
         /// The role of the user.
         #[arg(value_parser = ["producer", "worker", "admin"])]
@@ -106,7 +106,7 @@ enum Command {
     },
     /// Counts records by status and stopped lanes by reason.
     Status,
-    /// Lists records that have failed for good, delivers them again, corrects and deletes them.
+    /// Lists, retries, corrects and deletes permanently failed records.
     #[command(subcommand)]
     Failed(repair::Failed),
     /// Lists, corrects and deletes unroutable and undecodable records, and those waiting behind another record.
@@ -118,7 +118,7 @@ enum Command {
     /// Joins the cluster and relays records to Kafka and to HTTP endpoints, by the routes of the file.
     #[cfg(feature = "kafka")]
     Relay(relay::Command),
-    /// Measures the library on this database, beside references written by hand.
+    /// Benchmarks the library on this database against hand-written baselines.
     #[cfg(feature = "bench")]
     Bench(keylane_bench::Command),
 }
@@ -197,7 +197,7 @@ async fn dispatch(arguments: Arguments) -> Result<ExitCode, Box<dyn Error + Send
     #[cfg(feature = "kafka")]
     if lists_relay && settings.relay.is_some() {
         relay::publish(settings, &url).await?;
-        println!("producers find the routes of the relay");
+        println!("relay routes registered");
     }
     Ok(ExitCode::SUCCESS)
 }

@@ -38,7 +38,7 @@ pub(crate) enum SettingsError {
     #[error("{} cannot be read: {error}", path.display())]
     Read { path: PathBuf, error: std::io::Error },
     /// The text of the parser quotes lines of the file, which can have secrets.
-    #[error("{} is no TOML, line {line}: {problem}", path.display())]
+    #[error("{} is not valid TOML, line {line}: {problem}", path.display())]
     Syntax { path: PathBuf, line: usize, problem: String },
     #[error(
         "{key} names the variable {name}, which the environment does not have: set {name}, or write $${{{name}}} for the text itself"
@@ -220,6 +220,6 @@ mod tests {
     #[test]
     fn what_is_no_toml_is_told_by_its_line() {
         let said = refused("schema = \"a\"\nthis is not\n");
-        assert!(said.starts_with("keylane.toml is no TOML, line 2: "), "{said}");
+        assert!(said.starts_with("keylane.toml is not valid TOML, line 2: "), "{said}");
     }
 }

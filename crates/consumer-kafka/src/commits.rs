@@ -83,7 +83,7 @@ impl Commits {
                 // One line for an outage.
                 if let Some(error) = failed.as_ref().filter(|_| !fails) {
                     tracing::warn!(
-                        target: "keylane_consumer", %error, "offsets were not committed: it is tried again every second"
+                        target: "keylane_consumer", %error, "offsets were not committed: retrying every second"
                     );
                 }
                 fails = failed.is_some();
@@ -158,7 +158,7 @@ fn patiently(client: &Client, commit: impl Fn() -> KafkaResult<()>) {
             }
             _ => {
                 tracing::warn!(
-                    target: "keylane_consumer", %error, "offsets were not committed: their messages come again"
+                    target: "keylane_consumer", %error, "offsets were not committed: their messages will be redelivered"
                 );
                 return;
             }

@@ -138,11 +138,11 @@ impl Context {
         match self.outage(|outage| outage.failed(Instant::now())) {
             Some(Line::Begins) => tracing::warn!(
                 target: "keylane_consumer", %error, reason,
-                "a broker is away; the client tries again, with a line per minute"
+                "a broker is unavailable; retrying (logged once a minute)"
             ),
             Some(Line::GoesOn { lasted, failures }) => tracing::warn!(
                 target: "keylane_consumer", %error, reason, ?lasted, failures,
-                "a broker is still away; the client tries again"
+                "a broker is still unavailable; retrying"
             ),
             Some(Line::Ends { .. }) | None => tracing::debug!(target: "keylane_consumer", %error, reason),
         }
@@ -157,10 +157,10 @@ impl Context {
         match knows {
             true => self.reports_of_nobody.store(0, Relaxed),
             false if self.reports_of_nobody.fetch_add(1, Relaxed) + 1 < REPORTS_OF_NOBODY => {}
-            false => self.set_broken("the kafka client knows no broker any more"),
+            false => self.set_broken("the kafka client has lost all brokers"),
         }
         if let Some(Line::Ends { lasted, failures }) = self.outage(|outage| outage.reported(connected)) {
-            tracing::warn!(target: "keylane_consumer", ?lasted, failures, "the brokers are there again");
+            tracing::warn!(target: "keylane_consumer", ?lasted, failures, "the brokers are available again");
         }
     }
 }
@@ -300,7 +300,7 @@ impl Source {
         // Not a thread of the runtime: the end of the runtime would wait for it.
         let spawned = std::thread::Builder::new().name("kafka-close".to_owned()).spawn(close);
         if spawned.is_err() || tokio::time::timeout(END_WITHIN, ended).await.is_err() {
-            tracing::warn!(target: "keylane_consumer", "the brokers are away: offsets may not be committed");
+            tracing::warn!(target: "keylane_consumer", "the brokers are unavailable: offsets may not be committed");
         }
     }
 }

@@ -19,7 +19,7 @@ pub enum LockError {
         source: SqlError,
     },
     /// The database has not answered for the length of a lease. Whether the call was carried out is not known.
-    #[error("lock: {call}: no answer within {limit:?}")]
+    #[error("lock: {call}: no response within {limit:?}")]
     NoAnswer {
         /// The name of the call.
         call: &'static str,
@@ -27,7 +27,9 @@ pub enum LockError {
         limit: Duration,
     },
     /// The wait was longer than its limit. Nothing stays in the queue.
-    #[error("lock: {resource:?} was not to be had within {waited:?}: release it sooner, or wait for longer")]
+    #[error(
+        "lock: {resource:?} could not be acquired within {waited:?}: release it sooner, or wait for longer"
+    )]
     TimedOut {
         /// Which resource.
         resource: String,

@@ -236,7 +236,7 @@ pub(crate) mod tests {
         };
         let (renewed, ()) = tokio::join!(locks.shared.renew(&own), late);
         renewed.unwrap();
-        assert!(trust.needs_renewal(), "half of the lease went by while the answer was waited for");
+        assert!(trust.needs_renewal(), "half of the lease elapsed while waiting for the response");
         assert!(trust.hold());
         assert!(place.leave().await.unwrap());
         std::fs::remove_file(file).unwrap();

@@ -62,7 +62,7 @@ impl Producers {
 
     pub(crate) fn set_away(&self, away: bool) {
         if self.away.swap(away, Relaxed) != away {
-            tracing::debug!(target: "keylane_kafka", away, "the brokers are away or back");
+            tracing::debug!(target: "keylane_kafka", away, "broker availability changed");
         }
     }
 

@@ -127,7 +127,7 @@ pub enum SendError {
     #[error("an earlier record of the key was not sent")]
     Behind,
     /// The brokers are away, and another call tries whether they are back.
-    #[error("the brokers are away")]
+    #[error("the brokers are unavailable")]
     Away,
 }
 

@@ -19,7 +19,7 @@ pub struct Network {
 
 /// The text is not a range of addresses.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-#[error("{text:?} is no range of addresses: write one such as 10.0.0.0/8 or fd00::/8, or a single address")]
+#[error("{text:?} is not an address range: write one such as 10.0.0.0/8 or fd00::/8, or a single address")]
 #[non_exhaustive]
 pub struct NetworkError {
     /// The text.

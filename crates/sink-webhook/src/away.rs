@@ -73,7 +73,7 @@ impl Endpoints {
             away.until = away.until.max(until);
         } else if all.len() < LIMIT {
             all.insert(endpoint.to_owned(), Away { until, tried: false });
-            tracing::debug!(target: "keylane_webhook", endpoint, "the endpoint is away");
+            tracing::debug!(target: "keylane_webhook", endpoint, "the endpoint is unavailable");
         }
     }
 

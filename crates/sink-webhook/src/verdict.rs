@@ -92,7 +92,7 @@ pub enum SendError {
         limit: Duration,
     },
     /// An earlier request has found the endpoint away, or the endpoint has asked for a pause.
-    #[error("{endpoint} is away and left alone for a while")]
+    #[error("{endpoint} is unavailable; backing off")]
     Away {
         /// Scheme, host and port.
         endpoint: String,

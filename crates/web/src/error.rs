@@ -17,7 +17,7 @@ pub enum StoreError {
         source: BoxError,
     },
     /// The store has not answered in time. Whether the call was carried out is not known.
-    #[error("web: {call}: no answer within {limit:?}")]
+    #[error("web: {call}: no response within {limit:?}")]
     NoAnswer {
         /// The name of the call.
         call: &'static str,
@@ -33,7 +33,9 @@ pub enum StoreError {
         problem: String,
     },
     /// The lease of a claim has ended, and another execution has its key. Roll the transaction back.
-    #[error("web: the key {key:?} is another execution's: its lease has ended; roll the transaction back")]
+    #[error(
+        "web: the key {key:?} belongs to another execution: the lease has expired; roll the transaction back"
+    )]
     Lost {
         /// The idempotency key.
         key: String,
@@ -93,8 +95,6 @@ pub enum SettingError {
         problem: String,
     },
     /// The address of a store.
-    #[error(
-        "web: the address of Redis cannot be read: write it as redis://host:port/ or rediss://host:port/"
-    )]
+    #[error("web: the Redis URL is invalid: write it as redis://host:port/ or rediss://host:port/")]
     Address,
 }

@@ -21,7 +21,7 @@ pub(crate) async fn within<D: Driver, T>(
         Err(_) => Err(StoreError::new(
             name,
             ErrorClass::Reconnect,
-            format!("no answer within {} ms", limit.as_millis()),
+            format!("no response within {} ms", limit.as_millis()),
         )),
     }
 }

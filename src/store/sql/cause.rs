@@ -8,7 +8,7 @@ const MIGRATE: &str = "the outbox tables are missing: call Outbox::migrate(), or
                        of `keylane migrate --print`";
 
 /// The text for a missing right.
-const GRANT: &str = "give this user of the database the rights in docs/schema.md";
+const GRANT: &str = "grant this database user the privileges in docs/schema.md";
 
 /// Whether the server says that a table or its schema does not exist.
 pub(super) fn lacks_table<D: Driver>(error: &sqlx::Error) -> bool {

@@ -20,7 +20,7 @@ use crate::store::{ErrorClass, Listener, Notifier, StoreError, StoreSettings};
 
 /// The start of a text that a listener sends to itself. It announces no commit.
 const PROBE: &str = "probe ";
-const NOTHING_ARRIVES: &str = "what is notified does not arrive here, as behind a pooler in transaction mode: give \
+const NOTHING_ARRIVES: &str = "notifications do not arrive, as behind a pooler in transaction mode: give \
                                the workers a direct address, or set database.notifications to false";
 
 /// The notifier of one set of tables.

@@ -88,7 +88,7 @@ impl<D: Driver> SchemaStore for SqlStore<D> {
                 Ok(()) => return self.fits().await,
                 Err(error) if tries < MIGRATION_TRIES && self.may_go_on(&error, found).await => {
                     let pause = std::time::Duration::from_millis(50) * tries;
-                    tracing::debug!(target: "keylane", error = %error, "migration tried again");
+                    tracing::debug!(target: "keylane", error = %error, "retrying the migration");
                     tokio::time::sleep(pause).await;
                 }
                 Err(error) if D::FAMILY == Family::MySql && lacks_right::<D>(&error) => {

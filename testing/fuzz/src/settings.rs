@@ -52,7 +52,7 @@ fn refused(text: &str, sentence: &str) {
         assert!(!SECRET.iter().any(|secret| sentence.contains(secret)), "a secret: {sentence}");
     }
     let Ok(table) = toml::from_str::<Table>(text) else {
-        assert!(sentence.starts_with("keylane.toml is no TOML, line "), "{sentence}");
+        assert!(sentence.starts_with("keylane.toml is not valid TOML, line "), "{sentence}");
         return;
     };
     // The value of a key that can be a secret, unless the file has the same text elsewhere.

@@ -104,7 +104,7 @@ impl Relay {
     fn lives(&mut self) -> Result<()> {
         match self.process.try_wait()? {
             None => Ok(()),
-            Some(status) => Err(format!("the relay has ended with {status}").into()),
+            Some(status) => Err(format!("relay stopped with {status}").into()),
         }
     }
 

@@ -75,16 +75,16 @@ async fn database(plan: &Plan, opened: &Opened, report: &mut Report) {
     match timeout(PATIENCE, outbox.connect()).await {
         Ok(Ok(())) => report.good("database", "it answers"),
         Ok(Err(error)) => return report.bad("database", &redact(&error)),
-        Err(_) => return report.bad("database", &format!("no answer within {PATIENCE:?}")),
+        Err(_) => return report.bad("database", &format!("no response within {PATIENCE:?}")),
     }
     match timeout(PATIENCE, outbox.check()).await {
-        Ok(Ok(())) => report.good("schema", "the tables fit this build"),
+        Ok(Ok(())) => report.good("schema", "the schema is compatible"),
         Ok(Err(error @ (SchemaError::Missing | SchemaError::Older { .. }))) => {
             let text = error.to_string().replace("call Outbox::migrate()", "run `keylane migrate`");
             return report.bad("schema", &text);
         }
         Ok(Err(error)) => return report.bad("schema", &redact(&error)),
-        Err(_) => return report.bad("schema", &format!("no answer within {PATIENCE:?}")),
+        Err(_) => return report.bad("schema", &format!("no response within {PATIENCE:?}")),
     }
     match rights::missing(outbox, &plan.config).await {
         None => {
@@ -98,7 +98,7 @@ async fn database(plan: &Plan, opened: &Opened, report: &mut Report) {
     }
     let others = rights::other_handlers(outbox, &plan.config, &plan.relay.handlers()).await;
     if !others.is_empty() {
-        let text = "listed beside the relay, which cannot deliver to them: give the relay an outbox of its own \
+        let text = "registered alongside the relay, which cannot deliver to them: give the relay an outbox of its own \
                     (table_prefix), or retire them";
         report.warning("handlers", &format!("{}: {text}", others.join(", ")));
     }
@@ -148,7 +148,7 @@ async fn topics(plan: &Plan, report: &mut Report) {
             return report.bad("kafka", &format!("{error}: {causes}"));
         }
     };
-    report.good("kafka", "the brokers answer");
+    report.good("kafka", "the brokers are reachable");
     for topic in states {
         let name = &topic.name;
         match topic.partitions {
@@ -166,7 +166,7 @@ async fn topics(plan: &Plan, report: &mut Report) {
                 }
             }
             Err(error) => {
-                report.bad("topic", &format!("{name}: {error}: create it, or give the relay the right to it"))
+                report.bad("topic", &format!("{name}: {error}: create it, or grant the relay access to it"))
             }
         }
     }

@@ -123,7 +123,9 @@ fn answer(method: &Method, path: &str, workers: &InForce) -> Response<Full<Bytes
 /// The state as one word, and the reasons.
 fn state(health: Option<&Health>) -> (&'static str, Vec<String>) {
     match health.map(|health| &health.state) {
-        None => ("starting", vec!["the workers have not joined yet: is the database away?".to_owned()]),
+        None => {
+            ("starting", vec!["the workers have not joined yet: is the database unavailable?".to_owned()])
+        }
         Some(HealthState::Degraded(reasons)) => {
             ("degraded", reasons.iter().map(Degradation::to_string).collect())
         }

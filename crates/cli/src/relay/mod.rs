@@ -30,8 +30,8 @@ use crate::settings::Settings;
 /// Relays records by the routes of a file until a signal ends it.
 #[derive(Debug, clap::Args)]
 pub(crate) struct Command {
-    /// Checks settings, database, rights, brokers and topics, prints a line for each, and ends: with code 1 if
-    /// one is bad.
+    /// Checks settings, database, privileges, brokers and topics, printing a line for each. Exits with 1 if
+    /// any check fails.
     #[arg(long)]
     check: bool,
 }
@@ -68,7 +68,7 @@ pub(crate) async fn run(
     };
     let address = health.as_ref().map(|server| tracing::field::display(server.address()));
     let version = env!("CARGO_PKG_VERSION");
-    tracing::info!(target: "keylane_relay", version, routes = plan.relay.route.len(), health = address, "the relay begins");
+    tracing::info!(target: "keylane_relay", version, routes = plan.relay.route.len(), health = address, "relay starting");
     workers.begin(plan.open().await?);
     let ended = loop {
         tokio::select! {
@@ -82,11 +82,11 @@ pub(crate) async fn run(
     if let Some(ended) = ended {
         return ended.code();
     }
-    tracing::info!(target: "keylane_relay", "the relay stops: it finishes what is under way");
+    tracing::info!(target: "keylane_relay", "relay stopping; finishing deliveries in flight");
     tokio::select! {
         ended = workers.stop() => ended.code(),
         number = signals.stop() => {
-            tracing::warn!(target: "keylane_relay", "a second signal: the relay ends at once");
+            tracing::warn!(target: "keylane_relay", "second signal received; exiting immediately");
             // A shell reports a process that a signal has ended with this code.
             Ok(ExitCode::from(128_u8.saturating_add(number)))
         }
@@ -117,12 +117,12 @@ async fn reload(source: &Source, workers: &mut Workers) {
     let opened = async { Plan::read(source)?.open().await };
     match opened.await {
         Ok(opened) => {
-            tracing::info!(target: "keylane_relay", "the file is read again; new workers take over");
+            tracing::info!(target: "keylane_relay", "configuration reloaded; new workers take over");
             workers.begin(opened);
         }
         Err(error) => {
             let problem = error.to_string();
-            tracing::error!(target: "keylane_relay", problem, "the new settings are refused; the old ones stay");
+            tracing::error!(target: "keylane_relay", problem, "new configuration rejected; keeping the current one");
         }
     }
 }
@@ -132,13 +132,13 @@ impl Ended {
     fn code(self) -> Result<ExitCode, Box<dyn Error + Send + Sync>> {
         match self {
             Self::Graceful => {
-                tracing::info!(target: "keylane_relay", "the relay has ended");
+                tracing::info!(target: "keylane_relay", "relay stopped");
                 Ok(ExitCode::SUCCESS)
             }
             Self::Forced { cancelled } => {
                 tracing::warn!(
                     target: "keylane_relay", cancelled,
-                    "the relay has ended before all was done: the other replicas deliver the rest"
+                    "shutdown timed out: the other replicas deliver the rest"
                 );
                 Ok(ExitCode::FAILURE)
             }

@@ -16,8 +16,9 @@ pub(super) fn duration<'de, D: Deserializer<'de>>(from: D) -> Result<Option<Dura
         )));
     }
     let read = humantime_serde::deserialize(StrDeserializer::<D::Error>::new(&text));
-    read.map(Some)
-        .map_err(|_| D::Error::custom(format!("{text:?} is no duration: write it as in \"2s\" or \"500ms\"")))
+    read.map(Some).map_err(|_| {
+        D::Error::custom(format!("{text:?} is not a duration: write it as in \"2s\" or \"500ms\""))
+    })
 }
 
 /// The config with a setting, if the file has it.

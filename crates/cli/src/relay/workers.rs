@@ -82,12 +82,12 @@ impl Workers {
             Err(error) if self.current.is_none() => return Err(Ended::NotStarted(error)),
             Err(error) => {
                 let problem = error.to_string();
-                tracing::error!(target: "keylane_relay", problem, "the new workers cannot start; the old ones stay");
+                tracing::error!(target: "keylane_relay", problem, "the new workers cannot start; keeping the current ones");
                 return Ok(());
             }
         };
         let instance = running.instance();
-        tracing::info!(target: "keylane_relay", %instance, "the relay delivers");
+        tracing::info!(target: "keylane_relay", %instance, "relay ready");
         self.in_force.send_replace(Some(Arc::clone(&running)));
         if let Some((old, token)) = self.current.replace((running, token)) {
             self.leaving.spawn(end(old, token));

@@ -24,7 +24,7 @@ type Answer = Result<(), Box<dyn Error + Send + Sync>>;
 pub(crate) enum Failed {
     /// Lists failed records by their ids.
     List(Page),
-    /// Delivers failed records again, from attempt 1. A lane that such a record blocks goes on after it.
+    /// Delivers failed records again, from attempt 1. A lane that such a record blocks resumes after it.
     Retry(Selection),
     /// Gives one failed record another payload and delivers it again.
     Replace {
@@ -35,7 +35,7 @@ pub(crate) enum Failed {
         #[arg(long)]
         payload: PathBuf,
     },
-    /// Deletes failed records. A lane that such a record blocks goes on without it.
+    /// Deletes failed records. A lane that such a record blocks resumes without it.
     Discard {
         #[command(flatten)]
         selection: Selection,

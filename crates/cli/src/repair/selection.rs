@@ -20,10 +20,10 @@ const COUNTED: usize = 1_000;
 /// A filter. All given conditions must hold.
 #[derive(Debug, clap::Args)]
 pub(super) struct Filters {
-    /// Only of this handler.
+    /// Only for this handler.
     #[arg(long, value_name = "ID")]
     handler: Option<String>,
-    /// Only of this record key.
+    /// Only for this record key.
     #[arg(long)]
     key: Option<String>,
     /// Only in this partition, 0 to 255.
@@ -80,7 +80,7 @@ impl Selection {
             let count = self.first(admin, target, most).await?.len();
             let more = if count == COUNTED { " or more" } else { "" };
             let counted = target.count(count);
-            return Err(format!("this would delete {counted}{more} for good: add --yes to do it").into());
+            return Err(format!("this would delete {counted}{more} permanently: add --yes to do it").into());
         }
         if target == Target::Held {
             if let Some(limit) = self.limit {

@@ -181,7 +181,7 @@ fn nothing_is_changed_by_mistake(url: &str) {
         }
         let noun = if list == "failed" { "failed records" } else { "dead letters" };
         let (_, error) = refused(url, &[list, "discard", "--all"]);
-        assert_eq!(error, format!("keylane: this would delete 7 {noun} for good: add --yes to do it\n"));
+        assert_eq!(error, format!("keylane: this would delete 7 {noun} permanently: add --yes to do it\n"));
         let (_, error) = refused(url, &[list, "discard", "--all", "--limit", "2"]);
         assert!(error.contains("delete 2 "), "{error}");
         for (words, sentence) in [

@@ -60,7 +60,7 @@ impl Opener {
         let client = match self.open() {
             Ok(client) => Arc::new(client),
             Err(error) => {
-                tracing::warn!(target: "keylane_consumer", %error, "the kafka client was not opened again");
+                tracing::warn!(target: "keylane_consumer", %error, "the kafka client could not be reopened");
                 std::thread::park_timeout(10 * POLL);
                 return Some(before);
             }
@@ -78,7 +78,7 @@ impl Opener {
 pub(super) fn poll(opener: &Opener, mut client: Arc<Client>, in_use: &InUse, stop: &AtomicBool) {
     while !stop.load(Relaxed) {
         if let Some(problem) = client.context().broken.get() {
-            tracing::warn!(target: "keylane_consumer", "{problem}: it is opened again");
+            tracing::warn!(target: "keylane_consumer", "{problem}: reopening it");
             let Some(reopened) = opener.reopen(client) else { return };
             client = reopened;
             in_use.replace(&client);

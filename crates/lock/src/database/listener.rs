@@ -98,12 +98,12 @@ struct Sessions {
 #[derive(Debug, thiserror::Error)]
 enum Silence {
     #[error(
-        "the address leads through a pooler that does not keep sessions: give LockClientBuilder::signal_pool one without"
+        "the connection goes through a pooler that does not keep sessions: give LockClientBuilder::signal_pool one without"
     )]
     Pooled,
-    #[error("no notification arrives: the address for signals must lead to the database of the locks")]
+    #[error("no notification arrives: signal_pool must connect to the database of the locks")]
     Deaf,
-    #[error("no answer within {OPENING_LIMIT:?}")]
+    #[error("no response within {OPENING_LIMIT:?}")]
     Late,
     #[error(transparent)]
     Failed(#[from] sqlx::Error),

@@ -95,9 +95,9 @@ impl Names {
         match timeout(CALL_LIMIT, held).await {
             Ok(Ok(session)) => *holding = Some(session),
             Ok(Err(error)) => {
-                tracing::warn!(target: "keylane_lock", %error, "the names of tickets are not held");
+                tracing::warn!(target: "keylane_lock", %error, "could not lock the ticket names");
             }
-            Err(_) => tracing::warn!(target: "keylane_lock", "the names of tickets are not held: no answer"),
+            Err(_) => tracing::warn!(target: "keylane_lock", "could not lock the ticket names: no response"),
         }
     }
 

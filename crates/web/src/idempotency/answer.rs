@@ -131,7 +131,7 @@ impl Answer {
     pub(super) fn replay(self) -> Response<GuardBody> {
         let replayed = HeaderValue::from_static("true");
         if self.body.is_none() {
-            let message = "the request was done, but its answer was too large to be kept for a repeat";
+            let message = "the request was processed, but its response was too large to store for replay";
             let refusal = Refusal::new(StatusCode::CONFLICT, code::ANSWER_NOT_KEPT, message);
             return refusal.header(REPLAYED_HEADER, replayed).response();
         }

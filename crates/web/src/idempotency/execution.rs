@@ -102,7 +102,7 @@ impl Execution {
             End::Freed => self.store.free(&self.claim).await?,
         };
         if !is_ours {
-            tracing::warn!(target: "keylane_web", "an execution has ended after its lease: its key is another's");
+            tracing::warn!(target: "keylane_web", "a request outlived its lease; another execution owns its key");
         }
         Ok(())
     }
@@ -121,7 +121,7 @@ impl Execution {
             }
         };
         if timeout(lease, work).await.is_err() {
-            tracing::error!(target: "keylane_web", "the store was not told how an execution has ended");
+            tracing::error!(target: "keylane_web", "could not store the outcome of a request");
         }
     }
 }
@@ -144,14 +144,14 @@ async fn taken(response: Response<GuardBody>, limit: usize) -> (Response<GuardBo
         Ok(Read::TooLong(body)) => too_large(Response::from_parts(head, body), limit),
         Err(error) => {
             let error = &*error as &dyn std::error::Error;
-            tracing::error!(target: "keylane_web", error, "the body of an answer has failed");
+            tracing::error!(target: "keylane_web", error, "could not read a response body");
             (failed().response(), End::Freed)
         }
     }
 }
 
 fn too_large(response: Response<GuardBody>, limit: usize) -> (Response<GuardBody>, End) {
-    tracing::warn!(target: "keylane_web", limit, "an answer is too large to be kept: a repeat will be told so");
+    tracing::warn!(target: "keylane_web", limit, "a response is too large to store and cannot be replayed");
     let status = response.status();
     (response, End::Kept(Answer::not_kept(status)))
 }

@@ -7,7 +7,7 @@ use ipnet::IpNet;
 
 /// A text that is no network.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-#[error("web: {text:?} is no network of addresses: write it as 10.0.0.0/8 or 2001:db8::/32")]
+#[error("web: {text:?} is not a network: write it as 10.0.0.0/8 or 2001:db8::/32")]
 pub struct BadNetwork {
     /// What was given.
     pub text: String,

@@ -247,13 +247,13 @@ impl Away {
     fn failed(&self, name: &str, error: &crate::StoreError) {
         if self.until.swap(self.now() + PAUSE.as_millis() as u64, Relaxed) == 0 {
             let error = error as &dyn std::error::Error;
-            tracing::warn!(target: "keylane_web", limit = name, error, "the store of a rate limit is away");
+            tracing::warn!(target: "keylane_web", limit = name, error, "the rate limit store is unavailable");
         }
     }
 
     fn answered(&self) {
         if self.until.load(Relaxed) > 0 && self.until.swap(0, Relaxed) > 0 {
-            tracing::info!(target: "keylane_web", "the store of a rate limit answers again");
+            tracing::info!(target: "keylane_web", "the rate limit store is available again");
         }
     }
 }

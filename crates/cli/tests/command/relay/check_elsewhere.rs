@@ -104,7 +104,7 @@ async fn a_wrong_password_and_missing_rights_at_the_broker_have_a_line_each() {
     let (code, said) = check("tls-check", &signed_in("stranger", "stranger")).await;
     let line = bad(&said);
     assert!(code == Some(1) && line.starts_with(&format!("BAD   topic      {topic}: ")), "{said}");
-    assert!(line.contains("authorization failed") && line.contains("give the relay the right"), "{said}");
+    assert!(line.contains("authorization failed") && line.contains("grant the relay access"), "{said}");
 
     let (code, said) = check("tls-check", &signed_in("keylane", "${RELAY_PASSWORD}")).await;
     let line = bad(&said);

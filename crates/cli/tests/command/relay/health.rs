@@ -27,7 +27,7 @@ async fn probes_see_a_relay_that_waits_for_its_database_and_one_that_delivers() 
     // No server listens there.
     let file = Settings::new("waiting", &settings("postgres://nobody@127.0.0.1:1/none", &[("a", "a")]));
     let mut relay = file.spawn();
-    let address = relay.says("the relay begins").await["health"].as_str().unwrap().parse().unwrap();
+    let address = relay.says("relay starting").await["health"].as_str().unwrap().parse().unwrap();
     assert_eq!(ask(address, "GET /health/live").await.0, 200);
     assert_eq!(ask(address, "GET /health/ready").await.0, 503);
     let (status, health) = ask(address, "GET /health").await;
@@ -39,8 +39,8 @@ async fn probes_see_a_relay_that_waits_for_its_database_and_one_that_delivers() 
         let file = Settings::new("health", &settings(url, &[("a", "a")]));
         file.printed(&["migrate"]).await;
         let mut relay = file.spawn();
-        let address = relay.says("the relay begins").await["health"].as_str().unwrap().parse().unwrap();
-        let instance = relay.says("the relay delivers").await["instance"].clone();
+        let address = relay.says("relay starting").await["health"].as_str().unwrap().parse().unwrap();
+        let instance = relay.says("relay ready").await["instance"].clone();
         relay.says("PartitionsGranted").await;
         // Ready, once its first fetch has ended.
         let ready = async || {

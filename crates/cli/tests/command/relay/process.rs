@@ -65,7 +65,7 @@ impl Settings {
         let mut command = self.command();
         command.env("RUST_LOG", "info,sqlx=warn,keylane=trace");
         let mut relay = Self::spawned(command);
-        relay.says("the relay delivers").await;
+        relay.says("relay ready").await;
         relay
     }
 
@@ -85,7 +85,7 @@ impl Settings {
     /// A relay that delivers.
     pub(crate) async fn start(&self) -> Relay {
         let mut relay = self.spawn();
-        relay.says("the relay delivers").await;
+        relay.says("relay ready").await;
         relay
     }
 

@@ -19,7 +19,7 @@ async fn replicas_share_rows_that_plain_sql_has_written_before_and_after_their_s
         let topic = topic().await;
         let file = Settings::new("replicas", &settings(url, &[("order.placed", &topic)]));
         let said = file.printed(&["migrate"]).await;
-        assert!(said.contains("producers find the routes of the relay"), "{said}");
+        assert!(said.contains("relay routes registered"), "{said}");
         let mut producer = Producer::connect(url).await;
         producer.schedule("order.placed", 20, 0, 10).await;
 
@@ -116,13 +116,13 @@ async fn routes_are_read_again_without_a_gap_and_a_bad_file_changes_nothing() {
         file.write(&new);
         relay.signal("HUP").await;
         producer.schedule("order.placed", 10, 30, 60).await;
-        relay.says("the relay delivers").await;
+        relay.says("relay ready").await;
         producer.schedule("refund.paid", 10, 0, 5).await;
         is_in_order(&arrived(&refunds, 50).await, 10, 5);
 
         file.write(&new.replace("brokers", "brokrs"));
         relay.signal("HUP").await;
-        let said = relay.says("the new settings are refused").await;
+        let said = relay.says("new configuration rejected").await;
         assert_eq!(said["problem"], "the key relay.kafka.brokrs is unknown: did you mean brokers?");
         // These tables do not exist, so the old workers are still needed.
         file.write(&format!("table_prefix = 'other_'\n{new}"));
@@ -158,12 +158,12 @@ async fn other_brokers_are_taken_up_also_while_they_are_away() {
 
         file.write(&nobody);
         relay.signal("HUP").await;
-        relay.says("the relay delivers").await;
+        relay.says("relay ready").await;
         producer.schedule("order.placed", 10, 20, 40).await;
         relay.says("the handler's target is unavailable").await;
         file.write(&real);
         relay.signal("HUP").await;
-        relay.says("the relay delivers").await;
+        relay.says("relay ready").await;
         producer.schedule("order.placed", 10, 40, 50).await;
         let content = arrived(&topic, 500).await;
         is_in_order(&content, 10, 50);
@@ -195,7 +195,7 @@ async fn a_second_signal_ends_the_relay_at_once() {
     on_postgres("relay_twice", async |url| {
         let (mut relay, _request) = relay_with_a_call(url, "twice", "").await;
         relay.signal("TERM").await;
-        relay.says("the relay stops").await;
+        relay.says("relay stopping").await;
         relay.signal("TERM").await;
         let ended = timeout(Duration::from_secs(5), relay.ended()).await;
         assert_eq!(ended.expect("at once"), Some(143));
@@ -209,7 +209,7 @@ async fn an_end_before_all_is_done_has_a_code_of_its_own() {
         let short = "[cluster]\ngraceful_shutdown_timeout = '1s'\n";
         let (mut relay, _request) = relay_with_a_call(url, "forced", short).await;
         relay.signal("TERM").await;
-        let said = relay.says("the relay has ended before all was done").await;
+        let said = relay.says("relay stopped before all was done").await;
         assert_eq!(said["cancelled"], 1, "{said}");
         let ended = timeout(Duration::from_secs(10), relay.ended()).await;
         assert_eq!(ended.expect("before the patience of the call is over"), Some(1));
