@@ -1,6 +1,8 @@
 //! The health of workers as plain values: for a readiness page, an alarm or a person.
 
-use std::{fmt, time::Duration};
+use std::{fmt, sync::Arc, time::Duration};
+
+use serde::{Serialize, Serializer};
 
 use crate::{model::name::Name, partition::PartitionSet, state::ownership::Ownership};
 
@@ -11,6 +13,9 @@ const POLLS: u32 = 3;
 
 /// The health of the workers at one moment, known without a query.
 ///
+/// Serializes as `{"live":true,"ready":false,"state":"degraded","reasons":[{"reason":"not_joined"}]}`, with
+/// durations as text such as `"1s 500ms"`.
+///
 /// ```
 /// # use keylane::Running;
 /// /// What a page of readiness answers, in any web framework.
@@ -19,7 +24,7 @@ const POLLS: u32 = 3;
 ///     (if health.ready { 200 } else { 503 }, health.state.to_string())
 /// }
 /// ```
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 #[non_exhaustive]
 pub struct Health {
     /// Whether the workers are alive. If false, only a new start brings them back. Outages do not make it
@@ -29,12 +34,14 @@ pub struct Health {
     /// they are not stopping.
     pub ready: bool,
     /// The reasons for degraded work, if any.
+    #[serde(flatten)]
     pub state: HealthState,
 }
 
 /// Healthy, or degraded with reasons.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 #[non_exhaustive]
+#[serde(tag = "state", content = "reasons", rename_all = "snake_case")]
 pub enum HealthState {
     /// There is no reason.
     Healthy,
@@ -43,8 +50,9 @@ pub enum HealthState {
 }
 
 /// A reason for degraded work.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 #[non_exhaustive]
+#[serde(tag = "reason", rename_all = "snake_case")]
 pub enum Degradation {
     /// The workers have ended, or are about to: [`Running::finished`](crate::Running::finished) returns the
     /// reason.
@@ -54,21 +62,25 @@ pub enum Degradation {
     /// Heartbeats get no reply in time: no call of a handler begins until one does.
     LeaseLapsed {
         /// The time since the end of the lease.
+        #[serde(with = "humantime_serde")]
         lapsed_for: Duration,
     },
     /// Fetches fail: no new records are found.
     FetchesFail {
         /// The time since the first failed fetch.
+        #[serde(with = "humantime_serde")]
         failing_for: Duration,
     },
     /// A write of outcomes takes long.
     SettleWaits {
         /// The time since the write began.
+        #[serde(with = "humantime_serde")]
         waiting_for: Duration,
     },
     /// No live instance owns these partitions.
     PartitionsUnowned {
         /// The partitions.
+        #[serde(serialize_with = "as_numbers")]
         partitions: PartitionSet,
     },
     /// The target of a handler is away, and records have waited for it longer than
@@ -77,6 +89,7 @@ pub enum Degradation {
         /// The id of the handler.
         handler: Name,
         /// The longest wait of a record, as this process has seen it.
+        #[serde(with = "humantime_serde")]
         waiting_for: Duration,
     },
     /// Notifications are enabled, but this process cannot listen: it finds the commits of other processes by
@@ -85,6 +98,7 @@ pub enum Degradation {
     /// The database keeps refusing outcomes, so their keys are blocked.
     OutcomesRefused {
         /// The time since the first refusal.
+        #[serde(with = "humantime_serde")]
         refused_for: Duration,
     },
     /// Records have been unroutable or undecodable for longer than
@@ -93,6 +107,7 @@ pub enum Degradation {
         /// The id of their handler.
         handler: Name,
         /// The longest wait, as of the last check.
+        #[serde(with = "humantime_serde")]
         waiting_for: Duration,
     },
     /// A setting of the database breaks a guarantee.
@@ -100,6 +115,28 @@ pub enum Degradation {
         /// The problem, and the statement that corrects it.
         problem: String,
     },
+}
+
+fn as_numbers<S: Serializer>(partitions: &PartitionSet, to: S) -> Result<S::Ok, S::Error> {
+    to.collect_seq(partitions.iter().map(|partition| partition.index()))
+}
+
+/// Reads the health of workers without owning them, from [`Running::health_handle`](crate::Running::health_handle).
+/// It is cheap to clone, does not keep the workers running, and stays usable after they have stopped.
+#[derive(Clone)]
+pub struct HealthHandle(pub(crate) Arc<dyn Fn() -> Health + Send + Sync>);
+
+impl HealthHandle {
+    /// The current health, without a query.
+    pub fn health(&self) -> Health {
+        (self.0)()
+    }
+}
+
+impl fmt::Debug for HealthHandle {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_tuple("HealthHandle").field(&self.health()).finish()
+    }
 }
 
 impl Health {

@@ -61,7 +61,7 @@
 //! | watch | [`telemetry`]: [`Signal`], [`Observer`]; [`health`]: [`Running::health`] |
 //! | encode events in another form than JSON | [`encoding`] |
 //! | be generic over the database, sort its errors | [`database`] |
-//! | test | [`memory`]: the same semantics without a server, on a clock that can be paused |
+//! | test | [`testing`]; [`memory`]: the same semantics without a server, on a clock that can be paused |
 //! | know how it decides | [`rules`]: pure functions |
 //!
 //! # Features
@@ -90,6 +90,7 @@ pub mod partition;
 pub mod rules;
 pub mod sql;
 pub mod telemetry;
+pub mod testing;
 
 #[cfg(all(doctest, feature = "macros", feature = "postgres"))]
 mod pages;

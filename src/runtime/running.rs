@@ -1,12 +1,12 @@
 //! Running workers, as their service holds them.
 
-use std::{convert::Infallible, time::Duration};
+use std::{convert::Infallible, sync::Arc, time::Duration};
 
 use tokio::{sync::watch, task::JoinHandle};
 use tokio_util::{sync::CancellationToken, task::AbortOnDropHandle};
 
 use crate::{
-    health::Health,
+    health::{Health, HealthHandle},
     model::instance::InstanceId,
     state::notifications::Owned,
     support::{commit_wake::CommitWake, ticker::Ticker, unwind::outlived, wake::unhindered},
@@ -174,12 +174,31 @@ impl Running {
     /// # }
     /// ```
     pub fn health(&self) -> Health {
-        let finished = self.finished.borrow();
-        let ended = finished.is_some() || self.task.is_finished();
-        let asked = matches!(&*finished, Some(Finished::Shutdown { .. } | Finished::Drained { .. }));
-        let session = self.owned.borrow();
-        let session = session.as_ref().filter(|_| !ended);
-        Health::of((asked || !ended, ended || *self.stop.borrow()), session, self.poll_interval)
+        self.health_handle().health()
+    }
+
+    /// A cloneable handle for a health route, so that `self` stays free for [`shutdown`](Self::shutdown).
+    ///
+    /// ```
+    #[doc = include_str!("../doc/outbox.txt")]
+    /// let running = outbox.start().await?;
+    /// let handle = running.health_handle();
+    /// running.shutdown().await;
+    /// assert!(!handle.health().ready);
+    /// # Ok(())
+    /// # }
+    /// ```
+    pub fn health_handle(&self) -> HealthHandle {
+        let (finished, task, stop) = (self.finished.clone(), self.task.abort_handle(), self.stop.subscribe());
+        let (owned, poll_interval) = (Arc::clone(&self.owned), self.poll_interval);
+        HealthHandle(Arc::new(move || {
+            let finished = finished.borrow();
+            let ended = finished.is_some() || task.is_finished();
+            let asked = matches!(&*finished, Some(Finished::Shutdown { .. } | Finished::Drained { .. }));
+            let session = owned.borrow();
+            let session = session.as_ref().filter(|_| !ended);
+            Health::of((asked || !ended, ended || *stop.borrow()), session, poll_interval)
+        }))
     }
 
     /// The id of this process in the cluster. It changes after an eviction.

@@ -6,7 +6,7 @@ use async_trait::async_trait;
 
 use super::{
     AdminStore, AuditStore, ClaimStore, ClusterStore, DeadLetterStore, HeldStore, Notifier, RecordStore,
-    SchemaStore,
+    SchemaStore, TestingStore,
 };
 use crate::rules::horizon::Server;
 
@@ -14,7 +14,15 @@ use crate::rules::horizon::Server;
 #[async_trait]
 #[doc(hidden)]
 pub trait Store:
-    RecordStore + ClusterStore + ClaimStore + AdminStore + AuditStore + HeldStore + DeadLetterStore + SchemaStore
+    RecordStore
+    + ClusterStore
+    + ClaimStore
+    + AdminStore
+    + AuditStore
+    + HeldStore
+    + DeadLetterStore
+    + SchemaStore
+    + TestingStore
 {
     /// Whether the heartbeat may have a thread and a runtime of its own.
     fn own_thread(&self) -> bool;

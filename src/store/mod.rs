@@ -1,4 +1,4 @@
-//! The store: all that Keylane needs of a database, as eight traits over plain values, one file per trait.
+//! The store: all that Keylane needs of a database, as traits over plain values, one file per trait.
 //!
 //! * [`RecordStore`]: the delivery wing reads records and writes outcomes.
 //! * [`ClusterStore`]: the cluster wing reads and writes members and claims.
@@ -8,6 +8,7 @@
 //! * [`HeldStore`]: people repair records that are held.
 //! * [`AuditStore`]: checks that are repeated while the workers run.
 //! * [`SchemaStore`]: the tables are created, upgraded and checked.
+//! * [`TestingStore`]: users' tests read records and skip back-off.
 //!
 //! A [`Store`] has all of them. Only ages and delays cross this seam, never timestamps: the clock of the
 //! database is the only wall clock. Every write of an outcome carries a [`FenceRow`], which the database
@@ -33,6 +34,7 @@ mod settings;
 #[cfg(any(feature = "postgres", feature = "mysql", feature = "sqlite"))]
 pub(crate) mod sql;
 mod tables;
+mod testing;
 mod transactional;
 
 pub use admin::{AdminStore, Repair};
@@ -50,6 +52,7 @@ pub use records::{Handlers, IdScan, Pick, RecordStore, SettleError, Settled, Sus
 pub use schema::{Rights, SchemaStore};
 pub use settings::{Completed, DatabaseConfig, StoreSettings};
 pub use tables::{BadName, Tables};
+pub use testing::TestingStore;
 pub use transactional::{Transacted, TransactionalRun, Work};
 
 pub(crate) use admin::PURGED_AT_ONCE;

@@ -26,6 +26,7 @@ mod settle;
 mod state;
 mod stops;
 mod store;
+mod testing;
 mod transaction;
 mod transactional;
 

@@ -75,6 +75,7 @@ mod snapshots;
 #[cfg(feature = "sqlite")]
 mod sqlite;
 pub(crate) mod statements;
+mod testing;
 mod transactional;
 pub(crate) mod work;
 

@@ -84,6 +84,7 @@ statements! {
         old_completed old_archived old_dedup still_due
         event_of stops_of_keys orphaned_lanes lowest_archived renumber_archived unroutable_handlers
         held held_ids lock_held held_behind discard_held replace_held retry_held
+        testing_unfinished testing_has_work testing_skip_backoff
         copy_to_dead_letters dead_letters dead_letter_ids lock_dead_letters schedule_dead_letters delete_dead_letters
         routes retire_handler publish_successor successor_of other_successors inherit_routes
         insert_rows insert_dedup_key free_dedup_key
