@@ -1,4 +1,4 @@
-//! The macros of [Keylane](https://docs.rs/keylane): the derive for events and the attributes for
+//! The macros of Keylane: the derive for events and the attributes for
 //! handlers.
 //!
 //! `keylane` re-exports them (feature `macros`, on by default). Use them from there. Their output could be
