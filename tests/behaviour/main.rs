@@ -37,7 +37,6 @@ mod health;
 mod hostile;
 mod large;
 mod leases;
-mod ledger;
 mod messages;
 mod mistakes;
 mod nested;
@@ -48,7 +47,6 @@ mod ordering;
 mod outages;
 mod poolers;
 mod quarantine;
-mod recorder;
 mod refusals;
 mod retrying;
 mod rights;
@@ -56,30 +54,29 @@ mod routing;
 mod settings;
 mod sharing;
 mod silence;
-mod stage;
 mod starting;
 mod stopping;
 mod stuck;
-#[allow(dead_code, unused_imports, reason = "shared with the conformance suite, which needs more of it")]
-#[path = "../conformance/target.rs"]
-mod target;
 mod transactional_batches;
 mod transactions;
 mod triggers;
 mod unavailable;
 mod unroutable;
-mod user;
 #[macro_use]
 mod workloads_list;
+
+use keylane_testkit::outbox::{ledger, recorder, stage, target, user};
 
 /// One test per case, on a new stage that is removed if the case passes.
 macro_rules! stamp {
     ($target:ident; $($theme:ident { $($case:ident)* })*) => {$($(
-        #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-        async fn $case() {
-            let Some(stage) = crate::stage::Stage::<crate::target::$target>::open().await else { return };
-            crate::$theme::$case(&stage).await;
-            stage.erase().await;
+        keylane_testkit::test_on! { $target;
+            #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+            async fn $case() {
+                let Some(stage) = crate::stage::Stage::<crate::target::$target>::open().await else { return };
+                crate::$theme::$case(&stage).await;
+                stage.erase().await;
+            }
         }
     )*)*};
 }

@@ -3,11 +3,13 @@
 /// One test per case, on a new outbox that is removed if the case passes.
 macro_rules! stamp {
     ($target:ident; $($theme:ident { $($case:ident)* })*) => {$($(
-        #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-        async fn $case() {
-            let Some(outbox) = crate::outbox::Outbox::<crate::target::$target>::open().await else { return };
-            crate::$theme::$case(&outbox).await;
-            outbox.erase().await;
+        keylane_testkit::test_on! { $target;
+            #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+            async fn $case() {
+                let Some(outbox) = crate::outbox::Outbox::<crate::target::$target>::open().await else { return };
+                crate::$theme::$case(&outbox).await;
+                outbox.erase().await;
+            }
         }
     )*)*};
 }

@@ -186,9 +186,11 @@ macro_rules! by_numbers {
 /// One test per case, each on its own runtime because the case draws and shrinks.
 macro_rules! drawn {
     ($target:ident; $theme:ident { $($case:ident)* }) => {$(
-        #[test]
-        fn $case() {
-            crate::$theme::$case::<crate::target::$target>();
+        keylane_testkit::test_on! { $target;
+            #[test]
+            fn $case() {
+                crate::$theme::$case::<crate::target::$target>();
+            }
         }
     )*};
 }

@@ -64,11 +64,12 @@ mod sql_postgres;
 mod sql_sqlite;
 mod statements;
 mod strict;
-mod target;
 mod time;
 mod transactional;
 mod unroutable;
 mod workload;
+
+use keylane_testkit::outbox::target;
 
 mod postgres {
     everywhere!(PostgresTarget);

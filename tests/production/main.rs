@@ -2,27 +2,18 @@
 //! written by hand.
 
 #![allow(clippy::unwrap_used, clippy::expect_used, clippy::panic, reason = "a case fails by panicking")]
-#![allow(dead_code, reason = "the other suites use more of the shared modules")]
 
 mod health;
 mod held;
 mod ids;
-#[path = "../behaviour/ledger.rs"]
-mod ledger;
 mod malformed;
 mod mysql_family;
 mod postgres_server;
 #[cfg(unix)]
 mod private_mariadb;
-#[path = "../behaviour/recorder.rs"]
-mod recorder;
 mod snapshots;
-#[path = "../behaviour/stage.rs"]
-mod stage;
-#[path = "../conformance/target.rs"]
-mod target;
-#[path = "../behaviour/user.rs"]
-mod user;
+
+use keylane_testkit::outbox::{ledger, recorder, stage, target, user};
 
 /// Runs each case on each of these databases, with tables of its own.
 macro_rules! cases {
@@ -31,11 +22,13 @@ macro_rules! cases {
     )*)*};
     (@ $theme:ident $case:ident [$($name:ident: $target:ident),*]) => {
         mod $case {$(
-            #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-            async fn $name() {
-                let Some(mut stage) = crate::stage::Stage::<crate::target::$target>::open().await else { return };
-                crate::$theme::$case(&mut stage).await;
-                stage.erase().await;
+            keylane_testkit::test_on! { $name;
+                #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+                async fn $name() {
+                    let Some(mut stage) = crate::stage::Stage::<crate::target::$target>::open().await else { return };
+                    crate::$theme::$case(&mut stage).await;
+                    stage.erase().await;
+                }
             }
         )*}
     };

@@ -12,9 +12,9 @@ use keylane_checker::{CallKind, Called, Journal, OpenCall};
 /// The fault of a database that answers too late, or of a machine that is too busy.
 pub const LAPSE: &str = "lapse";
 
-/// The nanoseconds since boot, which are the same for all processes.
+/// Nanoseconds on the monotonic clock, which is the same for all processes.
 pub fn now() -> u64 {
-    let time = rustix::time::clock_gettime(rustix::time::ClockId::Boottime);
+    let time = rustix::time::clock_gettime(rustix::time::ClockId::Monotonic);
     time.tv_sec.unsigned_abs() * 1_000_000_000 + time.tv_nsec.unsigned_abs()
 }
 

@@ -11,7 +11,5 @@ mod poolers;
 mod retention;
 mod sources;
 mod stage;
-#[path = "../../../sql/tests/sql/target.rs"]
-mod target;
 
-use keylane_inbox::InboxDatabase as UnderTest;
+use keylane_testkit::tables as target;

@@ -19,8 +19,6 @@ mod relay;
 mod servers;
 mod signals;
 mod stage;
-#[path = "../../../sql/tests/sql/target.rs"]
-mod target;
 mod transactions;
 
-use keylane_lock::LockDatabase as UnderTest;
+use keylane_testkit::tables as target;

@@ -4,7 +4,6 @@
 
 mod connections;
 mod errors;
-mod target;
 mod values;
 
-use keylane_sql::SqlDatabase as UnderTest;
+use keylane_testkit::tables as target;

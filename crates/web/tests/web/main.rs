@@ -9,15 +9,12 @@ mod envelopes;
 mod failures;
 mod keys;
 mod limits;
-mod log;
 mod once;
 mod outages;
 mod poolers;
 mod processes;
 mod stage;
 mod tables;
-#[path = "../../../sql/tests/sql/target.rs"]
-mod target;
 mod traces;
 
-use keylane_sql::SqlDatabase as UnderTest;
+use keylane_testkit::{log, tables as target};

@@ -35,15 +35,17 @@ use crate::{
 /// Writes a test for each database.
 macro_rules! cases {
     ($($case:ident: $($name:ident $target:ty),+;)+) => {
-        $(mod $case {
-            $(#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-            async fn $name() {
-                if let Some(reason) = <$target as super::Target>::skipped() {
-                    return eprintln!("not run: {reason}");
+        $(mod $case {$(
+            keylane_testkit::test_on! { $name;
+                #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+                async fn $name() {
+                    if let Some(reason) = <$target as super::Target>::skipped() {
+                        return eprintln!("not run: {reason}");
+                    }
+                    super::$case::<$target>(stringify!($name)).await;
                 }
-                super::$case::<$target>(stringify!($name)).await;
-            })+
-        })+
+            }
+        )+})+
     };
 }
 

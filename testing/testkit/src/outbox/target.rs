@@ -15,12 +15,12 @@ use sqlx::{
     sqlite::{SqliteConnectOptions, SqliteJournalMode, SqlitePoolOptions},
 };
 
-pub(crate) type Pool<T> = <<T as Target>::Db as Database>::Pool;
-pub(crate) type Connection<T> = <<T as Target>::Db as Database>::Connection;
-pub(crate) type Tx<T> = <<T as Target>::Db as Database>::Transaction;
+pub type Pool<T> = <<T as Target>::Db as Database>::Pool;
+pub type Connection<T> = <<T as Target>::Db as Database>::Connection;
+pub type Tx<T> = <<T as Target>::Db as Database>::Transaction;
 
 /// A store under test.
-pub(crate) trait Target: Sized + Send + Sync + 'static {
+pub trait Target: Sized + Send + Sync + 'static {
     /// The type parameter of the store.
     type Db: Database;
     /// The resolution of the store's clock.
@@ -35,7 +35,7 @@ pub(crate) trait Target: Sized + Send + Sync + 'static {
 }
 
 /// A store that SQL can reach, too.
-pub(crate) trait SqlTarget: Target<Db: SqlDatabase> {
+pub trait SqlTarget: Target<Db: SqlDatabase> {
     /// Runs statements unchanged. Returns the number of written rows.
     fn execute(
         conn: &mut Connection<Self>,
@@ -43,18 +43,15 @@ pub(crate) trait SqlTarget: Target<Db: SqlDatabase> {
     ) -> impl Future<Output = Result<u64, sqlx::Error>> + Send;
     /// Runs one statement with its parameters, as a client other than the library would. Returns the number
     /// of written rows.
-    #[allow(dead_code, reason = "only the conformance suite has statements of its own")]
     fn run(
         conn: &mut Connection<Self>,
         statement: &Statement,
     ) -> impl Future<Output = Result<u64, sqlx::Error>> + Send;
     /// A separate connection outside of a transaction.
-    #[allow(dead_code, reason = "only the behaviour suite schedules as a user does")]
     fn connection(pool: &Pool<Self>) -> impl Future<Output = Connection<Self>>;
     /// Reads one number.
     fn number(conn: &mut Connection<Self>, sql: String) -> impl Future<Output = i64>;
     /// Reads a list of numbers.
-    #[allow(dead_code, reason = "only the conformance suite claims by statements of its own")]
     fn numbers(
         conn: &mut Connection<Self>,
         sql: String,
@@ -62,7 +59,7 @@ pub(crate) trait SqlTarget: Target<Db: SqlDatabase> {
 }
 
 /// A store on a server, where several transactions write at the same time.
-pub(crate) trait Server: SqlTarget {
+pub trait Server: SqlTarget {
     /// Ends the open transaction and begins one as the workers do.
     const BEGIN_AGAIN: &str;
     /// Ends the open transaction and begins one that can be prepared under the name `{id}`.
@@ -71,7 +68,6 @@ pub(crate) trait Server: SqlTarget {
     const PREPARE: &str;
     const COMMIT_PREPARED: &str;
     /// The isolation levels in which a reader with locks lets others insert beside its rows.
-    #[allow(dead_code, reason = "only the conformance suite claims by statements of its own")]
     const LEVELS_WITHOUT_GAPS: &[&str];
     /// Makes a statement that waits for a lock fail after a second.
     const WAIT_ONE_SECOND: &str;
@@ -92,20 +88,16 @@ pub(crate) trait Server: SqlTarget {
     fn full_scans(conn: &mut Connection<Self>, sql: &str) -> impl Future<Output = Vec<String>>;
 }
 
-pub(crate) struct PostgresTarget;
-pub(crate) struct MariaDbTarget;
-pub(crate) struct MySqlTarget;
-pub(crate) struct SqliteTarget;
-pub(crate) struct MemoryTarget;
+pub struct PostgresTarget;
+pub struct MariaDbTarget;
+pub struct MySqlTarget;
+pub struct SqliteTarget;
+pub struct MemoryTarget;
 
 /// The most connections that a test needs. The stores open further ones.
 const POOL_SIZE: u32 = 5;
 
-/// An address from the environment. A missing address is a failure, never a skip.
-pub(crate) fn url(variable: &str) -> String {
-    env::var(variable)
-        .unwrap_or_else(|_| panic!("{variable} is not set: run `eval \"$(dev/services env)\"` first"))
-}
+pub use crate::url;
 
 impl Target for PostgresTarget {
     type Db = Postgres;
@@ -145,7 +137,8 @@ impl Server for PostgresTarget {
     const WAIT_ONE_SECOND: &str = "SET lock_timeout = '1s'";
     const LOCK_RECORDS: &str = "LOCK TABLE {outbox}record IN ACCESS EXCLUSIVE MODE";
     const UNLOCK_RECORDS: &str = "ROLLBACK; BEGIN";
-    const SETTLE: &[&str] = &[include_str!("../../src/store/sql/statements/postgres/settle_delete.sql")];
+    const SETTLE: &[&str] =
+        &[include_str!("../../../../src/store/sql/statements/postgres/settle_delete.sql")];
 
     const SCANS_WAIT: bool = false;
 
@@ -157,7 +150,7 @@ impl Server for PostgresTarget {
 
 impl PostgresTarget {
     /// The lines of the plan of a statement.
-    pub(crate) async fn plan(conn: &mut sqlx::PgConnection, sql: &str) -> Vec<String> {
+    pub async fn plan(conn: &mut sqlx::PgConnection, sql: &str) -> Vec<String> {
         let explain = AssertSqlSafe(format!("EXPLAIN {sql}"));
         let lines = sqlx::raw_sql(explain).fetch_all(conn).await.expect(sql);
         lines.iter().map(|row| row.get::<String, _>(0)).collect()

@@ -8,13 +8,13 @@ use rdkafka::{
 };
 use tokio::time::Instant;
 
-pub(crate) const PATIENCE: Duration = Duration::from_secs(120);
+pub const PATIENCE: Duration = Duration::from_secs(120);
 /// A broker that has just started may name no brokers. A client then forgets all that it knew, and never connects again
 /// (librdkafka, issue 5301), so another client asks.
-pub(crate) const PATIENCE_WITH_A_CLIENT: Duration = Duration::from_secs(10);
+pub const PATIENCE_WITH_A_CLIENT: Duration = Duration::from_secs(10);
 
 /// Waits until all partitions of a new topic have leaders. Until then the broker refuses messages for it.
-pub(crate) async fn await_leaders(mut client: ClientConfig, topic: &str, partitions: i32) {
+pub async fn await_leaders(mut client: ClientConfig, topic: &str, partitions: i32) {
     let topic = topic.to_owned();
     let wait = move || {
         client.set("group.id", "none");

@@ -16,16 +16,14 @@ use tokio::{
     sync::watch,
 };
 
-use crate::broker;
-
 const METADATA: i16 = 3;
 const FIND_COORDINATOR: i16 = 10;
 
 /// A relay to the broker, to which it leads each client back. Asked to, it says that there are no brokers.
 #[derive(Default)]
-pub(crate) struct Relay {
+pub struct Relay {
     /// Whether the answers about topics name no brokers.
-    pub(crate) denies: AtomicBool,
+    pub denies: AtomicBool,
     /// The number of open connections.
     connections: watch::Sender<usize>,
 }
@@ -35,7 +33,7 @@ impl Relay {
     ///
     /// The client has learned the brokers before, and must not begin anew with its address, as it mostly does
     /// (`metadata.recovery.strategy`).
-    pub(crate) async fn until_forgotten(&self) {
+    pub async fn until_forgotten(&self) {
         let mut connections = self.connections.subscribe();
         self.denies.store(true, Relaxed);
         connections.wait_for(|open| *open == 0).await.unwrap();
@@ -43,7 +41,7 @@ impl Relay {
     }
 
     /// Returns its address.
-    pub(crate) async fn start(self: Arc<Self>) -> String {
+    pub async fn start(self: Arc<Self>) -> String {
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let address = listener.local_addr().unwrap();
         tokio::spawn(async move {
@@ -62,7 +60,8 @@ impl Relay {
     /// Passes on what both sides send, until one of them ends.
     async fn pass(&self, client: TcpStream, port: u16) -> io::Result<()> {
         let (mut client_reads, mut client_writes) = client.into_split();
-        let (mut server_reads, mut server_writes) = TcpStream::connect(broker::address()).await?.into_split();
+        let (mut server_reads, mut server_writes) =
+            TcpStream::connect(crate::url("KEYLANE_TEST_KAFKA")).await?.into_split();
         let asked = Mutex::new(BTreeMap::new());
         let requests = async {
             loop {

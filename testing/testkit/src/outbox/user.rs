@@ -5,12 +5,12 @@ use std::{future::Future, ops::DerefMut};
 use keylane::{inner::Tables, memory::MemoryTransaction};
 use sqlx::{AssertSqlSafe, Row};
 
-use crate::target::{
+use super::target::{
     Connection, MariaDbTarget, MemoryTarget, MySqlTarget, Pool, PostgresTarget, SqliteTarget, Target,
 };
 
 /// A store as its user sees it.
-pub(crate) trait User: Target {
+pub trait User: Target {
     /// A transaction of the user, from the user's pool.
     type Work: DerefMut<Target = Connection<Self>> + Send;
 
@@ -31,13 +31,13 @@ pub(crate) trait User: Target {
 }
 
 /// The text before a table's own name: `schema.prefix`.
-pub(crate) fn qualifier(tables: &Tables) -> String {
+pub fn qualifier(tables: &Tables) -> String {
     tables.schema().map_or_else(String::new, |schema| format!("{schema}.")) + tables.prefix()
 }
 
 /// The end of a transaction within a transaction.
 #[derive(Clone, Copy, Debug, PartialEq)]
-pub(crate) enum End {
+pub enum End {
     Commit,
     Rollback,
     Drop,
@@ -45,7 +45,7 @@ pub(crate) enum End {
 }
 
 /// A store whose connections can begin a transaction within a transaction.
-pub(crate) trait Nesting: User {
+pub trait Nesting: User {
     /// Writes a business row in an inner transaction on the connection.
     fn write_within(
         conn: &mut Connection<Self>,

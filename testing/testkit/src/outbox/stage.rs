@@ -9,7 +9,7 @@ use keylane::{
     inner::{Store, StoreSettings, Tables},
 };
 
-use crate::{
+use super::{
     ledger::Placed,
     recorder::{Recorder, eventually},
     target::{Pool, SqlTarget, Target},
@@ -17,17 +17,17 @@ use crate::{
 };
 
 /// Tables of their own, with the pool and the settings of their processes.
-pub(crate) struct Stage<T: Target> {
-    pub(crate) pool: Pool<T>,
-    pub(crate) tables: Tables,
-    pub(crate) config: Config,
+pub struct Stage<T: Target> {
+    pub pool: Pool<T>,
+    pub tables: Tables,
+    pub config: Config,
     /// The signals of all outboxes of this stage.
-    pub(crate) signals: Recorder,
+    pub signals: Recorder,
     unique: String,
 }
 
 /// Short intervals, so that no case waits for a poll; long limits, so that a busy machine causes no failure.
-pub(crate) fn quick_config(tables: &Tables) -> Config {
+pub fn quick_config(tables: &Tables) -> Config {
     let mut config = Config::default().table_prefix(tables.prefix());
     config.schema = tables.schema().map(str::to_owned);
     config.delivery.poll_interval = Duration::from_millis(50);
@@ -45,7 +45,7 @@ pub(crate) fn quick_config(tables: &Tables) -> Config {
 
 impl<T: Target> Stage<T> {
     /// `None` if the store is skipped.
-    pub(crate) async fn open() -> Option<Self> {
+    pub async fn open() -> Option<Self> {
         let stage = Self::bare().await?;
         let outbox = Outbox::builder(stage.pool.clone()).config(stage.config.clone()).build().await.unwrap();
         outbox.migrate().await.unwrap();
@@ -53,7 +53,7 @@ impl<T: Target> Stage<T> {
     }
 
     /// Does as `open`, without the migration.
-    pub(crate) async fn bare() -> Option<Self> {
+    pub async fn bare() -> Option<Self> {
         // The last bits of a uuid v7 are random.
         let unique = format!("b{:012x}", uuid::Uuid::now_v7().as_u128() & 0xffff_ffff_ffff);
         let pool = T::open(&unique).await?;
@@ -63,16 +63,16 @@ impl<T: Target> Stage<T> {
     }
 
     /// A unique name.
-    pub(crate) fn unique(&self) -> &str {
+    pub fn unique(&self) -> &str {
         &self.unique
     }
 
-    pub(crate) async fn erase(self) {
+    pub async fn erase(self) {
         T::erase(&self.pool, &self.unique).await;
     }
 
     /// The builder of another process, with a separate pool if the store can have several.
-    pub(crate) async fn builder(&self) -> OutboxBuilder<T::Db> {
+    pub async fn builder(&self) -> OutboxBuilder<T::Db> {
         let pool = match T::Db::NAME {
             "memory" => self.pool.clone(),
             _ => T::open(&self.unique).await.expect("it was not skipped before"),
@@ -81,28 +81,25 @@ impl<T: Target> Stage<T> {
     }
 
     /// A process with these handlers that is not started.
-    pub(crate) async fn outbox(&self, handlers: impl IntoIterator<Item = Registration>) -> Outbox<T::Db> {
+    pub async fn outbox(&self, handlers: impl IntoIterator<Item = Registration>) -> Outbox<T::Db> {
         self.builder().await.handlers(handlers).build().await.unwrap()
     }
 
     /// A process with these handlers that runs and owns all partitions.
-    pub(crate) async fn run(
-        &self,
-        handlers: impl IntoIterator<Item = Registration>,
-    ) -> (Outbox<T::Db>, Running) {
+    pub async fn run(&self, handlers: impl IntoIterator<Item = Registration>) -> (Outbox<T::Db>, Running) {
         let outbox = self.outbox(handlers).await;
         let running = outbox.start().await.unwrap();
         (outbox, running)
     }
 
     /// The store of the workers.
-    pub(crate) fn store(&self) -> Arc<dyn Store> {
+    pub fn store(&self) -> Arc<dyn Store> {
         store_of::<T::Db>(&self.pool, &self.config)
     }
 }
 
 /// The store of the workers for these settings.
-pub(crate) fn store_of<DB: Database>(pool: &DB::Pool, config: &Config) -> Arc<dyn Store> {
+pub fn store_of<DB: Database>(pool: &DB::Pool, config: &Config) -> Arc<dyn Store> {
     let settings = StoreSettings {
         tables: Tables::new(config.schema.as_deref(), &config.table_prefix).unwrap(),
         async_settle: false,
@@ -113,7 +110,7 @@ pub(crate) fn store_of<DB: Database>(pool: &DB::Pool, config: &Config) -> Arc<dy
 
 impl<T: User> Stage<T> {
     /// Schedules in the user's own transaction, commits and wakes.
-    pub(crate) async fn schedule(&self, outbox: &Outbox<T::Db>, events: &[Placed]) {
+    pub async fn schedule(&self, outbox: &Outbox<T::Db>, events: &[Placed]) {
         let mut work = T::begin(&self.pool).await;
         outbox.schedule_all(&mut work, events).await.unwrap();
         T::commit(work).await;
@@ -123,7 +120,7 @@ impl<T: User> Stage<T> {
 
 impl<T: SqlTarget> Stage<T> {
     /// Runs statements, `{outbox}` standing for the names of the tables, in one transaction.
-    pub(crate) async fn execute(&self, text: &str) -> u64 {
+    pub async fn execute(&self, text: &str) -> u64 {
         let mut tx = T::Db::begin(&self.pool).await.unwrap();
         let sql = text.replace("{outbox}", &qualifier(&self.tables));
         let done = T::execute(&mut tx, sql).await.unwrap();
@@ -133,7 +130,7 @@ impl<T: SqlTarget> Stage<T> {
 }
 
 /// Waits until no record of any status is left.
-pub(crate) async fn until_empty<DB: Database>(outbox: &Outbox<DB>) {
+pub async fn until_empty<DB: Database>(outbox: &Outbox<DB>) {
     eventually("an empty outbox", async || {
         outbox.admin().counts().await.unwrap().records.is_empty().then_some(())
     })
@@ -141,7 +138,7 @@ pub(crate) async fn until_empty<DB: Database>(outbox: &Outbox<DB>) {
 }
 
 /// Waits until there are `count` records of this status.
-pub(crate) async fn until_count<DB: Database>(outbox: &Outbox<DB>, status: Status, count: u64) {
+pub async fn until_count<DB: Database>(outbox: &Outbox<DB>, status: Status, count: u64) {
     let what = format!("{count} records that are {status}");
     eventually(&what, async || (outbox.admin().counts().await.unwrap().of(status) == count).then_some(()))
         .await;

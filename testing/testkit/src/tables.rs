@@ -1,7 +1,5 @@
 //! The four databases that every case runs on, for the tests of each crate that has tables of its own.
 
-#![allow(dead_code, unused_imports, reason = "no crate needs all of it")]
-
 use std::{
     env,
     future::Future,
@@ -19,47 +17,40 @@ use sqlx::{
 
 static NUMBER: AtomicU32 = AtomicU32::new(0);
 /// Connections that a case uses at most.
-pub(crate) const CONNECTIONS: u32 = 8;
+pub const CONNECTIONS: u32 = 8;
 /// How long a case waits at most for what must happen.
-pub(crate) const PATIENCE: Duration = Duration::from_secs(60);
+pub const PATIENCE: Duration = Duration::from_secs(60);
 
-pub(crate) type Connection<T> = <<T as Target>::Db as sqlx::Database>::Connection;
+pub type Connection<T> = <<T as Target>::Db as sqlx::Database>::Connection;
 
 /// A database under test.
-pub(crate) trait Target: Sized + 'static {
+pub trait Target: Sized + 'static {
     /// Its tables may have everything that the crate under test needs from a database.
-    type Db: SqlDatabase + crate::UnderTest;
+    type Db: SqlDatabase + keylane_inbox::InboxDatabase + keylane_lock::LockDatabase;
 
     /// A pool of sessions at this level of isolation. `None`: skipped, with a printed notice.
     fn open(name: &str, level: &str) -> impl Future<Output = Option<Pool<Self::Db>>>;
 }
 
-pub(crate) struct OnPostgres;
-pub(crate) struct OnMariaDb;
-pub(crate) struct OnMySql;
-pub(crate) struct OnSqlite;
+pub struct OnPostgres;
+pub struct OnMariaDb;
+pub struct OnMySql;
+pub struct OnSqlite;
 
-pub(crate) fn url(variable: &str) -> String {
-    env::var(variable)
-        .unwrap_or_else(|_| panic!("{variable} is not set: run `eval \"$(dev/services env)\"` first"))
-}
+pub use crate::url;
 
 /// A prefix that no other case has.
-pub(crate) fn prefix(of: &str) -> String {
+pub fn prefix(of: &str) -> String {
     format!("{of}{}_{}_", std::process::id(), NUMBER.fetch_add(1, Relaxed))
 }
 
 /// Runs statements as they are, where `{}` is the prefix.
-pub(crate) async fn execute<DB: SqlDatabase>(
-    pool: &Pool<DB>,
-    prefix: &str,
-    sql: &str,
-) -> Result<(), sqlx::Error> {
+pub async fn execute<DB: SqlDatabase>(pool: &Pool<DB>, prefix: &str, sql: &str) -> Result<(), sqlx::Error> {
     DB::script(&mut *pool.acquire().await?, &sql.replace("{}", prefix)).await
 }
 
 /// Reads one number, where `{}` is the prefix.
-pub(crate) async fn number<DB: SqlDatabase>(pool: &Pool<DB>, prefix: &str, sql: &str) -> i64 {
+pub async fn number<DB: SqlDatabase>(pool: &Pool<DB>, prefix: &str, sql: &str) -> i64 {
     let mut conn = pool.acquire().await.unwrap();
     let sql = sql.replace("{}", prefix);
     let rows = DB::query(&mut conn, &sql, Vec::new(), &[Kind::Int], true).await.unwrap();
@@ -67,7 +58,7 @@ pub(crate) async fn number<DB: SqlDatabase>(pool: &Pool<DB>, prefix: &str, sql: 
 }
 
 /// Drops the tables with these names, and the file of SQLite.
-pub(crate) async fn end<DB: SqlDatabase>(pool: &Pool<DB>, prefix: &str, tables: &[&str]) {
+pub async fn end<DB: SqlDatabase>(pool: &Pool<DB>, prefix: &str, tables: &[&str]) {
     for table in tables {
         execute(pool, prefix, &format!("DROP TABLE {{}}{table}")).await.unwrap();
     }
@@ -78,7 +69,7 @@ pub(crate) async fn end<DB: SqlDatabase>(pool: &Pool<DB>, prefix: &str, tables: 
 }
 
 /// A statement after which a session waits for a lock for no longer than this database has to.
-pub(crate) fn impatient<DB: SqlDatabase>() -> &'static str {
+pub fn impatient<DB: SqlDatabase>() -> &'static str {
     match DB::DIALECT.family {
         Family::Postgres => "SET lock_timeout = '100ms'",
         Family::MySql => "SET innodb_lock_wait_timeout = 1",
@@ -87,7 +78,7 @@ pub(crate) fn impatient<DB: SqlDatabase>() -> &'static str {
 }
 
 /// A time long ago, as the tables have it.
-pub(crate) fn past<DB: SqlDatabase>() -> &'static str {
+pub fn past<DB: SqlDatabase>() -> &'static str {
     match DB::DIALECT.family {
         Family::Sqlite => "1577836800000000",
         _ => "'2020-01-01 00:00:00'",
@@ -158,20 +149,23 @@ impl Target for OnSqlite {
 }
 
 /// Runs one generic case on each database.
+#[macro_export]
 macro_rules! on_each {
     (@ $case:ident: $($name:ident = $target:ident),*) => {
         mod $case {$(
-            #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-            async fn $name() {
-                super::$case::<crate::target::$target>().await;
+            $crate::test_on! { $name;
+                #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+                async fn $name() {
+                    super::$case::<$crate::tables::$target>().await;
+                }
             }
         )*}
     };
     ($($case:ident),* $(,)?) => {$(
-        crate::target::on_each!(
+        $crate::on_each!(
             @ $case: postgres = OnPostgres, mariadb = OnMariaDb, mysql = OnMySql, sqlite = OnSqlite
         );
     )*};
 }
 
-pub(crate) use on_each;
+pub use on_each;

@@ -1,0 +1,42 @@
+//! What the integration tests of several crates share.
+//!
+//! A test that needs a server is ignored unless its crate's `server-tests` feature is enabled. With the
+//! feature, a missing server fails the test.
+
+#![allow(clippy::unwrap_used, clippy::expect_used, clippy::panic, reason = "a test fails by panicking")]
+#![allow(missing_docs, reason = "not published")]
+
+#[cfg(feature = "kafka")]
+pub mod kafka;
+pub mod log;
+#[cfg(feature = "outbox")]
+pub mod outbox;
+#[cfg(feature = "tables")]
+pub mod tables;
+
+/// The URL of a server, from the environment. A missing URL is a failure, never a skip.
+pub fn url(variable: &str) -> String {
+    std::env::var(variable)
+        .unwrap_or_else(|_| panic!("{variable} is not set: run `eval \"$(dev/services env)\"` first"))
+}
+
+/// Declares a test on the named store, as a server test unless the store is SQLite or memory.
+#[macro_export]
+macro_rules! test_on {
+    (sqlite; $test:item) => {
+        $test
+    };
+    (memory; $test:item) => {
+        $test
+    };
+    (SqliteTarget; $test:item) => {
+        $test
+    };
+    (MemoryTarget; $test:item) => {
+        $test
+    };
+    ($server:ident; $test:item) => {
+        #[cfg_attr(not(feature = "server-tests"), ignore = "needs a server")]
+        $test
+    };
+}
