@@ -188,6 +188,7 @@ mod tests {
     use super::*;
 
     const DIALECT: Dialect = Dialect {
+        quote: "",
         question_marks: true,
         now: "NOW",
         age: "AGE(@)",
