@@ -34,7 +34,7 @@ impl<E> Returned<E> {
     }
 }
 
-/// The function returned a [`HandlerError`].
+/// The function returned a [`HandlerError`], or an `anyhow` error that may wrap one.
 pub trait ViaHandlerError {
     /// The error itself.
     fn into_handler_error(&self) -> HandlerError;
@@ -43,6 +43,12 @@ pub trait ViaHandlerError {
 impl ViaHandlerError for &&Returned<HandlerError> {
     fn into_handler_error(&self) -> HandlerError {
         self.convert(|error| error)
+    }
+}
+
+impl ViaHandlerError for &&Returned<anyhow::Error> {
+    fn into_handler_error(&self) -> HandlerError {
+        self.convert(HandlerError::new)
     }
 }
 

@@ -129,6 +129,18 @@ impl HandlerError {
         Facts { permanent: true, ..Facts::of(error) }.into_error()
     }
 
+    /// Converts an `anyhow` error. A `HandlerError` inside it keeps its effect on retries, even under added
+    /// context. The attribute macros do this for you.
+    pub fn from_anyhow(mut error: anyhow::Error) -> Self {
+        let Some(Self(inner)) = error.downcast_mut::<Self>() else { return Self::new(error) };
+        let facts =
+            Facts { source: Source(None), class: inner.class.take(), policy: inner.policy.take(), ..**inner };
+        // anyhow treats the inner error as a message and would drop its causes.
+        let text = Self(std::mem::replace(inner, Box::new(Facts::of("")))).text(usize::MAX);
+        **inner = Facts::of(text);
+        Facts { source: Source(Some(error.into())), ..facts }.into_error()
+    }
+
     /// An error that declares how it is retried.
     pub fn classified<E: ClassifiedError>(error: E) -> Self {
         let facts = Facts {

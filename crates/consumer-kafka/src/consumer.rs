@@ -16,7 +16,7 @@ use crate::{
     handler::{
         Claimed, Declared, Execute, MessageHandler, Plain, Transactional, TransactionalMessageHandler,
     },
-    health::{Finished, Health},
+    health::{Finished, Health, HealthHandle},
     pump::{Pump, Status},
     source::{PartitionLag, Source},
 };
@@ -169,10 +169,18 @@ impl Running {
 
     /// The health of the consumer. It makes no request.
     pub fn health(&self) -> Health {
-        let is_running = self.status.has_changed().is_ok();
-        let status = self.status.borrow();
-        let live = is_running && status.finished.is_none();
-        Health { live, ready: live && status.ready }
+        self.health_handle().health()
+    }
+
+    /// A cloneable handle for a health route.
+    pub fn health_handle(&self) -> HealthHandle {
+        let status = self.status.clone();
+        HealthHandle(Arc::new(move || {
+            let is_running = status.has_changed().is_ok();
+            let status = status.borrow();
+            let live = is_running && status.finished.is_none();
+            Health { live, ready: live && status.ready }
+        }))
     }
 
     /// Resolves when the consumer has ended. Await it alongside the service's shutdown signal, so that a failed

@@ -32,6 +32,10 @@
 //!
 //! `docs/consuming.md` in the repository describes the guarantees, all settings and all errors.
 
+#[doc(hidden)]
+pub mod convert;
+pub mod testing;
+
 mod budget;
 mod commits;
 mod config;
@@ -45,6 +49,7 @@ mod outage;
 mod partition;
 mod pump;
 mod run;
+mod settings;
 mod shares;
 mod source;
 mod start;
@@ -52,7 +57,7 @@ mod start;
 pub use config::{ConfigError, ConsumerConfig};
 pub use consumer::{Consumer, ConsumerBuilder, Running, ShutdownReport};
 pub use handler::{Declared, MessageHandler, TransactionalMessageHandler};
-pub use health::{Finished, Health};
+pub use health::{Finished, Health, HealthHandle};
 pub use keylane::{HandlerError, RetryPolicy};
 pub use keylane_inbox::{Inbox, InboxDatabase};
 pub use keylane_macros::message_handler;

@@ -80,12 +80,18 @@ pub(crate) fn expand(attribute: TokenStream, item: TokenStream) -> Result<TokenS
     };
     let result = quote!(::core::result::Result<(), #consumer::HandlerError>);
     let done = quote!(::core::result::Result::Ok(()));
+    let convert = quote_spanned! {Span::mixed_site()=>
+        |error| {
+            use #consumer::convert::Convert as _;
+            (&&&&#consumer::convert::Returned::of(&error)).convert_error(error)
+        }
+    };
     let call = match connection {
         None => quote_spanned! {Span::mixed_site()=>
             #[automatically_derived]
             impl #consumer::MessageHandler for #name {
                 async fn handle(&self, message: &#consumer::Message) -> #result {
-                    #name(#argument).await?;
+                    #name(#argument).await.map_err(#convert)?;
                     #done
                 }
             }
@@ -97,7 +103,7 @@ pub(crate) fn expand(attribute: TokenStream, item: TokenStream) -> Result<TokenS
                 DB: #consumer::InboxDatabase<Connection = #connection>,
             {
                 async fn handle(&self, tx: &mut #connection, message: &#consumer::Message) -> #result {
-                    #name(tx, #argument).await?;
+                    #name(tx, #argument).await.map_err(#convert)?;
                     #done
                 }
             }

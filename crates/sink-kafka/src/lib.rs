@@ -41,6 +41,7 @@ mod probe;
 mod producer;
 mod producers;
 mod session;
+mod settings;
 mod sink;
 mod verdict;
 

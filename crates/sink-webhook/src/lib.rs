@@ -26,6 +26,7 @@ mod client;
 mod config;
 mod connect;
 mod request;
+mod settings;
 mod sign;
 mod sink;
 mod verdict;

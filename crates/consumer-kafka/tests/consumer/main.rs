@@ -22,6 +22,7 @@ mod secure;
 mod stage;
 mod supervision;
 mod traced;
+mod without_broker;
 
 use keylane_testkit::{
     kafka::{away, clients, leaders, relay},

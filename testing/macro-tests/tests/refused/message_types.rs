@@ -10,7 +10,7 @@ async fn not_decoded(_: Order) -> Result<(), HandlerError> {
 }
 
 #[message_handler(topic = "orders")]
-async fn no_error(_: &Message) -> Result<(), String> {
+async fn accepted(_: &Message) -> Result<(), String> {
     Ok(())
 }
 
