@@ -12,6 +12,8 @@ mod postgres_server;
 #[cfg(unix)]
 mod private_mariadb;
 mod snapshots;
+mod stored;
+mod testing;
 
 use keylane_testkit::outbox::{ledger, recorder, stage, target, user};
 
@@ -44,6 +46,10 @@ cases! {
         a_lane_of_a_truncated_record_is_released
         a_reused_id_inherits_no_crashes
     }
+    stored {
+        data_of_schema_2_opens_whole
+        data_of_schema_5_opens_whole
+    }
     malformed {
         a_malformed_row_fails_alone_and_unchanged
     }
@@ -66,6 +72,10 @@ cases! {
 
 cases! {
     [postgres: PostgresTarget, mariadb: MariaDbTarget, mysql: MySqlTarget, sqlite: SqliteTarget, memory: MemoryTarget]
+    testing {
+        running_until_idle_skips_backoff_but_not_delays
+        running_until_idle_works_in_claimed_mode
+    }
     held {
         records_of_a_removed_handler_are_discarded
         an_undecodable_record_is_corrected_in_its_place

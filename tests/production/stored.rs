@@ -1,0 +1,78 @@
+//! Data stored by released versions opens whole. The rows are in `tests/golden`, with checksums of the
+//! released migrations that create their tables.
+
+use keylane::{
+    Outbox, ScheduleOptions,
+    admin::Filter,
+    database::Database,
+    testing::{run_until_idle, scheduled},
+};
+
+use crate::{
+    ledger::{Ledger, Placed, Step, placed},
+    stage::Stage,
+    target::SqlTarget,
+};
+
+const SCHEMA_2: &str = include_str!("../golden/schema-2.sql");
+const SCHEMA_5: &str = include_str!("../golden/schema-5.sql");
+
+pub(crate) async fn data_of_schema_2_opens_whole<T: SqlTarget>(stage: &mut Stage<T>) {
+    let (outbox, ledger) = upgraded(stage, 2, SCHEMA_2).await;
+    assert_rows_of_schema_2(stage, &outbox, &ledger).await;
+}
+
+pub(crate) async fn data_of_schema_5_opens_whole<T: SqlTarget>(stage: &mut Stage<T>) {
+    let (outbox, ledger) = upgraded(stage, 5, &[SCHEMA_2, SCHEMA_5].concat()).await;
+    let cancelled = outbox.transaction(async |tx| outbox.cancel_dedup_key(tx, "user-456", "reminder").await);
+    assert_eq!(cancelled.await.unwrap(), 1);
+    assert!(outbox.admin().retry_dead_letter(101).await.unwrap());
+    assert_rows_of_schema_2(stage, &outbox, &ledger).await;
+    assert_eq!((ledger.done_of("order-123"), ledger.done_of("customer-42")), (vec![7], vec![101]));
+}
+
+/// Replaces the stage by tables of this version with these rows, and migrates them.
+async fn upgraded<T: SqlTarget>(stage: &mut Stage<T>, version: i64, rows: &str) -> (Outbox<T::Db>, Ledger) {
+    std::mem::replace(stage, Stage::bare().await.unwrap()).erase().await;
+    if let Some(schema) = stage.tables.schema() {
+        stage.execute(&format!("CREATE SCHEMA {schema}")).await;
+    }
+    let (whole, later) = (stage.store().script(0), stage.store().script(version));
+    let script = whole.strip_suffix(&later).unwrap();
+    let script =
+        script.replace("\nDELIMITER //", "").replace("\nEND//", "\nEND;").replace("\nDELIMITER ;", "");
+    T::execute(&mut T::connection(&stage.pool).await, script).await.unwrap();
+    let values = match T::Db::NAME {
+        "postgres" => ["", "bytea", "'2020-01-01'", "'2100-01-01'"],
+        "sqlite" => ["x", "BLOB", "1577836800000000", "4102444800000000"],
+        _ => ["x", "BINARY", "'2020-01-01'", "'2100-01-01'"],
+    };
+    let tokens = ["{uuid}", "{bytes}", "{past}", "{future}"].into_iter().zip(values);
+    stage.execute(&tokens.fold(rows.to_owned(), |rows, (token, value)| rows.replace(token, value))).await;
+    let ledger = Ledger::default();
+    let outbox = stage.outbox([ledger.keeper("mail")]).await;
+    outbox.migrate().await.unwrap();
+    (outbox, ledger)
+}
+
+async fn assert_rows_of_schema_2<T: SqlTarget>(stage: &Stage<T>, outbox: &Outbox<T::Db>, ledger: &Ledger) {
+    run_until_idle(outbox).await.unwrap();
+    let done = ledger.steps(Step::Done);
+    let delivery = |number| &done.iter().find(|entry| entry.event.number == number).unwrap().delivery;
+    assert!(done.iter().all(|entry| entry.delivery.event_id.as_u128() == u128::from(entry.event.number)));
+    assert_eq!((ledger.done_of("ä"), delivery(1).headers["tenant"].as_str()), (vec![1], "é"));
+    assert_eq!((ledger.done_of("order-1"), delivery(2).attempt), (vec![2, 3], 2));
+    assert!(ledger.done_of("order-2").is_empty(), "the key is still blocked");
+
+    let failed = outbox.admin().failed(&Filter::default(), 0, 10).await.unwrap();
+    assert_eq!((failed.len(), failed[0].last_error.as_deref()), (1, Some("declined")));
+    assert!(outbox.admin().retry(failed[0].id).await.unwrap());
+    run_until_idle(outbox).await.unwrap();
+    assert_eq!(ledger.done_of("order-2"), [4, 5]);
+
+    let once = ScheduleOptions::new().dedup_key("once");
+    let again = outbox.transaction(async |tx| outbox.schedule_with(tx, &placed("a", 9), once).await);
+    assert!(again.await.unwrap().duplicate);
+    assert_eq!(scheduled::<Placed>(outbox).await.unwrap(), [placed("a", 6)]);
+    assert_eq!(stage.execute("DELETE FROM {outbox}archive WHERE id = 100").await, 1);
+}
