@@ -1,4 +1,4 @@
-//! The tables of claims on the pages of guarantees and of testing: each test that they name exists, and they name a
+//! The tables of claims in `tests/README.md`: each test that they name exists, and they name a
 //! test of each module.
 
 use std::{collections::BTreeSet, fs};
@@ -11,7 +11,7 @@ fn text(path: &str) -> String {
 
 /// The claims with the tests that each names.
 fn claims() -> Vec<(String, Vec<String>)> {
-    let tables = [("docs/guarantees.md", "| claim | tests |"), ("docs/testing.md", "| works when | tests |")];
+    let tables = [("tests/README.md", "| claim | tests |"), ("tests/README.md", "| works when | tests |")];
     tables.into_iter().flat_map(|(page, head)| claims_of(page, head)).collect()
 }
 
@@ -130,7 +130,7 @@ fn every_module_of_tests_belongs_to_a_claim() {
                 continue;
             }
             if !named.iter().any(|test| test.starts_with(&format!("{suite}::{module}::"))) {
-                problems.push(format!("no claim in docs/guarantees.md names a test of {file}"));
+                problems.push(format!("no claim in tests/README.md names a test of {file}"));
             }
         }
     }

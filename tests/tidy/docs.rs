@@ -57,11 +57,11 @@ fn variants(file: &str, name: &str) -> Vec<String> {
 
 #[test]
 fn every_invariant_is_in_the_page_of_tests() {
-    let page = page("docs/testing.md");
+    let page = page("docs/internals/testing.md");
     let wanted =
         Invariant::ALL.map(|invariant| format!("| {} | {} | ", invariant.number(), invariant.name()));
     let lacking = wanted.iter().filter(|row| !page.contains(*row));
-    report(lacking.map(|row| format!("docs/testing.md lacks {row}")).collect());
+    report(lacking.map(|row| format!("docs/internals/testing.md lacks {row}")).collect());
 }
 
 #[test]

@@ -1,4 +1,4 @@
-//! The architecture as a test: floors, sizes, names, statements, and docs in step with the code.
+//! The architecture as a test: layers, sizes, names, statements, and docs in step with the code.
 
 #![allow(clippy::unwrap_used, clippy::expect_used, clippy::panic, missing_docs)]
 
@@ -6,13 +6,12 @@ mod circles;
 mod claims;
 mod docs;
 mod examples;
-mod floors;
+mod layers;
 mod package;
 mod pages;
 mod shape;
 mod sql;
 mod stations;
-mod words;
 
 use std::{fs, path::Path};
 

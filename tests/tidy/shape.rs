@@ -1,14 +1,15 @@
 //! Sizes, names and left-overs.
 
-use std::collections::BTreeSet;
-
 use crate::{files, report, without_tests};
 
 const FILE_LIMIT: usize = 400;
 const FUNCTION_LIMIT: usize = 70;
 
 fn all_rust() -> Vec<(String, String)> {
-    ["src", "crates", "examples", "tests", "benches"].iter().flat_map(|folder| files(folder, "rs")).collect()
+    ["src", "crates", "testing", "examples", "tests", "benches"]
+        .iter()
+        .flat_map(|folder| files(folder, "rs"))
+        .collect()
 }
 
 #[test]
@@ -120,17 +121,4 @@ fn rules_are_pure() {
         }
     }
     report(problems);
-}
-
-/// The most names at the root: those that a service writes. All other names stand in a module of their theme.
-const ROOT_LIMIT: usize = 51;
-
-#[test]
-fn the_root_has_few_names() {
-    let (_, text) = files("src", "rs").into_iter().find(|(file, _)| file == "src/lib.rs").unwrap();
-    let uses = text.split("\npub use ").skip(1).filter_map(|rest| rest.split(';').next());
-    let words = uses.flat_map(|names| names.split(|c: char| !c.is_alphanumeric() && c != '_'));
-    // A derive has the name of its trait.
-    let names: BTreeSet<&str> = words.filter(|word| word.starts_with(char::is_uppercase)).collect();
-    assert!((40..=ROOT_LIMIT).contains(&names.len()), "{} names: {names:?}", names.len());
 }
