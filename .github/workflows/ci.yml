@@ -4,20 +4,24 @@ on:
   push:
     branches: [main]
   pull_request:
+  schedule:
+    - cron: '17 3 * * *'
 
 permissions:
   contents: read
 
 jobs:
-  # Every check and every test, on real servers: the script installs them itself, as root on Debian 12.
+  # The suite on real servers, with the long runs at night. The script installs them itself, as root on Debian 12.
   linux:
     runs-on: ubuntu-latest
     container: rust:1.95-bookworm
-    timeout-minutes: 90
+    timeout-minutes: 180
     steps:
       - uses: actions/checkout@v4
+        with:
+          fetch-depth: 0 # the API is compared with the last release
       - run: rustup component add clippy rustfmt
-      - run: ./.ci/run
+      - run: ./.ci/run ${{ github.event_name == 'schedule' && '--full' || '' }}
 
   # A minute of the fuzzer. Its seeds, and inputs made from them, are among the tests.
   fuzz:
