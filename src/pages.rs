@@ -12,5 +12,8 @@ pub struct Upgrades;
 #[doc = include_str!("../docs/other-clients.md")]
 pub struct OtherClients;
 
-#[doc = include_str!("../docs/extending.md")]
-pub struct Extending;
+#[doc = include_str!("../docs/scheduling.md")]
+pub struct Scheduling;
+
+#[doc = include_str!("../docs/testing-handlers.md")]
+pub struct TestingHandlers;

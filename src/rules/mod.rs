@@ -3,7 +3,7 @@
 //! No `async`, no clock, no randomness, no IO in this folder (`tests/tidy` checks it). A time is an
 //! argument: a [`Duration`](std::time::Duration) on some monotonic clock. Chance is an argument: a number in
 //! `0..1`. The state of the cluster is a view. The same functions run in production, in simulations and in
-//! model checks.
+//! property tests.
 //!
 //! This module is public so that everybody can read and test the decisions. Version numbers cover only what
 //! the root exports of it, [`RetryPolicy`](retry::RetryPolicy) and [`Backoff`](retry::Backoff): all other
