@@ -28,6 +28,9 @@ const SMALL: &[&str] = &[
     "end_tracking_of",
     "lock_dead_letters",
     "lock_routes",
+    "publish_successor",
+    "inherit_routes",
+    "share_stops",
     "resumed_migration",
     "delete_dead_letters",
 ];

@@ -1,2 +1,2 @@
--- Deletes held records that this transaction has locked.
-{delete:record by PRIMARY} WHERE id IN ({ids})
+-- Deletes held records that this transaction has locked. Without the second condition MariaDB scans a small table.
+{delete:record by PRIMARY} WHERE id IN ({ids}) AND {held}
