@@ -48,7 +48,7 @@ impl ViaHandlerError for &&Returned<HandlerError> {
 
 impl ViaHandlerError for &&Returned<anyhow::Error> {
     fn into_handler_error(&self) -> HandlerError {
-        self.convert(HandlerError::new)
+        self.convert(HandlerError::from_anyhow)
     }
 }
 

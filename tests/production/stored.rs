@@ -43,8 +43,8 @@ async fn upgraded<T: SqlTarget>(stage: &mut Stage<T>, version: i64, rows: &str) 
         script.replace("\nDELIMITER //", "").replace("\nEND//", "\nEND;").replace("\nDELIMITER ;", "");
     T::execute(&mut T::connection(&stage.pool).await, script).await.unwrap();
     let values = match T::Db::NAME {
-        "postgres" => ["", "bytea", "'2020-01-01'", "'2100-01-01'"],
-        "sqlite" => ["x", "BLOB", "1577836800000000", "4102444800000000"],
+        "PostgreSQL" => ["", "bytea", "'2020-01-01'", "'2100-01-01'"],
+        "SQLite" => ["x", "BLOB", "1577836800000000", "4102444800000000"],
         _ => ["x", "BINARY", "'2020-01-01'", "'2100-01-01'"],
     };
     let tokens = ["{uuid}", "{bytes}", "{past}", "{future}"].into_iter().zip(values);
