@@ -22,6 +22,7 @@ const TRIGGERS: &[&str] = &[
 /// The user's connections, and therefore the server's defaults for the workers, do not wait for the disk, and the
 /// user's statement for new connections says so, too.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[cfg_attr(not(feature = "server-tests"), ignore = "needs a server")]
 async fn postgres_claims_and_beats_commit_durably() {
     let stage = Stage::<PostgresTarget>::open().await.unwrap();
     for statement in TRIGGERS {

@@ -122,6 +122,7 @@ pub(crate) async fn a_failed_record_is_told_with_all_that_finds_it<T: User>(stag
 
 /// A role that may create tables in the schema, but no schemas.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[cfg_attr(not(feature = "server-tests"), ignore = "needs a server")]
 async fn postgres_migrate_needs_no_right_to_create_a_schema_that_exists() {
     let Some(stage) = Stage::<PostgresTarget>::bare().await else { return };
     let schema = stage.tables.schema().unwrap().to_owned();

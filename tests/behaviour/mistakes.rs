@@ -107,6 +107,7 @@ pub(crate) async fn a_user_without_rights_is_told<T: Door>(stage: &Stage<T>) {
 
 /// All that is read before exists: the first refused write is the row of the instance.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[cfg_attr(not(feature = "server-tests"), ignore = "needs a server")]
 async fn postgres_a_right_that_joining_needs_is_told() {
     let Some(stage) = Stage::<PostgresTarget>::open().await else { return };
     let schema = stage.tables.schema().unwrap().to_owned();
@@ -126,6 +127,7 @@ async fn postgres_a_right_that_joining_needs_is_told() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[cfg_attr(not(feature = "server-tests"), ignore = "needs a server")]
 async fn postgres_a_right_that_migrating_needs_is_told() {
     let Some(stage) = Stage::<PostgresTarget>::bare().await else { return };
     let user = format!("u{}", stage.unique());
@@ -140,6 +142,7 @@ async fn postgres_a_right_that_migrating_needs_is_told() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[cfg_attr(not(feature = "server-tests"), ignore = "needs a server")]
 async fn postgres_a_tls_mode_that_the_server_does_not_have_is_told() {
     let Some(stage) = Stage::<PostgresTarget>::open().await else { return };
     let options = (*stage.pool.connect_options()).clone().ssl_mode(PgSslMode::Require);
@@ -149,6 +152,7 @@ async fn postgres_a_tls_mode_that_the_server_does_not_have_is_told() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[cfg_attr(not(feature = "server-tests"), ignore = "needs a server")]
 async fn mariadb_a_tls_mode_that_the_server_does_not_have_is_told() {
     let Some(stage) = Stage::<MariaDbTarget>::open().await else { return };
     let options = (*stage.pool.connect_options()).clone().ssl_mode(MySqlSslMode::Required);
@@ -159,6 +163,7 @@ async fn mariadb_a_tls_mode_that_the_server_does_not_have_is_told() {
 
 /// MySQL makes its own certificate. For PostgreSQL, a small server offers TLS.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[cfg_attr(not(feature = "server-tests"), ignore = "needs a server")]
 async fn mysql_a_certificate_that_is_not_there_is_told() {
     let Some(stage) = Stage::<MySqlTarget>::open().await else { return };
     let options = (*stage.pool.connect_options()).clone().ssl_mode(MySqlSslMode::VerifyCa);
@@ -173,6 +178,7 @@ async fn mysql_a_certificate_that_is_not_there_is_told() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[cfg_attr(not(feature = "server-tests"), ignore = "needs a server")]
 async fn postgres_a_certificate_that_is_not_there_is_told() {
     let Some(stage) = Stage::<PostgresTarget>::open().await else { return };
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
@@ -197,6 +203,7 @@ async fn postgres_a_certificate_that_is_not_there_is_told() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[cfg_attr(not(feature = "server-tests"), ignore = "needs a server")]
 async fn postgres_a_setting_that_the_server_does_not_know_is_told() {
     let Some(stage) = Stage::<PostgresTarget>::open().await else { return };
     for (setting, value) in [("no_such_setting", "1"), ("work_mem", "much")] {
@@ -229,6 +236,7 @@ async fn refusing(state: &'static str, text: &'static str) -> (sqlx::PgPool, Joi
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[cfg_attr(not(feature = "server-tests"), ignore = "needs a server")]
 async fn postgres_a_refusal_at_the_door_is_told() {
     let Some(stage) = Stage::<PostgresTarget>::open().await else { return };
     for (state, text) in [
@@ -245,6 +253,7 @@ async fn postgres_a_refusal_at_the_door_is_told() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[cfg_attr(not(feature = "server-tests"), ignore = "needs a server")]
 async fn postgres_what_waiting_can_mend_is_waited_for() {
     let Some(stage) = Stage::<PostgresTarget>::open().await else { return };
     for (state, text) in [

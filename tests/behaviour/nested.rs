@@ -168,6 +168,7 @@ async fn ddl_is_found_out<T: User + SqlTarget>(stage: &Stage<T>) {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[cfg_attr(not(feature = "server-tests"), ignore = "needs a server")]
 async fn mariadb_a_handler_that_makes_a_table_is_found_out() {
     let stage = Stage::<MariaDbTarget>::open().await.unwrap();
     ddl_is_found_out(&stage).await;
@@ -175,6 +176,7 @@ async fn mariadb_a_handler_that_makes_a_table_is_found_out() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[cfg_attr(not(feature = "server-tests"), ignore = "needs a server")]
 async fn mysql_a_handler_that_makes_a_table_is_found_out() {
     let Some(stage) = Stage::<MySqlTarget>::open().await else { return };
     ddl_is_found_out(&stage).await;
@@ -183,6 +185,7 @@ async fn mysql_a_handler_that_makes_a_table_is_found_out() {
 
 /// On PostgreSQL, DDL is part of the transaction.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[cfg_attr(not(feature = "server-tests"), ignore = "needs a server")]
 async fn postgres_a_handler_may_make_a_table() {
     let stage = Stage::<PostgresTarget>::open().await.unwrap();
     PostgresTarget::make_effects(&stage.pool, &stage.tables).await;

@@ -104,6 +104,7 @@ async fn listeners(stage: &PgStage) -> Vec<i32> {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[cfg_attr(not(feature = "server-tests"), ignore = "needs a server")]
 async fn postgres_a_commit_of_another_process_is_told_whatever_becomes_of_the_connection() {
     let stage = PgStage::open().await.unwrap();
     let ledger = Ledger::default();
@@ -133,6 +134,7 @@ async fn postgres_a_commit_of_another_process_is_told_whatever_becomes_of_the_co
 
 /// Polls are minutes apart, so that only the notification can tell.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[cfg_attr(not(feature = "server-tests"), ignore = "needs a server")]
 async fn postgres_in_claimed_mode_a_commit_of_another_process_is_handed_over_at_once() {
     let stage = PgStage::open().await.unwrap();
     let ledger = Ledger::default();
@@ -147,6 +149,7 @@ async fn postgres_in_claimed_mode_a_commit_of_another_process_is_handed_over_at_
 
 /// Each instance owns half of the keys, and no instance polls.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[cfg_attr(not(feature = "server-tests"), ignore = "needs a server")]
 async fn postgres_instances_tell_one_another_of_their_commits() {
     let stage = PgStage::open().await.unwrap();
     let ledger = Ledger::default();
@@ -179,6 +182,7 @@ async fn postgres_instances_tell_one_another_of_their_commits() {
 
 /// Polls are minutes apart, and the function that notifies is forbidden.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[cfg_attr(not(feature = "server-tests"), ignore = "needs a server")]
 async fn postgres_notifications_need_no_right() {
     let stage = PgStage::bare().await.unwrap();
     let name = stage.tables.schema().unwrap().to_owned();
@@ -268,6 +272,7 @@ async fn relayed(stage: &PgStage, notified: Notified) -> PgPool {
 
 /// Nothing that is notified arrives: polls find the commits, the health shows it, and it is reported once.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[cfg_attr(not(feature = "server-tests"), ignore = "needs a server")]
 async fn postgres_where_nothing_arrives_polls_go_on_alone() {
     let stage = PgStage::open().await.unwrap();
     let ledger = Ledger::default();
@@ -293,6 +298,7 @@ async fn postgres_where_nothing_arrives_polls_go_on_alone() {
 /// The first notification is the one that a listener sends to itself to test its connection. A connection that is lost
 /// then is tested again soon, and is no sign of a pooler. Polls are minutes apart.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[cfg_attr(not(feature = "server-tests"), ignore = "needs a server")]
 async fn postgres_a_connection_lost_during_its_test_is_tested_again() {
     let stage = PgStage::open().await.unwrap();
     let ledger = Ledger::default();

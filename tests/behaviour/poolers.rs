@@ -51,6 +51,7 @@ async fn told(outbox: &Outbox<Postgres>) -> SchemaError {
 
 /// Polls are further apart than the case may take: a notification reports the commits of another process.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[cfg_attr(not(feature = "server-tests"), ignore = "needs a server")]
 async fn postgres_workers_work_through_a_pooler_in_session_mode() {
     let stage = PgStage::open().await.unwrap();
     let mut config: Config = stage.config.clone();
@@ -77,6 +78,7 @@ async fn postgres_workers_work_through_a_pooler_in_session_mode() {
 /// The workers' own connections have the TLS options of the pool, too. The pooler has a certificate of 127.0.0.1
 /// that is its own authority.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[cfg_attr(not(feature = "server-tests"), ignore = "needs a server")]
 async fn postgres_the_certificate_is_verified_as_the_pool_asks() {
     let stage = PgStage::open().await.unwrap();
     let verifying = || options("SESSION").ssl_mode(PgSslMode::VerifyFull);
@@ -102,6 +104,7 @@ async fn postgres_the_certificate_is_verified_as_the_pool_asks() {
 
 /// Also if the pooler lends one connection of the server to all, and while other clients use it.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[cfg_attr(not(feature = "server-tests"), ignore = "needs a server")]
 async fn postgres_workers_behind_a_pooler_without_sessions_are_refused() {
     let stage = PgStage::open().await.unwrap();
     for (address, its_mode) in
@@ -134,6 +137,7 @@ async fn postgres_workers_behind_a_pooler_without_sessions_are_refused() {
 
 /// No setting of the process is left to other clients on the same connection of the server.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[cfg_attr(not(feature = "server-tests"), ignore = "needs a server")]
 async fn postgres_a_process_that_only_schedules_works_through_a_pooler_in_transaction_mode() {
     let stage = PgStage::open().await.unwrap();
     PostgresTarget::make_effects(&stage.pool, &stage.tables).await;
@@ -172,6 +176,7 @@ async fn schedule_with_effects(stage: &PgStage, outbox: &Outbox<Postgres>, pool:
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[cfg_attr(not(feature = "server-tests"), ignore = "needs a server")]
 async fn postgres_workers_take_a_direct_address_beside_a_pooled_one() {
     let stage = PgStage::open().await.unwrap();
     PostgresTarget::make_effects(&stage.pool, &stage.tables).await;
@@ -192,6 +197,7 @@ async fn postgres_workers_take_a_direct_address_beside_a_pooled_one() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[cfg_attr(not(feature = "server-tests"), ignore = "needs a server")]
 async fn postgres_a_worker_pool_of_another_database_is_refused() {
     let stage = PgStage::open().await.unwrap();
     let name = stage.unique().to_owned();

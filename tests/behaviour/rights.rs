@@ -16,6 +16,7 @@ use crate::{
 };
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[cfg_attr(not(feature = "server-tests"), ignore = "needs a server")]
 async fn postgres_a_producer_needs_the_rights_of_the_page() {
     let Some(stage) = Stage::<PostgresTarget>::open().await else { return };
     let (_, running) = stage.run([Ledger::default().keeper("bookkeeper")]).await;

@@ -176,6 +176,7 @@ async fn sqlite_a_worker_pool_of_other_tables_is_refused() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[cfg_attr(not(feature = "server-tests"), ignore = "needs a server")]
 async fn mariadb_a_worker_pool_of_other_tables_is_refused() {
     let stage = Stage::<MariaDbTarget>::open().await.unwrap();
     let name = stage.unique().to_owned();
@@ -189,6 +190,7 @@ async fn mariadb_a_worker_pool_of_other_tables_is_refused() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[cfg_attr(not(feature = "server-tests"), ignore = "needs a server")]
 async fn postgres_a_read_only_database_is_told() {
     let stage = Stage::<PostgresTarget>::open().await.unwrap();
     let options = (*stage.pool.connect_options()).clone().options([("default_transaction_read_only", "on")]);
@@ -199,6 +201,7 @@ async fn postgres_a_read_only_database_is_told() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[cfg_attr(not(feature = "server-tests"), ignore = "needs a server")]
 async fn postgres_a_database_that_is_not_there_is_not_called_unmigrated() {
     let stage = Stage::<PostgresTarget>::open().await.unwrap();
     let options = (*stage.pool.connect_options()).clone().database("no_such_database");

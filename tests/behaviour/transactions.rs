@@ -360,6 +360,7 @@ pub(crate) async fn fails_like_any_other<T: User>(stage: &Stage<T>, handler: Reg
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[cfg_attr(not(feature = "server-tests"), ignore = "needs a server")]
 async fn postgres_a_swallowed_error_is_a_failed_attempt() {
     let stage = Stage::<PostgresTarget>::open().await.unwrap();
     let error = fails_like_any_other(&stage, Registration::transactional("books", Swallow)).await;
@@ -368,6 +369,7 @@ async fn postgres_a_swallowed_error_is_a_failed_attempt() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[cfg_attr(not(feature = "server-tests"), ignore = "needs a server")]
 async fn postgres_a_constraint_that_fails_at_the_commit_is_a_failed_attempt() {
     let stage = Stage::<PostgresTarget>::open().await.unwrap();
     stage.execute("CREATE TABLE {outbox}unique (id int, UNIQUE (id) DEFERRABLE INITIALLY DEFERRED)").await;

@@ -145,17 +145,20 @@ async fn postgres_refuses_with(raise: &str) {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[cfg_attr(not(feature = "server-tests"), ignore = "needs a server")]
 async fn postgres_a_trigger_that_raises_at_the_commit_is_a_failed_attempt() {
     postgres_refuses_with("RAISE 'out of paper'").await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[cfg_attr(not(feature = "server-tests"), ignore = "needs a server")]
 async fn postgres_a_trigger_with_a_state_of_its_own_is_a_failed_attempt() {
     postgres_refuses_with("RAISE 'out of paper' USING ERRCODE = 'KL042'").await;
 }
 
 /// An error that looks like a conflict at each try is not a conflict.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[cfg_attr(not(feature = "server-tests"), ignore = "needs a server")]
 async fn postgres_a_conflict_at_each_commit_is_a_failed_attempt() {
     postgres_refuses_with("RAISE 'out of paper' USING ERRCODE = '40001'").await;
 }

@@ -61,6 +61,7 @@ pub(crate) async fn a_malformed_row_fails_alone_and_unchanged<T: User + SqlTarge
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[cfg_attr(not(feature = "server-tests"), ignore = "needs a server")]
 async fn postgres_an_infinite_timestamp_stops_no_fetch() {
     let stage = Stage::<PostgresTarget>::open().await.unwrap();
     let ledger = Ledger::default();

@@ -11,6 +11,7 @@ use crate::{
 };
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[cfg_attr(not(feature = "server-tests"), ignore = "needs a server")]
 async fn an_altered_sequence_is_refused_with_its_repair() {
     let stage = Stage::<PostgresTarget>::open().await.unwrap();
     let outbox = stage.outbox([Ledger::default().keeper("books")]).await;
@@ -34,6 +35,7 @@ async fn an_altered_sequence_is_refused_with_its_repair() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[cfg_attr(not(feature = "server-tests"), ignore = "needs a server")]
 async fn a_sequence_altered_later_degrades_health() {
     let stage = Stage::<PostgresTarget>::open().await.unwrap();
     let (_outbox, running) = stage.run([Ledger::default().keeper("books")]).await;
@@ -72,12 +74,14 @@ async fn in_new_database(stage: &Stage<PostgresTarget>, encoding: &str) -> Strin
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[cfg_attr(not(feature = "server-tests"), ignore = "needs a server")]
 async fn an_error_text_outside_the_encoding_is_escaped() {
     let stage = Stage::bare().await.unwrap();
     assert_eq!(in_new_database(&stage, "LATIN1").await, r"5 \u{20ac} short");
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[cfg_attr(not(feature = "server-tests"), ignore = "needs a server")]
 async fn a_reserved_word_can_name_the_schema() {
     let mut stage = Stage::bare().await.unwrap();
     stage.config.schema = Some("order".to_owned());
@@ -87,6 +91,7 @@ async fn a_reserved_word_can_name_the_schema() {
 /// `PGHOST=/directory` gives sqlx the directory as its host.
 #[cfg(unix)]
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[cfg_attr(not(feature = "server-tests"), ignore = "needs a server")]
 async fn a_socket_directory_can_be_the_host() {
     let stage = Stage::<PostgresTarget>::bare().await.unwrap();
     let options = (*stage.pool.connect_options()).clone();

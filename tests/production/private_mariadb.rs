@@ -28,6 +28,7 @@ fn program(name: &str, directory: &Path) -> Command {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[cfg_attr(not(feature = "server-tests"), ignore = "needs a server")]
 async fn server_defaults_are_overridden_or_named() {
     let directory = env::temp_dir().join(format!("keylane-mariadb-{}", std::process::id()));
     let mut install = program("mariadb-install-db", &directory);

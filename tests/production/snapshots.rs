@@ -20,6 +20,7 @@ fn isolated(stage: &Stage<MariaDbTarget>) -> MySqlPool {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[cfg_attr(not(feature = "server-tests"), ignore = "needs a server")]
 async fn strict_order_and_dedup_keys_ignore_an_older_snapshot() {
     let mut stage = Stage::<MariaDbTarget>::open().await.unwrap();
     stage.config.schedule.order = OrderLevel::Strict;
@@ -65,6 +66,7 @@ impl TransactionalHandler<MySql> for Renewed {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[cfg_attr(not(feature = "server-tests"), ignore = "needs a server")]
 async fn a_transactional_handler_commits_after_a_lease_renewal() {
     let mut stage = Stage::<MariaDbTarget>::open().await.unwrap();
     stage.config.mode = Mode::Claimed;

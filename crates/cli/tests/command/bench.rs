@@ -34,6 +34,7 @@ async fn left_in_sqlite(file: &File) -> i64 {
 }
 
 #[tokio::test]
+#[cfg_attr(not(feature = "server-tests"), ignore = "needs a server")]
 async fn drains_postgres_with_every_reference() {
     let url = url("KEYLANE_TEST_POSTGRES_URL");
     has_ratios(&figures(&url, &["drain", "--records", "2000"]), &["loop", "best", "naive1", "naive8"]);
@@ -47,6 +48,7 @@ async fn drains_postgres_with_every_reference() {
 }
 
 #[tokio::test]
+#[cfg_attr(not(feature = "server-tests"), ignore = "needs a server")]
 async fn drains_mariadb_with_every_reference() {
     let url = url("KEYLANE_TEST_MARIADB_URL");
     has_ratios(&figures(&url, &["drain", "--records", "2000"]), &["loop", "best", "naive1", "naive8"]);

@@ -7,6 +7,7 @@ fn measured(url: &str, command: &str, subject: &str, name: &str) -> f64 {
 }
 
 #[tokio::test]
+#[cfg_attr(not(feature = "server-tests"), ignore = "needs a server")]
 async fn each_condition_is_compared_with_its_baseline() {
     on_postgres("conditions", async |url| {
         for (command, subject, name) in [
@@ -23,6 +24,7 @@ async fn each_condition_is_compared_with_its_baseline() {
 }
 
 #[tokio::test]
+#[cfg_attr(not(feature = "server-tests"), ignore = "needs a server")]
 async fn the_library_and_its_references_go_through_the_proxy() {
     on_postgres("rtt", async |url| {
         let lines = figures(url, &["drain", "--records", "10", "--rtt", "20ms"]);

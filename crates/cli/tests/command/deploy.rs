@@ -58,6 +58,7 @@ fn check(settings: &str) -> String {
 }
 
 #[test]
+#[cfg_attr(not(feature = "server-tests"), ignore = "needs a server")]
 fn the_command_takes_the_settings() {
     let of_manifest = manifests()["ConfigMap"]["data"]["keylane.toml"].as_str().unwrap().to_owned();
     let mut all = vec![of_manifest];
@@ -122,6 +123,7 @@ fn the_manifests_belong_together() {
 }
 
 #[test]
+#[cfg_attr(not(feature = "server-tests"), ignore = "needs a server")]
 fn systemd_takes_the_unit() {
     // A skip must be requested, because nobody reads the output of a test that passes.
     if let Ok(reason) = env::var("KEYLANE_TEST_SYSTEMD_SKIP") {

@@ -3,6 +3,7 @@
 use super::keylane::{File, bench, lines, on_postgres};
 
 #[tokio::test]
+#[cfg_attr(not(feature = "server-tests"), ignore = "needs a server")]
 async fn goals_are_printed_with_their_bounds() {
     on_postgres("goals", async |url| {
         let words = ["goals", "--quick", "--runs", "2", "--only", "scale-ticks,memory", "--"];

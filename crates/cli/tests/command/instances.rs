@@ -8,6 +8,7 @@ use super::keylane::{File, bench, figure, figures, on_postgres};
 const HALF_A_POLL: f64 = 1_000.0;
 
 #[tokio::test]
+#[cfg_attr(not(feature = "server-tests"), ignore = "needs a server")]
 async fn scheduling_beside_the_same_inserts_by_hand() {
     let words = ["schedule", "--seconds", "0.2", "--keys", "100"];
     let file = File::new("schedule");
@@ -30,6 +31,7 @@ async fn scheduling_beside_the_same_inserts_by_hand() {
 }
 
 #[tokio::test]
+#[cfg_attr(not(feature = "server-tests"), ignore = "needs a server")]
 async fn waits_of_events_that_arrive_by_the_clock() {
     let file = File::new("latency");
     let plot = file.0.join("latency.svg");
@@ -56,6 +58,7 @@ async fn waits_of_events_that_arrive_by_the_clock() {
 }
 
 #[tokio::test]
+#[cfg_attr(not(feature = "server-tests"), ignore = "needs a server")]
 async fn waits_of_events_of_another_process() {
     let file = File::new("elsewhere");
     on_postgres("elsewhere", async |url| {
@@ -71,6 +74,7 @@ async fn waits_of_events_of_another_process() {
 }
 
 #[tokio::test]
+#[cfg_attr(not(feature = "server-tests"), ignore = "needs a server")]
 async fn an_instance_with_nothing_to_do() {
     on_postgres("idle", async |url| {
         let lines = figures(url, &["idle", "--seconds", "5"]);
@@ -93,6 +97,7 @@ fn several_instances_with_nothing_to_do() {
 }
 
 #[tokio::test]
+#[cfg_attr(not(feature = "server-tests"), ignore = "needs a server")]
 async fn starts_handovers_and_crashes() {
     let file = File::new("takeover");
     on_postgres("takeover", async |url| {

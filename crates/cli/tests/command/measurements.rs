@@ -8,6 +8,7 @@ use super::{
 };
 
 #[tokio::test]
+#[cfg_attr(not(feature = "server-tests"), ignore = "needs a server")]
 async fn waiting_handlers_and_a_hot_key() {
     on_postgres("handlers", async |url| {
         let waiting = figures(url, &["handlers", "--records", "500", "--handler-delay", "2"]);
@@ -23,6 +24,7 @@ async fn waiting_handlers_and_a_hot_key() {
 }
 
 #[tokio::test]
+#[cfg_attr(not(feature = "server-tests"), ignore = "needs a server")]
 async fn several_instances() {
     let words = ["cluster", "--records", "2000", "--keys", "500", "--instances", "1,3"];
     on_postgres("cluster", async |url| {
@@ -37,6 +39,7 @@ async fn several_instances() {
 }
 
 #[tokio::test]
+#[cfg_attr(not(feature = "server-tests"), ignore = "needs a server")]
 async fn claims_beside_loops_written_by_hand() {
     let words = ["claimed", "--records", "2000", "--keys", "500", "--instances", "1,3"];
     let has_ratios = |lines: &[serde_json::Value]| {
@@ -51,6 +54,7 @@ async fn claims_beside_loops_written_by_hand() {
 }
 
 #[tokio::test]
+#[cfg_attr(not(feature = "server-tests"), ignore = "needs a server")]
 async fn every_kind_of_backlog() {
     let words = ["backlog", "--records", "5000", "--drained", "500", "--held", "200", "--keys", "100"];
     let file = File::new("backlog");
@@ -68,6 +72,7 @@ async fn every_kind_of_backlog() {
 }
 
 #[tokio::test]
+#[cfg_attr(not(feature = "server-tests"), ignore = "needs a server")]
 async fn a_steady_flow_and_its_course() {
     let file = File::new("steady");
     let plot = file.0.join("steady.svg");
@@ -88,6 +93,7 @@ async fn a_steady_flow_and_its_course() {
 }
 
 #[tokio::test]
+#[cfg_attr(not(feature = "server-tests"), ignore = "needs a server")]
 async fn a_lock_from_hand_to_hand() {
     let words = ["lock", "--waiters", "3", "--handovers", "60", "--idle-seconds", "1"];
     let has_ratios = |lines: &[serde_json::Value], references: &[&str]| {
@@ -107,6 +113,7 @@ async fn a_lock_from_hand_to_hand() {
 }
 
 #[tokio::test]
+#[cfg_attr(not(feature = "server-tests"), ignore = "needs a server")]
 async fn the_memory_of_an_instance() {
     on_postgres("memory", async |url| {
         let lines = figures(url, &["memory", "--records", "2000", "--keys", "100"]);
@@ -118,6 +125,7 @@ async fn the_memory_of_an_instance() {
 }
 
 #[tokio::test]
+#[cfg_attr(not(feature = "server-tests"), ignore = "needs a server")]
 async fn a_relay_to_kafka_and_its_memory() {
     let _shared = BROKER.read().await;
     let brokers = url("KEYLANE_TEST_KAFKA");
@@ -143,6 +151,7 @@ async fn a_relay_to_kafka_and_its_memory() {
 }
 
 #[tokio::test]
+#[cfg_attr(not(feature = "server-tests"), ignore = "needs a server")]
 async fn an_inbox_beside_inserts_by_hand_with_and_without_kafka() {
     let _shared = BROKER.read().await;
     let brokers = url("KEYLANE_TEST_KAFKA");

@@ -250,6 +250,7 @@ fn with_input(url: &str, words: &[&str], input: &[u8]) -> String {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[cfg_attr(not(feature = "server-tests"), ignore = "needs a server")]
 async fn what_has_failed_is_listed_and_repaired_on_postgres() {
     on_postgres("repair", async |url| {
         let pool = PgPool::connect(url).await.unwrap();
@@ -260,6 +261,7 @@ async fn what_has_failed_is_listed_and_repaired_on_postgres() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[cfg_attr(not(feature = "server-tests"), ignore = "needs a server")]
 async fn what_has_failed_is_listed_and_repaired_on_mariadb() {
     on_mariadb("repair", async |url| repairs(url, MySqlPool::connect(url).await.unwrap()).await).await;
 }

@@ -115,6 +115,7 @@ async fn made_by_hand(url: &str, family: &str, password: &str, mut execute: impl
 }
 
 #[tokio::test]
+#[cfg_attr(not(feature = "server-tests"), ignore = "needs a server")]
 async fn printed_migrations_and_grants_work_on_postgres() {
     on_postgres("schema", async |url| {
         let mut conn = PgConnection::connect(url).await.unwrap();
@@ -127,6 +128,7 @@ async fn printed_migrations_and_grants_work_on_postgres() {
 }
 
 #[tokio::test]
+#[cfg_attr(not(feature = "server-tests"), ignore = "needs a server")]
 async fn printed_migrations_and_grants_work_on_mariadb() {
     on_mariadb("schema", async |url| {
         made_by_hand(url, "mysql", "IDENTIFIED BY", async |sql| in_the_client(url, &sql)).await;

@@ -48,6 +48,7 @@ fn a_secret_in_the_wrong_shape_is_not_printed() {
 }
 
 #[tokio::test]
+#[cfg_attr(not(feature = "server-tests"), ignore = "needs a server")]
 async fn connection_urls_are_honoured_or_rejected() {
     let migrate = |url: String| {
         let mut command = Command::new(env!("CARGO_BIN_EXE_keylane"));

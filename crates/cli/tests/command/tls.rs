@@ -26,6 +26,7 @@ fn connects(url: &str) {
 }
 
 #[test]
+#[cfg_attr(not(feature = "server-tests"), ignore = "needs a server")]
 fn tls_that_is_required_is_had_where_the_server_offers_it() {
     let Ok(url) = std::env::var("KEYLANE_TEST_MYSQL_URL") else {
         eprintln!("skipped: MySQL does not run here");
@@ -38,6 +39,7 @@ fn tls_that_is_required_is_had_where_the_server_offers_it() {
 }
 
 #[test]
+#[cfg_attr(not(feature = "server-tests"), ignore = "needs a server")]
 fn a_certificate_is_verified_by_its_authority() {
     let url_of_tls = format!("{}?sslmode=verify-full", url("KEYLANE_TEST_PGBOUNCER_SESSION_URL"));
     connects(&format!("{url_of_tls}&sslrootcert={}", url("KEYLANE_TEST_PGBOUNCER_CA")));
@@ -46,6 +48,7 @@ fn a_certificate_is_verified_by_its_authority() {
 }
 
 #[test]
+#[cfg_attr(not(feature = "server-tests"), ignore = "needs a server")]
 fn tls_that_is_required_and_not_offered_is_told() {
     let said = status(&format!("{}?sslmode=require", url("KEYLANE_TEST_POSTGRES_URL")));
     assert!(said.contains("server does not support TLS"), "{said}");

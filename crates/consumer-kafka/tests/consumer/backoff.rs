@@ -23,6 +23,7 @@ fn message(key: &str, body: &str) -> (String, String, String) {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[cfg_attr(not(feature = "server-tests"), ignore = "needs a server")]
 async fn attempts_are_as_far_apart_as_the_policy_says() {
     let _shared = BROKER.read().await;
     let topic = broker::topic_of(1).await;
@@ -59,6 +60,7 @@ async fn attempts_are_as_far_apart_as_the_policy_says() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[cfg_attr(not(feature = "server-tests"), ignore = "needs a server")]
 async fn without_dead_letters_a_key_stands_still_until_its_message_is_handled() {
     let _shared = BROKER.read().await;
     let (topic, group) = (broker::topic_of(1).await, broker::unused_name());

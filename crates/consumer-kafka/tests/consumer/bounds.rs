@@ -18,6 +18,7 @@ use crate::{
 };
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[cfg_attr(not(feature = "server-tests"), ignore = "needs a server")]
 async fn a_partition_runs_only_so_far_ahead_of_a_key_that_stands_still() {
     let _shared = BROKER.read().await;
     let topic = broker::topic_of(1).await;
@@ -86,11 +87,13 @@ async fn another_topic_goes_on(calls: usize, queue_bytes: usize, length: usize) 
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[cfg_attr(not(feature = "server-tests"), ignore = "needs a server")]
 async fn a_topic_whose_calls_stand_still_leaves_calls_to_the_others() {
     another_topic_goes_on(8, 32 << 20, 1).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[cfg_attr(not(feature = "server-tests"), ignore = "needs a server")]
 async fn a_topic_whose_calls_stand_still_leaves_memory_to_the_others() {
     another_topic_goes_on(8, 64 << 10, 1_000).await;
 }

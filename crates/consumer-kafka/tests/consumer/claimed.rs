@@ -57,6 +57,7 @@ impl MessageHandler for Elsewhere {
 
 /// The process that is killed; in a run of the tests it does nothing.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[cfg_attr(not(feature = "server-tests"), ignore = "needs a server")]
 async fn worker() {
     let Some([topic, group, prefix]) = Worker::told() else { return };
     let _running = member(&topic, &group, &Effects::at(&prefix).await, Hold).start().unwrap();
@@ -64,6 +65,7 @@ async fn worker() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[cfg_attr(not(feature = "server-tests"), ignore = "needs a server")]
 async fn what_a_killed_member_has_claimed_is_handled_by_the_next_after_the_lease() {
     let _shared = BROKER.read().await;
     let (topic, dead) = (broker::topic_of(1).await, broker::topic_of(1).await);

@@ -36,6 +36,7 @@ fn member(
 
 /// The process that is killed; in a run of the tests it does nothing.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[cfg_attr(not(feature = "server-tests"), ignore = "needs a server")]
 async fn worker() {
     let Some([topic, dead, group, prefix, property]) = Worker::told() else { return };
     let (consumer, mut seen) = member(&topic, &group, &Effects::at(&prefix).await, &property);
@@ -46,6 +47,7 @@ async fn worker() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[cfg_attr(not(feature = "server-tests"), ignore = "needs a server")]
 async fn each_effect_happens_once_whatever_is_delivered_and_killed() {
     let _shared = BROKER.read().await;
     let (topic, dead) = (broker::topic().await, broker::topic_of(1).await);
@@ -86,6 +88,7 @@ async fn each_effect_happens_once_whatever_is_delivered_and_killed() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[cfg_attr(not(feature = "server-tests"), ignore = "needs a server")]
 async fn a_killed_member_without_a_name_is_missed_at_the_end_of_its_session() {
     let _shared = BROKER.read().await;
     let (topic, dead) = (broker::topic().await, broker::topic_of(1).await);

@@ -58,6 +58,7 @@ async fn takes(builder: ConsumerBuilder, name: &str, run: &str) {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[cfg_attr(not(feature = "server-tests"), ignore = "needs a server")]
 async fn a_declared_handler_gets_the_messages_of_its_topic() {
     let _shared = BROKER.read().await;
     let (run, group) = (send().await, broker::unused_name());
@@ -67,6 +68,7 @@ async fn a_declared_handler_gets_the_messages_of_its_topic() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[cfg_attr(not(feature = "server-tests"), ignore = "needs a server")]
 async fn a_declared_handler_with_claims_gets_the_messages_of_its_topic() {
     let _shared = BROKER.read().await;
     let (run, effects, group) = (send().await, Effects::new().await, broker::unused_name());
@@ -78,6 +80,7 @@ async fn a_declared_handler_with_claims_gets_the_messages_of_its_topic() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[cfg_attr(not(feature = "server-tests"), ignore = "needs a server")]
 async fn a_declared_handler_in_a_transaction_gets_the_messages_of_its_topic_in_its_group() {
     let _shared = BROKER.read().await;
     let effects = Effects::new().await;

@@ -44,6 +44,7 @@ async fn consumed_earlier(effects: &Effects, id: &str, group: &str) {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[cfg_attr(not(feature = "server-tests"), ignore = "needs a server")]
 async fn a_cloud_event_is_identified_by_source_and_id() {
     let _shared = BROKER.read().await;
     let (topic, effects) = (broker::topic_of(1).await, Effects::new().await);
@@ -59,6 +60,7 @@ async fn a_cloud_event_is_identified_by_source_and_id() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[cfg_attr(not(feature = "server-tests"), ignore = "needs a server")]
 async fn the_default_message_of_debezium_is_deduplicated() {
     let _shared = BROKER.read().await;
     let (topic, effects) = (broker::topic_of(1).await, Effects::new().await);
@@ -75,6 +77,7 @@ async fn the_default_message_of_debezium_is_deduplicated() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[cfg_attr(not(feature = "server-tests"), ignore = "needs a server")]
 async fn a_reused_offset_is_not_a_duplicate() {
     let _shared = BROKER.read().await;
     let (topic, group) = (broker::topic_of(1).await, broker::unused_name());
@@ -88,6 +91,7 @@ async fn a_reused_offset_is_not_a_duplicate() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[cfg_attr(not(feature = "server-tests"), ignore = "needs a server")]
 async fn large_messages_become_dead_letters() {
     let _shared = BROKER.read().await;
     let (topic, dead) = (broker::topic_of(1).await, broker::topic_of(1).await);
@@ -118,6 +122,7 @@ impl MessageHandler for Decode {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[cfg_attr(not(feature = "server-tests"), ignore = "needs a server")]
 async fn a_tombstone_differs_from_an_empty_payload() {
     let _shared = BROKER.read().await;
     let (topic, group) = (broker::topic_of(1).await, broker::unused_name());

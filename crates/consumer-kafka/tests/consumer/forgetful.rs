@@ -12,6 +12,7 @@ use crate::{
 };
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[cfg_attr(not(feature = "server-tests"), ignore = "needs a server")]
 async fn a_client_that_forgets_its_brokers_is_opened_again() {
     let _shared = BROKER.read().await;
     let (topic, group, relay) = (broker::topic().await, broker::unused_name(), Arc::new(Relay::default()));

@@ -28,6 +28,7 @@ async fn until_behind(consumer: &Running, topic: &str, messages: i64) {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[cfg_attr(not(feature = "server-tests"), ignore = "needs a server")]
 async fn the_lag_rises_with_what_comes_and_falls_with_what_is_handled() {
     let _shared = BROKER.read().await;
     let (topic, group) = (broker::topic_of(2).await, broker::unused_name());

@@ -87,6 +87,7 @@ async fn goes_on(running: Running, seen: &mut UnboundedReceiver<Seen>, topic: &s
 }
 
 #[tokio::test]
+#[cfg_attr(not(feature = "server-tests"), ignore = "needs a server")]
 async fn without_the_topic_of_dead_letters_the_key_waits_until_it_is_there() {
     let _shared = BROKER.read().await;
     // The consumer works on this thread, too.
@@ -105,6 +106,7 @@ async fn without_the_topic_of_dead_letters_the_key_waits_until_it_is_there() {
 }
 
 #[tokio::test]
+#[cfg_attr(not(feature = "server-tests"), ignore = "needs a server")]
 async fn while_the_broker_is_away_no_dead_letter_is_lost_and_the_key_waits() {
     let _alone = BROKER.write().await;
     let (log, _guard) = Log::begin();
@@ -125,6 +127,7 @@ async fn while_the_broker_is_away_no_dead_letter_is_lost_and_the_key_waits() {
 
 /// The producer of dead letters asks for its topic only now, and is told that there are no brokers.
 #[tokio::test]
+#[cfg_attr(not(feature = "server-tests"), ignore = "needs a server")]
 async fn a_producer_of_dead_letters_that_forgets_its_brokers_is_replaced() {
     let _shared = BROKER.read().await;
     let (log, _guard) = Log::begin();
@@ -144,6 +147,7 @@ async fn a_producer_of_dead_letters_that_forgets_its_brokers_is_replaced() {
 
 /// The process that is killed; in a run of the tests it does nothing.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[cfg_attr(not(feature = "server-tests"), ignore = "needs a server")]
 async fn worker() {
     let Ok(what) = env::var(WORKER) else { return };
     let [topic, group, dead] = what.split(' ').collect::<Vec<_>>()[..] else { panic!("{what}") };
@@ -158,6 +162,7 @@ async fn worker() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[cfg_attr(not(feature = "server-tests"), ignore = "needs a server")]
 async fn a_crash_between_dead_letter_and_commit_repeats_the_letter_and_loses_nothing() {
     let _shared = BROKER.read().await;
     let (topic, dead, group) = (broker::topic_of(2).await, broker::topic_of(1).await, broker::unused_name());

@@ -16,6 +16,7 @@ async fn send(topic: &str, partition: i32, name: &str, count: usize) {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[cfg_attr(not(feature = "server-tests"), ignore = "needs a server")]
 async fn a_group_that_starts_at_the_end_misses_nothing_across_a_restart() {
     let _shared = BROKER.read().await;
     let (topic, group) = (broker::topic_of(2).await, broker::unused_name());
@@ -61,6 +62,7 @@ async fn recreated(count: usize, backoff_ms: &str) {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[cfg_attr(not(feature = "server-tests"), ignore = "needs a server")]
 async fn a_recreated_topic_is_consumed_from_its_beginning() {
     let _shared = BROKER.read().await;
     recreated(3, "10").await;
@@ -68,12 +70,14 @@ async fn a_recreated_topic_is_consumed_from_its_beginning() {
 
 /// The old offset is valid again by the next fetch, so the broker reports nothing.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[cfg_attr(not(feature = "server-tests"), ignore = "needs a server")]
 async fn a_recreated_topic_that_has_outgrown_the_old_offset_loses_nothing() {
     let _shared = BROKER.read().await;
     recreated(7, "4000").await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[cfg_attr(not(feature = "server-tests"), ignore = "needs a server")]
 async fn transaction_markers_and_aborted_messages_are_not_lag() {
     let _shared = BROKER.read().await;
     let (topic, group, limit) = (broker::topic_of(1).await, broker::unused_name(), Duration::from_secs(60));

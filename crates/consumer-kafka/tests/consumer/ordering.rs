@@ -40,6 +40,7 @@ async fn fails_at_first(tried: Arc<Mutex<HashMap<Seen, usize>>>, seen: Seen) -> 
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[cfg_attr(not(feature = "server-tests"), ignore = "needs a server")]
 async fn keys_stay_in_order_while_others_run_and_handlers_fail() {
     let _shared = BROKER.read().await;
     let topic = broker::topic().await;

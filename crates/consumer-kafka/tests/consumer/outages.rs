@@ -29,6 +29,7 @@ impl TransactionalMessageHandler<Postgres> for Permitted {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[cfg_attr(not(feature = "server-tests"), ignore = "needs a server")]
 async fn a_killed_broker_loses_nothing_and_each_effect_happens_once() {
     let _alone = BROKER.write().await;
     let (topic, effects, group) = (broker::topic().await, Effects::new().await, broker::unused_name());
@@ -73,6 +74,7 @@ async fn a_killed_broker_loses_nothing_and_each_effect_happens_once() {
 
 /// What was handled and not committed comes again, or is committed by a thread that goes on.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[cfg_attr(not(feature = "server-tests"), ignore = "needs a server")]
 async fn a_shutdown_while_the_broker_is_away_ends_in_its_time() {
     let _alone = BROKER.write().await;
     let (topic, group) = (broker::topic().await, broker::unused_name());

@@ -17,6 +17,7 @@ fn message(key: &str, number: usize, body: &str) -> (String, String, String) {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[cfg_attr(not(feature = "server-tests"), ignore = "needs a server")]
 async fn poison_stops_its_key_and_ends_among_the_dead_letters_with_its_error() {
     let _shared = BROKER.read().await;
     let (topic, dead) = (broker::topic_of(1).await, broker::topic_of(1).await);
@@ -75,6 +76,7 @@ struct Number {
 }
 
 #[tokio::test]
+#[cfg_attr(not(feature = "server-tests"), ignore = "needs a server")]
 async fn a_declared_handler_is_for_its_group_only() {
     let effects = Effects::new().await;
     assert_eq!(<note_seven as Declared>::TOPIC, "numbers");
@@ -89,6 +91,7 @@ async fn a_declared_handler_is_for_its_group_only() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[cfg_attr(not(feature = "server-tests"), ignore = "needs a server")]
 async fn a_permanent_failure_is_not_tried_again() {
     let _shared = BROKER.read().await;
     let (topic, dead) = (broker::topic_of(1).await, broker::topic_of(1).await);

@@ -26,6 +26,7 @@ fn member(topic: &str, group: &str) -> (Running, UnboundedReceiver<Seen>) {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[cfg_attr(not(feature = "server-tests"), ignore = "needs a server")]
 async fn a_rebalance_loses_nothing_and_repeats_nothing_that_ended() {
     let _shared = BROKER.read().await;
     let (topic, group) = (broker::topic().await, broker::unused_name());
@@ -68,6 +69,7 @@ impl TransactionalMessageHandler<Postgres> for Hold {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[cfg_attr(not(feature = "server-tests"), ignore = "needs a server")]
 async fn a_call_that_outlasts_the_drain_is_dropped_and_its_message_goes_to_the_other_member() {
     let _shared = BROKER.read().await;
     let (topic, group) = (broker::topic_of(2).await, broker::unused_name());

@@ -31,6 +31,7 @@ fn signed_in(group: &str, user: &str) -> ConsumerConfig {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[cfg_attr(not(feature = "server-tests"), ignore = "needs a server")]
 async fn who_may_read_gets_everything_through_tls_and_who_may_not_gets_nothing() {
     let _shared = BROKER.read().await;
     let (topic, group) = (broker::topic_of(2).await, broker::unused_name());
@@ -58,6 +59,7 @@ fn token() -> Result<OAuthToken, Box<dyn Error + Send + Sync>> {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[cfg_attr(not(feature = "server-tests"), ignore = "needs a server")]
 async fn producer_consumer_and_dead_letters_authenticate_with_a_token_callback() {
     let _shared = BROKER.read().await;
     let (topic, dead) = (broker::topic_of(1).await, broker::topic_of(1).await);

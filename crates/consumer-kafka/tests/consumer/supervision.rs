@@ -13,6 +13,7 @@ fn builder(config: ConsumerConfig, topic: &str) -> ConsumerBuilder {
 }
 
 #[tokio::test]
+#[cfg_attr(not(feature = "server-tests"), ignore = "needs a server")]
 async fn patterns_and_invalid_topic_names_are_rejected() {
     for name in ["^orders.*", "a,b", "a b", ""] {
         for builder in [builder(config("g"), name), builder(config("g"), "orders").dead_letters(name)] {
@@ -23,6 +24,7 @@ async fn patterns_and_invalid_topic_names_are_rejected() {
 }
 
 #[tokio::test]
+#[cfg_attr(not(feature = "server-tests"), ignore = "needs a server")]
 async fn a_rejected_property_is_named_without_its_value() {
     for name in ["sasl.pasword", "security.protocol"] {
         let builder = || builder(config("g").property(name, "hunter2"), "orders");
@@ -34,6 +36,7 @@ async fn a_rejected_property_is_named_without_its_value() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[cfg_attr(not(feature = "server-tests"), ignore = "needs a server")]
 async fn a_fenced_member_ends_visibly_and_leaves_the_group_to_its_successor() {
     let _shared = BROKER.read().await;
     let (topic, group) = (broker::topic_of(1).await, broker::unused_name());
@@ -54,6 +57,7 @@ async fn a_fenced_member_ends_visibly_and_leaves_the_group_to_its_successor() {
 
 /// The first member rejoins if it is fenced soon enough after the outage. Either way they do not keep fencing each other.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[cfg_attr(not(feature = "server-tests"), ignore = "needs a server")]
 async fn after_an_outage_one_of_two_members_with_the_same_id_survives() {
     let _alone = BROKER.write().await;
     let (topic, group) = (broker::topic_of(1).await, broker::unused_name());

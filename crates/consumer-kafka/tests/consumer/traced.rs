@@ -19,6 +19,7 @@ use crate::{
 /// The request goes through the guard, its event through outbox and broker, and the consumer logs with the id of
 /// the request. The answer has the id, too.
 #[tokio::test]
+#[cfg_attr(not(feature = "server-tests"), ignore = "needs a server")]
 async fn one_trace_id_goes_from_the_request_through_the_broker_to_the_consumer() {
     let _shared = BROKER.read().await;
     // The consumer works on this thread, too.

@@ -78,6 +78,7 @@ async fn batches_that_overlap_have_each_effect_once<T: Target>() {
 /// A new table has no statistics yet, and one group has all messages: only the key of the table leads to those of
 /// the batch.
 #[tokio::test]
+#[cfg_attr(not(feature = "server-tests"), ignore = "needs a server")]
 async fn postgres_finds_messages_by_their_ids_without_statistics() {
     let Some(stage) = Stage::<OnPostgres>::new().await else { return };
     let table = format!("{}message", stage.prefix);

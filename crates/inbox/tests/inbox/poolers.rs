@@ -21,6 +21,7 @@ fn pooled() -> sqlx::Pool<Postgres> {
 
 /// Each call is prepared and run on one session of the server, however many clients share the sessions.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[cfg_attr(not(feature = "server-tests"), ignore = "needs a server")]
 async fn every_call_works_through_a_pooler_that_keeps_no_sessions() {
     let prefix = target::prefix("tp");
     let inbox = Inbox::builder(pooled()).table_prefix(prefix.as_str()).build().unwrap();

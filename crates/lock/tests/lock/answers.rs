@@ -89,16 +89,19 @@ async fn a_request_and_a_release_whose_answers_are_lost<T: Remote>() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[cfg_attr(not(feature = "server-tests"), ignore = "needs a server")]
 async fn postgres_a_request_and_a_release_whose_answers_are_lost() {
     a_request_and_a_release_whose_answers_are_lost::<OnPostgres>().await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[cfg_attr(not(feature = "server-tests"), ignore = "needs a server")]
 async fn mariadb_a_request_and_a_release_whose_answers_are_lost() {
     a_request_and_a_release_whose_answers_are_lost::<OnMariaDb>().await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[cfg_attr(not(feature = "server-tests"), ignore = "needs a server")]
 async fn mysql_a_request_and_a_release_whose_answers_are_lost() {
     a_request_and_a_release_whose_answers_are_lost::<OnMySql>().await;
 }

@@ -131,17 +131,20 @@ async fn no_listen_goes_through(mode: &str) {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[cfg_attr(not(feature = "server-tests"), ignore = "needs a server")]
 async fn postgres_no_listen_goes_through_a_pooler_in_transaction_mode() {
     no_listen_goes_through("TRANSACTION").await;
 }
 
 /// All clients share one connection of the server.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[cfg_attr(not(feature = "server-tests"), ignore = "needs a server")]
 async fn postgres_no_listen_goes_through_a_pooler_with_one_connection() {
     no_listen_goes_through("SINGLE").await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[cfg_attr(not(feature = "server-tests"), ignore = "needs a server")]
 async fn postgres_an_address_for_signals_serves_beside_a_pooled_one() {
     let stage = long().await;
     let (to_pooler, to_server) =
@@ -158,6 +161,7 @@ async fn postgres_an_address_for_signals_serves_beside_a_pooled_one() {
 
 /// In session mode a pooler keeps what was said.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[cfg_attr(not(feature = "server-tests"), ignore = "needs a server")]
 async fn postgres_a_pooler_in_session_mode_passes_signals_on() {
     let stage = long().await;
     let (pool, asked) = counted(pooled("SESSION"));
@@ -168,6 +172,7 @@ async fn postgres_a_pooler_in_session_mode_passes_signals_on() {
 
 /// A notification stays in its database, and a pooler in statement mode keeps nothing.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[cfg_attr(not(feature = "server-tests"), ignore = "needs a server")]
 async fn postgres_an_address_for_signals_that_brings_none_is_noticed() {
     let stage = long().await;
     let relay = Relay::to(pooled("STATEMENT").get_port()).await;

@@ -17,6 +17,7 @@ async fn mariadb_with(setting: &'static str, prefix: &str) -> LockClient<MySql> 
 }
 
 #[tokio::test]
+#[cfg_attr(not(feature = "server-tests"), ignore = "needs a server")]
 async fn mariadb_without_autocommit_commits_a_release() {
     let prefix = target::prefix("tl");
     let locks = mariadb_with("SET autocommit = 0", &prefix).await;
@@ -29,6 +30,7 @@ async fn mariadb_without_autocommit_commits_a_release() {
 }
 
 #[tokio::test]
+#[cfg_attr(not(feature = "server-tests"), ignore = "needs a server")]
 async fn mariadb_locks_in_a_transaction_with_an_older_snapshot() {
     let prefix = target::prefix("tl");
     let locks = mariadb_with("SET innodb_snapshot_isolation = ON", &prefix).await;
@@ -49,6 +51,7 @@ async fn postgres_takes_a_socket_directory_as_its_host() {
 }
 
 #[tokio::test]
+#[cfg_attr(not(feature = "server-tests"), ignore = "needs a server")]
 async fn postgres_takes_a_reserved_word_as_the_schema() {
     let prefix = target::prefix("tl");
     let pool = PgPool::connect(&target::url("KEYLANE_TEST_POSTGRES_URL")).await.unwrap();

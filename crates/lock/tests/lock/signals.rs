@@ -84,6 +84,7 @@ async fn a_waiter_is_woken_and_does_not_poll<T: Target>(
 }
 
 #[tokio::test]
+#[cfg_attr(not(feature = "server-tests"), ignore = "needs a server")]
 async fn postgres_a_waiter_is_woken_and_does_not_poll() {
     let url = url("KEYLANE_TEST_POSTGRES_URL");
     a_waiter_is_woken_and_does_not_poll::<OnPostgres>(|asked| {
@@ -93,6 +94,7 @@ async fn postgres_a_waiter_is_woken_and_does_not_poll() {
 }
 
 #[tokio::test]
+#[cfg_attr(not(feature = "server-tests"), ignore = "needs a server")]
 async fn mariadb_a_waiter_is_woken_and_does_not_poll() {
     let url = url("KEYLANE_TEST_MARIADB_URL");
     a_waiter_is_woken_and_does_not_poll::<OnMariaDb>(|asked| {
@@ -102,6 +104,7 @@ async fn mariadb_a_waiter_is_woken_and_does_not_poll() {
 }
 
 #[tokio::test]
+#[cfg_attr(not(feature = "server-tests"), ignore = "needs a server")]
 async fn mysql_a_waiter_is_woken_and_does_not_poll() {
     if std::env::var("KEYLANE_TEST_MYSQL_SKIP").is_ok() {
         return eprintln!("MySQL is skipped");
@@ -131,6 +134,7 @@ async fn a_waiter_of_the_same_client_is_woken<T: Target>() {
 
 /// While no listener is connected, waiters poll. When one is connected again, they stop.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[cfg_attr(not(feature = "server-tests"), ignore = "needs a server")]
 async fn postgres_a_listener_that_is_lost_is_replaced() {
     let stage = Stage::<OnPostgres>::with("READ COMMITTED", LONG).await.unwrap();
     let direct: PgConnectOptions = url("KEYLANE_TEST_POSTGRES_URL").parse().unwrap();
@@ -194,6 +198,7 @@ async fn a_waiter_whose_signals_are_cut_off_goes_on<T: Target>(session: &str, ki
 }
 
 #[tokio::test]
+#[cfg_attr(not(feature = "server-tests"), ignore = "needs a server")]
 async fn postgres_a_waiter_whose_signals_are_cut_off_goes_on() {
     let listener = "SELECT coalesce(max(pid), 0)::int8 FROM pg_stat_activity WHERE application_name = '{}' AND query LIKE 'LISTEN%'";
     a_waiter_whose_signals_are_cut_off_goes_on::<OnPostgres>(listener, "SELECT pg_terminate_backend(@)")
@@ -204,11 +209,13 @@ async fn postgres_a_waiter_whose_signals_are_cut_off_goes_on() {
 const NAMES: &str = "SELECT CAST(COALESCE(IS_USED_LOCK(CONCAT('keylane_lock_', ticket)), 0) AS SIGNED) FROM {}ticket ORDER BY token LIMIT 1";
 
 #[tokio::test]
+#[cfg_attr(not(feature = "server-tests"), ignore = "needs a server")]
 async fn mariadb_a_waiter_whose_signals_are_cut_off_goes_on() {
     a_waiter_whose_signals_are_cut_off_goes_on::<OnMariaDb>(NAMES, "KILL @").await;
 }
 
 #[tokio::test]
+#[cfg_attr(not(feature = "server-tests"), ignore = "needs a server")]
 async fn mysql_a_waiter_whose_signals_are_cut_off_goes_on() {
     a_waiter_whose_signals_are_cut_off_goes_on::<OnMySql>(NAMES, "KILL @").await;
 }
@@ -231,11 +238,13 @@ async fn names_are_held_again_when_their_session_was_lost<T: Target>() {
 }
 
 #[tokio::test]
+#[cfg_attr(not(feature = "server-tests"), ignore = "needs a server")]
 async fn mariadb_names_are_held_again_when_their_session_was_lost() {
     names_are_held_again_when_their_session_was_lost::<OnMariaDb>().await;
 }
 
 #[tokio::test]
+#[cfg_attr(not(feature = "server-tests"), ignore = "needs a server")]
 async fn mysql_names_are_held_again_when_their_session_was_lost() {
     names_are_held_again_when_their_session_was_lost::<OnMySql>().await;
 }

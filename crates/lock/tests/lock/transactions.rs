@@ -146,6 +146,7 @@ async fn a_transaction_waits_for_those_who_came_before<T: Target>() {
 
 /// Its snapshot would hide what the holder writes while it waits.
 #[tokio::test]
+#[cfg_attr(not(feature = "server-tests"), ignore = "needs a server")]
 async fn postgres_a_snapshot_does_not_wait_for_a_holder() {
     for level in ["REPEATABLE READ", "SERIALIZABLE"] {
         let stage = Stage::<OnPostgres>::with(level, LONG).await.unwrap();
@@ -166,16 +167,19 @@ async fn postgres_a_snapshot_does_not_wait_for_a_holder() {
 }
 
 #[tokio::test]
+#[cfg_attr(not(feature = "server-tests"), ignore = "needs a server")]
 async fn postgres_a_transaction_waits_for_those_who_came_before() {
     a_transaction_waits_for_those_who_came_before::<OnPostgres>().await;
 }
 
 #[tokio::test]
+#[cfg_attr(not(feature = "server-tests"), ignore = "needs a server")]
 async fn mariadb_a_transaction_waits_for_those_who_came_before() {
     a_transaction_waits_for_those_who_came_before::<OnMariaDb>().await;
 }
 
 #[tokio::test]
+#[cfg_attr(not(feature = "server-tests"), ignore = "needs a server")]
 async fn mysql_a_transaction_waits_for_those_who_came_before() {
     a_transaction_waits_for_those_who_came_before::<OnMySql>().await;
 }

@@ -22,6 +22,7 @@ fn events() -> impl Iterator<Item = (String, String)> {
 const SMALL: &[(&str, &str)] = &[("max.message.bytes", "20000")];
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[cfg_attr(not(feature = "server-tests"), ignore = "needs a server")]
 async fn a_refused_record_goes_to_the_dead_letters_and_its_key_goes_on() {
     let _shared = BROKER.read().await;
     let (topic, dead) = (broker::topic(SMALL).await, broker::topic(&[]).await);
@@ -56,6 +57,7 @@ async fn a_refused_record_goes_to_the_dead_letters_and_its_key_goes_on() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[cfg_attr(not(feature = "server-tests"), ignore = "needs a server")]
 async fn a_refused_record_goes_to_the_table_and_its_key_goes_on() {
     let _shared = BROKER.read().await;
     let (topic, dead) = (broker::topic(SMALL).await, broker::topic(&[]).await);
@@ -83,6 +85,7 @@ async fn a_refused_record_goes_to_the_table_and_its_key_goes_on() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[cfg_attr(not(feature = "server-tests"), ignore = "needs a server")]
 async fn dead_letters_that_are_refused_too_leave_the_record_failed() {
     let _shared = BROKER.read().await;
     let (topic, dead) = (broker::topic(SMALL).await, broker::topic(SMALL).await);
@@ -105,6 +108,7 @@ async fn dead_letters_that_are_refused_too_leave_the_record_failed() {
 /// A record that expires goes to the dead letters without a call for its topic, so that of the two only the dead letters
 /// are asked while both are away.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[cfg_attr(not(feature = "server-tests"), ignore = "needs a server")]
 async fn while_the_dead_letters_are_away_the_record_waits_and_no_attempt_counts() {
     let _alone = BROKER.write().await;
     let (topic, dead) = (broker::topic(&[]).await, broker::topic(&[]).await);

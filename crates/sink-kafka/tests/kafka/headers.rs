@@ -12,6 +12,7 @@ use crate::{
 };
 
 #[tokio::test]
+#[cfg_attr(not(feature = "server-tests"), ignore = "needs a server")]
 async fn a_message_is_a_cloud_event() {
     let _shared = BROKER.read().await;
     let topic = broker::topic(&[]).await;
@@ -50,6 +51,7 @@ async fn a_message_is_a_cloud_event() {
 }
 
 #[tokio::test]
+#[cfg_attr(not(feature = "server-tests"), ignore = "needs a server")]
 async fn a_sink_is_given_what_its_routes_take_and_nothing_else() {
     let _shared = BROKER.read().await;
     let (orders, refunds) = (broker::topic(&[]).await, broker::topic(&[]).await);
@@ -131,6 +133,7 @@ fn expected(form: Form, sequence: usize, identity: &Identity) -> (String, Vec<(&
 }
 
 #[tokio::test]
+#[cfg_attr(not(feature = "server-tests"), ignore = "needs a server")]
 async fn every_form_arrives_and_is_read_back() {
     let _shared = BROKER.read().await;
     let topic = broker::topic(&[]).await;
@@ -184,6 +187,7 @@ struct InProtobuf {
 
 /// The bytes are those of RFC 8949 and of the wire format of Protobuf; neither is UTF-8.
 #[tokio::test]
+#[cfg_attr(not(feature = "server-tests"), ignore = "needs a server")]
 async fn an_event_that_is_not_json_arrives_byte_for_byte_with_its_media_type() {
     let _shared = BROKER.read().await;
     let topic = broker::topic(&[]).await;

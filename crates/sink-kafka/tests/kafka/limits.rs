@@ -13,6 +13,7 @@ async fn send(producer: &KafkaProducer, topic: &str, bytes: usize) -> Result<(),
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[cfg_attr(not(feature = "server-tests"), ignore = "needs a server")]
 async fn a_message_that_fits_the_topic_is_sent() {
     let _shared = BROKER.read().await;
     let topic = broker::topic(&[("max.message.bytes", "10000000")]).await;
@@ -25,6 +26,7 @@ async fn a_message_that_fits_the_topic_is_sent() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[cfg_attr(not(feature = "server-tests"), ignore = "needs a server")]
 async fn a_topic_is_usable_as_soon_as_it_is_created() {
     let _shared = BROKER.read().await;
     let (producer, topic) = (producer(|config| config), broker::unused_topic());
@@ -34,6 +36,7 @@ async fn a_topic_is_usable_as_soon_as_it_is_created() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[cfg_attr(not(feature = "server-tests"), ignore = "needs a server")]
 async fn an_invalid_topic_name_is_an_error() {
     let _shared = BROKER.read().await;
     for topic in ["a\0b", "", "a b"] {

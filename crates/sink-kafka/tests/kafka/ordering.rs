@@ -10,6 +10,7 @@ use crate::{
 };
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[cfg_attr(not(feature = "server-tests"), ignore = "needs a server")]
 async fn every_key_is_in_order() {
     let _shared = BROKER.read().await;
     let topic = broker::topic(&[]).await;
@@ -27,6 +28,7 @@ async fn every_key_is_in_order() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[cfg_attr(not(feature = "server-tests"), ignore = "needs a server")]
 async fn a_small_queue_slows_calls_and_loses_nothing() {
     let _shared = BROKER.read().await;
     let topic = broker::topic(&[]).await;
@@ -64,6 +66,7 @@ const PARTITIONS_OF_THE_JVM: [(&str, i32); 12] = [
 
 /// Else a service in Java that writes to the same topic would put the events of one key into two partitions.
 #[tokio::test]
+#[cfg_attr(not(feature = "server-tests"), ignore = "needs a server")]
 async fn a_key_has_the_partition_that_clients_on_the_jvm_choose() {
     let _shared = BROKER.read().await;
     let topic = broker::topic(&[]).await;

@@ -68,6 +68,7 @@ fn route(topic: &str) -> Route {
 
 /// `flock` stands for another program of tests.
 #[tokio::test]
+#[cfg_attr(not(feature = "server-tests"), ignore = "needs a server")]
 async fn who_stops_the_broker_has_it_alone_among_all_programs() {
     let is_had = async |how: &str| {
         let lock = Command::new("flock").args(["--nonblock", how]).arg(Broker::path()).arg("true").status();
@@ -82,6 +83,7 @@ async fn who_stops_the_broker_has_it_alone_among_all_programs() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[cfg_attr(not(feature = "server-tests"), ignore = "needs a server")]
 async fn a_killed_broker_costs_no_record_no_order_and_no_attempt() {
     let _alone = BROKER.write().await;
     let topic = broker::topic(&[]).await;
@@ -107,6 +109,7 @@ async fn a_killed_broker_costs_no_record_no_order_and_no_attempt() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[cfg_attr(not(feature = "server-tests"), ignore = "needs a server")]
 async fn a_frozen_broker_repeats_messages_and_swaps_none() {
     let _alone = BROKER.write().await;
     let topic = broker::topic(&[]).await;
@@ -126,6 +129,7 @@ async fn a_frozen_broker_repeats_messages_and_swaps_none() {
 /// What follows is printed: how long after each return of the broker records arrive again, and how many messages the
 /// topic has more than once.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[cfg_attr(not(feature = "server-tests"), ignore = "needs a server")]
 async fn a_broker_that_is_killed_three_times_loses_and_swaps_nothing() {
     const EACH: usize = 5_000;
     let _alone = BROKER.write().await;

@@ -34,6 +34,7 @@ fn lasting(message: &OwnedMessage) -> BTreeMap<String, String> {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[cfg_attr(not(feature = "server-tests"), ignore = "needs a server")]
 async fn an_event_without_an_outbox_is_the_message_that_the_sink_sends_on_the_same_partition() {
     let _shared = BROKER.read().await;
     let topic = broker::topic(&[]).await;
@@ -69,6 +70,7 @@ async fn an_event_without_an_outbox_is_the_message_that_the_sink_sends_on_the_sa
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[cfg_attr(not(feature = "server-tests"), ignore = "needs a server")]
 async fn a_producer_writes_the_form_that_it_has_and_says_what_is_refused() {
     let _shared = BROKER.read().await;
     let topic = broker::topic(&[("max.message.bytes", "20000")]).await;
@@ -90,6 +92,7 @@ async fn a_producer_writes_the_form_that_it_has_and_says_what_is_refused() {
 
 /// What a call of the sink does, a call of the producer does, too.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[cfg_attr(not(feature = "server-tests"), ignore = "needs a server")]
 async fn a_client_that_forgets_its_brokers_is_replaced() {
     let _shared = BROKER.read().await;
     let (topic, relay) = (broker::topic(&[]).await, Arc::new(Relay::default()));

@@ -14,6 +14,7 @@ fn is_failure(signal: &Signal) -> bool {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[cfg_attr(not(feature = "server-tests"), ignore = "needs a server")]
 async fn nothing_overtakes_a_message_that_is_too_large() {
     let _shared = BROKER.read().await;
     let topic = broker::topic(&[("max.message.bytes", "20000")]).await;
@@ -39,6 +40,7 @@ async fn nothing_overtakes_a_message_that_is_too_large() {
 
 /// The limit of a topic is about the batch, which the client makes of many messages.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[cfg_attr(not(feature = "server-tests"), ignore = "needs a server")]
 async fn small_messages_in_batches_that_are_too_large_arrive() {
     let _shared = BROKER.read().await;
     let topic = broker::topic(&[("max.message.bytes", "2000")]).await;
@@ -53,6 +55,7 @@ async fn small_messages_in_batches_that_are_too_large_arrive() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[cfg_attr(not(feature = "server-tests"), ignore = "needs a server")]
 async fn a_topic_that_is_not_there_fails_its_records_alone() {
     let _shared = BROKER.read().await;
     let (topic, missing) = (broker::topic(&[]).await, broker::unused_topic());

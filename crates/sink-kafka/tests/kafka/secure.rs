@@ -29,6 +29,7 @@ async fn stage(config: KafkaConfig, topic: &str) -> Stage {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[cfg_attr(not(feature = "server-tests"), ignore = "needs a server")]
 async fn records_arrive_through_tls_with_a_password() {
     let _shared = BROKER.read().await;
     let topic = broker::topic(&[]).await;
@@ -44,6 +45,7 @@ async fn records_arrive_through_tls_with_a_password() {
 
 /// The broker refuses the user's session as such, before it refuses the topic.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[cfg_attr(not(feature = "server-tests"), ignore = "needs a server")]
 async fn who_may_not_write_fails_for_good_with_the_brokers_words() {
     let _shared = BROKER.read().await;
     let topic = broker::topic(&[]).await;
@@ -59,6 +61,7 @@ async fn who_may_not_write_fails_for_good_with_the_brokers_words() {
 
 /// Wrong credentials, or a broker that nobody vouches for, are the fault of no record.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[cfg_attr(not(feature = "server-tests"), ignore = "needs a server")]
 async fn who_cannot_sign_in_waits_and_counts_no_attempt() {
     let _shared = BROKER.read().await;
     let topic = broker::topic(&[]).await;

@@ -10,6 +10,7 @@ use crate::{
 };
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[cfg_attr(not(feature = "server-tests"), ignore = "needs a server")]
 async fn a_tombstone_follows_the_messages_of_its_key_and_keeps_its_event_id() {
     let _shared = BROKER.read().await;
     let topic = broker::topic(&[]).await;

@@ -23,6 +23,7 @@ fn user(parts: &Parts) -> Option<String> {
 }
 
 #[tokio::test]
+#[cfg_attr(not(feature = "server-tests"), ignore = "needs a server")]
 async fn other_credentials_are_rejected_unless_the_subject_is_the_same() {
     let calls = Calls::default();
     let builder = async || IdempotencyLayer::builder(redis().await, unique("credentials"));
@@ -41,6 +42,7 @@ async fn other_credentials_are_rejected_unless_the_subject_is_the_same() {
 }
 
 #[tokio::test]
+#[cfg_attr(not(feature = "server-tests"), ignore = "needs a server")]
 async fn an_anonymous_key_never_collides_with_a_subject() {
     let (calls, scope) = (Calls::default(), unique("colon"));
     let builder = async || IdempotencyLayer::builder(redis().await, &scope);
@@ -56,6 +58,7 @@ async fn an_anonymous_key_never_collides_with_a_subject() {
 }
 
 #[tokio::test]
+#[cfg_attr(not(feature = "server-tests"), ignore = "needs a server")]
 async fn the_prefix_of_a_nested_router_is_part_of_the_request() {
     let layer = IdempotencyLayer::builder(redis().await, unique("nest")).build().unwrap();
     let account = Router::new().route("/close", routing::post(async || "closed")).layer(layer);
@@ -68,6 +71,7 @@ async fn the_prefix_of_a_nested_router_is_part_of_the_request() {
 }
 
 #[tokio::test]
+#[cfg_attr(not(feature = "server-tests"), ignore = "needs a server")]
 async fn the_standard_header_is_accepted_with_or_without_quotes() {
     let layer = IdempotencyLayer::builder(redis().await, unique("standard")).build().unwrap();
     let service = layer.layer(counting(&Calls::default()));
@@ -82,6 +86,7 @@ async fn the_standard_header_is_accepted_with_or_without_quotes() {
 }
 
 #[tokio::test]
+#[cfg_attr(not(feature = "server-tests"), ignore = "needs a server")]
 async fn entries_are_shared_with_the_first_release() {
     let (scope, mut raw) = (unique("upgrade"), raw_redis().await);
     for (name, key) in [("k", "k"), ("urn:1", "urn:1"), ("a:1", "1")] {

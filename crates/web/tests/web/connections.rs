@@ -28,6 +28,7 @@ async fn status(redis: &Redis) -> u16 {
 }
 
 #[tokio::test]
+#[cfg_attr(not(feature = "server-tests"), ignore = "needs a server")]
 async fn a_timeout_above_the_default_is_honoured() {
     let own = OwnRedis::start().await;
     let redis = own.open().await.timeout(PATIENCE);
@@ -39,6 +40,7 @@ async fn a_timeout_above_the_default_is_honoured() {
 }
 
 #[tokio::test]
+#[cfg_attr(not(feature = "server-tests"), ignore = "needs a server")]
 async fn a_demoted_primary_is_left_for_the_new_one() {
     let (old, new) = (OwnRedis::start().await, OwnRedis::start().await);
     // Like the endpoint of a managed Redis: only new connections follow a failover.
@@ -61,6 +63,7 @@ async fn a_demoted_primary_is_left_for_the_new_one() {
 
 /// Root certificates come from the environment, so the test runs itself again in a process that trusts the server.
 #[tokio::test]
+#[cfg_attr(not(feature = "server-tests"), ignore = "needs a server")]
 async fn tls_is_used_and_the_certificate_is_verified() {
     if let Ok(url) = env::var(TLS_URL) {
         return assert_eq!(status(&Redis::open(&url).await.unwrap().timeout(PATIENCE)).await, 200);

@@ -31,6 +31,7 @@ async fn fail(call: usize) -> Result<Response<Full<Bytes>>, BoxError> {
 }
 
 #[tokio::test]
+#[cfg_attr(not(feature = "server-tests"), ignore = "needs a server")]
 async fn a_failure_frees_the_key() {
     let calls = Calls::default();
     let handler = service_fn({
@@ -52,6 +53,7 @@ async fn a_failure_frees_the_key() {
 }
 
 #[tokio::test]
+#[cfg_attr(not(feature = "server-tests"), ignore = "needs a server")]
 async fn a_body_that_fails_frees_the_key() {
     let calls = Calls::default();
     let handler = service_fn({
@@ -79,6 +81,7 @@ async fn gated(calls: Calls, gate: Arc<Semaphore>) -> &'static str {
 }
 
 #[tokio::test]
+#[cfg_attr(not(feature = "server-tests"), ignore = "needs a server")]
 async fn a_handler_whose_client_is_gone_ends_and_its_answer_waits() {
     let (calls, gate) = (Calls::default(), Arc::new(Semaphore::new(0)));
     let layer = IdempotencyLayer::builder(redis().await, unique("gone")).build().unwrap();
@@ -152,6 +155,7 @@ pub(crate) async fn late_owner<S: IdempotencyStore + Clone>(store: S, scope: &st
 }
 
 #[tokio::test]
+#[cfg_attr(not(feature = "server-tests"), ignore = "needs a server")]
 async fn a_late_owner_changes_nothing_of_the_next_one() {
     late_owner(redis().await, &unique("late")).await;
 }

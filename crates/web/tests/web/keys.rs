@@ -9,6 +9,7 @@ use tower::{Layer, service_fn};
 use crate::stage::{Calls, code, counting, header, post, redis, send, unique};
 
 #[tokio::test]
+#[cfg_attr(not(feature = "server-tests"), ignore = "needs a server")]
 async fn requests_without_a_key_and_safe_ones_pass() {
     let calls = Calls::default();
     let layer = IdempotencyLayer::builder(redis().await, unique("pass")).build().unwrap();
@@ -25,6 +26,7 @@ async fn requests_without_a_key_and_safe_ones_pass() {
 }
 
 #[tokio::test]
+#[cfg_attr(not(feature = "server-tests"), ignore = "needs a server")]
 async fn a_key_may_be_required_and_must_be_one() {
     let calls = Calls::default();
     let layer = IdempotencyLayer::builder(redis().await, unique("required")).required().build().unwrap();
@@ -47,6 +49,7 @@ async fn answer_of(request: Request<GuardBody>) -> Result<Response<Full<Bytes>>,
 }
 
 #[tokio::test]
+#[cfg_attr(not(feature = "server-tests"), ignore = "needs a server")]
 async fn a_body_is_taken_up_to_its_limit() {
     let layer =
         IdempotencyLayer::builder(redis().await, unique("request")).request_limit(100).build().unwrap();
@@ -61,6 +64,7 @@ async fn a_body_is_taken_up_to_its_limit() {
 }
 
 #[tokio::test]
+#[cfg_attr(not(feature = "server-tests"), ignore = "needs a server")]
 async fn an_answer_beyond_its_limit_comes_whole_but_once() {
     let calls = Calls::default();
     let handler = service_fn({

@@ -21,6 +21,7 @@ async fn bucket(redis: &mut MultiplexedConnection, key: &str) -> (f64, u64) {
 }
 
 #[test]
+#[cfg_attr(not(feature = "server-tests"), ignore = "needs a server")]
 fn the_script_decides_as_the_rule_does() {
     let runtime = tokio::runtime::Runtime::new().unwrap();
     let (store, redis) = runtime.block_on(async { (redis().await, raw_redis().await) });
@@ -98,6 +99,7 @@ fn no_more_pass_than_the_capacity_and_what_came_since() {
 }
 
 #[tokio::test]
+#[cfg_attr(not(feature = "server-tests"), ignore = "needs a server")]
 async fn a_request_beyond_the_limit_is_told_when_to_come_back() {
     let (calls, name) = (Calls::default(), unique("told"));
     let limit = Limit::per_minute(2).burst(3);
@@ -122,6 +124,7 @@ async fn a_request_beyond_the_limit_is_told_when_to_come_back() {
 }
 
 #[tokio::test]
+#[cfg_attr(not(feature = "server-tests"), ignore = "needs a server")]
 async fn users_have_buckets_of_their_own() {
     let calls = Calls::default();
     let user = |parts: &http::request::Parts| Some(parts.headers.get("user")?.to_str().ok()?.to_owned());
@@ -162,6 +165,7 @@ async fn a_forwarded_address_counts_from_a_trusted_proxy_only() {
 }
 
 #[tokio::test]
+#[cfg_attr(not(feature = "server-tests"), ignore = "needs a server")]
 async fn tokens_come_back() {
     let calls = Calls::default();
     let limit = Limit::per_second(20).burst(1);

@@ -14,6 +14,7 @@ use crate::stage::{Calls, PATIENCE, code, counting, gated, header, post, raw_red
 const REPEATS: usize = 1_000;
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 4)]
+#[cfg_attr(not(feature = "server-tests"), ignore = "needs a server")]
 async fn a_thousand_repeats_at_once_are_executed_once() {
     let (calls, gate) = (Calls::default(), Arc::new(Semaphore::new(0)));
     let layer = IdempotencyLayer::builder(redis().await.timeout(PATIENCE), unique("thousand"));
@@ -50,6 +51,7 @@ async fn a_thousand_repeats_at_once_are_executed_once() {
 }
 
 #[tokio::test]
+#[cfg_attr(not(feature = "server-tests"), ignore = "needs a server")]
 async fn a_repeat_has_the_status_the_headers_and_the_body() {
     let handler = service_fn(async |request: Request<GuardBody>| {
         assert_eq!(&*request.extensions().get::<Claim>().unwrap().key, "key");
@@ -74,6 +76,7 @@ async fn a_repeat_has_the_status_the_headers_and_the_body() {
 }
 
 #[tokio::test]
+#[cfg_attr(not(feature = "server-tests"), ignore = "needs a server")]
 async fn another_request_under_the_same_key_is_refused() {
     let calls = Calls::default();
     let layer = IdempotencyLayer::builder(redis().await, unique("other")).build().unwrap();
@@ -88,6 +91,7 @@ async fn another_request_under_the_same_key_is_refused() {
 }
 
 #[tokio::test]
+#[cfg_attr(not(feature = "server-tests"), ignore = "needs a server")]
 async fn scopes_and_subjects_do_not_meet() {
     let calls = Calls::default();
     let scope = unique("scope");
@@ -111,6 +115,7 @@ async fn scopes_and_subjects_do_not_meet() {
 }
 
 #[tokio::test]
+#[cfg_attr(not(feature = "server-tests"), ignore = "needs a server")]
 async fn the_record_is_as_documented() {
     let scope = unique("record");
     let layer =

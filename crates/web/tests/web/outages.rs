@@ -11,6 +11,7 @@ use tower::Layer;
 use crate::stage::{Calls, OwnRedis, code, counting, gated, header, post, send, unique, until};
 
 #[tokio::test]
+#[cfg_attr(not(feature = "server-tests"), ignore = "needs a server")]
 async fn while_redis_is_away_the_setting_decides() {
     let mut own = OwnRedis::start().await;
     let redis = own.open().await;
@@ -45,6 +46,7 @@ async fn while_redis_is_away_the_setting_decides() {
 }
 
 #[tokio::test]
+#[cfg_attr(not(feature = "server-tests"), ignore = "needs a server")]
 async fn a_redis_that_hangs_holds_up_one_request_a_second() {
     const TIMEOUT: Duration = Duration::from_millis(200);
     let own = OwnRedis::start().await;
@@ -66,6 +68,7 @@ async fn a_redis_that_hangs_holds_up_one_request_a_second() {
 }
 
 #[tokio::test]
+#[cfg_attr(not(feature = "server-tests"), ignore = "needs a server")]
 async fn without_a_store_no_request_with_a_key_is_executed() {
     let calls = Calls::default();
     // Nothing has ever listened there.
@@ -79,6 +82,7 @@ async fn without_a_store_no_request_with_a_key_is_executed() {
 }
 
 #[tokio::test]
+#[cfg_attr(not(feature = "server-tests"), ignore = "needs a server")]
 async fn a_key_that_was_claimed_without_an_answer_is_free_again() {
     let own = OwnRedis::start().await;
     let calls = Calls::default();
@@ -96,6 +100,7 @@ async fn a_key_that_was_claimed_without_an_answer_is_free_again() {
 }
 
 #[tokio::test]
+#[cfg_attr(not(feature = "server-tests"), ignore = "needs a server")]
 async fn an_answer_outlives_a_redis_that_is_killed_during_the_execution() {
     let mut own = OwnRedis::start().await;
     let (calls, gate) = (Calls::default(), Arc::new(Semaphore::new(0)));

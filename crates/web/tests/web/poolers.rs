@@ -26,6 +26,7 @@ fn pooled() -> sqlx::Pool<Postgres> {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[cfg_attr(not(feature = "server-tests"), ignore = "needs a server")]
 async fn keys_work_through_a_pooler_that_keeps_no_sessions() {
     let (prefix, calls) = (target::prefix("tp"), Calls::default());
     let store =

@@ -95,6 +95,7 @@ impl Worker {
 }
 
 #[tokio::test]
+#[cfg_attr(not(feature = "server-tests"), ignore = "needs a server")]
 async fn a_burst_over_four_processes_is_cut_at_the_capacity() {
     let name = unique("burst");
     let mut workers: Vec<Worker> = (0..PROCESSES).map(|_| Worker::start("burst", &name)).collect();
@@ -109,6 +110,7 @@ async fn a_burst_over_four_processes_is_cut_at_the_capacity() {
 }
 
 #[tokio::test]
+#[cfg_attr(not(feature = "server-tests"), ignore = "needs a server")]
 async fn the_key_of_a_killed_process_is_free_after_its_lease() {
     let (scope, calls) = (unique("killed"), Calls::default());
     let mut worker = Worker::start("hang", &scope);

@@ -23,6 +23,7 @@ async fn tell<B>(request: Request<B>) -> Result<Response<Full<Bytes>>, BoxError>
 }
 
 #[tokio::test]
+#[cfg_attr(not(feature = "server-tests"), ignore = "needs a server")]
 async fn one_trace_id_goes_from_the_request_to_the_handler_the_log_and_the_response() {
     let (log, _guard) = Log::begin();
     // The execution of an idempotent request is a task of its own, and still has the trace.

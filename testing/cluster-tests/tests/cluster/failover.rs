@@ -19,6 +19,7 @@ impl<T: Target> Cluster<T> {
 /// Lost records are gone. Their ids are given to other records, while the workers still have the lost
 /// records in memory and outcomes on their way to the database. All that the copy accepts is delivered nevertheless.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[cfg_attr(not(feature = "server-tests"), ignore = "needs a server")]
 async fn a_failover_that_forgets_commits_loses_nothing_else() {
     let server = Server::start("pg", 17_630);
     let url = server.url("KEYLANE_TEST_POSTGRES_URL");

@@ -29,11 +29,13 @@ async fn outlives<T: Target>(name: &'static str, variable: &str, port_base: u16)
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[cfg_attr(not(feature = "server-tests"), ignore = "needs a server")]
 async fn a_cluster_outlives_a_crash_of_postgres() {
     outlives::<Postgres>("pg", "KEYLANE_TEST_POSTGRES_URL", 17_430).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[cfg_attr(not(feature = "server-tests"), ignore = "needs a server")]
 async fn a_cluster_outlives_a_crash_of_mariadb() {
     outlives::<MariaDb>("mariadb", "KEYLANE_TEST_MARIADB_URL", 17_530).await;
 }

@@ -23,6 +23,7 @@ pub(super) fn bad(said: &str) -> &str {
 }
 
 #[tokio::test]
+#[cfg_attr(not(feature = "server-tests"), ignore = "needs a server")]
 async fn a_relay_that_lacks_nothing_is_good() {
     let _shared = BROKER.read().await;
     on_postgres("relay_good", async |url| {
@@ -43,6 +44,7 @@ async fn a_relay_that_lacks_nothing_is_good() {
 }
 
 #[tokio::test]
+#[cfg_attr(not(feature = "server-tests"), ignore = "needs a server")]
 async fn what_is_listed_and_not_relayed_is_told() {
     let _shared = BROKER.read().await;
     on_postgres("relay_listed", async |url| {
@@ -63,6 +65,7 @@ async fn what_is_listed_and_not_relayed_is_told() {
 }
 
 #[tokio::test]
+#[cfg_attr(not(feature = "server-tests"), ignore = "needs a server")]
 async fn what_is_missing_has_a_line_each() {
     let _shared = BROKER.read().await;
     on_postgres("relay_bad", async |url| {
@@ -89,6 +92,7 @@ async fn what_is_missing_has_a_line_each() {
 }
 
 #[tokio::test]
+#[cfg_attr(not(feature = "server-tests"), ignore = "needs a server")]
 async fn missing_rights_are_named() {
     let _shared = BROKER.read().await;
     on_postgres("relay_rights", async |url| {
@@ -119,6 +123,7 @@ async fn missing_rights_are_named() {
 }
 
 #[tokio::test]
+#[cfg_attr(not(feature = "server-tests"), ignore = "needs a server")]
 async fn settings_that_cannot_be_are_told_before_anything_is_asked() {
     let good = settings("postgres://nobody@127.0.0.1:1/none", &[("order.*", "orders")]);
     let with = |line: &str| good.replace("to = 'orders'", &format!("to = 'orders'\n{line}"));
@@ -165,6 +170,7 @@ async fn settings_that_cannot_be_are_told_before_anything_is_asked() {
 
 /// Without quotes a password can be a number, and the refusal had it.
 #[tokio::test]
+#[cfg_attr(not(feature = "server-tests"), ignore = "needs a server")]
 async fn a_secret_that_is_no_text_is_refused_without_it() {
     let good = settings("postgres://nobody@127.0.0.1:1/none", &[("order.*", "orders")]);
     let table = [

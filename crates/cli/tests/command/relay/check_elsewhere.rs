@@ -21,6 +21,7 @@ async fn tables(name: &str, text: &str) {
 }
 
 #[tokio::test]
+#[cfg_attr(not(feature = "server-tests"), ignore = "needs a server")]
 async fn tables_and_rights_are_checked_on_mariadb() {
     let _shared = BROKER.read().await;
     on_mariadb("relay_check", async |url| {
@@ -48,6 +49,7 @@ async fn tables_and_rights_are_checked_on_mariadb() {
 }
 
 #[tokio::test]
+#[cfg_attr(not(feature = "server-tests"), ignore = "needs a server")]
 async fn tables_and_rights_are_checked_on_sqlite() {
     let _shared = BROKER.read().await;
     let file = File::new("relay-check-data");
@@ -58,6 +60,7 @@ async fn tables_and_rights_are_checked_on_sqlite() {
 }
 
 #[tokio::test]
+#[cfg_attr(not(feature = "server-tests"), ignore = "needs a server")]
 async fn a_topic_with_a_name_from_the_record_is_told_to_be_unchecked() {
     let _shared = BROKER.read().await;
     let file = File::new("relay-check-open");
@@ -77,6 +80,7 @@ async fn a_topic_with_a_name_from_the_record_is_told_to_be_unchecked() {
 /// On the listener that asks for TLS and a password; of its two users one has no rights.
 #[cfg(feature = "kafka-ssl")]
 #[tokio::test]
+#[cfg_attr(not(feature = "server-tests"), ignore = "needs a server")]
 async fn a_wrong_password_and_missing_rights_at_the_broker_have_a_line_each() {
     let _shared = BROKER.read().await;
     let file = File::new("relay-check-tls");

@@ -17,6 +17,7 @@ fn with_routes(url: &str, routes: &str) -> String {
 }
 
 #[tokio::test]
+#[cfg_attr(not(feature = "server-tests"), ignore = "needs a server")]
 async fn routes_that_can_never_deliver_are_bad() {
     let _shared = BROKER.read().await;
     let file = File::new("check-routes");
@@ -57,6 +58,7 @@ async fn dropped(url: &str, routine: &str, drop: impl AsyncFnOnce()) {
 }
 
 #[tokio::test]
+#[cfg_attr(not(feature = "server-tests"), ignore = "needs a server")]
 async fn dropped_routines_are_bad() {
     for routine in ["outbox_schedule", "outbox_xxh3_mix16"] {
         on_postgres("relay_routines", async |url| {
@@ -82,6 +84,7 @@ async fn dropped_routines_are_bad() {
 }
 
 #[tokio::test]
+#[cfg_attr(not(feature = "server-tests"), ignore = "needs a server")]
 async fn the_connection_url_of_the_file_is_checked() {
     let url = crate::keylane::url("KEYLANE_TEST_POSTGRES_URL");
     let (code, said) = check("url", &with_routes(&format!("{url}?ssl=true"), GOOD)).await;

@@ -45,18 +45,21 @@ async fn call(conn: &mut MySqlConnection, key: &str, number: u32) {
 }
 
 #[tokio::test]
+#[cfg_attr(not(feature = "server-tests"), ignore = "needs a server")]
 async fn rows_of_mariadb_arrive() {
     let _shared = BROKER.read().await;
     on_mariadb("relay", async |url| relays!("mariadb", url, MySqlConnection, call)).await;
 }
 
 #[tokio::test]
+#[cfg_attr(not(feature = "server-tests"), ignore = "needs a server")]
 async fn rows_of_mysql_arrive() {
     let _shared = BROKER.read().await;
     on_mysql("relay", async |url| relays!("mysql", url, MySqlConnection, call)).await;
 }
 
 #[tokio::test]
+#[cfg_attr(not(feature = "server-tests"), ignore = "needs a server")]
 async fn rows_of_sqlite_arrive() {
     let _shared = BROKER.read().await;
     let file = File::new("relay-sqlite-data");

@@ -11,6 +11,7 @@ use super::{
 use crate::keylane::on_postgres;
 
 #[tokio::test]
+#[cfg_attr(not(feature = "server-tests"), ignore = "needs a server")]
 async fn what_kafka_refuses_goes_to_the_dead_letters_of_its_route() {
     let _shared = BROKER.read().await;
     on_postgres("relay_dead", async |url| {
@@ -30,6 +31,7 @@ async fn what_kafka_refuses_goes_to_the_dead_letters_of_its_route() {
 
 /// By SQL, as somebody does who has no Rust at hand; the statements are those of the page.
 #[tokio::test]
+#[cfg_attr(not(feature = "server-tests"), ignore = "needs a server")]
 async fn what_kafka_refuses_waits_in_the_table_until_sql_schedules_it_again() {
     let _shared = BROKER.read().await;
     on_postgres("relay_dead_table", async |url| {

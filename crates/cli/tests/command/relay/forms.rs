@@ -9,6 +9,7 @@ use super::{
 use crate::keylane::on_postgres;
 
 #[tokio::test]
+#[cfg_attr(not(feature = "server-tests"), ignore = "needs a server")]
 async fn a_message_has_the_form_that_its_route_names() {
     let _shared = BROKER.read().await;
     on_postgres("relay_form", async |url| {

@@ -23,6 +23,7 @@ async fn ask(address: SocketAddr, request: &str) -> (u16, Value) {
 }
 
 #[tokio::test]
+#[cfg_attr(not(feature = "server-tests"), ignore = "needs a server")]
 async fn probes_see_a_relay_that_waits_for_its_database_and_one_that_delivers() {
     // No server listens there.
     let file = Settings::new("waiting", &settings("postgres://nobody@127.0.0.1:1/none", &[("a", "a")]));
@@ -64,6 +65,7 @@ async fn probes_see_a_relay_that_waits_for_its_database_and_one_that_delivers() 
 }
 
 #[tokio::test]
+#[cfg_attr(not(feature = "server-tests"), ignore = "needs a server")]
 async fn a_relay_without_tables_says_so_and_ends() {
     on_postgres("relay_bare", async |url| {
         let done = Settings::new("bare", &settings(url, &[("a", "a")])).run(&["relay"]).await;

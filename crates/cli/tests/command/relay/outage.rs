@@ -43,6 +43,7 @@ fn are_themselves(messages: &[Arrived]) {
 }
 
 #[tokio::test]
+#[cfg_attr(not(feature = "server-tests"), ignore = "needs a server")]
 async fn a_broker_that_is_killed_three_times_loses_and_swaps_nothing_of_the_relay() {
     let _alone = BROKER.write().await;
     on_postgres("relay_outage", async |url| {

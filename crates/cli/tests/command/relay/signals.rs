@@ -13,6 +13,7 @@ use super::{
 use crate::keylane::on_postgres;
 
 #[tokio::test]
+#[cfg_attr(not(feature = "server-tests"), ignore = "needs a server")]
 async fn replicas_share_rows_that_plain_sql_has_written_before_and_after_their_start() {
     let _shared = BROKER.read().await;
     on_postgres("relay_replicas", async |url| {
@@ -40,6 +41,7 @@ async fn replicas_share_rows_that_plain_sql_has_written_before_and_after_their_s
 }
 
 #[tokio::test]
+#[cfg_attr(not(feature = "server-tests"), ignore = "needs a server")]
 async fn rows_before_the_handler_is_listed_are_refused() {
     on_postgres("relay_early", async |url| {
         let file = Settings::new("early", "");
@@ -51,6 +53,7 @@ async fn rows_before_the_handler_is_listed_are_refused() {
 }
 
 #[tokio::test]
+#[cfg_attr(not(feature = "server-tests"), ignore = "needs a server")]
 async fn an_orderly_end_loses_and_repeats_nothing() {
     let _shared = BROKER.read().await;
     on_postgres("relay_term", async |url| {
@@ -78,6 +81,7 @@ async fn an_orderly_end_loses_and_repeats_nothing() {
 }
 
 #[tokio::test]
+#[cfg_attr(not(feature = "server-tests"), ignore = "needs a server")]
 async fn a_killed_relay_loses_nothing() {
     let _shared = BROKER.read().await;
     on_postgres("relay_kill", async |url| {
@@ -101,6 +105,7 @@ async fn a_killed_relay_loses_nothing() {
 }
 
 #[tokio::test]
+#[cfg_attr(not(feature = "server-tests"), ignore = "needs a server")]
 async fn routes_are_read_again_without_a_gap_and_a_bad_file_changes_nothing() {
     let _shared = BROKER.read().await;
     on_postgres("relay_hup", async |url| {
@@ -141,6 +146,7 @@ async fn routes_are_read_again_without_a_gap_and_a_bad_file_changes_nothing() {
 }
 
 #[tokio::test]
+#[cfg_attr(not(feature = "server-tests"), ignore = "needs a server")]
 async fn other_brokers_are_taken_up_also_while_they_are_away() {
     let _shared = BROKER.read().await;
     on_postgres("relay_brokers", async |url| {
@@ -191,6 +197,7 @@ async fn relay_with_a_call(url: &str, name: &str, cluster: &str) -> (Relay, impl
 }
 
 #[tokio::test]
+#[cfg_attr(not(feature = "server-tests"), ignore = "needs a server")]
 async fn a_second_signal_ends_the_relay_at_once() {
     on_postgres("relay_twice", async |url| {
         let (mut relay, _request) = relay_with_a_call(url, "twice", "").await;
@@ -204,6 +211,7 @@ async fn a_second_signal_ends_the_relay_at_once() {
 }
 
 #[tokio::test]
+#[cfg_attr(not(feature = "server-tests"), ignore = "needs a server")]
 async fn an_end_before_all_is_done_has_a_code_of_its_own() {
     on_postgres("relay_forced", async |url| {
         let short = "[cluster]\ngraceful_shutdown_timeout = '1s'\n";

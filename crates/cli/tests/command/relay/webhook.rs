@@ -55,6 +55,7 @@ async fn take(mut stream: BufReader<tokio::net::TcpStream>, tell: UnboundedSende
 }
 
 #[tokio::test]
+#[cfg_attr(not(feature = "server-tests"), ignore = "needs a server")]
 async fn an_event_goes_to_a_topic_and_to_an_endpoint() {
     let _shared = BROKER.read().await;
     on_postgres("relay_webhook", async |url| {
