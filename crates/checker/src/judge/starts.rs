@@ -94,7 +94,9 @@ impl Judge {
             if (first.later || record.later) && !self.is_under_way(first, generation) {
                 continue;
             }
-            if first.state == State::Failed && self.passes_failed.contains(&first.handler) {
+            // In a group, a plain call may follow a rejected commit before that failure is durable.
+            let refused = first.state == State::Interrupted && first.end == Some(End::Refused);
+            if (first.state == State::Failed || refused) && self.passes_failed.contains(&first.handler) {
                 passed.push(*id);
                 continue;
             }
