@@ -3,9 +3,9 @@
 use std::{borrow::Cow, error::Error, fmt, sync::Arc, time::Duration};
 
 use crate::{
-    record::Delivery,
+    model::record::Delivery,
     rules::retry::{Fault, RetryPolicy},
-    unwind::caught,
+    support::unwind::caught,
 };
 
 /// An error that declares how it is retried.
@@ -127,6 +127,18 @@ impl HandlerError {
     /// An error that no retry can fix: the fallback handler is called, or the record is FAILED.
     pub fn permanent(error: impl Into<Box<dyn Error + Send + Sync>>) -> Self {
         Facts { permanent: true, ..Facts::of(error) }.into_error()
+    }
+
+    /// Converts an `anyhow` error. A `HandlerError` inside it keeps its effect on retries, even under added
+    /// context. The attribute macros do this for you.
+    pub fn from_anyhow(mut error: anyhow::Error) -> Self {
+        let Some(Self(inner)) = error.downcast_mut::<Self>() else { return Self::new(error) };
+        let facts =
+            Facts { source: Source(None), class: inner.class.take(), policy: inner.policy.take(), ..**inner };
+        // anyhow treats the inner error as a message and would drop its causes.
+        let text = Self(std::mem::replace(inner, Box::new(Facts::of("")))).text(usize::MAX);
+        **inner = Facts::of(text);
+        Facts { source: Source(Some(error.into())), ..facts }.into_error()
     }
 
     /// An error that declares how it is retried.

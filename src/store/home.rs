@@ -5,7 +5,7 @@
 //! same ids to other records. An instance therefore stays on one server. If another server answers, the
 //! instance drops its state and joins again.
 
-use crate::{rules::horizon::Server, wake::Wake};
+use crate::{rules::horizon::Server, support::wake::Wake};
 
 /// The server on which an instance has joined, and whether another one has answered since.
 #[derive(Clone, Debug)]
@@ -41,5 +41,4 @@ impl HomeServer {
 }
 
 /// The text of the error of a call that another server has answered.
-pub(crate) const OTHER_SERVER: &str =
-    "another server answers than the one on which this instance has joined, or the server has crashed since";
+pub(crate) const OTHER_SERVER: &str = "the database has failed over or crashed since this instance joined";

@@ -2,27 +2,20 @@
 //! written by hand.
 
 #![allow(clippy::unwrap_used, clippy::expect_used, clippy::panic, reason = "a case fails by panicking")]
-#![allow(dead_code, reason = "the other suites use more of the shared modules")]
 
 mod health;
 mod held;
 mod ids;
-#[path = "../behaviour/ledger.rs"]
-mod ledger;
 mod malformed;
 mod mysql_family;
 mod postgres_server;
 #[cfg(unix)]
 mod private_mariadb;
-#[path = "../behaviour/recorder.rs"]
-mod recorder;
 mod snapshots;
-#[path = "../behaviour/stage.rs"]
-mod stage;
-#[path = "../conformance/target.rs"]
-mod target;
-#[path = "../behaviour/user.rs"]
-mod user;
+mod stored;
+mod testing;
+
+use keylane_testkit::outbox::{ledger, recorder, stage, target, user};
 
 /// Runs each case on each of these databases, with tables of its own.
 macro_rules! cases {
@@ -31,11 +24,13 @@ macro_rules! cases {
     )*)*};
     (@ $theme:ident $case:ident [$($name:ident: $target:ident),*]) => {
         mod $case {$(
-            #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-            async fn $name() {
-                let Some(mut stage) = crate::stage::Stage::<crate::target::$target>::open().await else { return };
-                crate::$theme::$case(&mut stage).await;
-                stage.erase().await;
+            keylane_testkit::test_on! { $name;
+                #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+                async fn $name() {
+                    let Some(mut stage) = crate::stage::Stage::<crate::target::$target>::open().await else { return };
+                    crate::$theme::$case(&mut stage).await;
+                    stage.erase().await;
+                }
             }
         )*}
     };
@@ -50,6 +45,10 @@ cases! {
         an_outcome_never_applies_to_another_event
         a_lane_of_a_truncated_record_is_released
         a_reused_id_inherits_no_crashes
+    }
+    stored {
+        data_of_schema_2_opens_whole
+        data_of_schema_5_opens_whole
     }
     malformed {
         a_malformed_row_fails_alone_and_unchanged
@@ -73,6 +72,10 @@ cases! {
 
 cases! {
     [postgres: PostgresTarget, mariadb: MariaDbTarget, mysql: MySqlTarget, sqlite: SqliteTarget, memory: MemoryTarget]
+    testing {
+        running_until_idle_skips_backoff_but_not_delays
+        running_until_idle_works_in_claimed_mode
+    }
     held {
         records_of_a_removed_handler_are_discarded
         an_undecodable_record_is_corrected_in_its_place
