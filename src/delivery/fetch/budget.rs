@@ -441,8 +441,8 @@ mod tests {
             BudgetStep::CutQueues(_) | BudgetStep::Wait => 0,
         };
         let limits: Vec<usize> = (0..12).map(|_| limit()).collect();
-        // 3 MiB, in records of 1 KiB at first, then of 5.5 KiB, and in the end of 10 KiB.
-        assert_eq!((&limits[..3], limits[11]), (&[1_000, 558, 396][..], 307), "{limits:?}");
+        // 3 MiB, in records of 1 KiB at first, then of 10 KiB.
+        assert_eq!((&limits[..3], limits[11]), (&[1_000, 307, 307][..], 307), "{limits:?}");
     }
 
     /// Less than half a batch fits: a fetch of so few would cost as much as one of many.
