@@ -28,6 +28,9 @@ const SMALL: &[&str] = &[
     "end_tracking_of",
     "lock_dead_letters",
     "lock_routes",
+    "publish_successor",
+    "inherit_routes",
+    "share_stops",
     "resumed_migration",
     "delete_dead_letters",
 ];
@@ -59,6 +62,7 @@ fn filled(name: &str, sql: &str, home: i64) -> String {
         .replace("{ids}", &ids.map(|id| id.to_string()).collect::<Vec<_>>().join(","))
         .replace("{attempts}", "0")
         .replace("{events}", "")
+        .replace("{reason}", "'blocked'")
         .replace("{token}", "1")
         .replace("{lease}", "30000000")
         .replace("{instances}", "'1','2'")
