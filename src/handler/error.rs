@@ -131,6 +131,12 @@ impl HandlerError {
 
     /// Converts an `anyhow` error. A `HandlerError` inside it keeps its effect on retries, even under added
     /// context. The attribute macros do this for you.
+    ///
+    /// ```
+    /// # use keylane::HandlerError;
+    /// let error = anyhow::anyhow!(HandlerError::permanent("declined")).context("billing");
+    /// assert!(HandlerError::from_anyhow(error).fault().permanent);
+    /// ```
     pub fn from_anyhow(mut error: anyhow::Error) -> Self {
         let Some(Self(inner)) = error.downcast_mut::<Self>() else { return Self::new(error) };
         let facts =

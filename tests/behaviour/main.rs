@@ -37,6 +37,8 @@ mod health;
 mod hostile;
 mod large;
 mod leases;
+#[macro_use]
+mod lists_of_some;
 mod messages;
 mod mistakes;
 mod nested;
@@ -249,105 +251,6 @@ macro_rules! everywhere {
                 an_event_that_is_no_json_is_refused
                 a_due_time_out_of_range_is_refused
                 too_many_keys_for_the_strict_order_are_refused
-            }
-        }
-    };
-}
-
-/// Cases with rows that only SQL can write.
-macro_rules! by_sql {
-    ($target:ident) => {
-        stamp! { $target;
-            messages {
-                schedule_before_migrate_says_what_to_do
-                an_error_tells_its_cause_and_no_value
-            }
-            nested {
-                a_handler_that_ends_its_transaction_is_found_out
-            }
-            triggers {
-                an_outcome_that_is_refused_keeps_its_own_key_waiting
-            }
-            stopping {
-                partitions_that_were_moved_by_hand_have_one_owner
-            }
-            quarantine {
-                a_record_in_a_wrong_partition_is_set_aside
-            }
-            refusals {
-                a_connection_in_no_transaction_is_refused
-                a_transaction_that_was_begun_by_hand_is_recognised
-            }
-            starting {
-                a_schema_that_was_not_migrated_is_told
-                a_newer_schema_is_told
-                another_hash_is_told
-                missing_partition_rows_are_told
-            }
-        }
-    };
-}
-
-/// Cases with handwritten statements, for databases without the function.
-macro_rules! by_hand {
-    ($target:ident) => {
-        stamp! { $target;
-            rights {
-                the_insert_of_the_page_writes_one_row_for_each_handler
-            }
-        }
-    };
-}
-
-/// Cases on servers that ask for a password.
-macro_rules! with_passwords {
-    ($target:ident) => {
-        stamp! { $target;
-            mistakes {
-                a_wrong_password_is_told
-            }
-        }
-    };
-}
-
-/// Cases with connections that can be cut.
-macro_rules! on_servers {
-    ($target:ident) => {
-        stamp! { $target;
-            connections {
-                a_shutdown_closes_its_connections
-                an_idle_process_holds_few_connections
-                new_credentials_of_the_pool_are_taken_up
-            }
-            mistakes {
-                a_database_that_is_not_there_is_told
-                a_user_without_rights_is_told
-            }
-            on_connect {
-                workers_run_what_the_pool_runs_after_it_has_connected
-                a_statement_that_cannot_run_is_told_at_the_start
-            }
-            rights {
-                each_role_does_its_work_with_the_rights_of_its_script
-            }
-            outages {
-                start_waits_until_the_database_is_there
-                an_outage_is_a_line_at_each_end
-                an_outage_is_told_by_the_health_of_the_workers
-                an_outage_in_the_middle_loses_and_repeats_nothing
-            }
-        }
-    };
-}
-
-/// Cases with several open transactions. SQLite has one writer, and MySQL behaves as MariaDB here.
-macro_rules! several_writers {
-    ($target:ident) => {
-        stamp! { $target;
-            crossing {
-                fetches_of_ten_pass_over_nothing
-                large_fetches_pass_over_nothing
-                a_handover_between_fetches_passes_over_nothing
             }
         }
     };

@@ -28,9 +28,15 @@ fn claims_of(page: &str, head: &str) -> Vec<(String, Vec<String>)> {
     parsed.collect()
 }
 
-const BEHAVIOUR: &[&str] =
-    &["tests/behaviour/main.rs", "tests/behaviour/claimed_list.rs", "tests/behaviour/failures_list.rs"];
-const CONFORMANCE: &[&str] = &["tests/conformance/lists.rs", "tests/conformance/lists_of_some.rs"];
+const BEHAVIOUR: &[&str] = &[
+    "tests/behaviour/main.rs",
+    "tests/behaviour/claimed_list.rs",
+    "tests/behaviour/failures_list.rs",
+    "tests/behaviour/lists_of_some.rs",
+    "tests/behaviour/workloads_list.rs",
+];
+const CONFORMANCE: &[&str] =
+    &["tests/conformance/lists.rs", "tests/conformance/lists_of_some.rs", "tests/conformance/main.rs"];
 
 /// The file of a module of a suite, and the files that list the tests that run on several stores.
 fn place(suite: &str, module: &str) -> Option<(String, &'static [&'static str])> {

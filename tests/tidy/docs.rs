@@ -236,7 +236,7 @@ fn every_error_is_in_the_errors_page() {
         ("src/store/error.rs", "SchemaError"),
         ("src/store/error.rs", "OpenError"),
         ("src/store/error.rs", "ErrorClass"),
-        ("src/handler/registry.rs", "RegistryError"),
+        ("src/handler/registry_error.rs", "RegistryError"),
         ("src/handler/error.rs", "FailureKind"),
     ];
     let mut problems = Vec::new();

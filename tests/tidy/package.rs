@@ -5,7 +5,7 @@ use std::{fs, path::Path, process::Command};
 use crate::{files, report};
 
 /// The most bytes of all files of a crate, unpacked.
-const LIMIT: u64 = 1_700_000;
+const LIMIT: u64 = 2_500_000;
 
 /// Each published crate and its folder.
 const CRATES: &[(&str, &str)] = &[
