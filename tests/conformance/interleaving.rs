@@ -1,4 +1,4 @@
-//! Two connections at the fence, statement by statement (`distributed.md` 3.1): a settle in an open
+//! Two connections at the fence, statement by statement: a settle in an open
 //! transaction makes the evictor wait, and an open eviction makes the settle wait. A fence row that is only
 //! read does neither: a case shows this, too, to prove that the other cases can fail.
 
@@ -160,8 +160,8 @@ pub(crate) async fn a_fence_row_that_is_only_read_leaks<T: Server>(outbox: &Outb
     assert_eq!(outbox.fence_rows().await, rows);
 }
 
-/// MySQL 9.7 deletes fence rows along with the records if the fence row is locked inside the DELETE
-/// (`distributed.md` 4). The settles of the library must leave all fence rows, whatever they write.
+/// MySQL 9.7 deletes fence rows along with the records if the fence row is locked inside the DELETE.
+/// The settles of the library must leave all fence rows, whatever they write.
 pub(crate) async fn no_settle_takes_a_fence_row_along<T: Server>(outbox: &Outbox<T>) {
     let (mut worker, _) = (outbox.join().await, outbox.join().await);
     for completed in [Completed::Delete, Completed::Archive, Completed::Keep] {

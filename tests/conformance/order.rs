@@ -57,7 +57,7 @@ pub(crate) async fn an_open_transaction_shows_nothing<T: Target>(outbox: &Outbox
     assert_eq!(outbox.pending().await.len(), 1);
 }
 
-/// `reliability.md` 5.1: a reader that keeps the highest id it has seen loses the first record.
+/// A reader that keeps the highest id it has seen loses the first record.
 pub(crate) async fn a_late_commit_with_a_lower_id_is_not_lost<T: Target>(outbox: &Outbox<T>) {
     let mut early = outbox.begin().await;
     outbox.insert(&mut early, &[record("order-1")]).await;
@@ -111,7 +111,7 @@ pub(crate) async fn what_was_committed_before_comes_first<T: Target>(outbox: &Ou
     assert!(ids(&fetched).is_sorted());
 }
 
-/// `reliability.md` 5.1: an order by transaction ids puts the second record first here.
+/// An order by transaction ids puts the second record first here.
 pub(crate) async fn causal_order_holds_if_the_later_transaction_began_first<T: Target>(outbox: &Outbox<T>) {
     let mut second = outbox.begin().await;
     let first = outbox.schedule_keys(&["order-1"]).await;
