@@ -14,6 +14,7 @@ use crate::{
     },
     store::{Completed, DatabaseConfig, Mode, StoreSettings, Tables},
     support::setters::setters,
+    telemetry::MonitoringConfig,
 };
 
 /// All settings of an outbox, from a file or from code. In a file, durations are written as in `5s`, `1m
@@ -70,6 +71,8 @@ pub struct Config {
     pub retention: RetentionConfig,
     /// How the database is used.
     pub database: DatabaseConfig,
+    /// When the backlog raises alarms.
+    pub monitoring: MonitoringConfig,
 }
 
 impl Default for Config {
@@ -84,6 +87,7 @@ impl Default for Config {
             retry: RetryPolicy::default(),
             retention: RetentionConfig::default(),
             database: DatabaseConfig::default(),
+            monitoring: MonitoringConfig::default(),
         }
     }
 }
@@ -179,6 +183,7 @@ setters! { Config {
     cluster: ClusterConfig,
     retry: RetryPolicy,
     retention: RetentionConfig,
+    monitoring: MonitoringConfig,
     database: DatabaseConfig
     ; some schema: String
 } }
@@ -222,6 +227,14 @@ setters! { RetentionConfig {
     purge_interval: Duration
 } }
 
+setters! { MonitoringConfig {
+    max_pending: u64,
+    max_retrying: u64,
+    max_failed: u64,
+    max_ready_age: Duration,
+    sample_interval: Duration
+} }
+
 setters! { DatabaseConfig {
     call_timeout: Duration,
     async_settle: bool,
@@ -257,6 +270,7 @@ impl Config {
         self.delivery.problems(&mut problems);
         self.cluster.problems(&mut problems);
         self.database.problems(&mut problems);
+        self.monitoring.problems(&mut problems);
         problems.extend(self.retry.problems("retry"));
         match self.mode {
             Mode::Partitioned => self.relations(&mut problems),
@@ -274,6 +288,12 @@ impl Config {
 
     pub(crate) fn table_names(&self) -> Result<Tables, crate::store::BadName> {
         Tables::new(self.schema.as_deref(), &self.table_prefix)
+    }
+
+    /// The name of the outbox in metrics.
+    pub(crate) fn label(&self) -> String {
+        let schema = self.schema.as_ref().map(|schema| format!("{schema}.")).unwrap_or_default();
+        schema + self.table_prefix.trim_end_matches('_')
     }
 
     pub(crate) fn store_settings(&self) -> StoreSettings {
@@ -297,6 +317,7 @@ impl Config {
             ("cluster.rebalance_interval", self.cluster.rebalance_interval),
             ("retention.purge_interval", self.retention.purge_interval),
             ("database.call_timeout", self.database.call_timeout),
+            ("monitoring.sample_interval", self.monitoring.sample_interval),
         ];
         for (name, _) in paces.iter().filter(|(_, duration)| duration.is_zero()) {
             problems.push(format!("{name} is 0s, but must be longer; leave it out for the default"));

@@ -4,7 +4,7 @@ use std::{fmt, sync::Arc, time::Duration};
 
 use serde::{Serialize, Serializer};
 
-use crate::{model::name::Name, partition::PartitionSet, state::ownership::Ownership};
+use crate::{model::name::Name, partition::PartitionSet, state::ownership::Ownership, telemetry::Alarm};
 
 /// The shortest time that a failure must last to count as a reason.
 const LEAST: Duration = Duration::from_secs(1);
@@ -115,6 +115,8 @@ pub enum Degradation {
         /// The problem, and the statement that corrects it.
         problem: String,
     },
+    /// The backlog exceeds a threshold of [`MonitoringConfig`](crate::MonitoringConfig), as of the last sample.
+    Alarm(Alarm),
 }
 
 fn as_numbers<S: Serializer>(partitions: &PartitionSet, to: S) -> Result<S::Ok, S::Error> {
@@ -188,7 +190,13 @@ fn amiss(session: &Ownership, lease_holds: bool, limit: Duration) -> impl Iterat
     let unroutable =
         unroutable.map(|(handler, waiting_for)| Degradation::Unroutable { handler, waiting_for });
     let settings = vitals.misconfigured().into_iter().map(|problem| Degradation::Misconfigured { problem });
-    reasons.into_iter().flatten().chain(away).chain(unroutable).chain(settings)
+    reasons
+        .into_iter()
+        .flatten()
+        .chain(away)
+        .chain(unroutable)
+        .chain(settings)
+        .chain(vitals.alarms().into_iter().map(Degradation::Alarm))
 }
 
 impl fmt::Display for HealthState {
@@ -227,6 +235,7 @@ impl fmt::Display for Degradation {
                 let handler = handler.escape_debug();
                 write!(f, "records of the handler {handler} have been unroutable for {waiting_for:.1?}")
             }
+            Self::Alarm(alarm) => alarm.fmt(f),
             Self::Misconfigured { problem } => f.write_str(problem),
             Self::NotificationsAbsent => f.write_str("commits of other processes are found by polls alone"),
         }

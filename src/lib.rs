@@ -71,6 +71,8 @@
 //! | `macros` (default) | `#[derive(OutboxEvent)]`, `#[outbox_handler]`, `#[outbox_fallback_handler]` |
 //! | `postgres`, `mysql`, `sqlite` | that database, by sqlx; `mysql` is for MariaDB, too |
 //! | `cbor`, `message-pack`, `protobuf` | that [codec](encoding) of payloads, beside JSON |
+//! | `metrics` | metrics through the `metrics` facade |
+//! | `otel` | W3C trace context through `tracing-opentelemetry` |
 //! | `tls-rustls` | TLS by rustls, with the root certificates of the system |
 //! | `mysql-rsa` | the password exchange of MySQL 8 on connections without TLS |
 //!
@@ -123,7 +125,7 @@ pub use runtime::running::{Finished, Running, ShutdownReport};
 pub use schedule::{RawEvent, ScheduleError, ScheduleOptions, Scheduled};
 pub use sqlx;
 pub use store::{Completed, DatabaseConfig, Mode, SchemaError, StoreError};
-pub use telemetry::{Observer, Signal};
+pub use telemetry::{MonitoringConfig, Observer, Signal};
 pub use tokio_util;
 
 #[cfg(feature = "macros")]

@@ -9,4 +9,11 @@ ALTER TABLE {outbox}dead_letter ADD KEY {index}dead_letter_event (event_id);
 -- A record that is newer than this has only inherited the id, and not the crashes.
 ALTER TABLE {outbox}start ADD COLUMN tracked_at DATETIME(6);
 
+-- The ids of paused handlers, separated by spaces.
+ALTER TABLE {outbox}meta ADD COLUMN paused MEDIUMTEXT;
+
+-- The handlers of a worker and their recent calls, as JSON.
+ALTER TABLE {outbox}instance ADD COLUMN report MEDIUMTEXT;
+ALTER TABLE {outbox}instance ADD COLUMN reported_at DATETIME(6);
+
 UPDATE {outbox}meta SET schema_version = 6 WHERE id = 1;

@@ -107,4 +107,11 @@ CREATE INDEX {index}dead_letter_event ON {outbox}dead_letter (event_id);
 -- A record that is newer than this has only inherited the id, and not the crashes.
 ALTER TABLE {outbox}start ADD COLUMN tracked_at timestamptz;
 
+-- The ids of paused handlers, separated by spaces.
+ALTER TABLE {outbox}meta ADD COLUMN paused text;
+
+-- The handlers of a worker and their recent calls, as JSON.
+ALTER TABLE {outbox}instance ADD COLUMN report text;
+ALTER TABLE {outbox}instance ADD COLUMN reported_at timestamptz;
+
 UPDATE {outbox}meta SET schema_version = 6 WHERE id = 1;

@@ -53,4 +53,11 @@ CREATE INDEX {index}dead_letter_event ON {outbox}dead_letter (event_id);
 -- A record that is newer than this has only inherited the id, and not the crashes.
 ALTER TABLE {outbox}start ADD COLUMN tracked_at INTEGER;
 
+-- The ids of paused handlers, separated by spaces.
+ALTER TABLE {outbox}meta ADD COLUMN paused TEXT;
+
+-- The handlers of a worker and their recent calls, as JSON.
+ALTER TABLE {outbox}instance ADD COLUMN report TEXT;
+ALTER TABLE {outbox}instance ADD COLUMN reported_at INTEGER;
+
 UPDATE {outbox}meta SET schema_version = 6 WHERE id = 1;

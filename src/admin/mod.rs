@@ -25,23 +25,43 @@
 //! ```
 
 mod dead_letters;
+mod explain;
+mod fleet;
 mod held;
+mod overview;
+mod records;
+mod replay;
 
-use std::sync::Arc;
+use std::{sync::Arc, time::Duration};
 
+pub use self::{
+    explain::{Explanation, Reason},
+    overview::{HandlerStatus, Overview, PartitionStatus, Worker},
+    records::{Failures, RecordDetail},
+    replay::Replay,
+};
 use crate::{
     config::RetentionConfig,
     model::record::RecordId,
     state::notifications::Announcer,
     store::{Held, PURGED_AT_ONCE, Repair, Store, StoreError},
     support::commit_wake::CommitWake,
+    telemetry::MonitoringConfig,
 };
 pub use crate::{
     model::{
         instance::{Generation, InstanceId, InstanceState},
         record::{Lane, Status, StopReason},
     },
-    store::{Counts, DeadLetter, FailedRecord, Filter, Instance, PartitionOwner, Rights, StoppedLane},
+    store::{
+        Counts, DeadLetter, FailedRecord, FailureSummary, Filter, Instance, PartitionOwner, Rights,
+        StoppedLane,
+    },
+    telemetry::{
+        Alarm, AlarmKind,
+        backlog::{Backlog, Count},
+        report::Activity,
+    },
 };
 
 /// The most failed records that one call of [`Admin::retry_all`] or a similar method reads. Up to a thousand
@@ -54,6 +74,9 @@ const STEP: usize = 100;
 pub struct Admin {
     pub(crate) store: Arc<dyn Store>,
     pub(crate) retention: RetentionConfig,
+    pub(crate) monitoring: MonitoringConfig,
+    /// The stale timeout for workers that do not report their own.
+    pub(crate) stale_after: Duration,
     pub(crate) wake: CommitWake,
     pub(crate) announcer: Option<Arc<Announcer>>,
 }

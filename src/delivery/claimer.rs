@@ -14,6 +14,7 @@ use super::{
     claims::{Claims, Wanted, Writer, Written},
     config::DeliveryConfig,
     execute::{Event, ExecContext, Executor, ExecutorSetup},
+    paused::Paused,
     shares::Shares,
 };
 use crate::{
@@ -46,6 +47,8 @@ pub(crate) struct Claimer {
     executor: Executor,
     /// Whether the lease held at the last check.
     leased: bool,
+    /// Updated by `woken`.
+    paused: Paused,
     /// When the claim under way was sent, on the clock.
     claim_sent: Option<Duration>,
     /// Whether the last call of the database has failed.
@@ -76,6 +79,7 @@ impl Claimer {
             observers: observers.clone(),
             clock: ownership.clock(),
             targets: ownership.vitals().targets().clone(),
+            meters: ownership.vitals().meters(),
             longest_hold: Duration::MAX,
         };
         let executor =
@@ -85,6 +89,7 @@ impl Claimer {
             claims: Claims::new(me.instance, &config, shares, Instant::now()),
             executor: Executor::new(executor),
             leased: false,
+            paused: Paused::default(),
             claim_sent: None,
             failing: false,
             claimed_last: false,
@@ -110,11 +115,12 @@ impl Claimer {
         let mut claiming: Option<Task<Answer>> = None;
         let mut settling: Option<Task<(Vec<ClaimOutcome>, Written)>> = None;
         let mut renewing: Option<Task<Renewed>> = None;
-        self.claims.want();
+        self.woken();
         loop {
             if *self.stopped.borrow_and_update() {
                 self.claims.stop();
             }
+            self.paused.entries.iter().for_each(|entry| self.claims.release_handler(entry.number));
             let in_turn = self.claims.are_in_turn(self.store.has_one_writer());
             if in_turn {
                 // The outcomes of the runs under way are written before the next claim.
@@ -162,7 +168,7 @@ impl Claimer {
                     let Some(renewed) = renewed else { return false };
                     self.renewed(renewed);
                 }
-                () = self.wake.nudged() => self.claims.want(),
+                () = self.wake.nudged() => self.woken(),
                 Ok(()) = self.stopped.changed() => {}
                 () = tokio::time::sleep_until(timer) => {
                     self.claims.fire(Instant::now());
@@ -173,18 +179,23 @@ impl Claimer {
         }
     }
 
+    fn woken(&mut self) {
+        self.paused.update(self.ownership.vitals(), &self.registry);
+        self.claims.want();
+    }
+
     fn start_claim(&mut self) -> Option<Task<Answer>> {
         let wanted = self.claims.next_claim(self.registry.entries().count(), Instant::now())?;
         let claim = Claiming {
             owner: self.me,
             lease: self.lease,
             source: wanted.source,
-            handlers: match &wanted.handlers {
+            handlers: self.paused.exclude_from(match &wanted.handlers {
                 Handlers::Except(full) => {
                     Handlers::Except(full.iter().flat_map(|id| self.registry.groups.members(id)).collect())
                 }
                 others => others.clone(),
-            },
+            }),
             limit: wanted.limit,
             bytes: wanted.bytes,
         };

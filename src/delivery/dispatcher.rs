@@ -10,6 +10,7 @@ use super::{
     execute::{Event, ExecContext, Executor, ExecutorSetup},
     fetch::{Answer, FetchResult, Planner, Step, fetch},
     lanes::{Lanes, Wishes},
+    paused::Paused,
     settle::{Evicted, SettleQueue, Settler, Written},
     shares::Shares,
     work::Batch,
@@ -64,6 +65,8 @@ pub(crate) struct Dispatcher {
     settler: Option<Settler>,
     /// Whether the lease held at the last check. Written by `ownership_changed`.
     leased: bool,
+    /// Updated by `woken`.
+    paused: Paused,
     /// What the runtime has given to this dispatcher. Never changes.
     outside: Outside,
 }
@@ -92,6 +95,7 @@ impl Dispatcher {
             observers: observers.clone(),
             clock: ownership.clock(),
             targets: ownership.vitals().targets().clone(),
+            meters: ownership.vitals().meters(),
             longest_hold,
         };
         let executor =
@@ -111,6 +115,7 @@ impl Dispatcher {
                 Settler::new(Arc::clone(&store), observers.clone(), fence).with_spares_from(spares),
             ),
             leased: false,
+            paused: Paused::default(),
             outside: Outside {
                 store,
                 registry,
@@ -128,7 +133,9 @@ impl Dispatcher {
     pub(crate) async fn run(mut self) -> Ended {
         let mut fetching: Option<Task<FetchResult>> = None;
         let mut settling: Option<Task<Settled>> = None;
+        self.woken();
         loop {
+            self.requeue_paused();
             // The fetch starts before the runs: the database works while the handlers have the processor.
             fetching = fetching.or_else(|| self.start_fetch());
             self.start_runs();
@@ -163,13 +170,29 @@ impl Dispatcher {
                         Err(Evicted) => return Ended::Evicted,
                     }
                 }
-                () = wake.nudged() => self.planner.want(),
+                () = wake.nudged() => self.woken(),
                 () = changed.nudged() => {
                     self.ownership_changed();
                     self.planner.want();
                 }
                 () = tokio::time::sleep_until(timer) => self.timer_fired(),
             }
+        }
+    }
+
+    fn woken(&mut self) {
+        if self.paused.update(self.outside.ownership.vitals(), &self.outside.registry) {
+            self.planner.leave_out(&self.paused.ids);
+        }
+        self.planner.want();
+    }
+
+    /// Runs after every event, because a fetch or a run that began before the pause can queue records.
+    fn requeue_paused(&mut self) {
+        let groups = self.paused.entries.iter().map(|entry| entry.group_number);
+        for number in Vec::from_iter(groups.filter(|number| self.lanes.of_handler(*number) > 0)) {
+            self.lanes.cut_handler(number, 0);
+            self.follow_wishes();
         }
     }
 
@@ -186,7 +209,8 @@ impl Dispatcher {
                 Step::Fetch(begin) => {
                     let fetch_of = self.lanes.begin_fetch();
                     let request = self.planner.begin(begin, fetch_of, &self.outside.ownership, now);
-                    let handlers = request.stored_handlers(&self.outside.registry.groups);
+                    let handlers =
+                        self.paused.exclude_from(request.stored_handlers(&self.outside.registry.groups));
                     return Some(Task::start(fetch(Arc::clone(&self.outside.store), request, handlers)));
                 }
             }
@@ -198,6 +222,7 @@ impl Dispatcher {
         let cut = self.lanes.cut_queues(share);
         if cut.is_empty() {
             let groups = self.outside.registry.entries().filter(|entry| entry.number == entry.group_number);
+            let groups = groups.filter(|entry| !self.paused.contains(&entry.id));
             let handlers = groups.map(|entry| (entry.number, entry.id.as_str()));
             let lanes = &self.lanes;
             let (over, share) =

@@ -173,6 +173,7 @@ pub(super) fn item(ownership: &Ownership, record: Record) -> Item {
         stops_lane: false,
         care: Default::default(),
         expires: None,
+        fetched_at: Duration::ZERO,
     }
 }
 
@@ -183,6 +184,7 @@ pub(super) fn context(ownership: &Ownership) -> ExecContext {
         observers: Default::default(),
         clock: ownership.clock(),
         targets: ownership.vitals().targets().clone(),
+        meters: ownership.vitals().meters(),
         longest_hold: Duration::from_secs(55),
     }
 }

@@ -58,6 +58,7 @@ mod fetch;
 mod fixtures;
 mod lanes;
 mod outcome;
+mod paused;
 mod resolve;
 mod roll;
 mod settle;

@@ -32,6 +32,8 @@ pub(super) struct Item {
     pub(super) care: Care,
     /// The deadline of the record, on the clock.
     pub(super) expires: Option<Duration>,
+    /// When the record's age was read, on the clock.
+    pub(super) fetched_at: Duration,
 }
 
 impl Item {

@@ -337,6 +337,9 @@ impl<DB: Database> OutboxBuilder<DB> {
             store: Arc::clone(&store),
             named: DB::names_statements(&pool),
         };
+        #[cfg(feature = "metrics")]
+        let observers =
+            [observers, vec![Arc::new(crate::telemetry::export::SignalCounter(config.label()))]].concat();
         let observers = Observers::new(observers);
         let notifier = store.notifier().filter(|_| config.database.notifications);
         let owned = Owned::default();

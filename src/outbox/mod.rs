@@ -317,6 +317,8 @@ impl<DB: Database> Outbox<DB> {
         Admin {
             store: Arc::clone(store),
             retention: config.retention.clone(),
+            monitoring: config.monitoring.clone(),
+            stale_after: config.cluster.stale_instance_timeout,
             wake: wake.clone(),
             announcer: announcer.clone(),
         }

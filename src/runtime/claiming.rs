@@ -13,6 +13,7 @@ use crate::{
     rules::horizon::Server,
     runtime::{
         audit::keep_auditing,
+        monitor::Monitor,
         parts::{Parts, WorkerParts},
         patience::Patience,
         readiness::{StartError, prepare},
@@ -29,8 +30,8 @@ const GENERATION: Generation = Generation(1);
 
 /// Checks the schema, publishes the handlers, and returns with the workers running.
 pub(crate) async fn start<DB: Database>(inner: &Arc<Parts<DB>>) -> Result<Running, StartError> {
-    prepare(inner).await?;
-    let (parts, controls) = inner.for_workers();
+    let paused = prepare(inner).await?;
+    let (parts, controls) = inner.for_workers(paused);
     Ok(Running::spawn(Worker(parts).run(), controls, inner.observers.clone()))
 }
 
@@ -61,6 +62,7 @@ impl Worker {
         let ownership = Ownership::new(if store.own_thread() { Clock::Boot } else { Clock::pausable() });
         let all: Vec<_> = Partition::all().map(|partition| (partition, GENERATION)).collect();
         ownership.grant(&all);
+        let mut monitor = Monitor::new(&self.0, &*store, &ownership, me.instance);
         let mut claimer = Claimer::new(ClaimerSetup {
             store: Arc::clone(&store),
             registry: Arc::clone(&self.0.registry),
@@ -80,6 +82,7 @@ impl Worker {
             }
             () = self.0.overtime() => Some(ShutdownReport { graceful: false, cancelled: 0 }),
             () = self.housekeeping(&*store) => None,
+            () = monitor.run() => None,
             () = keep_auditing(&self.0, &*store, &ownership) => None,
             () = self.0.listen_to_others(ownership.vitals().listen_state()) => None,
         };
@@ -87,6 +90,9 @@ impl Worker {
         let cancelled = claimer.held();
         // Dropping the claimer cancels its handlers. Their records come again after the lease.
         drop(claimer);
+        if ended.is_some_and(|report| report.graceful) {
+            monitor.finish().await;
+        }
         store.close_idle(Duration::ZERO).await;
         let report = ended.or_else(|| {
             self.0.stopped.borrow().then_some(ShutdownReport { graceful: false, cancelled: 0 })
@@ -127,6 +133,9 @@ impl Worker {
             self.0.close_unused(store).await;
             if Instant::now() >= purge_at {
                 purge_at = self.0.purge(store).await;
+                if let Err(error) = store.purge_instances(config.cluster.purge_instances_after).await {
+                    self.0.report(&error);
+                }
             }
         }
     }

@@ -3,6 +3,7 @@
 pub(crate) mod audit;
 pub(crate) mod claiming;
 pub(crate) mod membership;
+mod monitor;
 pub(crate) mod partitioned;
 pub(crate) mod parts;
 pub(crate) mod patience;

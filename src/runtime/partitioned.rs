@@ -16,6 +16,7 @@ use crate::{
     runtime::{
         audit::keep_auditing,
         membership::Membership,
+        monitor::Monitor,
         parts::{Parts, WorkerParts},
         patience::Patience,
         readiness::{StartError, prepare},
@@ -29,9 +30,9 @@ use crate::{
 
 /// Joins, and returns with the workers running.
 pub(crate) async fn start<DB: Database>(inner: &Arc<Parts<DB>>) -> Result<Running, StartError> {
-    prepare(inner).await?;
+    let paused = prepare(inner).await?;
     let (joined, first) = oneshot::channel();
-    let (parts, controls) = inner.for_workers();
+    let (parts, controls) = inner.for_workers(paused);
     let worker = Worker { parts, stop: controls.stop.clone(), drained: watch::Sender::new(false) };
     // Spawned before the wait: a caller that stops waiting drops `running`, and with it the workers.
     let running = Running::spawn(worker.run(joined), controls, inner.observers.clone());
@@ -116,7 +117,11 @@ impl Worker {
             let _ = joined.send(Ok(()));
         }
         self.parts.owned.send_replace(Some(ownership.clone()));
-        let session = self.work(&member, &heartbeat, pulse, &evicted).await;
+        let mut monitor = Monitor::new(&self.parts, &**store, ownership, me);
+        let session = tokio::select! {
+            session = self.work(&member, &heartbeat, pulse, &evicted) => session,
+            () = monitor.run() => Session::Evicted,
+        };
         self.parts.owned.send_replace(None);
         if matches!(session, Session::Evicted) {
             ownership.lose();
@@ -125,13 +130,16 @@ impl Worker {
         // The instance leaves after an eviction, too. The eviction may be its own conclusion (a crash of the
         // database has lost its last settles), and then no other instance would free its partitions soon.
         self.leave(me).await;
+        if matches!(session, Session::Left(ShutdownReport { graceful: true, .. })) {
+            monitor.finish().await;
+        }
         store.close_idle(Duration::ZERO).await;
         session
     }
 
     /// Runs both wings until one of them ends. Dropping the dispatcher cancels its handlers.
     async fn work(
-        &mut self,
+        &self,
         member: &Membership,
         heartbeat: &Heartbeat,
         pulse: Pulse,

@@ -1,6 +1,6 @@
 //! The parts of an outbox: the builder makes them, the outbox holds them, the runtime starts from them.
 
-use std::{sync::Arc, time::Duration};
+use std::{collections::BTreeSet, sync::Arc, time::Duration};
 
 use tokio::{
     runtime::{Handle, RuntimeFlavor},
@@ -13,7 +13,7 @@ use crate::{
     config::Config,
     database::Database,
     handler::Registry,
-    model::instance::InstanceId,
+    model::{instance::InstanceId, name::Name},
     runtime::running::Controls,
     schedule::{Routes, Scheduler},
     state::{
@@ -60,11 +60,13 @@ pub(crate) struct WorkerParts {
     pub(crate) stopped: watch::Receiver<bool>,
     /// Takes the id of the instance, whenever it has another one.
     pub(crate) announce: watch::Sender<InstanceId>,
+    /// The paused handlers as last read, which a new session starts with.
+    pub(crate) paused: watch::Sender<BTreeSet<Name>>,
 }
 
 impl<DB: Database> Parts<DB> {
     /// The parts of workers, and what controls the workers.
-    pub(crate) fn for_workers(&self) -> (WorkerParts, Controls) {
+    pub(crate) fn for_workers(&self, paused: BTreeSet<Name>) -> (WorkerParts, Controls) {
         // What runs in paused time, which only a runtime of one thread has, is repeatable without threads only.
         if self.store.own_thread() || Handle::current().runtime_flavor() != RuntimeFlavor::CurrentThread {
             self.observers.separate();
@@ -82,6 +84,7 @@ impl<DB: Database> Parts<DB> {
             observers: self.observers.clone(),
             stopped,
             announce,
+            paused: watch::Sender::new(paused),
         };
         let controls = Controls {
             token: self.shutdown.clone(),

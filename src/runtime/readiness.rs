@@ -1,9 +1,10 @@
 //! What comes before the workers start: the schema, the mode and the handlers.
 
-use std::{sync::Arc, time::Duration};
+use std::{collections::BTreeSet, sync::Arc, time::Duration};
 
 use crate::{
     database::Database,
+    model::name::Name,
     partition::PartitionSet,
     runtime::{parts::Parts, patience::Patience},
     store::{Mode, SchemaError, Store},
@@ -26,8 +27,8 @@ pub enum StartError {
     Thread(#[from] std::io::Error),
 }
 
-/// Checks the schema and the mode of the tables, and publishes the handlers.
-pub(crate) async fn prepare<DB: Database>(inner: &Arc<Parts<DB>>) -> Result<(), StartError> {
+/// Checks the schema and the mode of the tables, and publishes the handlers. Returns the paused ones.
+pub(crate) async fn prepare<DB: Database>(inner: &Arc<Parts<DB>>) -> Result<BTreeSet<Name>, StartError> {
     if inner.registry.is_empty() {
         return Err(StartError::NoHandlers);
     }
@@ -40,10 +41,11 @@ pub(crate) async fn prepare<DB: Database>(inner: &Arc<Parts<DB>>) -> Result<(), 
             inner.store.release_orphans(PartitionSet::ALL).await?;
             enter(&*inner.store, inner.config.mode).await?;
             inner.scheduler.routes.publish(&*inner.store).await?;
-            Ok::<_, SchemaError>(inner.scheduler.routes.refresh(&*inner.store).await?)
+            inner.scheduler.routes.refresh(&*inner.store).await?;
+            Ok::<_, SchemaError>(inner.store.switches().await?)
         };
         match ready.await {
-            Ok(()) => break,
+            Ok((_, paused)) => return Ok(paused),
             Err(SchemaError::Store(error)) if error.class.may_pass() => {
                 inner.observers.emit(Signal::StoreFailed { call: error.call, error: error.chain() });
             }
@@ -54,7 +56,7 @@ pub(crate) async fn prepare<DB: Database>(inner: &Arc<Parts<DB>>) -> Result<(), 
         }
         let _ = tokio::time::timeout(patience.next(), inner.shutdown.cancelled()).await;
     }
-    Ok(())
+    Ok(BTreeSet::new())
 }
 
 /// Refuses tables of the other mode: both would deliver the same records.

@@ -21,6 +21,7 @@ use crate::{
     partition::Partition,
     store::Store,
     support::naming::with_names,
+    telemetry::trace,
 };
 
 /// The most distinct keys that one call may lock at the strict order level.
@@ -95,9 +96,15 @@ impl<DB: Database> Scheduler<DB> {
         Ok(self.resolve(events, options).await?.1)
     }
 
-    /// Adds the default headers. The options' own headers of the same names stay.
+    /// Adds the default headers and the current trace. The options' own headers of the same names stay.
     fn with_default_headers<'o>(&self, options: &'o ScheduleOptions) -> Cow<'o, ScheduleOptions> {
         let mut headers = self.default_headers.as_ref().map(|headers| headers()).unwrap_or_default();
+        let inherited = trace::inherited(|name| options.headers.get(name).or(headers.get(name)).cloned());
+        let all = inherited.iter().chain(&headers).chain(&options.headers);
+        // A trace must not make an event fail that fits without it.
+        if all.map(|(name, value)| name.len() + value.len()).sum::<usize>() <= self.config.max_header_bytes {
+            headers.extend(inherited);
+        }
         if headers.is_empty() {
             return Cow::Borrowed(options);
         }

@@ -10,7 +10,12 @@ use std::{
 
 use tokio::time::Instant;
 
-use crate::{model::name::Name, partition::PartitionSet, state::targets::Targets};
+use crate::{
+    model::name::Name,
+    partition::PartitionSet,
+    state::targets::Targets,
+    telemetry::{Alarm, meter::Meters},
+};
 
 /// The signs of health of one session. The wings write them, [`Running::health`](crate::Running::health)
 /// reads them.
@@ -43,6 +48,11 @@ struct Signs {
     unroutable: Vec<(Name, Duration)>,
     /// The partitions in which an audit has released lanes. Taken by the dispatcher.
     released: PartitionSet,
+    /// The exceeded thresholds, as of the last sample.
+    alarms: Vec<Alarm>,
+    /// The paused handlers with their groups. Delivery reads them when it is woken.
+    paused: Vec<Name>,
+    meters: Meters,
 }
 
 impl Vitals {
@@ -127,6 +137,30 @@ impl Vitals {
 
     pub(crate) fn take_released(&self) -> PartitionSet {
         std::mem::take(&mut self.signs().released)
+    }
+
+    pub(crate) fn set_alarms(&self, alarms: Vec<Alarm>) {
+        self.signs().alarms = alarms;
+    }
+
+    pub(crate) fn alarms(&self) -> Vec<Alarm> {
+        self.signs().alarms.clone()
+    }
+
+    pub(crate) fn set_paused(&self, paused: Vec<Name>) {
+        self.signs().paused = paused;
+    }
+
+    pub(crate) fn paused(&self) -> Vec<Name> {
+        self.signs().paused.clone()
+    }
+
+    pub(crate) fn set_meters(&self, meters: Meters) {
+        self.signs().meters = meters;
+    }
+
+    pub(crate) fn meters(&self) -> Meters {
+        self.signs().meters.clone()
     }
 
     fn signs(&self) -> MutexGuard<'_, Signs> {

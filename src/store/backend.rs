@@ -5,8 +5,8 @@ use std::{sync::Arc, time::Duration};
 use async_trait::async_trait;
 
 use super::{
-    AdminStore, AuditStore, ClaimStore, ClusterStore, DeadLetterStore, HeldStore, Notifier, RecordStore,
-    SchemaStore, TestingStore,
+    AdminStore, AuditStore, ClaimStore, ClusterStore, DeadLetterStore, HeldStore, MonitorStore, Notifier,
+    RecordStore, SchemaStore, TestingStore,
 };
 use crate::rules::horizon::Server;
 
@@ -21,6 +21,7 @@ pub trait Store:
     + AuditStore
     + HeldStore
     + DeadLetterStore
+    + MonitorStore
     + SchemaStore
     + TestingStore
 {

@@ -7,6 +7,7 @@
 //! * [`DeadLetterStore`]: records that have failed for good are moved away, if their route says so.
 //! * [`HeldStore`]: people repair records that are held.
 //! * [`AuditStore`]: checks that are repeated while the workers run.
+//! * [`MonitorStore`]: bounded reads for monitoring, pauses and replays.
 //! * [`SchemaStore`]: the tables are created, upgraded and checked.
 //! * [`TestingStore`]: users' tests read records and skip back-off.
 //!
@@ -26,6 +27,7 @@ mod fence;
 mod held;
 mod home;
 pub(crate) mod memory;
+mod monitor;
 mod notifier;
 mod overview;
 mod records;
@@ -46,6 +48,7 @@ pub use dead_letters::{DeadLetter, DeadLetterCause, DeadLetterStore};
 pub use error::{ErrorClass, OpenError, SchemaError, StoreError};
 pub use fence::{CLOSED, FenceRow, Resolution, SETTLER_SLOT, SPARE_ROWS};
 pub use held::{Held, HeldStore};
+pub use monitor::{FailureSummary, History, MonitorStore, RecordState, Reported};
 pub use notifier::{Listener, Notifier};
 pub use overview::{Counts, FailedRecord, Filter, Instance, PartitionOwner, StoppedLane};
 pub use records::{Handlers, IdScan, Pick, RecordStore, SettleError, Settled, Suspicion};

@@ -120,7 +120,10 @@ impl Filter {
 
     /// Whether a lane matches.
     pub(crate) fn fits(&self, lane: &Lane) -> bool {
-        self.partitions().contains(lane.partition)
+        [self.partition, self.key.as_deref().map(Partition::of)]
+            .into_iter()
+            .flatten()
+            .all(|wanted| wanted == lane.partition)
             && self.key.as_ref().is_none_or(|key| *key == lane.key)
             && self.handler.as_ref().is_none_or(|handler| *handler == lane.handler)
     }

@@ -45,6 +45,8 @@ keys! {
     dedup_for "retention.dedup_for",
     purge_interval "retention.purge_interval",
     call_timeout "database.call_timeout",
+    max_ready_age "monitoring.max_ready_age",
+    sample_interval "monitoring.sample_interval",
 }
 
 pub(crate) mod delays {

@@ -81,11 +81,17 @@ impl Observer for LogObserver {
                 }
                 _ => tracing::trace!(target: "keylane", ?signal),
             },
-            Signal::RetryScheduled { record, lane, attempts, delay } => tracing::info!(
-                target: "keylane", record, partition = %lane.partition, handler = %lane.handler, attempts, ?delay,
-                "record failed; retrying"
-            ),
-            Signal::Fetched { .. } | Signal::Settled { .. } => {
+            Signal::AttemptFailed { record, event_id, trace_id, lane, attempts, delay, error } => {
+                tracing::info!(
+                    target: "keylane", record, partition = %lane.partition, handler = %lane.handler, attempts, ?delay,
+                    %event_id, trace_id, error,
+                    "record failed; retrying"
+                )
+            }
+            Signal::Fetched { .. }
+            | Signal::RetryScheduled { .. }
+            | Signal::TargetUnavailable { .. }
+            | Signal::Settled { .. } => {
                 tracing::trace!(target: "keylane", ?signal);
             }
             _ => tracing::info!(target: "keylane", ?signal),
@@ -114,6 +120,12 @@ fn alarm(signal: &Signal) -> bool {
             target: "keylane", record, partition = %lane.partition, handler = %lane.handler, record_type, error,
             "[ALERT] this build cannot decode this record; its key waits"
         ),
+        Signal::AlarmRaised { alarm } => {
+            tracing::error!(target: "keylane", alarm = alarm.kind.as_str(), "[ALERT] {alarm}")
+        }
+        Signal::AlarmCleared { kind } => {
+            tracing::info!(target: "keylane", alarm = kind.as_str(), "alarm cleared")
+        }
         Signal::Misconfigured { problem } => tracing::error!(
             target: "keylane", problem, "[ALERT] a database setting breaks a guarantee"
         ),
@@ -138,17 +150,19 @@ impl LogObserver {
     /// Writes the signals about targets of handlers. Returns whether the signal was one of them.
     fn target(&self, signal: &Signal) -> bool {
         match signal {
-            Signal::TargetUnavailable { record, lane, delay } => match self.unavailable(&lane.handler) {
-                Some(Line::Begins) => tracing::warn!(
-                    target: "keylane", record, partition = %lane.partition, handler = %lane.handler, ?delay,
-                    "the handler's target is unavailable; retrying, no attempt counted (logged once a minute)"
-                ),
-                Some(Line::GoesOn { lasted, failures }) => tracing::warn!(
-                    target: "keylane", handler = %lane.handler, ?lasted, failures,
-                    "the handler's target is still unavailable; retrying, no attempt counted"
-                ),
-                Some(Line::Ends { .. }) | None => tracing::trace!(target: "keylane", ?signal),
-            },
+            Signal::AttemptFailed { record, lane, attempts: None, delay, error, .. } => {
+                match self.unavailable(&lane.handler) {
+                    Some(Line::Begins) => tracing::warn!(
+                        target: "keylane", record, partition = %lane.partition, handler = %lane.handler, ?delay, error,
+                        "the handler's target is unavailable; retrying, no attempt counted (logged once a minute)"
+                    ),
+                    Some(Line::GoesOn { lasted, failures }) => tracing::warn!(
+                        target: "keylane", handler = %lane.handler, ?lasted, failures, error,
+                        "the handler's target is still unavailable; retrying, no attempt counted"
+                    ),
+                    Some(Line::Ends { .. }) | None => tracing::trace!(target: "keylane", ?signal),
+                }
+            }
             Signal::TargetBack { handler, lasted } => tracing::warn!(
                 target: "keylane", %handler, ?lasted, "no records are waiting for the handler's target now"
             ),

@@ -8,12 +8,26 @@ use std::time::Duration;
 
 use uuid::Uuid;
 
+pub(crate) mod alarms;
+pub(crate) mod backlog;
+#[cfg(feature = "metrics")]
+pub(crate) mod export;
 mod log;
+pub(crate) mod meter;
 mod observers;
+#[cfg(feature = "otel")]
+mod otel;
 mod outage;
+pub(crate) mod report;
+pub(crate) mod trace;
 
+pub use alarms::{Alarm, AlarmKind, MonitoringConfig};
+#[cfg(feature = "metrics")]
+pub use export::BUCKETS;
 pub use log::LogObserver;
 pub(crate) use observers::Observers;
+#[cfg(feature = "otel")]
+pub use otel::set_parent;
 
 use crate::{
     model::{
@@ -249,6 +263,40 @@ pub enum Signal {
     ShutdownForced {
         /// The number of records still in flight.
         records: usize,
+    },
+    /// The cause of the [`RetryScheduled`](Self::RetryScheduled) or [`TargetUnavailable`](Self::TargetUnavailable)
+    /// that follows.
+    #[non_exhaustive]
+    AttemptFailed {
+        /// The id of the record.
+        record: RecordId,
+        /// The identity of its event.
+        event_id: Uuid,
+        /// The trace id, if the event has one.
+        trace_id: Option<String>,
+        /// The lane of the record.
+        lane: Lane,
+        /// The failed attempts so far. `None` if the target is unavailable, which does not count.
+        attempts: Option<u32>,
+        /// The time until the next attempt.
+        delay: Duration,
+        /// The error and its causes in one line of at most 1,000 bytes.
+        error: String,
+    },
+    /// The backlog has exceeded a threshold.
+    AlarmRaised {
+        /// The threshold and the sampled value.
+        alarm: Alarm,
+    },
+    /// The backlog is within a threshold again.
+    AlarmCleared {
+        /// The threshold.
+        kind: AlarmKind,
+    },
+    /// This worker has learned of a pause or of its end.
+    PausesChanged {
+        /// All handlers that are paused now.
+        handlers: Vec<Name>,
     },
 }
 

@@ -7,6 +7,7 @@ mod health;
 mod held;
 mod ids;
 mod malformed;
+mod monitoring;
 mod mysql_family;
 mod postgres_server;
 #[cfg(unix)]
@@ -57,6 +58,9 @@ cases! {
         a_handler_of_another_service_is_reported
         refused_outcomes_degrade_health
     }
+    monitoring {
+        counts_are_capped_and_a_missing_worker_is_an_alarm
+    }
 }
 
 cases! {
@@ -79,5 +83,13 @@ cases! {
     held {
         records_of_a_removed_handler_are_discarded
         an_undecodable_record_is_corrected_in_its_place
+    }
+    monitoring {
+        an_alarm_shows_everywhere_and_leaves_readiness_alone
+        a_pause_holds_one_group_across_restarts
+        every_reason_is_explained
+        every_reason_is_explained_in_claimed_mode
+        a_replay_merges_kept_and_archived_records_in_order
+        an_event_scheduled_by_a_handler_inherits_its_trace
     }
 }

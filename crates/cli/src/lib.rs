@@ -4,18 +4,26 @@
 
 #![allow(clippy::print_stdout, reason = "a command prints its answers")]
 
+mod database;
+mod doctor;
+#[cfg(any(feature = "kafka", feature = "bench"))]
+mod metrics;
+mod operate;
+mod output;
 #[cfg(feature = "kafka")]
 mod relay;
 mod repair;
+mod rights;
 mod settings;
 
 use std::{
     error::Error,
+    io::{self, Write},
     path::{Path, PathBuf},
     process::ExitCode,
 };
 
-use clap::{Parser, Subcommand};
+use clap::{CommandFactory, Parser, Subcommand};
 use keylane::{
     Config, Outbox,
     admin::Rights,
@@ -104,8 +112,12 @@ enum Command {
         #[arg(long, value_parser = ["postgres", "mysql"])]
         database: Option<String>,
     },
-    /// Counts records by status and stopped lanes by reason.
-    Status,
+    #[command(flatten)]
+    Operate(operate::Command),
+    /// Checks the database and the cluster without changing anything, and prints remedies.
+    Doctor(doctor::Command),
+    /// Prints completions for a shell.
+    Completions { shell: clap_complete::Shell },
     /// Lists, retries, corrects and deletes permanently failed records.
     #[command(subcommand)]
     Failed(repair::Failed),
@@ -120,7 +132,13 @@ enum Command {
     Relay(relay::Command),
     /// Benchmarks the library on this database against hand-written baselines.
     #[cfg(feature = "bench")]
-    Bench(keylane_bench::Command),
+    Bench {
+        /// Records metrics in this process, to measure their cost.
+        #[arg(long)]
+        metrics: bool,
+        #[command(flatten)]
+        bench: keylane_bench::Command,
+    },
 }
 
 async fn run<P>(pool: P, config: Config, command: Command) -> Result<(), Box<dyn Error + Send + Sync>>
@@ -131,7 +149,8 @@ where
     let outbox = Outbox::builder(pool).config(config).build().await?;
     match command {
         #[cfg(feature = "bench")]
-        Command::Bench(_) => {}
+        Command::Bench { .. } => {}
+        Command::Operate(_) | Command::Doctor(_) | Command::Completions { .. } => {}
         #[cfg(feature = "kafka")]
         Command::Relay(_) => {}
         Command::Grants { role, to, .. } => {
@@ -150,15 +169,6 @@ where
         Command::Failed(command) => repair::failed(&outbox.admin(), command).await?,
         Command::Held(command) => repair::held(&outbox.admin(), command).await?,
         Command::DeadLetters(command) => repair::dead_letters(&outbox.admin(), command).await?,
-        Command::Status => {
-            let counts = outbox.admin().counts().await?;
-            for (status, count) in &counts.records {
-                println!("records {status}: {count}");
-            }
-            for (reason, count) in &counts.stopped_lanes {
-                println!("lanes {reason}: {count}");
-            }
-        }
     }
     Ok(())
 }
@@ -167,6 +177,12 @@ async fn dispatch(arguments: Arguments) -> Result<ExitCode, Box<dyn Error + Send
     #[cfg(feature = "kafka")]
     if let Command::Relay(command) = &arguments.command {
         return relay::run(command, arguments.database_url, arguments.config.as_deref()).await;
+    }
+    if let Command::Completions { shell } = arguments.command {
+        let mut script = Vec::new();
+        clap_complete::generate(shell, &mut Arguments::command(), "keylane", &mut script);
+        io::stdout().write_all(&script)?;
+        return Ok(ExitCode::SUCCESS);
     }
     let settings = Settings::read(arguments.config.as_deref())?;
     // Printing needs no address, but a pool has one, even if it is never used.
@@ -179,11 +195,20 @@ async fn dispatch(arguments: Arguments) -> Result<ExitCode, Box<dyn Error + Send
     let url = url.ok_or("give --database-url, or set DATABASE_URL")?;
     let url = settings::database_url::checked(&url)?;
     #[cfg(feature = "bench")]
-    if let Command::Bench(bench) = arguments.command {
+    if let Command::Bench { metrics, bench } = arguments.command {
+        if metrics {
+            metrics::install()?;
+        }
         keylane_bench::run(&url, settings.config, bench).await?;
         return Ok(ExitCode::SUCCESS);
     }
     let config = settings.config.clone();
+    let open = || database::Opened::new(&url, &config, Vec::new());
+    match arguments.command {
+        Command::Operate(command) => return command.run(&*open().await?.outbox).await,
+        Command::Doctor(command) => return Ok(command.run(&*open().await?.outbox, &config).await?),
+        _ => {}
+    }
     #[cfg(feature = "kafka")]
     let lists_relay = matches!(arguments.command, Command::Migrate { print: false, .. });
     match url.split(':').next() {

@@ -4,9 +4,8 @@ use std::{collections::HashMap, future::Future, pin::Pin, sync::Arc, time::Durat
 
 use keylane::HandlerError;
 use keylane_inbox::{Inbox, InboxDatabase, InboxError, OnceError, ProcessError};
-use tracing::Instrument;
 
-use crate::{message::Message, run::guarded};
+use crate::{message::Message, run::guarded, telemetry::observed};
 
 /// Handles the messages of a topic, at least once.
 ///
@@ -185,7 +184,7 @@ impl<H: TransactionalMessageHandler<DB>, DB: InboxDatabase> Transactional<H, DB>
         let work = async |tx: &mut DB::Connection, fresh: &[usize]| {
             for place in fresh {
                 let message = &messages[*place];
-                self.0.handle(tx, message).instrument(message.span(&call.group)).await?;
+                observed(message, &call.group, self.0.handle(tx, message)).await?;
             }
             Ok::<_, HandlerError>(())
         };
@@ -246,7 +245,7 @@ async fn each(messages: &[Arc<Message>], call: &Call, handler: &impl One) -> Vec
         }
         let handled = match &message.unreadable {
             Some(problem) => Err(HandlerError::permanent(problem.clone()).class("decode")),
-            None => handler.one(message, call).instrument(message.span(&call.group)).await,
+            None => observed(message, &call.group, handler.one(message, call)).await,
         };
         outcomes.push(match handled {
             Ok(()) => Outcome::Done,

@@ -53,6 +53,7 @@ mod settings;
 mod shares;
 mod source;
 mod start;
+mod telemetry;
 
 pub use config::{ConfigError, ConsumerConfig};
 pub use consumer::{Consumer, ConsumerBuilder, Running, ShutdownReport};

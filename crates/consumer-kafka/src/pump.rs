@@ -132,6 +132,8 @@ impl Pump {
         if let Finished::Failed { error } = &finished {
             tracing::error!(target: "keylane_consumer", error, "[ALERT] the consumer has failed and stops");
         }
+        #[cfg(feature = "metrics")]
+        crate::telemetry::export_lag(&self.config.group, &self.status.borrow().lags, &[]);
         self.status.send_replace(Status { finished: Some(finished), ..Status::default() });
         self.stop().await
     }

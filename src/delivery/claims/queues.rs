@@ -122,6 +122,13 @@ impl Queues {
         }
     }
 
+    /// Takes the waiting records of a handler.
+    pub(super) fn take_of(&mut self, handler: usize) -> Vec<Item> {
+        let Some(queue) = self.queues.get_mut(&handler) else { return Vec::new() };
+        queue.places = 0;
+        queue.items.drain(..).collect()
+    }
+
     /// Takes all records that wait.
     pub(super) fn take_all(&mut self) -> impl Iterator<Item = Item> {
         self.queues.values_mut().flat_map(|queue| {

@@ -106,6 +106,11 @@ impl Claims {
         self.wants.want();
     }
 
+    /// Releases the waiting records of a paused handler.
+    pub(in crate::delivery) fn release_handler(&mut self, number: usize) {
+        self.waiting.take_of(number).iter().for_each(|item| self.release(item));
+    }
+
     /// What to claim now, if anything.
     pub(in crate::delivery) fn next_claim(&mut self, entries: usize, now: Instant) -> Option<Wanted> {
         let full = self.waiting.with_enough(self.limits.batch_size);

@@ -11,7 +11,7 @@ use crate::{
         lease,
         lifecycle::{self, Step},
     },
-    telemetry::Signal,
+    telemetry::{Signal, meter::Attempt, trace::trace_id},
 };
 
 /// The longest error text that is stored, in bytes.
@@ -58,6 +58,15 @@ pub(super) async fn decide(
             error.truncate(error.floor_char_boundary(ERROR_LIMIT_BYTES));
         }
     }
+    let attempt = match step {
+        Step::Complete if result.is_ok() => Attempt::Delivered,
+        Step::Complete | Step::Fallback => Attempt::Fallback,
+        Step::Retry { .. } => Attempt::Retry,
+        Step::Wait { .. } => Attempt::Unavailable,
+        Step::Leave => Attempt::Undecodable,
+        Step::Fail { .. } => Attempt::Failed,
+    };
+    context.ended(entry, record, attempt, flight.queued_for(lane));
     report(record, failures, step, &error, entry, context);
     track_wait(record, step, unavailable, policy.unavailable_alarm, context);
     // `Step::Fallback` has no change, and the block above has replaced it.
@@ -133,6 +142,17 @@ fn failure(record: &Record, attempts: u32, cause: &HandlerError, took: Duration,
 fn report(record: &Record, attempts: u32, step: Step, error: &str, entry: &Entry, context: &ExecContext) {
     let id = record.delivery.id;
     let lane = || record.lane();
+    if let Step::Retry { delay } | Step::Wait { delay } = step {
+        context.observers.emit(Signal::AttemptFailed {
+            record: id,
+            event_id: record.delivery.event_id,
+            trace_id: trace_id(record).map(str::to_owned),
+            lane: lane(),
+            attempts: matches!(step, Step::Retry { .. }).then_some(attempts),
+            delay,
+            error: error.to_owned(),
+        });
+    }
     match step {
         Step::Retry { delay } => {
             context.observers.emit(Signal::RetryScheduled { record: id, lane: lane(), attempts, delay });
@@ -264,6 +284,7 @@ mod tests {
                 Signal::TargetUnavailable { .. } => "unavailable",
                 Signal::TargetAway { .. } => "away",
                 Signal::TargetBack { .. } => "back",
+                Signal::AttemptFailed { .. } => return,
                 _ => "other",
             });
         }

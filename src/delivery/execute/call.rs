@@ -7,6 +7,7 @@ use crate::{
         BatchCall, BatchResults, Call, Context, Entry, Failure, FallbackCall, Guarded, HandlerError, guarded,
     },
     model::record::Record,
+    telemetry::trace::traced,
 };
 
 /// Calls the handler with one record.
@@ -16,7 +17,7 @@ pub(super) fn handle<'a>(
     entry: &Entry,
     context: &'a ExecContext,
 ) -> Guarded<'a, Result<(), HandlerError>> {
-    guarded(entry.timeout, || call.call(Context::new(record, &context.states)))
+    guarded(entry.timeout, || traced(&[record], || call.call(Context::new(record, &context.states))))
 }
 
 /// Calls the handler with several records. If the call fails as a whole, its first record fails. If the call
@@ -27,7 +28,7 @@ pub(super) async fn handle_batch(
     entry: &Entry,
     context: &ExecContext,
 ) -> BatchResults {
-    match guarded(entry.timeout, || call.call(records, &context.states)).await {
+    match guarded(entry.timeout, || traced(records, || call.call(records, &context.states))).await {
         Ok(results) if results.is_empty() => {
             vec![Err(HandlerError::new("the batch handler returned no results"))]
         }
@@ -43,5 +44,8 @@ pub(super) async fn fall_back(
     failure: Failure,
     (entry, context): (&Entry, &ExecContext),
 ) -> Result<(), HandlerError> {
-    guarded(entry.timeout, || fallback.call(Context::new(record, &context.states), &failure)).await?
+    guarded(entry.timeout, || {
+        traced(&[record], || fallback.call(Context::new(record, &context.states), &failure))
+    })
+    .await?
 }

@@ -2,7 +2,17 @@
 
 use std::time::Duration;
 
-use crate::{handler::States, state::targets::Targets, support::clock::Clock, telemetry::Observers};
+use crate::{
+    handler::{Entry, States},
+    model::record::Record,
+    state::targets::Targets,
+    support::{clock::Clock, unwind::caught},
+    telemetry::{
+        Observers,
+        meter::{Attempt, Meters},
+        trace::trace_id,
+    },
+};
 
 /// The context of all attempts of one instance.
 pub(in crate::delivery) struct ExecContext {
@@ -14,4 +24,28 @@ pub(in crate::delivery) struct ExecContext {
     /// How long a call may hold a partition that is to be drained: the hand-over timeout less the write of
     /// the last outcome.
     pub(in crate::delivery) longest_hold: Duration,
+    pub(in crate::delivery) meters: Meters,
+}
+
+impl ExecContext {
+    /// Counts a call that has just returned.
+    pub(super) fn called(&self, entry: &Entry, started: Duration) {
+        if let Some(meter) = self.meters.get(entry.number) {
+            meter.called(self.clock.now().saturating_sub(started));
+        }
+    }
+
+    /// Counts the end of an attempt.
+    pub(super) fn ended(&self, entry: &Entry, record: &Record, attempt: Attempt, queued_for: Duration) {
+        if let Some(meter) = self.meters.get(entry.number) {
+            meter.ended(record, attempt, queued_for);
+        }
+        if attempt == Attempt::Delivered {
+            // The subscriber is the user's code.
+            let _ = caught(|| {
+                let (handler, event_id) = (&entry.id, record.delivery.event_id);
+                tracing::debug!(target: "keylane", handler, %event_id, trace_id = trace_id(record), "record delivered");
+            });
+        }
+    }
 }

@@ -55,6 +55,11 @@ impl<'a> Flight<'a> {
         self.lanes.len()
     }
 
+    /// How long the record of the last call of a lane had been in memory.
+    pub(super) fn queued_for(&self, lane: usize) -> Duration {
+        self.next(lane).map_or(Duration::ZERO, |item| self.started.saturating_sub(item.fetched_at))
+    }
+
     /// When the last call began, on the clock.
     pub(super) fn started(&self) -> Duration {
         self.started

@@ -43,6 +43,9 @@ async fn run_lane(
             true => Err(HandlerError::expired()),
             false => flight.wait(handle(call, &record, entry, context)).await.flatten(),
         };
+        if !has_expired {
+            context.called(entry, started);
+        }
         let outcome = decide(flight, lane, entry, &record, result, context).await;
         flight.end(lane, outcome);
     }
@@ -75,6 +78,7 @@ async fn run_batch(flight: &mut Flight<'_>, entry: &Entry, call: &dyn BatchCall,
     }
     let given: Vec<&Record> = records.iter().map(|record| &**record).collect();
     let mut results = flight.wait(handle_batch(call, &given, entry, context)).await.into_iter();
+    context.called(entry, started);
     let mut records = records.iter();
     for (lane, count) in lanes.zip(counts) {
         let mut failed = false;

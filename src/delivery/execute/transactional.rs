@@ -14,7 +14,7 @@ use crate::{
     model::record::{Record, RecordId},
     state::ownership::Ticket,
     store::{TransactionalRun, Work},
-    telemetry::Signal,
+    telemetry::{Signal, meter::Attempt},
 };
 
 /// A record of a part. A part is the records that one transaction tries together.
@@ -116,10 +116,14 @@ async fn run_part(
     let transacted = flight.wait(slot.run(&**call, &work)).await;
     let claimed = slot.is_of_claims();
     flight.take_slot_back(slot);
+    if matches!(transacted, Transacted::Committed | Transacted::Failed(_)) {
+        context.called(entry, started);
+    }
     match transacted {
         Transacted::Committed => part.iter().for_each(|item| {
             let ended = context.targets.end(item.record.delivery.id, || context.clock.now());
             ended.into_iter().for_each(|signal| context.observers.emit(signal));
+            context.ended(entry, &item.record, Attempt::Delivered, flight.queued_for(item.lane));
             flight.end(item.lane, Outcome::Written);
         }),
         Transacted::Untried => stop(flight),

@@ -15,6 +15,7 @@ use crate::{
     delivery::{ERROR_PAUSE, config::DeliveryConfig, timers::Timers},
     model::{
         instance::{Generation, InstanceId},
+        name::Name,
         record::RecordId,
     },
     partition::{Partition, PartitionSet},
@@ -67,6 +68,8 @@ pub(in crate::delivery) struct Planner {
     head_search: HeadSearch,
     /// When the last fetch began. Set by `begin`.
     began: Instant,
+    /// Whether fetches leave out paused handlers. Set by `leave_out`.
+    any_paused: bool,
 }
 
 impl Planner {
@@ -90,6 +93,7 @@ impl Planner {
             missed: PartitionSet::EMPTY,
             head_search: HeadSearch::default(),
             began: now,
+            any_paused: false,
         }
     }
 
@@ -98,6 +102,14 @@ impl Planner {
         (self.wanted, self.news) = (true, true);
         self.listening.ask();
         self.budget.news();
+    }
+
+    /// These handlers are paused now. A resumed one has records below the watermark.
+    pub(in crate::delivery) fn leave_out(&mut self, paused: &[Name]) {
+        for id in paused {
+            self.budget.cool_handler(&Handlers::Only(id.clone()));
+        }
+        (self.any_paused, self.missed, self.due_wanted) = (!paused.is_empty(), PartitionSet::ALL, true);
     }
 
     /// A record may be due.
@@ -204,7 +216,7 @@ impl Planner {
             // Missed records are in the table already, although the version of the database stays the same.
             self.listening.version = None;
         }
-        let reading = self.readings.begin(partitions, missed, handlers != Handlers::Every);
+        let reading = self.readings.begin(partitions, missed, handlers != Handlers::Every || self.any_paused);
         // A part is not covered by any other fetch, so its fetch brings its due records too.
         let due = self.due_wanted || part;
         self.news = false;

@@ -317,6 +317,7 @@ impl Book {
             stops_lane: false,
             care: Care::Usual,
             expires: None,
+            fetched_at: Duration::ZERO,
         });
         self.ready.offer(state, lane);
         self.stop_unroutable_lanes();

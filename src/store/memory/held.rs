@@ -46,7 +46,7 @@ impl HeldStore for MemoryStore {
     }
 }
 
-fn is_held(row: &Row) -> bool {
+pub(super) fn is_held(row: &Row) -> bool {
     let is_unclaimed = row.status == Status::Delayed && row.lock_owner.is_none();
     row.status == Status::Held || is_unclaimed && row.last_error.as_deref() == Some(NO_HANDLER)
 }

@@ -18,6 +18,7 @@ mod held;
 mod journal;
 mod letters;
 mod locks;
+mod monitor;
 mod outbox;
 mod pool;
 mod records;

@@ -16,6 +16,7 @@ use crate::{
     handler::Route,
     model::{
         instance::{Claim, InstanceId, InstanceState},
+        name::Name,
         record::{Lane, RecordId, StopReason},
     },
     partition::{PARTITION_COUNT, Partition},
@@ -23,7 +24,7 @@ use crate::{
         horizon::{Bystanders, Horizon, Server},
         witnesses::{Snapshot, Witness},
     },
-    store::{CLOSED, FenceRow, Mode},
+    store::{CLOSED, FenceRow, Mode, NewInstance},
 };
 
 /// The tables of one outbox.
@@ -66,6 +67,9 @@ pub(super) struct Outbox {
     pub(super) dedup_keys: HashMap<String, Instant>,
     /// How the records are delivered. Set by a process that starts in claimed mode.
     pub(super) mode: Mode,
+    pub(super) paused: BTreeSet<Name>,
+    /// The last report of each worker, and the times of its first and last one.
+    pub(super) reports: BTreeMap<InstanceId, (NewInstance, String, std::ops::Range<Instant>)>,
 }
 
 /// One row of `outbox_lane`.
@@ -107,6 +111,8 @@ impl Outbox {
             server,
             journal: Journal::default(),
             last_id: 0,
+            paused: BTreeSet::new(),
+            reports: BTreeMap::new(),
             between: 0,
             last_number: 0,
             open: BTreeMap::new(),

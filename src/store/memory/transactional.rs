@@ -11,6 +11,7 @@ use crate::{
     handler::{HandlerError, TransactionalBatchCall, guarded},
     model::{instance::InstanceId, record::Record},
     store::{ENDED, FenceRow, NESTED, StoreSettings, Transacted, TransactionalRun, Work},
+    telemetry::trace::traced,
 };
 
 /// What refuses the completions of a stale instance.
@@ -107,7 +108,7 @@ impl MemoryTransactional {
             return Transacted::Untried;
         }
         let mark = tx.mark();
-        match guarded(timeout, || self.call.call(records, states, &mut tx)).await {
+        match guarded(timeout, || traced(records, || self.call.call(records, states, &mut tx))).await {
             Err(error) | Ok(Err(error)) => return Transacted::Failed(error),
             Ok(Ok(())) => {}
         }

@@ -48,6 +48,7 @@ mod held;
 mod insert;
 mod interrupted;
 mod link;
+mod monitor;
 #[cfg(feature = "mysql")]
 mod mysql;
 #[cfg(feature = "postgres")]

@@ -87,11 +87,13 @@ statements! {
         testing_unfinished testing_has_work testing_skip_backoff
         copy_to_dead_letters dead_letters dead_letter_ids lock_dead_letters schedule_dead_letters delete_dead_letters
         routes retire_handler publish_successor successor_of other_successors inherit_routes
+        switches set_paused record_states dead_letter_summaries any_record
+        reports write_report list_claimer history history_end replay
         insert_rows insert_dedup_key free_dedup_key
         mode claimed_enter claimed_take claimed_renew claimed_held claimed_delete claimed_keep claimed_archive claimed_release claimed_crashes
         meta shape write_version identity count_change count_partitions probe_write;
     own: publish_routes fetch_by_partition fetch_due cancel write_failures scan_by_id last_id find_head lanes_of return_held held_of_lane track_call delete_old
-        claimed_find_pending claimed_find_by_id claimed_find_due claimed_read claimed_fail;
+        claimed_find_pending claimed_find_by_id claimed_find_due claimed_read claimed_fail census heads front;
     postgres: beat_and_view bystanders scan_others scan_plain settle_delete settle_archive settle_keep draw_number
         insert_many lock_hashes id_sequence ids_ahead;
     mysql: ahead below below_by_partition below_of_handlers late unlocked_keys find_cancelled claimed_lock lock_keys

@@ -27,6 +27,7 @@ use crate::{
         Completed, ENDED, FenceRow, NESTED, StoreError, StoreSettings, Transacted, TransactionalRun, Work,
     },
     support::naming::with_names,
+    telemetry::trace::traced,
 };
 
 /// What refuses the completions of a stale instance.
@@ -199,7 +200,7 @@ impl<D: Driver> SqlTransactional<D> {
             self.take_back(conn).await;
             return Transacted::Untried;
         }
-        match guarded(timeout, || self.call.call(records, states, &mut conn)).await {
+        match guarded(timeout, || traced(records, || self.call.call(records, states, &mut conn))).await {
             Ok(Ok(())) => {}
             Ok(Err(error)) => {
                 self.take_back(conn).await;

@@ -1,4 +1,4 @@
-//! Health over HTTP, for probes and people. Connections, bytes and time are bounded.
+//! Health and metrics over HTTP, for probes and people. Connections, bytes and time are bounded.
 
 use std::{convert::Infallible, io, net::SocketAddr, sync::Arc, time::Duration};
 
@@ -101,6 +101,12 @@ fn answer(method: &Method, path: &str, workers: &InForce) -> Response<Full<Bytes
     let (live, ready) = health.as_ref().map_or((true, false), |health| (health.live, health.ready));
     let status = |good| if good { StatusCode::OK } else { StatusCode::SERVICE_UNAVAILABLE };
     match path {
+        "/metrics" => {
+            let mut response = Response::new(Full::from(crate::metrics::render()));
+            let text = hyper::header::HeaderValue::from_static("text/plain; version=0.0.4; charset=utf-8");
+            response.headers_mut().insert(CONTENT_TYPE, text);
+            response
+        }
         "/health/live" => response(status(live), &json!({ "live": live })),
         "/health/ready" => response(status(ready), &json!({ "ready": ready })),
         "/health" => {
@@ -115,7 +121,7 @@ fn answer(method: &Method, path: &str, workers: &InForce) -> Response<Full<Bytes
         }
         _ => response(
             StatusCode::NOT_FOUND,
-            &json!({ "error": "there are /health, /health/live and /health/ready" }),
+            &json!({ "error": "there are /metrics, /health, /health/live and /health/ready" }),
         ),
     }
 }

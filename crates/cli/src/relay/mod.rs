@@ -2,12 +2,10 @@
 
 mod check;
 mod config;
-mod database;
 mod health;
 mod kafka;
 mod log;
 mod plan;
-mod rights;
 mod setting;
 mod signals;
 mod webhook;
@@ -25,7 +23,7 @@ use self::{
     signals::{Asked, Signals},
     workers::{Ended, Workers},
 };
-use crate::settings::Settings;
+use crate::{database, rights, settings::Settings};
 
 /// Relays records by the routes of a file until a signal ends it.
 #[derive(Debug, clap::Args)]
@@ -63,7 +61,10 @@ pub(crate) async fn run(
     let mut signals = Signals::listen()?;
     let mut workers = Workers::new();
     let health = match plan.relay.health {
-        Some(address) => Some(HealthServer::listen(address, workers.health()).await?),
+        Some(address) => {
+            crate::metrics::install()?;
+            Some(HealthServer::listen(address, workers.health()).await?)
+        }
         None => None,
     };
     let address = health.as_ref().map(|server| tracing::field::display(server.address()));

@@ -9,6 +9,8 @@ use keylane::{
 };
 use serde::Serialize;
 
+use crate::output::plain;
+
 /// The listed fields, in the order of the JSON.
 #[derive(Debug, Serialize)]
 pub(super) struct Listed {
@@ -137,12 +139,6 @@ impl fmt::Display for Listed {
             Payload::Bytes(base64) => writeln!(f, "base64 {base64}"),
         }
     }
-}
-
-/// The text with its control characters escaped.
-fn plain(text: &str) -> String {
-    let escape = |c: char| if c.is_control() { c.escape_default().to_string() } else { c.to_string() };
-    text.chars().map(escape).collect()
 }
 
 /// A time without fractions of a second.

@@ -11,6 +11,7 @@ use super::{
     Answer,
     target::{Repair, Target},
 };
+use crate::output::progress;
 
 /// How many are read at once, to count them or to change only some.
 const AT_ONCE: usize = 100;
@@ -163,12 +164,14 @@ impl Selection {
         changed: &mut usize,
     ) -> Result<(), keylane::StoreError> {
         let (filter, mut after) = (self.filters.filter(), 0);
+        let bar = progress();
         while *changed < limit {
             let page = target.page(admin, &filter, after, AT_ONCE.min(limit - *changed)).await?;
             let Some(last) = page.last() else { break };
             after = last.id;
             for listed in page {
                 *changed += usize::from(target.one(admin, listed.id, repair).await?);
+                bar.set_position(*changed as u64);
             }
         }
         Ok(())
@@ -183,9 +186,11 @@ impl Selection {
     ) -> Result<(), keylane::StoreError> {
         let (filter, begun) = (self.filters.filter(), Instant::now());
         let mut after = Some(0);
+        let bar = progress();
         while let Some(from) = after {
             let (done, next) = target.step(admin, &filter, from, repair, begun).await?;
             (*changed, after) = (*changed + done, next);
+            bar.inc(done as u64);
         }
         Ok(())
     }

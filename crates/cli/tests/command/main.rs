@@ -5,10 +5,12 @@
 mod bench;
 mod conditions;
 mod deploy;
+mod doctor;
 mod goals;
 mod instances;
 mod keylane;
 mod measurements;
+mod operate;
 mod relay;
 mod repair;
 mod schema;

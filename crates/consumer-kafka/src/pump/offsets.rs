@@ -42,6 +42,8 @@ impl Pump {
             }
             lags.push(lag);
         }
+        #[cfg(feature = "metrics")]
+        crate::telemetry::export_lag(&self.config.group, &self.status.borrow().lags, &lags);
         self.status.send_replace(Status { lags, ready: progress.ready, finished: None });
     }
 }

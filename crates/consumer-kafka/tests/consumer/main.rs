@@ -14,6 +14,8 @@ mod lag;
 mod letters;
 mod offsets;
 mod ordering;
+#[cfg(all(feature = "metrics", feature = "otel"))]
+mod otlp;
 mod outages;
 mod poison;
 mod rebalance;

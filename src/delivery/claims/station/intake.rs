@@ -47,6 +47,7 @@ impl Claims {
                     stops_lane: false,
                     care: Care::Usual,
                     expires,
+                    fetched_at: began,
                 };
                 self.waiting.push(entry, item);
             }

@@ -10,6 +10,7 @@ mod forms;
 mod health;
 mod outage;
 mod process;
+mod prometheus;
 mod signals;
 mod stage;
 mod webhook;

@@ -1,14 +1,18 @@
 //! An outbox on the database of an address.
 
+#![cfg_attr(not(feature = "kafka"), expect(dead_code, reason = "only the relay starts workers"))]
+
 use std::error::Error;
 
 use async_trait::async_trait;
 use keylane::{
     Config, Outbox, Registration, Running, SchemaError, StartError,
+    admin::Admin,
     database::{Database, Pool},
     sqlx::{self, AssertSqlSafe, Connection, MySql, MySqlPool, PgPool, Postgres, Sqlite, SqlitePool},
     tokio_util::sync::CancellationToken,
 };
+use keylane_inbox::{GroupOverview, Inbox, InboxError};
 
 /// The kind of database.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -18,10 +22,13 @@ pub(crate) enum Family {
     Sqlite,
 }
 
-/// The calls of a relay to an outbox, the same for each database.
+/// The calls of a command to an outbox, the same for each database.
 #[async_trait]
 pub(crate) trait AnyOutbox: Send + Sync {
     fn family(&self) -> Family;
+    fn admin(&self) -> Admin;
+    /// The groups of the inbox with this prefix, in the schema of the outbox.
+    async fn consumers(&self, prefix: &str) -> Result<Vec<GroupOverview>, InboxError>;
     async fn start(&self) -> Result<Running, StartError>;
     async fn check(&self) -> Result<(), SchemaError>;
     async fn publish_handlers(&self) -> Result<(), SchemaError>;
@@ -88,6 +95,16 @@ macro_rules! on_each {
         impl AnyOutbox for On<$database> {
             fn family(&self) -> Family {
                 Family::$database
+            }
+
+            fn admin(&self) -> Admin {
+                self.outbox.admin()
+            }
+
+            async fn consumers(&self, prefix: &str) -> Result<Vec<GroupOverview>, InboxError> {
+                let inbox = Inbox::builder(self.pool.clone()).table_prefix(prefix);
+                let inbox = self.outbox.config().schema.iter().fold(inbox, |inbox, schema| inbox.schema(schema));
+                inbox.build()?.overview().await
             }
 
             async fn start(&self) -> Result<Running, StartError> {

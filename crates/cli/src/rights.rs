@@ -1,7 +1,8 @@
-//! Checks the tables of a relay: whether its user has the rights of workers, by statements that change nothing, and
+//! Checks the tables of an outbox: whether the user has the rights of workers, by statements that change nothing, and
 //! which handlers are listed.
 
 use keylane::Config;
+#[cfg(feature = "kafka")]
 use keylane_message::Route;
 
 use super::database::{AnyOutbox, Family};
@@ -41,6 +42,7 @@ pub(crate) async fn missing(outbox: &dyn AnyOutbox, config: &Config) -> Option<S
 }
 
 /// Handlers that are listed in the relay's outbox and are not of the relay.
+#[cfg(feature = "kafka")]
 pub(crate) async fn other_handlers(outbox: &dyn AnyOutbox, config: &Config, own: &[String]) -> Vec<String> {
     let listed = format!("SELECT DISTINCT handler FROM {} ORDER BY handler", name(outbox, config, "handler"));
     let mut listed = outbox.texts(listed).await.unwrap_or_default();
@@ -49,6 +51,7 @@ pub(crate) async fn other_handlers(outbox: &dyn AnyOutbox, config: &Config, own:
 }
 
 /// Types that are listed for a handler of the relay, although none of its routes accepts them any more.
+#[cfg(feature = "kafka")]
 pub(crate) async fn left_over(
     outbox: &dyn AnyOutbox,
     config: &Config,
@@ -83,6 +86,10 @@ pub(crate) async fn routines(outbox: &dyn AnyOutbox, config: &Config) -> Result<
             }
         }
     }
+    if outbox.family() == Family::Sqlite {
+        let sql = format!("INSERT INTO {0} SELECT * FROM {0}", name(outbox, config, "schedule"));
+        outbox.try_statement(sql).await.map_err(|error| error.to_string())?;
+    }
     if outbox.family() == Family::Postgres {
         let schedule = name(outbox, config, "schedule");
         let sql = format!("SELECT '{schedule}(text,text,jsonb,jsonb,uuid)'::regprocedure::text");
@@ -95,7 +102,7 @@ pub(crate) async fn routines(outbox: &dyn AnyOutbox, config: &Config) -> Result<
     Ok(())
 }
 
-fn name(outbox: &dyn AnyOutbox, config: &Config, table: &str) -> String {
+pub(crate) fn name(outbox: &dyn AnyOutbox, config: &Config, table: &str) -> String {
     // The schema may be a reserved word.
     let quote = if outbox.family() == Family::MySql { '`' } else { '"' };
     let schema = config.schema.as_ref().map(|schema| format!("{quote}{schema}{quote}.")).unwrap_or_default();

@@ -1,0 +1,75 @@
+//! Whether every partition and every handler has a live worker.
+
+use std::{collections::BTreeSet, time::Duration};
+
+use keylane::{
+    Config, Mode,
+    admin::{Admin, Overview},
+    partition::Partition,
+};
+use tokio::time::{Instant, sleep};
+
+use super::finding::{Finding, Level, bad, ok, warn};
+
+/// A deploy leaves partitions unowned, and publishes handlers, a moment before a worker takes them. Such a problem
+/// counts only if it lasts for a rebalance interval.
+pub(super) async fn check(admin: &Admin, config: &Config, rollout: Duration) -> Vec<Finding> {
+    let deadline = Instant::now() + config.cluster.rebalance_interval;
+    let mut unowned = BTreeSet::from_iter(Partition::all());
+    loop {
+        let overview = match admin.overview().await {
+            Ok(overview) => overview,
+            Err(error) => {
+                return vec![bad("workers", format!("not checked: {error}"), "fix the findings above")];
+            }
+        };
+        let live = overview.workers.iter().filter(|worker| worker.live).count();
+        if live == 0 {
+            return vec![bad(
+                "workers",
+                "no worker is alive",
+                "start the service or the relay, and read its log",
+            )];
+        }
+        for status in
+            overview.partitions.iter().filter(|of| of.owner.is_some() || overview.mode == Mode::Claimed)
+        {
+            unowned.remove(&status.partition);
+        }
+        let workers = match unowned.len() {
+            0 => ok("workers", format!("{live} alive")),
+            count => bad(
+                "workers",
+                format!("partitions without a live owner: {count}"),
+                "see `keylane instances`, and read the logs of stale and draining workers",
+            ),
+        };
+        let findings = vec![workers, handlers(&overview, rollout)];
+        if Instant::now() >= deadline || findings.iter().all(|found| found.level < Level::Bad) {
+            return findings;
+        }
+        sleep(Duration::from_millis(250)).await;
+    }
+}
+
+fn handlers(overview: &Overview, rollout: Duration) -> Finding {
+    let live = || overview.workers.iter().filter(|worker| worker.live);
+    let is_rollout = live().any(|worker| worker.instance.started < rollout);
+    let mut finding = ok("handlers", "every published handler has a worker");
+    for handler in overview.handlers.iter().filter(|handler| !handler.record_types.is_empty()) {
+        let id = &handler.id;
+        // A worker that has not reported its handlers may have any.
+        let lacking = live().filter(|worker| !worker.handlers.is_empty() && !worker.handlers.contains(id));
+        let lacking = Vec::from_iter(lacking.map(|worker| worker.instance.name.as_str()));
+        if lacking.len() == live().count() {
+            let remedy = format!("deploy it, or run `keylane handlers retire {id}`");
+            return bad("handlers", format!("{id} is published, but no live worker has it"), remedy);
+        } else if !lacking.is_empty() && !is_rollout {
+            let remedy = "finish the rollout, or give each service its own outbox (table_prefix)";
+            finding = warn("handlers", format!("{id} is missing on {}", lacking.join(", ")), remedy);
+        } else if handler.paused && finding.level == Level::Ok {
+            finding = warn("handlers", format!("{id} is paused"), format!("keylane handlers resume {id}"));
+        }
+    }
+    finding
+}

@@ -1,0 +1,102 @@
+//! Conditions on the server that weaken a guarantee or slow delivery down. Each query returns a line per problem.
+
+use std::time::Duration;
+
+use keylane::Config;
+
+use super::{
+    finding::{Checked, Finding, ok, warn},
+    setup::is_record_table,
+};
+use crate::{
+    database::{AnyOutbox, Family},
+    rights,
+};
+
+pub(super) async fn durability(outbox: &dyn AnyOutbox) -> Checked {
+    let (sql, remedy) = match outbox.family() {
+        Family::Postgres => (
+            "SELECT name || ' is off' FROM pg_settings \
+             WHERE name IN ('fsync', 'full_page_writes', 'synchronous_commit') AND setting = 'off'",
+            "turn it on, or a crash can lose transactions whose events were delivered",
+        ),
+        Family::MySql => (
+            "SELECT 'innodb_flush_log_at_trx_commit is not 1' FROM DUAL WHERE @@innodb_flush_log_at_trx_commit IN (0, 2)",
+            "set it to 1, or a crash can lose transactions whose events were delivered",
+        ),
+        Family::Sqlite => return Ok(ok("durability", "not applicable: each SQLite connection sets its own")),
+    };
+    Ok(judge("durability", &outbox.texts(sql.to_owned()).await?, "commits are flushed to disk", remedy))
+}
+
+pub(super) async fn transactions(outbox: &dyn AnyOutbox, longest: Duration) -> Checked {
+    let seconds = longest.as_secs_f64();
+    let (sql, remedy) = match outbox.family() {
+        Family::Postgres => (
+            format!(
+                "SELECT format('%s has been open for %s', who, date_trunc('second', now() - began)) FROM ( \
+                     SELECT format('pid %s (%s)', pid, usename) AS who, xact_start AS began FROM pg_stat_activity \
+                     WHERE datname = current_database() AND backend_type = 'client backend' \
+                       AND coalesce(backend_xid, backend_xmin) IS NOT NULL \
+                     UNION ALL SELECT format('prepared transaction %L', gid), prepared FROM pg_prepared_xacts \
+                 ) t WHERE extract(epoch FROM now() - began) > {seconds} ORDER BY began LIMIT 5"
+            ),
+            "it keeps vacuum from removing delivered records: end it, if necessary with pg_terminate_backend(PID)",
+        ),
+        // trx_started is in the time zone of the system.
+        Family::MySql => (
+            format!(
+                "SELECT CONCAT('connection ', id, ' has had a transaction open for ', age, 's') FROM ( \
+                     SELECT trx_mysql_thread_id AS id, \
+                            TIMESTAMPDIFF(SECOND, trx_started, CONVERT_TZ(UTC_TIMESTAMP(), '+00:00', 'SYSTEM')) AS age \
+                     FROM information_schema.innodb_trx \
+                 ) t WHERE age > {seconds} ORDER BY age DESC LIMIT 5"
+            ),
+            "it keeps InnoDB from purging delivered records: end it, if necessary with KILL",
+        ),
+        Family::Sqlite => return Ok(ok("transactions", "not applicable: SQLite does not list them")),
+    };
+    let mut fine = format!("none is older than {}", humantime::format_duration(longest));
+    let restricted = "SELECT '' WHERE NOT pg_has_role('pg_read_all_stats', 'USAGE')";
+    if outbox.family() == Family::Postgres && !outbox.texts(restricted.to_owned()).await?.is_empty() {
+        fine.push_str(" among those of this user; seeing others needs pg_read_all_stats");
+    }
+    Ok(judge("transactions", &outbox.texts(sql).await?, &fine, remedy))
+}
+
+pub(super) async fn bloat(outbox: &dyn AnyOutbox, config: &Config, mebibytes: u32) -> Checked {
+    let (table, bytes) = (rights::name(outbox, config, "record"), u64::from(mebibytes) << 20);
+    let (sql, remedy) = match outbox.family() {
+        Family::Postgres => (
+            format!(
+                "SELECT format('dead rows take about %s', pg_size_pretty(round(dead))) FROM ( \
+                     SELECT pg_total_relation_size(relid)::numeric * n_dead_tup / (n_live_tup + n_dead_tup + 1) AS dead \
+                     FROM pg_stat_all_tables WHERE relid = '{table}'::regclass \
+                 ) t WHERE dead > {bytes} \
+                 UNION ALL SELECT 'autovacuum is off' FROM pg_class WHERE oid = '{table}'::regclass \
+                   AND (current_setting('autovacuum') = 'off' OR reloptions::text ~* 'autovacuum_enabled=(f|of|n|0)')"
+            ),
+            format!("enable autovacuum, end long transactions, and run VACUUM {table}"),
+        ),
+        Family::MySql => (
+            format!(
+                "SELECT CONCAT(data_free >> 20, ' MiB are unused') FROM information_schema.tables \
+                 WHERE {} AND data_free > {bytes}",
+                is_record_table(config)
+            ),
+            format!("OPTIMIZE TABLE {table}"),
+        ),
+        Family::Sqlite => (
+            format!(
+                "SELECT (freelist_count * page_size >> 20) || ' MiB of the file are unused' \
+                 FROM pragma_freelist_count, pragma_page_size WHERE freelist_count * page_size > {bytes}"
+            ),
+            "run VACUUM while no worker is running".to_owned(),
+        ),
+    };
+    Ok(judge("bloat", &outbox.texts(sql).await?, &format!("at most {mebibytes} MiB"), &remedy))
+}
+
+fn judge(check: &'static str, problems: &[String], fine: &str, remedy: &str) -> Finding {
+    if problems.is_empty() { ok(check, fine) } else { warn(check, problems.join("; "), remedy) }
+}

@@ -1,0 +1,115 @@
+//! What workers and producers need in order to start.
+
+use keylane::{Config, SchemaError, database::ErrorClass};
+use tokio::time::timeout;
+
+use super::finding::{Checked, Finding, LIMIT, bad, ok, warn};
+use crate::{
+    database::{AnyOutbox, Family},
+    rights,
+};
+
+const GRANT: &str = "run the output of `keylane grants worker --to USER`";
+
+/// The checks of `Outbox::start`, which stop at the first problem.
+pub(super) async fn startup(outbox: &dyn AnyOutbox) -> Vec<Finding> {
+    let unavailable =
+        |error| vec![bad("database", error, "check the connection URL, the network and the server")];
+    match timeout(LIMIT, outbox.connect()).await {
+        Ok(Ok(())) => {}
+        Ok(Err(error)) => return unavailable(error.to_string()),
+        Err(_) => return unavailable(format!("no response within {LIMIT:?}")),
+    }
+    let connected = ok("database", "connected");
+    match outbox.check().await {
+        Err(error) => vec![connected, refusal(&error)],
+        Ok(()) => vec![
+            connected,
+            ok("pooler", "connections keep their sessions"),
+            ok("schema", "the tables fit this version"),
+            ok("server", "supported and writable"),
+            ok("sequence", "ids follow the order of inserts"),
+        ],
+    }
+}
+
+fn refusal(error: &SchemaError) -> Finding {
+    let check = match error {
+        SchemaError::Missing => return bad("schema", "the tables are missing", "keylane migrate"),
+        SchemaError::Older { found, needed } => {
+            return bad(
+                "schema",
+                format!("the schema is version {found}, but {needed} is needed"),
+                "keylane migrate",
+            );
+        }
+        SchemaError::Misconfigured { problem, repair } => {
+            return bad(if repair.contains("ENGINE") { "server" } else { "sequence" }, problem, repair);
+        }
+        SchemaError::Store(cause) if cause.class == ErrorClass::Setup => {
+            return bad("privileges", error, GRANT);
+        }
+        SchemaError::Store(_) => "database",
+        SchemaError::Pooler { .. } => "pooler",
+        SchemaError::IdStep { .. } => "sequence",
+        SchemaError::ReadOnly | SchemaError::Engine { .. } | SchemaError::Server { .. } => "server",
+        _ => "schema",
+    };
+    // These errors end with their remedy.
+    let text = error.to_string();
+    let (problem, remedy) =
+        text.rsplit_once("; ").or(text.rsplit_once(": ")).unwrap_or((&text, "see docs/errors.md"));
+    bad(check, problem, remedy)
+}
+
+pub(super) async fn indexes(outbox: &dyn AnyOutbox, config: &Config) -> Checked {
+    let mut needed = vec!["pending", "delayed", "delayed_key", "held", "failed", "completed"];
+    let sql = match outbox.family() {
+        Family::Postgres => format!(
+            "SELECT relname::text FROM pg_index JOIN pg_class c ON c.oid = indexrelid \
+             WHERE indisvalid AND indrelid = '{}'::regclass",
+            rights::name(outbox, config, "record")
+        ),
+        Family::MySql => {
+            needed.truncate(1);
+            format!(
+                "SELECT CAST(index_name AS CHAR) FROM information_schema.statistics WHERE {}",
+                is_record_table(config)
+            )
+        }
+        Family::Sqlite => "SELECT name FROM sqlite_schema WHERE type = 'index'".to_owned(),
+    };
+    let found = outbox.texts(sql).await?;
+    let needed = needed.iter().map(|index| format!("{}record_{index}", config.table_prefix));
+    let missing = Vec::from_iter(needed.filter(|index| !found.contains(index))).join(", ");
+    Ok(match missing.is_empty() {
+        true => ok("indexes", "the record table has its indexes"),
+        false => bad(
+            "indexes",
+            format!("missing or invalid: {missing}"),
+            "create them as in `keylane migrate --print`",
+        ),
+    })
+}
+
+/// A condition for MySQL's information schema. The names were validated when the outbox was built.
+pub(super) fn is_record_table(config: &Config) -> String {
+    let schema = config.schema.as_ref().map_or("DATABASE()".to_owned(), |schema| format!("'{schema}'"));
+    format!("table_schema = {schema} AND table_name = '{}record'", config.table_prefix)
+}
+
+/// Only a warning, like `privileges`: an operator's user needs neither.
+pub(super) async fn routines(outbox: &dyn AnyOutbox, config: &Config) -> Checked {
+    let remedy = "restore them from `keylane migrate --print`, and their privileges from `keylane grants`";
+    Ok(match rights::routines(outbox, config).await {
+        Ok(()) => ok("routines", "SQL producers can schedule"),
+        Err(problem) => warn("routines", problem, remedy),
+    })
+}
+
+pub(super) async fn privileges(outbox: &dyn AnyOutbox, config: &Config) -> Checked {
+    Ok(match rights::missing(outbox, config).await {
+        None => ok("privileges", "this user can run workers"),
+        Some(missing) => warn("privileges", format!("this user cannot run workers: {missing}"), GRANT),
+    })
+}

@@ -1,0 +1,79 @@
+//! An overview as JSON rows, and the columns that tables show of them.
+
+use keylane::admin::{Activity, Backlog, Overview};
+use serde_json::{Value, json};
+
+use crate::output::seconds;
+
+pub(super) const BACKLOG: &str = "pending retrying scheduled held failed oldest_ready_seconds";
+pub(super) const ACTIVITY: &str = "per_second errors avg_cost_seconds max_cost_seconds";
+pub(super) const INSTANCES: &str =
+    "instance name state version partitions heartbeat_seconds uptime_seconds per_second";
+pub(super) const PARTITIONS: &str = "partition owner name lag_seconds";
+
+pub(super) fn total(overview: &Overview) -> Value {
+    let row = json!({
+        "mode": overview.mode, "blocked_keys": overview.blocked_keys, "dead_letters": overview.dead_letters,
+    });
+    with_activity(with_backlog(row, overview.backlog), overview.activity)
+}
+
+pub(super) fn handlers(overview: &Overview) -> Vec<Value> {
+    let rows = overview.handlers.iter().map(|handler| {
+        let state = match (handler.paused, handler.record_types.is_empty()) {
+            (true, _) => "paused",
+            (_, true) => "retired",
+            _ => "active",
+        };
+        let row =
+            json!({ "handler": handler.id.as_str(), "state": state, "record_types": handler.record_types });
+        with_activity(with_backlog(row, handler.backlog), handler.activity)
+    });
+    rows.collect()
+}
+
+pub(super) fn instances(overview: &Overview) -> Vec<Value> {
+    let rows = overview.workers.iter().map(|worker| {
+        let instance = &worker.instance;
+        let row = json!({
+            "instance": instance.id.to_string(),
+            "name": instance.name,
+            "state": if worker.live { instance.state.as_str().to_lowercase() } else { "stale".to_owned() },
+            "version": instance.version,
+            "partitions": instance.partitions,
+            "heartbeat_seconds": seconds(instance.last_beat),
+            "uptime_seconds": seconds(instance.started),
+            "handlers": Vec::from_iter(worker.handlers.iter().map(|id| id.as_str())),
+        });
+        with_activity(row, worker.activity)
+    });
+    rows.collect()
+}
+
+pub(super) fn partitions(overview: &Overview) -> Vec<Value> {
+    let rows = overview.partitions.iter().map(|status| {
+        let owner = overview.workers.iter().find(|worker| Some(worker.instance.id) == status.owner);
+        json!({
+            "partition": status.partition.number(),
+            "owner": status.owner.map(|id| id.to_string()),
+            "name": owner.map(|owner| &owner.instance.name),
+            "lag_seconds": seconds(status.lag),
+        })
+    });
+    rows.collect()
+}
+
+fn with_backlog(mut row: Value, backlog: Backlog) -> Value {
+    backlog.counts().into_iter().for_each(|(name, count)| row[name] = json!(count));
+    row["oldest_ready_seconds"] = json!(seconds(backlog.oldest_ready));
+    row
+}
+
+fn with_activity(mut row: Value, activity: Activity) -> Value {
+    row["per_second"] = json!(activity.per_second);
+    row["delivered"] = json!(activity.delivered);
+    row["errors"] = json!(activity.errors);
+    row["avg_cost_seconds"] = json!(seconds(activity.average));
+    row["max_cost_seconds"] = json!(seconds(activity.max));
+    row
+}

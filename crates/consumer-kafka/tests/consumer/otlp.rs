@@ -1,0 +1,166 @@
+//! One W3C trace from `schedule` through a handler and the broker to a consumer, as an OTLP receiver sees it.
+
+use std::{
+    io::{Read, Write},
+    net::TcpStream,
+    time::Duration,
+};
+
+use axum::{Router, body::Bytes, routing::post};
+use keylane::{
+    GenericHandler, HandlerError, Outbox, RawEvent, Record, RecordTypes, Registration, RetryPolicy,
+    ScheduleOptions,
+    memory::{Memory, MemoryPool},
+};
+use keylane_consumer::Consumer;
+use keylane_kafka::{KafkaConfig, KafkaSink, Route};
+use opentelemetry::trace::TracerProvider;
+use opentelemetry_http::{HttpClient, HttpError};
+use opentelemetry_otlp::{SpanExporter, WithExportConfig, WithHttpConfig};
+use opentelemetry_proto::tonic::{collector::trace::v1::ExportTraceServiceRequest, trace::v1::Span};
+use opentelemetry_sdk::trace::SdkTracerProvider;
+use prost::Message;
+use tracing::Instrument;
+use tracing_subscriber::layer::SubscriberExt;
+
+use crate::{
+    away::BROKER,
+    broker,
+    log::Log,
+    stage::{Told, config, take},
+};
+
+/// The exporter has a thread without a runtime.
+#[derive(Debug)]
+struct Blocking;
+
+#[async_trait::async_trait]
+impl HttpClient for Blocking {
+    async fn send_bytes(&self, request: http::Request<Bytes>) -> Result<http::Response<Bytes>, HttpError> {
+        let (host, path, body) = (request.uri().authority().unwrap(), request.uri().path(), request.body());
+        let (mut stream, mut response) = (TcpStream::connect(host.as_str())?, String::new());
+        write!(stream, "POST {path} HTTP/1.0\r\ncontent-length: {}\r\n\r\n", body.len())?;
+        stream.write_all(body)?;
+        stream.read_to_string(&mut response)?;
+        Ok(http::Response::builder().status(&response[9..12]).body(Bytes::new())?)
+    }
+}
+
+async fn receiver() -> (SdkTracerProvider, std::sync::mpsc::Receiver<Span>) {
+    let (sender, spans) = std::sync::mpsc::channel();
+    let receive = move |body: Bytes| async move {
+        let resources = ExportTraceServiceRequest::decode(body).unwrap().resource_spans.into_iter();
+        resources
+            .flat_map(|of| of.scope_spans)
+            .flat_map(|of| of.spans)
+            .for_each(|span| sender.send(span).unwrap());
+    };
+    let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
+    let endpoint = format!("http://{}/v1/traces", listener.local_addr().unwrap());
+    tokio::spawn(axum::serve(listener, Router::new().route("/v1/traces", post(receive))).into_future());
+    let exporter =
+        SpanExporter::builder().with_http().with_http_client(Blocking).with_endpoint(endpoint).build();
+    (SdkTracerProvider::builder().with_batch_exporter(exporter.unwrap()).build(), spans)
+}
+
+async fn schedule(outbox: &Outbox<Memory>, options: ScheduleOptions) {
+    let event = RawEvent::new("order.placed", "order-1", "{}");
+    outbox.transaction(async |tx| outbox.schedule_raw(tx, event, options).await).await.unwrap();
+}
+
+async fn outbox(handler: Registration) -> Outbox<Memory> {
+    Outbox::builder(MemoryPool::new()).handler(handler).build().await.unwrap()
+}
+
+/// Fails once, and then schedules another event.
+struct Forward(Outbox<Memory>);
+
+impl GenericHandler for Forward {
+    async fn handle(&self, record: &Record) -> Result<(), HandlerError> {
+        if record.delivery.attempt == 1 {
+            return Err(HandlerError::new("warehouse busy"));
+        }
+        tracing::info!("forwarding");
+        schedule(&self.0, ScheduleOptions::new()).await;
+        Ok(())
+    }
+}
+
+/// Sends one event all the way. Returns the consumer, which is still running.
+async fn journey(options: ScheduleOptions) -> keylane_consumer::Running {
+    let topic = broker::topic_of(1).await;
+    let sink = KafkaSink::new(KafkaConfig::new(broker::address())).unwrap();
+    let second = outbox(sink.route(Route::to(&topic)).registration("kafka")).await;
+    let forward = Registration::generic("forward", RecordTypes::all(), Forward(second.clone()));
+    let first = outbox(forward.retry(RetryPolicy::fixed(Duration::from_millis(1)))).await;
+    let workers = [first.start().await.unwrap(), second.start().await.unwrap()];
+    let (handler, mut seen) = Told::new(async |_| Ok(()));
+    let consumer = Consumer::builder(config(&broker::unused_name())).topic(topic.as_str(), handler);
+    let consumer = consumer.dead_letters(broker::topic_of(1).await).start().unwrap();
+    schedule(&first, options).instrument(tracing::info_span!("request")).await;
+    take(&mut seen, 1).await;
+    for running in workers {
+        running.shutdown().await;
+    }
+    consumer
+}
+
+#[tokio::test]
+#[cfg_attr(not(feature = "server-tests"), ignore = "needs a server")]
+async fn one_trace_reaches_the_collector() {
+    let _shared = BROKER.read().await;
+    let (provider, spans) = receiver().await;
+    let layer = tracing_opentelemetry::layer().with_tracer(provider.tracer("test"));
+    // With a single subscriber, a callsite that another test reaches first would be cached as disabled.
+    let _second = tracing::Dispatch::new(tracing_subscriber::registry());
+    let _guard = tracing::subscriber::set_default(tracing_subscriber::registry().with(layer));
+    journey(ScheduleOptions::new()).await.shutdown().await;
+    tokio::task::spawn_blocking(move || provider.shutdown()).await.unwrap().unwrap();
+
+    let spans = Vec::from_iter(spans.try_iter());
+    let parent = |span: &&Span| {
+        spans.iter().find(|of| of.span_id == span.parent_span_id && of.trace_id == span.trace_id)
+    };
+    let path = |span| {
+        Vec::from_iter(std::iter::successors(Some(span), parent).map(|span| span.name.as_str())).join(" < ")
+    };
+    let mut paths = Vec::from_iter(spans.iter().map(path));
+    paths.sort();
+    let expected = [
+        "consume < handle < request",
+        "handle < handle < request",
+        "handle < request",
+        "handle < request",
+        "request",
+    ];
+    assert_eq!(paths, expected);
+}
+
+#[tokio::test]
+#[cfg_attr(not(feature = "server-tests"), ignore = "needs a server")]
+async fn logs_carry_the_trace_and_metrics_the_lag_and_cost() {
+    let _shared = BROKER.read().await;
+    let (log, _guard) = Log::begin();
+    let recorder = metrics_exporter_prometheus::PrometheusBuilder::new().build_recorder();
+    let _recording = metrics::set_default_local_recorder(&recorder);
+    let consumer = journey(ScheduleOptions::new().trace_id("4bf9")).await;
+    let (inside, retry) = (log.lines_with("forwarding").concat(), log.lines_with("warehouse busy").concat());
+    for field in [r#"handler="forward""#, "event_id=", r#"trace_id="4bf9""#, "attempt=2"] {
+        assert!(inside.contains(field), "{field}: {inside}");
+    }
+    assert!(retry.contains("trying again") && retry.contains("4bf9"), "{retry}");
+
+    let has = |name, value| {
+        recorder.handle().render().lines().any(|line| line.starts_with(name) && line.ends_with(value))
+    };
+    let reported = async {
+        while !has("keylane_consumer_lag_messages", " 0") {
+            tokio::time::sleep(Duration::from_millis(50)).await;
+        }
+    };
+    tokio::time::timeout(Duration::from_secs(120), reported).await.unwrap();
+    consumer.shutdown().await;
+    assert!(
+        has("keylane_consumer_duration_seconds_count", " 1") && has("keylane_consumer_lag_messages", " NaN")
+    );
+}

@@ -1,0 +1,115 @@
+# promtool test rules alerts.test.yml
+# A blip at minute 6, as in a deploy, raises nothing. A lasting fault has fired by minute 100.
+rule_files: [alerts.yml]
+tests:
+  - interval: 1m
+    input_series:
+      - { series: 'keylane_backlog_records{job="shop",outbox="outbox"}', values: 0x5 stale 0x23 stale }
+      - { series: 'keylane_heartbeats_total{job="shop",outbox="outbox"}', values: 0+12x30 stale }
+    alert_rule_test:
+      - { alertname: KeylaneNoSamples, eval_time: 6m }
+      - { alertname: KeylaneNoSamples, eval_time: 29m }
+      - alertname: KeylaneNoSamples
+        eval_time: 100m
+        exp_alerts:
+          - exp_labels: { job: shop, outbox: outbox, severity: critical }
+            exp_annotations: { summary: No worker samples the backlog. }
+  - interval: 1m
+    input_series:
+      - { series: 'keylane_unowned_partitions{job="shop",outbox="outbox"}', values: 0x5 1 0x23 1x90 }
+    alert_rule_test:
+      - { alertname: KeylaneUnownedPartitions, eval_time: 6m }
+      - { alertname: KeylaneUnownedPartitions, eval_time: 29m }
+      - alertname: KeylaneUnownedPartitions
+        eval_time: 100m
+        exp_alerts:
+          - exp_labels: { job: shop, outbox: outbox, severity: critical }
+            exp_annotations: { summary: Partitions have no live owner. }
+  - interval: 1m
+    input_series:
+      - { series: 'keylane_alarm_active{job="shop",outbox="outbox",alarm="oldest_ready"}', values: 0x5 1 0x23 1x90 }
+    alert_rule_test:
+      - { alertname: KeylaneOldestReady, eval_time: 6m }
+      - { alertname: KeylaneOldestReady, eval_time: 29m }
+      - alertname: KeylaneOldestReady
+        eval_time: 100m
+        exp_alerts:
+          - exp_labels: { job: shop, outbox: outbox, severity: critical }
+            exp_annotations: { summary: A ready record has waited too long. }
+  - interval: 1m
+    input_series:
+      - { series: 'keylane_alarm_active{job="shop",outbox="outbox",alarm="failed"}', values: 0x5 1 0x23 1x90 }
+    alert_rule_test:
+      - { alertname: KeylaneFailed, eval_time: 6m }
+      - { alertname: KeylaneFailed, eval_time: 29m }
+      - alertname: KeylaneFailed
+        eval_time: 100m
+        exp_alerts:
+          - exp_labels: { job: shop, outbox: outbox, severity: warning }
+            exp_annotations: { summary: Records have failed permanently. }
+  - interval: 1m
+    input_series:
+      - { series: 'keylane_alarm_active{job="shop",outbox="outbox",alarm="pending"}', values: 0x5 1 0x23 1x90 }
+    alert_rule_test:
+      - { alertname: KeylanePending, eval_time: 6m }
+      - { alertname: KeylanePending, eval_time: 29m }
+      - alertname: KeylanePending
+        eval_time: 100m
+        exp_alerts:
+          - exp_labels: { job: shop, outbox: outbox, severity: warning }
+            exp_annotations: { summary: Too many records are pending. }
+  - interval: 1m
+    input_series:
+      - { series: 'keylane_alarm_active{job="shop",outbox="outbox",alarm="retrying"}', values: 0x5 1 0x23 1x90 }
+    alert_rule_test:
+      - { alertname: KeylaneRetrying, eval_time: 6m }
+      - { alertname: KeylaneRetrying, eval_time: 29m }
+      - alertname: KeylaneRetrying
+        eval_time: 100m
+        exp_alerts:
+          - exp_labels: { job: shop, outbox: outbox, severity: warning }
+            exp_annotations: { summary: Too many records are being retried. }
+  - interval: 1m
+    input_series:
+      - { series: 'keylane_blocked_keys{job="shop",outbox="outbox"}', values: 0x5 1 0x23 1x90 }
+    alert_rule_test:
+      - { alertname: KeylaneBlockedKeys, eval_time: 6m }
+      - { alertname: KeylaneBlockedKeys, eval_time: 29m }
+      - alertname: KeylaneBlockedKeys
+        eval_time: 100m
+        exp_alerts:
+          - exp_labels: { job: shop, outbox: outbox, severity: warning }
+            exp_annotations: { summary: Keys are blocked. }
+  - interval: 1m
+    input_series:
+      - { series: 'keylane_handler_paused{job="shop",outbox="outbox"}', values: 0x5 1 0x23 1x90 }
+    alert_rule_test:
+      - { alertname: KeylanePaused, eval_time: 6m }
+      - { alertname: KeylanePaused, eval_time: 29m }
+      - alertname: KeylanePaused
+        eval_time: 100m
+        exp_alerts:
+          - exp_labels: { job: shop, outbox: outbox, severity: warning }
+            exp_annotations: { summary: A handler is still paused. }
+  - interval: 1m
+    input_series:
+      - { series: 'keylane_evictions_total{job="shop",outbox="outbox"}', values: 0x95 1x20 }
+    alert_rule_test:
+      - { alertname: KeylaneEvictions, eval_time: 6m }
+      - { alertname: KeylaneEvictions, eval_time: 29m }
+      - alertname: KeylaneEvictions
+        eval_time: 100m
+        exp_alerts:
+          - exp_labels: { job: shop, outbox: outbox, severity: warning }
+            exp_annotations: { summary: A worker was evicted. }
+  - interval: 1m
+    input_series:
+      - { series: 'keylane_database_errors_total{job="shop",outbox="outbox"}', values: 0x5 3x24 3+60x90 }
+    alert_rule_test:
+      - { alertname: KeylaneDatabaseErrors, eval_time: 6m }
+      - { alertname: KeylaneDatabaseErrors, eval_time: 29m }
+      - alertname: KeylaneDatabaseErrors
+        eval_time: 100m
+        exp_alerts:
+          - exp_labels: { job: shop, outbox: outbox, severity: warning }
+            exp_annotations: { summary: Database calls keep failing. }

@@ -1,0 +1,285 @@
+//! Why a record has not been delivered, and what to do about it.
+
+use std::{collections::BTreeMap, time::Duration};
+
+use humantime_serde::re::humantime::format_duration;
+
+use super::{
+    Admin,
+    fleet::{Fleet, Member},
+};
+use crate::{
+    handler::{is_of_pattern, is_valid_name},
+    model::{
+        name::Name,
+        record::{RecordId, Status},
+    },
+    partition::Partition,
+    store::{FailureSummary, Filter, Mode, NO_HANDLER, RecordState, StoreError},
+};
+
+/// How many pending and delayed records of a partition are searched for a key.
+const SEARCHED: usize = 1_000;
+/// The most stopped lanes and failed records of a key that are explained.
+const LISTED: usize = 100;
+
+/// Why a record is where it is.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum Reason {
+    /// It has failed permanently.
+    Failed,
+    /// An earlier record of its key has failed permanently.
+    BehindFailed,
+    /// It or an earlier record of its key waits for another attempt.
+    Retrying,
+    /// Its handler is paused.
+    Paused,
+    /// The worker has no handler for it, or for an earlier record of its key.
+    Unroutable,
+    /// The worker has the handler, but cannot decode it or an earlier record of its key.
+    Undecodable,
+    /// It is scheduled for a later time.
+    Delayed,
+    /// No live worker serves its partition.
+    NoOwner,
+    /// A worker has claimed it, in claimed mode.
+    InFlight,
+    /// Nothing blocks it.
+    Queued,
+    /// It was delivered and kept.
+    Delivered,
+    /// It is in the dead letter table.
+    DeadLetter,
+    /// The partition has too many records to search for the key.
+    Unknown,
+}
+
+impl Reason {
+    /// The name in JSON.
+    pub const fn as_str(self) -> &'static str {
+        match self {
+            Self::Failed => "failed",
+            Self::BehindFailed => "behind_failed",
+            Self::Retrying => "retrying",
+            Self::Paused => "paused",
+            Self::Unroutable => "unroutable",
+            Self::Undecodable => "undecodable",
+            Self::Delayed => "delayed",
+            Self::NoOwner => "no_owner",
+            Self::InFlight => "in_flight",
+            Self::Queued => "queued",
+            Self::Delivered => "delivered",
+            Self::DeadLetter => "dead_letter",
+            Self::Unknown => "unknown",
+        }
+    }
+}
+
+/// The result of [`Admin::explain_key`] and [`Admin::explain_record`].
+#[derive(Clone, Debug)]
+#[non_exhaustive]
+pub struct Explanation {
+    /// The record. `None` if the search for a key has reached its limit.
+    pub record: Option<RecordId>,
+    /// Its key.
+    pub key: Name,
+    /// Its handler.
+    pub handler: Option<Name>,
+    /// The reason.
+    pub reason: Reason,
+    /// The record that it waits for or that needs repair, which may be itself.
+    pub blocked_by: Option<RecordId>,
+    /// The time until the next attempt, or until the claim expires.
+    pub due_in: Option<Duration>,
+    /// The last error of that record.
+    pub error: Option<String>,
+    /// The reason as a sentence.
+    pub message: String,
+    /// The command to run next, if waiting does not help.
+    pub remedy: Option<String>,
+}
+
+impl Admin {
+    /// Explains the failed and blocking records of a key, and the next records of its other handlers. The result is
+    /// empty if the key has no undelivered record. Dead letters are not searched. Up to eight statements.
+    ///
+    /// ```
+    #[doc = include_str!("../doc/failed.txt")]
+    /// assert_eq!(admin.explain_key("order-42").await?[0].blocked_by, Some(record));
+    /// # Ok(())
+    /// # }
+    /// ```
+    pub async fn explain_key(&self, key: &str) -> Result<Vec<Explanation>, StoreError> {
+        let (fleet, filter, partition) = (self.fleet().await?, Filter::all().key(key), Partition::of(key));
+        let front = self.store.front(partition, SEARCHED).await?;
+        let mut next = BTreeMap::new();
+        for (id, lane, status) in front.iter().filter(|(_, lane, _)| lane.key.as_str() == key) {
+            next.entry((&lane.handler, status)).or_insert(*id);
+        }
+        let mut ids = self.store.failed_ids(&filter, 0, LISTED).await?;
+        ids.extend(self.store.stopped_lanes(&filter, 0, LISTED).await?.iter().map(|stop| stop.record));
+        ids.extend(next.into_values());
+        let mut found = self.explain(&ids, &fleet).await?;
+        if found.is_empty() && front.len() >= SEARCHED {
+            found.push(not_found(key, partition, &fleet));
+        }
+        Ok(found)
+    }
+
+    /// Explains a record or dead letter. `None` if there is none: it was delivered, discarded or never committed.
+    ///
+    /// ```
+    #[doc = include_str!("../doc/failed.txt")]
+    /// let remedy = admin.explain_record(record).await?.and_then(|found| found.remedy);
+    /// assert_eq!(remedy, Some(format!("keylane failed retry {record}")));
+    /// # Ok(())
+    /// # }
+    /// ```
+    pub async fn explain_record(&self, id: RecordId) -> Result<Option<Explanation>, StoreError> {
+        let fleet = self.fleet().await?;
+        let found = self.explain(&[id], &fleet).await?.pop();
+        if found.as_ref().is_some_and(|found| found.reason != Reason::Delivered) {
+            return Ok(found);
+        }
+        let letter = self.store.dead_letter_summaries(&[id]).await?.pop();
+        Ok(letter.map(|letter| describe(Reason::DeadLetter, &letter, &letter, None, &fleet)).or(found))
+    }
+
+    async fn explain(&self, ids: &[RecordId], fleet: &Fleet) -> Result<Vec<Explanation>, StoreError> {
+        let records = self.store.record_states(ids).await?;
+        let stoppers = Vec::from_iter(records.iter().filter_map(|record| record.stopped_by));
+        let stoppers = self.store.record_states(&stoppers).await?;
+        let explain = |record: &RecordState| {
+            let waits =
+                !matches!(record.status, Status::Failed | Status::Completed) && record.due_in.is_none();
+            let cause =
+                stoppers.iter().find(|stopper| waits && record.stopped_by == Some(stopper.summary.id));
+            let cause = cause.unwrap_or(record);
+            describe(reason(record, cause, fleet), &record.summary, &cause.summary, cause.due_in, fleet)
+        };
+        Ok(records.iter().map(explain).collect())
+    }
+}
+
+/// `cause` is the record that stops the lane, or the record itself.
+fn reason(record: &RecordState, cause: &RecordState, fleet: &Fleet) -> Reason {
+    let FailureSummary { id, lane, record_type, error, .. } = &cause.summary;
+    let is_set_aside = match cause.status {
+        Status::Held => cause.stopped_by == Some(*id),
+        status => status == Status::Delayed && !cause.claimed && error == NO_HANDLER,
+    };
+    // Unroutable and undecodable records are stored alike. Only the handlers of the workers tell them apart.
+    let handles = |member: &Member| {
+        let handler = member.report.handler(&lane.handler);
+        handler.is_some_and(|handler| handler.record_types.iter().any(|of| is_of_pattern(record_type, of)))
+    };
+    match (record.status, cause.status) {
+        (Status::Completed, _) => Reason::Delivered,
+        (Status::Failed, _) => Reason::Failed,
+        (_, Status::Failed) => Reason::BehindFailed,
+        _ if cause.due_in.is_some() && cause.claimed => Reason::InFlight,
+        _ if cause.due_in.is_some() && error.is_empty() => Reason::Delayed,
+        _ if fleet.paused.contains(&record.summary.lane.handler) => Reason::Paused,
+        _ if cause.due_in.is_some() && !is_set_aside => Reason::Retrying,
+        _ if fleet.serving(lane.partition).next().is_none() => Reason::NoOwner,
+        _ if is_set_aside && fleet.serving(lane.partition).all(handles) => Reason::Undecodable,
+        _ if is_set_aside => Reason::Unroutable,
+        (_, Status::Delayed) if !error.is_empty() => Reason::Retrying,
+        _ => Reason::Queued,
+    }
+}
+
+fn describe(
+    reason: Reason,
+    record: &FailureSummary,
+    cause: &FailureSummary,
+    due_in: Option<Duration>,
+    fleet: &Fleet,
+) -> Explanation {
+    let (message, remedy) = wording(reason, cause, due_in.unwrap_or_default(), fleet.mode);
+    let blocks =
+        matches!(reason, Reason::Failed | Reason::Retrying | Reason::Unroutable | Reason::Undecodable);
+    let is_behind = cause.id != record.id;
+    Explanation {
+        record: Some(record.id),
+        key: record.lane.key.clone(),
+        handler: Some(record.lane.handler.clone()),
+        reason,
+        blocked_by: (blocks || is_behind).then_some(cause.id),
+        due_in,
+        error: Some(cause.error.clone()).filter(|error| !error.is_empty() && error != NO_HANDLER),
+        message: if is_behind { format!("It waits behind record {}. {message}", cause.id) } else { message },
+        remedy: remedy.map(|words| format!("keylane {words}")),
+    }
+}
+
+fn wording(reason: Reason, cause: &FailureSummary, due_in: Duration, mode: Mode) -> (String, Option<String>) {
+    let FailureSummary { id, lane, record_type, attempts, .. } = cause;
+    let (handler, due_in) = (&lane.handler, format_duration(Duration::from_secs(due_in.as_secs())));
+    let message = match reason {
+        Reason::Failed | Reason::BehindFailed => {
+            format!("Record {id} failed permanently. Fix the cause and retry it, or discard it.")
+        }
+        Reason::Retrying => format!("Record {id} is retried in {due_in} (failed attempts: {attempts})."),
+        Reason::Paused => format!("Handler {handler} is paused."),
+        Reason::Unroutable => format!(
+            "A worker has no handler {handler} for {record_type}. Deploy one that has it, or discard record {id}."
+        ),
+        Reason::Undecodable => format!(
+            "Handler {handler} cannot decode record {id}. Deploy a version that can, or replace the payload."
+        ),
+        Reason::Delayed => format!("It is scheduled for delivery in {due_in}."),
+        Reason::NoOwner => no_owner(lane.partition, mode),
+        Reason::InFlight => {
+            format!("A worker has claimed it. Unless renewed, the claim expires in {due_in}.")
+        }
+        Reason::Queued | Reason::Unknown => "Nothing blocks it: it is queued or in flight.".to_owned(),
+        Reason::Delivered => "It was delivered.".to_owned(),
+        Reason::DeadLetter => "It failed permanently and is in the dead letter table.".to_owned(),
+    };
+    let remedy = match reason {
+        Reason::Failed | Reason::BehindFailed => Some(format!("failed retry {id}")),
+        // The command is pasted into a shell.
+        Reason::Paused if is_valid_name(handler) => Some(format!("handlers resume {handler}")),
+        Reason::Unroutable => Some(format!("held discard {id}")),
+        Reason::Undecodable => Some(format!("held replace {id} --payload FILE")),
+        Reason::NoOwner => Some("instances list".to_owned()),
+        Reason::DeadLetter => Some(format!("dead-letters retry {id}")),
+        _ => None,
+    };
+    (message, remedy)
+}
+
+fn no_owner(partition: Partition, mode: Mode) -> String {
+    match mode {
+        Mode::Claimed => "No worker is alive. Start one.".to_owned(),
+        Mode::Partitioned => {
+            format!("No live worker owns partition {partition}. Start one, or wait for the takeover.")
+        }
+    }
+}
+
+fn not_found(key: &str, partition: Partition, fleet: &Fleet) -> Explanation {
+    let (reason, message) = match fleet.serving(partition).next() {
+        None => (Reason::NoOwner, no_owner(partition, fleet.mode)),
+        Some(_) => (
+            Reason::Unknown,
+            format!(
+                "The key is not blocked. Any records of it are behind the first {SEARCHED} of partition {partition}."
+            ),
+        ),
+    };
+    let (key, remedy) = (key.into(), Some("keylane status".to_owned()));
+    Explanation {
+        record: None,
+        key,
+        handler: None,
+        reason,
+        blocked_by: None,
+        due_in: None,
+        error: None,
+        message,
+        remedy,
+    }
+}

@@ -1,0 +1,115 @@
+//! The workers as another process sees them: which are alive, what they own and what they handle.
+
+use std::{collections::BTreeSet, time::Duration};
+
+use super::Admin;
+use crate::{
+    model::{instance::InstanceState, name::Name},
+    partition::Partition,
+    store::{Instance, Mode, PartitionOwner, Reported, StoreError},
+    telemetry::report::{HandlerReport, Report, WINDOW},
+};
+
+pub(super) struct Fleet {
+    pub(super) mode: Mode,
+    /// With the other members of their groups.
+    pub(super) paused: BTreeSet<Name>,
+    pub(super) members: Vec<Member>,
+    owners: Vec<PartitionOwner>,
+}
+
+pub(super) struct Member {
+    pub(super) instance: Instance,
+    pub(super) live: bool,
+    /// Empty for a version that writes none.
+    pub(super) report: Report,
+    pub(super) report_age: Duration,
+}
+
+impl Member {
+    fn new(Reported { mut instance, report }: Reported, owners: &[PartitionOwner], stale: Duration) -> Self {
+        let (json, report_age) = report.unwrap_or_default();
+        let mut report: Report = serde_json::from_str(&json).unwrap_or_default();
+        instance.partitions = owners.iter().filter(|partition| partition.owner == Some(instance.id)).count();
+        if report.stopped {
+            instance.state = InstanceState::Stopped;
+        }
+        let stale =
+            if report.stale_after_ms == 0 { stale } else { Duration::from_millis(report.stale_after_ms) };
+        let live = instance.state.is_live() && instance.last_beat <= stale;
+        if !live {
+            report.handlers.values_mut().for_each(|handler| handler.per_second = 0.0);
+        }
+        Self { instance, live, report, report_age }
+    }
+
+    pub(super) fn handlers(&self) -> impl Iterator<Item = (&HandlerReport, Duration)> {
+        self.report.handlers.values().map(|handler| (handler, self.report_age))
+    }
+}
+
+impl Fleet {
+    /// The live workers that may deliver a record of this partition.
+    pub(super) fn serving(&self, partition: Partition) -> impl Iterator<Item = &Member> {
+        let owner = self.owners.iter().find(|of| of.partition == partition).and_then(|of| of.owner);
+        let live = self.members.iter().filter(|member| member.live);
+        live.filter(move |member| self.mode == Mode::Claimed || owner == Some(member.instance.id))
+    }
+
+    /// The ids that share lanes with this one on a live worker, itself included.
+    fn group(&self, id: &str) -> Vec<Name> {
+        let mut ids = vec![id.into()];
+        for Member { report, .. } in self.members.iter().filter(|member| member.live) {
+            let lane = report.handler(id).map(|handler| &handler.lane);
+            ids.extend(
+                report.stored_ids().filter(|(_, of)| Some(&of.lane) == lane).map(|(id, _)| Name::from(id)),
+            );
+        }
+        ids
+    }
+}
+
+impl Admin {
+    /// Pauses a handler and the rest of its group on all workers, within about two poll intervals. Runs in flight
+    /// finish. Events are still scheduled, and the pause survives restarts. Returns false if no such handler is
+    /// published.
+    ///
+    /// ```
+    #[doc = include_str!("../doc/failed.txt")]
+    /// assert!(admin.pause_handler("mailer").await?);
+    /// # Ok(())
+    /// # }
+    /// ```
+    pub async fn pause_handler(&self, handler: &str) -> Result<bool, StoreError> {
+        let group = self.fleet().await?.group(handler);
+        let published =
+            self.store.routes().await?.iter().any(|route| group.contains(&route.handler.as_str().into()));
+        if published {
+            self.store.set_paused(&[handler.into()], true).await?;
+        }
+        Ok(published)
+    }
+
+    /// Resumes a handler and the rest of its group. Returns false if it was not paused.
+    ///
+    /// ```
+    #[doc = include_str!("../doc/failed.txt")]
+    /// assert!(!admin.resume_handler("mailer").await?);
+    /// # Ok(())
+    /// # }
+    /// ```
+    pub async fn resume_handler(&self, handler: &str) -> Result<bool, StoreError> {
+        self.store.set_paused(&self.fleet().await?.group(handler), false).await
+    }
+
+    pub(super) async fn fleet(&self) -> Result<Fleet, StoreError> {
+        let (mode, paused) = self.store.switches().await?;
+        // Owners are read first, so that each of them is among the instances.
+        let owners = self.store.partitions().await?;
+        let reports = self.store.reports(WINDOW).await?.into_iter();
+        let mut members = Vec::from_iter(reports.map(|row| Member::new(row, &owners, self.stale_after)));
+        members.sort_unstable_by_key(|member| member.instance.id);
+        let fleet = Fleet { mode, paused, members, owners };
+        Ok(Fleet { paused: fleet.paused.iter().flat_map(|id| fleet.group(id)).collect(), ..fleet })
+    }
+}

@@ -1,0 +1,206 @@
+//! The monitoring of one session: it follows pauses, reports its handlers and samples the backlog.
+
+use std::{collections::BTreeSet, time::Duration};
+
+use tokio::time::{Instant, sleep, timeout};
+
+use super::parts::WorkerParts;
+use crate::{
+    model::{
+        instance::{InstanceId, default_name},
+        name::Name,
+    },
+    state::ownership::Ownership,
+    store::{Mode, NewInstance, Store},
+    telemetry::{
+        Signal,
+        backlog::Census,
+        meter::Meter,
+        report::{HandlerReport, Report},
+    },
+};
+
+/// A sample delays fetches, so the next one waits this many times its duration, up to the longest pause.
+const PAUSE_PER_SAMPLE: u32 = 50;
+const LONGEST_PAUSE: Duration = Duration::from_secs(60);
+/// How long a shutdown waits for the last report.
+const LAST_REPORT: Duration = Duration::from_secs(1);
+
+pub(super) struct Monitor<'a> {
+    session: Session<'a>,
+    me: NewInstance,
+    report: Report,
+    counted_at: Instant,
+}
+
+#[derive(Clone, Copy)]
+struct Session<'a> {
+    parts: &'a WorkerParts,
+    store: &'a dyn Store,
+    ownership: &'a Ownership,
+}
+
+impl<'a> Monitor<'a> {
+    /// Puts the meters and the known pauses into the vitals, so it must precede delivery.
+    pub(super) fn new(
+        parts: &'a WorkerParts,
+        store: &'a dyn Store,
+        ownership: &'a Ownership,
+        id: InstanceId,
+    ) -> Self {
+        let (registry, config) = (&parts.registry, &parts.config);
+        let mut entries = Vec::from_iter(registry.entries());
+        entries.sort_unstable_by_key(|entry| entry.number);
+        let meters = entries.iter().map(|entry| Meter::new(&config.label(), &entry.id).into());
+        ownership.vitals().set_meters(meters.collect());
+
+        let stale_after_ms = config.cluster.stale_instance_timeout.as_millis() as u64;
+        let mut report = Report { stale_after_ms, ..Report::default() };
+        for entry in entries {
+            let lane = registry.groups.lane_name(&entry.id.as_str().into()).to_string();
+            let handler = HandlerReport { lane, aliases: entry.aliases.clone(), ..HandlerReport::default() };
+            report.handlers.insert(entry.id.clone(), handler);
+        }
+        for route in registry.routes() {
+            report.handlers.entry(route.handler).or_default().record_types.push(route.record_type);
+        }
+        let name = config.cluster.instance_name.clone().unwrap_or_else(default_name);
+        let me = NewInstance { id, name, version: env!("CARGO_PKG_VERSION").to_owned(), fence_rows: 0 };
+        let session = Session { parts, store, ownership };
+        session.apply_pauses();
+        Self { session, me, report, counted_at: Instant::now() }
+    }
+
+    /// Never ends.
+    pub(super) async fn run(&mut self) {
+        let session = self.session;
+        tokio::join!(session.follow_pauses(), session.keep_sampling(), self.keep_reporting());
+    }
+
+    /// Reports the last calls after a graceful shutdown.
+    pub(super) async fn finish(mut self) {
+        self.report.stopped = true;
+        if self.count() {
+            let _ = timeout(LAST_REPORT, self.write()).await;
+        }
+    }
+
+    async fn keep_reporting(&mut self) {
+        let mut outdated = true;
+        loop {
+            outdated = outdated && !self.write().await;
+            sleep(self.session.parts.config.cluster.heartbeat_interval).await;
+            outdated |= self.count();
+        }
+    }
+
+    /// Moves the meters into the report. Returns whether it must be written.
+    fn count(&mut self) -> bool {
+        let Session { parts, ownership, .. } = self.session;
+        let elapsed = std::mem::replace(&mut self.counted_at, Instant::now()).elapsed();
+        let (meters, mut outdated) = (ownership.vitals().meters(), parts.config.mode == Mode::Claimed);
+        for entry in parts.registry.entries() {
+            if let Some((report, meter)) =
+                self.report.handlers.get_mut(&entry.id).zip(meters.get(entry.number))
+            {
+                outdated |= report.advance(elapsed, meter.take());
+            }
+        }
+        outdated
+    }
+
+    async fn write(&self) -> bool {
+        let Session { parts, store, .. } = self.session;
+        let Ok(json) = serde_json::to_string(&self.report) else { return false };
+        store
+            .write_report(&self.me, parts.config.mode, json)
+            .await
+            .inspect_err(|error| parts.report(error))
+            .is_ok()
+    }
+}
+
+impl Session<'_> {
+    /// Polls show when the pauses may have changed. Without polls, as in claimed mode, they are read regularly.
+    async fn follow_pauses(self) {
+        let Self { parts, store, ownership } = self;
+        let mut changes = ownership.changes();
+        let mut outdated = *changes.borrow_and_update() != 0;
+        loop {
+            if outdated {
+                match store.switches().await {
+                    Ok((_, paused)) => {
+                        outdated = false;
+                        parts.paused.send_replace(paused);
+                        self.apply_pauses();
+                    }
+                    Err(error) => parts.report(&error),
+                }
+            }
+            let since = ownership.clock().now();
+            let changed = timeout(parts.config.delivery.poll_interval * 2, changes.changed()).await.is_ok();
+            outdated |= changed || !ownership.has_polled_since(since);
+        }
+    }
+
+    /// Ids that share lanes are paused together, or one would overtake another.
+    fn apply_pauses(self) {
+        let Self { parts, ownership, .. } = self;
+        let with_group = |id: &Name| parts.registry.groups.members(id).into_iter().chain([id.clone()]);
+        let handlers = Vec::from_iter(BTreeSet::from_iter(parts.paused.borrow().iter().flat_map(with_group)));
+        if handlers != ownership.vitals().paused() {
+            ownership.vitals().set_paused(handlers.clone());
+            parts.wake.nudge();
+            parts.observers.emit(Signal::PausesChanged { handlers });
+        }
+    }
+
+    async fn keep_sampling(self) {
+        let config = &self.parts.config.monitoring;
+        #[cfg(feature = "metrics")]
+        let mut gauges = crate::telemetry::export::Gauges::new(self.parts.config.label());
+        let mut took = Duration::ZERO;
+        loop {
+            sleep((took * PAUSE_PER_SAMPLE).min(LONGEST_PAUSE).max(config.sample_interval)).await;
+            let began = Instant::now();
+            match self.store.census(config.cap()).await {
+                Ok(census) => {
+                    #[cfg(feature = "metrics")]
+                    self.export(&census, &mut gauges);
+                    self.raise_alarms(&census);
+                }
+                Err(error) => self.parts.report(&error),
+            }
+            #[cfg(feature = "metrics")]
+            gauges.finish();
+            took = began.elapsed();
+        }
+    }
+
+    fn raise_alarms(self, census: &Census) {
+        let Self { parts, ownership, .. } = self;
+        let now = parts.config.monitoring.alarms(&census.total, census.dead_letters.value);
+        let before = ownership.vitals().alarms();
+        ownership.vitals().set_alarms(now.clone());
+        for alarm in now.iter().filter(|alarm| before.iter().all(|known| known.kind != alarm.kind)) {
+            parts.observers.emit(Signal::AlarmRaised { alarm: *alarm });
+        }
+        for known in before.iter().filter(|known| now.iter().all(|alarm| known.kind != alarm.kind)) {
+            parts.observers.emit(Signal::AlarmCleared { kind: known.kind });
+        }
+    }
+
+    #[cfg(feature = "metrics")]
+    fn export(self, census: &Census, gauges: &mut crate::telemetry::export::Gauges) {
+        let Self { parts, ownership, .. } = self;
+        gauges.backlog(census, &parts.config.monitoring);
+        let paused = ownership.vitals().paused();
+        for id in parts.registry.entries().map(|entry| Name::from(entry.id.as_str())) {
+            gauges.handler(&id, paused.contains(&id));
+        }
+        if parts.config.mode == Mode::Partitioned {
+            let owned = crate::partition::Partition::all().filter(|partition| ownership.is_open(*partition));
+            gauges.partitions(census, owned.collect(), ownership.vitals().unowned());
+        }
+    }
+}

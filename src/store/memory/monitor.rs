@@ -1,0 +1,207 @@
+//! Reads for operators and monitoring, pauses, and replays. Counts in memory are exact.
+
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    time::Duration,
+};
+
+use async_trait::async_trait;
+use tokio::time::Instant;
+
+use super::{admin::failed_record, held::is_held, rows::Row, store::MemoryStore};
+use crate::{
+    model::{
+        instance::InstanceState,
+        name::Name,
+        record::{Lane, RecordId, Status, StopReason},
+    },
+    partition::Partition,
+    store::{
+        AdminStore, FailedRecord, FailureSummary, History, Instance, Mode, MonitorStore, NewInstance,
+        RecordState, Reported, StoreError,
+        monitor::{HistoryRow, switch},
+    },
+    telemetry::backlog::{Census, Stage},
+};
+
+#[async_trait]
+impl MonitorStore for MemoryStore {
+    async fn switches(&self) -> Result<(Mode, BTreeSet<Name>), StoreError> {
+        self.call("switches", |outbox, _| (outbox.mode, outbox.paused.clone())).await
+    }
+
+    async fn set_paused(&self, handlers: &[Name], paused: bool) -> Result<bool, StoreError> {
+        self.call("set paused", |outbox, _| {
+            outbox.cluster_changes += 1;
+            switch(&mut outbox.paused, handlers, paused)
+        })
+        .await
+    }
+
+    async fn census(&self, _: u64) -> Result<Census, StoreError> {
+        self.call("census", |outbox, now| {
+            let mut census = Census::default();
+            for (_, row) in outbox.records.all().filter(|(_, row)| row.status != Status::Completed) {
+                let overdue = row.next_attempt.and_then(|at| now.checked_duration_since(at));
+                census.add(&row.new.handler, stage(row, overdue.is_some()), 1, overdue);
+                if row.status == Status::Pending {
+                    census.add_head(&row.lane(), now.saturating_duration_since(row.created));
+                }
+            }
+            let reasons = outbox.lanes.values().map(|stop| stop.reason);
+            let blocked =
+                reasons.filter(|reason| matches!(reason, StopReason::Blocked | StopReason::Unroutable));
+            census.blocked_keys.value = blocked.count() as u64;
+            census.dead_letters.value = outbox.dead_letters.len() as u64;
+            census
+        })
+        .await
+    }
+
+    async fn front(
+        &self,
+        partition: Partition,
+        limit: usize,
+    ) -> Result<Vec<(RecordId, Lane, Status)>, StoreError> {
+        self.call("front", |outbox, _| {
+            let of = |status| {
+                let rows = outbox.records.all();
+                rows.filter(move |(_, row)| row.new.partition == partition && row.status == status)
+                    .take(limit)
+            };
+            of(Status::Pending)
+                .chain(of(Status::Delayed))
+                .map(|(id, row)| (id, row.lane(), row.status))
+                .collect()
+        })
+        .await
+    }
+
+    async fn record_states(&self, ids: &[RecordId]) -> Result<Vec<RecordState>, StoreError> {
+        self.call("record states", |outbox, now| {
+            let stops =
+                |id: &RecordId| outbox.lanes.get(id).is_some_and(|stop| stop.reason != StopReason::Releasing);
+            let state = |id: &RecordId| {
+                outbox.records.get(*id).map(|row| RecordState {
+                    summary: summary(*id, row, now),
+                    status: row.status,
+                    due_in: row.next_attempt.filter(|at| *at > now).map(|at| at - now),
+                    claimed: row.lock_owner.is_some(),
+                    stopped_by: outbox.stopped_by.get(&row.lane()).copied().filter(stops),
+                })
+            };
+            BTreeSet::from_iter(ids).into_iter().filter_map(state).collect()
+        })
+        .await
+    }
+
+    async fn dead_letter_summaries(&self, ids: &[RecordId]) -> Result<Vec<FailureSummary>, StoreError> {
+        self.call("dead letters", |outbox, now| {
+            let of = |id: &RecordId| {
+                let letter = outbox.dead_letters.get(id)?;
+                let (attempts, error) = (letter.cause.attempts, letter.cause.error.clone());
+                Some(FailureSummary { attempts, error, ..summary(*id, &letter.row, now) })
+            };
+            BTreeSet::from_iter(ids).into_iter().filter_map(of).collect()
+        })
+        .await
+    }
+
+    async fn any_record(&self, id: RecordId) -> Result<Option<FailedRecord>, StoreError> {
+        self.call("record", |outbox, now| outbox.records.get(id).map(|row| failed_record(id, row, now))).await
+    }
+
+    async fn write_report(&self, me: &NewInstance, _: Mode, report: String) -> Result<(), StoreError> {
+        self.call("report", |outbox, now| {
+            let first = outbox.reports.get(&me.id).map_or(now, |(_, _, written)| written.start);
+            outbox.reports.insert(me.id, (me.clone(), report, first..now));
+        })
+        .await
+    }
+
+    async fn reports(&self, within: Duration) -> Result<Vec<Reported>, StoreError> {
+        let members = self.instances(1_000).await?.into_iter();
+        let mut all =
+            BTreeMap::from_iter(members.map(|instance| (instance.id, Reported { instance, report: None })));
+        self.call("reports", |outbox, now| {
+            for (NewInstance { id, name, version, .. }, text, written) in outbox.reports.values().cloned() {
+                let (started, last_beat, state) =
+                    (now - written.start, now - written.end, InstanceState::Active);
+                if last_beat < within || all.contains_key(&id) {
+                    let instance = Instance { id, name, version, state, started, last_beat, partitions: 0 };
+                    all.entry(id).or_insert(Reported { instance, report: None }).report =
+                        Some((text, last_beat));
+                }
+            }
+            all.into_values().collect()
+        })
+        .await
+    }
+
+    async fn history_end(&self) -> Result<RecordId, StoreError> {
+        self.call("history", |outbox, _| {
+            outbox.records.all().map(|(id, _)| id).chain(outbox.archive.keys().copied()).max().unwrap_or(0)
+        })
+        .await
+    }
+
+    async fn history(
+        &self,
+        of: History,
+        after: RecordId,
+        limit: usize,
+    ) -> Result<Vec<HistoryRow>, StoreError> {
+        self.call("history", |outbox, now| {
+            let rows: Vec<_> = match of {
+                History::Kept => outbox.records.all().map(|(id, row)| (id, row, row.completed)).collect(),
+                History::Archive => {
+                    outbox.archive.iter().map(|(id, (row, at))| (*id, row, Some(*at))).collect()
+                }
+            };
+            let page = rows.into_iter().filter(|(id, ..)| *id > after).take(limit);
+            page.map(|(id, row, at)| (id, row.lane(), at.map(|at| now - at))).collect()
+        })
+        .await
+    }
+
+    async fn replay(&self, of: History, ids: &[RecordId]) -> Result<u64, StoreError> {
+        self.call("replay", |outbox, now| {
+            let mut count = 0;
+            for id in ids {
+                let row = match of {
+                    History::Kept => outbox.records.get(*id),
+                    History::Archive => outbox.archive.get(id).map(|(row, _)| row),
+                };
+                let Some(mut new) = row.map(|row| row.new.clone()) else { continue };
+                new.dedup_key = None;
+                let id = outbox.draw_id();
+                outbox.records.insert(id, Row::pending(new, now));
+                count += 1;
+            }
+            count
+        })
+        .await
+    }
+}
+
+fn stage(row: &Row, is_due: bool) -> Stage {
+    match row.status {
+        Status::Failed => Stage::Failed,
+        _ if is_held(row) => Stage::Held,
+        Status::Delayed if row.lock_owner.is_none() && row.last_error.is_some() => Stage::Retrying,
+        Status::Delayed if !is_due && row.lock_owner.is_some() => Stage::Claimed,
+        Status::Delayed if !is_due => Stage::Scheduled,
+        _ => Stage::Pending,
+    }
+}
+
+fn summary(id: RecordId, row: &Row, now: Instant) -> FailureSummary {
+    FailureSummary {
+        id,
+        lane: row.lane(),
+        record_type: row.new.record_type.to_string(),
+        attempts: row.attempts,
+        error: row.last_error.clone().unwrap_or_default(),
+        age: now.saturating_duration_since(row.created),
+    }
+}

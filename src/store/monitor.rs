@@ -1,0 +1,116 @@
+//! Bounded reads for operators and monitoring, pauses, and replays.
+
+use std::{collections::BTreeSet, time::Duration};
+
+use async_trait::async_trait;
+
+use super::{FailedRecord, Instance, Mode, NewInstance, StoreError};
+use crate::{
+    model::{
+        name::Name,
+        record::{Lane, RecordId, Status},
+    },
+    partition::Partition,
+    telemetry::backlog::Census,
+};
+
+/// A failed record or dead letter without its payload.
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct FailureSummary {
+    /// The record id.
+    pub id: RecordId,
+    /// Its lane.
+    pub lane: Lane,
+    /// Its record type.
+    pub record_type: String,
+    /// The number of failed attempts.
+    pub attempts: u32,
+    /// The last error, cut to 1,000 bytes.
+    pub error: String,
+    /// The time since the event was scheduled.
+    pub age: Duration,
+}
+
+/// What decides when a record is delivered.
+#[derive(Clone, Debug)]
+#[doc(hidden)]
+pub struct RecordState {
+    pub summary: FailureSummary,
+    pub status: Status,
+    /// The time until its next attempt or the end of its claim, if that is in the future.
+    pub due_in: Option<Duration>,
+    pub claimed: bool,
+    /// The record that stops its lane.
+    pub stopped_by: Option<RecordId>,
+}
+
+/// An instance with its last report.
+#[derive(Clone, Debug)]
+#[doc(hidden)]
+pub struct Reported {
+    /// Its partitions are not counted.
+    pub instance: Instance,
+    /// JSON, and its age. Earlier versions write none.
+    pub report: Option<(String, Duration)>,
+}
+
+/// A table that can hold delivered records.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[doc(hidden)]
+pub enum History {
+    Kept,
+    Archive,
+}
+
+/// A record, and the time since its delivery.
+pub(crate) type HistoryRow = (RecordId, Lane, Option<Duration>);
+
+/// The cost of these calls does not grow with the backlog.
+#[async_trait]
+#[doc(hidden)]
+pub trait MonitorStore: Send + Sync + 'static {
+    /// The mode of the tables, and the paused handlers.
+    async fn switches(&self) -> Result<(Mode, BTreeSet<Name>), StoreError>;
+    /// Pauses or resumes handlers, and counts a change of the cluster. Returns whether the set has changed.
+    async fn set_paused(&self, handlers: &[Name], paused: bool) -> Result<bool, StoreError>;
+    /// Counts the backlog, reading at most `cap` rows per index range.
+    async fn census(&self, cap: u64) -> Result<Census, StoreError>;
+    /// The first `limit` pending and the first `limit` delayed records of a partition.
+    async fn front(
+        &self,
+        partition: Partition,
+        limit: usize,
+    ) -> Result<Vec<(RecordId, Lane, Status)>, StoreError>;
+    /// The records of `ids` that exist, in id order.
+    async fn record_states(&self, ids: &[RecordId]) -> Result<Vec<RecordState>, StoreError>;
+    /// The dead letters of `ids` that exist, in id order.
+    async fn dead_letter_summaries(&self, ids: &[RecordId]) -> Result<Vec<FailureSummary>, StoreError>;
+    /// A record of any status.
+    async fn any_record(&self, id: RecordId) -> Result<Option<FailedRecord>, StoreError>;
+    /// Stores the report of a worker. In claimed mode the first one creates its row.
+    async fn write_report(&self, me: &NewInstance, mode: Mode, report: String) -> Result<(), StoreError>;
+    /// Up to 1,000 instances that are members or have reported `within` this time.
+    async fn reports(&self, within: Duration) -> Result<Vec<Reported>, StoreError>;
+    /// The highest id among records and archived records.
+    async fn history_end(&self) -> Result<RecordId, StoreError>;
+    /// A page of a table in id order.
+    async fn history(
+        &self,
+        of: History,
+        after: RecordId,
+        limit: usize,
+    ) -> Result<Vec<HistoryRow>, StoreError>;
+    /// Schedules delivered records again in id order. Returns their number.
+    async fn replay(&self, of: History, ids: &[RecordId]) -> Result<u64, StoreError>;
+}
+
+/// Adds or removes handlers. Returns whether the set has changed.
+pub(super) fn switch(set: &mut BTreeSet<Name>, handlers: &[Name], paused: bool) -> bool {
+    let before = set.len();
+    match paused {
+        true => set.extend(handlers.iter().cloned()),
+        false => set.retain(|handler| !handlers.contains(handler)),
+    }
+    set.len() != before
+}

@@ -1,0 +1,238 @@
+//! Bounded reads for operators and monitoring, pauses, and replays.
+
+use std::{collections::BTreeSet, sync::Arc, time::Duration};
+
+use async_trait::async_trait;
+use sqlx::AssertSqlSafe;
+
+use super::{
+    SqlStore,
+    call::{begin, commit},
+    driver::{
+        Driver,
+        Kind::{self, Int, Text},
+        Row,
+    },
+    overview::{lane, micros},
+    records::numbers,
+    statements::{fill, list, safe},
+};
+use crate::{
+    handler::is_valid_name,
+    model::{
+        instance::InstanceState,
+        name::Name,
+        record::{Lane, RecordId, Status},
+    },
+    partition::{Partition, PartitionSet},
+    store::{
+        FailedRecord, FailureSummary, History, Instance, Mode, MonitorStore, NewInstance, RecordState,
+        Reported, StoreError,
+        monitor::{HistoryRow, switch},
+    },
+    telemetry::backlog::{Census, Count, Stage},
+};
+
+/// The columns of a summary, followed by those of a state.
+const STATE: &[Kind] = &[Int, Int, Text, Text, Text, Int, Text, Int, Int, Int, Text, Int];
+
+/// The index ranges of a census, each with the stages whose counts are lower bounds if it is cut off.
+const RANGES: [(&str, &[Stage]); 6] = [
+    ("pending", &[Stage::Pending]),
+    ("failed", &[Stage::Failed]),
+    ("held", &[Stage::Held]),
+    ("due", &[Stage::Pending, Stage::Retrying, Stage::Held]),
+    ("soon", &[Stage::Scheduled, Stage::Retrying, Stage::Claimed, Stage::Held]),
+    ("later", &[Stage::Scheduled, Stage::Retrying]),
+];
+
+#[async_trait]
+impl<D: Driver> MonitorStore for SqlStore<D> {
+    async fn switches(&self) -> Result<(Mode, BTreeSet<Name>), StoreError> {
+        let rows = self.read("switches", safe(&self.sql.switches), Vec::new(), &[Text, Text]).await?;
+        let claimed = rows.iter().any(|row| row.text(0) == Mode::Claimed.as_str());
+        Ok((if claimed { Mode::Claimed } else { Mode::Partitioned }, paused_in(&rows)))
+    }
+
+    async fn set_paused(&self, handlers: &[Name], paused: bool) -> Result<bool, StoreError> {
+        self.call("set paused", async {
+            let mut conn = self.control.borrow().await?;
+            begin::<D>(&mut conn).await?;
+            D::execute(&mut conn, safe(&self.sql.count_change), Vec::new()).await?;
+            let mut set =
+                paused_in(&D::query_text(&mut conn, safe(&self.sql.switches), &[Text, Text]).await?);
+            let changed = switch(&mut set, handlers, paused);
+            let text = Vec::from_iter(set.iter().map(Name::as_str)).join(" ");
+            D::execute(&mut conn, safe(&self.sql.set_paused), vec![text.into()]).await?;
+            commit::<D>(&mut conn).await?;
+            conn.keep();
+            Ok(changed)
+        })
+        .await
+    }
+
+    async fn census(&self, cap: u64) -> Result<Census, StoreError> {
+        let tokens = [("{partitions}", numbers(PartitionSet::ALL)), ("{limit}", cap.to_string())];
+        let rows =
+            self.by_index("census", fill(&self.sql.census, &tokens), &[Text, Text, Int, Int, Text]).await?;
+        let read = |range: &str| {
+            let value = rows.iter().filter(|row| row.text(4) == range).map(|row| row.int(2) as u64).sum();
+            Count { value, capped: value >= cap }
+        };
+        let blocked_keys = Count { capped: read("lanes").capped, ..read("blocked") };
+        let mut census = Census { dead_letters: read("dead"), blocked_keys, ..Census::default() };
+        for row in &rows {
+            let Some(stage) = Stage::ALL.into_iter().find(|stage| stage.as_str() == row.text(0)) else {
+                continue;
+            };
+            let overdue = (row.text(4) == "due").then(|| micros(row.int(3)));
+            census.add(&row.text(1).into(), stage, row.int(2) as u64, overdue);
+        }
+        for (range, stages) in RANGES {
+            stages.iter().for_each(|stage| census.total.of(*stage).capped |= read(range).capped);
+        }
+        if read("pending").value > 0 {
+            let heads = self.by_index("census", safe(&self.sql.heads), &[Int]).await?;
+            let ids = Vec::from_iter(heads.iter().filter_map(|row| row.optional_int(0)));
+            for head in self.record_states(&ids).await? {
+                census.add_head(&head.summary.lane, head.summary.age);
+            }
+        }
+        Ok(census)
+    }
+
+    async fn front(
+        &self,
+        partition: Partition,
+        limit: usize,
+    ) -> Result<Vec<(RecordId, Lane, Status)>, StoreError> {
+        let sql = fill(
+            &self.sql.front,
+            &[("{from}", partition.number().to_string()), ("{limit}", limit.to_string())],
+        );
+        let rows = self.by_index("front", sql, &[Int, Text, Text, Int]).await?;
+        let records = rows.iter().filter_map(|row| {
+            let lane = Lane { partition, key: row.text(1).into(), handler: row.text(2).into() };
+            Some((row.int(0), lane, Status::from_code(row.int(3))?))
+        });
+        Ok(records.collect())
+    }
+
+    async fn record_states(&self, ids: &[RecordId]) -> Result<Vec<RecordState>, StoreError> {
+        let sql = fill(&self.sql.record_states, &[("{ids}", list(ids.iter().copied()))]);
+        let rows = self.by_index("record states", sql, STATE).await?;
+        let states = rows.iter().filter_map(|row| {
+            Some(RecordState {
+                summary: summary(row)?,
+                status: Status::from_code(row.int(8))?,
+                due_in: (row.int(9) < 0).then(|| micros(row.int(9).saturating_neg())),
+                claimed: row.optional_text(10).is_some(),
+                stopped_by: row.optional_int(11),
+            })
+        });
+        Ok(states.collect())
+    }
+
+    async fn dead_letter_summaries(&self, ids: &[RecordId]) -> Result<Vec<FailureSummary>, StoreError> {
+        let sql = fill(&self.sql.dead_letter_summaries, &[("{ids}", list(ids.iter().copied()))]);
+        Ok(self.by_index("dead letters", sql, &STATE[..8]).await?.iter().filter_map(summary).collect())
+    }
+
+    async fn any_record(&self, id: RecordId) -> Result<Option<FailedRecord>, StoreError> {
+        Ok(self.list_records("record", &self.sql.any_record, &[id]).await?.pop())
+    }
+
+    async fn write_report(&self, me: &NewInstance, mode: Mode, report: String) -> Result<(), StoreError> {
+        let mut values = vec![report.into(), me.id.to_string().into()];
+        if self.write("report", &self.sql.write_report, values.clone()).await? == 0 && mode == Mode::Claimed {
+            values.extend([me.name.as_str().into(), me.version.as_str().into()]);
+            self.write("report", &self.sql.list_claimer, values).await?;
+        }
+        Ok(())
+    }
+
+    async fn reports(&self, within: Duration) -> Result<Vec<Reported>, StoreError> {
+        const KINDS: &[Kind] = &[Text, Text, Text, Text, Int, Int, Text, Int];
+        let values = vec![(within.as_micros() as i64).into()];
+        let rows = self.read("reports", safe(&self.sql.reports), values, KINDS).await?;
+        let reports = rows.iter().filter_map(|row| {
+            let instance = Instance {
+                id: row.text(0).parse().ok()?,
+                name: row.text(1),
+                version: row.text(2),
+                state: if row.text(3) == "CLAIMING" {
+                    InstanceState::Active
+                } else {
+                    row.text(3).parse().ok()?
+                },
+                started: micros(row.int(4)),
+                last_beat: micros(row.int(5)),
+                partitions: 0,
+            };
+            Some(Reported { instance, report: row.optional_text(6).map(|text| (text, micros(row.int(7)))) })
+        });
+        Ok(reports.collect())
+    }
+
+    async fn history_end(&self) -> Result<RecordId, StoreError> {
+        let rows = self.read("history", safe(&self.sql.history_end), Vec::new(), &[Int, Int]).await?;
+        Ok(rows.first().map_or(0, |row| row.int(0).max(row.int(1))))
+    }
+
+    async fn history(
+        &self,
+        of: History,
+        after: RecordId,
+        limit: usize,
+    ) -> Result<Vec<HistoryRow>, StoreError> {
+        let (sql, values) =
+            (fill(&self.sql.history, &[table(of)]), vec![after.into(), (limit as i64).into()]);
+        let rows = self.read("history", sql, values, &[Int, Int, Text, Text, Int]).await?;
+        let row = |row: &Row| Some((row.int(0), lane(row, 1)?, row.optional_int(4).map(micros)));
+        Ok(rows.iter().filter_map(row).collect())
+    }
+
+    async fn replay(&self, of: History, ids: &[RecordId]) -> Result<u64, StoreError> {
+        let sql = fill(&self.sql.replay, &[table(of), ("{ids}", list(ids.iter().copied()))]);
+        self.write("replay", &sql.0, Vec::new()).await
+    }
+}
+
+impl<D: Driver> SqlStore<D> {
+    /// Reads on the fetch connection, whose plans use indexes whatever the statistics say.
+    async fn by_index(
+        &self,
+        name: &'static str,
+        sql: AssertSqlSafe<Arc<str>>,
+        kinds: &'static [Kind],
+    ) -> Result<Vec<Row>, StoreError> {
+        self.call(name, async {
+            let mut conn = self.poll.borrow().await?;
+            let rows = D::query_text(&mut conn, sql, kinds).await?;
+            conn.keep();
+            Ok(rows)
+        })
+        .await
+    }
+}
+
+/// The ids become part of statements, so anything else in the column is ignored.
+fn paused_in(rows: &[Row]) -> BTreeSet<Name> {
+    let text = rows.first().map(|row| row.text(1)).unwrap_or_default();
+    text.split_whitespace().filter(|id| is_valid_name(id)).map(Name::from).collect()
+}
+
+fn table(of: History) -> (&'static str, String) {
+    ("{table}", if of == History::Archive { "archive" } else { "record" }.to_owned())
+}
+
+fn summary(row: &Row) -> Option<FailureSummary> {
+    Some(FailureSummary {
+        id: row.int(0),
+        lane: lane(row, 1)?,
+        record_type: row.text(4),
+        attempts: u32::try_from(row.int(5)).unwrap_or(u32::MAX),
+        error: row.text(6),
+        age: micros(row.int(7)),
+    })
+}

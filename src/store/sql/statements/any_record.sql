@@ -1,0 +1,4 @@
+-- The records of the list with their payloads, whatever their status.
+SELECT id, event_id, {int:partition_no}, record_key, handler, record_type, {int:attempts},
+       last_error, content_type, payload, headers, {age:created_at}
+FROM {outbox}record {by:PRIMARY} WHERE id IN ({ids})

@@ -1,0 +1,8 @@
+-- The first pending and delayed records of the partition {from}. No index finds pending records by key.
+SELECT * FROM (
+    SELECT o.id, o.record_key, o.handler, {int:o.status} FROM {outbox}record o
+    WHERE o.partition_no BETWEEN {from} AND {from} AND o.status = 0 ORDER BY o.partition_no, o.id LIMIT {limit}
+) p UNION ALL SELECT * FROM (
+    SELECT o.id, o.record_key, o.handler, {int:o.status} FROM {outbox}record o
+    WHERE o.partition_no = {from} AND o.status = 4 ORDER BY o.next_attempt_at LIMIT {limit}
+) d

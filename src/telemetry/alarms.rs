@@ -1,0 +1,137 @@
+//! Thresholds on the backlog. Logs, metrics, health and `Admin::overview` all use this one evaluation.
+
+use std::{fmt, time::Duration};
+
+use serde::{Deserialize, Serialize};
+
+use super::backlog::Backlog;
+
+/// Counts stop here, unless a threshold is higher.
+const CAP: u64 = 10_000;
+const HIGHEST_THRESHOLD: u64 = 1_000_000;
+
+/// When the backlog raises an [`Alarm`]. Alarms never affect liveness or readiness.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+#[serde(default, deny_unknown_fields)]
+#[non_exhaustive]
+pub struct MonitoringConfig {
+    /// More pending records raise an alarm. Default 1000, at most 1,000,000.
+    pub max_pending: u64,
+    /// More retrying records raise an alarm. Default 100, at most 1,000,000.
+    pub max_retrying: u64,
+    /// More failed records and dead letters together raise an alarm. Default 0, at most 1,000,000.
+    pub max_failed: u64,
+    /// A record that has been ready for longer raises an alarm. Default 1 min.
+    #[serde(with = "crate::support::duration::max_ready_age")]
+    pub max_ready_age: Duration,
+    /// How often each worker samples the backlog. Default 15 s. Slow samples are taken less often.
+    #[serde(with = "crate::support::duration::sample_interval")]
+    pub sample_interval: Duration,
+}
+
+impl Default for MonitoringConfig {
+    fn default() -> Self {
+        Self {
+            max_pending: 1_000,
+            max_retrying: 100,
+            max_failed: 0,
+            max_ready_age: Duration::from_secs(60),
+            sample_interval: Duration::from_secs(15),
+        }
+    }
+}
+
+/// What an alarm is about.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
+#[serde(rename_all = "snake_case")]
+#[non_exhaustive]
+pub enum AlarmKind {
+    /// `monitoring.max_pending` is exceeded.
+    Pending,
+    /// `monitoring.max_retrying` is exceeded.
+    Retrying,
+    /// `monitoring.max_failed` is exceeded.
+    Failed,
+    /// `monitoring.max_ready_age` is exceeded. Value and threshold are in seconds.
+    OldestReady,
+    /// Records are ready, and no worker is alive. Only [`Admin::overview`](crate::admin::Admin::overview) raises it.
+    NoWorkers,
+}
+
+impl AlarmKind {
+    /// The name in logs, metrics and JSON.
+    pub const fn as_str(self) -> &'static str {
+        match self {
+            Self::Pending => "pending",
+            Self::Retrying => "retrying",
+            Self::Failed => "failed",
+            Self::OldestReady => "oldest_ready",
+            Self::NoWorkers => "no_workers",
+        }
+    }
+}
+
+/// An exceeded threshold.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
+#[non_exhaustive]
+pub struct Alarm {
+    /// Which one.
+    #[serde(rename = "alarm")]
+    pub kind: AlarmKind,
+    /// The sampled value. A count of 10,000 or more is a lower bound.
+    pub value: u64,
+    /// The setting.
+    pub threshold: u64,
+}
+
+impl fmt::Display for Alarm {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let Self { kind, value, threshold } = self;
+        let subject = match kind {
+            AlarmKind::Pending => "pending records",
+            AlarmKind::Retrying => "retrying records",
+            AlarmKind::Failed => "failed records and dead letters",
+            AlarmKind::OldestReady => {
+                return write!(f, "oldest ready record: {value}s (threshold {threshold}s)");
+            }
+            AlarmKind::NoWorkers => return f.write_str("records are ready, but no worker is alive"),
+        };
+        write!(f, "{subject}: {value}{} (threshold {threshold})", if *value >= CAP { "+" } else { "" })
+    }
+}
+
+impl MonitoringConfig {
+    /// How far to count to decide every alarm.
+    pub(crate) fn cap(&self) -> u64 {
+        CAP.max(self.max_pending.max(self.max_retrying).max(self.max_failed).saturating_add(1))
+    }
+
+    /// Every threshold, and whether it is exceeded.
+    pub(crate) fn evaluate(&self, backlog: &Backlog, dead_letters: u64) -> [(Alarm, bool); 4] {
+        let of = |kind, value, threshold| (Alarm { kind, value, threshold }, value > threshold);
+        let (age, limit) = (backlog.oldest_ready.unwrap_or_default(), self.max_ready_age);
+        [
+            of(AlarmKind::Pending, backlog.pending.value, self.max_pending),
+            of(AlarmKind::Retrying, backlog.retrying.value, self.max_retrying),
+            of(AlarmKind::Failed, backlog.failed.value + dead_letters, self.max_failed),
+            (of(AlarmKind::OldestReady, age.as_secs(), limit.as_secs()).0, age > limit),
+        ]
+    }
+
+    pub(crate) fn alarms(&self, backlog: &Backlog, dead_letters: u64) -> Vec<Alarm> {
+        self.evaluate(backlog, dead_letters)
+            .into_iter()
+            .filter_map(|(alarm, raised)| raised.then_some(alarm))
+            .collect()
+    }
+
+    pub(crate) fn problems(&self, problems: &mut Vec<String>) {
+        let counts =
+            [("pending", self.max_pending), ("retrying", self.max_retrying), ("failed", self.max_failed)];
+        for (name, value) in counts.into_iter().filter(|(_, value)| *value > HIGHEST_THRESHOLD) {
+            problems.push(format!(
+                "monitoring.max_{name} is {value}, but must be at most {HIGHEST_THRESHOLD}: each sample counts that far"
+            ));
+        }
+    }
+}

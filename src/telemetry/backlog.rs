@@ -1,0 +1,121 @@
+//! Capped counts of undelivered records.
+
+use std::{collections::BTreeMap, fmt, time::Duration};
+
+use crate::{
+    model::{name::Name, record::Lane},
+    partition::Partition,
+};
+
+/// A count that may have stopped at a limit. It displays as `42` or `10000+`.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, serde::Serialize)]
+#[non_exhaustive]
+pub struct Count {
+    /// The number counted.
+    pub value: u64,
+    /// Whether `value` is only a lower bound.
+    pub capped: bool,
+}
+
+impl fmt::Display for Count {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{}{}", self.value, if self.capped { "+" } else { "" })
+    }
+}
+
+/// Undelivered records by what they wait for.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct Backlog {
+    /// Ready for delivery. In partitioned mode this includes records in flight.
+    pub pending: Count,
+    /// Waiting for another attempt.
+    pub retrying: Count,
+    /// Scheduled for a later time.
+    pub scheduled: Count,
+    /// In flight in claimed mode.
+    pub claimed: Count,
+    /// Unroutable, undecodable, or behind another record of their key.
+    pub held: Count,
+    /// Failed permanently.
+    pub failed: Count,
+    /// The longest wait among due records and the first pending record of each partition.
+    pub oldest_ready: Option<Duration>,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Stage {
+    Pending,
+    Retrying,
+    Scheduled,
+    Claimed,
+    Held,
+    Failed,
+}
+
+impl Stage {
+    pub(crate) const ALL: [Self; 6] =
+        [Self::Pending, Self::Retrying, Self::Scheduled, Self::Claimed, Self::Held, Self::Failed];
+
+    pub(crate) fn as_str(self) -> &'static str {
+        match self {
+            Self::Pending => "pending",
+            Self::Retrying => "retrying",
+            Self::Scheduled => "scheduled",
+            Self::Claimed => "claimed",
+            Self::Held => "held",
+            Self::Failed => "failed",
+        }
+    }
+}
+
+impl Backlog {
+    /// Each count with the name of its field.
+    pub fn counts(mut self) -> Vec<(&'static str, Count)> {
+        Stage::ALL.map(|stage| (stage.as_str(), *self.of(stage))).into()
+    }
+
+    pub(crate) fn of(&mut self, stage: Stage) -> &mut Count {
+        match stage {
+            Stage::Pending => &mut self.pending,
+            Stage::Retrying => &mut self.retrying,
+            Stage::Scheduled => &mut self.scheduled,
+            Stage::Claimed => &mut self.claimed,
+            Stage::Held => &mut self.held,
+            Stage::Failed => &mut self.failed,
+        }
+    }
+}
+
+/// One sample of the tables.
+#[derive(Clone, Debug, Default)]
+#[doc(hidden)]
+pub struct Census {
+    pub(crate) total: Backlog,
+    pub(crate) handlers: BTreeMap<Name, Backlog>,
+    /// The age of the first pending record of each partition that has one.
+    pub(crate) lags: BTreeMap<Partition, Duration>,
+    pub(crate) dead_letters: Count,
+    pub(crate) blocked_keys: Count,
+}
+
+impl Census {
+    pub(crate) fn add(&mut self, handler: &Name, stage: Stage, count: u64, ready_for: Option<Duration>) {
+        for backlog in [&mut self.total, self.handlers.entry(handler.clone()).or_default()] {
+            backlog.of(stage).value += count;
+            backlog.oldest_ready = backlog.oldest_ready.max(ready_for);
+        }
+    }
+
+    pub(crate) fn add_head(&mut self, lane: &Lane, age: Duration) {
+        self.lags.entry(lane.partition).or_insert(age);
+        self.add(&lane.handler, Stage::Pending, 0, Some(age));
+    }
+
+    /// Where a total is capped, any handler may have more records than were seen.
+    pub(crate) fn of_handler(&self, handler: &Name) -> Backlog {
+        let (mut backlog, mut total) = (self.handlers.get(handler).copied().unwrap_or_default(), self.total);
+        Stage::ALL.into_iter().for_each(|stage| backlog.of(stage).capped = total.of(stage).capped);
+        backlog
+    }
+}

@@ -1,0 +1,108 @@
+//! Signals and samples as metrics. `docs/monitoring.md` lists them.
+
+use std::collections::BTreeSet;
+
+use metrics::{counter, gauge};
+
+use super::{Observer, Signal, alarms::MonitoringConfig, backlog::Census};
+use crate::{
+    model::name::Name,
+    partition::{Partition, PartitionSet},
+};
+
+/// Histogram buckets in seconds. Without buckets, the Prometheus exporter renders summaries.
+pub const BUCKETS: &[f64] =
+    &[0.001, 0.005, 0.01, 0.025, 0.05, 0.1, 0.25, 0.5, 1.0, 2.5, 5.0, 10.0, 30.0, 60.0, 300.0];
+
+const COUNTERS: [&str; 5] = [
+    "keylane_heartbeats_total",
+    "keylane_evictions_total",
+    "keylane_rejoins_total",
+    "keylane_lease_expirations_total",
+    "keylane_database_errors_total",
+];
+
+/// Counts the signals of the outbox with this label.
+pub(crate) struct SignalCounter(pub(crate) String);
+
+impl Observer for SignalCounter {
+    fn on(&self, signal: &Signal) {
+        let [heartbeats, evictions, rejoins, expirations, errors] = COUNTERS;
+        let name = match signal {
+            Signal::BeatAnswered => heartbeats,
+            Signal::PeerEvicted { .. } => evictions,
+            Signal::Evicted { .. } => rejoins,
+            Signal::LeaseLapsed => expirations,
+            Signal::StoreFailed { .. } => errors,
+            _ => return,
+        };
+        counter!(name, "outbox" => self.0.clone()).increment(1);
+    }
+}
+
+/// The gauges of the last sample. The facade cannot remove a gauge, so one without a current value is NaN.
+pub(crate) struct Gauges {
+    outbox: String,
+    current: BTreeSet<Series>,
+    outdated: BTreeSet<Series>,
+}
+
+type Series = (&'static str, Vec<(&'static str, String)>);
+
+impl Gauges {
+    pub(crate) fn new(outbox: String) -> Self {
+        // `increase()` misses the first event of a counter that did not exist before.
+        COUNTERS.into_iter().for_each(|name| counter!(name, "outbox" => outbox.clone()).increment(0));
+        Self { outbox, current: BTreeSet::new(), outdated: BTreeSet::new() }
+    }
+
+    pub(crate) fn backlog(&mut self, census: &Census, config: &MonitoringConfig) {
+        for (status, count) in census.total.counts() {
+            self.set("keylane_backlog_records", &[("status", status)], count.value as f64);
+            self.set("keylane_backlog_capped", &[("status", status)], count.capped.into());
+        }
+        let oldest = census.total.oldest_ready.unwrap_or_default();
+        self.set("keylane_oldest_ready_age_seconds", &[], oldest.as_secs_f64());
+        self.set("keylane_blocked_keys", &[], census.blocked_keys.value as f64);
+        self.set("keylane_dead_letters", &[], census.dead_letters.value as f64);
+        for (alarm, raised) in config.evaluate(&census.total, census.dead_letters.value) {
+            self.set("keylane_alarm_active", &[("alarm", alarm.kind.as_str())], raised.into());
+            self.set("keylane_alarm_threshold", &[("alarm", alarm.kind.as_str())], alarm.threshold as f64);
+        }
+    }
+
+    pub(crate) fn handler(&mut self, id: &Name, paused: bool) {
+        self.set("keylane_handler_paused", &[("handler", id)], paused.into());
+    }
+
+    pub(crate) fn partitions(&mut self, census: &Census, owned: PartitionSet, unowned: PartitionSet) {
+        self.set("keylane_owned_partitions", &[], owned.len() as f64);
+        self.set("keylane_unowned_partitions", &[], unowned.len() as f64);
+        let lag = |partition: Partition| census.lags.get(&partition).map_or(0.0, |lag| lag.as_secs_f64());
+        for partition in owned.union(unowned).iter() {
+            let number = partition.number().to_string();
+            self.set("keylane_partition_lag_seconds", &[("partition", &number)], lag(partition));
+        }
+    }
+
+    /// Ends a sample, and withdraws every gauge that it has not set.
+    pub(crate) fn finish(&mut self) {
+        self.outdated
+            .difference(&self.current)
+            .for_each(|(name, labels)| gauge!(*name, labels).set(f64::NAN));
+        self.outdated = std::mem::take(&mut self.current);
+    }
+
+    fn set(&mut self, name: &'static str, labels: &[(&'static str, &str)], value: f64) {
+        let mut all = vec![("outbox", self.outbox.clone())];
+        all.extend(labels.iter().map(|(label, value)| (*label, (*value).to_owned())));
+        gauge!(name, &all).set(value);
+        self.current.insert((name, all));
+    }
+}
+
+impl Drop for Gauges {
+    fn drop(&mut self) {
+        self.finish();
+    }
+}

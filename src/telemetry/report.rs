@@ -1,0 +1,137 @@
+//! What a worker stores about itself, so that other processes can show its handlers, throughput and cost.
+
+use std::{collections::BTreeMap, time::Duration};
+
+use serde::{Deserialize, Serialize};
+
+/// The period that an [`Activity`] covers, to within one bucket.
+pub(crate) const WINDOW: Duration = Duration::from_secs(300);
+const BUCKET_MS: u64 = 30_000;
+
+/// Recent handler calls. Workers report them once per `cluster.heartbeat_interval`.
+#[derive(Clone, Copy, Debug, Default, PartialEq)]
+#[non_exhaustive]
+pub struct Activity {
+    /// Records delivered per second in the last reporting interval.
+    pub per_second: f64,
+    /// Records delivered in the last five minutes.
+    pub delivered: u64,
+    /// Unsuccessful attempts in the last five minutes.
+    pub errors: u64,
+    /// The average duration of a call in the last five minutes.
+    pub average: Option<Duration>,
+    /// The longest such call.
+    pub max: Option<Duration>,
+}
+
+/// The JSON in `outbox_instance.report`. Other versions read it, so fields may only be added.
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+#[serde(default)]
+pub(crate) struct Report {
+    /// After this silence the worker counts as dead.
+    pub(crate) stale_after_ms: u64,
+    pub(crate) stopped: bool,
+    pub(crate) handlers: BTreeMap<String, HandlerReport>,
+}
+
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+#[serde(default)]
+pub(crate) struct HandlerReport {
+    /// The name of its lanes, which the members of a group share.
+    pub(crate) lane: String,
+    pub(crate) aliases: Vec<String>,
+    pub(crate) record_types: Vec<String>,
+    pub(crate) per_second: f64,
+    /// The oldest first, each with its age in milliseconds at the time of the report.
+    pub(crate) buckets: Vec<(u64, Tally)>,
+}
+
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub(crate) struct Tally {
+    pub(crate) delivered: u64,
+    pub(crate) errors: u64,
+    pub(crate) calls: u64,
+    pub(crate) total_us: u64,
+    pub(crate) max_us: u64,
+}
+
+impl Tally {
+    fn add(&mut self, other: &Self) {
+        self.delivered = self.delivered.saturating_add(other.delivered);
+        self.errors = self.errors.saturating_add(other.errors);
+        self.calls = self.calls.saturating_add(other.calls);
+        self.total_us = self.total_us.saturating_add(other.total_us);
+        self.max_us = self.max_us.max(other.max_us);
+    }
+}
+
+impl Report {
+    /// The handler that takes the records of this stored id.
+    pub(crate) fn handler(&self, id: &str) -> Option<&HandlerReport> {
+        let renamed =
+            || self.handlers.values().find(|handler| handler.aliases.iter().any(|alias| alias == id));
+        self.handlers.get(id).or_else(renamed)
+    }
+
+    /// All stored ids with their handlers.
+    pub(crate) fn stored_ids(&self) -> impl Iterator<Item = (&str, &HandlerReport)> {
+        self.handlers
+            .iter()
+            .flat_map(|(id, of)| of.aliases.iter().chain([id]).map(move |id| (id.as_str(), of)))
+    }
+}
+
+impl HandlerReport {
+    /// Adds the calls of an interval. Returns whether the stored report is outdated: readers age its buckets
+    /// themselves, so an idle worker writes nothing.
+    pub(crate) fn advance(&mut self, elapsed: Duration, tally: Tally) -> bool {
+        self.buckets.retain_mut(|(age, _)| {
+            *age += elapsed.as_millis() as u64;
+            Duration::from_millis(*age) < WINDOW
+        });
+        let (was_active, is_active) = (self.per_second > 0.0, tally != Tally::default());
+        self.per_second = tally.delivered as f64 / elapsed.as_secs_f64().max(0.001);
+        match self.buckets.last_mut() {
+            Some((age, last)) if *age < BUCKET_MS => last.add(&tally),
+            _ if is_active => self.buckets.push((0, tally)),
+            _ => {}
+        }
+        was_active || is_active
+    }
+}
+
+impl Activity {
+    /// Sums reports, each with its age.
+    pub(crate) fn of<'a>(reports: impl Iterator<Item = (&'a HandlerReport, Duration)>) -> Self {
+        let (mut sum, mut per_second) = (Tally::default(), 0.0);
+        for (report, age) in reports {
+            per_second += report.per_second;
+            let recent =
+                report.buckets.iter().filter(|(before, _)| Duration::from_millis(*before) + age < WINDOW);
+            recent.for_each(|(_, tally)| sum.add(tally));
+        }
+        let average = sum.total_us.checked_div(sum.calls).map(Duration::from_micros);
+        let max = average.map(|_| Duration::from_micros(sum.max_us));
+        Self { per_second, delivered: sum.delivered, errors: sum.errors, average, max }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn calls_leave_the_window_without_another_report() {
+        let (mut report, minute) = (HandlerReport::default(), Duration::from_secs(60));
+        let call = |us| Tally { delivered: 1, errors: 0, calls: 1, total_us: us, max_us: us };
+        let outdated = [call(30), call(10), Tally::default(), Tally::default()]
+            .map(|tally| report.advance(minute, tally));
+        assert_eq!(outdated, [true, true, true, false]);
+        let seen = [1, 2, 3].map(|minutes| {
+            let Activity { average, max, .. } = Activity::of([(&report, minutes * minute)].into_iter());
+            average.zip(max).map(|(average, max)| (average.as_micros(), max.as_micros()))
+        });
+        assert_eq!(seen, [Some((20, 30)), Some((10, 10)), None]);
+    }
+}
