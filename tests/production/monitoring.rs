@@ -140,6 +140,7 @@ pub(crate) async fn every_reason_is_explained_in_claimed_mode<T: User>(stage: &m
 
 pub(crate) async fn every_reason_is_explained<T: User>(stage: &mut Stage<T>) {
     stage.config.retry = RetryPolicy::fixed(HOUR);
+    stage.config.retry.max_delay = HOUR;
     let handler = typed("books", async |event, _| match event.key.as_str() {
         "failed" => Err(HandlerError::permanent("no such account")),
         "retried" => Err(HandlerError::new("busy")),
@@ -161,7 +162,7 @@ pub(crate) async fn every_reason_is_explained<T: User>(stage: &mut Stage<T>) {
     let _running = outbox.start().await.unwrap();
     let failed = explained(&admin, "failed", Reason::Failed).await;
     assert_eq!(failed.error.as_deref(), Some("no such account"));
-    assert!(explained(&admin, "retried", Reason::Retrying).await.due_in > Some(HOUR / 30));
+    assert!(explained(&admin, "retried", Reason::Retrying).await.due_in > Some(HOUR / 3));
     assert!(explained(&admin, "later", Reason::Delayed).await.due_in > Some(HOUR / 2));
     explained(&admin, "garbled", Reason::Undecodable).await;
     explained(&admin, "lost", Reason::Unroutable).await;

@@ -61,7 +61,9 @@ impl Opened {
         let token = CancellationToken::new();
         let outbox: Box<dyn AnyOutbox> = match url.split(':').next() {
             Some("postgres" | "postgresql") => {
-                Box::new(on(PgPool::connect_lazy(url)?, config, registrations, &token).await?)
+                // Older versions of PgBouncer reject this startup parameter.
+                let options = url.parse::<sqlx::postgres::PgConnectOptions>()?.extra_float_digits(None);
+                Box::new(on(PgPool::connect_lazy_with(options), config, registrations, &token).await?)
             }
             Some("mysql" | "mariadb") => {
                 Box::new(on(MySqlPool::connect_lazy(url)?, config, registrations, &token).await?)

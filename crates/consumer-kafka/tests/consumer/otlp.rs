@@ -148,7 +148,7 @@ async fn logs_carry_the_trace_and_metrics_the_lag_and_cost() {
     for field in [r#"handler="forward""#, "event_id=", r#"trace_id="4bf9""#, "attempt=2"] {
         assert!(inside.contains(field), "{field}: {inside}");
     }
-    assert!(retry.contains("trying again") && retry.contains("4bf9"), "{retry}");
+    assert!(retry.contains("retrying") && retry.contains("4bf9"), "{retry}");
 
     let has = |name, value| {
         recorder.handle().render().lines().any(|line| line.starts_with(name) && line.ends_with(value))
