@@ -74,14 +74,7 @@ type Renewed = (Duration, Vec<(RecordId, i64)>, Result<Vec<RecordId>, StoreError
 impl Claimer {
     pub(crate) fn new(setup: ClaimerSetup) -> Self {
         let ClaimerSetup { store, registry, config, ownership, wake, observers, me, stopped } = setup;
-        let context = ExecContext {
-            states: registry.states.clone(),
-            observers: observers.clone(),
-            clock: ownership.clock(),
-            targets: ownership.vitals().targets().clone(),
-            meters: ownership.vitals().meters(),
-            longest_hold: Duration::MAX,
-        };
+        let context = ExecContext::new(&registry, &observers, &ownership, Duration::MAX);
         let executor =
             ExecutorSetup { store: Arc::clone(&store), fence: me, claimed: true, config: &config, context };
         let shares = Shares::new(registry.entries(), config.memory());

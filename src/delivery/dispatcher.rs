@@ -90,14 +90,7 @@ impl Dispatcher {
         let Setup { store, registry, config, ownership, wake, listen_state, observers, fence, longest_hold } =
             setup;
         let instance = fence.instance;
-        let context = ExecContext {
-            states: registry.states.clone(),
-            observers: observers.clone(),
-            clock: ownership.clock(),
-            targets: ownership.vitals().targets().clone(),
-            meters: ownership.vitals().meters(),
-            longest_hold,
-        };
+        let context = ExecContext::new(&registry, &observers, &ownership, longest_hold);
         let executor =
             ExecutorSetup { store: Arc::clone(&store), fence, claimed: false, config: &config, context };
         let max_in_flight = config.max_in_flight;

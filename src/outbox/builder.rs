@@ -19,7 +19,7 @@ use crate::{
     state::notifications::{Announcer, Owned},
     store::{Mode, OpenError, TransactionalRun},
     support::commit_wake::CommitWake,
-    telemetry::{LogObserver, Observer, Observers},
+    telemetry::{LogObserver, Observer, Observers, export},
 };
 
 mod checks;
@@ -337,10 +337,8 @@ impl<DB: Database> OutboxBuilder<DB> {
             store: Arc::clone(&store),
             named: DB::names_statements(&pool),
         };
-        #[cfg(feature = "metrics")]
         let observers =
-            [observers, vec![Arc::new(crate::telemetry::export::SignalCounter(config.label()))]].concat();
-        let observers = Observers::new(observers);
+            Observers::new(observers.into_iter().chain(export::observer(config.label())).collect());
         let notifier = store.notifier().filter(|_| config.database.notifications);
         let owned = Owned::default();
         // In claimed mode no process owns a partition, so every process is notified.

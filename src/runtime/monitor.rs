@@ -10,11 +10,13 @@ use crate::{
         instance::{InstanceId, default_name},
         name::Name,
     },
+    partition::Partition,
     state::ownership::Ownership,
     store::{Mode, NewInstance, Store},
     telemetry::{
         Signal,
         backlog::Census,
+        export::Gauges,
         meter::Meter,
         report::{HandlerReport, Report},
     },
@@ -157,21 +159,18 @@ impl Session<'_> {
 
     async fn keep_sampling(self) {
         let config = &self.parts.config.monitoring;
-        #[cfg(feature = "metrics")]
-        let mut gauges = crate::telemetry::export::Gauges::new(self.parts.config.label());
+        let mut gauges = Gauges::new(self.parts.config.label());
         let mut took = Duration::ZERO;
         loop {
             sleep((took * PAUSE_PER_SAMPLE).min(LONGEST_PAUSE).max(config.sample_interval)).await;
             let began = Instant::now();
             match self.store.census(config.cap()).await {
                 Ok(census) => {
-                    #[cfg(feature = "metrics")]
                     self.export(&census, &mut gauges);
                     self.raise_alarms(&census);
                 }
                 Err(error) => self.parts.report(&error),
             }
-            #[cfg(feature = "metrics")]
             gauges.finish();
             took = began.elapsed();
         }
@@ -190,8 +189,7 @@ impl Session<'_> {
         }
     }
 
-    #[cfg(feature = "metrics")]
-    fn export(self, census: &Census, gauges: &mut crate::telemetry::export::Gauges) {
+    fn export(self, census: &Census, gauges: &mut Gauges) {
         let Self { parts, ownership, .. } = self;
         gauges.backlog(census, &parts.config.monitoring);
         let paused = ownership.vitals().paused();
@@ -199,7 +197,7 @@ impl Session<'_> {
             gauges.handler(&id, paused.contains(&id));
         }
         if parts.config.mode == Mode::Partitioned {
-            let owned = crate::partition::Partition::all().filter(|partition| ownership.is_open(*partition));
+            let owned = Partition::all().filter(|partition| ownership.is_open(*partition));
             gauges.partitions(census, owned.collect(), ownership.vitals().unowned());
         }
     }

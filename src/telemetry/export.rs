@@ -1,8 +1,8 @@
 //! Signals and samples as metrics. `docs/monitoring.md` lists them.
 
-use std::collections::BTreeSet;
+use std::{collections::BTreeSet, sync::Arc, time::Duration};
 
-use metrics::{counter, gauge};
+use metrics::{Counter, Histogram, counter, gauge, histogram};
 
 use super::{Observer, Signal, alarms::MonitoringConfig, backlog::Census};
 use crate::{
@@ -22,8 +22,48 @@ const COUNTERS: [&str; 5] = [
     "keylane_database_errors_total",
 ];
 
-/// Counts the signals of the outbox with this label.
-pub(crate) struct SignalCounter(pub(crate) String);
+/// Registered once, so that a call looks nothing up.
+pub(super) struct HandlerMetrics {
+    attempts: Vec<Counter>,
+    duration: Histogram,
+    delay: Histogram,
+}
+
+impl HandlerMetrics {
+    pub(super) fn new(outbox: &str, handler: &str, outcomes: &[&str]) -> Self {
+        let labels = [("outbox", outbox.to_owned()), ("handler", handler.to_owned())];
+        let with = |outcome: &str| [&labels[..], &[("outcome", outcome.to_owned())]].concat();
+        Self {
+            attempts: outcomes
+                .iter()
+                .map(|outcome| counter!("keylane_attempts_total", &with(outcome)))
+                .collect(),
+            duration: histogram!("keylane_handler_duration_seconds", &labels),
+            delay: histogram!("keylane_delivery_delay_seconds", &labels),
+        }
+    }
+
+    pub(super) fn called(&self, took: Duration) {
+        self.duration.record(took);
+    }
+
+    pub(super) fn delivered(&self, delay: Duration) {
+        self.delay.record(delay);
+    }
+
+    pub(super) fn ended(&self, outcome: usize) {
+        if let Some(counter) = self.attempts.get(outcome) {
+            counter.increment(1);
+        }
+    }
+}
+
+/// The observer that counts the signals of the outbox with this label.
+pub(crate) fn observer(outbox: String) -> Option<Arc<dyn Observer>> {
+    Some(Arc::new(SignalCounter(outbox)))
+}
+
+struct SignalCounter(String);
 
 impl Observer for SignalCounter {
     fn on(&self, signal: &Signal) {

@@ -81,13 +81,6 @@ impl Observer for LogObserver {
                 }
                 _ => tracing::trace!(target: "keylane", ?signal),
             },
-            Signal::AttemptFailed { record, event_id, trace_id, lane, attempts, delay, error } => {
-                tracing::info!(
-                    target: "keylane", record, partition = %lane.partition, handler = %lane.handler, attempts, ?delay,
-                    %event_id, trace_id, error,
-                    "record failed; retrying"
-                )
-            }
             Signal::Fetched { .. }
             | Signal::RetryScheduled { .. }
             | Signal::TargetUnavailable { .. }
@@ -147,7 +140,7 @@ impl LogObserver {
         self.database.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Writes the signals about targets of handlers. Returns whether the signal was one of them.
+    /// Writes the signals about failed attempts and targets of handlers. Returns whether the signal was one of them.
     fn target(&self, signal: &Signal) -> bool {
         match signal {
             Signal::AttemptFailed { record, lane, attempts: None, delay, error, .. } => {
@@ -162,6 +155,12 @@ impl LogObserver {
                     ),
                     Some(Line::Ends { .. }) | None => tracing::trace!(target: "keylane", ?signal),
                 }
+            }
+            Signal::AttemptFailed { record, event_id, trace_id, lane, attempts, delay, error } => {
+                tracing::info!(
+                    target: "keylane", record, partition = %lane.partition, handler = %lane.handler, attempts, ?delay,
+                    %event_id, trace_id, error, "record failed; retrying"
+                );
             }
             Signal::TargetBack { handler, lasted } => tracing::warn!(
                 target: "keylane", %handler, ?lasted, "no records are waiting for the handler's target now"

@@ -10,7 +10,7 @@ use std::{
 
 use crossbeam_utils::CachePadded;
 
-use super::report::Tally;
+use super::{export::HandlerMetrics, report::Tally};
 use crate::model::record::Record;
 
 /// The meters of a worker, by handler number.
@@ -27,47 +27,29 @@ pub(crate) enum Attempt {
     Failed,
 }
 
-#[cfg(feature = "metrics")]
 const OUTCOMES: [&str; 6] = ["delivered", "retry", "unavailable", "fallback", "undecodable", "failed"];
 
 /// The calls of one handler since the last report.
-#[derive(Default)]
 pub(crate) struct Meter {
     delivered: AtomicU64,
     errors: AtomicU64,
     calls: AtomicU64,
     total_us: AtomicU64,
     max_us: AtomicU64,
-    #[cfg(feature = "metrics")]
-    exported: Option<Exported>,
-}
-
-/// Registered once, so that a call looks nothing up.
-#[cfg(feature = "metrics")]
-struct Exported {
-    attempts: [metrics::Counter; 6],
-    duration: metrics::Histogram,
-    delay: metrics::Histogram,
+    exported: HandlerMetrics,
 }
 
 impl Meter {
-    #[cfg(feature = "metrics")]
     pub(crate) fn new(outbox: &str, handler: &str) -> Self {
-        let labels = [("outbox", outbox.to_owned()), ("handler", handler.to_owned())];
-        let attempts = OUTCOMES.map(|outcome| {
-            metrics::counter!(
-                "keylane_attempts_total",
-                &[&labels[..], &[("outcome", outcome.to_owned())]].concat()
-            )
-        });
-        let duration = metrics::histogram!("keylane_handler_duration_seconds", &labels);
-        let delay = metrics::histogram!("keylane_delivery_delay_seconds", &labels);
-        Self { exported: Some(Exported { attempts, duration, delay }), ..Self::default() }
-    }
-
-    #[cfg(not(feature = "metrics"))]
-    pub(crate) fn new(_: &str, _: &str) -> Self {
-        Self::default()
+        let [delivered, errors, calls, total_us, max_us] = Default::default();
+        Self {
+            delivered,
+            errors,
+            calls,
+            total_us,
+            max_us,
+            exported: HandlerMetrics::new(outbox, handler, &OUTCOMES),
+        }
     }
 
     /// A call has returned.
@@ -78,27 +60,18 @@ impl Meter {
         if micros > self.max_us.load(Relaxed) {
             self.max_us.fetch_max(micros, Relaxed);
         }
-        #[cfg(feature = "metrics")]
-        if let Some(exported) = &self.exported {
-            exported.duration.record(took);
-        }
+        self.exported.called(took);
     }
 
     /// An attempt has ended. `queued_for` is the time between its fetch and its call.
-    #[cfg_attr(not(feature = "metrics"), expect(unused_variables))]
     pub(crate) fn ended(&self, record: &Record, attempt: Attempt, queued_for: Duration) {
         if attempt == Attempt::Delivered {
             self.delivered.fetch_add(1, Relaxed);
+            self.exported.delivered(record.delivery.age.saturating_add(queued_for));
         } else {
             self.errors.fetch_add(1, Relaxed);
         }
-        #[cfg(feature = "metrics")]
-        if let Some(exported) = &self.exported {
-            exported.attempts[attempt as usize].increment(1);
-            if attempt == Attempt::Delivered {
-                exported.delay.record(record.delivery.age + queued_for);
-            }
-        }
+        self.exported.ended(attempt as usize);
     }
 
     pub(crate) fn take(&self) -> Tally {

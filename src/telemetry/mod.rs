@@ -10,12 +10,12 @@ use uuid::Uuid;
 
 pub(crate) mod alarms;
 pub(crate) mod backlog;
-#[cfg(feature = "metrics")]
+#[cfg_attr(not(feature = "metrics"), path = "no_export.rs")]
 pub(crate) mod export;
 mod log;
 pub(crate) mod meter;
 mod observers;
-#[cfg(feature = "otel")]
+#[cfg_attr(not(feature = "otel"), path = "no_otel.rs")]
 mod otel;
 mod outage;
 pub(crate) mod report;

@@ -3,6 +3,7 @@
 use futures::future::BoxFuture;
 use tracing::{Instrument, Span};
 
+use super::otel;
 use crate::model::record::{Headers, Record, TRACE_ID_HEADER};
 
 const TRACE_HEADERS: [&str; 3] = [TRACE_ID_HEADER, "traceparent", "tracestate"];
@@ -22,12 +23,9 @@ pub(crate) fn traced<'a, T: 'a>(
         return call();
     }
     let is_one_trace = others.iter().all(|other| trace_of(other) == trace);
-    #[cfg(feature = "otel")]
     match is_one_trace {
-        true => super::otel::set_parent(&span, trace[1], trace[2]),
-        false => {
-            super::otel::link(&span, records.iter().map(|record| trace_of(record)).map(|of| (of[1], of[2])))
-        }
+        true => otel::set_parent(&span, trace[1], trace[2]),
+        false => otel::link(&span, records.iter().map(|record| trace_of(record)).map(|of| (of[1], of[2]))),
     }
     let headers = TRACE_HEADERS.into_iter().zip(trace).filter(|_| is_one_trace);
     let headers = headers.filter_map(|(name, value)| Some((name.to_owned(), value?.to_owned()))).collect();
@@ -43,8 +41,7 @@ pub(crate) fn inherited(given: impl Fn(&str) -> Option<String>) -> Headers {
     if given(TRACE_ID_HEADER).is_some_and(|id| headers.get(TRACE_ID_HEADER) != Some(&id)) {
         headers.clear();
     }
-    #[cfg(feature = "otel")]
-    super::otel::inject(&mut headers);
+    otel::inject(&mut headers);
     headers
 }
 

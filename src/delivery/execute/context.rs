@@ -3,9 +3,9 @@
 use std::time::Duration;
 
 use crate::{
-    handler::{Entry, States},
+    handler::{Entry, Registry, States},
     model::record::Record,
-    state::targets::Targets,
+    state::{ownership::Ownership, targets::Targets},
     support::{clock::Clock, unwind::caught},
     telemetry::{
         Observers,
@@ -28,6 +28,22 @@ pub(in crate::delivery) struct ExecContext {
 }
 
 impl ExecContext {
+    pub(in crate::delivery) fn new(
+        registry: &Registry,
+        observers: &Observers,
+        ownership: &Ownership,
+        longest_hold: Duration,
+    ) -> Self {
+        Self {
+            states: registry.states.clone(),
+            observers: observers.clone(),
+            clock: ownership.clock(),
+            targets: ownership.vitals().targets().clone(),
+            meters: ownership.vitals().meters(),
+            longest_hold,
+        }
+    }
+
     /// Counts a call that has just returned.
     pub(super) fn called(&self, entry: &Entry, started: Duration) {
         if let Some(meter) = self.meters.get(entry.number) {

@@ -85,6 +85,11 @@ fn parts(flight: &Flight<'_>) -> Vec<Vec<PartRecord>> {
     parts
 }
 
+/// The records that may have stopped their lanes.
+fn stopping(part: &[PartRecord]) -> Vec<RecordId> {
+    part.iter().filter(|item| item.stops_lane).map(|item| item.record.delivery.id).collect()
+}
+
 /// Tries some records in one transaction. Returns whether the halves are to be tried instead.
 async fn run_part(
     flight: &mut Flight<'_>,
@@ -103,12 +108,9 @@ async fn run_part(
     for of_lane in part.chunk_by(|one, next| one.lane == next.lane) {
         flight.begin(of_lane[0].lane, of_lane.len(), started);
     }
-    let records: Vec<&Record> = part.iter().map(|item| &*item.record).collect();
-    let stopping = part.iter().filter(|item| item.stops_lane);
-    let stopping: Vec<RecordId> = stopping.map(|item| item.record.delivery.id).collect();
     let work = Work {
-        records: &records,
-        stopping: &stopping,
+        records: &Vec::from_iter(part.iter().map(|item| &*item.record)),
+        stopping: &stopping(part),
         states: &context.states,
         timeout: entry.timeout,
         may_start: &|| part.iter().all(|item| item.ticket.may_start() && !item.has_expired(context)),

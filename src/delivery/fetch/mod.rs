@@ -1,5 +1,6 @@
 //! Fetch: decides when to ask the database, and for what, and takes the answers.
 
+mod answer;
 mod budget;
 mod head_search;
 mod hot_handlers;
@@ -8,5 +9,6 @@ mod planner;
 mod query;
 mod stop_reads;
 
-pub(super) use planner::{Answer, Planner, Step};
+pub(super) use answer::Answer;
+pub(super) use planner::{Planner, Step};
 pub(super) use query::{FetchResult, fetch};

@@ -5,6 +5,7 @@ use std::time::Duration;
 use tokio::time::Instant;
 
 use super::{
+    answer::Answer,
     budget::{Budget, BudgetStep, FetchBudget, Wanted},
     head_search::HeadSearch,
     listening::Listening,
@@ -364,43 +365,6 @@ impl Planner {
             next => self.mark_missed(next.unwrap_or(PartitionSet::EMPTY)),
         }
         true
-    }
-}
-
-/// The facts of an answered fetch, without its records.
-pub(in crate::delivery) struct Answer {
-    partitions: PartitionSet,
-    handlers: Handlers,
-    part: bool,
-    brought: usize,
-    new: bool,
-    more: bool,
-    more_due: bool,
-    asked: bool,
-    version: Option<i64>,
-}
-
-impl Answer {
-    /// Whether the fetch has brought all that some partitions have, fetched by themselves.
-    pub(in crate::delivery) fn is_all_of_a_part(&self) -> bool {
-        self.part && !self.more && self.handlers == Handlers::Every
-    }
-}
-
-impl From<&FetchResult> for Answer {
-    fn from(result: &FetchResult) -> Self {
-        let FetchResult { request, records, new, more, more_due, .. } = result;
-        Self {
-            partitions: request.partitions(),
-            handlers: request.handlers.clone(),
-            part: request.part,
-            brought: records.len(),
-            new: *new,
-            more: *more,
-            more_due: *more_due,
-            asked: request.asked,
-            version: request.version,
-        }
     }
 }
 

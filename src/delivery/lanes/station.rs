@@ -167,15 +167,8 @@ impl Lanes {
             (Admission::Queue { stops_lane }, Some(entry)) => {
                 let care = self.0.suspects.care(partition, Some(id));
                 let expires = record.delivery.expires_in.map(|left| began.saturating_add(left));
-                let item = Item {
-                    record,
-                    handler: entry.number,
-                    permit,
-                    stops_lane,
-                    care,
-                    expires,
-                    fetched_at: began,
-                };
+                let handler = entry.number;
+                let item = Item { record, handler, permit, stops_lane, care, expires, fetched_at: began };
                 match self.0.suspects.spent(id) {
                     Some(crashes) => self.give_up(lane, item, crashes, entry),
                     None => self.0.ready.push(&mut self.0.table, lane, entry, item),
