@@ -146,7 +146,7 @@ impl<D: Driver> MonitorStore for SqlStore<D> {
         let mut values = vec![report.into(), me.id.to_string().into()];
         if self.write("report", &self.sql.write_report, values.clone()).await? == 0 && mode == Mode::Claimed {
             values.extend([me.name.as_str().into(), me.version.as_str().into()]);
-            self.write("report", &self.sql.list_claimer, values).await?;
+            self.write("report", &self.sql.join_claimer, values).await?;
         }
         Ok(())
     }

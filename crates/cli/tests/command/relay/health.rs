@@ -56,7 +56,7 @@ async fn probes_see_a_relay_that_waits_for_its_database_and_one_that_delivers() 
         }
         let (status, health) = ask(address, "GET /health").await;
         assert_eq!((status, &health["instance"]), (200, &instance), "{health}");
-        assert_eq!(ask(address, "GET /metrics").await.0, 404);
+        assert_eq!(ask(address, "GET /other").await.0, 404);
         assert_eq!(ask(address, "POST /health").await.0, 405);
         relay.signal("TERM").await;
         assert_eq!(relay.ended().await, Some(0));
