@@ -14,7 +14,7 @@ use crate::{
     model::record::{Record, RecordId},
     state::ownership::Ticket,
     store::{TransactionalRun, Work},
-    telemetry::Signal,
+    telemetry::{Signal, meter::Attempt},
 };
 
 /// A record of a part. A part is the records that one transaction tries together.
@@ -85,6 +85,11 @@ fn parts(flight: &Flight<'_>) -> Vec<Vec<PartRecord>> {
     parts
 }
 
+/// The records that may have stopped their lanes.
+fn stopping(part: &[PartRecord]) -> Vec<RecordId> {
+    part.iter().filter(|item| item.stops_lane).map(|item| item.record.delivery.id).collect()
+}
+
 /// Tries some records in one transaction. Returns whether the halves are to be tried instead.
 async fn run_part(
     flight: &mut Flight<'_>,
@@ -103,12 +108,9 @@ async fn run_part(
     for of_lane in part.chunk_by(|one, next| one.lane == next.lane) {
         flight.begin(of_lane[0].lane, of_lane.len(), started);
     }
-    let records: Vec<&Record> = part.iter().map(|item| &*item.record).collect();
-    let stopping = part.iter().filter(|item| item.stops_lane);
-    let stopping: Vec<RecordId> = stopping.map(|item| item.record.delivery.id).collect();
     let work = Work {
-        records: &records,
-        stopping: &stopping,
+        records: &Vec::from_iter(part.iter().map(|item| &*item.record)),
+        stopping: &stopping(part),
         states: &context.states,
         timeout: entry.timeout,
         may_start: &|| part.iter().all(|item| item.ticket.may_start() && !item.has_expired(context)),
@@ -116,10 +118,14 @@ async fn run_part(
     let transacted = flight.wait(slot.run(&**call, &work)).await;
     let claimed = slot.is_of_claims();
     flight.take_slot_back(slot);
+    if matches!(transacted, Transacted::Committed | Transacted::Failed(_)) {
+        context.called(entry, started);
+    }
     match transacted {
         Transacted::Committed => part.iter().for_each(|item| {
             let ended = context.targets.end(item.record.delivery.id, || context.clock.now());
             ended.into_iter().for_each(|signal| context.observers.emit(signal));
+            context.ended(entry, &item.record, Attempt::Delivered, flight.queued_for(item.lane));
             flight.end(item.lane, Outcome::Written);
         }),
         Transacted::Untried => stop(flight),

@@ -5,6 +5,7 @@ use std::time::Duration;
 use tokio::time::Instant;
 
 use super::{
+    answer::Answer,
     budget::{Budget, BudgetStep, FetchBudget, Wanted},
     head_search::HeadSearch,
     listening::Listening,
@@ -15,6 +16,7 @@ use crate::{
     delivery::{ERROR_PAUSE, config::DeliveryConfig, timers::Timers},
     model::{
         instance::{Generation, InstanceId},
+        name::Name,
         record::RecordId,
     },
     partition::{Partition, PartitionSet},
@@ -67,6 +69,8 @@ pub(in crate::delivery) struct Planner {
     head_search: HeadSearch,
     /// When the last fetch began. Set by `begin`.
     began: Instant,
+    /// Whether fetches leave out paused handlers. Set by `leave_out`.
+    any_paused: bool,
 }
 
 impl Planner {
@@ -90,6 +94,7 @@ impl Planner {
             missed: PartitionSet::EMPTY,
             head_search: HeadSearch::default(),
             began: now,
+            any_paused: false,
         }
     }
 
@@ -98,6 +103,14 @@ impl Planner {
         (self.wanted, self.news) = (true, true);
         self.listening.ask();
         self.budget.news();
+    }
+
+    /// These handlers are paused now. A resumed one has records below the watermark.
+    pub(in crate::delivery) fn leave_out(&mut self, paused: &[Name]) {
+        for id in paused {
+            self.budget.cool_handler(&Handlers::Only(id.clone()));
+        }
+        (self.any_paused, self.missed, self.due_wanted) = (!paused.is_empty(), PartitionSet::ALL, true);
     }
 
     /// A record may be due.
@@ -204,7 +217,7 @@ impl Planner {
             // Missed records are in the table already, although the version of the database stays the same.
             self.listening.version = None;
         }
-        let reading = self.readings.begin(partitions, missed, handlers != Handlers::Every);
+        let reading = self.readings.begin(partitions, missed, handlers != Handlers::Every || self.any_paused);
         // A part is not covered by any other fetch, so its fetch brings its due records too.
         let due = self.due_wanted || part;
         self.news = false;
@@ -352,43 +365,6 @@ impl Planner {
             next => self.mark_missed(next.unwrap_or(PartitionSet::EMPTY)),
         }
         true
-    }
-}
-
-/// The facts of an answered fetch, without its records.
-pub(in crate::delivery) struct Answer {
-    partitions: PartitionSet,
-    handlers: Handlers,
-    part: bool,
-    brought: usize,
-    new: bool,
-    more: bool,
-    more_due: bool,
-    asked: bool,
-    version: Option<i64>,
-}
-
-impl Answer {
-    /// Whether the fetch has brought all that some partitions have, fetched by themselves.
-    pub(in crate::delivery) fn is_all_of_a_part(&self) -> bool {
-        self.part && !self.more && self.handlers == Handlers::Every
-    }
-}
-
-impl From<&FetchResult> for Answer {
-    fn from(result: &FetchResult) -> Self {
-        let FetchResult { request, records, new, more, more_due, .. } = result;
-        Self {
-            partitions: request.partitions(),
-            handlers: request.handlers.clone(),
-            part: request.part,
-            brought: records.len(),
-            new: *new,
-            more: *more,
-            more_due: *more_due,
-            asked: request.asked,
-            version: request.version,
-        }
     }
 }
 
