@@ -26,7 +26,12 @@ async fn distant<T: Remote>(
 
 pub(crate) async fn migrate_and_start_work_at_200_ms<T: Remote>(_: &Stage<T>) {
     let (stage, ledger) = (Stage::<T>::bare().await.unwrap(), Ledger::default());
-    let (outbox, _proxy) = distant(&stage, 200, ledger.keeper("h")).await;
+    // A completion, a retry and a hold in one settle take the most round trips.
+    let flaky = ledger.handler("h", |event, delivery| match (event.number, delivery.attempt) {
+        (2, 1) => Err(HandlerError::new("once")),
+        _ => Ok(()),
+    });
+    let (outbox, _proxy) = distant(&stage, 200, flaky).await;
     outbox.migrate().await.unwrap();
     let running = tokio::time::timeout(Duration::from_secs(90), outbox.start()).await.unwrap().unwrap();
     stage.schedule(&outbox, &run_of("k", 3)).await;

@@ -7,6 +7,7 @@ use sqlx::AssertSqlSafe;
 use super::{
     cause,
     driver::{Driver, Kind, Row, Value},
+    statements::{filled, together},
 };
 use crate::store::{ErrorClass, StoreError};
 
@@ -55,6 +56,22 @@ pub(crate) async fn query<D: Driver>(
     kinds: &'static [Kind],
 ) -> Result<Vec<Row>, sqlx::Error> {
     D::query(conn, sql, values, kinds).await
+}
+
+/// Runs a statement once per set of values, in few round trips. Returns the total of matched rows.
+pub(crate) async fn execute_each<D: Driver, const N: usize>(
+    conn: &mut D::Connection,
+    sql: &str,
+    values: &[[(&str, String); N]],
+) -> Result<u64, sqlx::Error> {
+    // Each statement may list the events of a whole settle, so more could exceed the packet limit.
+    const PER_ROUND_TRIP: usize = 16;
+    let mut matched = 0;
+    for some in values.chunks(PER_ROUND_TRIP) {
+        let text = together(some.iter().map(|values| filled(sql, values)));
+        matched += D::execute(conn, text, Vec::new()).await?;
+    }
+    Ok(matched)
 }
 
 /// Opens a transaction that writes. If later work fails, the connection is closed, and with it the

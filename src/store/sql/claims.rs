@@ -8,7 +8,7 @@ use uuid::Uuid;
 
 use super::{
     SqlStore,
-    call::{begin, commit, query},
+    call::{begin, commit, execute_each, query},
     driver::{Driver, Kind},
     ranges::among,
     reused_ids::of_events,
@@ -204,10 +204,12 @@ impl<D: Driver> SqlStore<D> {
             sorted.events.as_deref(),
         )
         .await?;
-        for (token, ids) in &sorted.released {
-            let values = [owned(owner), among(&D::DIALECT, ids), ("{token}", token.to_string())];
-            written += D::execute(conn, fill(&self.sql.claimed_release, &values), Vec::new()).await?;
-        }
+        let released = sorted
+            .released
+            .iter()
+            .map(|(token, ids)| [owned(owner), among(&D::DIALECT, ids), ("{token}", token.to_string())]);
+        let released = Vec::from_iter(released);
+        written += execute_each::<D, _>(conn, &self.sql.claimed_release, &released).await?;
         if !sorted.failures.is_empty() {
             let json = serde_json::to_string(&sorted.failures);
             let json = json.map_err(|error| sqlx::Error::Encode(error.into()))?;
@@ -227,21 +229,14 @@ pub(super) async fn complete_claims<D: Driver>(
     records: &BTreeMap<i64, Vec<RecordId>>,
     events: Option<&[Uuid]>,
 ) -> Result<u64, sqlx::Error> {
-    let mut written = 0;
-    for (token, ids) in records {
-        let values =
-            [owned(owner), among(&D::DIALECT, ids), ("{token}", token.to_string()), of_events::<D>(events)];
-        let write = match completed {
-            Completed::Keep => &sql.claimed_keep,
-            Completed::Delete => &sql.claimed_delete,
-            Completed::Archive => {
-                D::execute(conn, fill(&sql.claimed_archive, &values), Vec::new()).await?;
-                &sql.claimed_delete
-            }
-        };
-        written += D::execute(conn, fill(write, &values), Vec::new()).await?;
+    let values = Vec::from_iter(records.iter().map(|(token, ids)| {
+        [owned(owner), among(&D::DIALECT, ids), ("{token}", token.to_string()), of_events::<D>(events)]
+    }));
+    if completed == Completed::Archive {
+        execute_each::<D, _>(conn, &sql.claimed_archive, &values).await?;
     }
-    Ok(written)
+    let write = if completed == Completed::Keep { &sql.claimed_keep } else { &sql.claimed_delete };
+    execute_each::<D, _>(conn, write, &values).await
 }
 
 /// The ids that a statement finds.

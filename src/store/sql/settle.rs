@@ -11,7 +11,7 @@ use uuid::Uuid;
 
 use super::{
     SqlStore,
-    call::{begin, commit, rollback},
+    call::{begin, commit, execute_each, rollback},
     decode::failures_of,
     driver::{Driver, Kind, Row, Value},
     ranges::{AtOnce, among, ranges},
@@ -341,22 +341,16 @@ pub(super) async fn complete<D: Driver>(
     records: &BTreeMap<u32, Vec<RecordId>>,
     events: Option<&[Uuid]>,
 ) -> Result<usize, sqlx::Error> {
-    let mut applied = 0;
-    for (failures, ids) in records {
-        // All values are in the text. The text differs each time, so preparing it would cost a round trip
-        // without gain.
-        let lists = [among(&D::DIALECT, ids), ("{attempts}", failures.to_string()), of_events::<D>(events)];
-        let write = match completed {
-            Completed::Keep => &sql.complete_keep,
-            Completed::Delete => &sql.complete_delete,
-            Completed::Archive => {
-                D::execute(conn, fill(&sql.copy_to_archive, &lists), Vec::new()).await?;
-                &sql.complete_delete
-            }
-        };
-        applied += D::execute(conn, fill(write, &lists), Vec::new()).await?;
+    // All values are in the text. The text differs each time, so preparing it would cost a round trip without gain.
+    let lists = |(failures, ids): (&u32, &Vec<RecordId>)| {
+        [among(&D::DIALECT, ids), ("{attempts}", failures.to_string()), of_events::<D>(events)]
+    };
+    let lists = Vec::from_iter(records.iter().map(lists));
+    if completed == Completed::Archive {
+        execute_each::<D, _>(conn, &sql.copy_to_archive, &lists).await?;
     }
-    Ok(applied as usize)
+    let write = if completed == Completed::Keep { &sql.complete_keep } else { &sql.complete_delete };
+    Ok(execute_each::<D, _>(conn, write, &lists).await? as usize)
 }
 
 /// The fence: moves the counter on. Returns false if the row does not have the expected counter.
