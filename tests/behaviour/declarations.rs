@@ -101,8 +101,10 @@ async fn a_record_type_has_one_rust_type() {
     let problems = problems([keeper("mail"), Registration::typed("stock", Nothing)]).await;
     assert_eq!(
         problems,
-        ["record type \"order.placed\" is declared twice, by behaviour::ledger::Placed and by \
-          behaviour::declarations::OrderPlaced; rename one of them"]
+        [
+            "record type \"order.placed\" is declared twice, by keylane_testkit::outbox::ledger::Placed and by \
+          behaviour::declarations::OrderPlaced; rename one of them"
+        ]
     );
 }
 

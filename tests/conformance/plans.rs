@@ -31,6 +31,8 @@ const SMALL: &[&str] = &[
     "publish_successor",
     "inherit_routes",
     "share_stops",
+    // Only run by `keylane::testing`, on the small tables of a test.
+    "testing_skip_backoff",
     "resumed_migration",
     "delete_dead_letters",
 ];

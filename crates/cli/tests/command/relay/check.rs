@@ -54,7 +54,7 @@ async fn what_is_listed_and_not_relayed_is_told() {
         let other = old.replace("[relay]", "[relay]\nhandler = 'other'");
         let (code, said) = check("listed", &other).await;
         assert!(
-            code == Some(0) && said.contains("warn  handlers   relay: listed beside the relay"),
+            code == Some(0) && said.contains("warn  handlers   relay: registered alongside the relay"),
             "{said}"
         );
         let (code, said) = check("listed", &settings(url, &[("order.placed", &topic)])).await;
