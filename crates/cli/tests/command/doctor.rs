@@ -93,9 +93,18 @@ async fn faults_of_innodb(url: &str) {
     finds(url, "--max-transaction 0s", "transactions", "transaction open").await;
     open.rollback().await.unwrap();
     let churn = "INSERT INTO outbox_record (event_id, partition_no, record_key, handler, record_type, payload) \
-                 VALUES ('', 0, 'k', 'h', 't', REPEAT('x', 3000000)); DELETE FROM outbox_record; ANALYZE TABLE outbox_record";
+                 VALUES ('', 0, 'k', 'h', 't', REPEAT('x', 12000000)); DELETE FROM outbox_record";
+    raw_sql(churn).execute(&pool).await.unwrap();
+    // InnoDB frees the pages in the background, and MySQL caches the statistic until the next ANALYZE.
+    let freed = "SELECT 1 FROM information_schema.tables \
+                 WHERE table_schema = DATABASE() AND table_name = 'outbox_record' AND data_free > 0";
+    eventually("the purge of the deleted row", async || {
+        raw_sql("ANALYZE TABLE outbox_record").execute(&pool).await.unwrap();
+        raw_sql(freed).fetch_all(&pool).await.unwrap().pop()
+    })
+    .await;
+    finds(url, "--max-bloat 0", "bloat", "unused").await;
     for (fault, check, text) in [
-        (churn, "bloat", "unused"),
         ("DROP PROCEDURE outbox_schedule", "routines", "outbox_schedule"),
         ("DROP INDEX outbox_record_pending ON outbox_record", "indexes", "outbox_record_pending"),
         ("ALTER TABLE outbox_fence ENGINE = MyISAM", "server", "MyISAM"),

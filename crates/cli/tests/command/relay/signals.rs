@@ -217,7 +217,7 @@ async fn an_end_before_all_is_done_has_a_code_of_its_own() {
         let short = "[cluster]\ngraceful_shutdown_timeout = '1s'\n";
         let (mut relay, _request) = relay_with_a_call(url, "forced", short).await;
         relay.signal("TERM").await;
-        let said = relay.says("relay stopped before all was done").await;
+        let said = relay.says("shutdown timed out: the other replicas deliver the rest").await;
         assert_eq!(said["cancelled"], 1, "{said}");
         let ended = timeout(Duration::from_secs(10), relay.ended()).await;
         assert_eq!(ended.expect("before the patience of the call is over"), Some(1));
