@@ -4,6 +4,8 @@
 
 #![allow(clippy::print_stdout, reason = "a command prints its answers")]
 
+#[cfg(feature = "dashboard")]
+mod dashboard;
 mod database;
 mod doctor;
 #[cfg(any(feature = "kafka", feature = "bench"))]
@@ -15,6 +17,8 @@ mod relay;
 mod repair;
 mod rights;
 mod settings;
+#[cfg(any(feature = "dashboard", feature = "kafka"))]
+mod signals;
 
 use std::{
     error::Error,
@@ -116,6 +120,9 @@ enum Command {
     Operate(operate::Command),
     /// Checks the database and the cluster without changing anything, and prints remedies.
     Doctor(doctor::Command),
+    /// Serves the web dashboard, by default read-only and on loopback.
+    #[cfg(feature = "dashboard")]
+    Dashboard(dashboard::Command),
     /// Prints completions for a shell.
     Completions { shell: clap_complete::Shell },
     /// Lists, retries, corrects and deletes permanently failed records.
@@ -166,6 +173,8 @@ where
             outbox.migrate().await?;
             println!("the outbox schema is up to date");
         }
+        #[cfg(feature = "dashboard")]
+        Command::Dashboard(command) => dashboard::run(outbox.admin(), command).await?,
         Command::Failed(command) => repair::failed(&outbox.admin(), command).await?,
         Command::Held(command) => repair::held(&outbox.admin(), command).await?,
         Command::DeadLetters(command) => repair::dead_letters(&outbox.admin(), command).await?,

@@ -7,7 +7,6 @@ mod kafka;
 mod log;
 mod plan;
 mod setting;
-mod signals;
 mod webhook;
 mod workers;
 
@@ -20,10 +19,13 @@ use std::{
 use self::{
     health::HealthServer,
     plan::Plan,
-    signals::{Asked, Signals},
     workers::{Ended, Workers},
 };
-use crate::{database, rights, settings::Settings};
+use crate::{
+    database, rights,
+    settings::Settings,
+    signals::{Asked, Signals},
+};
 
 /// Relays records by the routes of a file until a signal ends it.
 #[derive(Debug, clap::Args)]

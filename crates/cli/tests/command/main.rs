@@ -4,6 +4,8 @@
 
 mod bench;
 mod conditions;
+#[cfg(feature = "dashboard")]
+mod dashboard;
 mod deploy;
 mod doctor;
 mod goals;

@@ -62,7 +62,7 @@ fn ids(lines: &[Value]) -> Vec<String> {
 }
 
 /// Seven records fail for good in `mailer`, and the same events are dead letters of `bookkeeper`.
-async fn seven_fail<P>(pool: P) -> Outbox<P::Database>
+pub(crate) async fn seven_fail<P>(pool: P) -> Outbox<P::Database>
 where
     P: Pool,
     P::Database: Database<Pool = P>,

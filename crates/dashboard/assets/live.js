@@ -1,0 +1,79 @@
+// Refreshes the page in place. Everything else works without JavaScript.
+
+const INTERVAL_MS = 2000;
+const TIMEOUT_MS = 15000;
+
+/**
+ * Updates `current` to match `next`. Nodes are reused, which preserves focus and text selection.
+ * @param {ChildNode} current
+ * @param {ChildNode} next
+ * @returns {void}
+ */
+function patch(current, next) {
+  if (current.isEqualNode(next)) return;
+  if (!(current instanceof Element && next instanceof Element) || current.tagName !== next.tagName) {
+    current.replaceWith(next);
+    return;
+  }
+  for (const name of current.getAttributeNames()) {
+    if (!next.hasAttribute(name)) current.removeAttribute(name);
+  }
+  for (const { name, value } of next.attributes) {
+    if (current.getAttribute(name) !== value) current.setAttribute(name, value);
+  }
+  const before = [...current.childNodes];
+  const after = [...next.childNodes];
+  for (const [index, child] of after.entries()) {
+    const existing = before[index];
+    if (existing) patch(existing, child);
+    else current.append(child);
+  }
+  for (const child of before.slice(after.length)) child.remove();
+}
+
+/**
+ * Loads the page again. A database outage is a page like any other, and replaces the figures.
+ * @returns {Promise<boolean>} Whether the dashboard responded.
+ */
+async function refresh() {
+  // `fetch` rejects a URL that contains credentials, which `location.href` may.
+  const url = location.origin + location.pathname + location.search;
+  const response = await fetch(url, { signal: AbortSignal.timeout(TIMEOUT_MS) });
+  const page = new DOMParser().parseFromString(await response.text(), "text/html");
+  // After an outage, a page that is not live returns. A confirmation must never change while it is read.
+  if (page.getElementById("content") && !page.getElementById("live")) {
+    location.reload();
+    return true;
+  }
+  for (const id of ["tabs", "content"]) {
+    const current = document.getElementById(id);
+    const next = page.getElementById(id);
+    if (!current || !next) return false;
+    patch(current, next);
+  }
+  document.title = page.title;
+  return true;
+}
+
+/**
+ * Refreshes while the tab is visible and `toggle` is pressed.
+ * @param {HTMLElement} toggle
+ * @param {HTMLElement} warning Shown while the figures are stale.
+ * @returns {Promise<never>}
+ */
+async function poll(toggle, warning) {
+  let live = true;
+  toggle.hidden = false;
+  toggle.addEventListener("click", () => {
+    live = !live;
+    toggle.setAttribute("aria-pressed", String(live));
+  });
+  for (;;) {
+    await new Promise((resolve) => setTimeout(resolve, INTERVAL_MS));
+    if (live && !document.hidden) warning.hidden = await refresh().catch(() => false);
+  }
+}
+
+const button = document.getElementById("live");
+const offline = document.getElementById("offline");
+if (button && offline) void poll(button, offline);

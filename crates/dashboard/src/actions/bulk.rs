@@ -1,0 +1,76 @@
+//! Retries or discards a filtered set of failures.
+//!
+//! The confirmation form carries the ids that it counted, so a record that fails later is never included.
+
+use axum::{Form, extract::Query, response::Redirect};
+use keylane::RecordId;
+use serde::Deserialize;
+use serde_json::{Value, json};
+
+use super::{
+    operator::{Action, Operator},
+    repair::Verb,
+};
+use crate::{
+    page::Rendered,
+    problem::Problem,
+    selection::{self, MAX_FAILURES, Selection},
+    views,
+};
+
+const GROUPS: usize = 5;
+
+#[derive(Deserialize)]
+pub(crate) struct Confirmed {
+    ids: String,
+}
+
+pub(crate) async fn confirm(
+    Operator(page): Operator,
+    Query(verb): Query<Verb>,
+    Query(selection): Query<Selection>,
+) -> Rendered {
+    let (failures, capped) = selection.failures(page.admin()).await?;
+    if failures.is_empty() {
+        return Err(Problem::not_found("No record matches this filter any more."));
+    }
+    let groups = selection::groups(&failures);
+    let view = json!({
+        "verb": verb.as_str(),
+        "selection": selection,
+        "query": selection.query(),
+        "ids": failures.iter().map(|failure| failure.id).collect::<Value>(),
+        "cap": capped.then_some(MAX_FAILURES),
+        "groups": groups.iter().take(GROUPS).map(views::group).collect::<Value>(),
+        "others": groups.iter().skip(GROUPS).map(|group| group.count).sum::<usize>(),
+    });
+    page.render("bulk.html", view).await
+}
+
+pub(crate) async fn apply(
+    operator: Operator,
+    Query(verb): Query<Verb>,
+    Query(selection): Query<Selection>,
+    Form(confirmed): Form<Confirmed>,
+) -> Result<Redirect, Problem> {
+    let ids: Option<Vec<RecordId>> = confirmed.ids.split(',').map(|id| id.parse().ok()).collect();
+    let ids = ids.filter(|ids| ids.len() <= MAX_FAILURES).ok_or_else(|| {
+        Problem::invalid(format!(
+            "The form must list 1 to {MAX_FAILURES} record ids. Reload it and try again."
+        ))
+    })?;
+    let action = Action {
+        name: verb.as_str(),
+        subject: format!("{} {ids:?}", if selection.dead { "dead letters" } else { "records" }),
+        requested: ids.len(),
+        next: format!("failures?{}", selection.query()),
+    };
+    operator
+        .perform(action, |admin| async move {
+            match verb {
+                Verb::Retry => admin.retry_records(selection.table(), &ids).await,
+                Verb::Discard => admin.discard_records(selection.table(), &ids).await,
+            }
+        })
+        .await
+}

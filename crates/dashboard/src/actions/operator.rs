@@ -1,0 +1,66 @@
+//! What all actions share: the permission check and the audit log.
+
+use axum::{extract::FromRequestParts, http::request::Parts, response::Redirect};
+use keylane::{StoreError, admin::Admin};
+
+use crate::{page::Page, problem::Problem};
+
+const AUDIT: &str = "keylane_dashboard::audit";
+
+/// A request from a user who is permitted to act.
+pub(crate) struct Operator(pub(super) Page);
+
+pub(super) struct Action {
+    pub(super) name: &'static str,
+    /// Names ids only: keys and payloads can be personal data.
+    pub(super) subject: String,
+    pub(super) requested: usize,
+    /// The page to show afterwards.
+    pub(super) next: String,
+}
+
+impl Operator {
+    /// Runs `change`, which returns how many items it changed, and logs the result.
+    pub(super) async fn perform<F>(
+        self,
+        action: Action,
+        change: impl FnOnce(Admin) -> F,
+    ) -> Result<Redirect, Problem>
+    where
+        F: Future<Output = Result<usize, StoreError>> + Send + 'static,
+    {
+        let Action { name: action, subject, requested, next } = action;
+        let Self(page) = self;
+        let change = change(page.admin().clone());
+        // In its own task, so that closing the tab neither interrupts the action nor skips the log.
+        let task = tokio::spawn(async move {
+            let result = change.await;
+            let user = &page.user.name;
+            match &result {
+                Ok(changed) => {
+                    tracing::info!(target: AUDIT, user, action, subject, requested, changed, "action completed");
+                }
+                Err(error) => {
+                    tracing::warn!(target: AUDIT, user, action, subject, requested, %error, "action failed");
+                }
+            }
+            page.app.monitor.invalidate().await;
+            result
+        });
+        let changed = task.await.map_err(Problem::internal)??;
+        let separator = if next.contains('?') { '&' } else { '?' };
+        Ok(Redirect::to(&format!("{next}{separator}done={action}&changed={changed}&of={requested}")))
+    }
+}
+
+impl<S: Sync> FromRequestParts<S> for Operator {
+    type Rejection = Problem;
+
+    async fn from_request_parts(parts: &mut Parts, state: &S) -> Result<Self, Problem> {
+        let page = Page::from_request_parts(parts, state).await?;
+        if !page.user.permissions.actions {
+            return Err(Problem::forbidden("Your access is read-only. This needs the actions permission."));
+        }
+        Ok(Self(page))
+    }
+}

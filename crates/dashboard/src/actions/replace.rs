@@ -1,0 +1,62 @@
+//! Replaces the payload of a failed or held record.
+
+use axum::{
+    Form,
+    extract::Query,
+    http::StatusCode,
+    response::{IntoResponse, Response},
+};
+use keylane::admin::RecordDetail;
+use serde_json::json;
+
+use super::operator::{Action, Operator};
+use crate::{
+    format::query_value,
+    page::{Page, Rendered},
+    payload::{self, Draft},
+    problem::Problem,
+    selection::Target,
+    views,
+};
+
+pub(crate) async fn edit(Operator(page): Operator, Query(target): Query<Target>) -> Rendered {
+    let detail = load(&page, target).await?;
+    payload::check_size(&detail.record.payload).map_err(Problem::invalid)?;
+    editor(&page, &detail, Draft::for_editing(&detail.record.payload), None).await
+}
+
+pub(crate) async fn apply(
+    operator: Operator,
+    Query(target): Query<Target>,
+    Form(draft): Form<Draft>,
+) -> Result<Response, Problem> {
+    let detail = load(&operator.0, target).await?;
+    let draft = draft.with_line_feeds();
+    let payload = match draft.to_bytes(&detail.record.content_type) {
+        Ok(payload) => payload,
+        Err(error) => {
+            let editor = editor(&operator.0, &detail, draft, Some(error)).await?;
+            return Ok((StatusCode::UNPROCESSABLE_ENTITY, editor).into_response());
+        }
+    };
+    let id = target.id;
+    let next = format!("key?key={}", query_value(&detail.record.lane.key));
+    let action = Action { name: "replace", subject: format!("record {id}"), requested: 1, next };
+    let redirect = operator.perform(action, |admin| async move {
+        let replaced = admin.replace_payload(id, payload.clone()).await?;
+        Ok(usize::from(replaced || admin.replace_held_payload(id, payload).await?))
+    });
+    Ok(redirect.await?.into_response())
+}
+
+async fn load(page: &Page, target: Target) -> Result<RecordDetail, Problem> {
+    if !page.user.permissions.payloads {
+        return Err(Problem::forbidden("Replacing a payload also needs the payloads permission."));
+    }
+    target.record(page.admin()).await
+}
+
+async fn editor(page: &Page, detail: &RecordDetail, draft: Draft, error: Option<String>) -> Rendered {
+    page.render("replace.html", json!({ "record": views::record(detail), "draft": draft, "error": error }))
+        .await
+}

@@ -1,0 +1,118 @@
+//! A web dashboard for a Keylane outbox, as an axum router.
+//!
+//! ```
+//! use keylane_dashboard::{Dashboard, Permissions};
+//!
+//! # fn app(admin: keylane::admin::Admin, password: &str) -> axum::Router {
+//! let dashboard = Dashboard::new(admin)
+//!     .basic_auth("ada", password, Permissions::default().actions(true))
+//!     .allow_host("orders.example.com");
+//! axum::Router::new().nest_service("/outbox", dashboard.router())
+//! # }
+//! ```
+//!
+//! By default the dashboard is read-only, hides payloads and serves loopback clients only.
+
+mod access;
+mod actions;
+mod chart;
+mod format;
+mod monitor;
+mod page;
+mod pages;
+mod payload;
+mod problem;
+mod routes;
+mod selection;
+mod templates;
+mod views;
+
+use std::{io, net::SocketAddr, sync::Arc};
+
+use axum::{Router, http::request::Parts};
+use keylane::admin::Admin;
+use tokio::net::TcpListener;
+
+pub use crate::access::{Permissions, User};
+use crate::{access::Access, monitor::Monitor, page::App};
+
+#[cfg(doctest)]
+#[doc = include_str!("../../../docs/dashboard.md")]
+struct Manual;
+
+/// Configures a dashboard. Finish with [`router`](Self::router) or [`serve`](Self::serve).
+#[must_use]
+pub struct Dashboard {
+    admin: Admin,
+    title: String,
+    access: Access,
+}
+
+impl Dashboard {
+    /// Creates a read-only dashboard for loopback clients. The outbox needs no handlers or running workers.
+    pub fn new(admin: Admin) -> Self {
+        Self { admin, title: String::new(), access: Access::default() }
+    }
+
+    /// Names the outbox in the header of every page, such as `orders, production`.
+    pub fn title(mut self, title: impl Into<String>) -> Self {
+        self.title = title.into();
+        self
+    }
+
+    /// Sets the permissions of loopback clients. Has no effect once authentication is configured.
+    pub fn local_permissions(mut self, permissions: Permissions) -> Self {
+        self.access.local = permissions;
+        self
+    }
+
+    /// Adds a user who signs in with HTTP Basic authentication. An empty password never matches.
+    ///
+    /// Browsers send the password with every request, so terminate TLS in front of the dashboard.
+    pub fn basic_auth(mut self, name: &str, password: &str, permissions: Permissions) -> Self {
+        self.access.add_account(name, password, permissions);
+        self
+    }
+
+    /// Authenticates requests with `identify`, which typically reads an extension that the application's session
+    /// middleware has inserted. `None` rejects the request, unless [`basic_auth`](Self::basic_auth) accepts it.
+    pub fn authenticate(mut self, identify: impl Fn(&Parts) -> Option<User> + Send + Sync + 'static) -> Self {
+        self.access.identify = Some(Box::new(identify));
+        self
+    }
+
+    /// Accepts this host name, on any port, in the `Host` header. Takes effect only with authentication.
+    /// `localhost` and IP addresses need no entry.
+    pub fn allow_host(mut self, host: impl Into<String>) -> Self {
+        self.access.hosts.push(host.into());
+        self
+    }
+
+    /// Returns the router. Mount it under any prefix with [`Router::nest_service`].
+    ///
+    /// Without authentication it must see the client's address, or it rejects every request: serve the application
+    /// with [`into_make_service_with_connect_info::<SocketAddr>`](Router::into_make_service_with_connect_info).
+    pub fn router(self) -> Router {
+        let Self { admin, title, access } = self;
+        routes::router(Arc::new(App { admin, title, access, monitor: Monitor::default() }))
+    }
+
+    /// Serves the dashboard until `shutdown` completes, then waits for the requests in flight.
+    ///
+    /// # Errors
+    /// Fails if the listener is not bound to a loopback address and no authentication is configured.
+    pub async fn serve(
+        self,
+        listener: TcpListener,
+        shutdown: impl Future<Output = ()> + Send + 'static,
+    ) -> io::Result<()> {
+        let address = listener.local_addr()?;
+        if !access::is_loopback(address.ip()) && !self.access.authenticates() {
+            let message =
+                format!("{address} is not a loopback address; configure authentication to serve on it");
+            return Err(io::Error::new(io::ErrorKind::InvalidInput, message));
+        }
+        let service = self.router().into_make_service_with_connect_info::<SocketAddr>();
+        axum::serve(listener, service).with_graceful_shutdown(shutdown).await
+    }
+}

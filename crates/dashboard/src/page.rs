@@ -1,0 +1,102 @@
+//! The context of an accepted request, and the frame around every page.
+
+use std::sync::Arc;
+
+use axum::{
+    extract::{FromRequestParts, Query},
+    http::{StatusCode, request::Parts},
+    response::{Html, IntoResponse, Response},
+};
+use keylane::admin::Admin;
+use serde::{Deserialize, Serialize};
+use serde_json::{Value, json};
+
+use crate::{
+    access::{Access, User},
+    format,
+    monitor::{Monitor, Sample},
+    problem::Problem,
+    templates,
+};
+
+pub(crate) type Rendered = Result<Html<String>, Problem>;
+
+pub(crate) struct App {
+    pub(crate) admin: Admin,
+    pub(crate) title: String,
+    pub(crate) access: Access,
+    pub(crate) monitor: Monitor,
+}
+
+/// The result of the action that redirected here. The template looks `done` up and never prints it.
+#[derive(Clone, Deserialize, Serialize)]
+struct Outcome {
+    done: String,
+    changed: usize,
+    of: usize,
+}
+
+#[derive(Clone)]
+pub(crate) struct Page {
+    pub(crate) app: Arc<App>,
+    pub(crate) user: User,
+    outcome: Option<Outcome>,
+    is_action: bool,
+}
+
+impl Page {
+    pub(crate) fn new(app: Arc<App>, user: User, request: &Parts) -> Self {
+        let outcome = Query::try_from_uri(&request.uri).ok().map(|Query(outcome)| outcome);
+        Self { app, user, outcome, is_action: !request.method.is_safe() }
+    }
+
+    pub(crate) fn admin(&self) -> &Admin {
+        &self.app.admin
+    }
+
+    pub(crate) async fn sample(&self) -> Result<Arc<Sample>, Problem> {
+        self.app.monitor.sample(self.admin()).await
+    }
+
+    /// Renders a template with the fields of the object `view`.
+    pub(crate) async fn render(&self, template: &str, mut view: Value) -> Rendered {
+        let overview = &self.sample().await?.overview;
+        view["frame"] = self.frame(json!({
+            "keys": format::count(overview.blocked_keys),
+            "failures": format::count(overview.backlog.failed),
+            "dead_letters": format::count(overview.dead_letters),
+        }));
+        templates::render(template, &view)
+    }
+
+    pub(crate) fn render_problem(&self, problem: &Problem) -> Response {
+        let view = json!({
+            "frame": self.frame(json!({})),
+            "title": problem.title,
+            "detail": problem.detail,
+            "outage": problem.status == StatusCode::SERVICE_UNAVAILABLE,
+            "is_action": self.is_action,
+        });
+        (problem.status, templates::render("problem.html", &view)).into_response()
+    }
+
+    fn frame(&self, counts: Value) -> Value {
+        json!({
+            "title": self.app.title,
+            "version": env!("CARGO_PKG_VERSION"),
+            "user": self.app.access.authenticates().then_some(&self.user.name),
+            "actions": self.user.permissions.actions,
+            "payloads": self.user.permissions.payloads,
+            "outcome": self.outcome,
+            "counts": counts,
+        })
+    }
+}
+
+impl<S: Sync> FromRequestParts<S> for Page {
+    type Rejection = Problem;
+
+    async fn from_request_parts(parts: &mut Parts, _: &S) -> Result<Self, Problem> {
+        parts.extensions.remove().ok_or_else(|| Problem::forbidden("The request was not authenticated."))
+    }
+}

@@ -1,0 +1,7 @@
+//! The pages that only read.
+
+pub(crate) mod failures;
+pub(crate) mod keys;
+mod map;
+pub(crate) mod record;
+pub(crate) mod status;

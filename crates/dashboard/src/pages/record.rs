@@ -1,0 +1,35 @@
+//! One record or dead letter.
+
+use axum::extract::Query;
+use serde_json::json;
+
+use crate::{
+    page::{Page, Rendered},
+    payload::{Draft, MAX_BYTES},
+    selection::Target,
+    views,
+};
+
+pub(crate) async fn show(page: Page, Query(target): Query<Target>) -> Rendered {
+    let admin = page.admin();
+    let (record, explanation, payload, headers) = if !target.dead
+        && let Some(detail) = admin.record(target.id).await?
+    {
+        let explanation = admin.explain_record(target.id).await?;
+        (views::record(&detail), explanation, detail.record.payload, detail.record.headers)
+    } else {
+        let letter = target.dead_letter(admin).await?.ok_or_else(|| target.missing())?;
+        (views::dead_letter(&letter), None, letter.payload, letter.headers)
+    };
+    let content = page.user.permissions.payloads.then(|| {
+        json!({
+            "payload": Draft::for_reading(&payload),
+            "bytes": payload.len(),
+            "limit": MAX_BYTES,
+            "headers": Vec::from_iter(headers),
+        })
+    });
+    let explanation = explanation.as_ref().map(views::explanation);
+    page.render("record.html", json!({ "record": record, "explanation": explanation, "content": content }))
+        .await
+}

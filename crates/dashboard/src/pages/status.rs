@@ -1,0 +1,91 @@
+//! The state of the cluster: overview, partitions, instances and handlers.
+
+use std::cmp::Reverse;
+
+use keylane::admin::{Alarm, HandlerStatus, Instance};
+use serde_json::{Value, json};
+
+use super::map;
+use crate::{
+    chart::{self, Series},
+    format,
+    monitor::{Point, Sample},
+    page::{Page, Rendered},
+    selection::PAGE_SIZE,
+    views,
+};
+
+const LAGGING_PARTITIONS: usize = 14;
+
+pub(crate) async fn overview(page: Page) -> Rendered {
+    let sample = page.sample().await?;
+    let overview = &sample.overview;
+    let alarm = |alarm: &Alarm| json!({ "kind": alarm.kind.as_str(), "message": alarm.to_string() });
+    let backlog = [series(&sample, |point| point.pending as f64), series(&sample, |point| point.held as f64)];
+    let view = json!({
+        "alarms": overview.alarms.iter().map(alarm).collect::<Value>(),
+        "backlog": views::backlog(&overview.backlog),
+        "activity": views::activity(&overview.activity),
+        "workers": overview.workers.iter().filter(|worker| worker.live).count(),
+        "handlers": overview.handlers.iter().map(handler).collect::<Value>(),
+        "throughput_chart": chart::plot(&[series(&sample, |point| point.per_second)]),
+        "backlog_chart": chart::plot(&backlog),
+        "map": map::view(&sample),
+    });
+    page.render("overview.html", view).await
+}
+
+pub(crate) async fn partitions(page: Page) -> Rendered {
+    let sample = page.sample().await?;
+    let mut lagging: Vec<_> =
+        sample.overview.partitions.iter().filter(|status| status.lag.is_some()).collect();
+    lagging.sort_by_key(|status| Reverse(status.lag));
+    let lagging: Value =
+        lagging.iter().take(LAGGING_PARTITIONS).map(|status| map::cell(&sample, status)).collect();
+    page.render("partitions.html", json!({ "map": map::view(&sample), "lagging": lagging })).await
+}
+
+pub(crate) async fn instances(page: Page) -> Rendered {
+    let sample = page.sample().await?;
+    let mut listed: Vec<_> = sample.overview.workers.iter().map(|worker| worker.instance.clone()).collect();
+    listed.sort_by_key(|instance| sample.slots.get(&instance.id));
+    let all = page.admin().instances(listed.len() + PAGE_SIZE).await?;
+    listed.extend(all.into_iter().filter(|instance| map::worker(&sample, instance.id).is_none()));
+    let instances: Value = listed.iter().map(|listed| instance(&sample, listed)).collect();
+    let claimed = sample.overview.mode == keylane::Mode::Claimed;
+    page.render("instances.html", json!({ "instances": instances, "claimed": claimed })).await
+}
+
+pub(crate) async fn handlers(page: Page) -> Rendered {
+    let handlers: Value = page.sample().await?.overview.handlers.iter().map(handler).collect();
+    page.render("handlers.html", json!({ "handlers": handlers })).await
+}
+
+fn series(sample: &Sample, value: fn(&Point) -> f64) -> Series {
+    sample.history.iter().map(|point| (sample.at - point.at, value(point))).collect()
+}
+
+fn handler(handler: &HandlerStatus) -> Value {
+    json!({
+        "id": &*handler.id,
+        "types": handler.record_types,
+        "paused": handler.paused,
+        "backlog": views::backlog(&handler.backlog),
+        "activity": views::activity(&handler.activity),
+    })
+}
+
+fn instance(sample: &Sample, instance: &Instance) -> Value {
+    let worker = map::worker(sample, instance.id);
+    json!({
+        "id": instance.id.to_string(),
+        "name": instance.name,
+        "version": instance.version,
+        "state": instance.state.as_str().to_lowercase(),
+        "started": format::duration(instance.started),
+        "heartbeat": format::duration(instance.last_beat),
+        "partitions": instance.partitions,
+        "owner": worker.map(|worker| map::owner(sample, worker)),
+        "per_second": worker.map(|worker| format::rate(worker.activity.per_second)),
+    })
+}

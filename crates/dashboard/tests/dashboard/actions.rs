@@ -1,0 +1,124 @@
+//! Actions change what they say, and nothing else.
+
+use std::fs;
+
+use keylane::{Mode, admin::Failures};
+use keylane_dashboard::{Permissions, User};
+
+use crate::{
+    client::{Client, encode, until},
+    shop::{Shop, TempDir},
+};
+
+const TABLES: [(Failures, bool); 2] = [(Failures::Records, false), (Failures::DeadLetters, true)];
+
+#[tokio::test]
+async fn one_record_is_retried_or_discarded() {
+    for (table, dead) in TABLES {
+        let shop = Shop::with(Mode::default(), table).await;
+        let teapot = shop.fail("order-1", "teapot", "out of stock").await;
+        let cup = shop.fail("order-2", "cup", "out of stock").await;
+        let client = shop.operator().await;
+        shop.fix();
+        let path = |verb, id| format!("repair?verb={verb}&id={id}&dead={dead}");
+        client.submit(&path("discard", teapot), "").await.shows(200, "Discarded 1 record.");
+        client.submit(&path("retry", cup), "").await.shows(200, "Queued 1 record for retry.");
+        shop.ships(&["cup"]).await;
+        assert!(shop.failed().await.is_empty());
+    }
+}
+
+#[tokio::test]
+async fn a_bulk_action_touches_exactly_the_records_it_counted() {
+    for (table, dead) in TABLES {
+        let shop = Shop::with(Mode::default(), table).await;
+        shop.fail("order-1", "teapot", "HTTP 503 for parcel 17").await;
+        let other = shop.fail("order-2", "cup", "HTTP 400 for parcel 18").await;
+        shop.fail("order-3", "spoon", "HTTP 503 for parcel 19").await;
+        let client = shop.operator().await;
+        let confirm = async |path: &str, question| {
+            let page = client.get(path).await;
+            page.shows(200, question);
+            format!("ids={}", page.values("name=\"ids\" value=\"")[0])
+        };
+
+        let largest_group = client.get(&format!("failures?dead={dead}")).await.link("verb=discard");
+        let form = confirm(&largest_group, "Discard 2 ").await;
+        let later = shop.fail("order-4", "saucer", "HTTP 503 for parcel 20").await;
+        client.submit(&largest_group, &form).await.shows(200, "Discarded 2 records.");
+        client.submit(&largest_group, &form).await.shows(200, "Nothing changed.");
+        client.post(&largest_group, &format!("ids={other},all")).await.shows(400, "record ids");
+        assert_eq!(shop.failed().await, [other, later]);
+
+        shop.fix();
+        client.get(&format!("bulk?verb=retry&dead={dead}&handler=billing")).await.shows(404, "No record");
+        let one_key = format!("bulk?verb=retry&dead={dead}&key=order-4");
+        client.submit(&one_key, &confirm(&one_key, "Retry 1 ").await).await;
+        shop.ships(&["saucer"]).await;
+        assert_eq!(shop.failed().await, [other]);
+    }
+}
+
+#[tokio::test]
+async fn an_invalid_payload_is_returned_for_correction() {
+    let shop = Shop::open().await;
+    let id = shop.fail("order-1", "teapot", "out of stock").await;
+    let client = shop.operator().await;
+    for (text, base64, error) in [
+        ("{half-typed", false, "not valid JSON"),
+        ("half-typed!", true, "not valid Base64"),
+        (&"1".repeat(65_537), false, "limit is 65536"),
+    ] {
+        let reply = client.post(&format!("replace?id={id}"), &format!("base64={base64}&text={text}")).await;
+        reply.shows(422, error);
+        reply.shows(422, text);
+    }
+    client.get(&format!("replace?id={id}")).await.shows(200, "teapot");
+}
+
+#[tokio::test]
+async fn a_handler_is_paused_and_resumed() {
+    let shop = Shop::open().await;
+    let client = shop.operator().await;
+    let handlers = client.submit(&client.get("handlers").await.link("pause?"), "").await;
+    assert!(shop.outbox.admin().overview().await.unwrap().handlers[0].paused);
+    client.get("overview").await.shows(200, "Records for shipping are not being delivered");
+    client.submit(&handlers.link("resume"), "").await.shows(200, "Handler resumed.");
+    shop.order("order-1", "teapot", None).await;
+    shop.ships(&["teapot"]).await;
+}
+
+#[tokio::test]
+async fn a_drained_instance_leaves_the_map() {
+    let shop = Shop::open().await;
+    let client = shop.operator().await;
+    until("an owner", async || client.get("partitions").await.body.contains("All 256 owned")).await;
+    let drain = client.get("instances").await.link("drain?");
+    client.get(&drain).await.shows(200, "only active instance");
+    client.submit(&drain, "").await.shows(200, "Drain requested.");
+    until("the handover", async || client.get("partitions").await.body.contains("256 unowned")).await;
+    until("the stop", async || client.get("instances").await.body.contains("Stopped")).await;
+}
+
+#[tokio::test]
+async fn an_action_is_logged_with_its_user_and_without_content() {
+    let dir = TempDir::new();
+    let file = fs::File::create(dir.0.join("log")).unwrap();
+    tracing_subscriber::fmt()
+        .with_env_filter("keylane_dashboard=trace")
+        .with_ansi(false)
+        .with_writer(file)
+        .init();
+    let shop = Shop::open().await;
+    let id = shop.fail("order-1", "teapot", "out of stock").await;
+    let user = User::new("ada\nlovelace", Permissions::default().actions(true).payloads(true));
+    let client = Client::of(shop.dashboard().authenticate(move |_| Some(user.clone()))).await;
+    let form = format!("base64=false&text={}", encode(r#"{"key":"order-1","item":"kettle"}"#));
+    client.submit(&format!("replace?id={id}"), &form).await;
+    shop.ships(&["kettle"]).await;
+
+    let log = fs::read_to_string(dir.0.join("log")).unwrap();
+    let entry =
+        format!(r#"user="ada\nlovelace" action="replace" subject="record {id}" requested=1 changed=1"#);
+    assert!(log.contains(&entry) && !log.contains("kettle") && !log.contains("order-1"), "{log}");
+}

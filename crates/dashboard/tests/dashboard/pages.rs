@@ -1,0 +1,126 @@
+//! What the pages show.
+
+use std::{collections::BTreeMap, time::Duration};
+
+use keylane::{Config, Mode, Outbox, admin::Failures, sqlx};
+use keylane_dashboard::Dashboard;
+use tokio::net::TcpListener;
+
+use crate::{
+    client::{Client, Reply, until},
+    shop::{AWKWARD, Shop},
+};
+
+pub(crate) const TABS: [&str; 7] =
+    ["overview", "partitions", "instances", "handlers", "keys", "failures", "failures?dead=true"];
+
+/// Follows every link. Each must be relative and lead to a page.
+pub(crate) async fn crawl(client: &Client) -> BTreeMap<String, Reply> {
+    let (mut pages, mut queue) = (BTreeMap::new(), vec!["overview".to_owned()]);
+    while let Some(path) = queue.pop() {
+        if path.starts_with('#') || pages.contains_key(&path) {
+            continue;
+        }
+        assert!(!path.split('?').next().unwrap().contains('/'), "{path} is not relative");
+        let page = client.get(&path).await;
+        assert_eq!(page.status, 200, "{path}: {}", page.body);
+        queue.extend([page.values("href=\""), page.values("src=\"")].concat());
+        pages.insert(path, page);
+    }
+    pages
+}
+
+#[tokio::test]
+async fn stored_text_stays_text_on_every_page() {
+    for (mode, table) in [
+        (Mode::default(), Failures::Records),
+        (Mode::default(), Failures::DeadLetters),
+        (Mode::Claimed, Failures::Records),
+    ] {
+        let shop = Shop::with(mode, table).await;
+        let id = shop.fail(AWKWARD, AWKWARD, AWKWARD).await;
+        let pages = crawl(&shop.operator().await).await;
+        for (path, page) in &pages {
+            assert!(!page.body.contains("<marquee") && !page.body.contains(['\u{1b}', '\u{202e}']), "{path}");
+        }
+        for start in ["record?", "key?", "repair?"] {
+            let (_, page) = pages.iter().find(|(path, _)| path.starts_with(start)).expect(start);
+            page.shows(200, r"&lt;marquee&gt;\u{1b}[31m\u{202e}&amp;id=1#+%");
+        }
+        pages.iter().find(|(path, _)| path.starts_with("bulk?")).unwrap().1.shows(200, "&lt;marquee&gt;");
+        assert_eq!(pages["overview"].body.contains("Partition map"), mode != Mode::Claimed);
+        assert_eq!(shop.failed().await, [id], "following links changes nothing");
+    }
+}
+
+#[tokio::test]
+async fn the_prefix_leads_to_the_overview() {
+    let shop = Shop::open().await;
+    let client = shop.operator().await;
+    assert_eq!(client.get("/ops/outbox").await.headers["location"], "./outbox/overview");
+    assert_eq!(client.get("/ops/outbox/").await.headers["location"], "overview");
+}
+
+#[tokio::test]
+async fn search_finds_keys_and_record_ids() {
+    let shop = Shop::open().await;
+    let first = shop.fail("order-1", "teapot", "out of stock").await;
+    let second = shop.fail(&first.to_string(), "cup", "out of stock").await;
+    let client = shop.operator().await;
+    for (query, expected) in [
+        (format!("{first}"), format!("key?key={first}")),
+        (format!("%23{first}"), format!("record?id={first}")),
+        (format!("{second}"), format!("record?id={second}")),
+    ] {
+        assert_eq!(client.get(&format!("search?key={query}")).await.headers["location"], expected);
+    }
+    client.get("record?id=999").await.shows(404, "no record 999");
+    client.get("key?key=%00").await.shows(400, "NUL");
+}
+
+#[tokio::test]
+async fn long_lists_are_paged() {
+    let shop = Shop::open().await;
+    for number in 0..53 {
+        shop.order(&format!("order-{number}"), "teapot", Some("out of stock")).await;
+    }
+    until("the failures", async || shop.failed().await.len() == 53).await;
+    let client = shop.operator().await;
+    for path in ["keys", "failures"] {
+        let first = client.get(path).await;
+        let second = client.get(&first.link("after=")).await;
+        assert_eq!([&first, &second].map(|page| page.body.matches("<bdi>order-").count()), [50, 3]);
+        assert!(!second.body.contains("Next page"));
+    }
+}
+
+#[tokio::test]
+async fn a_silent_database_shows_as_an_outage() {
+    let silent = TcpListener::bind("127.0.0.1:0").await.unwrap();
+    let url = format!("postgres://app:hunter2@{}/shop", silent.local_addr().unwrap());
+    let mut config = Config::default();
+    config.database.call_timeout = Duration::from_millis(200);
+    let outbox =
+        Outbox::builder(sqlx::PgPool::connect_lazy(&url).unwrap()).config(config).build().await.unwrap();
+    let client = Client::of(Dashboard::new(outbox.admin())).await;
+    for path in TABS.into_iter().chain(["key?key=a", "record?id=1"]) {
+        let page = client.get(path).await;
+        page.shows(503, "Database unavailable");
+        assert!(!page.body.contains("Pending") && !page.body.contains("hunter2"), "{path}");
+    }
+}
+
+#[tokio::test]
+async fn an_outage_replaces_earlier_figures_until_it_ends() {
+    let shop = Shop::open().await;
+    let client = shop.operator().await;
+    client.get("overview").await.shows(200, "No alarms");
+    shop.running.shutdown().await;
+    for (statement, status) in [
+        ("ALTER TABLE outbox_record RENAME TO moved", 503),
+        ("ALTER TABLE moved RENAME TO outbox_record", 200),
+    ] {
+        sqlx::query(statement).execute(&shop.pool).await.unwrap();
+        until(statement, async || client.get("overview").await.status == status).await;
+    }
+}
