@@ -18,7 +18,12 @@ pub(crate) type Series = Vec<(Duration, f64)>;
 pub(crate) fn plot(series: &[Series]) -> Value {
     let points = || series.iter().flatten();
     let oldest = points().map(|(age, _)| *age).max().unwrap_or_default();
-    let span = oldest.clamp(MIN_WINDOW, WINDOW);
+    let span = match oldest.as_secs() {
+        ..120 => oldest.max(MIN_WINDOW),
+        // Labels in whole minutes must be exact, for the span and for its half.
+        120..180 => Duration::from_secs(180),
+        seconds => Duration::from_secs((seconds + 1).next_multiple_of(120)),
+    };
     let top = axis_top(points().map(|(_, value)| *value).fold(0.0, f64::max));
     json!({
         "ready": !oldest.is_zero(),
