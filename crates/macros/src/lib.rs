@@ -78,6 +78,9 @@ pub fn derive_outbox_event(input: proc_macro::TokenStream) -> proc_macro::TokenS
 /// | option | meaning |
 /// | --- | --- |
 /// | `id = "…"` | Needed. Stored with every record for this handler: 1 to 128 ASCII letters, digits and `. _ - : /`. |
+/// | `group = "orders"` | Shares one lane per key with the other handlers of the group. |
+/// | `independent` | Stays out of every group, including that of the builder. |
+/// | `aliases = ["…"]` | Former ids, whose records this handler takes too. |
 /// | `retry(kind, …)` | This handler's retry policy; see below. |
 /// | `timeout = "30s"` | The time limit of one call. |
 /// | `concurrency = 8` | The most calls at once in one instance. |
