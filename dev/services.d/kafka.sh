@@ -29,31 +29,7 @@ XML
 }
 
 kafka_install() {
-  local D=$S/kafka sum
-  [ "$(cat "$D/libs.ok" 2>/dev/null)" != "$KAFKA_VERSION" ] || return 0
-  [ -z "$(kafka_packages)" ] || return 1
-  say "kafka: fetching $KAFKA_VERSION (about a quarter of a minute, 45 MB)"
-  rm -rf "$D/libs" "$D/libs.ok"
-  kafka_pom >"$D/pom.xml"
-  # A repository of its own, which goes again: nothing is written outside this folder.
-  mvn --batch-mode --quiet --strict-checksums --file "$D/pom.xml" -Dmaven.repo.local="$D/maven" \
-    org.apache.maven.plugins:maven-dependency-plugin:3.8.1:copy-dependencies \
-    -DincludeScope=runtime -DoutputDirectory="$D/libs" >"$D/install.log" 2>&1 </dev/null ||
-    { tail -n 20 "$D/install.log" >&2; return 1; }
-  rm -rf "$D/maven"
-  sum=$(cd "$D/libs" && LC_ALL=C sha256sum -- *.jar | sha256sum | cut -d' ' -f1)
-  if [ "$sum" != "$KAFKA_SHA256" ]; then
-    echo "kafka: the jars have the checksum $sum, but $KAFKA_SHA256 is expected" >&2
-    return 1
-  fi
-  echo "$KAFKA_VERSION" >"$D/libs.ok" # only now: an interrupted fetch is not taken for a finished one
-}
-
-# kafka_port NAME DISTANCE: a free port, far from those of the other servers. Its number stands in a file.
-kafka_port() {
-  local port=$(($(<"$S/kafka/port") + $2))
-  while (exec 3<>"/dev/tcp/127.0.0.1/$port") 2>/dev/null; do port=$((port + 10)); done
-  echo "$port" >"$S/kafka/$1-port"
+  [ -z "$(kafka_packages)" ] && fetch_jars kafka "$KAFKA_VERSION" "$KAFKA_SHA256"
 }
 
 # The certificate of the listener with TLS.
@@ -122,8 +98,8 @@ kafka_init() {
 kafka_start() {
   local D=$S/kafka
   mkdir -p "$S/data/kafka"
-  kafka_port controller 10000
-  kafka_port tls 5000
+  extra_port kafka controller 10000 >/dev/null
+  extra_port kafka tls 5000 >/dev/null
   [ -e "$S/data/kafka/keystore.pem" ] || kafka_certificate
   kafka_settings >"$S/data/kafka/settings"
   [ -e "$S/data/kafka/formatted" ] || kafka_init
