@@ -95,6 +95,8 @@ impl Running {
         // Without the thread only handlers that block do harm, so the workers do without it if they must.
         let ticker = Ticker::start(wake.clone()).ok();
         let relay = AbortOnDropHandle::new(tokio::spawn(wake.relay()));
+        // Unoptimized builds copy a future on the stack at every wrapper, and this one is large.
+        let work = Box::pin(work);
         let work = async move {
             let _beside = (ticker, relay);
             tokio::select! {
