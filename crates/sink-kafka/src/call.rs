@@ -2,6 +2,7 @@
 //!
 //! A round sends all remaining records, in order per key, and waits for all answers. After the first failure
 //! of a key, its later answers do not count: those records are sent again, after the failed one.
+//! Kafka orders nothing across topics, so a key's part of a round ends where its topic changes.
 
 use std::{
     collections::{HashMap, HashSet, VecDeque},
@@ -19,8 +20,7 @@ use crate::{
     verdict::{NotSent, SendError, Verdict, verdict},
 };
 
-/// The most rounds of a call. With a healthy producer the first round is the last one. Refusals of other
-/// calls can end a producer a few times.
+/// The most rounds of a call that settle no record. Rejections in other calls can end a producer a few times.
 const ROUNDS: usize = 20;
 
 /// What has a place in the order of a key.
@@ -121,13 +121,15 @@ impl<'a, R: Keyed, W: Fn(&'a R) -> Option<Outgoing<'a>>> Call<'a, R, W> {
         if away && probe.is_none() {
             self.give_up(|_| SendError::Away);
         }
-        for _ in 0..ROUNDS {
+        let mut fruitless = 0;
+        while fruitless < ROUNDS {
             self.send_suspects().await;
             let rest: Vec<usize> = self.queues.iter().flat_map(|queue| queue.left.iter().copied()).collect();
             if rest.is_empty() {
                 break;
             }
             self.round(&rest, false).await;
+            fruitless += usize::from(rest.iter().all(|index| self.results[*index].is_none()));
         }
         self.give_up(|_| SendError::Behind);
         let untold = || Err(NotSent::of(SendError::Behind, Verdict::Away));
@@ -213,6 +215,7 @@ impl<'a, R: Keyed, W: Fn(&'a R) -> Option<Outgoing<'a>>> Call<'a, R, W> {
 
     async fn send(&self, session: &Session, indices: &[usize], answers: &Arc<Answers>) {
         let mut closed: Option<&str> = None;
+        let mut previous = None;
         // The indices of a key are adjacent.
         for (place, index) in indices.iter().enumerate() {
             let key = self.records[*index].key();
@@ -220,10 +223,15 @@ impl<'a, R: Keyed, W: Fn(&'a R) -> Option<Outgoing<'a>>> Call<'a, R, W> {
                 continue;
             }
             let Some(message) = self.message(*index) else { continue };
+            if previous.as_ref().is_some_and(|(of, topic)| *of == key && *topic != message.topic) {
+                closed = Some(key);
+                continue;
+            }
             let Some(room) = self.producers.room(size(&message)).await else { return };
             if !session.send(&message, Ticket::new(answers, place, room)) {
                 closed = Some(key);
             }
+            previous = Some((key, message.topic));
         }
     }
 
