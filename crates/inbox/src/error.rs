@@ -47,6 +47,12 @@ pub enum InboxError {
         /// What was set.
         lease: Duration,
     },
+    /// The retention in Redis is too short or too long.
+    #[error("inbox: the retention is {retention:?}, but must be 1 s to 365 days")]
+    Retention {
+        /// What was set.
+        retention: Duration,
+    },
 }
 
 /// Why a message was not consumed. Nothing of its effect is in the transaction.

@@ -26,6 +26,7 @@
 //! | in the database of the inbox | [`Inbox::run`]; [`Inbox::run_batch`] for many messages |
 //! | the same, in a transaction of your own | [`Inbox::once`], [`Inbox::once_batch`] |
 //! | elsewhere | [`Inbox::process`], or [`Inbox::claim`] by hand |
+//! | elsewhere, and the service has no SQL database | `RedisInbox::process` (feature `redis`) |
 //!
 //! What is promised on which database, the states and all errors: `docs/consuming.md` in the repository.
 
@@ -37,6 +38,8 @@ mod inbox;
 mod once;
 mod overview;
 mod purge;
+#[cfg(feature = "redis")]
+mod redis;
 mod sources;
 mod statements;
 mod take;
@@ -49,3 +52,14 @@ pub use inbox::{Inbox, InboxBuilder, InboxDatabase};
 pub use keylane_sql::{BadName, SqlError};
 pub use once::Once;
 pub use overview::GroupOverview;
+#[cfg(feature = "redis")]
+pub use redis::{RedisInbox, RedisInboxError};
+
+/// The Redis client whose connections [`RedisInbox`] takes.
+#[cfg(feature = "redis")]
+pub use ::redis as redis_client;
+
+/// Compiles the code in the manual.
+#[cfg(all(doctest, feature = "redis"))]
+#[doc = include_str!("../../../docs/redis-inbox.md")]
+pub struct RedisPage;

@@ -58,4 +58,10 @@ pub enum Binding {
     Kafka,
     /// The prefix `ce-` before each attribute. Values are percent-encoded.
     Http,
+    /// Attributes as in HTTP. Each value in a target template, except the type, stays one token of the subject.
+    Nats,
+    /// The prefix `cloudEvents_` before each attribute. Values are UTF-8.
+    Amqp,
+    /// Attributes as in Kafka. A target is `topic` or `topic:tag`.
+    RocketMq,
 }

@@ -160,7 +160,9 @@ impl Headers {
     /// An attribute of a CloudEvent in binary mode.
     fn attribute(&mut self, name: &str) -> Option<String> {
         let of_http = |text: String| percent_decode_str(&text).decode_utf8_lossy().into_owned();
-        self.take(&format!("ce_{name}")).or_else(|| self.take(&format!("ce-{name}")).map(of_http))
+        self.take(&format!("ce_{name}"))
+            .or_else(|| self.take(&format!("ce-{name}")).map(of_http))
+            .or_else(|| self.take(&format!("cloudEvents_{name}")))
     }
 
     fn form(&self) -> Result<Form, ReadError> {
@@ -168,7 +170,10 @@ impl Headers {
         Ok(match content_type.split(';').next().map(str::trim) {
             Some(CLOUD_EVENTS_JSON) => Form::CloudEventsJson,
             Some("application/cloudevents-batch+json") => return Err(ReadError::Batch),
-            _ if self.get("ce_specversion").or_else(|| self.get("ce-specversion")).is_some() => {
+            _ if ["ce_specversion", "ce-specversion", "cloudEvents_specversion"]
+                .iter()
+                .any(|name| self.get(name).is_some()) =>
+            {
                 Form::CloudEvents
             }
             _ if self.get(PAYLOAD_TYPE).is_some() => Form::BaseEvent,

@@ -77,8 +77,8 @@ impl Text {
 
     fn target<'a>(&'a self, record: &Record, event: &Event<'a>, binding: Binding) -> Cow<'a, str> {
         match self {
-            Self::Template(template) if binding == Binding::Http => template.url(event),
-            _ => self.of(record, event),
+            Self::Template(template) => template.target(event, binding),
+            Self::By(_) => self.of(record, event),
         }
     }
 

@@ -1,5 +1,7 @@
 //! Texts with names in braces, such as `{key}`. They do in a configuration file what a closure does in code.
 
+mod target;
+
 use std::borrow::Cow;
 
 use crate::{event::Event, url::push_value};

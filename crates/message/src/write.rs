@@ -59,17 +59,18 @@ impl<'a> Event<'a> {
     }
 
     fn attributes(&self, binding: Binding) -> MessageHeaders<'a> {
-        let names = match binding {
-            Binding::Kafka => &KAFKA,
-            Binding::Http => &HTTP,
+        let (names, encoded) = match binding {
+            Binding::Kafka | Binding::RocketMq => (&KAFKA, false),
+            Binding::Http | Binding::Nats => (&HTTP, true),
+            Binding::Amqp => (&AMQP, false),
         };
-        let text = |value: &'a str| match binding {
-            Binding::Kafka => Cow::Borrowed(value),
-            Binding::Http => Cow::from(utf8_percent_encode(value, ENCODED)),
+        let text = |value: &'a str| match encoded {
+            false => Cow::Borrowed(value),
+            true => Cow::from(utf8_percent_encode(value, ENCODED)),
         };
         let id = match &self.id {
             Cow::Borrowed(id) => text(id),
-            Cow::Owned(id) if binding == Binding::Kafka => Cow::Owned(id.clone()),
+            Cow::Owned(id) if !encoded => Cow::Owned(id.clone()),
             Cow::Owned(id) => Cow::Owned(utf8_percent_encode(id, ENCODED).to_string()),
         };
         let mut headers = Vec::with_capacity(9 + self.headers.len());
@@ -164,7 +165,7 @@ pub(crate) fn add<'a>(headers: &mut MessageHeaders<'a>, name: Cow<'a, str>, valu
 }
 
 /// Whether a header exists that readers take for the same one. Case does not matter, and an attribute of a
-/// CloudEvent has the names of both protocols.
+/// CloudEvent has the names of all protocols.
 fn has(headers: &[(Cow<'_, str>, Cow<'_, str>)], name: &str) -> bool {
     let alike = |there: &str| {
         let attributes = attribute(there).zip(attribute(name));
@@ -174,8 +175,10 @@ fn has(headers: &[(Cow<'_, str>, Cow<'_, str>)], name: &str) -> bool {
 }
 
 fn attribute(name: &str) -> Option<&str> {
-    let (prefix, attribute) = name.split_at_checked(3)?;
-    (prefix.eq_ignore_ascii_case("ce_") || prefix.eq_ignore_ascii_case("ce-")).then_some(attribute)
+    ["ce_", "ce-", "cloudEvents_"].into_iter().find_map(|prefix| {
+        let (start, attribute) = name.split_at_checked(prefix.len())?;
+        start.eq_ignore_ascii_case(prefix).then_some(attribute)
+    })
 }
 
 /// `sequence` compares as text, as the extension of CloudEvents requires.
@@ -208,6 +211,17 @@ const KAFKA: Names = Names {
     sequence: "ce_sequence",
     traceparent: "ce_traceparent",
     tracestate: "ce_tracestate",
+};
+
+const AMQP: Names = Names {
+    specversion: "cloudEvents_specversion",
+    id: "cloudEvents_id",
+    source: "cloudEvents_source",
+    r#type: "cloudEvents_type",
+    partitionkey: "cloudEvents_partitionkey",
+    sequence: "cloudEvents_sequence",
+    traceparent: "cloudEvents_traceparent",
+    tracestate: "cloudEvents_tracestate",
 };
 
 const HTTP: Names = Names {

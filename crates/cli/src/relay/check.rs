@@ -8,6 +8,7 @@ use tokio::time::timeout;
 
 use super::{
     Plan, Source,
+    brokers::BROKERS,
     config::Routes,
     database::{Family, Opened},
     rights,
@@ -55,18 +56,23 @@ async fn all(plan: &Plan, report: &mut Report) {
     plan.warnings.iter().for_each(|warning| report.warning("settings", warning));
     match plan.open().await {
         Ok(opened) => {
-            let Routes { topics, endpoints } = plan.relay.routes().unwrap_or_default();
+            let Routes { topics, endpoints, brokers } = plan.relay.routes().unwrap_or_default();
             let problems = plan.relay.route_problems();
             problems.iter().for_each(|problem| report.bad("routes", &plan.secrets.redact(problem)));
             if problems.is_empty() {
-                report
-                    .good("routes", &format!("{} to topics, {} to endpoints", topics.len(), endpoints.len()));
+                let others: String =
+                    brokers.iter().map(|(name, routes)| format!(", {} to {name}", routes.len())).collect();
+                report.good(
+                    "routes",
+                    &format!("{} to topics, {} to endpoints{others}", topics.len(), endpoints.len()),
+                );
             }
             database(plan, &opened, report).await;
         }
         Err(error) => report.bad("routes", &error.to_string()),
     }
     topics(plan, report).await;
+    brokers(plan, report).await;
 }
 
 async fn database(plan: &Plan, opened: &Opened, report: &mut Report) {
@@ -102,8 +108,10 @@ async fn database(plan: &Plan, opened: &Opened, report: &mut Report) {
                     (table_prefix), or retire them";
         report.warning("handlers", &format!("{}: {text}", others.join(", ")));
     }
-    let Routes { topics, endpoints } = plan.relay.routes().unwrap_or_default();
-    for (handler, routes) in plan.relay.handlers().iter().zip([topics, endpoints]) {
+    let Routes { topics, endpoints, mut brokers } = plan.relay.routes().unwrap_or_default();
+    let brokers = BROKERS.map(|name| brokers.remove(name).unwrap_or_default());
+    for (handler, routes) in plan.relay.handlers().iter().zip([topics, endpoints].into_iter().chain(brokers))
+    {
         let left = rights::left_over(outbox, &plan.config, handler, &routes).await;
         if !left.is_empty() {
             let text = "listed for producers, but no route takes them: add a route, or delete them from the table of \
@@ -127,11 +135,35 @@ async fn routines(plan: &Plan, opened: &Opened, report: &mut Report) {
     }
 }
 
+async fn brokers(plan: &Plan, report: &mut Report) {
+    for (name, routes) in plan.relay.routes().unwrap_or_default().brokers {
+        // Invalid settings were reported with the routes.
+        let Ok(sink) = plan.relay.broker(name) else { continue };
+        let mut targets: Vec<&str> = routes.iter().flat_map(Route::fixed_targets).collect();
+        targets.sort_unstable();
+        targets.dedup();
+        let found = match sink.look_up(&targets).await {
+            Ok(found) => found,
+            Err(error) => {
+                report.bad(name, &plan.secrets.redact(&error.to_string()));
+                continue;
+            }
+        };
+        report.good(name, "connected");
+        for (target, found) in targets.iter().zip(found) {
+            match found {
+                Ok(text) => report.good(name, &format!("{target}: {text}")),
+                Err(error) => report.bad(name, &plan.secrets.redact(&format!("{target}: {error}"))),
+            }
+        }
+    }
+}
+
 async fn topics(plan: &Plan, report: &mut Report) {
-    let Some(kafka) = &plan.relay.kafka else { return };
     for name in plan.relay.open_topics() {
         report.warning("topic", &format!("{name}: not checked, because its name depends on the record"));
     }
+    let Some(kafka) = &plan.relay.kafka else { return };
     // Mistakes were told above.
     let routes = plan.relay.routes().unwrap_or_default();
     let mut names: Vec<String> = Vec::new();

@@ -1,12 +1,16 @@
 //! The table `[relay]` of the file.
 
-use std::net::SocketAddr;
+use std::{collections::BTreeMap, net::SocketAddr};
 
 use keylane::Registration;
 use keylane_message::{Route, RouteConfig};
 use serde::{Deserialize, Deserializer, de::Error};
 
-use super::{kafka::KafkaTable, webhook::WebhookTable};
+use super::{
+    brokers::{self, AnySink, BROKERS, BrokerTable},
+    kafka::KafkaTable,
+    webhook::WebhookTable,
+};
 
 /// The routes of a relay, and its health endpoint.
 #[derive(Clone, Debug, Deserialize)]
@@ -24,6 +28,9 @@ pub(crate) struct RelayConfig {
     #[serde(default)]
     unrouted: Unrouted,
     pub(crate) kafka: Option<KafkaTable>,
+    nats: Option<BrokerTable>,
+    rabbitmq: Option<BrokerTable>,
+    rocketmq: Option<BrokerTable>,
     #[serde(default)]
     pub(crate) webhook: WebhookTable,
     #[serde(default)]
@@ -74,6 +81,8 @@ impl std::fmt::Debug for Hidden {
 pub(crate) struct Routes {
     pub(crate) topics: Vec<Route>,
     pub(crate) endpoints: Vec<Route>,
+    /// By the name of the broker.
+    pub(crate) brokers: BTreeMap<&'static str, Vec<Route>>,
 }
 
 impl RelayConfig {
@@ -94,7 +103,11 @@ impl RelayConfig {
         let mut routes = Routes::default();
         for (at, config) in self.route.iter().enumerate() {
             let route = compiled(config).map_err(|problem| format!("relay.route {}: {problem}", at + 1))?;
-            if is_url(config) { routes.endpoints.push(route) } else { routes.topics.push(route) }
+            match brokers::split(&config.to) {
+                Some((name, _)) => routes.brokers.entry(name).or_default().push(route),
+                None if is_url(config) => routes.endpoints.push(route),
+                None => routes.topics.push(route),
+            }
         }
         Ok(routes)
     }
@@ -105,7 +118,12 @@ impl RelayConfig {
         let (mut routes, mut problems) = (Routes::default(), Vec::new());
         for (at, config) in self.route.iter().enumerate() {
             let Ok(route) = compiled(config) else { continue };
-            let (earlier, invalid) = if is_url(config) {
+            let (earlier, invalid) = if let Some((name, _)) = brokers::split(&config.to) {
+                (
+                    routes.brokers.entry(name).or_default(),
+                    self.broker(name).ok().and_then(|sink| sink.problem(&route)),
+                )
+            } else if is_url(config) {
                 let error = webhook.as_ref().and_then(|webhook| webhook.check_route(&route).err());
                 (&mut routes.endpoints, error.map(|error| with_keys(&error.to_string())))
             } else {
@@ -134,8 +152,8 @@ impl RelayConfig {
     /// # Errors
     /// The mistake, as a sentence.
     pub(crate) fn registrations(&self) -> Result<Vec<Registration>, String> {
-        let Routes { topics, endpoints } = self.routes()?;
-        let [to_topics, to_endpoints] = self.handlers();
+        let Routes { topics, endpoints, brokers } = self.routes()?;
+        let [to_topics, to_endpoints, ..] = self.handlers();
         let mut registrations = Vec::new();
         if !topics.is_empty() {
             let kafka = self.kafka.as_ref();
@@ -146,12 +164,27 @@ impl RelayConfig {
         if !endpoints.is_empty() {
             registrations.push(self.webhook.sink(endpoints, self.unrouted)?.registration(to_endpoints));
         }
+        for (name, routes) in brokers {
+            let id = format!("{}-{name}", self.handler);
+            registrations.push(self.broker(name)?.register(id, routes, self.unrouted));
+        }
         Ok(registrations)
     }
 
-    /// The ids of the handlers of topics and of endpoints, even if they have no routes.
-    pub(crate) fn handlers(&self) -> [String; 2] {
-        [self.handler.clone(), format!("{}-webhook", self.handler)]
+    /// The sink of one of the [`BROKERS`], without routes.
+    pub(super) fn broker(&self, name: &str) -> Result<Box<dyn AnySink>, String> {
+        let mut tables = BROKERS.into_iter().zip([&self.nats, &self.rabbitmq, &self.rocketmq]);
+        let table = tables.find_map(|(broker, table)| table.as_ref().filter(|_| broker == name));
+        let table = table.ok_or_else(|| {
+            format!("a route names {name}, but there is no table [relay.{name}] with `url`")
+        })?;
+        table.sink(name).map_err(|error| format!("relay.{name}.{error}"))
+    }
+
+    /// The ids of the handlers of topics, of endpoints and of the [`BROKERS`], even if they have no routes.
+    pub(crate) fn handlers(&self) -> [String; 5] {
+        let [nats, rabbitmq, rocketmq] = BROKERS.map(|name| format!("{}-{name}", self.handler));
+        [self.handler.clone(), format!("{}-webhook", self.handler), nats, rabbitmq, rocketmq]
     }
 }
 
@@ -177,7 +210,7 @@ fn compiled(config: &RouteConfig) -> Result<Route, String> {
     if config.to.is_empty() {
         return Err("to is empty: name a topic, or the URL of an endpoint".to_owned());
     }
-    config.route().map_err(|error| error.to_string())
+    brokers::without_prefix(config)?.route().map_err(|error| error.to_string())
 }
 
 fn handler() -> String {

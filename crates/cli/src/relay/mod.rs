@@ -1,5 +1,6 @@
 //! `keylane relay`: joins the cluster and relays records by the routes of a file.
 
+mod brokers;
 mod check;
 mod config;
 mod health;

@@ -8,6 +8,7 @@ mod crashes;
 mod duplicates;
 mod failures;
 mod poolers;
+mod redis;
 mod retention;
 mod sources;
 mod stage;

@@ -1,6 +1,8 @@
 //! `keylane relay` as its users run it: a process, rows by SQL, a real broker.
 
 mod broker;
+#[cfg(all(feature = "nats", feature = "rabbitmq", feature = "rocketmq"))]
+mod brokers;
 mod check;
 mod check_elsewhere;
 mod check_routes;

@@ -1,0 +1,99 @@
+//! The connection URL and TLS.
+
+use std::{error::Error, fmt, io, sync::Mutex};
+
+use keylane_message::Binding;
+use keylane_sink::{Broker, ConfigError, SendError, Tls};
+use lapin::{
+    AsyncTcpStream, ConnectionProperties,
+    tcp::RustlsConnector,
+    uri::{AMQPScheme, AMQPUri},
+};
+
+use crate::{connection::RabbitMqConnection, properties::check_length, socket::Socket};
+
+/// How to connect to RabbitMQ.
+#[derive(Clone)]
+#[must_use]
+pub struct RabbitMq {
+    uri: AMQPUri,
+    tls: Option<Tls>,
+}
+
+impl fmt::Debug for RabbitMq {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("RabbitMq")
+            .field("host", &self.uri.authority.host)
+            .field("tls", &self.tls)
+            .finish_non_exhaustive()
+    }
+}
+
+impl RabbitMq {
+    /// Takes `amqp://user:password@host:5672/vhost`, or `amqps://…` for TLS. The default vhost is `%2f`.
+    ///
+    /// # Errors
+    /// The URL is invalid.
+    pub fn new(url: &str) -> Result<Self, ConfigError> {
+        let expected =
+            "expected amqp[s]://user:password@host:port/vhost, with special characters percent-encoded";
+        let uri: AMQPUri = url.parse().map_err(|_| ConfigError::new("url", expected))?;
+        Ok(Self { tls: (uri.scheme == AMQPScheme::AMQPS).then(Tls::default), uri })
+    }
+
+    /// Replaces the credentials of the URL. They need no encoding.
+    pub fn credentials(mut self, user: impl Into<String>, password: impl Into<String>) -> Self {
+        self.uri.authority.userinfo.username = user.into();
+        self.uri.authority.userinfo.password = password.into();
+        self
+    }
+
+    /// Requires TLS, with these certificates.
+    pub fn tls(self, tls: Tls) -> Self {
+        Self { tls: Some(tls), ..self }
+    }
+
+    /// The socket is opened here and not on the client's thread, where a timeout could not cancel the handshake.
+    async fn open(&self) -> Result<RabbitMqConnection, Box<dyn Error + Send + Sync>> {
+        let runtime = lapin::runtime::default_runtime()?;
+        let (mut socket, stream) = Socket::connect(&self.uri.authority.host, self.uri.authority.port).await?;
+        let mut stream = AsyncTcpStream::Plain(async_compat::Compat::new(stream));
+        if let Some(tls) = &self.tls {
+            let connector = RustlsConnector::from(tls.client_config()?);
+            stream = stream.into_rustls(&connector, &self.uri.authority.host).await?;
+        }
+        let stream = Mutex::new(Some(stream));
+        let take = move |_, _| {
+            let stream = stream.lock().ok().and_then(|mut stream| stream.take());
+            std::future::ready(
+                stream.ok_or_else(|| lapin::Error::from(io::Error::other("the connection was lost"))),
+            )
+        };
+        let properties = ConnectionProperties::default().with_connection_name("keylane".into());
+        let connection = lapin::Connection::connector(self.uri.clone(), runtime, take, properties).await?;
+        socket.is_waiting = false;
+        Ok(RabbitMqConnection::new(connection, socket))
+    }
+}
+
+impl Broker for RabbitMq {
+    const NAME: &'static str = "rabbitmq";
+    const BINDING: Binding = Binding::Amqp;
+    type Connection = RabbitMqConnection;
+
+    async fn connect(&self) -> Result<RabbitMqConnection, SendError> {
+        self.open().await.map_err(SendError::unavailable)
+    }
+
+    fn check_target(exchange: &str) -> Result<(), String> {
+        // An empty placeholder must not select the default exchange, which reaches every queue.
+        if exchange.is_empty() {
+            return Err("the exchange name is empty: write amq.default for the default exchange".to_owned());
+        }
+        check_length("the exchange name", exchange)
+    }
+
+    fn check_header(name: &str, _: &str) -> Result<(), String> {
+        check_length("a header name", name)
+    }
+}

@@ -1,0 +1,99 @@
+//! A quorum queue behind a topic exchange of the same name.
+
+use std::time::Duration;
+
+use futures::StreamExt;
+use keylane_message::Sink;
+use keylane_rabbitmq::RabbitMq;
+use lapin::{
+    Channel, Connection, ExchangeKind,
+    message::Delivery,
+    options::{BasicConsumeOptions, ExchangeDeclareOptions, QueueDeclareOptions},
+    types::{AMQPValue, FieldTable},
+};
+
+use crate::{
+    Destination, Stored,
+    destination::broker_sink,
+    server::{run, unique_name},
+    variable,
+};
+
+/// It receives the routing keys that have no dot.
+pub struct Queue(pub String);
+
+pub fn broker() -> RabbitMq {
+    RabbitMq::new(&variable("KEYLANE_TEST_RABBITMQ_URL")).unwrap()
+}
+
+pub async fn channel() -> Channel {
+    let connection = Connection::connect(&variable("KEYLANE_TEST_RABBITMQ_URL"), Default::default()).await;
+    connection.unwrap().create_channel().await.unwrap()
+}
+
+/// Runs `rabbitmqctl`.
+pub async fn control(arguments: &str) -> String {
+    run("KEYLANE_TEST_RABBITMQ_CTL", arguments).await
+}
+
+impl Destination for Queue {
+    const SERVER: &'static str = "rabbitmq";
+    const TOO_LARGE: &'static str = "is larger than configured max size";
+
+    async fn create() -> Self {
+        let (queue, channel) = (unique_name(), channel().await);
+        let name = || queue.as_str().into();
+        let durable = ExchangeDeclareOptions { durable: true, ..Default::default() };
+        channel.exchange_declare(name(), ExchangeKind::Topic, durable, Default::default()).await.unwrap();
+        let mut arguments = FieldTable::default();
+        arguments.insert("x-queue-type".into(), AMQPValue::LongString("quorum".into()));
+        channel
+            .queue_declare(name(), QueueDeclareOptions { durable: true, ..Default::default() }, arguments)
+            .await
+            .unwrap();
+        channel.queue_bind(name(), name(), "*".into(), Default::default(), Default::default()).await.unwrap();
+        Self(queue)
+    }
+
+    fn target(&self) -> String {
+        self.0.clone()
+    }
+
+    fn bad_target(&self) -> (String, &'static str) {
+        (unique_name(), "NOT_FOUND - no exchange")
+    }
+
+    fn sink(timeout: Duration) -> impl Sink {
+        broker_sink(broker(), timeout)
+    }
+
+    /// A single node that is killed just after a quorum queue was declared can restart without a leader for it.
+    async fn until_durable(&self) {
+        tokio::time::sleep(Duration::from_secs(6)).await;
+    }
+
+    async fn read(&self) -> Vec<Stored> {
+        let (channel, name) = (channel().await, || self.0.as_str().into());
+        let passive = QueueDeclareOptions { passive: true, ..Default::default() };
+        let count = channel.queue_declare(name(), passive, Default::default()).await.unwrap().message_count();
+        let options = BasicConsumeOptions { no_ack: true, ..Default::default() };
+        let consumer = channel.basic_consume(name(), "".into(), options, Default::default()).await.unwrap();
+        let messages =
+            consumer.take(count as usize).map(|delivery| stored(delivery.unwrap())).collect().await;
+        channel.queue_delete(name(), Default::default()).await.unwrap();
+        messages
+    }
+}
+
+fn stored(delivery: Delivery) -> Stored {
+    let properties = &delivery.properties;
+    let headers = properties.headers().iter().flat_map(FieldTable::inner);
+    let headers =
+        headers.filter_map(|(name, value)| Some((name.to_string(), value.as_long_string()?.to_string())));
+    let fields = [
+        ("routing_key".to_owned(), delivery.routing_key.to_string()),
+        ("message_id".to_owned(), properties.message_id().clone().unwrap_or_default().to_string()),
+        ("delivery_mode".to_owned(), properties.delivery_mode().unwrap_or_default().to_string()),
+    ];
+    Stored { headers: headers.chain(fields).collect(), body: delivery.data.clone() }
+}

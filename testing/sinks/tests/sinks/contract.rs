@@ -1,0 +1,116 @@
+//! What every sink promises.
+
+use std::time::Duration;
+
+use keylane::RawEvent;
+use keylane_message::{Form, Route};
+use keylane_sink_tests::{
+    Destination, TIMEOUT, TRACE_ID, Worker, assert_complete, exclusive, first_occurrences, handler, numbered,
+    shared,
+};
+
+pub(crate) async fn worker<D: Destination>(routes: impl IntoIterator<Item = Route>) -> Worker {
+    Worker::start(handler(D::sink(TIMEOUT), routes)).await
+}
+
+pub(crate) async fn every_format_keeps_event_id_and_trace<D: Destination>() {
+    let (_lock, to) = (shared(D::SERVER).await, D::create().await);
+    let worker =
+        worker::<D>(Form::ALL.map(|form| Route::to(to.target()).events([form.as_str()]).form(form))).await;
+    let key = format!("Zoë 100% {}", "k".repeat(100));
+    let ids = worker.schedule(Form::ALL.map(|form| RawEvent::new(form.as_str(), key.clone(), "[1]"))).await;
+    worker.drain().await;
+    let mut messages = to.read().await;
+    messages.dedup_by_key(|message| message.received().form);
+    assert_eq!(messages.len(), ids.len());
+    for ((message, form), id) in messages.iter().zip(Form::ALL).zip(ids) {
+        let received = message.received();
+        assert_eq!((received.form, &*received.payload), (form, &b"[1]"[..]));
+        assert_eq!(received.event_id, (form != Form::Plain).then_some(id));
+        assert_eq!(received.trace.trace_id.as_deref(), Some(TRACE_ID), "{form:?}");
+    }
+    assert_eq!(messages[0].received().key, Some(key));
+}
+
+pub(crate) async fn a_rejected_message_blocks_only_its_key<D: Destination>() {
+    let (_lock, to) = (shared(D::SERVER).await, D::create().await);
+    let (bad_target, reason) = to.bad_target();
+    let worker = worker::<D>([Route::to(bad_target).events(["astray"]), Route::to(to.target())]).await;
+    // Random, because a client may compress it.
+    let oversized: String = (0..25_000).map(|_| uuid::Uuid::now_v7().simple().to_string()).collect();
+    let bad =
+        [RawEvent::new("large", "key-3", format!("{oversized:?}")), RawEvent::new("astray", "key-5", "0")];
+    worker.schedule(numbered(10, 0..5).chain(bad).chain(numbered(10, 5..10))).await;
+    let failures = worker.finish(2 * 5).await;
+    assert_eq!(failures.len(), 2, "{failures:?}");
+    for reason in [D::TOO_LARGE, reason] {
+        assert!(failures.iter().any(|failure| failure.contains(reason)), "{reason}: {failures:?}");
+    }
+    let found = first_occurrences(&to.read().await);
+    for key in 0..10 {
+        let end = if matches!(key, 3 | 5) { 5 } else { 10 };
+        assert_eq!(found[&format!("key-{key}")], Vec::from_iter(0..end), "key-{key}");
+    }
+}
+
+pub(crate) async fn a_dead_letter_has_the_reason_and_frees_its_key<D: Destination>() {
+    let (_lock, to) = (shared(D::SERVER).await, D::create().await);
+    let (bad_target, reason) = to.bad_target();
+    let astray = Route::to(bad_target).events(["astray"]).dead_letters(to.target());
+    let worker = worker::<D>([astray, Route::to(to.target())]).await;
+    worker.schedule([RawEvent::new("astray", "key-0", "0")].into_iter().chain(numbered(1, 1..3))).await;
+    worker.drain().await;
+    let messages = to.read().await;
+    assert_complete(&messages, 1, 3);
+    assert!(messages[0].headers["keylane-error"].contains(reason), "{:?}", messages[0]);
+}
+
+pub(crate) async fn an_outage_completes_nothing_and_costs_no_attempt<D: Destination>() {
+    let (_lock, to) = (exclusive(D::SERVER).await, D::create().await);
+    let worker = Worker::start(handler(D::sink(Duration::from_secs(2)), [Route::to(to.target())])).await;
+    to.until_durable().await;
+    worker.schedule(numbered(20, 0..20)).await;
+    worker.until_backlog(0).await;
+    to.kill().await;
+    worker.schedule(numbered(20, 20..40)).await;
+    worker.until_unavailable().await;
+    let backlog = worker.backlog().await;
+    to.restart().await;
+    assert_eq!(backlog, 20 * 20);
+    worker.drain().await;
+    assert_complete(&to.read().await, 20, 40);
+}
+
+pub(crate) async fn late_acknowledgements_invert_nothing<D: Destination>() {
+    let (_lock, to) = (exclusive(D::SERVER).await, D::create().await);
+    let worker = Worker::start(handler(D::sink(Duration::from_secs(2)), [Route::to(to.target())])).await;
+    worker.schedule(numbered(10, 0..1)).await;
+    worker.until_backlog(0).await;
+    let (mut frozen, mut next) = (std::pin::pin!(to.freeze(5)), 1);
+    while tokio::time::timeout(Duration::from_millis(100), &mut frozen).await.is_err() {
+        worker.schedule(numbered(10, next..next + 1)).await;
+        next += 1;
+    }
+    worker.until_backlog(0).await;
+    assert!(worker.outages() > 0, "the sink never timed out");
+    worker.drain().await;
+    assert_complete(&to.read().await, 10, next);
+}
+
+pub(crate) async fn three_kills_during_100_000_records_lose_nothing<D: Destination>() {
+    let (_lock, to) = (exclusive(D::SERVER).await, D::create().await);
+    let worker = worker::<D>([Route::to(to.target())]).await;
+    to.until_durable().await;
+    worker.schedule(numbered(1000, 0..100)).await;
+    for backlog in [90_000, 60_000, 30_000] {
+        worker.until_backlog(backlog).await;
+        to.kill().await;
+        let left = worker.backlog().await;
+        to.restart().await;
+        assert!(left > 0, "the kill came too late");
+    }
+    worker.drain().await;
+    let messages = to.read().await;
+    assert_complete(&messages, 1000, 100);
+    eprintln!("{}: {} duplicates", D::SERVER, messages.len() - 100_000);
+}

@@ -1,0 +1,99 @@
+//! Returned messages, protocol limits and resource alarms.
+
+use std::time::Duration;
+
+use keylane::RawEvent;
+use keylane_message::Route;
+use keylane_sink_tests::{
+    Destination, Worker, assert_complete, exclusive, handler, numbered,
+    rabbitmq::{Queue, control},
+    shared,
+};
+
+use crate::contract::worker;
+
+#[tokio::test]
+#[cfg_attr(not(feature = "server-tests"), ignore = "needs a server")]
+async fn exactly_the_unroutable_messages_fail() {
+    let (_lock, to) = (shared("rabbitmq").await, Queue::create().await);
+    let worker = worker::<Queue>([Route::to(to.target())]).await;
+    let unroutable = (0..).map(|key| RawEvent::new("order.placed", format!("unbound.{key}"), "0"));
+    worker.schedule(numbered(1000, 0..1).zip(unroutable).flat_map(<[_; 2]>::from)).await;
+    let failures = worker.finish(0).await;
+    assert_eq!(failures.len(), 1000);
+    assert_eq!(failures.iter().find(|text| !text.contains("NO_ROUTE") || !text.contains("unbound.")), None);
+    assert_complete(&to.read().await, 1000, 1);
+}
+
+#[tokio::test]
+#[cfg_attr(not(feature = "server-tests"), ignore = "needs a server")]
+async fn the_default_exchange_takes_persistent_messages() {
+    let (_lock, to) = (shared("rabbitmq").await, Queue::create().await);
+    let queue = to.target();
+    let worker = worker::<Queue>([Route::to("amq.default").key(move |_| queue.clone())]).await;
+    let ids = worker.schedule(numbered(1, 0..1)).await;
+    worker.drain().await;
+    let headers = to.read().await.remove(0).headers;
+    let fields = ["routing_key", "delivery_mode", "message_id", "cloudEvents_id"].map(|name| &*headers[name]);
+    assert_eq!(fields, [&*to.0, "2", &ids[0], &ids[0]]);
+}
+
+#[tokio::test]
+#[cfg_attr(not(feature = "server-tests"), ignore = "needs a server")]
+async fn what_exceeds_the_protocol_fails_with_its_limit() {
+    let _lock = shared("rabbitmq").await;
+    for (route, cause) in [
+        (Route::to("amq.topic").key(|_| "k".repeat(256)), "the routing key has 256 bytes"),
+        (Route::to("amq.topic").header("note", "a".repeat(200_000)), "frame_max"),
+    ] {
+        let worker = worker::<Queue>([route]).await;
+        worker.schedule(numbered(1, 0..1)).await;
+        let failures = worker.finish(0).await;
+        assert!(failures[0].contains(cause), "{failures:?}");
+    }
+}
+
+#[tokio::test]
+#[cfg_attr(not(feature = "server-tests"), ignore = "needs a server")]
+async fn an_alarm_is_an_outage_that_opens_no_more_connections() {
+    let (_lock, to) = (exclusive("rabbitmq").await, Queue::create().await);
+    let sink = handler(Queue::sink(Duration::from_secs(2)), [Route::to(to.target())]);
+    let worker = Worker::start(sink).await;
+    control("set_vm_memory_high_watermark 0").await;
+    worker.schedule(numbered(1, 0..10)).await;
+    for _ in 0..4 {
+        worker.until_unavailable().await;
+    }
+    let states = control("list_connections state").await;
+    control("set_vm_memory_high_watermark absolute 2GB").await;
+    assert_eq!(states.matches("blocked").count(), 1, "{states}");
+    worker.drain().await;
+    assert_complete(&to.read().await, 1, 10);
+}
+
+/// Established connections to the broker, by the kernel's table.
+fn connections() -> usize {
+    let uri: lapin::uri::AMQPUri = keylane_testkit::url("KEYLANE_TEST_RABBITMQ_URL").parse().unwrap();
+    std::fs::read_to_string("/proc/net/tcp")
+        .unwrap()
+        .matches(&format!(":{:04X} 01 ", uri.authority.port))
+        .count()
+}
+
+#[tokio::test]
+#[cfg_attr(not(feature = "server-tests"), ignore = "needs a server")]
+async fn an_unresponsive_queue_leaks_no_connections() {
+    let (_lock, to) = (exclusive("rabbitmq").await, Queue::create().await);
+    let worker = Worker::start(handler(Queue::sink(Duration::from_secs(1)), [Route::to(to.target())])).await;
+    control(&format!("eval sys:suspend('%2F_{}').", to.0)).await;
+    let before = connections();
+    worker.schedule(numbered(1, 0..1)).await;
+    for _ in 0..4 {
+        worker.until_unavailable().await;
+    }
+    let after = connections();
+    control(&format!("eval sys:resume('%2F_{}').", to.0)).await;
+    assert!(after <= before + 1, "{before} connections have become {after}");
+    worker.drain().await;
+    assert_complete(&to.read().await, 1, 1);
+}
