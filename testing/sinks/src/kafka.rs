@@ -22,6 +22,7 @@ fn client() -> ClientConfig {
 }
 
 /// Waits for the partition's leader. Returns a consumer and the end offset.
+#[expect(clippy::disallowed_methods, reason = "the calls of this client block anyway")]
 fn open(topic: &str) -> (BaseConsumer, i64) {
     for _ in 0..100 {
         let consumer: BaseConsumer =
