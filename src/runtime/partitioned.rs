@@ -60,6 +60,7 @@ struct Worker {
 /// How a session ended.
 enum Session {
     Evicted,
+    ServerChanged,
     Left(ShutdownReport),
     NoThread(String),
 }
@@ -72,10 +73,10 @@ impl Worker {
             let report = match self.session(&mut joined).await {
                 Session::Left(report) => report,
                 Session::NoThread(error) => break Finished::NoThread { error },
-                Session::Evicted if *self.parts.stopped.borrow() => {
+                Session::Evicted | Session::ServerChanged if *self.parts.stopped.borrow() => {
                     ShutdownReport { graceful: false, cancelled: 0 }
                 }
-                Session::Evicted => continue,
+                Session::Evicted | Session::ServerChanged => continue,
             };
             let drained = *self.drained.borrow();
             break if drained { Finished::Drained { report } } else { Finished::Shutdown { report } };
@@ -123,8 +124,10 @@ impl Worker {
             () = monitor.run() => Session::Evicted,
         };
         self.parts.owned.send_replace(None);
-        if matches!(session, Session::Evicted) {
+        if matches!(session, Session::Evicted | Session::ServerChanged) {
             ownership.lose();
+        }
+        if matches!(session, Session::Evicted) {
             self.parts.observers.emit(Signal::Evicted { instance: me });
         }
         // The instance leaves after an eviction, too. The eviction may be its own conclusion (a crash of the
@@ -188,7 +191,7 @@ impl Worker {
             () = evicted.nudged() => Session::Evicted,
             () = store.server_changed() => {
                 self.parts.observers.emit(Signal::ServerChanged { instance: *me });
-                Session::Evicted
+                Session::ServerChanged
             }
             cancelled = in_flight => {
                 self.parts.observers.emit(Signal::ShutdownForced { records: cancelled });
