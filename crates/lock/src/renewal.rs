@@ -1,14 +1,14 @@
 //! The renewal of all tickets of a client, by one task that runs while there are tickets.
 
 use std::{
-    collections::HashMap,
+    collections::{HashMap, HashSet},
     convert::Infallible,
     sync::{Arc, Mutex, MutexGuard, PoisonError, Weak, mpsc},
     thread,
     time::Duration,
 };
 
-use keylane_sql::{Kind, Value};
+use keylane_sql::{Kind, Lent, Value};
 use tokio::{sync::oneshot, task::AbortHandle};
 
 use crate::{
@@ -16,7 +16,7 @@ use crate::{
     database::{LockDatabase, Wake},
     error::LockError,
     rules,
-    shared::Shared,
+    shared::{Shared, again},
     trust::Trust,
 };
 
@@ -69,14 +69,7 @@ impl<DB: LockDatabase> Shared<DB> {
     pub(crate) async fn renew(&self, tickets: &[(String, Arc<Trust>)]) -> Result<(), LockError> {
         let sent_at = clock::now();
         let names: Vec<String> = tickets.iter().map(|(ticket, _)| ticket.clone()).collect();
-        let values = vec![Value::millis(self.lease), Value::Texts(names.clone())];
-        let renewed = self.run("renew", &self.sql.renew, values).await?;
-        if renewed == names.len() as u64 {
-            tickets.iter().for_each(|(_, trust)| trust.renewed(sent_at));
-            return Ok(());
-        }
-        let living = self.rows("renew", &self.sql.living, vec![Value::Texts(names)], &[Kind::Text]).await?;
-        let living: Vec<String> = living.into_iter().map(|mut row| row.take_text(0)).collect();
+        let living = self.limited("renew", self.extend(names)).await?;
         for (ticket, trust) in tickets {
             if living.contains(ticket) {
                 trust.renewed(sent_at);
@@ -86,6 +79,20 @@ impl<DB: LockDatabase> Shared<DB> {
             }
         }
         Ok(())
+    }
+
+    /// Returns the tickets that were extended. They are read on the connection that has written, because another
+    /// one may lead to a former primary that lags behind.
+    async fn extend(&self, mut names: Vec<String>) -> Result<HashSet<String>, sqlx::Error> {
+        let mut lent = Lent::<DB>::from(&self.pool, self.named).await?;
+        let values = vec![Value::millis(self.lease), Value::Texts(names.clone())];
+        if DB::execute(lent.conn(), &self.sql.renew, values, self.named).await?.rows != names.len() as u64 {
+            let values = vec![Value::Texts(names)];
+            let living = DB::query(lent.conn(), &self.sql.living, values, &[Kind::Text], self.named).await?;
+            names = living.into_iter().map(|mut row| row.take_text(0)).collect();
+        }
+        lent.commit().await?;
+        Ok(names.into_iter().collect())
     }
 }
 
@@ -99,7 +106,8 @@ async fn keep<DB: LockDatabase>(shared: Weak<Shared<DB>>) {
         let Some(shared) = shared.upgrade() else { return };
         let tickets = shared.tickets.all();
         for tickets in tickets.chunks(STEP) {
-            match tokio::time::timeout(every, shared.renew(tickets)).await {
+            // After a switchover, each pooled connection to the former primary fails once.
+            match tokio::time::timeout(every, again(|| shared.renew(tickets))).await {
                 Ok(Ok(())) => {}
                 Ok(Err(error)) => tracing::warn!(target: "keylane_lock", %error, "locks were not renewed"),
                 Err(_) => tracing::warn!(target: "keylane_lock", "locks were not renewed within {every:?}"),

@@ -48,6 +48,12 @@ pub trait SqlDatabase: Database + sealed::Sealed {
     #[doc(hidden)]
     fn is_passing(error: &dyn sqlx::error::DatabaseError) -> bool;
 
+    /// Whether the server is shutting down, starting or no longer the primary, so that a new connection may succeed.
+    #[doc(hidden)]
+    fn is_failover(_: &dyn sqlx::error::DatabaseError) -> bool {
+        false
+    }
+
     /// The code of the answer, as the manual of the server lists it.
     #[doc(hidden)]
     fn code_of(error: &dyn sqlx::error::DatabaseError) -> String {
@@ -60,11 +66,11 @@ pub trait SqlDatabase: Database + sealed::Sealed {
         error.constraint().map(str::to_owned)
     }
 
-    /// Whether a repetition may succeed by itself: after a passing state of the database, and after a lost
-    /// connection.
+    /// Whether a repetition may succeed by itself: after a passing state of the database, a lost
+    /// connection or a failover.
     fn is_retryable(error: &sqlx::Error) -> bool {
         match error {
-            sqlx::Error::Database(error) => Self::is_passing(&**error),
+            sqlx::Error::Database(error) => Self::is_passing(&**error) || Self::is_failover(&**error),
             sqlx::Error::Io(_)
             | sqlx::Error::PoolTimedOut
             | sqlx::Error::Protocol(_)

@@ -60,7 +60,13 @@ impl<DB: SqlDatabase> Lent<DB> {
             DB::TransactionManager::commit(self.conn()).await?;
         } else if DB::DIALECT.family == Family::MySql {
             // The session is the user's, and may have autocommit off.
-            DB::script(self.conn(), "COMMIT AND NO CHAIN NO RELEASE").await?;
+            match DB::script(self.conn(), "COMMIT AND NO CHAIN NO RELEASE").await {
+                // OceanBase lacks the syntax.
+                Err(sqlx::Error::Database(error)) if DB::code_of(&*error) == "1064" => {
+                    DB::script(self.conn(), "COMMIT").await?
+                }
+                committed => committed?,
+            }
         }
         drop(self.conn.take());
         Ok(())

@@ -13,7 +13,7 @@
 //! let sql = sqlx::MySql::DIALECT.render("DELETE FROM {shop}cart WHERE used_at < {ago:$1} LIMIT $2", &tables);
 //! assert_eq!(
 //!     sql,
-//!     "DELETE FROM billing.shop_cart WHERE used_at < UTC_TIMESTAMP(6) - INTERVAL (? * 1000) MICROSECOND LIMIT ?"
+//!     "DELETE FROM billing.shop_cart WHERE used_at < TIMESTAMPADD(MICROSECOND, ? * -1000, UTC_TIMESTAMP(6)) LIMIT ?"
 //! );
 //! # Ok(())
 //! # }

@@ -112,6 +112,8 @@ impl Names {
 
     /// Whether the session got the name. It gives the name back at once, for the next waiter.
     async fn got(&self, ticket: &str) -> Result<bool, sqlx::Error> {
+        // The options change with a new primary or a new password.
+        self.waiting.set_connect_options((*self.direct.connect_options()).clone());
         let mut session = Lent::<MySql>::from(&self.waiting, true).await?;
         let got = sqlx::query_scalar("SELECT CASE GET_LOCK(?, ?) WHEN 1 THEN RELEASE_LOCK(?) END")
             .bind(name(ticket))

@@ -10,8 +10,8 @@ impl SqlDatabase for MySql {
         begin: "START TRANSACTION",
         now: "UTC_TIMESTAMP(6)",
         micros: "TIMESTAMPDIFF(MICROSECOND, '1970-01-01', UTC_TIMESTAMP(6))",
-        later: "UTC_TIMESTAMP(6) + INTERVAL (@ * 1000) MICROSECOND",
-        ago: "UTC_TIMESTAMP(6) - INTERVAL (@ * 1000) MICROSECOND",
+        later: "TIMESTAMPADD(MICROSECOND, @ * 1000, UTC_TIMESTAMP(6))",
+        ago: "TIMESTAMPADD(MICROSECOND, @ * -1000, UTC_TIMESTAMP(6))",
         left: "TIMESTAMPDIFF(MICROSECOND, UTC_TIMESTAMP(6), @) / 1000",
         int: "CAST(@ AS SIGNED)",
         is_in: "IN ({list})",
@@ -19,7 +19,11 @@ impl SqlDatabase for MySql {
     };
 
     fn is_passing(error: &dyn sqlx::error::DatabaseError) -> bool {
-        matches!(number_of(error), 1020 | 1205 | 1213 | 3572)
+        matches!(number_of(error), 1020 | 1205 | 1213 | 3101 | 3572 | 6235)
+    }
+
+    fn is_failover(error: &dyn sqlx::error::DatabaseError) -> bool {
+        matches!(number_of(error), 1047 | 1053 | 1290 | 1792 | 1836 | 1927 | 3032 | 3100 | 3781..=3783 | 3796..=3799 | 4094)
     }
 
     fn code_of(error: &dyn sqlx::error::DatabaseError) -> String {

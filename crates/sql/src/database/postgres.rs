@@ -30,6 +30,10 @@ impl SqlDatabase for Postgres {
         matches!(&*error.code().unwrap_or_default(), "40001" | "40P01" | "55P03" | "57014")
     }
 
+    fn is_failover(error: &dyn sqlx::error::DatabaseError) -> bool {
+        matches!(&*error.code().unwrap_or_default(), "25006" | "57P01" | "57P02" | "57P03")
+    }
+
     statements_of!(|done| Executed { rows: done.rows_affected(), last_insert_id: 0 }, |query, value| {
         match value {
             Value::Int(number) => query.bind(number),
