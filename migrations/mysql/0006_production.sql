@@ -1,7 +1,7 @@
 -- Version 6 only adds, so builds of version 5 keep running during a rollout.
 
 -- The new id of a renamed handler, which inherits this route when the former id is retired.
-ALTER TABLE {outbox}handler ADD COLUMN successor VARCHAR(128) CHARACTER SET ascii COLLATE ascii_bin NULL;
+ALTER TABLE {outbox}handler ADD COLUMN successor VARCHAR(128) NULL;
 
 -- Record ids repeat after a TRUNCATE, so a dead letter is recognized by its event.
 ALTER TABLE {outbox}dead_letter ADD KEY {index}dead_letter_event (event_id);

@@ -217,7 +217,7 @@ pub enum SchemaError {
     },
     /// Ids would not follow the order of inserts.
     #[error(
-        "the server hands out ids in steps of {step} (auto_increment_increment), as multi-primary clusters do: ids then do not follow the order of inserts; route all writers to one node and set the step to 1"
+        "the server hands out ids in steps of {step} (auto_increment_increment), as multi-primary clusters do: ids then do not follow the order of inserts; route all writers to one node and set the step to 1 (Galera: wsrep_auto_increment_control = OFF; Group Replication: group_replication_switch_to_single_primary_mode())"
     )]
     IdStep {
         /// The step.

@@ -3,6 +3,7 @@
 
 #![allow(clippy::unwrap_used, clippy::expect_used, clippy::panic, reason = "a case fails by panicking")]
 
+mod demoted;
 mod health;
 mod held;
 mod ids;
@@ -60,6 +61,16 @@ cases! {
     }
     monitoring {
         counts_are_capped_and_a_missing_worker_is_an_alarm
+    }
+}
+
+cases! {
+    [postgres: PostgresTarget, mariadb: MariaDbTarget, mysql: MySqlTarget]
+    demoted {
+        a_read_only_connection_costs_no_attempt
+        a_read_only_connection_costs_no_claimed_attempt
+        a_read_only_connection_fails_one_transaction
+        a_handler_that_breaks_its_connection_fails
     }
 }
 

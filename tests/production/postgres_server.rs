@@ -111,3 +111,19 @@ async fn a_socket_directory_can_be_the_host() {
     Outbox::builder(pool).build().await.unwrap().check().await.expect_err("the socket is gone");
     stage.erase().await;
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[cfg_attr(not(feature = "server-tests"), ignore = "needs a server")]
+async fn an_unsupported_engine_is_named_before_any_table_is_created() {
+    let mut stage = Stage::<PostgresTarget>::bare().await.unwrap();
+    let schema = stage.unique().to_owned();
+    let version = "version() RETURNS text RETURN 'CockroachDB CCL v24.1.0'";
+    stage.execute(&format!("CREATE SCHEMA {schema}; CREATE FUNCTION {schema}.{version}")).await;
+    stage.config.database.on_connect = vec![format!("SET search_path = {schema}, pg_catalog")];
+    let outbox = stage.outbox([]).await;
+    for error in [outbox.check().await.unwrap_err(), outbox.migrate().await.unwrap_err()] {
+        assert!(error.to_string().contains("CockroachDB is not supported"), "{error}");
+    }
+    assert_eq!(stage.execute(&format!("SELECT FROM pg_tables WHERE schemaname = '{schema}'")).await, 0);
+    stage.erase().await;
+}

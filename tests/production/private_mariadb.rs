@@ -1,19 +1,25 @@
 //! Global settings of MariaDB, on a server that only this test uses.
 
-use std::{env, path::Path, process::Stdio};
+use std::{
+    env,
+    path::{Path, PathBuf},
+    process::Stdio,
+};
 
 use keylane::{
     HandlerError, Outbox,
     admin::{Filter, Status},
     inner::Tables,
 };
-use sqlx::{ConnectOptions, Executor, MySqlPool, mysql::MySqlConnectOptions};
-use tokio::process::Command;
+use sqlx::{ConnectOptions, Executor, MySqlConnection, MySqlPool, mysql::MySqlConnectOptions};
+use tokio::process::{Child, Command};
 
 use crate::{
+    demoted::only_attempt,
     ledger::{Ledger, dealt},
     recorder::{bounded, eventually},
     stage::{quick_config, until_count},
+    target::MariaDbTarget,
 };
 
 fn program(name: &str, directory: &Path) -> Command {
@@ -23,22 +29,29 @@ fn program(name: &str, directory: &Path) -> Command {
     command.args(["--no-defaults", "--innodb-log-file-size=8M"]);
     command.arg(format!("--user={}", String::from_utf8(user).unwrap().trim()));
     command.arg(format!("--datadir={}", directory.display()));
+    // A starting server deletes the temporary tables that it finds, also those of another server.
+    command.arg(format!("--tmpdir={}", directory.display()));
     command.stdout(Stdio::null()).stderr(Stdio::null()).kill_on_drop(true);
     command
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-#[cfg_attr(not(feature = "server-tests"), ignore = "needs a server")]
-async fn server_defaults_are_overridden_or_named() {
-    let directory = env::temp_dir().join(format!("keylane-mariadb-{}", std::process::id()));
+async fn start(name: &str) -> (Child, PathBuf, MySqlConnectOptions, MySqlConnection) {
+    let directory = env::temp_dir().join(format!("keylane-mariadb-{name}-{}", std::process::id()));
     let mut install = program("mariadb-install-db", &directory);
     assert!(install.arg("--auth-root-authentication-method=normal").status().await.unwrap().success());
     let socket = directory.join("socket");
     let mut server = program("mariadbd", &directory);
     server.args(["--skip-networking", "--log-bin=binlog"]).arg(format!("--socket={}", socket.display()));
-    let mut server = server.spawn().unwrap();
+    let server = server.spawn().unwrap();
     let options = MySqlConnectOptions::new().socket(socket).username("root");
-    let mut root = eventually("the server", async || options.connect().await.ok()).await;
+    let root = eventually("the server", async || options.connect().await.ok()).await;
+    (server, directory, options, root)
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[cfg_attr(not(feature = "server-tests"), ignore = "needs a server")]
+async fn server_defaults_are_overridden_or_named() {
+    let (mut server, directory, options, mut root) = start("defaults").await;
     let defaults = "CREATE DATABASE `order` CHARACTER SET latin1; \
         SET GLOBAL autocommit = 0, GLOBAL completion_type = 'CHAIN', GLOBAL sql_safe_updates = 1, \
         GLOBAL sql_select_limit = 3, GLOBAL max_join_size = 10, GLOBAL sql_mode = 'ANSI,EMPTY_STRING_IS_NULL'";
@@ -70,4 +83,26 @@ async fn server_defaults_are_overridden_or_named() {
     assert!(error.contains("SET GLOBAL binlog_format = 'ROW'"), "{error}");
     server.kill().await.unwrap();
     std::fs::remove_dir_all(directory).unwrap();
+}
+
+/// `read_only` exempts root, so new connections stand for the new primary, while pooled ones get error 1290.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[cfg_attr(not(feature = "server-tests"), ignore = "needs a server")]
+async fn a_demoted_primary_costs_no_attempt() {
+    let (mut server, directory, options, mut root) = start("demoted").await;
+    root.execute("CREATE DATABASE shop; CREATE USER app@localhost; GRANT ALL ON shop.* TO app@localhost")
+        .await
+        .unwrap();
+    let options = options.database("shop");
+    let pool = MySqlPool::connect_lazy_with(options.clone().username("app"));
+    let config = quick_config(&Tables::new(None, "outbox_").unwrap());
+    drop(pool.acquire().await.unwrap());
+    eventually("a pooled connection", async || (pool.num_idle() == 1).then_some(())).await;
+    pool.set_connect_options(options);
+    let demote = async || drop(root.execute("SET GLOBAL read_only = ON").await.unwrap());
+    let error =
+        only_attempt::<MariaDbTarget>(&pool, config, "DELETE FROM outbox_dedup".to_owned(), demote).await;
+    server.kill().await.unwrap();
+    std::fs::remove_dir_all(directory).unwrap();
+    assert_eq!(error, None);
 }

@@ -1,6 +1,6 @@
 //! Checks of what order and atomicity depend on, and of lanes that no worker will release.
 
-use std::time::Duration;
+use std::{collections::BTreeMap, time::Duration};
 
 use async_trait::async_trait;
 
@@ -26,6 +26,7 @@ impl<D: Driver> AuditStore for SqlStore<D> {
         self.call("audit", async {
             let mut conn = self.audit_link().borrow().await?;
             let mut findings = self.of_sequence(&mut conn).await?;
+            findings.extend(self.of_auto_increment(&mut conn).await?);
             findings.extend(self.of_mysql(&mut conn).await?);
             conn.keep();
             Ok(findings)
@@ -123,20 +124,36 @@ impl<D: Driver> SqlStore<D> {
         Ok(findings)
     }
 
+    /// In the MySQL family, ids follow the order of inserts only while one counter allocates them.
+    async fn of_auto_increment(&self, conn: &mut D::Connection) -> Result<Option<Finding>, sqlx::Error> {
+        let (Some(settings), Some(definition)) = (&self.sql.id_settings, &self.sql.record_definition) else {
+            return Ok(None);
+        };
+        let rows = D::query_text(conn, safe(settings), &[Kind::Text; 2]).await?;
+        let mut settings = BTreeMap::from_iter(rows.iter().map(|row| (row.text(0), row.text(1))));
+        // The application overrides the step in its sessions. That value is checked at the start.
+        if self.settings.on_connect.iter().any(|statement| statement.to_lowercase().contains(STEP)) {
+            settings.remove(STEP);
+        }
+        let mut options = String::new();
+        if settings.get("version").is_some_and(|version| version.contains("OceanBase")) {
+            options.extend(
+                D::query_text(conn, safe(definition), &[Kind::Text; 2]).await?.pop().map(|row| row.text(1)),
+            );
+        }
+        let table = format!("{}record", self.settings.tables.quoted(D::DIALECT.quote));
+        Ok(unordered_ids(&settings, &table, &options))
+    }
+
     /// InnoDB never draws an id below a stored one, and neither does SQLite.
     async fn of_mysql(&self, conn: &mut D::Connection) -> Result<Vec<Finding>, sqlx::Error> {
-        let (Some(step), Some(engines)) = (&self.sql.id_step, &self.sql.other_engines) else {
+        let Some(engines) = &self.sql.other_engines else {
             return Ok(Vec::new());
         };
         let schema = self.settings.tables.schema();
-        let steps = D::query_text(conn, safe(step), &[Kind::Int]).await?;
         let tables =
             D::query(conn, safe(engines), vec![schema.map_or(Value::Null, Value::from)], &[Kind::Text; 2])
                 .await?;
-        let steps = steps.iter().map(|row| row.int(0)).filter(|step| *step != 1).map(|step| Finding {
-            problem: format!("auto_increment_increment is {step}, as in a cluster with several writers"),
-            repair: "SET GLOBAL auto_increment_increment = 1".to_owned(),
-        });
         let tables = tables.iter().map(|row| {
             let table = schema.map(|schema| format!("{schema}.")).unwrap_or_default() + &row.text(0);
             Finding {
@@ -144,6 +161,67 @@ impl<D: Driver> SqlStore<D> {
                 repair: format!("ALTER TABLE {table} ENGINE = InnoDB"),
             }
         });
-        Ok(steps.chain(tables).collect())
+        Ok(tables.collect())
+    }
+}
+
+const STEP: &str = "auto_increment_increment";
+
+/// Why ids may not follow the order of inserts. A cluster setting comes before the step, which it controls.
+fn unordered_ids(settings: &BTreeMap<String, String>, table: &str, definition: &str) -> Option<Finding> {
+    let value = |name| settings.get(name).map_or("", String::as_str);
+    let (cause, repair) = if value("wsrep_on") == "ON" && value("wsrep_auto_increment_control") == "ON" {
+        (
+            "Galera interleaves the ids of its nodes unless each has wsrep_auto_increment_control off"
+                .to_owned(),
+            "SET GLOBAL wsrep_auto_increment_control = OFF".to_owned(),
+        )
+    } else if !value("group_replication_group_name").is_empty()
+        && value("group_replication_single_primary_mode") == "OFF"
+    {
+        (
+            "Group Replication is in multi-primary mode".to_owned(),
+            "SELECT group_replication_switch_to_single_primary_mode()".to_owned(),
+        )
+    } else if definition.contains("'NOORDER'") {
+        (
+            format!("each OceanBase node caches its own ids for {table}"),
+            format!("ALTER TABLE {table} AUTO_INCREMENT_MODE = 'ORDER'"),
+        )
+    } else if !matches!(value(STEP), "" | "1") {
+        (
+            format!("{STEP} is {}, as in a cluster with several writers", value(STEP)),
+            format!("SET GLOBAL {STEP} = 1"),
+        )
+    } else {
+        return None;
+    };
+    Some(Finding { problem: format!("{cause}, so the records of a key can lose their order"), repair })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_cluster_setting_matters_only_in_a_cluster() {
+        let control = ("wsrep_auto_increment_control", "ON");
+        let primaries = ("group_replication_single_primary_mode", "OFF");
+        for (settings, is_unordered) in [
+            ([control, ("wsrep_on", "ON")], true),
+            ([control, ("wsrep_on", "OFF")], false),
+            ([primaries, ("group_replication_group_name", "a")], true),
+            ([primaries, ("group_replication_group_name", "")], false),
+        ] {
+            let settings = settings.map(|(name, value)| (name.to_owned(), value.to_owned())).into();
+            assert_eq!(unordered_ids(&settings, "t", "").is_some(), is_unordered, "{settings:?}");
+        }
+    }
+
+    #[test]
+    fn oceanbase_needs_its_ordered_mode() {
+        let found = |mode| unordered_ids(&BTreeMap::new(), "t", &format!(") AUTO_INCREMENT_MODE = '{mode}'"));
+        assert_eq!(found("ORDER"), None);
+        assert_eq!(found("NOORDER").unwrap().repair, "ALTER TABLE t AUTO_INCREMENT_MODE = 'ORDER'");
     }
 }

@@ -34,7 +34,7 @@ const REST_SECONDS: u64 = 30;
 /// which early releases of MySQL 8.0 cannot alter a table that has an expression as the default of a time.
 const SESSION: &str = "SET NAMES utf8mb4, SESSION sql_mode = 'STRICT_ALL_TABLES,NO_ENGINE_SUBSTITUTION', \
     SESSION completion_type = 'NO_CHAIN', SESSION sql_safe_updates = 0, SESSION sql_big_selects = 1, \
-    SESSION sql_select_limit = 18446744073709551615, SESSION sql_auto_is_null = 0";
+    SESSION sql_auto_is_null = 0";
 
 sqlx_codec!(MySql, MySqlArguments);
 sqlx_cells!(MySqlRow);
@@ -48,9 +48,10 @@ impl Driver for MySql {
         quote: "",
         now: "UTC_TIMESTAMP(6)",
         age: "TIMESTAMPDIFF(MICROSECOND, @, UTC_TIMESTAMP(6))",
-        ago: "UTC_TIMESTAMP(6) - INTERVAL @ MICROSECOND",
-        later: "UTC_TIMESTAMP(6) + INTERVAL @ MICROSECOND",
-        at: "TIMESTAMP'1970-01-01 00:00:00.000000' + INTERVAL @ MICROSECOND",
+        // OceanBase limits an INTERVAL to 32 bits, which is 35 minutes in microseconds.
+        ago: "TIMESTAMPADD(MICROSECOND, 0 - @, UTC_TIMESTAMP(6))",
+        later: "TIMESTAMPADD(MICROSECOND, @, UTC_TIMESTAMP(6))",
+        at: "TIMESTAMPADD(MICROSECOND, @, TIMESTAMP'1970-01-01 00:00:00.000000')",
         unlocked: "FOR UPDATE SKIP LOCKED",
         or_of_ranges: false,
         int: "CAST(@ AS SIGNED)",
@@ -100,8 +101,20 @@ impl Driver for MySql {
                 }
                 Role::Poll | Role::Plain => String::new(),
             };
+            let version = AssertSqlSafe("SELECT VERSION() LIMIT 1".into());
+            let version = Self::query_text(conn, version, &[Kind::Text]).await?;
+            // OceanBase has a lower maximum of rows, and timeouts of its own, in microseconds.
+            let limits = match version.iter().any(|row| row.text(0).contains("OceanBase")) {
+                true => format!(
+                    "sql_select_limit = {}, SESSION ob_trx_lock_timeout = {wait}000000, \
+                     SESSION ob_query_timeout = {}000000",
+                    i64::MAX,
+                    wait + 1
+                ),
+                false => format!("sql_select_limit = {}", u64::MAX),
+            };
             let setup = format!(
-                "{SESSION}; SET SESSION TRANSACTION ISOLATION LEVEL READ COMMITTED; \
+                "{SESSION}, SESSION {limits}; SET SESSION TRANSACTION ISOLATION LEVEL READ COMMITTED; \
                  SET SESSION innodb_lock_wait_timeout = {wait} {rest} \
                  /*M! , SESSION in_predicate_conversion_threshold = 0, SESSION idle_transaction_timeout = {wait} */"
             );
@@ -136,13 +149,7 @@ impl Driver for MySql {
             if step != 1 {
                 return Ok(Some(SchemaError::IdStep { step }));
             }
-            let (oldest, needed) = match version.contains("MariaDB") {
-                true => ([10, 6, 0], "MariaDB 10.6"),
-                // Before the INDEX hint, a completion could scan the table and wait for open producers.
-                false => ([8, 0, 20], "MySQL 8.0.20"),
-            };
-            let too_old = release(&version) < oldest;
-            Ok(too_old.then_some(SchemaError::Server { server: version, needed }))
+            Ok(needed_instead_of(&version).map(|needed| SchemaError::Server { server: version, needed }))
         })
     }
 
@@ -183,6 +190,20 @@ async fn finds_transaction(conn: &mut MySqlConnection) -> Result<bool, sqlx::Err
         }
         Err(error) => Err(error),
     }
+}
+
+/// The oldest supported release of this server's engine, if the server is older.
+fn needed_instead_of(version: &str) -> Option<&'static str> {
+    let (own, oldest, needed) = match version.rsplit_once("-v") {
+        // It numbers its releases from 1, and has the kernel of OceanBase 4.
+        _ if version.contains("OceanBase seekdb") => return None,
+        // The text begins with the MySQL release that it imitates.
+        Some((_, own)) if version.contains("OceanBase") => (own, [4, 0, 0], "OceanBase 4.0"),
+        _ if version.contains("MariaDB") => (version, [10, 6, 0], "MariaDB 10.6"),
+        // Before the INDEX hint, a completion could scan the table and wait for open producers.
+        _ => (version, [8, 0, 20], "MySQL 8.0.20"),
+    };
+    (release(own) < oldest).then_some(needed)
 }
 
 /// The three numbers of a version text such as `10.11.19-MariaDB`.
@@ -236,7 +257,11 @@ fn lock_text(sql: &str, keys: usize) -> String {
 pub fn class_of_number(number: u16) -> ErrorClass {
     match number {
         1213 | 1205 | 1020 | 3024 | 1969 | 3572 | 6235 | 9007 => ErrorClass::Retry,
-        1290 | 1792 | 1836 | 1047 => ErrorClass::WrongNode,
+        // Group Replication rejected the commit. 3100 also answers an oversized transaction, so it must not be in a
+        // class that a transactional handler repeats without limit.
+        3100 | 3101 => ErrorClass::Retry,
+        // From 3032 on: a member of a replication group that is offline, leaving or changing its role.
+        1290 | 1792 | 1836 | 1047 | 3032 | 3781..=3783 | 3796..=3799 | 4094 => ErrorClass::WrongNode,
         1040 | 1041 | 1021 | 1114 | 1203 | 1226 => ErrorClass::Resource,
         1153 | 1406 | 1366 | 1264 | 1265 | 1292 | 1048 | 1364 | 3140 | 3819 | 4025 => ErrorClass::Record,
         1062 | 1586 => ErrorClass::Duplicate,
@@ -272,12 +297,26 @@ mod tests {
     use super::*;
 
     #[test]
+    fn each_engine_is_compared_with_its_own_minimum() {
+        for (version, needed) in [
+            ("5.7.25-OceanBase seekdb-v1.4.0.0", None),
+            ("5.7.25-OceanBase_CE-v4.3.5.6", None),
+            ("5.7.25-OceanBase-v3.2.4.0", Some("OceanBase 4.0")),
+            ("5.7.25", Some("MySQL 8.0.20")),
+            ("8.4.2-vendor", None),
+            ("10.5.9-MariaDB", Some("MariaDB 10.6")),
+        ] {
+            assert_eq!(needed_instead_of(version), needed, "{version}");
+        }
+    }
+
+    #[test]
     fn every_number_has_a_class() {
         use ErrorClass::{Duplicate, Reconnect, Record, Refused, Resource, Retry, Setup, WrongNode};
         let table: [(ErrorClass, &[u16]); 8] = [
-            (Retry, &[1213, 1205, 1020, 3024, 1969, 3572]),
+            (Retry, &[1213, 1205, 1020, 3024, 1969, 3572, 3100, 3101]),
             (Reconnect, &[2002, 2006, 2013, 1053, 1077, 1927, 4031, 9001]),
-            (WrongNode, &[1290, 1792, 1836, 1047]),
+            (WrongNode, &[1290, 1792, 1836, 1047, 3032, 3796, 4094]),
             (Resource, &[1040, 1041, 1021, 1114, 1203]),
             (Record, &[1153, 1406, 1366, 1264, 3819, 4025]),
             (Duplicate, &[1062]),

@@ -80,9 +80,7 @@ impl<D: Driver> SchemaStore for SqlStore<D> {
                 Found::Version(version) if version < SCHEMA_VERSION => version,
                 Found::Version(_) => return self.fits().await,
             };
-            if let Err(too_old @ SchemaError::Server { .. }) = self.check_server().await {
-                return Err(too_old);
-            }
+            self.check_engine().await?;
             tries += 1;
             match self.migrate_from(from).await {
                 Ok(()) => return self.fits().await,
@@ -102,7 +100,9 @@ impl<D: Driver> SchemaStore for SqlStore<D> {
     async fn check(&self) -> Result<(), SchemaError> {
         self.prove().await?;
         match self.found().await? {
-            Found::Nothing | Found::NoVersion => return Err(SchemaError::Missing),
+            Found::Nothing | Found::NoVersion => {
+                return self.check_engine().await.and(Err(SchemaError::Missing));
+            }
             Found::Version(found) if found < *SCHEMA_VERSIONS.start() => {
                 return Err(SchemaError::Older { found, needed: *SCHEMA_VERSIONS.start() });
             }
@@ -181,6 +181,14 @@ impl<D: Driver> SqlStore<D> {
         })
         .await?
         .map_or(Ok(()), Err)
+    }
+
+    /// Rejects a server on which no migration should be tried.
+    async fn check_engine(&self) -> Result<(), SchemaError> {
+        match self.check_server().await {
+            unsupported @ Err(SchemaError::Server { .. } | SchemaError::Engine { .. }) => unsupported,
+            _ => Ok(()),
+        }
     }
 
     async fn found(&self) -> Result<Found, SchemaError> {

@@ -8,8 +8,10 @@ use uuid::Uuid;
 use super::{
     call::within,
     claims::complete_claims,
-    driver::{Driver, Value},
+    dialect::Family,
+    driver::{Driver, Role, Session, Value},
     insert::uuid_value,
+    link::answering,
     release::resume_lanes,
     reused_ids::{after_collision, renumber_archived},
     settle::complete,
@@ -18,13 +20,14 @@ use super::{
     work::{Fence, begin, begin_marked, move_marked_fence, take_mark},
 };
 use crate::{
-    handler::{HandlerError, TransactionalBatchCall, guarded},
+    handler::{FailureKind, HandlerError, TransactionalBatchCall, guarded},
     model::{
         instance::InstanceId,
         record::{Record, RecordId},
     },
     store::{
-        Completed, ENDED, FenceRow, NESTED, StoreError, StoreSettings, Transacted, TransactionalRun, Work,
+        Completed, ENDED, ErrorClass, FenceRow, NESTED, OTHER_SERVER, StoreError, StoreSettings, Transacted,
+        TransactionalRun, Work,
     },
     support::naming::with_names,
     telemetry::trace::traced,
@@ -83,21 +86,53 @@ impl<D: Driver> SqlTransactional<D> {
         .await
     }
 
-    /// Rolls back after a failure that the handler has returned. The connection is then clean and goes back
-    /// to the pool.
-    async fn take_back(&self, mut conn: D::Lent) {
-        let limit = self.settings.call_timeout;
-        // If the handler has left an inner transaction open, the rollback would end only that one: the
-        // connection is closed.
-        let rolled_back = within::<D, _>("rollback", limit, async {
-            let outermost = D::depth(&mut conn).await? == 1;
-            if outermost {
+    /// Rolls back, and returns the connection to the pool if it is clean and its server still accepts writes.
+    async fn take_back(&self, mut conn: D::Lent) -> Result<(), StoreError> {
+        within::<D, _>("transaction", self.settings.call_timeout, async {
+            // If the handler has left an inner transaction open, the rollback would end only that one: the
+            // connection is closed.
+            if D::depth(&mut conn).await? == 1 {
                 D::roll_back_work(&mut conn).await?;
+                self.probe(&mut conn).await?;
+                D::return_connection(conn);
             }
-            Ok(outermost)
+            Ok(())
+        })
+        .await
+    }
+
+    /// Fails unless the server accepts writes. A demoted primary keeps its connections open and answers pings.
+    async fn probe(&self, conn: &mut D::Connection) -> Result<(), sqlx::Error> {
+        if D::FAMILY == Family::Sqlite {
+            return Ok(());
+        }
+        let probe = format!("{}; {}; ROLLBACK", D::DIALECT.begin, self.sql.probe_primary);
+        D::script(conn, safe(&probe.into())).await
+    }
+
+    /// The outcome of a call that lost its connection or timed out. A handler can cause either by itself, so the
+    /// attempt counts unless a new connection shows an outage or a failover.
+    async fn interrupted(&self, right: Right, error: HandlerError) -> Transacted {
+        if D::FAMILY == Family::Sqlite {
+            return Transacted::Failed(error);
+        }
+        let session = Session { role: Role::Plain, timeout: self.settings.call_timeout, async_commit: false };
+        let probed = within::<D, _>("transaction", session.timeout, async {
+            let mut conn = D::open_session(&self.pool, session).await?;
+            if let Right::Fence(fence) = right
+                && answering::<D>(&mut conn).await? != fence.server
+            {
+                return Err(sqlx::Error::Io(std::io::Error::other(OTHER_SERVER)));
+            }
+            self.probe(&mut conn).await?;
+            drop(D::close(conn).await);
+            Ok(())
         });
-        if rolled_back.await.unwrap_or(false) {
-            D::return_connection(conn);
+        match probed.await {
+            Err(outage) if matches!(outage.class, ErrorClass::Reconnect | ErrorClass::WrongNode) => {
+                Transacted::Aborted(outage)
+            }
+            _ => Transacted::Failed(error),
         }
     }
 
@@ -197,14 +232,22 @@ impl<D: Driver> SqlTransactional<D> {
         };
         // Until the commit, dropping the connection rolls back the whole transaction.
         if !may_start() {
-            self.take_back(conn).await;
+            drop(self.take_back(conn).await);
             return Transacted::Untried;
         }
         match guarded(timeout, || traced(records, || self.call.call(records, states, &mut conn))).await {
             Ok(Ok(())) => {}
             Ok(Err(error)) => {
-                self.take_back(conn).await;
-                return Transacted::Failed(error);
+                // The server is asked, because the handler's error may be plain text or come from another database.
+                return match self.take_back(conn).await {
+                    Err(demoted) if demoted.class == ErrorClass::WrongNode => Transacted::Aborted(demoted),
+                    Err(lost) if lost.class == ErrorClass::Reconnect => self.interrupted(right, error).await,
+                    _ => Transacted::Failed(error),
+                };
+            }
+            Err(error) if error.kind() == FailureKind::Timeout => {
+                drop(conn);
+                return self.interrupted(right, error).await;
             }
             Err(error) => return Transacted::Failed(error),
         }

@@ -5,6 +5,6 @@ UPDATE JSON_TABLE($1, '$[*]' COLUMNS (
     delay BIGINT PATH '$.delay', error TEXT CHARACTER SET utf8mb4 PATH '$.error')) AS x
 STRAIGHT_JOIN {outbox}record r FORCE INDEX (PRIMARY) ON r.id = x.id
 SET r.attempts = r.attempts + x.counted, r.status = x.status, r.last_error = x.error, r.lock_owner = NULL, r.lock_crashes = NULL,
-    r.next_attempt_at = LEAST(UTC_TIMESTAMP(6) + INTERVAL x.delay MICROSECOND,
-        COALESCE(r.expires_at, UTC_TIMESTAMP(6) + INTERVAL x.delay MICROSECOND))
+    r.next_attempt_at = LEAST(TIMESTAMPADD(MICROSECOND, x.delay, UTC_TIMESTAMP(6)),
+        COALESCE(r.expires_at, TIMESTAMPADD(MICROSECOND, x.delay, UTC_TIMESTAMP(6))))
 WHERE r.lock_token = x.token AND r.lock_owner = $2
