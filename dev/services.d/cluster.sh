@@ -83,7 +83,7 @@ outer_proxy() {
 # The node that gets new connections.
 primary_of() {
   echo 'show stat' | socat - "UNIX-CONNECT:$S/$1/stats" |
-    awk -F, '$1 == "primary" && $2 ~ /^[0-9]$/ && $18 == "UP" && !found { found = $2 } END { print found; exit !found }'
+    awk -F, '$1 == "primary" && $2 ~ /^[0-9]$/ && $18 ~ /^UP/ && !found { found = $2 } END { print found; exit !found }'
 }
 
 cluster_start() {

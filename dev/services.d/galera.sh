@@ -27,6 +27,7 @@ galera_launch() {
 [mysqld]
 user = root
 socket = $S/galera/$1/s
+tmpdir = $S/galera/$1
 port = 700$1
 bind_address = 127.0.0.1
 max_connections = 300
@@ -50,7 +51,7 @@ CONF
 
 galera_init() {
   local D=$S/galera
-  mariadb-install-db --no-defaults --user=root --datadir="$S/data/galera/1" --skip-test-db \
+  mariadb-install-db --no-defaults --user=root --datadir="$S/data/galera/1" --tmpdir="$D" --skip-test-db \
     --auth-root-authentication-method=normal --skip-name-resolve \
     >"$D/init.log" 2>&1 || { tail -n 20 "$D/init.log" >&2; fail "galera: mariadb-install-db failed"; }
   galera_launch 1 --wsrep-new-cluster

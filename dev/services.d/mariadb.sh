@@ -25,7 +25,7 @@ mariadb_init() {
   rm -rf "$S/data/mariadb" "$S/data/mariadb.new"
   # --no-defaults comes first everywhere, or the distribution's own settings (socket, user) leak in.
   mariadb-install-db --no-defaults --user="$(id -un)" --datadir="$S/data/mariadb.new" --skip-test-db \
-    --auth-root-authentication-method=normal --skip-name-resolve \
+    --auth-root-authentication-method=normal --tmpdir="$D" --skip-name-resolve \
     >"$D/init.log" 2>&1 || { tail -n 20 "$D/init.log" >&2; fail "mariadb: mariadb-install-db failed"; }
   mv "$S/data/mariadb.new" "$S/data/mariadb" # only now: an interrupted init is not taken for a finished one
 }

@@ -21,12 +21,12 @@ mgr_launch() {
     --group-replication-group-name=aaaaaaaa-aaaa-aaaa-aaaa-aaaaaaaaaaaa --group-replication-start-on-boot=OFF \
     --group-replication-local-address="127.0.0.1:800$1" --group-replication-ip-allowlist=127.0.0.1 \
     --group-replication-group-seeds=127.0.0.1:8001,127.0.0.1:8002,127.0.0.1:8003 \
-    --group-replication-recovery-get-public-key=ON
+    --tmpdir="$S/mgr/$1" --group-replication-recovery-get-public-key=ON
 }
 
 mgr_init() {
   local D=$S/mgr data=$S/data/mgr n
-  "$D/root/bin/mysqld" --no-defaults --user=root --datadir="$data/1" --initialize-insecure >"$D/init.log" 2>&1 ||
+  "$D/root/bin/mysqld" --no-defaults --user=root --datadir="$data/1" --tmpdir="$D" --initialize-insecure >"$D/init.log" 2>&1 ||
     { tail -n 20 "$D/init.log" >&2; fail "mgr: --initialize-insecure failed"; }
   rm "$data/1/auto.cnf" # each copy generates its own server UUID
   for n in 2 3; do cp -a "$data/1" "$data/$n"; done

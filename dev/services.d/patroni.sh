@@ -9,13 +9,14 @@ patroni_packages() {
 
 patroni_install() { [ -z "$(patroni_packages)" ]; }
 
-# The watchdog must stay off: it would reset the machine when a node is frozen.
+# The watchdog must stay off: it would reset the machine when a node is frozen. etcd's v2 API is used because
+# with v3, a Patroni 3.0.2 leader that resumes after a freeze can overwrite its successor's key and lose commits.
 patroni_config() {
   cat <<YAML
 scope: keylane
 name: node$1
 restapi: {listen: "127.0.0.1:800$1", connect_address: "127.0.0.1:800$1"}
-etcd3: {host: "127.0.0.1:2379"}
+etcd: {host: "127.0.0.1:2379"}
 watchdog: {mode: "off"}
 bootstrap:
   dcs:
@@ -44,7 +45,7 @@ patroni_api() { inside patroni curl --noproxy '*' --silent --fail --max-time 60 
 patroni_init() {
   local n peer=http://127.0.0.1:2380 client=http://127.0.0.1:2379
   launch_inside patroni etcd etcd --data-dir "$S/data/patroni/etcd" --listen-client-urls $client \
-    --advertise-client-urls $client --listen-peer-urls $peer
+    --advertise-client-urls $client --listen-peer-urls $peer --enable-v2
   for n in 1 2 3; do
     install -d -o "$(pg_user)" "$S/data/patroni/$n"
     patroni_config $n >"$S/data/patroni/$n/patroni.yml"

@@ -91,7 +91,7 @@ impl<D: Driver> SqlStore<D> {
         let keys: Vec<String> = found.iter().filter_map(|row| row.0.first().and_then(element)).collect();
         let (column, given) = match old.kind {
             [Kind::Int] => ("BIGINT", "x.k"),
-            _ => ("VARCHAR(510) CHARACTER SET utf8mb4", "UNHEX(x.k)"),
+            _ => ("VARBINARY(510)", "UNHEX(x.k)"),
         };
         let (column, given) = (column.to_owned(), given.to_owned());
         self.delete_old(old, &[("{column}", column), ("{given}", given), ("{keys}", keys.join(","))])
