@@ -10,7 +10,7 @@ pub use crate::store::sql::class_of_state;
 pub use crate::{
     model::{
         codec::{DecodeError, EncodeError, decode, encode},
-        instance::{Claim, ClusterView, Member, seed_identities},
+        instance::{Claim, ClusterView, DeclaredLock, Member, seed_identities},
         record::{BoxedError, Cancel, Change, Deadline, Due, Named, NewRecord, Settlement, Stop},
     },
     store::{memory::conditions, *},

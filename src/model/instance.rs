@@ -126,6 +126,19 @@ pub struct Member {
     pub beat: i64,
 }
 
+/// The session lock in the row of a live instance, as another instance finds it.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+pub struct DeclaredLock {
+    /// The id of the instance.
+    pub instance: InstanceId,
+    /// The beat counter. Every declaration increments it, so an eviction that compares it also compares the key.
+    pub beat: i64,
+    /// The key of the lock. An instance declares that it has none by a key that is never locked.
+    pub key: i64,
+    /// Whether another session holds the lock.
+    pub held: bool,
+}
+
 /// The owner of a partition, and the generation of the claim.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Default)]
 pub struct Claim {

@@ -14,6 +14,7 @@
 //! | [`assignment`] | the owner of each partition |
 //! | [`liveness`] | which instances have gone silent, and which do not release |
 //! | [`lease`] | how long an instance may trust its last heartbeat |
+//! | [`takeover`] | when a released session lock permits an early eviction |
 //! | [`lifecycle`] | the next step after an attempt, and what is written |
 //! | [`retry`] | whether and when a failed record is tried again |
 //! | [`pacing`] | how many records to fetch, and when to fetch again |
@@ -41,5 +42,6 @@ pub mod rate;
 pub mod reading;
 pub mod retry;
 pub mod sharing;
+pub mod takeover;
 pub mod watermark;
 pub mod witnesses;
