@@ -152,7 +152,7 @@ impl Health {
         if stopping {
             reasons.push(Degradation::Stopping);
         }
-        let holds = session.is_some_and(Ownership::lease_holds);
+        let holds = session.is_some_and(Ownership::is_beating);
         match session {
             None if stopping => {}
             None => reasons.push(Degradation::NotJoined),

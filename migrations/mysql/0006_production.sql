@@ -16,4 +16,7 @@ ALTER TABLE {outbox}meta ADD COLUMN paused MEDIUMTEXT;
 ALTER TABLE {outbox}instance ADD COLUMN report MEDIUMTEXT;
 ALTER TABLE {outbox}instance ADD COLUMN reported_at DATETIME(6);
 
+-- The key of the session lock by which peers notice a crash early.
+ALTER TABLE {outbox}instance ADD COLUMN session_lock BIGINT NOT NULL DEFAULT 0;
+
 UPDATE {outbox}meta SET schema_version = 6 WHERE id = 1;

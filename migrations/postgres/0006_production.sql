@@ -114,4 +114,7 @@ ALTER TABLE {outbox}meta ADD COLUMN paused text;
 ALTER TABLE {outbox}instance ADD COLUMN report text;
 ALTER TABLE {outbox}instance ADD COLUMN reported_at timestamptz;
 
+-- The key of the session lock by which peers notice a crash early.
+ALTER TABLE {outbox}instance ADD COLUMN session_lock bigint NOT NULL DEFAULT 0;
+
 UPDATE {outbox}meta SET schema_version = 6 WHERE id = 1;

@@ -60,4 +60,7 @@ ALTER TABLE {outbox}meta ADD COLUMN paused TEXT;
 ALTER TABLE {outbox}instance ADD COLUMN report TEXT;
 ALTER TABLE {outbox}instance ADD COLUMN reported_at INTEGER;
 
+-- The key of the session lock by which peers notice a crash early.
+ALTER TABLE {outbox}instance ADD COLUMN session_lock INTEGER NOT NULL DEFAULT 0;
+
 UPDATE {outbox}meta SET schema_version = 6 WHERE id = 1;

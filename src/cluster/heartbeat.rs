@@ -11,7 +11,10 @@ use std::{
 
 use tokio::{sync::watch, task::JoinHandle, time::Instant};
 
-use super::ClusterConfig;
+use super::{
+    ClusterConfig,
+    takeover::{EarlyTakeover, Evicted, Peers},
+};
 use crate::{
     model::instance::{ClusterView, InstanceId},
     partition::{Partition, PartitionSet},
@@ -43,6 +46,7 @@ pub(crate) struct Heartbeat {
     stop: watch::Sender<bool>,
     task: Option<JoinHandle<()>>,
     views: watch::Receiver<Option<ViewSnapshot>>,
+    peers: Peers,
 }
 
 /// A view of the cluster that came with a beat, and its time on this instance's clock.
@@ -71,6 +75,7 @@ pub(crate) struct HeartbeatTask {
     pulse: Pulse,
     evicted: Wake,
     views: watch::Sender<Option<ViewSnapshot>>,
+    peers: Peers,
 }
 
 impl Heartbeat {
@@ -89,6 +94,7 @@ impl Heartbeat {
     ) -> std::io::Result<Self> {
         let (stop, stopped) = watch::channel(false);
         let (snapshots, views) = watch::channel(None);
+        let peers = Peers::default();
         let task = HeartbeatTask {
             store: store.for_heartbeat(),
             me,
@@ -98,15 +104,20 @@ impl Heartbeat {
             pulse: pulse.clone(),
             evicted: evicted.clone(),
             views: snapshots,
+            peers: peers.clone(),
         };
         if !store.own_thread() {
-            return Ok(Self { stop, task: Some(tokio::spawn(unhindered(task.run(stopped)))), views });
+            return Ok(Self { stop, task: Some(tokio::spawn(unhindered(task.run(stopped)))), views, peers });
         }
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
         std::thread::Builder::new()
             .name("keylane-heartbeat".to_owned())
             .spawn(move || runtime.block_on(task.run(stopped)))?;
-        Ok(Self { stop, task: None, views })
+        Ok(Self { stop, task: None, views, peers })
+    }
+
+    pub(crate) fn peers(&self) -> Peers {
+        self.peers.clone()
     }
 
     /// The views that come with the beats.
@@ -139,7 +150,23 @@ impl Drop for Heartbeat {
 impl HeartbeatTask {
     /// Beats until the heartbeat is stopped or the instance is evicted, then closes the connection.
     async fn run(self, stopped: watch::Receiver<bool>) {
-        self.keep_beating(stopped).await;
+        let takeover = EarlyTakeover {
+            store: Arc::clone(&self.store),
+            me: self.me,
+            config: self.config.clone(),
+            ownership: self.ownership.clone(),
+            observers: self.observers.clone(),
+            peers: self.peers.clone(),
+        };
+        let mut session = None;
+        tokio::select! {
+            () = self.keep_beating(stopped) => {}
+            Evicted = takeover.run(&mut session) => {
+                self.ownership.lose();
+                self.evicted.nudge();
+            }
+        }
+        takeover.close(&mut session).await;
         self.store.close_idle(Duration::ZERO).await;
     }
 
@@ -241,6 +268,7 @@ mod tests {
             pulse: Pulse::default(),
             evicted: Wake::default(),
             views,
+            peers: Peers::default(),
         };
         (task, seen)
     }

@@ -23,6 +23,7 @@ use serde::{Deserialize, Serialize};
 
 mod heartbeat;
 mod rebalancer;
+mod takeover;
 
 pub(crate) use heartbeat::{Heartbeat, Pulse};
 pub(crate) use rebalancer::{Departure, Rebalancer};
@@ -43,6 +44,11 @@ pub struct ClusterConfig {
     /// whole time at least two rebalance intervals.
     #[serde(with = "crate::support::duration::stale_instance_timeout")]
     pub stale_instance_timeout: Duration,
+    /// Whether a crashed instance is taken over about three seconds after its database session ends, instead of
+    /// after the stale timeout. Default true. It costs one connection, and running calls are cancelled, to be
+    /// repeated, if the database is unresponsive for 1 to 1.8 s. Applies to clusters of 2 to 128 instances whose
+    /// [`stale_instance_timeout`](field@Self::stale_instance_timeout) exceeds 4 s.
+    pub early_takeover: bool,
     /// The longest time between two checks of cluster membership. Default 10 s. Normally each heartbeat
     /// includes one, and polls tell of changes, so it rarely needs a change. At most half of
     /// [`stale_instance_timeout`](field@Self::stale_instance_timeout).
@@ -72,6 +78,7 @@ impl Default for ClusterConfig {
         Self {
             heartbeat_interval: Duration::from_secs(5),
             stale_instance_timeout: Duration::from_secs(30),
+            early_takeover: true,
             rebalance_interval: Duration::from_secs(10),
             graceful_shutdown_timeout: Duration::from_secs(15),
             handover_timeout: Duration::from_secs(60),

@@ -15,7 +15,7 @@ use std::{
 
 use tokio::{sync::watch, time::Instant};
 
-use super::{ClusterConfig, heartbeat::ViewSnapshot};
+use super::{ClusterConfig, heartbeat::ViewSnapshot, takeover::Peers};
 use crate::{
     model::instance::{ClusterView, Generation, InstanceId, InstanceState},
     partition::{Partition, PartitionSet},
@@ -68,6 +68,7 @@ pub(crate) struct Rebalancer {
     pub(crate) drained: watch::Sender<bool>,
     /// The views that come with the heartbeats.
     pub(crate) views: watch::Receiver<Option<ViewSnapshot>>,
+    pub(crate) peers: Peers,
 }
 
 impl Rebalancer {
@@ -79,6 +80,7 @@ impl Rebalancer {
         loop {
             let began_at = Instant::now();
             changes.mark_unchanged();
+            let crashed = self.peers.crashed.subscribe();
             self.views.mark_unchanged();
             if *self.draining.borrow() {
                 return self.leave().await;
@@ -97,7 +99,7 @@ impl Rebalancer {
                 }
             };
             let soonest = began_at + interval / CHANGED_SHARE;
-            self.wait_until(began_at + pause, soonest, &mut observations, &mut changes).await;
+            self.wait_until(began_at + pause, soonest, &mut observations, &mut changes, crashed).await;
         }
     }
 
@@ -110,6 +112,7 @@ impl Rebalancer {
         soonest: Instant,
         observations: &mut Observations,
         changes: &mut watch::Receiver<i64>,
+        mut crashed: watch::Receiver<Vec<Suspect>>,
     ) {
         let mut changed = false;
         loop {
@@ -119,6 +122,7 @@ impl Rebalancer {
                 _ = self.draining.changed() => return,
                 () = ownership.permit_returned() => self.heeding(self.release_drained()).await,
                 Ok(()) = changes.changed() => changed = true,
+                Ok(()) = crashed.changed() => changed = true,
                 Ok(()) = self.views.changed() => match self.is_at_rest(observations) {
                     true if !changed => next = next.max(Instant::now() + self.config.rebalance_interval),
                     true => {}
@@ -199,6 +203,7 @@ impl Rebalancer {
         if state == InstanceState::Draining {
             return Ok(Ticked::Drained);
         }
+        self.peers.members.send_replace(view.members.len());
         // A claim whose reply was lost may have been written. No other instance wants such a partition, so
         // without this grant no instance would work on it.
         let own = |partition: &Partition| view.claims[partition.index()].owner == Some(self.me);
@@ -239,7 +244,8 @@ impl Rebalancer {
         at: Duration,
         observations: &mut Observations,
     ) -> Result<(), StoreError> {
-        for suspect in self.suspects(view, at, observations) {
+        let crashed = self.peers.crashed.borrow().clone();
+        for suspect in self.suspects(view, at, observations).into_iter().chain(crashed) {
             if self.store.evict(suspect.id, Some(suspect.beat)).await? {
                 let silent_for = Some(suspect.silent_for);
                 self.observers.emit(Signal::PeerEvicted { instance: suspect.id, silent_for });
@@ -394,6 +400,7 @@ mod tests {
                 draining: watch::channel(false).1,
                 drained: watch::Sender::new(false),
                 views: watch::channel(None).1,
+                peers: Peers::default(),
             };
             let stage = Self { rebalancer, other, lost };
             assert!(matches!(stage.tick().await, Ticked::Settled));

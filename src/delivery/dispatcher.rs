@@ -381,7 +381,7 @@ impl Dispatcher {
 
     fn ownership_changed(&mut self) {
         let ownership = &self.outside.ownership;
-        let holds = ownership.lease_holds();
+        let holds = ownership.calls_may_run();
         if self.leased && !holds {
             self.outside.observers.emit(Signal::LeaseLapsed);
             self.executor.cancel_all();

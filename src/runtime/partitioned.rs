@@ -173,6 +173,7 @@ impl Worker {
             draining: self.parts.stopped.clone(),
             drained: self.drained.clone(),
             views: heartbeat.views(),
+            peers: heartbeat.peers(),
         };
         // The permits are counted before the wings are dropped, which drops the permits.
         let in_flight = async {

@@ -53,6 +53,10 @@ struct Shared {
 struct Lease {
     /// The end of the lease, in microseconds on the clock; 0 without a lease. Set by `renew` and `lose`.
     trusted_until: AtomicU64,
+    /// No call starts after this time, which is `u64::MAX` unless a session lock is declared. Set by `limit`.
+    limit: AtomicU64,
+    /// Whether running calls are to be cancelled because of the limit. Set by `revoke`, cleared by `limit`.
+    revoked: AtomicBool,
     /// Both clocks at the last renewal, in microseconds. Set by `renew`.
     wall_at: AtomicU64,
     clock_at: AtomicU64,
@@ -71,6 +75,8 @@ impl Ownership {
             clock,
             lease: CachePadded::new(Lease {
                 trusted_until: AtomicU64::new(0),
+                limit: AtomicU64::new(u64::MAX),
+                revoked: AtomicBool::new(false),
                 wall_at: AtomicU64::new(clock.wall().as_micros() as u64),
                 clock_at: AtomicU64::new(clock.now().as_micros() as u64),
             }),
@@ -132,6 +138,35 @@ impl Ownership {
     pub(crate) fn lose(&self) {
         self.0.lease.trusted_until.store(0, SeqCst);
         self.0.changed.nudge();
+    }
+
+    /// Lets calls start only until this time, whatever the heartbeats allow. `None` lifts the limit.
+    pub(crate) fn limit(&self, until: Option<Duration>) {
+        self.0.lease.revoked.store(false, SeqCst);
+        let before = self.0.lease.limit.swap(until.map_or(u64::MAX, |at| at.as_micros() as u64), SeqCst);
+        if Duration::from_micros(before) <= self.0.clock.now() {
+            self.0.changed.nudge();
+        }
+    }
+
+    /// Starts no further call and cancels those that run, until the next `limit`. Returns whether records were in
+    /// flight.
+    pub(crate) fn revoke(&self) -> bool {
+        self.0.lease.limit.store(0, SeqCst);
+        let busy = self.permits_out() > 0;
+        self.0.lease.revoked.store(busy, SeqCst);
+        self.0.changed.nudge();
+        busy
+    }
+
+    /// Whether the heartbeats are recent enough, regardless of a limit.
+    pub(crate) fn is_beating(&self) -> bool {
+        self.0.beating_now().is_some()
+    }
+
+    /// Whether calls that have started may keep running.
+    pub(crate) fn calls_may_run(&self) -> bool {
+        self.is_beating() && !self.0.lease.revoked.load(SeqCst)
     }
 
     /// The time until the end of the lease.
@@ -255,6 +290,10 @@ impl Ownership {
 impl Shared {
     /// The time on the clock, if the lease holds now.
     fn trusted_now(&self) -> Option<Duration> {
+        self.beating_now().filter(|now| *now < Duration::from_micros(self.lease.limit.load(SeqCst)))
+    }
+
+    fn beating_now(&self) -> Option<Duration> {
         let before =
             [&self.lease.wall_at, &self.lease.clock_at].map(|at| Duration::from_micros(at.load(SeqCst)));
         let now = self.clock.now();

@@ -6,7 +6,7 @@ use async_trait::async_trait;
 
 use super::{
     AdminStore, AuditStore, ClaimStore, ClusterStore, DeadLetterStore, HeldStore, MonitorStore, Notifier,
-    RecordStore, SchemaStore, TestingStore,
+    RecordStore, SchemaStore, SessionLockStore, TestingStore,
 };
 use crate::rules::horizon::Server;
 
@@ -16,6 +16,7 @@ use crate::rules::horizon::Server;
 pub trait Store:
     RecordStore
     + ClusterStore
+    + SessionLockStore
     + ClaimStore
     + AdminStore
     + AuditStore

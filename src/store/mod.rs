@@ -2,6 +2,7 @@
 //!
 //! * [`RecordStore`]: the delivery wing reads records and writes outcomes.
 //! * [`ClusterStore`]: the cluster wing reads and writes members and claims.
+//! * [`SessionLockStore`]: the cluster wing detects crashed instances early.
 //! * [`ClaimStore`]: claimed mode takes records and writes their outcomes.
 //! * [`AdminStore`]: what people read and do, and the list of handlers.
 //! * [`DeadLetterStore`]: records that have failed for good are moved away, if their route says so.
@@ -32,6 +33,7 @@ mod notifier;
 mod overview;
 mod records;
 mod schema;
+mod session_lock;
 mod settings;
 #[cfg(any(feature = "postgres", feature = "mysql", feature = "sqlite"))]
 pub(crate) mod sql;
@@ -53,6 +55,7 @@ pub use notifier::{Listener, Notifier};
 pub use overview::{Counts, FailedRecord, Filter, Instance, PartitionOwner, StoppedLane};
 pub use records::{Handlers, IdScan, Pick, RecordStore, SettleError, Settled, Suspicion};
 pub use schema::{Rights, SchemaStore};
+pub use session_lock::{SessionLock, SessionLockStore};
 pub use settings::{Completed, DatabaseConfig, StoreSettings};
 pub use tables::{BadName, Tables};
 pub use testing::TestingStore;

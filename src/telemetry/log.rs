@@ -50,6 +50,10 @@ impl Observer for LogObserver {
             Signal::PeerEvicted { instance, silent_for } => {
                 tracing::warn!(target: "keylane", %instance, ?silent_for, "declared a peer dead");
             }
+            Signal::SessionLockHeld => tracing::info!(target: "keylane", "early takeover active"),
+            Signal::SessionLockUnavailable { error } => {
+                tracing::info!(target: "keylane", error, "no session lock; takeovers wait for the stale timeout");
+            }
             Signal::NotificationsAbsent { error } => {
                 tracing::info!(target: "keylane", error, "commit notifications unavailable; polling only");
             }

@@ -85,7 +85,8 @@ pub enum Signal {
     PeerEvicted {
         /// The id of the evicted instance.
         instance: InstanceId,
-        /// The time for which its beat did not move. `None` if it beats, but did not release its partitions.
+        /// The time for which its beat did not move, or its session lock was free. `None` if it beats, but did not
+        /// release its partitions.
         silent_for: Option<Duration>,
     },
     /// This observer was interrupted: its windows start again, and no instance is suspected.
@@ -297,6 +298,13 @@ pub enum Signal {
     PausesChanged {
         /// All handlers that are paused now.
         handlers: Vec<Name>,
+    },
+    /// This instance holds a session lock, so its peers can take over within seconds if it crashes.
+    SessionLockHeld,
+    /// This instance has no usable session lock. Until it has one again, takeovers wait for the stale timeout.
+    SessionLockUnavailable {
+        /// The cause.
+        error: String,
     },
 }
 

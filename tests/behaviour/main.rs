@@ -30,6 +30,7 @@ mod expiring;
 mod fallbacks;
 #[macro_use]
 mod failures_list;
+mod early_takeover;
 mod faults;
 mod finishing;
 mod groups;

@@ -31,6 +31,7 @@ impl ClusterStore for MemoryStore {
                     version: instance.version.clone(),
                     state: InstanceState::Active,
                     beat: 0,
+                    session_lock: 0,
                     started: now,
                     last_beat: now,
                 };

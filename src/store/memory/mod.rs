@@ -23,6 +23,7 @@ mod outbox;
 mod pool;
 mod records;
 mod rows;
+mod session_lock;
 mod settle;
 mod state;
 mod stops;

@@ -101,6 +101,7 @@ pub(super) struct InstanceRow {
     pub(super) version: String,
     pub(super) state: InstanceState,
     pub(super) beat: i64,
+    pub(super) session_lock: i64,
     pub(super) started: Instant,
     pub(super) last_beat: Instant,
 }

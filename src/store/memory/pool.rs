@@ -10,7 +10,7 @@ use super::{
     state::{Data, Shared},
     transaction::MemoryTransaction,
 };
-use crate::store::StoreError;
+use crate::{model::instance::InstanceId, store::StoreError};
 
 /// The database in memory as a [`Database`](crate::database::Database).
 #[derive(Clone, Copy, Debug)]
@@ -72,6 +72,14 @@ impl MemoryPool {
         data.outboxes.values_mut().for_each(|outbox| outbox.use_up_between(ids));
     }
 
+    /// Releases the session lock of an instance without telling it. Returns whether it held one.
+    #[doc(hidden)]
+    pub fn cut_session(&self, instance: InstanceId) -> bool {
+        let data = self.client.shared.data();
+        let row = data.outboxes.values().find_map(|outbox| outbox.instances.get(&instance));
+        row.is_some_and(|row| self.client.shared.session_locks().remove(&row.session_lock))
+    }
+
     /// The database as it is now.
     #[doc(hidden)]
     pub fn moment(&self) -> Moment {
@@ -86,6 +94,7 @@ impl MemoryPool {
         let server = data.server + 1;
         let before = std::mem::replace(&mut *data, moment.0);
         data.server = server;
+        self.client.shared.session_locks().clear();
         for (tables, outbox) in &mut data.outboxes {
             outbox.fail_over(server, before.outboxes.get(tables).filter(|_| !ids_again));
         }

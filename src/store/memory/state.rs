@@ -1,7 +1,7 @@
 //! The state of a pool: the outboxes behind one mutex.
 
 use std::{
-    collections::BTreeMap,
+    collections::{BTreeMap, BTreeSet},
     sync::{Arc, Mutex, MutexGuard, PoisonError},
     time::SystemTime,
 };
@@ -16,6 +16,7 @@ use crate::{model::record::RecordId, store::Tables};
 pub(super) struct Shared {
     pub(super) data: Mutex<Data>,
     pub(super) locks: Arc<Locks>,
+    session_locks: Mutex<BTreeSet<i64>>,
     pub(super) faults: Faults,
     /// The same moment on both clocks. The wall clock of the database advances with tokio's clock. Never
     /// changes.
@@ -41,6 +42,7 @@ impl Shared {
         Self {
             data: Mutex::default(),
             locks: Arc::default(),
+            session_locks: Mutex::default(),
             faults: Faults::default(),
             started: (Instant::now(), SystemTime::now()),
         }
@@ -48,6 +50,11 @@ impl Shared {
 
     pub(super) fn data(&self) -> MutexGuard<'_, Data> {
         self.data.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// The keys of the session locks that are held.
+    pub(super) fn session_locks(&self) -> MutexGuard<'_, BTreeSet<i64>> {
+        self.session_locks.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// Converts a time of the wall clock to tokio's clock.

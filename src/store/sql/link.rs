@@ -80,6 +80,11 @@ impl<D: Driver> Link<D> {
         Ok(())
     }
 
+    /// Opens a further connection of the same kind, which belongs to the caller.
+    pub(crate) async fn open_another(&self) -> Result<D::Connection, sqlx::Error> {
+        self.open(self.session).await
+    }
+
     /// Whether the connection is open, idle or in use.
     pub(crate) fn is_open(&self) -> bool {
         self.place.try_lock().ok().is_none_or(|place| place.idle.is_some())

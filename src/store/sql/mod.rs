@@ -48,6 +48,7 @@ mod held;
 mod insert;
 mod interrupted;
 mod link;
+mod lock_file;
 mod monitor;
 #[cfg(feature = "mysql")]
 mod mysql;
@@ -69,6 +70,7 @@ mod reused_ids;
 #[cfg(any(feature = "mysql", feature = "sqlite"))]
 mod rows;
 mod schema;
+mod session_lock;
 #[cfg(feature = "postgres")]
 mod sessions;
 mod settle;

@@ -75,7 +75,7 @@ macro_rules! template {
 
 statements! {
     shared:
-        join_instance join_fence beat view evict_silent evict_overdue close_fences
+        join_instance join_fence beat view evict_silent evict_overdue close_fences declare_lock
         claim owned release release_all drain_instance stop_instance old_instances purge_instances purge_fences
         move_fence move_marked_fence lock_records invalidate_fence read_fence complete_delete complete_keep copy_to_archive reason_of_lanes stop_lanes
         set_aside count_held lock_lanes held_without_lane share_stops resume_lanes begin_release release_step stop_release return_some stops
@@ -93,7 +93,8 @@ statements! {
         mode claimed_enter claimed_take claimed_renew claimed_held claimed_delete claimed_keep claimed_archive claimed_release claimed_crashes
         meta shape write_version identity count_change count_partitions probe_write;
     own: publish_routes fetch_by_partition fetch_due cancel write_failures scan_by_id last_id find_head lanes_of return_held held_of_lane track_call delete_old
-        claimed_find_pending claimed_find_by_id claimed_find_due claimed_read claimed_fail census heads front;
+        claimed_find_pending claimed_find_by_id claimed_find_due claimed_read claimed_fail census heads front
+        lock_session check_locks;
     postgres: beat_and_view bystanders scan_others scan_plain settle_delete settle_archive settle_keep draw_number
         insert_many lock_hashes id_sequence ids_ahead;
     mysql: ahead below below_by_partition below_of_handlers late unlocked_keys find_cancelled claimed_lock lock_keys

@@ -113,6 +113,7 @@ where
     };
     let retry = RetryPolicy::fixed(Duration::from_millis(50)).max_retries(1000);
     let config = match mode {
+        "early" => settings::early(prefix),
         "steady" => settings::steady(prefix),
         _ if mode.starts_with("claimed") => settings::claimed(prefix),
         _ => settings::config(prefix),

@@ -30,10 +30,19 @@ pub fn claimed(prefix: &str) -> Config {
     config
 }
 
+/// The settings of worker processes that only early takeover can evict within the time of a test.
+pub fn early(prefix: &str) -> Config {
+    let mut config = steady(prefix);
+    config.cluster.stale_instance_timeout = 10 * LONG_STALE;
+    config.cluster.early_takeover = true;
+    config
+}
+
 /// The settings of worker processes that nobody is to declare dead, on tables with this prefix.
 pub fn steady(prefix: &str) -> Config {
     let mut config = config(prefix);
     config.cluster.stale_instance_timeout = LONG_STALE;
+    config.cluster.early_takeover = false;
     config.database.call_timeout = config.cluster.handover_timeout - config.delivery.handler_timeout;
     config
 }

@@ -16,7 +16,7 @@ use crate::{Plan, play};
 const ENOUGH: u64 = 500;
 /// The number of seeds between two reports of the progress.
 const PROGRESS: u64 = 10_000;
-const SOMETIMES: [&str; 48] = [
+const SOMETIMES: [&str; 49] = [
     "batch",
     "call of a forgotten record",
     "call of a former owner",
@@ -36,6 +36,7 @@ const SOMETIMES: [&str; 48] = [
     "failed",
     "failover",
     "fallback",
+    "early eviction",
     "fenced outcome refused",
     "forgotten commit",
     "held",

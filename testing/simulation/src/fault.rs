@@ -38,6 +38,8 @@ pub enum Kind {
     FailOver,
     /// A person declares the instance of the node dead.
     Evict(usize),
+    /// The database ends the session with the lock of the node, which is not told.
+    Cut(usize),
     /// All nodes are replaced, one after the other, by another build.
     Deploy,
 }
@@ -78,7 +80,11 @@ impl Fault {
     /// The node of the fault, if it concerns one.
     pub(crate) fn node(&self) -> Option<usize> {
         match self.kind {
-            Kind::Crash(node) | Kind::Pause(node) | Kind::Leave(node) | Kind::Evict(node) => Some(node),
+            Kind::Crash(node)
+            | Kind::Pause(node)
+            | Kind::Leave(node)
+            | Kind::Evict(node)
+            | Kind::Cut(node) => Some(node),
             Kind::Outage(node)
             | Kind::Deaf(node)
             | Kind::Hang(node)
@@ -99,6 +105,7 @@ impl Fault {
             Kind::Slow(..) => "slow",
             Kind::FailOver => "failover",
             Kind::Evict(_) => "evict",
+            Kind::Cut(_) => "cut",
             Kind::Deploy => "deploy",
         }
     }

@@ -27,6 +27,7 @@ mod recorder;
 mod shared;
 mod shrink;
 mod stray;
+mod takeover;
 mod time;
 mod told;
 mod weather;

@@ -73,6 +73,10 @@ impl Calls {
         (self.most.fetch_max(now, Relaxed) < now).then_some(now)
     }
 
+    pub(crate) fn running(&self) -> u64 {
+        self.now.load(Relaxed)
+    }
+
     pub(crate) fn end(&self) {
         self.now.fetch_sub(1, Relaxed);
     }
@@ -88,6 +92,8 @@ pub(crate) struct Node {
     /// longer: the next one is shorter, or the clock would run ahead of its rate.
     due: Option<Instant>,
     pub(crate) frozen: bool,
+    /// The time for which the process has run since it was last frozen.
+    pub(crate) awake_for: Duration,
 }
 
 /// The process to start.
@@ -131,11 +137,12 @@ impl Node {
         let runtime = runtime(world.seed_of(&process.name));
         let plan = plan.clone();
         runtime.spawn(run(Arc::clone(&process), plan, start));
-        Self { process, runtime, missed: Duration::ZERO, due: None, frozen: false }
+        Self { process, runtime, missed: Duration::ZERO, due: None, frozen: false, awake_for: Duration::ZERO }
     }
 
     /// Lets the process run for this time of the true clock.
     pub(crate) fn turn(&mut self, time: Duration) {
+        self.awake_for = if self.frozen { Duration::ZERO } else { self.awake_for + time };
         if self.frozen {
             self.missed += time;
             return;
@@ -280,6 +287,10 @@ impl Observer for Watch {
             Signal::Evicted { .. } => saw("evicted"),
             Signal::ClaimsLost { .. } => saw("claims lost"),
             Signal::ServerChanged { .. } => saw("server changed"),
+            Signal::PeerEvicted { silent_for: Some(time), instance } if *time < self.stale => {
+                lock(&process.world.evicted_early).push(instance.to_string());
+                saw("early eviction");
+            }
             Signal::PeerEvicted { .. } => saw("peer evicted"),
             Signal::ObservationInterrupted => saw("observation interrupted"),
             Signal::LostReplyResolved { applied: true } => saw("lost reply was applied"),

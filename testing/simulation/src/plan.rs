@@ -163,6 +163,9 @@ impl Plan {
         if !plan.is_claimed() && count > 1 && dice.u8(..5) < 2 {
             plan = plan.grouped(&mut dice);
         }
+        if !plan.is_claimed() && nodes > 1 && dice.u8(..5) < 2 {
+            plan = crate::takeover::with_early_takeover(plan, &mut dice);
+        }
         plan
     }
 

@@ -32,6 +32,8 @@ pub(crate) struct Shared {
     pub(crate) recorder: Recorder,
     pub(crate) pool: MemoryPool,
     pub(crate) weather: Mutex<Weather>,
+    /// The instances that were evicted before their stale timeout in this turn.
+    pub(crate) evicted_early: Mutex<Vec<String>>,
     pub(crate) latency: Duration,
     pub(crate) call_timeout: Duration,
     pub(crate) turn: Duration,
@@ -59,6 +61,7 @@ impl Shared {
             time,
             pool,
             weather: Mutex::default(),
+            evicted_early: Mutex::default(),
             latency: plan.latency,
             call_timeout: plan.config.database.call_timeout,
             turn: plan.turn,

@@ -142,6 +142,7 @@ impl<'a> World<'a> {
                 None => self.producer.turn(turn),
             }
         }
+        crate::takeover::judge_evictions(&self.shared, &self.nodes);
         self.now += turn;
         self.shared.time.pass(turn);
         if let Some(text) = panics::take() {
@@ -187,6 +188,12 @@ impl<'a> World<'a> {
                 self.moments.insert(place, (self.shared.pool.moment(), at));
             }
             Kind::Evict(node) => self.evict(node),
+            Kind::Cut(node) => {
+                let instance = self.nodes[node].as_ref().map(|node| node.process.identity.instance().parse());
+                if let Some(Ok(instance)) = instance {
+                    self.shared.pool.cut_session(instance);
+                }
+            }
             Kind::Deploy => {
                 self.second = !self.second;
                 self.to_deploy = (0..self.nodes.len()).collect();
@@ -208,7 +215,7 @@ impl<'a> World<'a> {
                 }
                 Kind::Pause(node) => self.nodes[node].iter_mut().for_each(|node| node.frozen = false),
                 Kind::FailOver => self.fail_over(place),
-                Kind::Evict(_) | Kind::Deploy => {}
+                Kind::Evict(_) | Kind::Cut(_) | Kind::Deploy => {}
                 _ => lock(&self.shared.weather).end(place),
             }
             let of_same = |(other, struck): &(Fault, Option<String>)| {

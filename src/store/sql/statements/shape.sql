@@ -3,7 +3,7 @@ SELECT meta_.id, meta_.schema_version, meta_.partition_count, meta_.partition_ha
        record_.id, record_.created_at, record_.next_attempt_at, record_.completed_at, record_.event_id, record_.attempts, record_.partition_no, record_.status, record_.record_key, record_.handler, record_.record_type, record_.content_type, record_.payload, record_.headers, record_.last_error, record_.dedup_key, record_.expires_at, record_.lock_owner, record_.lock_token, record_.lock_crashes,
        archive_.id, archive_.created_at, archive_.completed_at, archive_.event_id, archive_.attempts, archive_.partition_no, archive_.record_key, archive_.handler, archive_.record_type, archive_.content_type, archive_.payload, archive_.headers,
        lane_.partition_no, lane_.record_key, lane_.handler, lane_.reason, lane_.record_id, lane_.held, lane_.since, lane_.released_to,
-       instance_.instance_id, instance_.name, instance_.version, instance_.state, instance_.beat, instance_.started_at, instance_.last_beat_at, instance_.report, instance_.reported_at,
+       instance_.instance_id, instance_.name, instance_.version, instance_.state, instance_.beat, instance_.started_at, instance_.last_beat_at, instance_.report, instance_.reported_at, instance_.session_lock,
        fence_.instance_id, fence_.slot, fence_.counter,
        partition_.partition_no, partition_.owner, partition_.generation, partition_.claimed_at, partition_.crashes,
        handler_.record_type, handler_.handler, handler_.seen_at, handler_.successor,

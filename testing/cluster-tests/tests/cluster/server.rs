@@ -9,14 +9,21 @@ use std::{
 pub(crate) struct Server {
     name: &'static str,
     folder: PathBuf,
+    owns_folder: bool,
 }
 
 impl Server {
     pub(crate) fn start(name: &'static str, port_base: u16) -> Self {
         let folder = std::env::temp_dir().join(format!("kl-{name}-{port_base}-{}", std::process::id()));
-        let server = Self { name, folder };
+        let server = Self { name, folder, owns_folder: true };
         server.services(&["start", name], port_base);
         server
+    }
+
+    /// Starts another server in the same folder. Drop it before this one.
+    pub(crate) fn beside(&self, name: &'static str, port_base: u16) -> Self {
+        self.services(&["start", name], port_base);
+        Self { name, folder: self.folder.clone(), owns_folder: false }
     }
 
     /// Runs `dev/services` for this server.
@@ -45,6 +52,8 @@ impl Server {
 impl Drop for Server {
     fn drop(&mut self) {
         self.services(&["wipe", self.name], 0);
-        let _ = std::fs::remove_dir_all(&self.folder);
+        if self.owns_folder {
+            let _ = std::fs::remove_dir_all(&self.folder);
+        }
     }
 }

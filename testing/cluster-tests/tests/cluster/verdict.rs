@@ -71,7 +71,7 @@ impl<T: Target> Cluster<T> {
             // If a deadlock ends a transaction, its handler is called again.
             repeats: if transactional { Repeats::Any } else { Repeats::Explained },
             ownership: T::LOGS_OWNERS,
-            takeover: T::LOGS_OWNERS.then_some(takeover),
+            takeover: (T::LOGS_OWNERS && self.mode != "early").then_some(takeover),
             transactional: transactional.then(|| HANDLER.to_owned()).into_iter().collect(),
             excusing,
             ..Expect::default()

@@ -36,6 +36,8 @@ pub fn quick_config(tables: &Tables) -> Config {
     config.delivery.transactional_concurrency = 2;
     config.cluster.heartbeat_interval = Duration::from_millis(300);
     config.cluster.stale_instance_timeout = Duration::from_secs(15);
+    // Its short lease would cancel calls whenever the machine stalls.
+    config.cluster.early_takeover = false;
     config.cluster.rebalance_interval = Duration::from_millis(100);
     config.cluster.graceful_shutdown_timeout = Duration::from_secs(10);
     config.cluster.handover_timeout = Duration::from_secs(120);

@@ -1,0 +1,178 @@
+//! Early takeover: holds this instance's session lock and watches those of its peers.
+//!
+//! While a lock is declared, the lease is [limited](crate::rules::takeover) by the last check of it. After any
+//! failure the instance withdraws the lock, which returns it to the heartbeat lease, and later takes a new one.
+
+use std::{future::pending, sync::Arc, time::Duration};
+
+use tokio::{
+    sync::watch,
+    time::{sleep, timeout},
+};
+use xxhash_rust::xxh3::xxh3_64;
+
+use super::ClusterConfig;
+use crate::{
+    model::instance::InstanceId,
+    rules::{
+        liveness::Suspect,
+        takeover::{self, LockObservations, WINDOW},
+    },
+    state::ownership::Ownership,
+    store::{SessionLock, Store},
+    telemetry::{Observers, Signal},
+};
+
+/// The pause before a new lock is taken.
+const RELOCK_PAUSE: Duration = Duration::from_secs(1);
+
+/// What early takeover and the rebalancer tell each other.
+#[derive(Clone, Default)]
+pub(crate) struct Peers {
+    /// The number of live instances in the rebalancer's last view.
+    pub(super) members: watch::Sender<usize>,
+    /// The peers for the rebalancer to evict. Also sent, possibly empty, when the membership has changed.
+    pub(super) crashed: watch::Sender<Vec<Suspect>>,
+}
+
+/// The task, which runs on the heartbeat's thread.
+pub(super) struct EarlyTakeover {
+    pub(super) store: Arc<dyn Store>,
+    pub(super) me: InstanceId,
+    pub(super) config: ClusterConfig,
+    pub(super) ownership: Ownership,
+    pub(super) observers: Observers,
+    pub(super) peers: Peers,
+}
+
+/// A declaration found that this instance is no longer live.
+pub(super) struct Evicted;
+
+impl EarlyTakeover {
+    /// Holds one lock after another, in `session`, so that the caller can close it after cancelling this.
+    pub(super) async fn run(&self, session: &mut Option<Box<dyn SessionLock>>) -> Evicted {
+        // Positive, with room to count up.
+        let mut key = (xxh3_64(self.me.as_uuid().as_bytes()) >> 2) as i64;
+        let mut reported = false;
+        loop {
+            self.until_applies(true).await;
+            key += 2;
+            let pause = match self.store.lock_session(key).await {
+                Ok(lock) => {
+                    reported = false;
+                    let Ok(pause) = self.hold(&mut **session.insert(lock), key).await else { return Evicted };
+                    self.close(session).await;
+                    pause
+                }
+                Err(error) => {
+                    if !std::mem::replace(&mut reported, true) {
+                        self.observers.emit(Signal::SessionLockUnavailable { error: error.chain() });
+                    }
+                    if error.class.may_pass() {
+                        self.config.heartbeat_interval
+                    } else {
+                        self.config.handover_timeout
+                    }
+                }
+            };
+            sleep(pause).await;
+        }
+    }
+
+    pub(super) async fn close(&self, session: &mut Option<Box<dyn SessionLock>>) {
+        if let Some(lock) = session.take() {
+            let _ = timeout(RELOCK_PAUSE, lock.close()).await;
+        }
+    }
+
+    async fn until_applies(&self, wanted: bool) {
+        let ClusterConfig { early_takeover, stale_instance_timeout, .. } = self.config;
+        let applies = |members| early_takeover && takeover::applies(members, stale_instance_timeout);
+        drop(self.peers.members.subscribe().wait_for(|members| applies(*members) == wanted).await);
+    }
+
+    /// Declares the lock, checks it, and withdraws it in the end. Returns the pause before the next one.
+    async fn hold(&self, lock: &mut dyn SessionLock, key: i64) -> Result<Duration, Evicted> {
+        // No peer knows the key yet, so no window can have started before now.
+        let since = self.now();
+        self.ownership.limit(Some(takeover::trusted_until(since)));
+        let while_useful = async {
+            self.declare(key).await?;
+            self.observers.emit(Signal::SessionLockHeld);
+            self.until_applies(false).await;
+            self.declare(key + 1).await
+        };
+        let failed = tokio::select! {
+            withdrawn = while_useful => withdrawn.map(|()| None)?,
+            failed = self.keep_checking(lock, since) => Some(failed),
+        };
+        self.peers.crashed.send_if_modified(|crashed| !std::mem::take(crashed).is_empty());
+        let mut cancelled = false;
+        if let Some((error, cancel_at)) = failed {
+            self.observers.emit(Signal::SessionLockUnavailable { error });
+            let cancelling = async {
+                sleep(cancel_at.saturating_sub(self.now())).await;
+                cancelled = self.ownership.revoke();
+                pending().await
+            };
+            tokio::select! {
+                withdrawn = self.declare(key + 1) => withdrawn?,
+                () = cancelling => {}
+            }
+        }
+        self.ownership.limit(None);
+        // The longest call fits into the handover timeout, so a database that stalls often cannot starve it.
+        Ok(if cancelled { self.config.handover_timeout } else { RELOCK_PAUSE })
+    }
+
+    /// Retries until the database responds. Failures are not reported, because those of the heartbeat are.
+    async fn declare(&self, key: i64) -> Result<(), Evicted> {
+        let urgent_until = self.now() + WINDOW;
+        loop {
+            match self.store.declare_lock(self.me, key).await {
+                Ok(live) => return live.then_some(()).ok_or(Evicted),
+                Err(_) => sleep(takeover::check_interval(self.now() < urgent_until) / 2).await,
+            }
+        }
+    }
+
+    /// Checks until a check fails. Returns the error, and when running calls must be cancelled.
+    async fn keep_checking(&self, lock: &mut dyn SessionLock, since: Duration) -> (String, Duration) {
+        let (mut seen, mut members) = (LockObservations::default(), Vec::new());
+        let (mut confirmed_at, mut due, mut changed_at) = (since, since, since);
+        loop {
+            let sent_at = self.now();
+            let cancel_at = takeover::cancel_at(confirmed_at, due, sent_at);
+            let limit = cancel_at.saturating_sub(sent_at);
+            let mut locks = match timeout(limit, lock.check()).await {
+                Ok(Ok(locks)) => locks,
+                Ok(Err(error)) => return (error.chain(), cancel_at),
+                Err(_) => return (format!("no response within {} ms", limit.as_millis()), cancel_at),
+            };
+            confirmed_at = sent_at;
+            self.ownership.limit(Some(takeover::trusted_until(confirmed_at)));
+
+            let now = self.now();
+            let mut present = Vec::from_iter(locks.iter().map(|lock| lock.instance));
+            present.sort_unstable();
+            let changed = std::mem::replace(&mut members, present) != members;
+            changed_at = if changed { now } else { changed_at };
+            locks.retain(|lock| lock.instance != self.me);
+            let suspects = seen.observe(&locks, now, WINDOW);
+            self.peers.crashed.send_if_modified(|crashed| {
+                *crashed = suspects;
+                changed || !crashed.is_empty()
+            });
+
+            // A new member is about to declare its lock, which counts only once it has been seen.
+            let busy = self.ownership.permits_out() > 0 || now < changed_at + WINDOW;
+            let next = sent_at + takeover::check_interval(busy);
+            due = seen.next_expiry(now, WINDOW).map_or(next, |expiry| expiry.min(next)).max(now);
+            sleep(due.saturating_sub(now)).await;
+        }
+    }
+
+    fn now(&self) -> Duration {
+        self.ownership.clock().now()
+    }
+}

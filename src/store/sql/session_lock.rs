@@ -1,0 +1,92 @@
+//! Session locks: advisory locks on PostgreSQL, named locks on MySQL and MariaDB, files on SQLite.
+
+use std::sync::Arc;
+
+use async_trait::async_trait;
+
+use super::{
+    SqlStore,
+    call::store_error,
+    dialect::Family,
+    driver::{Driver, Kind, Value},
+    lock_file::LockFile,
+    statements::{fill, safe},
+};
+use crate::{
+    model::instance::{DeclaredLock, InstanceId},
+    store::{SessionLock, SessionLockStore, StoreError, session_lock::not_held},
+};
+
+struct SqlSessionLock<D: Driver> {
+    conn: D::Connection,
+    check: Arc<str>,
+    holder: Holder,
+}
+
+enum Holder {
+    /// The server, which identifies the session by this number.
+    Server(i64),
+    File(LockFile),
+}
+
+#[async_trait]
+impl<D: Driver> SessionLockStore for SqlStore<D> {
+    async fn lock_session(&self, key: i64) -> Result<Box<dyn SessionLock>, StoreError> {
+        let sql = fill(&self.sql.lock_session, &[("{key}", key.to_string())]);
+        let locking = self.call("lock session", async {
+            // Unlike the others, a polling connection has no idle timeout, which would end it during a freeze.
+            let mut conn = self.poll.open_another().await?;
+            let holder = if D::FAMILY == Family::Sqlite {
+                let rows = D::query_text(&mut conn, sql, &[Kind::Text]).await?;
+                rows.first().map(|row| LockFile::create(row.text(0), key)).transpose()?.map(Holder::File)
+            } else {
+                let rows = D::query_text(&mut conn, sql, &[Kind::Int]).await?;
+                rows.first().and_then(|row| row.optional_int(0)).map(Holder::Server)
+            };
+            let check = Arc::clone(&self.sql.check_locks);
+            Ok(holder.map(|holder| SqlSessionLock::<D> { conn, check, holder }))
+        });
+        Ok(Box::new(locking.await?.ok_or_else(|| not_held("lock session"))?))
+    }
+
+    async fn declare_lock(&self, me: InstanceId, key: i64) -> Result<bool, StoreError> {
+        let values = vec![Value::Int(key), me.to_string().into(), Value::Int(key)];
+        Ok(self.write("declare lock", &self.sql.declare_lock, values).await? == 1)
+    }
+}
+
+impl<D: Driver> SqlSessionLock<D> {
+    /// Reads no locks if this session's own is lost.
+    async fn read(&mut self) -> Result<Vec<DeclaredLock>, sqlx::Error> {
+        let values = match &self.holder {
+            Holder::Server(session) => vec![Value::Int(*session)],
+            Holder::File(file) if file.is_intact()? => Vec::new(),
+            Holder::File(_) => return Ok(Vec::new()),
+        };
+        let kinds = &[Kind::Text, Kind::Int, Kind::Int, Kind::Int];
+        let mut locks = Vec::new();
+        for row in D::query(&mut self.conn, safe(&self.check), values, kinds).await? {
+            let (Ok(instance), key) = (row.text(0).parse(), row.int(2)) else { continue };
+            let held = match &self.holder {
+                Holder::Server(_) => row.int(3) == 1,
+                Holder::File(file) => file.is_held(key)?,
+            };
+            locks.push(DeclaredLock { instance, beat: row.int(1), key, held });
+        }
+        Ok(locks)
+    }
+}
+
+#[async_trait]
+impl<D: Driver> SessionLock for SqlSessionLock<D> {
+    async fn check(&mut self) -> Result<Vec<DeclaredLock>, StoreError> {
+        let locks = self.read().await.map_err(|error| store_error::<D>("check locks", error))?;
+        if locks.is_empty() { Err(not_held("check locks")) } else { Ok(locks) }
+    }
+
+    async fn close(self: Box<Self>) {
+        let Self { conn, holder, .. } = *self;
+        drop(holder);
+        drop(D::close(conn).await);
+    }
+}

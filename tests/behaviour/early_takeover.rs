@@ -1,0 +1,128 @@
+//! Early takeover with the default settings, on a paused clock.
+
+use std::time::Duration;
+
+use keylane::{Config, Running, Signal, memory::Fault};
+use tokio::time::{Instant, sleep};
+
+use crate::{
+    leases::{Paused, s},
+    ledger::{Ledger, Step, dealt, typed},
+};
+
+const KEYS: usize = 32;
+
+/// Two instances, each in the middle of calls that take 20 s.
+struct Pair {
+    stage: Paused,
+    ledger: Ledger,
+    first: Running,
+    second: Running,
+}
+
+impl Pair {
+    /// Only the first instance has this setting.
+    async fn start(early_takeover: bool) -> Self {
+        let (mut stage, ledger) = (Paused { config: Config::default(), ..Paused::new() }, Ledger::default());
+        let slow = || {
+            let ledger = ledger.clone();
+            typed("slow", move |event, delivery| {
+                let ledger = ledger.clone();
+                async move {
+                    ledger.push(Step::Began, &event, &delivery);
+                    sleep(s(20)).await;
+                    ledger.push(Step::Done, &event, &delivery);
+                    Ok(())
+                }
+            })
+        };
+        let (outbox, second) = stage.run([slow()]).await;
+        stage.config.cluster.early_takeover = early_takeover;
+        let (_, first) = stage.run([slow()]).await;
+        sleep(s(10)).await;
+        stage.schedule(&outbox, &dealt(KEYS as u32, 1)).await;
+        ledger.until(Step::Began, None, KEYS).await;
+        Self { stage, ledger, first, second }
+    }
+
+    fn evictions(&self) -> usize {
+        self.stage.signals.count(|signal| matches!(signal, Signal::PeerEvicted { .. }))
+    }
+
+    fn locks_taken(&self) -> usize {
+        self.stage.signals.count(|signal| matches!(signal, Signal::SessionLockHeld))
+    }
+
+    async fn time_to_take_over(self) -> Duration {
+        self.stage.pool.fail_next("leave", 1_000, Fault::NotApplied);
+        drop(self.first);
+        let crashed_at = Instant::now();
+        self.ledger.until(Step::Began, None, KEYS + 1).await;
+        crashed_at.elapsed()
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_crash_is_taken_over_just_after_the_window() {
+    let took = Pair::start(true).await.time_to_take_over().await;
+    assert!((s(2)..=s(3)).contains(&took), "{took:?}");
+}
+
+#[tokio::test(start_paused = true)]
+async fn an_instance_without_a_lock_is_evicted_only_by_timeout() {
+    let took = Pair::start(false).await.time_to_take_over().await;
+    assert!(took >= s(25), "{took:?}");
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_lost_lock_is_replaced_without_disturbing_calls() {
+    let pair = Pair::start(true).await;
+    assert!(pair.stage.pool.cut_session(pair.first.instance()));
+    pair.ledger.until_done(KEYS).await;
+    assert_eq!((pair.ledger.steps(Step::Began).len(), pair.evictions(), pair.locks_taken()), (KEYS, 0, 3));
+}
+
+#[tokio::test(start_paused = true)]
+async fn an_instance_that_cannot_withdraw_its_lock_cancels_calls_before_it_is_evicted() {
+    let pair = Pair::start(true).await;
+    pair.stage.pool.fail_next("declare lock", 40, Fault::NotApplied);
+    assert!(pair.stage.pool.cut_session(pair.first.instance()));
+    sleep(Duration::from_millis(1_900)).await;
+    let lapses = pair.stage.signals.count(|signal| matches!(signal, Signal::LeaseLapsed));
+    assert_eq!((lapses, pair.evictions()), (1, 0));
+    sleep(s(60)).await;
+    assert_eq!((pair.evictions(), pair.ledger.steps(Step::Done).len()), (1, KEYS));
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_loss_of_all_sessions_evicts_nobody_and_keeps_instances_ready() {
+    let pair = Pair::start(true).await;
+    pair.stage.pool.fail_next("declare lock", 60, Fault::NotApplied);
+    for running in [&pair.first, &pair.second] {
+        assert!(pair.stage.pool.cut_session(running.instance()));
+    }
+    sleep(s(4)).await;
+    assert!(pair.first.health().ready);
+    pair.ledger.until_done(KEYS).await;
+    assert_eq!((pair.evictions(), pair.locks_taken()), (0, 2), "repeated calls run without the short lease");
+    sleep(s(60)).await;
+    assert_eq!(pair.locks_taken(), 4);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_pause_longer_than_the_window_repeats_nothing() {
+    let pair = Pair::start(true).await;
+    sleep(Duration::from_millis(10)).await;
+    tokio::time::advance(s(8)).await;
+    pair.ledger.until_done(KEYS).await;
+    assert_eq!((pair.ledger.steps(Step::Began).len(), pair.evictions(), pair.locks_taken()), (KEYS, 0, 2));
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_last_instance_gives_up_its_lock() {
+    let pair = Pair::start(true).await;
+    assert_eq!(pair.locks_taken(), 2);
+    pair.first.shutdown().await;
+    sleep(s(5)).await;
+    assert!(!pair.stage.pool.cut_session(pair.second.instance()));
+}
