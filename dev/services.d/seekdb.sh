@@ -27,7 +27,7 @@ seekdb_node() {
   # Any value but `false` lets it send usage reports.
   running seekdb/1 || launch_inside seekdb 1 env TELEMETRY_ENABLED=false \
     "$S"/seekdb/root/lib/python3*/site-packages/pylibseekdb/seekdb --nodaemon --port 7001 --base-dir "$S/data/seekdb/1" \
-    --parameter datafile_size=1G --parameter datafile_maxsize=8G --parameter log_disk_size=4G
+    --parameter datafile_size=1G --parameter datafile_maxsize=8G --parameter log_disk_size=4G --parameter syslog_level=ERROR
   retry seekdb/1 node_sql seekdb 1 'CREATE DATABASE IF NOT EXISTS keylane_test'
 }
 

@@ -55,7 +55,7 @@ macro_rules! by_procedures {
     ($($target:ty),*) => {$(
         impl FromSql for $target {
             fn text(bytes: &[u8]) -> String {
-                format!("CONVERT(x'{}' USING utf8mb4)", hex(bytes))
+                format!("CONVERT(UNHEX('{}') USING utf8mb4)", hex(bytes))
             }
 
             async fn schedule(

@@ -42,12 +42,14 @@ pub(crate) async fn only_attempt<T: SqlTarget>(
     demote().await;
     let running = outbox.start().await.unwrap();
     eventually("an outcome", async || {
-        let counts = outbox.admin().counts().await.unwrap();
+        let counts = outbox.admin().counts().await.ok()?;
         (counts.records.is_empty() || counts.of(Status::Failed) > 0).then_some(())
     })
     .await;
     running.shutdown().await;
-    outbox.admin().failed(&Filter::all(), 0, 1).await.unwrap().pop().and_then(|failed| failed.last_error)
+    let mut failed =
+        eventually("the failures", async || outbox.admin().failed(&Filter::all(), 0, 1).await.ok()).await;
+    failed.pop().and_then(|failed| failed.last_error)
 }
 
 fn by_family<T: SqlTarget>(postgres: &str, mysql: &str) -> String {

@@ -35,15 +35,19 @@ fn program(name: &str, directory: &Path) -> Command {
     command
 }
 
+fn launch(directory: &Path) -> Child {
+    let socket = directory.join("socket");
+    let mut server = program("mariadbd", directory);
+    server.args(["--skip-networking", "--log-bin=binlog"]).arg(format!("--socket={}", socket.display()));
+    server.spawn().unwrap()
+}
+
 async fn start(name: &str) -> (Child, PathBuf, MySqlConnectOptions, MySqlConnection) {
     let directory = env::temp_dir().join(format!("keylane-mariadb-{name}-{}", std::process::id()));
     let mut install = program("mariadb-install-db", &directory);
     assert!(install.arg("--auth-root-authentication-method=normal").status().await.unwrap().success());
-    let socket = directory.join("socket");
-    let mut server = program("mariadbd", &directory);
-    server.args(["--skip-networking", "--log-bin=binlog"]).arg(format!("--socket={}", socket.display()));
-    let server = server.spawn().unwrap();
-    let options = MySqlConnectOptions::new().socket(socket).username("root");
+    let server = launch(&directory);
+    let options = MySqlConnectOptions::new().socket(directory.join("socket")).username("root");
     let root = eventually("the server", async || options.connect().await.ok()).await;
     (server, directory, options, root)
 }
@@ -102,6 +106,30 @@ async fn a_demoted_primary_costs_no_attempt() {
     let demote = async || drop(root.execute("SET GLOBAL read_only = ON").await.unwrap());
     let error =
         only_attempt::<MariaDbTarget>(&pool, config, "DELETE FROM outbox_dedup".to_owned(), demote).await;
+    server.kill().await.unwrap();
+    std::fs::remove_dir_all(directory).unwrap();
+    assert_eq!(error, None);
+}
+
+/// A restarted MariaDB keeps its identity, so the fence would accept the failed attempt.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[cfg_attr(not(feature = "server-tests"), ignore = "needs a server")]
+async fn a_crash_during_a_call_costs_no_attempt() {
+    let (mut server, directory, options, mut root) = start("crash").await;
+    // The handler sleeps until the restart has reset this variable.
+    root.execute("CREATE DATABASE shop; SET GLOBAL max_connections = 77").await.unwrap();
+    let sleep = "DO SLEEP(IF(@@max_connections = 77, 600, 0))".to_owned();
+    let pool = MySqlPool::connect_lazy_with(options.database("shop"));
+    let config = quick_config(&Tables::new(None, "outbox_").unwrap());
+    let crash = async {
+        let sleeping = "SELECT 1 FROM information_schema.processlist WHERE info LIKE 'DO SLEEP(IF%'";
+        eventually("the call", async || root.fetch_optional(sleeping).await.unwrap()).await;
+        server.kill().await.unwrap();
+        tokio::time::sleep(std::time::Duration::from_secs(3)).await;
+        launch(&directory)
+    };
+    let (error, mut server) =
+        tokio::join!(only_attempt::<MariaDbTarget>(&pool, config, sleep, async || {}), crash);
     server.kill().await.unwrap();
     std::fs::remove_dir_all(directory).unwrap();
     assert_eq!(error, None);

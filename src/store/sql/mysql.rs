@@ -286,6 +286,8 @@ pub fn class_of_number(number: u16) -> ErrorClass {
         | 2000..=2999
         | 3169
         | 4031
+        // OceanBase's query timeout, which leaves the outcome of a commit unknown.
+        | 4012
         // ProxySQL cannot reach a server.
         | 9001 => ErrorClass::Reconnect,
         _ => ErrorClass::Refused,
@@ -315,7 +317,7 @@ mod tests {
         use ErrorClass::{Duplicate, Reconnect, Record, Refused, Resource, Retry, Setup, WrongNode};
         let table: [(ErrorClass, &[u16]); 8] = [
             (Retry, &[1213, 1205, 1020, 3024, 1969, 3572, 3100, 3101]),
-            (Reconnect, &[2002, 2006, 2013, 1053, 1077, 1927, 4031, 9001]),
+            (Reconnect, &[2002, 2006, 2013, 1053, 1077, 1927, 4012, 4031, 9001]),
             (WrongNode, &[1290, 1792, 1836, 1047, 3032, 3796, 4094]),
             (Resource, &[1040, 1041, 1021, 1114, 1203]),
             (Record, &[1153, 1406, 1366, 1264, 3819, 4025]),

@@ -289,14 +289,19 @@ impl<D: Driver> SqlStore<D> {
             }
             if D::FAMILY == Family::MySql {
                 // sqlx asks for its lock with a time limit of -1, which MariaDB does not accept: sqlx then
-                // goes on without a lock. This lock is released when the connection is closed.
+                // goes on without a lock.
                 let (name, limit) = (tables.prefix(), MIGRATION_LIMIT.as_secs());
                 let lock = AssertSqlSafe(Arc::from(format!("DO GET_LOCK('keylane {name}', {limit})")));
                 D::script(&mut conn, lock).await?;
                 interrupted::resume::<D>(&mut conn, &self.sql, &migrator).await?;
             }
+            let migrated = D::migrate(&mut conn, &migrator).await;
+            if D::FAMILY == Family::MySql {
+                // seekdb keeps named locks when their connection closes.
+                drop(D::script(&mut conn, AssertSqlSafe(Arc::from("DO RELEASE_ALL_LOCKS()"))).await);
+            }
             // The error of the server is classified as that of any other statement.
-            D::migrate(&mut conn, &migrator).await.map_err(|error| match error {
+            migrated.map_err(|error| match error {
                 MigrateError::Execute(error) | MigrateError::ExecuteMigration(error, _) => error,
                 other => other.into(),
             })
