@@ -35,10 +35,16 @@ pub(super) fn of_threads(threads: &[u32]) -> HashMap<u32, Duration> {
 
 /// Processor time that a server has used so far: the process and its children, also those that have ended.
 pub(super) fn of_server(pid: u32) -> Option<Duration> {
-    let server = stat(pid)?;
-    let pids = fs::read_dir("/proc").ok()?.filter_map(|entry| entry.ok()?.file_name().to_str()?.parse().ok());
-    let children = pids.filter_map(stat).filter(|process| process.parent == pid);
-    Some(time(server.own + server.ended_children + children.map(|child| child.own).sum::<u64>()))
+    loop {
+        let before = stat(pid)?;
+        let entries = fs::read_dir("/proc").ok()?;
+        let pids = entries.filter_map(|entry| entry.ok()?.file_name().to_str()?.parse().ok());
+        let children: u64 = pids.filter_map(stat).filter(|it| it.parent == pid).map(|child| child.own).sum();
+        // A child that ended during the scan would be in neither sum.
+        if stat(pid)?.ended_children == before.ended_children {
+            return Some(time(before.own + before.ended_children + children));
+        }
+    }
 }
 
 /// The parent of a process, if both are on this machine and have this name.
