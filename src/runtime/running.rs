@@ -38,7 +38,7 @@ pub enum Finished {
         /// The result of the shutdown.
         report: ShutdownReport,
     },
-    /// A panic has ended the workers. Other instances take over after `cluster.stale_instance_timeout`.
+    /// A panic has ended the workers. Other instances take over as after a crash.
     Panicked {
         /// The text of the panic.
         error: String,

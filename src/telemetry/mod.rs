@@ -241,13 +241,13 @@ pub enum Signal {
         applied: bool,
     },
     /// The value that `start` returned was dropped without a shutdown: this process delivers nothing more,
-    /// and the other instances take over after the stale timeout.
+    /// and the other instances take over as after a crash.
     WorkersDropped {
         /// The id of this process.
         instance: InstanceId,
     },
     /// The workers have ended without a request: this process delivers nothing more, and the other instances
-    /// take over after the stale timeout.
+    /// take over as after a crash.
     WorkersDied {
         /// The id of this process.
         instance: InstanceId,

@@ -152,7 +152,8 @@ impl<T: Target> Cluster<T> {
             .command()
             .args([self.url.as_str(), &self.prefix])
             .arg(&journal)
-            .arg(self.mode)
+            // Version 0.1.0 has no early takeover. Without another build, this one stands in for it.
+            .arg(if (build, self.mode) == (Build::Next, "early") { "steady" } else { self.mode })
             .stdin(Stdio::piped())
             .stdout(Stdio::piped())
             .stderr(log)

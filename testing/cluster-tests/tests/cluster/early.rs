@@ -7,12 +7,15 @@ use crate::{
     database::{Postgres, Target},
     server::Server,
     stop_all,
+    worker::Build,
 };
 
 impl<T: Target> Cluster<T> {
     async fn declared_keys(&self) -> Vec<i64> {
-        let sql =
-            format!("SELECT session_lock FROM {}instance WHERE state = 'ACTIVE' ORDER BY 1", self.prefix);
+        let sql = format!(
+            "SELECT session_lock FROM {}instance WHERE state = 'ACTIVE' AND session_lock > 0",
+            self.prefix
+        );
         T::numbers(&self.pool, sql).await.concat()
     }
 
@@ -45,8 +48,8 @@ impl<T: Target> Cluster<T> {
         }
     }
 
-    /// Waits until all workers have held their locks for so long that each has seen the others'.
-    async fn wait_for_locks(&self) -> Vec<i64> {
+    /// Waits until this many workers have held their locks for so long that each has seen the others'.
+    async fn wait_for_locks(&self, count: usize) -> Vec<i64> {
         let held = RefCell::new(Vec::new());
         let stable = async || {
             let keys = self.declared_keys().await;
@@ -57,7 +60,7 @@ impl<T: Target> Cluster<T> {
                 }
             }
             held.replace(keys);
-            true
+            held.borrow().len() == count
         };
         self.wait("every worker holds a session lock", stable).await;
         held.take()
@@ -65,14 +68,21 @@ impl<T: Target> Cluster<T> {
 }
 
 pub(crate) async fn a_killed_worker_is_taken_over_early<T: Target>(store: &str) {
-    kill_one(Cluster::<T>::new(&format!("erly{}", &store[..2]), "early").await).await;
+    kill_one(Cluster::<T>::new(&format!("erly{}", &store[..2]), "early").await, Build::This).await;
 }
 
-async fn kill_one<T: Target>(mut cluster: Cluster<T>) {
-    let mut workers = cluster.workers(3).await;
+pub(crate) async fn a_mixed_cluster_takes_over_early<T: Target>(store: &str) {
+    kill_one(Cluster::<T>::new(&format!("mixd{}", &store[..2]), "early").await, Build::Next).await;
+}
+
+/// Kills one of two workers of this build, which run alongside a third one.
+async fn kill_one<T: Target>(mut cluster: Cluster<T>, third: Build) {
+    let mut workers = cluster.workers(2).await;
+    workers.push(cluster.worker_of(third).await);
+    let locks = if third == Build::This { 3 } else { 2 };
     // A stall of the machine makes the survivors replace their sessions, and they rightly forget the lock then.
     for _ in 0..3 {
-        let keys = cluster.wait_for_locks().await;
+        let keys = cluster.wait_for_locks(locks).await;
         cluster.feed(200, 0.5).await;
         let killed = workers.remove(0);
         let (instance, dead) = (killed.instance(), cluster.dead().await);
@@ -88,7 +98,7 @@ async fn kill_one<T: Target>(mut cluster: Cluster<T>) {
         let evict =
             format!("UPDATE {}instance SET state = 'DEAD' WHERE instance_id = '{instance}'", cluster.prefix);
         T::run(&cluster.pool, evict).await;
-        workers.push(cluster.worker().await);
+        workers.insert(0, cluster.worker().await);
     }
     panic!("no kill was taken over early; journals in {}", cluster.folder.display());
 }
@@ -96,7 +106,7 @@ async fn kill_one<T: Target>(mut cluster: Cluster<T>) {
 pub(crate) async fn a_cut_connection_and_a_short_pause_keep_the_order<T: Target>(store: &str) {
     let mut cluster = Cluster::<T>::new(&format!("cutc{}", &store[..2]), "early").await;
     let workers = cluster.workers(2).await;
-    cluster.wait_for_locks().await;
+    cluster.wait_for_locks(2).await;
     cluster.schedule(200).await;
     // The checker is not told of either fault, so it excuses no overlap.
     T::between_writers(&cluster.pool, || workers[0].pause()).await;
@@ -104,11 +114,11 @@ pub(crate) async fn a_cut_connection_and_a_short_pause_keep_the_order<T: Target>
     workers[0].wake();
     assert_eq!(cluster.dead().await, 0, "a paused process keeps its lock");
 
-    let keys = cluster.wait_for_locks().await;
+    let keys = cluster.wait_for_locks(2).await;
     cluster.schedule(200).await;
     cluster.cut(keys[0]).await;
     cluster.feed(100, 1.0).await;
-    assert!(!cluster.wait_for_locks().await.contains(&keys[0]));
+    assert!(!cluster.wait_for_locks(2).await.contains(&keys[0]));
     cluster.verdict().await;
     stop_all(workers).await;
     cluster.erase().await;
@@ -117,16 +127,16 @@ pub(crate) async fn a_cut_connection_and_a_short_pause_keep_the_order<T: Target>
 /// Restarts a server between the workers and their data while they deliver. Then a kill is still noticed.
 async fn restarting<T: Target>(mut cluster: Cluster<T>, restart: impl FnOnce()) {
     let workers = cluster.workers(3).await;
-    let keys = cluster.wait_for_locks().await;
+    let keys = cluster.wait_for_locks(3).await;
     cluster.schedule(1_000).await;
     cluster.fault(true, "outage", None);
     restart();
     cluster.feed(200, 3.0).await;
     cluster.fault(false, "outage", None);
-    assert!(cluster.wait_for_locks().await.iter().all(|key| !keys.contains(key)));
+    assert!(cluster.wait_for_locks(3).await.iter().all(|key| !keys.contains(key)));
     assert_eq!(cluster.dead().await, 0);
     stop_all(workers).await;
-    kill_one(cluster).await;
+    kill_one(cluster, Build::This).await;
 }
 
 pub(crate) async fn a_database_restart_evicts_nobody_early<T: Target>(store: &str) {
