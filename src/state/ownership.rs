@@ -357,6 +357,11 @@ impl Ticket {
         self.is_current() && self.shared.trusted_now().is_some()
     }
 
+    /// Whether only the limit keeps calls from starting. The next check of the session lock lifts or enforces it.
+    pub(crate) fn awaits_lock_check(&self) -> bool {
+        self.shared.trusted_now().is_none() && self.shared.beating_now().is_some()
+    }
+
     fn is_owned(&self) -> bool {
         self.shared.slots[self.partition.index()].generation.load(SeqCst) == self.generation.0
     }

@@ -16,6 +16,7 @@ use crate::{
 
 /// The longest error text that is stored, in bytes.
 const ERROR_LIMIT_BYTES: usize = 1000;
+const LOCK_CHECK_POLL: Duration = Duration::from_millis(10);
 
 /// Decides what to write after an attempt. If the attempt leads to the fallback handler, calls the fallback
 /// first. The fallback is the user's code, so its call needs a valid lease.
@@ -40,6 +41,10 @@ pub(super) async fn decide(
     let mut step = lifecycle::after_handler(fault, failures, waited, policy, fallback.is_some(), roll);
     let mut error = result.as_ref().err().map(|error| error.text(ERROR_LIMIT_BYTES)).unwrap_or_default();
     if let (Step::Fallback, Err(cause), Some(fallback)) = (step, &result, fallback) {
+        // After a pause of the process, giving up at once would repeat the handler's call needlessly.
+        while flight.next(lane).is_some_and(|item| item.permit.ticket().awaits_lock_check()) {
+            flight.wait(Box::pin(tokio::time::sleep(LOCK_CHECK_POLL))).await;
+        }
         let may_start = may_fall_back(flight, lane, entry, context);
         let Some(failure) = may_start.map(|took| failure(record, failures, cause, took, entry)) else {
             // The next owner calls the handler again, and then the fallback.
