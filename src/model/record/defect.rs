@@ -2,6 +2,10 @@
 
 /// The column of a row that holds a value no record can have.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
+#[cfg_attr(
+    not(any(feature = "postgres", feature = "mysql", feature = "sqlite")),
+    expect(dead_code, reason = "only SQL rows have these defects")
+)]
 pub(crate) enum Defect {
     #[error("record_key or handler is not UTF-8")]
     Lane,
