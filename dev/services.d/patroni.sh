@@ -76,7 +76,8 @@ patroni_node() {
   [ "$1" != 3 ] || retry patroni/3 patroni_synchronous_standby
 }
 
-patroni_check() { echo '  option httpchk GET /primary'; }
+# Slow to mark a node down, so that clients reach the demoted primary for longer than their call timeout.
+patroni_check() { printf '  %s\n' 'option httpchk GET /primary' 'default-server fall 6' 'timeout check 2s'; }
 
 patroni_switch() {
   patroni_api "$1" switchover --data "{\"leader\": \"node$1\", \"candidate\": \"node$(patroni_synchronous_standby)\"}" >/dev/null ||

@@ -132,7 +132,7 @@ impl Worker {
         }
         // The instance leaves after an eviction, too. The eviction may be its own conclusion (a crash of the
         // database has lost its last settles), and then no other instance would free its partitions soon.
-        self.leave(me).await;
+        self.leave(me, matches!(session, Session::ServerChanged)).await;
         if matches!(session, Session::Left(ShutdownReport { graceful: true, .. })) {
             monitor.finish().await;
         }
@@ -254,16 +254,22 @@ impl Worker {
 
     /// Leaves the cluster, with tries for the time of one call: the connection may be broken although the
     /// database is back. If the instance does not leave, the others wait for the stale timeout.
-    async fn leave(&self, me: InstanceId) {
+    ///
+    /// After a failover it tries until a primary answers or a stop is requested, as it could not rejoin sooner.
+    async fn leave(&self, me: InstanceId, failed_over: bool) {
+        let mut stopped = self.parts.stopped.clone();
         let until = Instant::now() + self.parts.config.database.call_timeout;
         let mut patience = Patience::default();
         while let Err(error) = self.parts.store.leave(me).await {
             self.parts.report(&error);
             let pause = patience.next();
-            if Instant::now() + pause > until {
+            if Instant::now() + pause <= until {
+                tokio::time::sleep(pause).await;
+            } else if !(failed_over && error.class.may_pass())
+                || tokio::time::timeout(pause, stopped.wait_for(|stop| *stop)).await.is_ok()
+            {
                 return;
             }
-            tokio::time::sleep(pause).await;
         }
         self.parts.observers.emit(Signal::Left { instance: me });
     }
