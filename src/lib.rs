@@ -60,6 +60,7 @@
 //! | administrate, repair failed records | [`Outbox::admin`], [`admin`] |
 //! | watch | [`telemetry`]: [`Signal`], [`Observer`]; [`health`]: [`Running::health`] |
 //! | encode events in another form than JSON | [`encoding`] |
+//! | follow the primary among several hosts | `failover`, with the feature `postgres` or `mysql` |
 //! | be generic over the database, sort its errors | [`database`] |
 //! | test | [`testing`]; [`memory`]: the same semantics without a server, on a clock that can be paused |
 //! | know how it decides | [`rules`]: pure functions |
@@ -83,6 +84,8 @@
 pub mod admin;
 pub mod database;
 pub mod encoding;
+#[cfg(any(feature = "postgres", feature = "mysql"))]
+pub mod failover;
 pub mod handler;
 pub mod health;
 #[doc(hidden)]

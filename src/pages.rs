@@ -17,3 +17,6 @@ pub struct Scheduling;
 
 #[doc = include_str!("../docs/testing-handlers.md")]
 pub struct TestingHandlers;
+
+#[doc = include_str!("../docs/failover.md")]
+pub struct Failover;

@@ -9,7 +9,7 @@ const LAYERS: &[&[&str]] = &[
     &["rules", "telemetry"],
     &["store", "handler", "database"],
     &["store::sql", "store::memory", "state"],
-    &["cluster", "delivery", "health", "memory"],
+    &["cluster", "delivery", "failover", "health", "memory"],
     &["config"],
     &["schedule", "admin"],
     &["runtime"],

@@ -1,0 +1,31 @@
+//! The hosts of MySQL and MariaDB.
+
+use futures::future::BoxFuture;
+use sqlx::{MySql, MySqlConnection, Row, mysql::MySqlConnectOptions};
+
+use super::host::Replicated;
+use crate::store::{StoreError, sql::store_error};
+
+/// `super_read_only` implies `read_only`, which is a word instead of a number on newer MariaDB servers.
+const WRITER: &str = "SELECT CASE WHEN concat(@@global.read_only, @@global.innodb_read_only) IN ('00', 'OFF0') \
+    THEN concat_ws(' ', @@hostname, @@port, @@server_id) END";
+
+impl Replicated for MySql {
+    fn parse_host(url: &str) -> Result<(String, MySqlConnectOptions), sqlx::Error> {
+        let options: MySqlConnectOptions = url.parse()?;
+        let host = options.get_host().to_owned();
+        // sqlx would look up an IPv6 address with its brackets.
+        Ok((format!("{host}:{}", options.get_port()), options.host(host.trim_matches(['[', ']']))))
+    }
+
+    fn writer(conn: &mut MySqlConnection) -> BoxFuture<'_, Result<Option<String>, sqlx::Error>> {
+        Box::pin(async {
+            let rows = sqlx::raw_sql(WRITER).fetch_all(conn).await?;
+            rows.first().ok_or(sqlx::Error::RowNotFound)?.try_get_unchecked(0)
+        })
+    }
+
+    fn connect_error(error: sqlx::Error) -> StoreError {
+        store_error::<Self>("connect", error)
+    }
+}

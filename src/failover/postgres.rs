@@ -1,0 +1,33 @@
+//! The hosts of PostgreSQL.
+
+use futures::future::BoxFuture;
+use sqlx::{PgConnection, Postgres, Row, postgres::PgConnectOptions};
+
+use super::host::Replicated;
+use crate::store::{StoreError, sql::store_error};
+
+/// A standby shares the system identifier of its primary, but not its start time.
+const WRITER: &str = "SELECT CASE WHEN current_setting('transaction_read_only') = 'off' \
+    THEN extract(epoch FROM pg_postmaster_start_time())::text END";
+
+impl Replicated for Postgres {
+    fn parse_host(url: &str) -> Result<(String, PgConnectOptions), sqlx::Error> {
+        let options: PgConnectOptions = url.parse()?;
+        let host = options.get_host().to_owned();
+        let socket = options.get_socket().map(|directory| directory.display().to_string());
+        let address = format!("{}:{}", socket.as_ref().unwrap_or(&host), options.get_port());
+        // sqlx would look up an IPv6 address with its brackets.
+        Ok((address, options.host(host.trim_matches(['[', ']']))))
+    }
+
+    fn writer(conn: &mut PgConnection) -> BoxFuture<'_, Result<Option<String>, sqlx::Error>> {
+        Box::pin(async {
+            let rows = sqlx::raw_sql(WRITER).fetch_all(conn).await?;
+            rows.first().ok_or(sqlx::Error::RowNotFound)?.try_get_unchecked(0)
+        })
+    }
+
+    fn connect_error(error: sqlx::Error) -> StoreError {
+        store_error::<Self>("connect", error)
+    }
+}
