@@ -293,7 +293,7 @@ impl Config {
     /// The name of the outbox in metrics.
     pub(crate) fn label(&self) -> String {
         let schema = self.schema.as_ref().map(|schema| format!("{schema}.")).unwrap_or_default();
-        schema + self.table_prefix.trim_end_matches('_')
+        self.monitoring.name.clone().unwrap_or(schema + self.table_prefix.trim_end_matches('_'))
     }
 
     pub(crate) fn store_settings(&self) -> StoreSettings {

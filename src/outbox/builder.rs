@@ -87,7 +87,7 @@ impl<DB: Database> OutboxBuilder<DB> {
             registrations: Vec::new(),
             grouping: None,
             states: States::default(),
-            observers: vec![Arc::new(LogObserver::default())],
+            observers: Vec::new(),
             shutdown: CancellationToken::new(),
             default_headers: None,
         }
@@ -305,7 +305,7 @@ impl<DB: Database> OutboxBuilder<DB> {
             registrations,
             grouping,
             mut states,
-            observers,
+            mut observers,
             shutdown,
             default_headers,
         } = self;
@@ -337,6 +337,7 @@ impl<DB: Database> OutboxBuilder<DB> {
             store: Arc::clone(&store),
             named: DB::names_statements(&pool),
         };
+        observers.insert(0, Arc::new(LogObserver::named(config.monitoring.name.as_deref())));
         let observers =
             Observers::new(observers.into_iter().chain(export::observer(config.label())).collect());
         let notifier = store.notifier().filter(|_| config.database.notifications);

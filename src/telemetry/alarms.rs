@@ -27,6 +27,9 @@ pub struct MonitoringConfig {
     /// How often each worker samples the backlog. Default 15 s. Slow samples are taken less often.
     #[serde(with = "crate::support::duration::sample_interval")]
     pub sample_interval: Duration,
+    /// Tells the outboxes of one process apart: the label `outbox` of metrics, and a span around the workers' log
+    /// lines. Default none: the label is the schema and table prefix. At most 128 letters, digits, `.`, `_` and `-`.
+    pub name: Option<String>,
 }
 
 impl Default for MonitoringConfig {
@@ -37,6 +40,7 @@ impl Default for MonitoringConfig {
             max_failed: 0,
             max_ready_age: Duration::from_secs(60),
             sample_interval: Duration::from_secs(15),
+            name: None,
         }
     }
 }
@@ -126,6 +130,14 @@ impl MonitoringConfig {
     }
 
     pub(crate) fn problems(&self, problems: &mut Vec<String>) {
+        let is_plain = |c: char| c.is_ascii_alphanumeric() || "._-".contains(c);
+        if let Some(name) = &self.name
+            && !((1..=128).contains(&name.len()) && name.chars().all(is_plain))
+        {
+            problems.push(format!(
+                "monitoring.name is {name:?}, but must have 1 to 128 letters, digits, . _ or -"
+            ));
+        }
         let counts =
             [("pending", self.max_pending), ("retrying", self.max_retrying), ("failed", self.max_failed)];
         for (name, value) in counts.into_iter().filter(|(_, value)| *value > HIGHEST_THRESHOLD) {

@@ -71,7 +71,7 @@ impl Observer for SignalCounter {
         let name = match signal {
             Signal::BeatAnswered => heartbeats,
             Signal::PeerEvicted { .. } => evictions,
-            Signal::Evicted { .. } => rejoins,
+            Signal::Evicted { .. } | Signal::ServerChanged { .. } => rejoins,
             Signal::LeaseLapsed => expirations,
             Signal::StoreFailed { .. } => errors,
             _ => return,

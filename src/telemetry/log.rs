@@ -135,7 +135,24 @@ fn alarm(signal: &Signal) -> bool {
     true
 }
 
+/// The log of one outbox among several.
+struct NamedLog(tracing::Span, LogObserver);
+
+impl Observer for NamedLog {
+    fn on(&self, signal: &Signal) {
+        self.0.in_scope(|| self.1.on(signal));
+    }
+}
+
 impl LogObserver {
+    /// The log of an outbox with this `monitoring.name`.
+    pub(crate) fn named(name: Option<&str>) -> impl Observer + use<> {
+        // At the highest level, so that no filter passes a line without its span.
+        let span =
+            name.map(|outbox| tracing::error_span!(target: "keylane", parent: None, "workers", outbox));
+        NamedLog(span.unwrap_or_else(tracing::Span::none), Self::default())
+    }
+
     fn outage(&self) -> MutexGuard<'_, Outage> {
         self.database.lock().unwrap_or_else(PoisonError::into_inner)
     }
