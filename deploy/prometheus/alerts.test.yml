@@ -113,3 +113,15 @@ tests:
         exp_alerts:
           - exp_labels: { job: shop, outbox: outbox, severity: warning }
             exp_annotations: { summary: Database calls keep failing. }
+  - interval: 1m
+    input_series:
+      - { series: 'keylane_shard_ready{job="shop",outbox="eu",instance="a"}', values: 0x100 }
+      - { series: 'keylane_shard_ready{job="shop",outbox="eu",instance="b"}', values: 1x30 0x70 }
+      - { series: 'keylane_shard_ready{job="shop",outbox="us",instance="a"}', values: 1x100 }
+    alert_rule_test:
+      - { alertname: KeylaneShardDown, eval_time: 29m }
+      - alertname: KeylaneShardDown
+        eval_time: 100m
+        exp_alerts:
+          - exp_labels: { job: shop, outbox: eu, severity: critical }
+            exp_annotations: { summary: No relay serves this shard. }

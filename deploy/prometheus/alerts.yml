@@ -52,3 +52,8 @@ groups:
         for: 5m
         labels: { severity: warning }
         annotations: { summary: Database calls keep failing. }
+      - alert: KeylaneShardDown
+        expr: max by (job, outbox) (keylane_shard_ready) == 0
+        for: 3m
+        labels: { severity: critical }
+        annotations: { summary: No relay serves this shard. }

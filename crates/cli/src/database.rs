@@ -2,17 +2,21 @@
 
 #![cfg_attr(not(feature = "kafka"), expect(dead_code, reason = "only the relay starts workers"))]
 
-use std::error::Error;
+use std::{error::Error, sync::Arc};
 
 use async_trait::async_trait;
 use keylane::{
     Config, Outbox, Registration, Running, SchemaError, StartError,
-    admin::Admin,
+    admin::{Admin, Rights},
     database::{Database, Pool},
-    sqlx::{self, AssertSqlSafe, Connection, MySql, MySqlPool, PgPool, Postgres, Sqlite, SqlitePool},
+    failover::{FailoverError, Hosts, Replicated},
+    sqlx::{self, AssertSqlSafe, Connection, MySql, Postgres, Sqlite, SqlitePool},
     tokio_util::sync::CancellationToken,
 };
 use keylane_inbox::{GroupOverview, Inbox, InboxError};
+use tokio::sync::OnceCell;
+
+use crate::settings::Shard;
 
 /// The kind of database.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -22,18 +26,50 @@ pub(crate) enum Family {
     Sqlite,
 }
 
+impl Family {
+    pub(crate) fn of(url: &str) -> Result<Self, &'static str> {
+        match url.split(':').next() {
+            Some("postgres" | "postgresql") => Ok(Self::Postgres),
+            Some("mysql" | "mariadb") => Ok(Self::MySql),
+            Some("sqlite") => Ok(Self::Sqlite),
+            _ => Err("the database url must begin with postgres://, mysql:// or sqlite://"),
+        }
+    }
+}
+
+pub(crate) fn postgres_hosts(url: &str) -> Result<Hosts<Postgres>, FailoverError> {
+    // Older versions of PgBouncer reject this startup parameter.
+    Ok(url.parse::<Hosts<Postgres>>()?.map_options(|options| options.extra_float_digits(None)))
+}
+
+/// The URL with only the host that is the primary now.
+#[cfg(feature = "bench")]
+pub(crate) async fn primary_url(url: &str) -> Result<String, FailoverError> {
+    Ok(match Family::of(url) {
+        Ok(Family::Postgres) => postgres_hosts(url)?.primary().await?.url().to_owned(),
+        Ok(Family::MySql) => url.parse::<Hosts<MySql>>()?.primary().await?.url().to_owned(),
+        _ => url.to_owned(),
+    })
+}
+
 /// The calls of a command to an outbox, the same for each database.
 #[async_trait]
 pub(crate) trait AnyOutbox: Send + Sync {
     fn family(&self) -> Family;
+    fn config(&self) -> &Config;
     fn admin(&self) -> Admin;
+    fn migration_script(&self, from: i64) -> String;
+    fn grant_script(&self, rights: Rights, to: &str) -> String;
+    /// Finds the primary and follows it from then on. Must succeed before any other call that connects.
+    async fn follow(&self) -> Result<(), FailoverError>;
+    async fn migrate(&self) -> Result<(), SchemaError>;
     /// The groups of the inbox with this prefix, in the schema of the outbox.
     async fn consumers(&self, prefix: &str) -> Result<Vec<GroupOverview>, InboxError>;
     async fn start(&self) -> Result<Running, StartError>;
     async fn check(&self) -> Result<(), SchemaError>;
     async fn publish_handlers(&self) -> Result<(), SchemaError>;
-    /// Connects once, without the retries of a pool.
-    async fn connect(&self) -> Result<(), sqlx::Error>;
+    /// Follows the primary and connects once, without the retries of a pool.
+    async fn connect(&self) -> Result<(), FailoverError>;
     /// Runs a statement whose rows do not matter.
     async fn try_statement(&self, sql: String) -> Result<(), sqlx::Error>;
     /// The texts in the first column.
@@ -41,44 +77,76 @@ pub(crate) trait AnyOutbox: Send + Sync {
 }
 
 /// An outbox that is built, and the way to end its workers.
+#[derive(Clone)]
 pub(crate) struct Opened {
-    pub(crate) outbox: Box<dyn AnyOutbox>,
+    pub(crate) shard: Option<String>,
+    pub(crate) outbox: Arc<dyn AnyOutbox>,
     pub(crate) token: CancellationToken,
 }
 
 struct On<DB: Database> {
     pool: DB::Pool,
     outbox: Outbox<DB>,
+    primary: Option<Box<dyn Follow>>,
+}
+
+#[async_trait]
+trait Follow: Send + Sync {
+    async fn follow(&self) -> Result<(), FailoverError>;
+}
+
+struct Primary<DB: Replicated> {
+    hosts: Hosts<DB>,
+    pool: sqlx::Pool<DB>,
+    found: OnceCell<()>,
+}
+
+#[async_trait]
+impl<DB: Replicated> Follow for Primary<DB> {
+    async fn follow(&self) -> Result<(), FailoverError> {
+        self.found.get_or_try_init(|| self.hosts.follow(&self.pool)).await.copied()
+    }
+}
+
+impl<DB: Replicated> Drop for Primary<DB> {
+    /// Ends the task that follows the primary. The pool counts as closed without being awaited.
+    fn drop(&mut self) {
+        drop(self.pool.close());
+    }
+}
+
+fn lazy<DB: Replicated>(hosts: Hosts<DB>) -> (sqlx::Pool<DB>, Option<Box<dyn Follow>>) {
+    let pool = sqlx::Pool::connect_lazy_with(hosts.first().options.clone());
+    (pool.clone(), Some(Box::new(Primary { hosts, pool, found: OnceCell::new() })))
 }
 
 impl Opened {
     /// Builds the outbox without a connection.
     pub(crate) async fn new(
-        url: &str,
-        config: &Config,
-        registrations: Vec<Registration>,
+        shard: &Shard,
+        handlers: Vec<Registration>,
     ) -> Result<Self, Box<dyn Error + Send + Sync>> {
-        let token = CancellationToken::new();
-        let outbox: Box<dyn AnyOutbox> = match url.split(':').next() {
-            Some("postgres" | "postgresql") => {
-                // Older versions of PgBouncer reject this startup parameter.
-                let options = url.parse::<sqlx::postgres::PgConnectOptions>()?.extra_float_digits(None);
-                Box::new(on(PgPool::connect_lazy_with(options), config, registrations, &token).await?)
+        let (Shard { url, config, .. }, token) = (shard, CancellationToken::new());
+        let outbox: Arc<dyn AnyOutbox> = match Family::of(url)? {
+            Family::Postgres => Arc::new(on(lazy(postgres_hosts(url)?), config, handlers, &token).await?),
+            Family::MySql => Arc::new(on(lazy::<MySql>(url.parse()?), config, handlers, &token).await?),
+            Family::Sqlite => {
+                Arc::new(on((SqlitePool::connect_lazy(url)?, None), config, handlers, &token).await?)
             }
-            Some("mysql" | "mariadb") => {
-                Box::new(on(MySqlPool::connect_lazy(url)?, config, registrations, &token).await?)
-            }
-            Some("sqlite") => {
-                Box::new(on(SqlitePool::connect_lazy(url)?, config, registrations, &token).await?)
-            }
-            _ => return Err("the database url must begin with postgres://, mysql:// or sqlite://".into()),
         };
-        Ok(Self { outbox, token })
+        Ok(Self { shard: shard.name.clone(), outbox, token })
+    }
+
+    /// An outbox without handlers that follows the primary.
+    pub(crate) async fn on_primary(shard: &Shard) -> Result<Self, Box<dyn Error + Send + Sync>> {
+        let opened = Self::new(shard, Vec::new()).await?;
+        opened.outbox.follow().await?;
+        Ok(opened)
     }
 }
 
 async fn on<P>(
-    pool: P,
+    (pool, primary): (P, Option<Box<dyn Follow>>),
     config: &Config,
     registrations: Vec<Registration>,
     token: &CancellationToken,
@@ -88,7 +156,7 @@ where
     P::Database: Database<Pool = P>,
 {
     let builder = Outbox::builder(pool.clone()).config(config.clone()).handlers(registrations);
-    Ok(On { pool, outbox: builder.shutdown_on(token.clone()).build().await? })
+    Ok(On { pool, outbox: builder.shutdown_on(token.clone()).build().await?, primary })
 }
 
 macro_rules! on_each {
@@ -101,6 +169,27 @@ macro_rules! on_each {
 
             fn admin(&self) -> Admin {
                 self.outbox.admin()
+            }
+
+            fn config(&self) -> &Config {
+                self.outbox.config()
+            }
+
+            fn migration_script(&self, from: i64) -> String {
+                self.outbox.migration_script(from)
+            }
+
+            fn grant_script(&self, rights: Rights, to: &str) -> String {
+                self.outbox.grant_script(rights, to)
+            }
+
+            async fn follow(&self) -> Result<(), FailoverError> {
+                let Some(primary) = &self.primary else { return Ok(()) };
+                primary.follow().await
+            }
+
+            async fn migrate(&self) -> Result<(), SchemaError> {
+                self.outbox.migrate().await
             }
 
             async fn consumers(&self, prefix: &str) -> Result<Vec<GroupOverview>, InboxError> {
@@ -121,9 +210,10 @@ macro_rules! on_each {
                 self.outbox.publish_handlers().await
             }
 
-            async fn connect(&self) -> Result<(), sqlx::Error> {
+            async fn connect(&self) -> Result<(), FailoverError> {
+                self.follow().await?;
                 let options = self.pool.connect_options();
-                <$database as sqlx::Database>::Connection::connect_with(&options).await?.close().await
+                Ok(<$database as sqlx::Database>::Connection::connect_with(&options).await?.close().await?)
             }
 
             async fn try_statement(&self, sql: String) -> Result<(), sqlx::Error> {

@@ -4,12 +4,14 @@
 
 #![allow(clippy::print_stdout, reason = "a command prints its answers")]
 
+mod certify;
 #[cfg(feature = "dashboard")]
 mod dashboard;
 mod database;
 mod doctor;
 #[cfg(any(feature = "kafka", feature = "bench"))]
 mod metrics;
+mod migrate;
 mod operate;
 mod output;
 #[cfg(feature = "kafka")]
@@ -17,7 +19,6 @@ mod relay;
 mod repair;
 mod rights;
 mod settings;
-#[cfg(any(feature = "dashboard", feature = "kafka"))]
 mod signals;
 
 use std::{
@@ -28,14 +29,12 @@ use std::{
 };
 
 use clap::{CommandFactory, Parser, Subcommand};
-use keylane::{
-    Config, Outbox,
-    admin::Rights,
-    database::{Database, Pool},
-    sqlx::{MySqlPool, PgPool, SqlitePool},
-};
+use keylane::{Config, admin::Rights};
 
-use crate::settings::Settings;
+use crate::{
+    database::Opened,
+    settings::{Choice, Settings, Shard},
+};
 
 /// Runs the command with the arguments of the process.
 #[tokio::main]
@@ -43,13 +42,7 @@ pub async fn main() -> ExitCode {
     match dispatch(Arguments::parse()).await {
         Ok(code) => code,
         Err(error) => {
-            let mut text = error.to_string();
-            let mut source = error.source();
-            while let Some(cause) = source {
-                text = format!("{text}: {cause}");
-                source = cause.source();
-            }
-            eprintln!("keylane: {text}");
+            eprintln!("keylane: {}", output::chain(&*error));
             ExitCode::FAILURE
         }
     }
@@ -69,7 +62,7 @@ pub fn check_settings(
     let config = settings.config.clone();
     #[cfg(feature = "kafka")]
     if settings.relay.is_some() {
-        relay::check_settings(settings, file)?;
+        relay::check_settings(&settings, file)?;
     }
     Ok(config)
 }
@@ -78,9 +71,8 @@ pub fn check_settings(
 #[derive(Debug, Parser)]
 #[command(name = "keylane", version)]
 struct Arguments {
-    /// postgres://…, mysql://… or sqlite://…
-    #[arg(long, global = true, env = "DATABASE_URL", hide_env_values = true)]
-    database_url: Option<String>,
+    #[command(flatten)]
+    choice: Choice,
     /// A TOML file with the settings of the outbox and of the relay; the defaults if not given.
     #[arg(long, global = true)]
     config: Option<PathBuf>,
@@ -116,10 +108,14 @@ enum Command {
         #[arg(long, value_parser = ["postgres", "mysql"])]
         database: Option<String>,
     },
+    /// Shows alarms, backlog, handlers and instances.
+    Status(operate::Status),
     #[command(flatten)]
     Operate(operate::Command),
     /// Checks the database and the cluster without changing anything, and prints remedies.
     Doctor(doctor::Command),
+    /// Tests on scratch tables which guarantees hold on this server. Exits with 1 unless all do.
+    Certify(output::Format),
     /// Serves the web dashboard, by default read-only and on loopback.
     #[cfg(feature = "dashboard")]
     Dashboard(dashboard::Command),
@@ -148,90 +144,88 @@ enum Command {
     },
 }
 
-async fn run<P>(pool: P, config: Config, command: Command) -> Result<(), Box<dyn Error + Send + Sync>>
-where
-    P: Pool,
-    P::Database: Database<Pool = P>,
-{
-    let outbox = Outbox::builder(pool).config(config).build().await?;
+/// The databases of a command: at least one.
+fn shards(settings: &Settings, choice: &Choice) -> Result<Vec<Shard>, String> {
+    let shards = settings.shards(choice)?;
+    for shard in &shards {
+        shard.warnings.iter().for_each(|warning| eprintln!("keylane: warning: {}", shard.says(warning)));
+    }
+    if shards.is_empty() { Err("give --database-url, or set DATABASE_URL".to_owned()) } else { Ok(shards) }
+}
+
+/// The database of a command that works on exactly one.
+fn only(shards: Vec<Shard>) -> Result<Shard, String> {
+    let names = Vec::from_iter(shards.iter().filter_map(|shard| shard.name.as_deref())).join(", ");
+    let [shard] = shards
+        .try_into()
+        .map_err(|_| format!("this command works on one database: add --shard with one of {names}"))?;
+    Ok(shard)
+}
+
+async fn dispatch(arguments: Arguments) -> Result<ExitCode, Box<dyn Error + Send + Sync>> {
+    let Arguments { choice, config: file, command } = arguments;
+    let settings = || Settings::read(file.as_deref());
+    let one = || Ok::<_, Box<dyn Error + Send + Sync>>(only(shards(&settings()?, &choice)?)?);
+    let primary = async || Opened::on_primary(&one()?).await;
+    // Printing needs no address, but a pool has one, even if it is never used.
+    let offline = async |database: Option<String>| {
+        let shard = match database.map(|database| format!("{database}://localhost/x")) {
+            Some(url) => Shard { name: None, url, config: settings()?.config, warnings: Vec::new() },
+            None => one()?,
+        };
+        Opened::new(&shard, Vec::new()).await
+    };
     match command {
-        #[cfg(feature = "bench")]
-        Command::Bench { .. } => {}
-        Command::Operate(_) | Command::Doctor(_) | Command::Completions { .. } => {}
         #[cfg(feature = "kafka")]
-        Command::Relay(_) => {}
-        Command::Grants { role, to, .. } => {
+        Command::Relay(command) => return relay::run(&command, choice.clone(), file.as_deref()).await,
+        Command::Completions { shell } => {
+            let mut script = Vec::new();
+            clap_complete::generate(shell, &mut Arguments::command(), "keylane", &mut script);
+            io::stdout().write_all(&script)?;
+        }
+        #[cfg(feature = "bench")]
+        Command::Bench { metrics, bench } => {
+            let shard = one()?;
+            metrics.then(metrics::install).transpose()?;
+            keylane_bench::run(&database::primary_url(&shard.url).await?, shard.config, bench).await?;
+        }
+        Command::Grants { role, to, database } => {
             let rights = match role.as_str() {
                 "producer" => Rights::Producer,
                 "worker" => Rights::Worker,
                 _ => Rights::Admin,
             };
-            print!("{}", outbox.grant_script(rights, &to));
+            print!("{}", offline(database).await?.outbox.grant_script(rights, &to));
         }
-        Command::Migrate { print: true, from, .. } => print!("{}", outbox.migration_script(from)),
+        Command::Migrate { print: true, from, database } => {
+            print!("{}", offline(database).await?.outbox.migration_script(from));
+        }
         Command::Migrate { print: false, .. } => {
-            outbox.migrate().await?;
-            println!("the outbox schema is up to date");
+            let settings = settings()?;
+            return Ok(migrate::run(&settings, &shards(&settings, &choice)?).await);
         }
+        Command::Status(status) => {
+            let mut shards = shards(&settings()?, &choice)?;
+            // A chosen shard is shown like any single database.
+            shards.iter_mut().filter(|_| choice.shard.is_some()).for_each(|shard| shard.name = None);
+            return status.run(&shards).await;
+        }
+        Command::Operate(command) => return command.run(&*primary().await?.outbox).await,
+        Command::Doctor(command) => {
+            let outbox = offline(None).await?.outbox;
+            return Ok(command.run(&*outbox, outbox.config()).await?);
+        }
+        Command::Certify(format) => return certify::run(&one()?, format).await,
         #[cfg(feature = "dashboard")]
-        Command::Dashboard(command) => dashboard::run(outbox.admin(), command).await?,
-        Command::Failed(command) => repair::failed(&outbox.admin(), command).await?,
-        Command::Held(command) => repair::held(&outbox.admin(), command).await?,
-        Command::DeadLetters(command) => repair::dead_letters(&outbox.admin(), command).await?,
-    }
-    Ok(())
-}
-
-async fn dispatch(arguments: Arguments) -> Result<ExitCode, Box<dyn Error + Send + Sync>> {
-    #[cfg(feature = "kafka")]
-    if let Command::Relay(command) = &arguments.command {
-        return relay::run(command, arguments.database_url, arguments.config.as_deref()).await;
-    }
-    if let Command::Completions { shell } = arguments.command {
-        let mut script = Vec::new();
-        clap_complete::generate(shell, &mut Arguments::command(), "keylane", &mut script);
-        io::stdout().write_all(&script)?;
-        return Ok(ExitCode::SUCCESS);
-    }
-    let settings = Settings::read(arguments.config.as_deref())?;
-    // Printing needs no address, but a pool has one, even if it is never used.
-    let nowhere = match &arguments.command {
-        Command::Migrate { print: true, database: Some(database), .. }
-        | Command::Grants { database: Some(database), .. } => Some(format!("{database}://localhost/x")),
-        _ => None,
-    };
-    let url = nowhere.or_else(|| arguments.database_url.clone()).or_else(|| settings.database_url());
-    let url = url.ok_or("give --database-url, or set DATABASE_URL")?;
-    let url = settings::database_url::checked(&url)?;
-    #[cfg(feature = "bench")]
-    if let Command::Bench { metrics, bench } = arguments.command {
-        if metrics {
-            metrics::install()?;
+        Command::Dashboard(command) => {
+            let opened = primary().await?;
+            dashboard::run(opened.outbox.admin(), command).await?;
         }
-        keylane_bench::run(&url, settings.config, bench).await?;
-        return Ok(ExitCode::SUCCESS);
-    }
-    let config = settings.config.clone();
-    let open = || database::Opened::new(&url, &config, Vec::new());
-    match arguments.command {
-        Command::Operate(command) => return command.run(&*open().await?.outbox).await,
-        Command::Doctor(command) => return Ok(command.run(&*open().await?.outbox, &config).await?),
-        _ => {}
-    }
-    #[cfg(feature = "kafka")]
-    let lists_relay = matches!(arguments.command, Command::Migrate { print: false, .. });
-    match url.split(':').next() {
-        Some("postgres" | "postgresql") => {
-            run(PgPool::connect_lazy(&url)?, config, arguments.command).await?
+        Command::Failed(command) => repair::failed(&primary().await?.outbox.admin(), command).await?,
+        Command::Held(command) => repair::held(&primary().await?.outbox.admin(), command).await?,
+        Command::DeadLetters(command) => {
+            repair::dead_letters(&primary().await?.outbox.admin(), command).await?
         }
-        Some("mysql" | "mariadb") => run(MySqlPool::connect_lazy(&url)?, config, arguments.command).await?,
-        Some("sqlite") => run(SqlitePool::connect_lazy(&url)?, config, arguments.command).await?,
-        _ => return Err("the database url must begin with postgres://, mysql:// or sqlite://".into()),
-    }
-    #[cfg(feature = "kafka")]
-    if lists_relay && settings.relay.is_some() {
-        relay::publish(settings, &url).await?;
-        println!("relay routes registered");
     }
     Ok(ExitCode::SUCCESS)
 }

@@ -76,6 +76,12 @@ pub(crate) fn plain(text: &str) -> String {
     text.chars().map(escape).collect()
 }
 
+/// An error with its causes, in one line.
+pub(crate) fn chain(error: &dyn std::error::Error) -> String {
+    let causes = std::iter::successors(Some(error), |error| (*error).source());
+    Vec::from_iter(causes.map(ToString::to_string)).join(": ")
+}
+
 /// A running count on stderr, if that is a terminal. Dropping it clears the line.
 pub(crate) fn progress() -> ProgressBar {
     let style = ProgressStyle::with_template("{spinner} {human_pos} records, {elapsed}");

@@ -1,17 +1,21 @@
 //! The file of settings: those of the outbox, and in its table `[relay]` those of the relay.
 
-pub(crate) mod database_url;
+mod database_url;
 mod lenient;
 mod refusal;
 mod secrets;
+mod shards;
 
 use std::path::{Path, PathBuf};
 
 use keylane::Config;
 use toml::{Table, Value};
 
-pub(crate) use self::secrets::Secrets;
 use self::{lenient::Lenient, refusal::refusal};
+pub(crate) use self::{
+    secrets::Secrets,
+    shards::{Choice, Shard},
+};
 
 /// The most records that a relay has in memory, unless the file sets it. Brokers answer in batches, and several
 /// batches are under way at once.
@@ -66,7 +70,7 @@ impl Settings {
     }
 
     /// The address of the database in the table `[relay]`.
-    pub(crate) fn database_url(&self) -> Option<String> {
+    fn database_url(&self) -> Option<String> {
         self.relay.as_ref()?.get("database_url")?.as_str().map(str::to_owned)
     }
 

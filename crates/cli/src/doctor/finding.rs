@@ -5,7 +5,7 @@ use std::time::Duration;
 use keylane::sqlx;
 
 /// The time limit of one check.
-pub(super) const LIMIT: Duration = Duration::from_secs(15);
+pub(super) const LIMIT: Duration = Duration::from_secs(20);
 
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Level {

@@ -1,5 +1,6 @@
 //! The commands that show and steer a running outbox.
 
+mod combined;
 mod explain;
 mod keys;
 mod replay;
@@ -11,6 +12,7 @@ use std::{error::Error, process::ExitCode};
 use clap::Subcommand;
 use keylane::admin::{Admin, InstanceId};
 
+pub(crate) use self::status::Status;
 use crate::{
     database::AnyOutbox,
     output::{Format, plain},
@@ -20,8 +22,6 @@ type Outcome<T = ()> = Result<T, Box<dyn Error + Send + Sync>>;
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum Command {
-    /// Shows alarms, backlog, handlers and instances.
-    Status(status::Status),
     /// Explains why a key or record has not been delivered, and which command fixes it.
     Explain(explain::Explain),
     /// Lists keys that are waiting, blocked ones first.
@@ -70,7 +70,6 @@ impl Command {
     pub(crate) async fn run(self, outbox: &dyn AnyOutbox) -> Outcome<ExitCode> {
         let admin = &outbox.admin();
         match self {
-            Self::Status(status) => return status.run(outbox).await,
             Self::Explain(explain) => explain.run(admin).await?,
             Self::Keys(keys) => keys.run(admin).await?,
             Self::Replay(replay) => replay.run(admin).await?,

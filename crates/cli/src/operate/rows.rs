@@ -9,6 +9,8 @@ pub(super) const BACKLOG: &str = "pending retrying scheduled held failed oldest_
 pub(super) const ACTIVITY: &str = "per_second errors avg_cost_seconds max_cost_seconds";
 pub(super) const INSTANCES: &str =
     "instance name state version partitions heartbeat_seconds uptime_seconds per_second";
+pub(super) const CONSUMERS: &str =
+    "consumer_group processing failed consumed avg_cost_seconds max_cost_seconds";
 pub(super) const PARTITIONS: &str = "partition owner name lag_seconds";
 
 pub(super) fn total(overview: &Overview) -> Value {

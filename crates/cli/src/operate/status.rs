@@ -6,16 +6,15 @@ use std::{
     time::Duration,
 };
 
-use keylane::{
-    Mode,
-    admin::{Admin, Overview},
-};
+use futures::future::join_all;
+use keylane::{Mode, admin::Overview};
 use serde_json::{Value, json};
 
-use super::{Outcome, rows};
+use super::{Outcome, combined, rows};
 use crate::{
-    database::AnyOutbox,
-    output::{plain, seconds, table},
+    database::{AnyOutbox, Opened},
+    output::{chain, plain, seconds, table},
+    settings::Shard,
 };
 
 /// 1 is an error, and 2 a wrong command line.
@@ -46,19 +45,23 @@ pub(crate) struct Status {
 }
 
 impl Status {
-    pub(super) async fn run(self, outbox: &dyn AnyOutbox) -> Outcome<ExitCode> {
+    pub(crate) async fn run(self, shards: &[Shard]) -> Outcome<ExitCode> {
         let has_option = self.table || self.json || self.watch || self.check || self.inbox.is_some();
         if self.counts || !has_option && !stdout().is_terminal() {
-            return counts(&outbox.admin()).await;
+            return Ok(counts(shards).await);
+        }
+        let mut databases = Vec::new();
+        for shard in shards {
+            databases.push(Opened::new(shard, Vec::new()).await.map_err(|error| shard.says(chain(&*error)))?);
         }
         if !self.watch {
-            let (text, alarmed) = self.render(outbox).await?;
+            let (text, code) = self.render(&databases).await?;
             writeln!(stdout(), "{text}")?;
-            return Ok(if alarmed && self.check { ALARMED.into() } else { ExitCode::SUCCESS });
+            return Ok(code);
         }
         let clear = if stdout().is_terminal() && !self.json { CLEAR_SCREEN } else { "" };
         loop {
-            let text = match self.render(outbox).await {
+            let text = match self.render(&databases).await {
                 Ok((text, _)) => text,
                 Err(error) if self.json => json!({ "error": error.to_string() }).to_string(),
                 Err(error) => format!("no status: {}", plain(&error.to_string())),
@@ -68,8 +71,36 @@ impl Status {
         }
     }
 
-    /// The output, and whether there is an alarm.
-    async fn render(&self, outbox: &dyn AnyOutbox) -> Outcome<(String, bool)> {
+    /// The output and the exit code.
+    async fn render(&self, databases: &[Opened]) -> Outcome<(String, ExitCode)> {
+        let code = |alarmed| if alarmed && self.check { ALARMED.into() } else { ExitCode::SUCCESS };
+        if let [Opened { shard: None, outbox, .. }] = databases {
+            let (overview, consumers) = self.read(&**outbox).await?;
+            let text = if self.json {
+                as_json(&overview, consumers).to_string()
+            } else {
+                as_tables(&overview, &consumers)
+            };
+            return Ok((text, code(!overview.alarms.is_empty())));
+        }
+        let read = async |opened: &Opened| {
+            let mut status = match self.read(&*opened.outbox).await {
+                Ok((overview, consumers)) => as_json(&overview, consumers),
+                Err(error) => json!({ "error": error.to_string() }),
+            };
+            status["shard"] = json!(opened.shard);
+            status
+        };
+        let shards = join_all(databases.iter().map(read)).await;
+        let is_partial = shards.iter().any(|shard| shard["error"].is_string());
+        let all = combined::as_json(shards);
+        let text = if self.json { all.to_string() } else { combined::as_tables(&all) };
+        Ok((text, if is_partial { ExitCode::FAILURE } else { code(all["alarms"] != json!([])) }))
+    }
+
+    /// The overview and the consumer groups.
+    async fn read(&self, outbox: &dyn AnyOutbox) -> Outcome<(Overview, Vec<Value>)> {
+        outbox.follow().await?;
         let overview = outbox.admin().overview().await?;
         let groups = match &self.inbox {
             Some(prefix) => outbox.consumers(prefix).await?,
@@ -80,28 +111,43 @@ impl Status {
             "consumed": group.recent,
             "avg_cost_seconds": seconds(group.recent_average), "max_cost_seconds": seconds(group.recent_longest),
         })));
-        let text = if self.json { as_json(&overview, consumers) } else { as_tables(&overview, &consumers) };
-        Ok((text, !overview.alarms.is_empty()))
+        Ok((overview, consumers))
     }
 }
 
-/// Scripts parse these lines, so alarms go to stderr.
-async fn counts(admin: &Admin) -> Outcome<ExitCode> {
+/// Scripts parse these lines, so alarms and errors go to stderr.
+async fn counts(shards: &[Shard]) -> ExitCode {
+    let (mut totals, mut code) = (Vec::<(String, u64)>::new(), ExitCode::SUCCESS);
+    for (shard, counts) in shards.iter().zip(join_all(shards.iter().map(counts_of)).await) {
+        if let Err(error) = &counts {
+            eprintln!("keylane: {}", shard.says(chain(&**error)));
+            code = ExitCode::FAILURE;
+        }
+        for (name, count) in counts.unwrap_or_default() {
+            match totals.iter_mut().find(|(known, _)| *known == name) {
+                Some((_, total)) => *total += count,
+                None => totals.push((name, count)),
+            }
+        }
+    }
+    totals.iter().for_each(|(name, total)| println!("{name}: {total}"));
+    code
+}
+
+async fn counts_of(shard: &Shard) -> Outcome<Vec<(String, u64)>> {
+    let opened = Opened::on_primary(shard).await?;
+    let admin = opened.outbox.admin();
     let counts = admin.counts().await?;
-    for (status, count) in &counts.records {
-        println!("records {status}: {count}");
-    }
-    for (reason, count) in &counts.stopped_lanes {
-        println!("lanes {reason}: {count}");
-    }
     // The counts also work on an older schema and on a standby, where there is no overview.
     for alarm in admin.overview().await.map(|overview| overview.alarms).unwrap_or_default() {
-        eprintln!("[ALERT] {alarm}; see `keylane status --table`");
+        eprintln!("[ALERT] {}; see `keylane status --table`", shard.says(alarm));
     }
-    Ok(ExitCode::SUCCESS)
+    let records = counts.records.iter().map(|(status, count)| (format!("records {status}"), *count));
+    let lanes = counts.stopped_lanes.iter().map(|(reason, count)| (format!("lanes {reason}"), *count));
+    Ok(records.chain(lanes).collect())
 }
 
-fn as_json(overview: &Overview, consumers: Vec<Value>) -> String {
+fn as_json(overview: &Overview, consumers: Vec<Value>) -> Value {
     let alarms = overview.alarms.iter().map(|alarm| json!({
         "alarm": alarm.kind.as_str(), "value": alarm.value, "threshold": alarm.threshold, "message": alarm.to_string(),
     }));
@@ -110,7 +156,7 @@ fn as_json(overview: &Overview, consumers: Vec<Value>) -> String {
     all["handlers"] = rows::handlers(overview).into();
     all["instances"] = rows::instances(overview).into();
     all["consumers"] = consumers.into();
-    all.to_string()
+    all
 }
 
 fn as_tables(overview: &Overview, consumers: &[Value]) -> String {
@@ -126,10 +172,7 @@ fn as_tables(overview: &Overview, consumers: &[Value]) -> String {
         },
     ];
     if !consumers.is_empty() {
-        parts.push(table(
-            consumers,
-            "consumer_group processing failed consumed avg_cost_seconds max_cost_seconds",
-        ));
+        parts.push(table(consumers, rows::CONSUMERS));
     }
     parts.join("\n\n")
 }

@@ -15,16 +15,19 @@ use super::{
 };
 
 /// How long a server may take to answer.
-const PATIENCE: Duration = Duration::from_secs(5);
+const PATIENCE: Duration = Duration::from_secs(20);
 
 /// The lines so far.
 struct Report {
     bad: bool,
+    /// The shard that the current lines are about.
+    shard: Option<String>,
 }
 
 impl Report {
     fn line(&self, word: &str, subject: &str, text: &str) {
-        println!("{word:<5} {subject:<10} {text}");
+        let shard = self.shard.as_ref().map(|name| format!("shard {name}: ")).unwrap_or_default();
+        println!("{word:<5} {subject:<10} {shard}{text}");
     }
 
     fn good(&self, subject: &str, text: &str) {
@@ -43,7 +46,7 @@ impl Report {
 
 /// Prints the lines; the code is 1 if one of them is bad.
 pub(crate) async fn run(source: &Source) -> ExitCode {
-    let mut report = Report { bad: false };
+    let mut report = Report { bad: false, shard: None };
     match Plan::read(source) {
         Ok(plan) => all(&plan, &mut report).await,
         Err(error) => report.bad("settings", &error.to_string()),
@@ -53,9 +56,9 @@ pub(crate) async fn run(source: &Source) -> ExitCode {
 
 async fn all(plan: &Plan, report: &mut Report) {
     report.good("settings", "every key is known and in its range");
-    plan.warnings.iter().for_each(|warning| report.warning("settings", warning));
+    plan.warnings().for_each(|warning| report.warning("settings", &warning));
     match plan.open().await {
-        Ok(opened) => {
+        Ok(databases) => {
             let Routes { topics, endpoints, brokers } = plan.relay.routes().unwrap_or_default();
             let problems = plan.relay.route_problems();
             problems.iter().for_each(|problem| report.bad("routes", &plan.secrets.redact(problem)));
@@ -67,7 +70,11 @@ async fn all(plan: &Plan, report: &mut Report) {
                     &format!("{} to topics, {} to endpoints{others}", topics.len(), endpoints.len()),
                 );
             }
-            database(plan, &opened, report).await;
+            for opened in databases {
+                report.shard.clone_from(&opened.shard);
+                database(plan, &opened, report).await;
+            }
+            report.shard = None;
         }
         Err(error) => report.bad("routes", &error.to_string()),
     }

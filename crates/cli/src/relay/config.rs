@@ -19,7 +19,10 @@ pub(crate) struct RelayConfig {
     /// The id under which producers find the routes to topics in `outbox_handler`.
     #[serde(default = "handler")]
     handler: String,
+    #[expect(dead_code, reason = "every command reads it through `Settings::shards`")]
     database_url: Option<Hidden>,
+    #[expect(dead_code, reason = "as above")]
+    shards: Option<serde::de::IgnoredAny>,
     /// The address on which `/health` answers; there is none by default.
     pub(crate) health: Option<SocketAddr>,
     #[serde(default)]
@@ -86,10 +89,6 @@ pub(crate) struct Routes {
 }
 
 impl RelayConfig {
-    pub(crate) fn database_url(&self) -> Option<&str> {
-        self.database_url.as_ref().map(|url| url.0.as_str())
-    }
-
     /// Compiles the routes.
     ///
     /// # Errors

@@ -20,7 +20,7 @@ use tokio::{
     time::{sleep, timeout},
 };
 
-use super::workers::InForce;
+use super::shards::{ShardHealth, Watched};
 
 const CONNECTIONS: usize = 32;
 /// The longest life of one connection.
@@ -41,7 +41,7 @@ impl HealthServer {
     ///
     /// # Errors
     /// The server cannot bind the address.
-    pub(crate) async fn listen(address: SocketAddr, workers: InForce) -> io::Result<Self> {
+    pub(crate) async fn listen(address: SocketAddr, workers: Watched) -> io::Result<Self> {
         let told =
             |error: io::Error| io::Error::new(error.kind(), format!("relay.health {address}: {error}"));
         let listener = TcpListener::bind(address).await.map_err(told)?;
@@ -61,7 +61,7 @@ impl Drop for HealthServer {
     }
 }
 
-async fn accept(listener: TcpListener, workers: InForce) {
+async fn accept(listener: TcpListener, workers: Watched) {
     let places = Arc::new(Semaphore::new(CONNECTIONS));
     loop {
         let Ok(place) = Arc::clone(&places).acquire_owned().await else { return };
@@ -79,7 +79,7 @@ async fn accept(listener: TcpListener, workers: InForce) {
     }
 }
 
-async fn serve(stream: TcpStream, workers: InForce) {
+async fn serve(stream: TcpStream, workers: Watched) {
     let answer = service_fn(move |request: Request<Incoming>| {
         let answer = answer(request.method(), request.uri().path(), &workers);
         async move { Ok::<_, Infallible>(answer) }
@@ -92,17 +92,17 @@ async fn serve(stream: TcpStream, workers: InForce) {
         .await;
 }
 
-fn answer(method: &Method, path: &str, workers: &InForce) -> Response<Full<Bytes>> {
+fn answer(method: &Method, path: &str, workers: &Watched) -> Response<Full<Bytes>> {
     if !matches!(*method, Method::GET | Method::HEAD) {
         return response(StatusCode::METHOD_NOT_ALLOWED, &json!({ "error": "only GET and HEAD" }));
     }
-    let running = workers.borrow().clone();
-    let health = running.as_ref().map(|running| running.health());
-    let (live, ready) = health.as_ref().map_or((true, false), |health| (health.live, health.ready));
+    let shards = workers.borrow();
+    let mut whole = whole(&shards);
+    let (live, ready) = (whole["live"] == true, whole["ready"] == true);
     let status = |good| if good { StatusCode::OK } else { StatusCode::SERVICE_UNAVAILABLE };
     match path {
         "/metrics" => {
-            let mut response = Response::new(Full::from(crate::metrics::render()));
+            let mut response = Response::new(Full::from(crate::metrics::render() + &readiness(&shards)));
             let text = hyper::header::HeaderValue::from_static("text/plain; version=0.0.4; charset=utf-8");
             response.headers_mut().insert(CONTENT_TYPE, text);
             response
@@ -110,13 +110,7 @@ fn answer(method: &Method, path: &str, workers: &InForce) -> Response<Full<Bytes
         "/health/live" => response(status(live), &json!({ "live": live })),
         "/health/ready" => response(status(ready), &json!({ "ready": ready })),
         "/health" => {
-            let instance = running.map(|running| running.instance().to_string());
-            let version = env!("CARGO_PKG_VERSION");
-            let (state, reasons) = state(health.as_ref());
-            let whole = json!({
-                "live": live, "ready": ready, "state": state, "reasons": reasons,
-                "instance": instance, "version": version,
-            });
+            whole["version"] = env!("CARGO_PKG_VERSION").into();
             response(status(live), &whole)
         }
         _ => response(
@@ -124,6 +118,44 @@ fn answer(method: &Method, path: &str, workers: &InForce) -> Response<Full<Bytes
             &json!({ "error": "there are /metrics, /health, /health/live and /health/ready" }),
         ),
     }
+}
+
+/// The health of the process. One ready shard makes it ready, so that an outage of another blocks no rollout.
+fn whole(shards: &[ShardHealth]) -> Value {
+    if let [only @ ShardHealth { names: None, .. }] = shards {
+        return of_shard(only);
+    }
+    let named = shards.iter().filter_map(|shard| Some((shard.names.clone()?.0, of_shard(shard))));
+    let shards = serde_json::Map::from_iter(named);
+    let all = |key: &str, value: Value| shards.values().all(|shard| shard[key] == value);
+    let state =
+        ["starting", "healthy"].into_iter().find(|state| all("state", json!(state))).unwrap_or("degraded");
+    let reasons = Vec::from_iter(shards.iter().flat_map(|(name, shard)| {
+        let reasons = shard["reasons"].as_array().into_iter().flatten().filter_map(Value::as_str);
+        reasons.map(move |reason| format!("shard {name}: {reason}"))
+    }));
+    json!({
+        "live": all("live", true.into()), "ready": !all("ready", false.into()), "state": state, "reasons": reasons,
+        "instance": null, "shards": shards,
+    })
+}
+
+fn of_shard(shard: &ShardHealth) -> Value {
+    let running = shard.workers.borrow().clone();
+    let health = running.as_ref().map(|running| running.health());
+    let (live, ready) = health.as_ref().map_or((true, false), |health| (health.live, health.ready));
+    let (state, reasons) = state(health.as_ref());
+    let instance = running.map(|running| running.instance().to_string());
+    json!({ "live": live, "ready": ready, "state": state, "reasons": reasons, "instance": instance })
+}
+
+/// A gauge per shard. Workers that never started export nothing that could raise an alert.
+fn readiness(shards: &[ShardHealth]) -> String {
+    let lines = String::from_iter(shards.iter().filter_map(|shard| {
+        let ((_, label), ready) = (shard.names.as_ref()?, u8::from(of_shard(shard)["ready"] == true));
+        Some(format!("keylane_shard_ready{{outbox=\"{label}\"}} {ready}\n"))
+    }));
+    if lines.is_empty() { lines } else { format!("# TYPE keylane_shard_ready gauge\n{lines}") }
 }
 
 /// The state as one word, and the reasons.
@@ -170,6 +202,7 @@ mod tests {
             outbox.start().await.unwrap()
         });
         let (tell, workers) = watch::channel(Some(Arc::new(running)));
+        let (_shards, workers) = watch::channel(vec![ShardHealth { names: None, workers }]);
         let status = |path| answer(&Method::GET, path, &workers).status();
         assert_eq!(status("/health/live"), StatusCode::OK);
         // The workers end with the runtime that they run on, without having been asked to.

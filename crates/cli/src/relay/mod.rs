@@ -8,6 +8,8 @@ mod kafka;
 mod log;
 mod plan;
 mod setting;
+mod shards;
+mod start;
 mod webhook;
 mod workers;
 
@@ -17,14 +19,10 @@ use std::{
     process::ExitCode,
 };
 
-use self::{
-    health::HealthServer,
-    plan::Plan,
-    workers::{Ended, Workers},
-};
+use self::{health::HealthServer, plan::Plan, shards::Shards, workers::Ended};
 use crate::{
     database, rights,
-    settings::Settings,
+    settings::{Choice, Settings, Shard},
     signals::{Asked, Signals},
 };
 
@@ -40,7 +38,7 @@ pub(crate) struct Command {
 /// The address from the environment or the command line, and the file.
 #[derive(Clone, Debug)]
 pub(crate) struct Source {
-    pub(crate) database_url: Option<String>,
+    pub(crate) choice: Choice,
     pub(crate) file: PathBuf,
 }
 
@@ -50,11 +48,11 @@ pub(crate) struct Source {
 /// What keeps the relay from starting.
 pub(crate) async fn run(
     command: &Command,
-    database_url: Option<String>,
+    choice: Choice,
     file: Option<&Path>,
 ) -> Result<ExitCode, Box<dyn Error + Send + Sync>> {
     let file = file.ok_or("keylane relay needs --config FILE with a table [relay]: see docs/relay.md")?;
-    let source = Source { database_url, file: file.to_owned() };
+    let source = Source { choice, file: file.to_owned() };
     if command.check {
         return Ok(check::run(&source).await);
     }
@@ -62,7 +60,7 @@ pub(crate) async fn run(
     log::begin(plan.relay.log);
     // This comes first, so that a signal asks for an orderly end from now on.
     let mut signals = Signals::listen()?;
-    let mut workers = Workers::new();
+    let mut workers = Shards::default();
     let health = match plan.relay.health {
         Some(address) => {
             crate::metrics::install()?;
@@ -84,6 +82,10 @@ pub(crate) async fn run(
         }
     };
     if let Some(ended) = ended {
+        tokio::select! {
+            _ = workers.stop() => {}
+            _ = signals.stop() => {}
+        }
         return ended.code();
     }
     tracing::info!(target: "keylane_relay", "relay stopping; finishing deliveries in flight");
@@ -101,23 +103,29 @@ pub(crate) async fn run(
 ///
 /// # Errors
 /// A mistake in the settings, or an error of the database.
-pub(crate) async fn publish(settings: Settings, url: &str) -> Result<(), Box<dyn Error + Send + Sync>> {
-    let plan = Plan::of(settings, Some(url), "the file")?;
-    Ok(plan.open().await?.outbox.publish_handlers().await?)
+pub(crate) async fn publish(settings: &Settings, shard: &Shard) -> Result<(), Box<dyn Error + Send + Sync>> {
+    let choice =
+        Choice { database_url: shard.name.is_none().then(|| shard.url.clone()), shard: shard.name.clone() };
+    for opened in Plan::of(settings, &choice, "the file")?.open().await? {
+        opened.outbox.follow().await?;
+        opened.outbox.publish_handlers().await?;
+    }
+    Ok(())
 }
 
 /// Checks what can be checked of settings without a connection and without a client of Kafka.
 ///
 /// # Errors
 /// The mistake, as a sentence.
-pub(crate) fn check_settings(settings: Settings, file: &Path) -> Result<(), String> {
-    let plan = Plan::of(settings, None, &file.display().to_string()).map_err(|error| error.to_string())?;
+pub(crate) fn check_settings(settings: &Settings, file: &Path) -> Result<(), String> {
+    let plan = Plan::of(settings, &Choice::default(), &file.display().to_string())
+        .map_err(|error| error.to_string())?;
     let checked = plan.relay.routes().and_then(|_| plan.relay.webhook.config());
     checked.map(drop).map_err(|problem| plan.secrets.redact(&problem))
 }
 
 /// Reads the settings of the file again. If they are invalid, the old ones stay in force.
-async fn reload(source: &Source, workers: &mut Workers) {
+async fn reload(source: &Source, workers: &mut Shards) {
     let opened = async { Plan::read(source)?.open().await };
     match opened.await {
         Ok(opened) => {
@@ -146,7 +154,7 @@ impl Ended {
                 );
                 Ok(ExitCode::FAILURE)
             }
-            Self::NotStarted(error) => Err(error.into()),
+            Self::NotStarted(error) => Err(error),
             Self::Died(problem) => Err(format!("the workers have ended: {problem}").into()),
         }
     }

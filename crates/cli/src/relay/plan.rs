@@ -3,16 +3,14 @@
 use keylane::Config;
 
 use super::{Source, config::RelayConfig, database::Opened};
-use crate::settings::{Secrets, Settings, database_url};
+use crate::settings::{Choice, Secrets, Settings, Shard};
 
 /// Everything that is needed to build the workers of a relay.
 pub(crate) struct Plan {
     pub(crate) config: Config,
     pub(crate) relay: RelayConfig,
-    pub(crate) database_url: String,
+    pub(crate) shards: Vec<Shard>,
     pub(crate) secrets: Secrets,
-    /// Settings that are ignored.
-    pub(crate) warnings: Vec<String>,
 }
 
 /// Why there is no plan. The text contains no secrets.
@@ -27,41 +25,53 @@ impl Plan {
     /// The mistake, as a sentence.
     pub(crate) fn read(source: &Source) -> Result<Self, PlanError> {
         let settings = Settings::read(Some(&source.file)).map_err(|error| PlanError(error.to_string()))?;
-        Self::of(settings, source.database_url.as_deref(), &source.file.display().to_string())
+        Self::of(&settings, &source.choice, &source.file.display().to_string())
     }
 
     /// The plan of settings that were read.
     ///
     /// # Errors
     /// As above.
-    pub(crate) fn of(settings: Settings, database_url: Option<&str>, file: &str) -> Result<Self, PlanError> {
-        let Settings { config, relay, mut secrets } = settings;
+    pub(crate) fn of(settings: &Settings, choice: &Choice, file: &str) -> Result<Self, PlanError> {
+        let (config, mut secrets) = (settings.config.clone(), settings.secrets.clone());
+        let relay = settings.relay.clone();
         let relay =
             relay.ok_or_else(|| PlanError(format!("{file} has no table [relay]: see docs/relay.md")))?;
+        let key =
+            if relay.contains_key("shards") || choice.shard.is_some() { "" } else { "relay.database_url: " };
         let relay: RelayConfig =
             secrets.deserialize("relay", relay).map_err(|error| PlanError(error.to_string()))?;
-        let url = database_url.or(relay.database_url()).map(str::to_owned);
-        let url = url.ok_or_else(|| {
-            PlanError("give relay.database_url in the file, --database-url, or set DATABASE_URL".to_owned())
-        })?;
-        let (url, warnings) = database_url::check(&url)
-            .map_err(|problem| PlanError(format!("relay.database_url: {problem}")))?;
-        secrets.keep("DATABASE_URL", &url);
+        let shards = settings.shards(choice).map_err(|problem| PlanError(format!("{key}{problem}")))?;
+        if shards.is_empty() {
+            return Err(PlanError(
+                "give relay.database_url in the file, --database-url, or set DATABASE_URL".to_owned(),
+            ));
+        }
+        shards.iter().for_each(|shard| secrets.keep("DATABASE_URL", &shard.url));
         config.validate().map_err(|error| PlanError(error.to_string()))?;
-        Ok(Self { config, relay, database_url: url, secrets, warnings })
+        Ok(Self { config, relay, shards, secrets })
     }
 
-    /// The outbox with the relay as its handler. It does not connect.
+    /// Settings that are ignored.
+    pub(crate) fn warnings(&self) -> impl Iterator<Item = String> {
+        self.shards.iter().flat_map(|shard| shard.warnings.iter().map(|warning| shard.says(warning)))
+    }
+
+    /// The outbox of each database, with the relay as its handler. It does not connect.
     ///
     /// # Errors
     /// A mistake in the routes, or settings that contradict each other.
-    pub(crate) async fn open(&self) -> Result<Opened, PlanError> {
-        for warning in &self.warnings {
+    pub(crate) async fn open(&self) -> Result<Vec<Opened>, PlanError> {
+        for warning in self.warnings() {
             tracing::warn!(target: "keylane_relay", "{warning}");
         }
-        let registrations = self.relay.registrations().map_err(|problem| self.error(&problem))?;
-        let opened = Opened::new(&self.database_url, &self.config, registrations).await;
-        opened.map_err(|error| self.error(&error.to_string()))
+        let mut databases = Vec::new();
+        for shard in &self.shards {
+            let registrations = self.relay.registrations().map_err(|problem| self.error(&problem))?;
+            let opened = Opened::new(shard, registrations).await;
+            databases.push(opened.map_err(|error| self.error(&shard.says(error)))?);
+        }
+        Ok(databases)
     }
 
     fn error(&self, problem: &str) -> PlanError {

@@ -5,13 +5,16 @@
 
 use std::sync::Arc;
 
-use keylane::{Finished, Running, ShutdownReport, StartError, tokio_util::sync::CancellationToken};
+use keylane::{Finished, Running, ShutdownReport};
 use tokio::{
     sync::watch,
     task::{JoinHandle, JoinSet},
 };
 
-use super::database::Opened;
+use super::{
+    database::Opened,
+    start::{Started, start},
+};
 
 /// The current workers, for health.
 pub(crate) type InForce = watch::Receiver<Option<Arc<Running>>>;
@@ -24,16 +27,14 @@ pub(crate) enum Ended {
     /// Work was left after `cluster.graceful_shutdown_timeout`.
     Forced { cancelled: usize },
     /// The first workers could not start.
-    NotStarted(StartError),
+    NotStarted(Box<dyn std::error::Error + Send + Sync>),
     /// The workers ended by themselves.
     Died(String),
 }
 
-type Started = Result<Running, StartError>;
-
 pub(crate) struct Workers {
-    current: Option<(Arc<Running>, CancellationToken)>,
-    starting: Option<(JoinHandle<Started>, CancellationToken)>,
+    current: Option<(Arc<Running>, Opened)>,
+    starting: Option<(JoinHandle<Started>, Opened)>,
     leaving: JoinSet<Ended>,
     in_force: watch::Sender<Option<Arc<Running>>>,
 }
@@ -50,10 +51,9 @@ impl Workers {
     /// Begins to start workers. The start waits while the database is away. Workers that were still starting are
     /// dropped.
     pub(crate) fn begin(&mut self, opened: Opened) {
-        let Opened { outbox, token } = opened;
-        let start = tokio::spawn(async move { outbox.start().await });
-        if let Some((unwanted, token)) = self.starting.replace((start, token)) {
-            self.leaving.spawn(give_up(unwanted, token));
+        let start = tokio::spawn(start(opened.clone()));
+        if let Some((unwanted, opened)) = self.starting.replace((start, opened)) {
+            self.leaving.spawn(give_up(unwanted, opened));
         }
     }
 
@@ -76,7 +76,7 @@ impl Workers {
     }
 
     async fn take_over(&mut self, started: Started) -> Result<(), Ended> {
-        let Some((_, token)) = self.starting.take() else { return Ok(()) };
+        let Some((_, opened)) = self.starting.take() else { return Ok(()) };
         let running = match started {
             Ok(running) => Arc::new(running),
             Err(error) if self.current.is_none() => return Err(Ended::NotStarted(error)),
@@ -87,24 +87,31 @@ impl Workers {
             }
         };
         let instance = running.instance();
-        tracing::info!(target: "keylane_relay", %instance, "relay ready");
+        tracing::info!(target: "keylane_relay", shard = opened.shard, %instance, "relay ready");
         self.in_force.send_replace(Some(Arc::clone(&running)));
-        if let Some((old, token)) = self.current.replace((running, token)) {
-            self.leaving.spawn(end(old, token));
+        if let Some((old, opened)) = self.current.replace((running, opened)) {
+            self.leaving.spawn(end(old, opened));
         }
         Ok(())
     }
 
     /// Ends all workers, and waits for those that are leaving.
     pub(crate) async fn stop(&mut self) -> Ended {
-        if let Some((starting, token)) = self.starting.take() {
-            self.leaving.spawn(give_up(starting, token));
+        if let Some((starting, opened)) = self.starting.take() {
+            self.leaving.spawn(give_up(starting, opened));
         }
-        if let Some((running, token)) = self.current.take() {
-            self.leaving.spawn(end(running, token));
+        if let Some((running, opened)) = self.current.take() {
+            self.leaving.spawn(end(running, opened));
         }
+        Ended::of_all(&mut self.leaving).await
+    }
+}
+
+impl Ended {
+    /// Waits for all that are leaving.
+    pub(crate) async fn of_all(leaving: &mut JoinSet<Self>) -> Self {
         let (mut graceful, mut cancelled) = (true, 0);
-        while let Some(ended) = self.leaving.join_next().await {
+        while let Some(ended) = leaving.join_next().await {
             match ended {
                 Ok(Ended::Graceful | Ended::NotStarted(_)) => {}
                 Ok(Ended::Forced { cancelled: more }) => {
@@ -134,14 +141,14 @@ impl From<ShutdownReport> for Ended {
     }
 }
 
-async fn started(starting: &mut Option<(JoinHandle<Started>, CancellationToken)>) -> Started {
+async fn started(starting: &mut Option<(JoinHandle<Started>, Opened)>) -> Started {
     match starting {
-        Some((start, _)) => start.await.unwrap_or_else(|error| Err(StartError::Thread(error.into()))),
+        Some((start, _)) => start.await.unwrap_or_else(|error| Err(error.into())),
         None => std::future::pending().await,
     }
 }
 
-async fn finished(current: Option<&(Arc<Running>, CancellationToken)>) -> Finished {
+async fn finished(current: Option<&(Arc<Running>, Opened)>) -> Finished {
     match current {
         Some((running, _)) => running.finished().await,
         None => std::future::pending().await,
@@ -149,8 +156,8 @@ async fn finished(current: Option<&(Arc<Running>, CancellationToken)>) -> Finish
 }
 
 /// Ends workers. If nobody else holds them, waits for their last task.
-async fn end(running: Arc<Running>, token: CancellationToken) -> Ended {
-    token.cancel();
+async fn end(running: Arc<Running>, opened: Opened) -> Ended {
+    opened.token.cancel();
     let why = running.finished().await;
     if let Some(running) = Arc::into_inner(running) {
         running.shutdown().await;
@@ -159,10 +166,10 @@ async fn end(running: Arc<Running>, token: CancellationToken) -> Ended {
 }
 
 /// Workers that are still starting end at once.
-async fn give_up(starting: JoinHandle<Started>, token: CancellationToken) -> Ended {
-    token.cancel();
+async fn give_up(starting: JoinHandle<Started>, opened: Opened) -> Ended {
+    opened.token.cancel();
     match starting.await {
-        Ok(Ok(running)) => end(Arc::new(running), token).await,
+        Ok(Ok(running)) => end(Arc::new(running), opened).await,
         _ => Ended::Graceful,
     }
 }

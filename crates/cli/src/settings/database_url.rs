@@ -1,6 +1,8 @@
 //! Checks a connection URL before the driver sees it. The driver ignores parameters that it does not know, including
 //! other drivers' ways to require TLS, and logs their values.
 
+use keylane::failover::{FailoverError, HostList};
+
 const MODES: &[&str] = &["sslmode", "ssl-mode"];
 const SHARED: &[&str] = &["ssl-ca", "sslcert", "ssl-cert", "sslkey", "ssl-key", "statement-cache-capacity"];
 const POSTGRES: &[&str] = &[
@@ -15,6 +17,7 @@ const POSTGRES: &[&str] = &[
     "application_name",
     "options",
 ];
+const FAILOVER: &[&str] = &["target_session_attrs", "connect_timeout"];
 const MYSQL: &[&str] = &["sslca", "charset", "collation", "socket", "timezone", "time-zone"];
 
 /// Returns the URL without unknown parameters, and a warning for each of them. No message contains a value.
@@ -32,6 +35,8 @@ pub(crate) fn check(url: &str) -> Result<(String, Vec<String>), String> {
         let remedy = "percent-encode # as %23, / as %2F and ? as %3F";
         return Err(format!("the user or password in the database URL has a reserved character: {remedy}"));
     }
+    let hosts = HostList::parse(url).map_err(|problem| FailoverError::Url(problem).to_string())?;
+    let failover = if hosts.is_some() { FAILOVER } else { &[] };
     let (base, query) = url.split_once('?').unwrap_or((url, ""));
     let is_encrypted = query.split('&').map(split).rfind(|(name, _)| MODES.contains(name));
     let is_encrypted = is_encrypted.is_some_and(|(_, mode)| !is_optional(mode));
@@ -40,7 +45,7 @@ pub(crate) fn check(url: &str) -> Result<(String, Vec<String>), String> {
         let (name, value) = split(pair);
         // PostgreSQL also takes `options[name]`, whose bracket may be percent-encoded.
         let stem = name.split(['[', '%']).next().unwrap_or(name);
-        if [MODES, SHARED, own].iter().any(|known| known.contains(&stem)) {
+        if [MODES, SHARED, own, failover].iter().any(|known| known.contains(&stem)) {
             kept.push(pair);
         } else if is_about_tls(name) && !is_optional(value) && !is_encrypted {
             return Err(format!(
@@ -53,13 +58,6 @@ pub(crate) fn check(url: &str) -> Result<(String, Vec<String>), String> {
     }
     let url = if kept.is_empty() { base.to_owned() } else { format!("{base}?{}", kept.join("&")) };
     Ok((url, warnings))
-}
-
-/// Like [`check`], and prints the warnings to stderr.
-pub(crate) fn checked(url: &str) -> Result<String, String> {
-    let (url, warnings) = check(url)?;
-    warnings.iter().for_each(|warning| eprintln!("keylane: warning: {warning}"));
-    Ok(url)
 }
 
 fn split(pair: &str) -> (&str, &str) {
@@ -83,7 +81,8 @@ fn has_raw_delimiter(rest: &str) -> bool {
     let Some((before, _)) = tail.split_once('@').filter(|_| !authority.contains('@')) else {
         return rest.contains('#');
     };
-    let port = authority.rsplit_once(':').map(|(_, port)| port).filter(|port| !port.ends_with(']'));
+    let ports = authority.split(',').filter_map(|host| Some(host.rsplit_once(':')?.1));
+    let mut ports = ports.filter(|port| !port.ends_with(']'));
     // An `@` is legitimate in the value of a parameter.
-    rest.contains('#') || port.is_some_and(|port| port.parse::<u16>().is_err() || !before.contains('='))
+    rest.contains('#') || ports.any(|port| port.parse::<u16>().is_err() || !before.contains('='))
 }

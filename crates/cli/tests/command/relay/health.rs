@@ -12,14 +12,19 @@ use super::{process::Settings, stage::settings};
 use crate::keylane::on_postgres;
 
 /// The status and the body of an answer.
-async fn ask(address: SocketAddr, request: &str) -> (u16, Value) {
+pub(super) async fn ask(address: SocketAddr, request: &str) -> (u16, Value) {
+    let (status, body) = fetch(address, request).await;
+    (status, serde_json::from_str(&body).unwrap())
+}
+
+pub(super) async fn fetch(address: SocketAddr, request: &str) -> (u16, String) {
     let mut stream = TcpStream::connect(address).await.unwrap();
     stream.write_all(format!("{request} HTTP/1.1\r\nhost: relay\r\n\r\n").as_bytes()).await.unwrap();
     let mut answer = String::new();
     stream.read_to_string(&mut answer).await.unwrap();
     let (head, body) = answer.split_once("\r\n\r\n").unwrap();
     let status = head.split(' ').nth(1).unwrap().parse().unwrap();
-    (status, serde_json::from_str(body).unwrap())
+    (status, body.to_owned())
 }
 
 #[tokio::test]

@@ -8,13 +8,16 @@ mod check_elsewhere;
 mod check_routes;
 mod databases;
 mod dead_letters;
+mod failover;
 mod forms;
 mod health;
 mod outage;
-mod process;
+pub(crate) mod process;
 mod prometheus;
+mod shards;
 mod signals;
 mod stage;
+mod stream;
 mod webhook;
 
 pub(crate) use keylane_testkit::kafka::{away, clients, leaders};

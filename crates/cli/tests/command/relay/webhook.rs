@@ -15,7 +15,7 @@ use super::{
 use crate::keylane::on_postgres;
 
 /// An endpoint that takes everything, and tells the paths and bodies of what it has taken.
-async fn endpoint() -> (String, UnboundedReceiver<(String, String)>) {
+pub(super) async fn endpoint() -> (String, UnboundedReceiver<(String, String)>) {
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let address = listener.local_addr().unwrap().to_string();
     let (tell, taken) = unbounded_channel();

@@ -1,0 +1,68 @@
+//! The forms of a URL with several hosts.
+
+use keylane::failover::Hosts;
+use sqlx::{MySql, Postgres};
+
+use crate::{keylane::on_postgres, relay::process::Settings};
+
+#[test]
+fn every_form_of_a_host_list_is_read() {
+    for (rest, expected) in [
+        ("u:p,%40:@a:1,b,[::1]:3,[::2]/db", "[a:1, b:5432, [::1]:3, [::2]:5432]"),
+        ("/db?host=a,b&port=1,2", "[a:1, b:2]"),
+        ("u@/db?host=a&port=1&host=b&port=2", "[a:1, b:2]"),
+        ("/db?host=a:1&host=b:2", "[a:1, b:2]"),
+        ("/db?host=a%2C::1&port=7", "[a:7, [::1]:7]"),
+        ("/db?host=a,b&port=,2", "[a:5432, b:2]"),
+        ("x:9/db?host=a,b", "[a:9, b:9]"),
+        ("a:1,b:2?port=3", "[a:3, b:3]"),
+        ("a:1,b:2?hostaddr=127.0.0.1,::1", "[127.0.0.1:1, [::1]:2]"),
+        ("%2Frun%2Fpg:1,b:2/db?target_session_attrs=any", "[/run/pg:1, b:2]"),
+        ("/db?host=/run/a:b,c&port=1", "[/run/a:b:1, c:1]"),
+        ("x:9/db?host=a", "[a:9]"),
+    ] {
+        let hosts: Hosts<Postgres> = format!("postgres://{rest}").parse().expect(rest);
+        assert_eq!(format!("{hosts:?}"), expected, "{rest}");
+    }
+    let hosts: Hosts<MySql> =
+        "mysql://u:p%2F@[::1]:1,b/db?connect_timeout=2&ssl-mode=REQUIRED".parse().unwrap();
+    assert_eq!(format!("{hosts:?}"), "[[::1]:1, b:3306]");
+    assert_eq!(hosts.first().url(), "mysql://u:p%2F@[::1]:1/db?ssl-mode=REQUIRED");
+    assert_eq!(hosts.first().options.get_host(), "::1");
+}
+
+#[test]
+fn a_malformed_host_list_is_rejected_without_its_password() {
+    for (rest, expected) in [
+        ("a,,b", "host 2 must be a name"),
+        ("a,b:65536", "host 2 must have a port"),
+        ("/?host=a,b%2Fother%3F", "host 2 must be a name"),
+        ("a,b,c?port=1,2", "3 hosts and 2 ports"),
+        ("a,b?target_session_attrs=standby", "needs the primary"),
+        ("a,b?connect_timeout=0", "from 1 to 3600"),
+        (&["a"; 17].join(","), "17 hosts, but the limit is 16"),
+    ] {
+        let error =
+            format!("postgres://u:hunter2@{rest}").parse::<Hosts<Postgres>>().unwrap_err().to_string();
+        assert!(error.contains(expected) && !error.contains("hunter2"), "{rest}: {error}");
+    }
+    assert!("mysql://a,b?socket=/s".parse::<Hosts<MySql>>().unwrap_err().to_string().contains("socket"));
+    assert!("postgres://a,b".parse::<Hosts<MySql>>().unwrap_err().to_string().contains("mysql://"));
+}
+
+#[tokio::test]
+#[cfg_attr(not(feature = "server-tests"), ignore = "needs a server")]
+async fn two_hosts_may_be_one_server() {
+    on_postgres("hosts", async |url| {
+        let address = url.split(['@', '/']).nth(3).unwrap();
+        let url = url.replace('@', &format!("@{address},")) + "?connect_timeout=60";
+        let file = Settings::new("hosts", "");
+        let done = file.run(&["--database-url", &url, "migrate"]).await;
+        assert!(done.status.success() && done.stderr.is_empty(), "{done:?}");
+        let done =
+            file.run(&["--database-url", &url.replace("postgres@", "nobody:hunter2@"), "status"]).await;
+        let error = String::from_utf8(done.stderr).unwrap();
+        assert!(error.contains("every host rejects") && !error.contains("hunter2"), "{error}");
+    })
+    .await;
+}
