@@ -121,7 +121,8 @@ impl<DB: Replicated> Hosts<DB> {
         if self.follows { choose(self.roles().await) } else { Ok(self.first()) }
     }
 
-    /// Asks all hosts for their roles concurrently, each within the URL's `connect_timeout` (default 5 s).
+    /// Asks all hosts for their roles concurrently, each within the URL's `connect_timeout` (default 5 s). A single host
+    /// has 30 s.
     pub async fn roles(&self) -> Vec<(&Host<DB>, Role)> {
         host::roles(&self.hosts, self.timeout).await
     }

@@ -6,8 +6,9 @@ use sqlx::{MySql, MySqlConnection, Row, mysql::MySqlConnectOptions};
 use super::host::Replicated;
 use crate::store::{StoreError, sql::store_error};
 
-/// `super_read_only` implies `read_only`, which is a word instead of a number on newer MariaDB servers.
-const WRITER: &str = "SELECT CASE WHEN concat(@@global.read_only, @@global.innodb_read_only) IN ('00', 'OFF0') \
+/// `super_read_only` implies `read_only`. As text, a switch is a number on MySQL and a word on MariaDB.
+const WRITER: &str = "SELECT CASE WHEN concat(@@global.read_only) IN ('0', 'OFF') \
+    AND concat(@@global.innodb_read_only) IN ('0', 'OFF') \
     THEN concat_ws(' ', @@hostname, @@port, @@server_id) END";
 
 impl Replicated for MySql {

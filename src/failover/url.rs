@@ -7,6 +7,8 @@ use sqlx_core::percent_encoding::{NON_ALPHANUMERIC, percent_decode_str, utf8_per
 
 const MAX_HOSTS: usize = 16;
 const DEFAULT_TIMEOUT: Duration = Duration::from_secs(5);
+/// With one host there is no other to move on to.
+const SINGLE_TIMEOUT: Duration = Duration::from_secs(30);
 const MAX_TIMEOUT_SECONDS: u64 = 3_600;
 
 /// The URLs that sqlx accepts, in the order of their hosts.
@@ -17,7 +19,7 @@ pub struct HostList {
 
 impl HostList {
     pub(super) fn single(url: &str) -> Self {
-        Self { urls: vec![url.to_owned()], timeout: DEFAULT_TIMEOUT }
+        Self { urls: vec![url.to_owned()], timeout: SINGLE_TIMEOUT }
     }
 
     /// `None` if the URL has one host and does not ask for a primary.

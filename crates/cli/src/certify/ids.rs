@@ -1,5 +1,9 @@
 //! What producers rely on: transactions, and ids in the order of inserts.
 
+use std::error::Error;
+
+use keylane::{StoreError, sqlx};
+
 use super::{
     process::Process,
     report::{Checked, Verdict, require},
@@ -7,7 +11,7 @@ use super::{
 
 const ROUNDS: usize = 40;
 /// A large insert takes longest to reach another server, whose next id is then too low.
-const BATCH: usize = 50;
+const BATCH: usize = 200;
 const KEYS: &str = "SELECT record_key FROM {outbox}record ORDER BY id";
 
 pub(super) async fn atomicity([mut one, mut other]: [Process; 2]) -> Checked {
@@ -26,8 +30,17 @@ pub(super) async fn order([mut one, mut other]: [Process; 2]) -> Checked {
         // The later insert is in the older transaction, as when it has waited for the lock of a business row.
         other.sql("BEGIN").await?;
         one.insert(first..first + BATCH).await?;
-        other.insert([first + BATCH]).await?;
-        other.sql("COMMIT").await?;
+        let later = async {
+            other.insert([first + BATCH]).await?;
+            other.sql("COMMIT").await
+        };
+        if let Err(error) = later.await {
+            require(
+                !is_conflict(&*error),
+                "two connections were given the same id, so one transaction failed",
+            )?;
+            return Err(error);
+        }
     }
     let keys = one.until_rows(KEYS, total).await?;
     let numbers = keys.iter().map(|key| key.parse()).collect::<Result<Vec<usize>, _>>()?;
@@ -37,4 +50,12 @@ pub(super) async fn order([mut one, mut other]: [Process; 2]) -> Checked {
         format!("{inversions} inversions in {total} ids, so keys would be delivered out of order"),
     )?;
     Ok(Verdict::Holds(format!("{total} ids follow the order of commits across connections")))
+}
+
+/// Two new records can conflict only in their ids. A cluster reports that as a serialization failure.
+fn is_conflict(error: &(dyn Error + 'static)) -> bool {
+    let cause = error.downcast_ref::<StoreError>().and_then(|error| error.cause.downcast_ref());
+    let server = cause.or(error.downcast_ref()).and_then(sqlx::Error::as_database_error);
+    server
+        .is_some_and(|error| error.is_unique_violation() || error.code().is_some_and(|code| code == "40001"))
 }

@@ -29,8 +29,8 @@ enum AnyPool {
 
 /// A connection with the server's defaults, as a producer has it.
 pub(super) enum Session {
-    Postgres(PgConnection),
-    MySql(MySqlConnection),
+    Postgres(PgConnection, <Postgres as Database>::Producer),
+    MySql(MySqlConnection, <MySql as Database>::Producer),
 }
 
 pub(super) async fn discover(url: &str) -> Outcome<Vec<Node>> {
@@ -73,11 +73,16 @@ impl Node {
     }
 
     pub(super) async fn session(&self, config: &Config) -> Outcome<Session> {
+        let tables = tables(config)?;
         let mut session = match &self.pool {
-            AnyPool::Postgres(pool) => Session::Postgres(pool.connect_options().connect().await?),
-            AnyPool::MySql(pool) => Session::MySql(pool.connect_options().connect().await?),
+            AnyPool::Postgres(pool) => {
+                Session::Postgres(pool.connect_options().connect().await?, Postgres::producer(&tables))
+            }
+            AnyPool::MySql(pool) => {
+                Session::MySql(pool.connect_options().connect().await?, MySql::producer(&tables))
+            }
         };
-        if let Session::MySql(_) = session {
+        if let Session::MySql(..) = session {
             session
                 .execute("SET autocommit = 1, completion_type = 'NO_CHAIN', sql_select_limit = 10000")
                 .await?;
@@ -93,8 +98,8 @@ impl Session {
     pub(super) async fn execute(&mut self, sql: &str) -> Outcome {
         let sql = sqlx::raw_sql(AssertSqlSafe(sql));
         match self {
-            Self::Postgres(conn) => drop(sql.execute(conn).await?),
-            Self::MySql(conn) => drop(sql.execute(conn).await?),
+            Self::Postgres(conn, _) => drop(sql.execute(conn).await?),
+            Self::MySql(conn, _) => drop(sql.execute(conn).await?),
         }
         Ok(())
     }
@@ -103,10 +108,10 @@ impl Session {
     pub(super) async fn texts(&mut self, sql: &str) -> Outcome<Vec<String>> {
         let sql = sqlx::raw_sql(AssertSqlSafe(sql));
         let texts: Result<_, _> = match self {
-            Self::Postgres(conn) => {
+            Self::Postgres(conn, _) => {
                 sql.fetch_all(conn).await?.iter().map(|row| row.try_get_unchecked::<String, _>(0)).collect()
             }
-            Self::MySql(conn) => {
+            Self::MySql(conn, _) => {
                 sql.fetch_all(conn).await?.iter().map(|row| row.try_get_unchecked::<String, _>(0)).collect()
             }
         };
@@ -114,18 +119,17 @@ impl Session {
     }
 
     /// The insert of `Outbox::schedule`.
-    pub(super) async fn insert(&mut self, config: &Config, records: &[NewRecord]) -> Outcome {
-        let tables = tables(config)?;
+    pub(super) async fn insert(&mut self, records: &[NewRecord]) -> Outcome {
         match self {
-            Self::Postgres(conn) => Postgres::insert(conn, &Postgres::producer(&tables), records).await?,
-            Self::MySql(conn) => MySql::insert(conn, &MySql::producer(&tables), records).await?,
+            Self::Postgres(conn, producer) => Postgres::insert(conn, producer, records).await?,
+            Self::MySql(conn, producer) => MySql::insert(conn, producer, records).await?,
         }
         Ok(())
     }
 
     /// The text before the own name of a table. The settings allow only plain identifiers.
     pub(super) fn qualifier(&self, config: &Config) -> String {
-        let quote = if let Self::Postgres(_) = self { '"' } else { '`' };
+        let quote = if let Self::Postgres(..) = self { '"' } else { '`' };
         let schema = config.schema.as_ref().map(|schema| format!("{quote}{schema}{quote}."));
         schema.unwrap_or_default() + &config.table_prefix
     }

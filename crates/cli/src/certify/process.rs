@@ -61,7 +61,7 @@ impl Process {
     /// Inserts one record per key, in one statement.
     pub(super) async fn insert(&mut self, keys: impl IntoIterator<Item = impl ToString>) -> Outcome {
         let records = Vec::from_iter(keys.into_iter().map(|key| record(key.to_string())));
-        self.session.insert(&self.config, &records).await
+        self.session.insert(&records).await
     }
 
     /// Commits a record, and waits until the peer sees it.

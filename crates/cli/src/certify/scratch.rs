@@ -48,7 +48,7 @@ impl Scratch {
 
     async fn drop_all(&self, node: &Node) -> Outcome {
         let mut session = node.session(&self.config).await?;
-        let queries = if let Session::Postgres(_) = session { POSTGRES } else { MYSQL };
+        let queries = if let Session::Postgres(..) = session { POSTGRES } else { MYSQL };
         for query in queries {
             for statement in session.texts(&query.replace('@', &self.config.table_prefix)).await? {
                 session.execute(&statement).await?;
@@ -63,7 +63,7 @@ impl Scratch {
 
 async fn missing_schema(node: &Node, config: &Config) -> Outcome<Option<String>> {
     let mut session = node.session(config).await?;
-    let (Session::Postgres(_), Some(schema)) = (&session, &config.schema) else { return Ok(None) };
+    let (Session::Postgres(..), Some(schema)) = (&session, &config.schema) else { return Ok(None) };
     let found = session.texts(&format!("SELECT 1 FROM pg_namespace WHERE nspname = '{schema}'")).await?;
     Ok(found.is_empty().then(|| schema.clone()))
 }

@@ -77,6 +77,8 @@ impl Server {
     fn services(&self, action: &str) -> Command {
         let mut command = Command::new(url("KEYLANE_SERVICES_COMMAND"));
         command.args([action, self.name]).env("KEYLANE_SERVICES", &self.folder);
+        // A starting MariaDB deletes the temporary tables of any other in the same folder.
+        command.env("TMPDIR", &self.folder);
         command.env("KEYLANE_PORT_BASE", self.port_base.to_string());
         command
     }
