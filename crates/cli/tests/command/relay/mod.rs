@@ -8,6 +8,7 @@ mod check_elsewhere;
 mod check_routes;
 mod databases;
 mod dead_letters;
+mod engines;
 mod failover;
 mod forms;
 mod health;
