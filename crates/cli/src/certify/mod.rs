@@ -14,7 +14,7 @@ use keylane::{Config, SchemaError, failover::Role};
 
 use self::{
     node::Node,
-    process::Process,
+    process::{POLL, POLLS, Process},
     report::{Checked, Outcome, Report, Verdict, require},
     scratch::Scratch,
 };
@@ -101,7 +101,15 @@ async fn existing_outbox(node: &Node, config: &Config) -> Checked {
 
 async fn server(writers: &[&Node], config: &Config) -> Checked {
     for node in writers {
-        if let Err(error) = node.store(config)?.check().await {
+        let store = node.store(config)?;
+        let mut checked = store.check().await;
+        for _ in 0..POLLS {
+            // The last migrations may still be replicating to this host.
+            let Err(SchemaError::Older { .. }) = checked else { break };
+            tokio::time::sleep(POLL).await;
+            checked = store.check().await;
+        }
+        if let Err(error) = checked {
             return Ok(refusal(error));
         }
     }
@@ -111,7 +119,7 @@ async fn server(writers: &[&Node], config: &Config) -> Checked {
 fn refusal(error: SchemaError) -> Verdict {
     match error {
         SchemaError::Store(_) => Verdict::Unknown(error.to_string()),
-        SchemaError::Missing => {
+        SchemaError::Missing | SchemaError::Older { .. } => {
             Verdict::Unknown("the scratch tables have not reached every writable host".to_owned())
         }
         _ => Verdict::Broken(error.to_string()),

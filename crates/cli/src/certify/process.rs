@@ -17,8 +17,8 @@ use super::{
 };
 
 /// Another writable host may lag. It is polled this often, this far apart.
-const POLLS: usize = 200;
-const POLL: Duration = Duration::from_millis(50);
+pub(super) const POLLS: usize = 200;
+pub(super) const POLL: Duration = Duration::from_millis(50);
 
 pub(super) struct Process {
     pub(super) store: Arc<dyn Store>,
