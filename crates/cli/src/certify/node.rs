@@ -98,8 +98,8 @@ impl Session {
     pub(super) async fn execute(&mut self, sql: &str) -> Outcome {
         let sql = sqlx::raw_sql(AssertSqlSafe(sql));
         match self {
-            Self::Postgres(conn, _) => drop(sql.execute(conn).await?),
-            Self::MySql(conn, _) => drop(sql.execute(conn).await?),
+            Self::Postgres(conn, _) => sql.execute(conn).await.map(drop)?,
+            Self::MySql(conn, _) => sql.execute(conn).await.map(drop)?,
         }
         Ok(())
     }

@@ -24,7 +24,7 @@ async fn objects(url: &str) -> usize {
 async fn certify(url: &str, settings: &str) -> Vec<String> {
     let before = objects(url).await;
     let done = Settings::new("certify", settings).run(&["--database-url", url, "certify", "--json"]).await;
-    println!("{done:?}");
+    eprintln!("{done:?}");
     let text = String::from_utf8(done.stdout).unwrap();
     let lines = Vec::from_iter(text.lines().map(|line| serde_json::from_str::<Value>(line).unwrap()));
     let others = lines.iter().filter(|line| line["level"] != "ok");

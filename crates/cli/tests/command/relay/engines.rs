@@ -52,7 +52,7 @@ impl Cluster {
 async fn certify(url: &str) -> String {
     let done = Settings::new("engines", "").run(&["certify", "--database-url", url]).await;
     let report = String::from_utf8(done.stdout).unwrap();
-    println!("{report}");
+    eprintln!("{report}");
     report
 }
 
