@@ -110,7 +110,7 @@ kafka_start() {
 }
 
 # The log is its own since this start. The port alone is open before the broker answers.
-kafka_ready() { grep -q 'Kafka Server started' "$S/kafka/log"; }
+kafka_ready() { grep -qs 'Kafka Server started' "$S/kafka/log"; }
 
 kafka_stop() { stop_process kafka TERM; }
 
