@@ -32,6 +32,15 @@ impl RocketMqConnection {
         check(response.status)?;
         check(response.entries.pop().and_then(|entry| entry.status))
     }
+
+    async fn route(&self, topic: &str) -> Result<QueryRouteResponse, SendError> {
+        let address = Address { host: self.broker.host.clone(), port: self.broker.port.into() };
+        let request = QueryRouteRequest {
+            topic: Some(Resource { name: topic.to_owned() }),
+            endpoints: Some(Endpoints { scheme: DOMAIN_NAME, addresses: vec![address] }),
+        };
+        self.channel.call("QueryRoute", self.broker.metadata()?, request).await
+    }
 }
 
 impl Connection for RocketMqConnection {
@@ -52,14 +61,17 @@ impl Connection for RocketMqConnection {
         join_until(deadline, requests).await
     }
 
+    async fn check_credentials(&mut self) -> Result<(), SendError> {
+        const UNAUTHORIZED: i32 = 40100;
+        // Authentication comes first, so the topic need be neither present nor permitted.
+        match self.route("keylane-check").await?.status {
+            Some(status) if status.code != UNAUTHORIZED => Ok(()),
+            status => check(status),
+        }
+    }
+
     async fn probe(&mut self, target: &str) -> Result<String, SendError> {
-        let address = Address { host: self.broker.host.clone(), port: self.broker.port.into() };
-        let request = QueryRouteRequest {
-            topic: Some(Resource { name: topic_and_tag(target).0.to_owned() }),
-            endpoints: Some(Endpoints { scheme: DOMAIN_NAME, addresses: vec![address] }),
-        };
-        let route: QueryRouteResponse =
-            self.channel.call("QueryRoute", self.broker.metadata()?, request).await?;
+        let route = self.route(topic_and_tag(target).0).await?;
         check(route.status)?;
         let (kind, name) = if self.broker.fifo { (FIFO, "FIFO") } else { (NORMAL, "NORMAL") };
         match route.message_queues.iter().filter(|queue| queue.accept_message_types.contains(&kind)).count() {

@@ -45,6 +45,11 @@ pub trait Connection: Send + 'static {
         deadline: Instant,
     ) -> impl Future<Output = Vec<Result<(), SendError>>> + Send;
 
+    /// Checks the credentials, for a broker that authenticates requests instead of connections.
+    fn check_credentials(&mut self) -> impl Future<Output = Result<(), SendError>> + Send {
+        std::future::ready(Ok(()))
+    }
+
     /// Looks a target up without publishing, and describes it.
     fn probe(&mut self, target: &str) -> impl Future<Output = Result<String, SendError>> + Send;
 }

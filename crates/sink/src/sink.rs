@@ -73,9 +73,12 @@ impl<B: Broker> BrokerSink<B> {
     /// Connects and describes each target, without publishing.
     ///
     /// # Errors
-    /// No connection could be opened.
+    /// No connection could be opened, or the credentials were rejected.
     pub async fn probe(&self, targets: &[&str]) -> Result<Vec<Result<String, SendError>>, SendError> {
         let mut connection = self.pool.take(&self.config).await?;
+        timeout(self.config.timeout, connection.check_credentials())
+            .await
+            .map_err(|_| SendError::TimedOut)??;
         let mut found = Vec::new();
         for target in targets {
             found.push(match B::check_target(target) {

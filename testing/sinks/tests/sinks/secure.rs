@@ -22,11 +22,14 @@ async fn verify<D: Destination, B: Broker + Debug>(
         [(broker(Tls::default(), "keylane"), "certificate"), (broker(trusted.clone(), "hunter2"), denial)]
     {
         assert!(!format!("{broker:?}").contains("hunter2"));
-        let probed = sink(broker).probe(&[&to.target()]).await.and_then(|mut found| found.remove(0));
+        // As with templated routes, there is no target to look up.
+        let probed = sink(broker).probe(&[]).await;
         let Err(SendError::Unavailable(text)) = probed else { panic!("{cause}: {probed:?}") };
         assert!(text.to_lowercase().contains(cause) && !text.contains("hunter2"), "{text}");
     }
-    let worker = Worker::start(handler(sink(broker(trusted, "keylane")), [Route::to(to.target())])).await;
+    let sink = sink(broker(trusted, "keylane"));
+    assert_eq!(sink.probe(&[]).await, Ok(vec![]));
+    let worker = Worker::start(handler(sink, [Route::to(to.target())])).await;
     worker.schedule(numbered(5, 0..5)).await;
     worker.drain().await;
     assert_complete(&to.read().await, 5, 5);
