@@ -78,6 +78,21 @@ exec java -Xmx768m -XX:+UseSerialGC -XX:TieredStopAtLevel=1 -Djava.net.preferIPv
 SCRIPT
 }
 
+# mqadmin exits with 0 after an error, and its short timeouts expire on a loaded machine.
+rocketmq_admin() {
+  cat <<'SCRIPT'
+#!/bin/sh
+output=$(mktemp)
+trap 'rm "$output"' EXIT
+for _ in 1 2 3; do
+  errors=$("${0%/*}/java" org.apache.rocketmq.tools.command.MQAdminStartup "$@" 2>&1 >"$output") || continue
+  case $errors in *Exception*) ;; *) cat "$output"; exit ;; esac
+done
+echo "$errors" >&2
+exit 1
+SCRIPT
+}
+
 rocketmq_start() {
   local D=$S/data/rocketmq java=$S/rocketmq/java names
   rm -rf "$S/rocketmq/tmp"
@@ -90,7 +105,7 @@ rocketmq_start() {
   rocketmq_broker_settings "$D" >"$D/broker.conf"
   rocketmq_proxy_settings "$D" >"$D/proxy.json"
   rocketmq_java "$D" >"$java"
-  printf '#!/bin/sh\nexec "%s" org.apache.rocketmq.tools.command.MQAdminStartup "$@"\n' "$java" >"$S/rocketmq/admin"
+  rocketmq_admin >"$S/rocketmq/admin"
   chmod +x "$java" "$S/rocketmq/admin"
   launch rocketmq sh -c "setpriv --pdeathsig KILL '$java' org.apache.rocketmq.namesrv.NamesrvStartup -c '$D/names.conf' &
     until grep -q 'boot success' '$S/rocketmq/log'; do kill -0 \$! || exit; sleep 0.1; done
