@@ -86,7 +86,7 @@ impl Shop {
         &self,
         mut tx: PgTransaction<'static>,
         claim: &Claim,
-        event: impl OutboxEvent + serde::Serialize,
+        event: impl OutboxEvent,
     ) -> Result<Response> {
         self.outbox.schedule(&mut tx, &event).await?;
         let answer = Answer::json(StatusCode::ACCEPTED, &ResultEnvelope::ok(event))?;
