@@ -34,6 +34,9 @@ pub trait Destination: Sized {
     /// All messages, in the broker's order within a key. Call it once.
     async fn read(&self) -> Vec<Stored>;
 
+    /// Frees the broker's memory of unread messages.
+    async fn discard(self) {}
+
     /// Waits until the new destination itself would survive a kill.
     async fn until_durable(&self) {}
 

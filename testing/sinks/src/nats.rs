@@ -66,6 +66,10 @@ impl Destination for Stream {
         broker_sink(broker(), timeout)
     }
 
+    async fn discard(self) {
+        self.api(&client().await, "STREAM.PURGE", json!({})).await;
+    }
+
     async fn read(&self) -> Vec<Stored> {
         let client = client().await;
         let count = self.api(&client, "STREAM.INFO", json!({})).await["state"]["messages"].as_u64().unwrap();

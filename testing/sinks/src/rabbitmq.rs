@@ -72,6 +72,10 @@ impl Destination for Queue {
         tokio::time::sleep(Duration::from_secs(6)).await;
     }
 
+    async fn discard(self) {
+        channel().await.queue_delete(self.0.into(), Default::default()).await.unwrap();
+    }
+
     async fn read(&self) -> Vec<Stored> {
         let (channel, name) = (channel().await, || self.0.as_str().into());
         let passive = QueueDeclareOptions { passive: true, ..Default::default() };
