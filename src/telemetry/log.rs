@@ -23,7 +23,7 @@ pub struct LogObserver {
 
 impl Observer for LogObserver {
     fn on(&self, signal: &Signal) {
-        if alarm(signal) || self.target(signal) {
+        if alarm(signal) || takeover(signal) || self.target(signal) {
             return;
         }
         match signal {
@@ -47,13 +47,6 @@ impl Observer for LogObserver {
                 target: "keylane", %instance,
                 "database failover or crash detected; rejoining"
             ),
-            Signal::PeerEvicted { instance, silent_for } => {
-                tracing::warn!(target: "keylane", %instance, ?silent_for, "declared a peer dead");
-            }
-            Signal::SessionLockHeld => tracing::info!(target: "keylane", "early takeover active"),
-            Signal::SessionLockUnavailable { error } => {
-                tracing::info!(target: "keylane", error, "no session lock; takeovers wait for the stale timeout");
-            }
             Signal::NotificationsAbsent { error } => {
                 tracing::info!(target: "keylane", error, "commit notifications unavailable; polling only");
             }
@@ -94,6 +87,21 @@ impl Observer for LogObserver {
             _ => tracing::info!(target: "keylane", ?signal),
         }
     }
+}
+
+/// Writes the signals about takeovers. Returns whether the signal was one of them.
+fn takeover(signal: &Signal) -> bool {
+    match signal {
+        Signal::PeerEvicted { instance, silent_for } => {
+            tracing::warn!(target: "keylane", %instance, ?silent_for, "declared a peer dead");
+        }
+        Signal::SessionLockHeld => tracing::info!(target: "keylane", "early takeover active"),
+        Signal::SessionLockUnavailable { error } => {
+            tracing::info!(target: "keylane", error, "no session lock; takeovers wait for the stale timeout");
+        }
+        _ => return false,
+    }
+    true
 }
 
 /// Writes the signals that call for action by a person. Returns whether the signal was one of them.
