@@ -103,7 +103,9 @@ async fn a_demoted_primary_costs_no_attempt() {
     drop(pool.acquire().await.unwrap());
     eventually("a pooled connection", async || (pool.num_idle() == 1).then_some(())).await;
     pool.set_connect_options(options);
-    let demote = async || drop(root.execute("SET GLOBAL read_only = ON").await.unwrap());
+    let demote = async || {
+        root.execute("SET GLOBAL read_only = ON").await.unwrap();
+    };
     let error =
         only_attempt::<MariaDbTarget>(&pool, config, "DELETE FROM outbox_dedup".to_owned(), demote).await;
     server.kill().await.unwrap();
