@@ -21,7 +21,6 @@ use proptest::{
     test_runner::{Config, RngAlgorithm, TestCaseError, TestError, TestRng, TestRunner},
 };
 use tokio::time::Instant;
-use uuid::Uuid;
 
 use self::{
     command::{Command, WORKERS, claiming, command},
@@ -30,6 +29,8 @@ use self::{
 };
 use crate::{outbox::Outbox, target::MemoryTarget};
 
+/// This one copies a record to the dead letters again after its payload was corrected.
+const FIRST_SEED: u64 = 53_854_544_988_488_932;
 const ALL_COMPLETED: [Completed; 3] = [Completed::Delete, Completed::Archive, Completed::Keep];
 
 fn setting(name: &str) -> Option<u64> {
@@ -71,7 +72,7 @@ pub(crate) fn memory_is_like_it<T: Likened>() {
         ALL_COMPLETED.map(|completed| outbox.store_that(completed))
     };
     let until = Instant::now() + Duration::from_secs(setting("KEYLANE_LIKENESS_SECONDS").unwrap_or(5));
-    let first = setting("KEYLANE_LIKENESS_SEED").unwrap_or(Uuid::now_v7().as_u128() as u64 >> 8);
+    let first = setting("KEYLANE_LIKENESS_SEED").unwrap_or(FIRST_SEED);
     let mut seed = first;
     while seed == first || Instant::now() < until {
         let place = (seed % 3) as usize;

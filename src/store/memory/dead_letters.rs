@@ -22,8 +22,16 @@ impl DeadLetterStore for MemoryStore {
     ) -> Result<(), StoreError> {
         self.call("copy to dead letters", |outbox, now| {
             let Some(row) = outbox.records.get(id).cloned() else { return };
-            let letter = || DeadLetterRow { row, cause: cause.clone(), failed: now };
-            outbox.dead_letters.entry(id).or_insert_with(letter);
+            let letters = &mut outbox.dead_letters;
+            let is_copy = |there: &DeadLetterRow| {
+                (there.row.new.event_id, there.row.lane(), &there.row.new.payload)
+                    == (row.new.event_id, row.lane(), &row.new.payload)
+            };
+            if !letters.range(id..).any(|(_, there)| is_copy(there)) {
+                let highest = letters.keys().next_back().filter(|_| letters.contains_key(&id));
+                let id = highest.map_or(id, |highest| highest + 1);
+                letters.insert(id, DeadLetterRow { row, cause: cause.clone(), failed: now });
+            }
         })
         .await
     }
