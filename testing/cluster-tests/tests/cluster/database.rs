@@ -165,7 +165,13 @@ target!(
     |_| variable("KEYLANE_TEST_POSTGRES_URL"),
     POSTGRES_LOG,
     false,
-    |url| { sqlx::postgres::PgPoolOptions::new().max_connections(4).connect_lazy(url).expect("address") }
+    |url| {
+        let options: sqlx::postgres::PgConnectOptions = url.parse().expect("address");
+        // PgBouncer rejects this startup parameter.
+        sqlx::postgres::PgPoolOptions::new()
+            .max_connections(4)
+            .connect_lazy_with(options.extra_float_digits(None))
+    }
 );
 fn mysql_pool(url: &str) -> sqlx::MySqlPool {
     sqlx::mysql::MySqlPoolOptions::new().max_connections(4).connect_lazy(url).expect("address")
