@@ -183,6 +183,12 @@ pub(crate) async fn a_head_names_the_least_pending_id_of_its_partitions<T: Targe
     worker.settle([(all[0], 0, Change::Complete), (all[1], 0, Change::Complete)]).await;
     assert_eq!(head(outbox, PartitionSet::ALL).await.first, Some(all[2]));
     assert_eq!(head(outbox, of(&[4])).await.first, Some(all[3]));
+    // The head of many partitions lies behind hundreds of rows of others.
+    let most = PartitionSet::ALL.without(of(&[4, 9, 255]));
+    assert_eq!(head(outbox, most).await.first, None);
+    schedule_in(outbox, &[9; 300]).await;
+    let behind = schedule_in(outbox, &[7, 6]).await;
+    assert_eq!(head(outbox, most).await.first, Some(behind[0]));
 }
 
 pub(crate) async fn the_horizon_grows_with_every_id<T: Target>(outbox: &Outbox<T>) {

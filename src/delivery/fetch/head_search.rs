@@ -27,11 +27,13 @@ pub(super) struct HeadSearch {
     /// Whether a search of a few partitions is under way, which shows in how many the poll searches next.
     /// Set by `next`, cleared by `took`.
     probes: bool,
+    /// Whether any search was timed. Until then, the table may hold any number of dead rows. Set by `took`.
+    pub(super) timed: bool,
 }
 
 impl Default for HeadSearch {
     fn default() -> Self {
-        Self { partitions: PARTITION_COUNT, turn: 0, fetched: 0, probes: false }
+        Self { partitions: PARTITION_COUNT, turn: 0, fetched: 0, probes: false, timed: false }
     }
 }
 
@@ -50,6 +52,7 @@ impl HeadSearch {
         }
         self.partitions = pacing::partitions_per_search(partitions, took);
         self.fetched = 0;
+        self.timed = true;
         let left = self.partitions.saturating_sub(partitions);
         (std::mem::take(&mut self.probes) && left > 0).then(|| self.turn_of(left))
     }

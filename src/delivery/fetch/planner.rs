@@ -359,7 +359,7 @@ impl Planner {
         // Other processes can make a record pending below the watermark: by a repair, or by an insert with an
         // id of their own. No event tells of it, so a poll searches for it from time to time.
         match self.head_search.next(polls, in_memory > 0) {
-            Some(all) if all == PartitionSet::ALL && in_memory == 0 => {
+            Some(all) if all == PartitionSet::ALL && in_memory == 0 && self.head_search.timed => {
                 self.readings.fetch_by_partition_next();
             }
             next => self.mark_missed(next.unwrap_or(PartitionSet::EMPTY)),

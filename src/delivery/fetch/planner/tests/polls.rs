@@ -14,11 +14,19 @@ async fn with_nothing_to_do_a_fetch_is_an_interval_away() {
     assert!(pause >= interval.mul_f64(0.89) && pause <= interval.mul_f64(1.11), "{pause:?}");
 }
 
+#[tokio::test(start_paused = true)]
+async fn a_new_worker_does_not_fetch_by_partition_before_it_knows_the_cost() {
+    let mut stage = Stage::new();
+    assert!(stage.planner.fire(0, stage.now));
+    assert_eq!(stage.begin().unwrap().reading.next(), Statement::FindHead(PartitionSet::ALL));
+}
+
 /// A poll is no reason of this process: it may be left out while nobody commits.
 #[tokio::test(start_paused = true)]
 async fn a_poll_fetches_and_searches_for_what_others_made_pending() {
     let mut stage = Stage::new();
     stage.fetch_of(PartitionSet::ALL, &[], (0, false));
+    stage.planner.head_search.took(PartitionSet::ALL.len(), Duration::from_millis(1));
     stage.now = stage.planner.next_timer(stage.now);
     assert!(stage.planner.fire(0, stage.now), "the first poll");
     let mut request = stage.begin().expect("a poll fetches");
