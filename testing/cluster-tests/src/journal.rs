@@ -12,6 +12,19 @@ use keylane_checker::{CallKind, Called, Journal, OpenCall};
 /// The fault of a database that answers too late, or of a machine that is too busy.
 pub const LAPSE: &str = "lapse";
 
+/// The checker's record of a delivery.
+pub fn called(delivery: &Delivery) -> Called {
+    Called {
+        id: delivery.id,
+        event: delivery.event_id,
+        handler: delivery.handler.to_string(),
+        key: delivery.key.to_string(),
+        partition: delivery.partition.number().into(),
+        generation: delivery.generation.0,
+        attempt: delivery.attempt,
+    }
+}
+
 /// Nanoseconds on the monotonic clock, which is the same for all processes.
 pub fn now() -> u64 {
     let time = rustix::time::clock_gettime(rustix::time::ClockId::Monotonic);
@@ -48,17 +61,8 @@ impl Calls {
     /// # Errors
     /// Those of the file system.
     pub fn begin(&self, kind: CallKind, delivery: &Delivery) -> io::Result<OpenCall<'_>> {
-        let called = Called {
-            id: delivery.id,
-            event: delivery.event_id,
-            handler: delivery.handler.to_string(),
-            key: delivery.key.to_string(),
-            partition: delivery.partition.number().into(),
-            generation: delivery.generation.0,
-            attempt: delivery.attempt,
-        };
         let instance = self.instance.lock().unwrap_or_else(PoisonError::into_inner).clone();
-        self.journal.begin(instance, kind, vec![called])
+        self.journal.begin(instance, kind, vec![called(delivery)])
     }
 
     /// Sets the identity, in the file too, which has the old or the new one at each moment.

@@ -8,7 +8,7 @@ use std::{
 
 use keylane::{Delivery, Handler, HandlerError, Observer, Signal, TransactionalHandler};
 use keylane_checker::{CallKind, Called, End, Journal, OpenCall};
-use keylane_cluster_tests::event::Step;
+use keylane_cluster_tests::{event::Step, journal};
 use keylane_testkit::outbox::target::{Connection, SqlTarget};
 
 /// Long enough for a fault to find calls in flight.
@@ -23,16 +23,9 @@ pub(crate) struct Replica {
 
 impl Replica {
     fn begin(&self, kind: CallKind, delivery: &Delivery) -> OpenCall<'_> {
-        let called = Called {
-            id: delivery.id,
-            event: delivery.event_id,
-            handler: delivery.handler.to_string(),
-            key: delivery.key.to_string(),
-            partition: delivery.partition.number().into(),
-            // The checker expects a generation per partition, but a claim's token is per record.
-            generation: if self.claimed { 1 } else { delivery.generation.0 },
-            attempt: delivery.attempt,
-        };
+        // The checker expects a generation per partition, but a claim's token is per record.
+        let generation = if self.claimed { 1 } else { delivery.generation.0 };
+        let called = Called { generation, ..journal::called(delivery) };
         self.journal.begin(self.instance.lock().unwrap().clone(), kind, vec![called]).unwrap()
     }
 }
