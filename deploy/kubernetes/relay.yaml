@@ -41,7 +41,7 @@ spec:
       restartPolicy: Never
       containers:
         - name: migrate
-          image: keylane:0.1.0
+          image: keylane:0.1.1
           # Makes the tables and lists the relay, so that producers can schedule before it runs.
           args: ["migrate", "--config", "/etc/keylane/keylane.toml"]
           envFrom:
@@ -88,7 +88,7 @@ spec:
           type: RuntimeDefault
       containers:
         - name: relay
-          image: keylane:0.1.0
+          image: keylane:0.1.1
           args: ["relay", "--config", "/etc/keylane/keylane.toml"]
           envFrom:
             - secretRef:
