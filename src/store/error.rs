@@ -129,7 +129,9 @@ pub enum SchemaError {
     )]
     Missing,
     /// The tables are older than this build supports.
-    #[error("the outbox schema is version {found}, this build needs {needed}: call Outbox::migrate()")]
+    #[error(
+        "the outbox schema is version {found}, but this Keylane version needs {needed}: call Outbox::migrate()"
+    )]
     Older {
         /// The version in the database.
         found: i64,
@@ -137,7 +139,9 @@ pub enum SchemaError {
         needed: i64,
     },
     /// The tables are newer than this build supports.
-    #[error("the outbox schema is version {found}, this build knows only {known}: deploy a newer build")]
+    #[error(
+        "the outbox schema is version {found}, but this Keylane version supports only up to {known}: deploy a newer build"
+    )]
     Newer {
         /// The version in the database.
         found: i64,
@@ -156,7 +160,7 @@ pub enum SchemaError {
     },
     /// The number of partitions or the hash differs: keys would go to other partitions than the stored ones.
     #[error(
-        "outbox_meta says {found}, this build hashes with {expected}: run a build that matches, or drain the outbox and recreate its tables"
+        "outbox_meta says keys are partitioned by {found}, but this Keylane version uses {expected}: run a build that matches, or drain the outbox and recreate its tables"
     )]
     Hash {
         /// `hash % count` in the database.

@@ -24,17 +24,17 @@ const POLL_INTERVAL: Duration = Duration::from_millis(100);
 /// Options of `bench latency`.
 #[derive(Clone, Debug, Args)]
 pub(crate) struct Options {
-    /// Events per second, each of these rates in turn.
+    /// Rates to measure, in events per second.
     #[arg(long, value_delimiter = ',', default_value = "100,2000", value_parser = rate)]
     pub(super) rates: Vec<f64>,
-    /// Only events of another process, with the settings as they are: PostgreSQL notifies of them, on other
-    /// databases fetches follow the traffic.
+    /// Measures only events committed by another process, with the given settings. PostgreSQL uses
+    /// notifications; other databases poll faster while there is traffic.
     #[arg(long)]
     pub(super) other_process: bool,
-    /// How long they arrive at each rate.
+    /// How long to measure each rate.
     #[arg(long, default_value = "5", value_parser = seconds)]
     pub(super) seconds: Duration,
-    /// Adds this round-trip time, in milliseconds, between the database and whatever delivers. Not for SQLite.
+    /// Adds this round-trip time, in milliseconds, between the database and the workers. Not for SQLite.
     #[arg(long, value_name = "MS", value_parser = round_trip)]
     pub(super) rtt: Option<Duration>,
     #[command(flatten)]

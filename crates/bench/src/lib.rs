@@ -101,41 +101,41 @@ enum Bench {
 /// A measurement.
 #[derive(Clone, Debug, Subcommand)]
 enum Measurement {
-    /// Drains a backlog, against loops written by hand.
+    /// Measures backlog throughput against hand-written loops.
     Drain(drain::Options),
-    /// Schedules in business transactions, against the same inserts by hand.
+    /// Measures scheduling in business transactions against hand-written inserts.
     Schedule(schedule::Options),
-    /// From commit to handler, with events that arrive steadily, against an instance that polls.
+    /// Measures latency from commit to handler at a steady rate, against a polling instance.
     Latency(latency::Options),
-    /// The cost of idle instances, against loops that only poll.
+    /// Measures the cost of idle instances against loops that only poll.
     Idle(idle::Options),
-    /// How long records wait for an instance that starts, leaves or dies.
+    /// Measures how long records wait when an instance starts, shuts down or crashes.
     Takeover(takeover::Options),
-    /// Slow handlers, and one hot key.
+    /// Measures throughput with slow handlers or a hot key.
     Handlers(handlers::Options),
-    /// Drains a backlog without order by claims, against loops written by hand with the same three steps.
+    /// Measures claimed mode against hand-written loops that claim, handle and complete.
     Claimed(claimed::Options),
-    /// Drains with several instances on one database, against one.
+    /// Compares the throughput of several instances on one database with that of one.
     Cluster(cluster::Options),
-    /// Drains alongside a large backlog of each kind, against a small one.
+    /// Measures how each kind of large backlog affects throughput.
     Backlog(backlog::Options),
-    /// Drains alongside transactions of other writers: a long one, many, small ones.
+    /// Measures how other writers' transactions affect throughput.
     Writers(writers::Options),
-    /// What one instance needs to drain a large backlog.
+    /// Measures the memory that one instance needs to drain a large backlog.
     Memory(memory::Options),
-    /// Schedules and delivers at a steady rate.
+    /// Measures latency and table size under sustained load.
     Steady(steady::Options),
-    /// Consumes messages once each, against a consumer written by hand; PostgreSQL.
+    /// Measures the inbox against a hand-written consumer. Needs PostgreSQL.
     Inbox(inbox::Options),
-    /// Hands a lock from one waiter to the next, against the locks of the database.
+    /// Measures lock handovers against the database's own locks.
     Lock(lock::Options),
-    /// Relays a backlog to Kafka, against the drain alone and the client alone.
+    /// Measures relaying to Kafka against a database-only loop and a raw producer.
     #[cfg(feature = "kafka")]
     Kafka(kafka::Options),
-    /// Requests to a handler behind the middleware, against the handler alone; PostgreSQL and Redis.
+    /// Measures the overhead of the web middleware. Needs PostgreSQL and Redis.
     #[cfg(feature = "web")]
     Web(web::Options),
-    /// Assigns partitions in a cluster of a thousand instances, in memory.
+    /// Measures partition assignment in a large in-memory cluster.
     Scale(scale::Options),
 }
 

@@ -8,10 +8,10 @@ use keylane::Config;
 /// What the tables are filled with.
 #[derive(Clone, Copy, Debug, Args)]
 pub(crate) struct Load {
-    /// Distinct keys of the records.
+    /// Number of distinct record keys.
     #[arg(long, default_value = "10000")]
     pub(super) keys: NonZeroUsize,
-    /// Length of each payload, JSON.
+    /// Size of each JSON payload in bytes.
     #[arg(long, default_value_t = 200)]
     pub(super) payload_bytes: usize,
 }
@@ -19,7 +19,7 @@ pub(crate) struct Load {
 /// Settings of the library; its defaults if not given.
 #[derive(Clone, Copy, Debug, Args)]
 pub(crate) struct Tuning {
-    /// Handler calls at once.
+    /// Maximum concurrent handler calls.
     #[arg(long)]
     concurrency: Option<usize>,
     /// Maximum records per fetch.
@@ -30,13 +30,13 @@ pub(crate) struct Tuning {
 /// How often is measured, and how that is shown.
 #[derive(Clone, Debug, Args)]
 pub(crate) struct Show {
-    /// How often each subject is measured.
+    /// Number of runs.
     #[arg(long, default_value = "5")]
     pub(super) runs: NonZeroUsize,
-    /// How the figures are printed.
+    /// Output format.
     #[arg(long, value_enum, default_value_t = Format::Table)]
     pub(super) format: Format,
-    /// Draws the course of the last run into this file, as SVG.
+    /// Writes an SVG plot of the last run to this file.
     #[arg(long, value_name = "FILE.svg")]
     pub(super) plot: Option<PathBuf>,
 }
@@ -44,7 +44,7 @@ pub(crate) struct Show {
 /// How figures are printed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
 pub(crate) enum Format {
-    /// For people.
+    /// A human-readable table.
     Table,
     /// One JSON object per line.
     Json,

@@ -62,7 +62,7 @@ impl<'a, E: Engine> Pile<'a, E> {
     ) -> Result<()> {
         let round = keys.count(self.load);
         if round == 0 {
-            return Err(format!("{keys:?} keys are none: raise --keys").into());
+            return Err(format!("no key matches {keys:?}: raise --keys").into());
         }
         // The template has one row per key, and each row gives one round.
         let rounds = (CHUNK / round).clamp(1, self.load.keys.get());

@@ -22,7 +22,7 @@ const LIMIT: usize = 100;
 /// Options of `bench scale`.
 #[derive(Clone, Debug, Args)]
 pub(crate) struct Options {
-    /// Instances of the cluster.
+    /// Number of instances.
     #[arg(long, default_value = "1000")]
     instances: NonZeroUsize,
     #[command(flatten)]

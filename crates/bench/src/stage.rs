@@ -144,7 +144,7 @@ impl<E: Engine> Stage<E> {
         let started = Instant::now();
         while E::number(&mut conn, SHARES).await? != instances as i64 {
             if started.elapsed() > PATIENCE {
-                return Err(format!("{instances} instances have not shared out the partitions").into());
+                return Err(format!("{instances} instances did not balance the partitions").into());
             }
             tokio::time::sleep(Duration::from_millis(10)).await;
         }

@@ -48,7 +48,7 @@ pub(super) async fn watched<T>(
             course.push((started.elapsed().as_secs_f64(), handled));
             bar.set_position(handled as u64);
             if moved.elapsed() > STALL {
-                return format!("nothing happens: {handled} of {} records are handled", tally.records());
+                return format!("stalled: {handled} of {} records handled", tally.records());
             }
         }
     };

@@ -44,13 +44,13 @@ const UNREACHED: Limit = Limit::per_second(1_000_000);
 /// Options of `bench web`.
 #[derive(Clone, Debug, Args)]
 pub(crate) struct Options {
-    /// Requests of each subject.
+    /// Requests per variant.
     #[arg(long, default_value = "20000")]
     requests: NonZeroUsize,
-    /// Connections at once, each with one request at a time.
+    /// Concurrent connections, each with one request at a time.
     #[arg(long, default_value = "16")]
     connections: NonZeroUsize,
-    /// The address of a Redis.
+    /// The Redis connection URL.
     #[arg(long, default_value = "redis://127.0.0.1/")]
     redis: String,
     #[command(flatten)]
@@ -99,7 +99,7 @@ pub(super) async fn run<E: Engine>(stage: &Stage<E>, options: &Options) -> Resul
     in_turn(stage, &options.show, &mut report, subjects, &pairs, measure).await?;
     let Options { requests, connections, .. } = options;
     report.note(format!(
-        "{requests} requests of each, {connections} connections; client and service in one process"
+        "{requests} requests per variant, {connections} connections; client and service in one process"
     ));
     Ok(report)
 }

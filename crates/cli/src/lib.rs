@@ -73,7 +73,7 @@ pub fn check_settings(
 struct Arguments {
     #[command(flatten)]
     choice: Choice,
-    /// A TOML file with the settings of the outbox and of the relay; the defaults if not given.
+    /// A TOML file with outbox and relay settings. Without it, the defaults apply.
     #[arg(long, global = true)]
     config: Option<PathBuf>,
     #[command(subcommand)]
@@ -82,13 +82,13 @@ struct Arguments {
 
 #[derive(Debug, Subcommand)]
 enum Command {
-    /// Creates the tables or brings them up to this build's version.
+    /// Creates the tables or upgrades them to the current schema version.
     Migrate {
         /// Prints the statements for a DBA to run, and does not connect. Without a URL, --database names the
         /// database.
         #[arg(long)]
         print: bool,
-        /// The version of the existing tables, as in outbox_meta; without it the whole schema is printed.
+        /// The schema version of the existing tables, from outbox_meta. Without it, the whole schema is printed.
         #[arg(long, default_value_t = 0, requires = "print")]
         from: i64,
         /// postgres, mysql (MariaDB too) or sqlite.
@@ -101,7 +101,7 @@ enum Command {
         /// The role of the user.
         #[arg(value_parser = ["producer", "worker", "admin"])]
         role: String,
-        /// The user, in the form of a GRANT: app, or 'app'@'10.0.%'.
+        /// The user, as written in a GRANT: app, or 'app'@'10.0.%'.
         #[arg(long)]
         to: String,
         /// postgres or mysql (MariaDB too).
@@ -127,10 +127,10 @@ enum Command {
     /// Lists, corrects and deletes unroutable and undecodable records, and those waiting behind another record.
     #[command(subcommand)]
     Held(repair::Held),
-    /// Lists dead letters of the table outbox_dead_letter, schedules them again and deletes them.
+    /// Lists, reschedules and deletes the dead letters in outbox_dead_letter.
     #[command(subcommand)]
     DeadLetters(repair::DeadLetters),
-    /// Joins the cluster and relays records to Kafka and to HTTP endpoints, by the routes of the file.
+    /// Joins the cluster and relays records to brokers and webhooks, using the routes in the settings file.
     #[cfg(feature = "kafka")]
     Relay(relay::Command),
     /// Benchmarks the library on this database against hand-written baselines.

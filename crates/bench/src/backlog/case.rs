@@ -18,21 +18,21 @@ use super::{
 /// The rows beside the drained records.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, clap::ValueEnum)]
 pub(crate) enum Case {
-    /// Nothing else.
+    /// No other records.
     Plain,
     /// Many more pending records.
     Pending,
-    /// Many more pending records, with statistics that were taken when the table was empty.
+    /// Many more pending records, with planner statistics from when the table was empty.
     Stale,
-    /// Many older pending records, in the partitions of an instance that does nothing.
+    /// Many older pending records, in the partitions of a stalled instance.
     Others,
     /// Many records that are held behind a blocked record of their key.
     Held,
-    /// Many held records whose key goes on: they return beside the other records. Only the others are counted.
+    /// Many held records that are released during the run. Only the other records are counted.
     Releasing,
-    /// Nothing else, while a transaction that is older than all records stays open.
+    /// No other records, but a transaction older than all records stays open.
     Open,
-    /// Nothing else. Completed records are kept.
+    /// No other records. Completed records are kept.
     Keeping,
     /// Many completed records, which are kept.
     Kept,

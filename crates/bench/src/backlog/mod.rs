@@ -27,16 +27,16 @@ use futures::FutureExt;
 /// Options of `bench backlog`.
 #[derive(Clone, Debug, Args)]
 pub(crate) struct Options {
-    /// Records of a large backlog: pending, owned by another instance, or completed.
+    /// Records in a large backlog: pending, owned by another instance, or completed.
     #[arg(long, default_value = "1000000")]
     records: NonZeroUsize,
-    /// Records that are drained. The plain cases have no others.
+    /// Records to drain. The plain cases have no others.
     #[arg(long, default_value = "50000")]
     drained: NonZeroUsize,
     /// Records that are held behind one blocked key.
     #[arg(long, default_value = "100000")]
     held: NonZeroUsize,
-    /// These cases only.
+    /// Runs only these cases.
     #[arg(long, value_enum, value_delimiter = ',')]
     only: Vec<Case>,
     #[command(flatten)]
@@ -60,8 +60,7 @@ pub(super) async fn run<E: Engine>(stage: &Stage<E>, options: &Options) -> Resul
     let measure = |case| measure(stage, options, case).boxed();
     in_turn(stage, &options.show, &mut report, cases, &pairs, measure).await?;
     let Options { records, drained, held, load, .. } = options;
-    report
-        .note(format!("{drained} records of {} bytes, {} keys, are drained", load.payload_bytes, load.keys));
+    report.note(format!("drained {drained} records of {} bytes, {} keys", load.payload_bytes, load.keys));
     report.note(format!("large backlogs have {records} records, {held} are held"));
     Ok(report)
 }

@@ -27,10 +27,10 @@ use super::{
 /// Options of `bench claimed`.
 #[derive(Clone, Debug, Args)]
 pub(crate) struct Options {
-    /// Records of the backlog.
+    /// Records in the backlog.
     #[arg(long, default_value = "200000")]
     records: NonZeroUsize,
-    /// How many processes with an instance each, and as many with a loop, one number after another.
+    /// Process counts to measure. Each process runs one instance or one hand-written loop.
     #[arg(long, value_delimiter = ',', default_value = "1,8")]
     instances: Vec<NonZeroUsize>,
     #[command(flatten)]

@@ -21,16 +21,16 @@ use super::{
 /// Options of `bench goals`.
 #[derive(Clone, Debug, Args)]
 pub(crate) struct Options {
-    /// Only the goals of these names.
+    /// Measures only the named goals.
     #[arg(long, value_name = "NAME", value_delimiter = ',')]
     only: Vec<String>,
-    /// The number of runs. Default: that of the measurement.
+    /// Number of runs. Defaults to each benchmark's own.
     #[arg(long)]
     runs: Option<NonZeroUsize>,
-    /// Measures few records, which shows that the measurements run, but not what the library reaches.
+    /// Uses few records, as a smoke test. The results are not representative.
     #[arg(long)]
     quick: bool,
-    /// Further options of the measurements.
+    /// Extra options to pass to the benchmarks.
     #[arg(last = true)]
     further: Vec<String>,
 }
@@ -84,7 +84,7 @@ pub(super) async fn run<E: Engine>(stage: Stage<E>, options: Options) -> Result<
     if measurements.is_empty() {
         let names: Vec<&str> =
             GOALS.iter().filter(|goal| goal.database == E::NAME).map(|goal| goal.name).collect();
-        return Err(format!("no such goal on {}; there are {}", E::NAME, names.join(", ")).into());
+        return Err(format!("no such goal on {}; choose from {}", E::NAME, names.join(", ")).into());
     }
     for measurement in measurements {
         let words = if options.quick { measurement.quick } else { measurement.words };

@@ -25,17 +25,17 @@ use super::{
 #[derive(Clone, Debug, Args)]
 #[command(mut_arg("concurrency", |arg| arg.default_value("512")))]
 pub(crate) struct Options {
-    /// Records of the backlog, without those of the hot key.
+    /// Records in the backlog, excluding those of the hot key.
     #[arg(long, default_value = "100000")]
     records: NonZeroUsize,
     #[command(flatten)]
     load: Load,
     #[command(flatten)]
     tuning: Tuning,
-    /// How long a handler waits, milliseconds.
+    /// How long each handler call sleeps, in milliseconds.
     #[arg(long, value_name = "MILLIS", default_value = "5")]
     handler_delay: u64,
-    /// Records of one more key, which lie before all others; 50000 if no number is given.
+    /// Adds a hot key with this many records ahead of all others; 50000 if no number is given.
     #[arg(long, value_name = "RECORDS", num_args = 0..=1, default_missing_value = "50000")]
     hot: Option<NonZeroUsize>,
     #[command(flatten)]

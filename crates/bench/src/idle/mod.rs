@@ -39,10 +39,10 @@ const UNREST: Duration = Duration::from_secs(120);
 /// Options of `bench idle`.
 #[derive(Clone, Debug, Args)]
 pub(crate) struct Options {
-    /// Instances of the library, all in this process.
+    /// Number of instances, all in this process.
     #[arg(long, default_value = "1")]
     pub(super) instances: NonZeroUsize,
-    /// How long they are watched.
+    /// How long to measure.
     #[arg(long, default_value = "60", value_parser = seconds)]
     pub(super) seconds: Duration,
     #[command(flatten)]
@@ -80,15 +80,15 @@ pub(super) async fn run<E: Engine>(stage: &Stage<E>, options: &Options) -> Resul
         turn.reverse();
     }
     let cluster = &stage.config.cluster;
-    report.note(format!("{} instances on empty tables, processor time of all", options.instances));
+    report.note(format!("{} instances on empty tables; CPU time is their total", options.instances));
     report.note(format!(
-        "polls every {:?}, beats every {:?}, reads the cluster every {:?}, the handlers every {:?}",
+        "intervals: poll {:?}, heartbeat {:?}, rebalance {:?}, handler list refresh {:?}",
         stage.config.delivery.poll_interval,
         cluster.heartbeat_interval,
         cluster.rebalance_interval,
         stage.config.schedule.route_refresh
     ));
-    report.note("server: the sessions of the subject only, not what writes and vacuums in the background");
+    report.note("server: CPU time of the measured sessions, excluding background writes and vacuum");
     Ok(report)
 }
 
@@ -103,8 +103,9 @@ impl<E: Engine> Idle<'_, E> {
         match subject {
             Subject::Library => {
                 let start = timeout(UNREST, self.start());
-                let running =
-                    start.await.map_err(|_| format!("no rest within {UNREST:?} after the start"))??;
+                let running = start
+                    .await
+                    .map_err(|_| format!("the instances were not idle {UNREST:?} after starting"))??;
                 let figures = self.watch().await;
                 join_all(running.into_iter().map(Running::shutdown)).await;
                 figures

@@ -36,10 +36,10 @@ const NOTED: &str = "SELECT count(*) FROM keylane_bench_inbox_message WHERE stat
 /// Where the messages come from.
 #[derive(Clone, Debug, Args)]
 pub(super) struct Source {
-    /// The messages come out of Kafka.
+    /// Consumes the messages from Kafka.
     #[arg(long)]
     pub(super) kafka: bool,
-    /// The first brokers, as host:port,host:port.
+    /// Bootstrap brokers, as host:port,host:port.
     #[arg(long, env = "KEYLANE_BENCH_KAFKA", default_value = "127.0.0.1:9092")]
     brokers: String,
 }

@@ -34,13 +34,13 @@ const BY_HAND: &str = "INSERT INTO keylane_bench_inbox_message \
 /// Options of `bench inbox`.
 #[derive(Clone, Debug, Args)]
 pub(crate) struct Options {
-    /// Messages, each of which comes once.
+    /// Number of messages, without duplicates.
     #[arg(long, default_value = "20000")]
     messages: NonZeroUsize,
-    /// Consumers at once, each with a connection.
+    /// Concurrent consumers, each with its own connection.
     #[arg(long, default_value = "8")]
     connections: NonZeroUsize,
-    /// Messages of a call of the batch form.
+    /// Messages per call in the batch variant.
     #[arg(long, default_value = "100")]
     batch: NonZeroUsize,
     #[cfg(feature = "kafka")]
@@ -76,10 +76,10 @@ pub(super) async fn run<E: Engine>(stage: &Stage<E>, options: &Options) -> Resul
     in_turn(stage, &options.show, &mut report, subjects, &pairs, measure).await?;
     let Options { messages, connections, batch, .. } = options;
     report.note(format!("{messages} messages, {connections} connections, {batch} messages per batch"));
-    report.note("each message writes one row, in the transaction that notes it");
+    report.note("each message writes one row, in the transaction that records it in the inbox");
     #[cfg(feature = "kafka")]
     if options.source.kafka {
-        report.note("out of Kafka: a consumer of the library with so many calls, or so many loops by hand");
+        report.note("from Kafka: one concurrent consumer call, or one hand-written loop, per connection");
     }
     Ok(report)
 }
@@ -139,7 +139,7 @@ async fn singly(inbox: &Inbox<Postgres>, messages: &[String]) -> Result<()> {
     for message in messages {
         let effect = async |tx: &mut PgConnection| sqlx::query(EFFECT).bind(message).execute(tx).await;
         if let Once::Seen = inbox.run(message, GROUP, effect).await? {
-            return Err("a new message was taken for one that was seen".into());
+            return Err("a new message was treated as a duplicate".into());
         }
     }
     Ok(())
@@ -183,7 +183,8 @@ async fn check(pool: &PgPool, messages: usize) -> Result<()> {
     match counts == (messages, messages, messages) {
         true => Ok(()),
         false => {
-            Err(format!("of {messages} messages there are {counts:?} effects, distinct and notes").into())
+            Err(format!("expected {messages} effects, distinct effects and inbox rows, found {counts:?}")
+                .into())
         }
     }
 }

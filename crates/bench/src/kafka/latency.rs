@@ -26,7 +26,7 @@ pub(super) async fn run<E: Engine>(
         let figures = measure(stage, options, rate).await?;
         report.add_all(&format!("consumer at {rate}/s"), &figures);
     }
-    report.note("from the return of the commit to the consumer's next line, in one process");
+    report.note("time from the commit returning to the consumer receiving the message, in one process");
     Ok(())
 }
 

@@ -41,9 +41,9 @@ pub(super) async fn run<E: Engine>(stage: &Stage<E>, options: &Options, report: 
         add(&queue, [("relay", relay), ("broker away", away)], report);
     }
     let Options { records, seconds, .. } = options;
-    report.note(format!("{records} records of {payload_bytes} bytes; away: nobody listens for {seconds:?}"));
-    report.note(format!("the queue: a raw client that was given {IN_FLIGHT} messages and no broker"));
-    report.note("most that was resident, program included, of processes `keylane relay`");
+    report.note(format!("{records} records of {payload_bytes} bytes; broker away: a {seconds:?} outage"));
+    report.note(format!("queue: a raw producer holding {IN_FLIGHT} unsent messages"));
+    report.note("most resident: peak RSS of `keylane relay`; beside the queue: the same minus the queue");
     Ok(())
 }
 

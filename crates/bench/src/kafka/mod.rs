@@ -45,31 +45,31 @@ fn of_a_relay(config: &Config) -> Config {
 /// Options of `bench kafka`.
 #[derive(Clone, Debug, Args)]
 pub(crate) struct Options {
-    /// The first brokers, as host:port,host:port.
+    /// Bootstrap brokers, as host:port,host:port.
     #[arg(long, env = "KEYLANE_BENCH_KAFKA", default_value = "127.0.0.1:9092")]
     brokers: String,
-    /// Records of the backlog.
+    /// Records in the backlog.
     #[arg(long, default_value = "200000")]
     records: NonZeroUsize,
-    /// Distinct keys of the records, each of these numbers in turn. They show the cost of the order.
+    /// Numbers of distinct keys to measure. Fewer keys show the cost of ordering.
     #[arg(long, value_delimiter = ',', default_value = "10000")]
     keys: Vec<NonZeroUsize>,
-    /// Length of each payload, JSON.
+    /// Size of each JSON payload in bytes.
     #[arg(long, default_value_t = 200)]
     payload_bytes: usize,
-    /// Partitions of the topic, which is created for the bench and deleted.
+    /// Partitions of the temporary topic.
     #[arg(long, default_value_t = 12)]
     partitions: i32,
-    /// Measures no backlog, but the time from commit to consumer at this many events per second.
+    /// Measures latency from commit to consumer at this many events per second, instead of throughput.
     #[arg(long)]
     rate: Option<f64>,
-    /// Measures no rates, but the resident memory of the relay, beside the queue of the client.
+    /// Measures the relay's resident memory, with and without the producer queue, instead of throughput.
     #[arg(long, conflicts_with = "rate")]
     memory: bool,
-    /// Measures no relay, but the rate of another handler while the brokers are away.
+    /// Measures another handler's throughput while the brokers are unavailable.
     #[arg(long, conflicts_with_all = ["rate", "memory"])]
     others: bool,
-    /// How long events arrive, with --rate, or the brokers are away, with --memory.
+    /// Duration of the load (with --rate) or of the broker outage (with --memory).
     #[arg(long, default_value = "20", value_parser = seconds)]
     seconds: Duration,
     #[command(flatten)]
@@ -124,9 +124,9 @@ pub(super) async fn run<E: Engine>(stage: &Stage<E>, options: &Options) -> Resul
     }
     let Options { records, payload_bytes, partitions, .. } = options;
     report.note(format!("{records} records of {payload_bytes} bytes to {partitions} partitions, acks=all"));
-    report.note(format!("relay: {IN_FLIGHT} records in memory, {BATCH} per fetch, as `keylane relay` has"));
-    report.note("loop: the same drain by hand, to nowhere; raw: an idempotent producer, from nowhere");
-    report.note("each topic was read to its end: every record is there, and each key in order");
+    report.note(format!("relay: {IN_FLIGHT} records in memory, {BATCH} per fetch, as in `keylane relay`"));
+    report.note("loop: a hand-written drain without Kafka; raw: an idempotent producer without a database");
+    report.note("each topic was read back: every record arrived, in order per key");
     Ok(report)
 }
 

@@ -48,8 +48,9 @@ pub(super) async fn run<E: Engine>(stage: &Stage<E>, options: &Options, report: 
         turn.rotate_left(1);
     }
     let Options { records, payload_bytes, .. } = options;
-    report.note(format!("{records} records of {payload_bytes} bytes for a handler that does nothing"));
-    report.note("beside it, but for `alone`, a second handler is to have the same events");
+    report.note(format!("{records} records of {payload_bytes} bytes for a no-op handler"));
+    report.note("except in `alone`, a second handler receives the same events");
+    report.note("brokers away: the second handler is a Kafka sink whose brokers are unavailable");
     Ok(())
 }
 

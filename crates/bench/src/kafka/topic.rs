@@ -31,7 +31,7 @@ impl Topic {
         let topic = Self { brokers: brokers.to_owned(), name, partitions };
         let wanted = NewTopic::new(&topic.name, partitions, TopicReplication::Fixed(1));
         for made in topic.admin()?.create_topics([&wanted], &AdminOptions::new()).await? {
-            made.map_err(|(name, error)| format!("topic {name} cannot be made: {error}"))?;
+            made.map_err(|(name, error)| format!("cannot create topic {name}: {error}"))?;
         }
         Ok(topic)
     }

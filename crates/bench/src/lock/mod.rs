@@ -41,13 +41,13 @@ const SETTLING: Duration = Duration::from_secs(4);
 /// Options of `bench lock`.
 #[derive(Clone, Debug, Args)]
 pub(crate) struct Options {
-    /// Waiters at once. Each asks again as soon as it has released the lock.
+    /// Numbers of concurrent waiters. Each requests the lock again as soon as it has released it.
     #[arg(long, value_delimiter = ',', default_value = "2,16,64")]
     waiters: Vec<NonZeroUsize>,
     /// Hand-overs per run.
     #[arg(long, default_value = "2000")]
     handovers: NonZeroUsize,
-    /// How long waiters are watched who have to wait.
+    /// How long to measure the cost of blocked waiters.
     #[arg(long, default_value = "30", value_parser = seconds)]
     idle_seconds: Duration,
     #[command(flatten)]
@@ -100,10 +100,10 @@ async fn measured<E: Hand>(stage: &Stage<E>, options: &Options) -> Result<Report
     }
     bench.pool.close().await;
     report.note(format!(
-        "{} hand-overs; least / most: turns of the unluckiest and the luckiest waiter",
+        "{} hand-overs; turns: fewest acquisitions by any waiter, divided by the most",
         options.handovers
     ));
-    report.note("a client is what a process has; all clients share 8 connections, beside those for signals");
+    report.note("each client stands for a process; all share 8 connections, plus those for wake-ups");
     Ok(report)
 }
 
@@ -150,7 +150,7 @@ impl<E: Hand> Bench<'_, E> {
                 while left.fetch_update(SeqCst, SeqCst, |left| left.checked_sub(1)).is_ok() {
                     let inside = || {
                         if is_held.swap(true, SeqCst) {
-                            return Err("two have the lock at a time".into());
+                            return Err("two waiters held the lock at once".into());
                         }
                         is_held.store(false, SeqCst);
                         Ok(())

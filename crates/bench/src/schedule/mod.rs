@@ -45,10 +45,10 @@ pub(super) async fn run<E: Engine>(stage: &Stage<E>, options: &Options) -> Resul
         }
     }
     let (keys, bytes) = (options.load.keys, options.load.payload_bytes);
-    report.note(format!("payloads and business rows of {bytes} bytes, {keys} keys, nobody delivers"));
+    report.note(format!("payloads and business rows of {bytes} bytes, {keys} keys, no workers"));
     if options.relaxed {
         report.note(match E::session(Session::Relaxed) == E::session(Session::Plain) {
-            true => "--relaxed means nothing on this database",
+            true => "--relaxed has no effect on this database",
             false => "relaxed: no commit waits for the disk",
         });
     }

@@ -14,10 +14,10 @@ use super::{
 pub(crate) struct Options {
     #[command(flatten)]
     pub(in super::super) load: Load,
-    /// How long each writer writes in a run, in short slices one after another.
+    /// How long each writer runs per run. Writers alternate in short slices.
     #[arg(long, default_value = "3", value_parser = seconds)]
     pub(in super::super) seconds: Duration,
-    /// No commit waits for the disk, so its noise is out of the figures; PostgreSQL and SQLite.
+    /// Commits without waiting for the disk, to reduce noise. PostgreSQL and SQLite only.
     #[arg(long)]
     pub(in super::super) relaxed: bool,
     #[command(flatten)]

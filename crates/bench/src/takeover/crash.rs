@@ -23,7 +23,7 @@ pub(super) async fn measure<E: Engine>(
     let arrivals = bench.arrivals();
     let mut survivor = bench.instance(&arrivals).await?;
     let mut worker = Worker::start(bench.stage, &bench.config)?;
-    bench.until("another process has its half", shared(bench, &survivor, &mut worker)).await?;
+    bench.until("another process owns half the partitions", shared(bench, &survivor, &mut worker)).await?;
     let flow = tokio::spawn(Arc::clone(&arrivals).send(vec![survivor.outbox.clone()], bench.rate()));
     sleep(CALM + phase).await;
 

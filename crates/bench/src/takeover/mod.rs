@@ -25,10 +25,10 @@ use super::{
 /// Options of `bench takeover`.
 #[derive(Clone, Debug, Args)]
 pub(crate) struct Options {
-    /// Events per second that arrive while an instance leaves or dies.
+    /// Events per second that arrive while an instance shuts down or crashes.
     #[arg(long, default_value = "100")]
     pub(super) rate: NonZeroU32,
-    /// Uses the given cluster settings. Without it, settings that equal the defaults are replaced by short times.
+    /// Uses the given cluster settings. Without it, settings that equal the defaults are shortened.
     #[arg(long)]
     pub(super) defaults: bool,
     #[command(flatten)]
@@ -61,7 +61,7 @@ pub(super) async fn run<E: Engine>(stage: &Stage<E>, options: &Options) -> Resul
     let ClusterConfig { heartbeat_interval, stale_instance_timeout, rebalance_interval, .. } =
         bench.config.cluster;
     report.note(format!(
-        "beats every {heartbeat_interval:?}, stale after {stale_instance_timeout:?}, rebalances every {rebalance_interval:?}"
+        "heartbeats every {heartbeat_interval:?}, stale after {stale_instance_timeout:?}, rebalances every {rebalance_interval:?}"
     ));
     report.note(format!("{} events per second arrive during handover and crash", options.rate));
     Ok(report)
@@ -125,7 +125,7 @@ impl<E: Engine> Takeover<'_, E> {
     async fn until<T>(&self, what: &str, happens: impl Future<Output = Result<T>>) -> Result<T> {
         match timeout(self.limit(), happens).await {
             Ok(happened) => happened,
-            Err(_) => Err(format!("not within {:?}: {what}", self.limit()).into()),
+            Err(_) => Err(format!("timed out after {:?} waiting until {what}", self.limit()).into()),
         }
     }
 

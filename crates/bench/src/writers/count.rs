@@ -43,7 +43,7 @@ impl Counted {
             if self.handled() != last {
                 (last, since) = (self.handled(), Instant::now());
             } else if since.elapsed() > PATIENCE {
-                return Err(format!("{last} records were handled, {records} are waited for").into());
+                return Err(format!("stalled: {last} of {records} records handled").into());
             }
         }
         Ok(())

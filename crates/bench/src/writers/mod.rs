@@ -35,19 +35,19 @@ const FIRST: usize = 5;
 #[derive(Clone, Debug, Args)]
 #[command(mut_arg("runs", |arg| arg.default_value("3")))]
 pub(crate) struct Options {
-    /// Records that are measured.
+    /// Records to measure.
     #[arg(long, default_value = "500000")]
     records: NonZeroUsize,
     /// Records that are drained before these, while the transaction is open.
     #[arg(long, default_value = "1000000")]
     settled: NonZeroUsize,
-    /// The least time for which the long transaction is open before anything is measured.
+    /// Minimum time that the long transaction is open before measuring starts.
     #[arg(long, default_value = "0", value_parser = seconds)]
     open: Duration,
-    /// Completed records are kept.
+    /// Keeps completed records.
     #[arg(long)]
     keep: bool,
-    /// Only these cases, beside the one without other writers.
+    /// Runs only these cases and the baseline without other writers.
     #[arg(long, value_enum, value_delimiter = ',')]
     only: Vec<Case>,
     #[command(flatten)]
@@ -80,8 +80,7 @@ pub(super) async fn run<E: Engine>(stage: &Stage<E>, options: &Options) -> Resul
         turn.rotate_left(1);
     }
     let Options { records, settled, open, keep, load, .. } = options;
-    report
-        .note(format!("{records} records of {} bytes, {} keys, are drained", load.payload_bytes, load.keys));
+    report.note(format!("drained {records} records of {} bytes, {} keys", load.payload_bytes, load.keys));
     report.note(format!("{settled} were settled before; the long transaction was open for {open:?} or more"));
     report.note(format!("completed records are {}", if *keep { "kept" } else { "deleted" }));
     Ok(report)
