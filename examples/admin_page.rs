@@ -29,7 +29,7 @@ async fn page(admin: &Admin) -> Result<String, Box<dyn Error>> {
     }
     for stopped in admin.stopped_lanes(&Filter::all(), 0, ROWS).await? {
         let (lane, held) = (&stopped.lane, stopped.held);
-        writeln!(page, "{} of {} is {}: {held} more wait", lane.key, lane.handler, stopped.reason)?;
+        writeln!(page, "{} of {} is {}: {held} more waiting", lane.key, lane.handler, stopped.reason)?;
     }
     for record in admin.failed(&Filter::all(), 0, ROWS).await? {
         let (error, payload) = (record.last_error.unwrap_or_default(), record.payload);

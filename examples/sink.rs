@@ -143,7 +143,7 @@ async fn show(dir: &Path) -> Result<(), Box<dyn Error>> {
     broker.start(10);
     let running = outbox.start().await?;
     while !matches!(signals.recv().await.ok_or("the workers are gone")?, Signal::TargetUnavailable { .. }) {}
-    println!("the broker went away after {} messages", broker.count());
+    println!("the broker became unavailable after {} messages", broker.count());
 
     broker.start(usize::MAX);
     while broker.count() < 24 {
@@ -152,6 +152,6 @@ async fn show(dir: &Path) -> Result<(), Box<dyn Error>> {
     running.shutdown().await;
     let (by_key, attempt) = broker.read();
     by_key.iter().for_each(|(key, texts)| println!("{key}: {}", texts.join(" ")));
-    println!("greatest attempt: {attempt}");
+    println!("highest attempt: {attempt}");
     Ok(())
 }

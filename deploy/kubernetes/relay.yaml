@@ -1,4 +1,4 @@
-# Two replicas of the relay. Before them, and after each change of a route: `keylane migrate` with the same file.
+# Two replicas of the relay. Run `keylane migrate` with the same file first, and after each route change.
 apiVersion: v1
 kind: ConfigMap
 metadata:
@@ -18,7 +18,7 @@ data:
     events = ["order.placed", "order.paid"]
     to = "orders"
 ---
-# Only to show its keys: real values come from your own store of secrets.
+# A placeholder: supply real values from your secret store.
 apiVersion: v1
 kind: Secret
 metadata:
@@ -42,7 +42,7 @@ spec:
       containers:
         - name: migrate
           image: keylane:0.1.1
-          # Makes the tables and lists the relay, so that producers can schedule before it runs.
+          # Creates the tables and registers the relay, so that producers can schedule before it runs.
           args: ["migrate", "--config", "/etc/keylane/keylane.toml"]
           envFrom:
             - secretRef:
@@ -78,8 +78,9 @@ spec:
       labels:
         app.kubernetes.io/name: keylane-relay
     spec:
-      # cluster.graceful_shutdown_timeout (15 s), twice database.call_timeout (5 s) if the database is away, and a
-      # rest. A pod that is killed before its end loses nothing, but others wait until it counts as dead (30 s).
+      # Covers cluster.graceful_shutdown_timeout (15 s), twice database.call_timeout (5 s) if the database is
+      # unavailable, and a margin. A pod that is killed sooner loses nothing, but its partitions wait until it is
+      # evicted, for up to cluster.stale_instance_timeout (30 s).
       terminationGracePeriodSeconds: 30
       securityContext:
         runAsNonRoot: true
@@ -96,8 +97,8 @@ spec:
           ports:
             - name: health
               containerPort: 9090
-          # False only once the workers have died. An outage of the database or of Kafka does not make it false:
-          # a restart would not help.
+          # Fails only if the workers have died. It passes during a database or Kafka outage, when a restart
+          # would not help.
           livenessProbe:
             httpGet:
               path: /health/live
@@ -105,7 +106,7 @@ spec:
             periodSeconds: 10
             timeoutSeconds: 3
             failureThreshold: 3
-          # Holds a rollout back until the new replica has joined. A relay has no traffic to be cut from.
+          # Holds a rollout back until the new replica has joined. A relay serves no other traffic.
           readinessProbe:
             httpGet:
               path: /health/ready
@@ -118,7 +119,7 @@ spec:
               cpu: 100m
               memory: 64Mi
             limits:
-              # relay.kafka.queue_bytes and delivery.max_in_flight_bytes, twice while routes are read again.
+              # relay.kafka.queue_bytes and delivery.max_in_flight_bytes, doubled during a reload.
               memory: 512Mi
           securityContext:
             allowPrivilegeEscalation: false
@@ -134,7 +135,7 @@ spec:
           configMap:
             name: keylane-relay
 ---
-# One replica stays while nodes are drained: all keys go on.
+# Keeps one replica running while nodes are drained, so delivery continues.
 apiVersion: policy/v1
 kind: PodDisruptionBudget
 metadata:

@@ -45,7 +45,7 @@ impl Fleet {
         let place = self.running.iter().position(|replica| replica.number == number);
         match place.map(|place| self.running.swap_remove(place)) {
             Some(mut replica) => replica.child.kill().await,
-            None => Err(io::Error::other(format!("replica {number} does not run"))),
+            None => Err(io::Error::other(format!("replica {number} is not running"))),
         }
     }
 

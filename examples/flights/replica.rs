@@ -43,7 +43,7 @@ async fn keep_books(flight: &Flight, delivery: &Delivery, ledger: &Ledger) -> Re
     }
     if flight.stumbles() && delivery.attempt == 1 {
         call.end(&[End::Failed])?;
-        return Err(HandlerError::new("somebody else had the books"));
+        return Err(HandlerError::new("simulated transient failure"));
     }
     Ok(call.end(&[End::Ok])?)
 }

@@ -9,7 +9,7 @@ use crate::{settings, show::Course, verdict::Verdict, view::number};
 /// Prints the verdict; true if it is good.
 pub(crate) fn print(verdict: &Verdict, course: &Course) -> bool {
     let limit = settings::takeover_limit();
-    println!("\nWhat the ledgers of the replicas come to, compared with the week:\n");
+    println!("\nResults, from comparing the replicas' ledgers with the input:\n");
     for (name, value, text) in rows(verdict, course, limit) {
         println!("  {name:<15}{value:>8}   {text}");
     }
@@ -28,16 +28,16 @@ fn rows(verdict: &Verdict, course: &Course, limit: Duration) -> [(&'static str, 
     let victim = course.victim;
     let order = [Invariant::FirstAttempts, Invariant::StopOnFailure, Invariant::Lease, Invariant::OneOwner];
     let killed = format!(
-        "replica {victim} was killed: {} half done, {} unreported",
+        "replica {victim} was killed: {} interrupted, {} not yet settled",
         verdict.interrupted, verdict.unreported
     );
     let until = format!("until others owned its partitions (limit {:.1} s)", limit.as_secs_f64());
     [
         ("records in", number(verdict.records), format!("flights with {} keys", number(verdict.keys))),
-        ("delivered", number(verdict.delivered), "entered by the handlers of two event types".to_owned()),
-        ("by fallback", number(verdict.fallback), "cancelled, refused by their handler".to_owned()),
+        ("delivered", number(verdict.delivered), "recorded by the handlers of two event types".to_owned()),
+        ("by fallback", number(verdict.fallback), "cancelled flights, rejected by their handler".to_owned()),
         ("retried", number(verdict.retried), "failed once; later flights of the aircraft waited".to_owned()),
-        ("lost", number(verdict.lost), "in no ledger".to_owned()),
+        ("lost", number(verdict.lost), "missing from every ledger".to_owned()),
         (
             "out of order",
             number(verdict.violations(&order)),
@@ -45,9 +45,9 @@ fn rows(verdict: &Verdict, course: &Course, limit: Duration) -> [(&'static str, 
         ),
         ("duplicates", number(verdict.unreported + verdict.interrupted), killed),
         ("", number(verdict.violations(&[Invariant::Replays])), "for any other reason".to_owned()),
-        ("lapsed leases", number(course.lapses), "heartbeats without a reply, as on a slow disk".to_owned()),
+        ("expired leases", number(course.lapses), "heartbeats timed out, as on a slow disk".to_owned()),
         ("takeover", time(course.takeover), until),
-        ("", time(verdict.first_after_kill), "until the next flight of an aircraft it had served".to_owned()),
-        ("rate", format!("{rate:.0}/s"), format!("over {seconds:.1} s")),
+        ("", time(verdict.first_after_kill), "until delivery resumed for one of its aircraft".to_owned()),
+        ("throughput", format!("{rate:.0}/s"), format!("over {seconds:.1} s")),
     ]
 }

@@ -110,14 +110,14 @@ impl<'a, DB: Place> Show<'a, DB> {
             }
         }
         for number in self.fleet.stop().await? {
-            self.trouble(format!("replica {number} did not stop in good order"));
+            self.trouble(format!("replica {number} did not shut down cleanly"));
         }
         self.states
             .values_mut()
             .filter(|state| **state == State::Live)
             .for_each(|state| *state = State::Left);
         self.refresh().await?;
-        self.note("the replicas have shut down and handed their partitions back".to_owned());
+        self.note("the replicas have shut down and released their partitions".to_owned());
         self.draw(true)?;
         self.stage.enter(What::Finished)?;
         self.course.lapses = self.watch.lapses();
@@ -141,12 +141,12 @@ impl<'a, DB: Place> Show<'a, DB> {
             self.draw(false)?;
             let fair = self.owners.len() / FIRST_REPLICAS;
             if (1..=FIRST_REPLICAS).all(|number| self.partitions_of(number) >= fair.max(1)) {
-                self.note(format!("{FIRST_REPLICAS} replicas share the partitions; the week begins"));
+                self.note(format!("{FIRST_REPLICAS} replicas share the partitions; scheduling starts"));
                 return Ok(());
             }
             let fallen = self.fleet.fallen()?;
             if !fallen.is_empty() || self.started.elapsed() > JOIN_LIMIT {
-                return Err(format!("the replicas did not come up (fallen: {fallen:?})").into());
+                return Err(format!("the replicas did not start (exited: {fallen:?})").into());
             }
         }
     }
@@ -162,10 +162,10 @@ impl<'a, DB: Place> Show<'a, DB> {
             self.draw(false)?;
             for number in self.fleet.fallen()? {
                 self.states.insert(number, State::Killed);
-                self.trouble(format!("replica {number} ended by itself"));
+                self.trouble(format!("replica {number} exited unexpectedly"));
             }
             if self.watch.is_complete() && matches!(self.act, Act::AllThere) {
-                self.note("every flight is in the books".to_owned());
+                self.note("every flight has been handled".to_owned());
                 return Ok(());
             }
             if let Some(why) = self.gives_up() {
@@ -182,10 +182,10 @@ impl<'a, DB: Place> Show<'a, DB> {
             self.moved = (moves, Instant::now());
         }
         if self.moved.1.elapsed() > STANDSTILL_LIMIT {
-            return Some(format!("nothing has moved for {} s", STANDSTILL_LIMIT.as_secs()));
+            return Some(format!("no progress for {} s", STANDSTILL_LIMIT.as_secs()));
         }
         (self.started.elapsed() > TIME_LIMIT)
-            .then(|| format!("not all done after {} s", TIME_LIMIT.as_secs()))
+            .then(|| format!("not finished after {} s", TIME_LIMIT.as_secs()))
     }
 
     /// What happens next, if it is time for it.
@@ -235,7 +235,7 @@ impl<'a, DB: Place> Show<'a, DB> {
         self.stage.enter(What::FaultBegan { fault, instance })?;
         self.states.insert(VICTIM, State::Killed);
         let left = orphans.len();
-        self.note(format!("replica {VICTIM} killed (SIGKILL), {left} partitions left behind"));
+        self.note(format!("replica {VICTIM} killed (SIGKILL), {left} partitions orphaned"));
         self.act = Act::Killed { at: Instant::now(), orphans, lapses: self.watch.lapses() };
         Ok(())
     }
@@ -247,7 +247,7 @@ impl<'a, DB: Place> Show<'a, DB> {
         let lapsed = self.watch.lapses() > 0;
         self.watch.refresh()?;
         if self.watch.lapses() > 0 && !lapsed {
-            self.note("a lease has lapsed: the database did not answer heartbeats in time".to_owned());
+            self.note("a lease expired: the database did not answer heartbeats in time".to_owned());
         }
         Ok(())
     }

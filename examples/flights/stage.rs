@@ -19,9 +19,9 @@ const FLIGHTS_PER_SECOND: u32 = 320;
 /// Why a flight could not be written.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum WriteError {
-    #[error("the business row was refused")]
+    #[error("the business row could not be inserted")]
     Row(#[from] sqlx::Error),
-    #[error("the event was refused")]
+    #[error("the event could not be scheduled")]
     Event(#[from] ScheduleError),
     #[error("the ledger cannot be written")]
     Ledger(#[from] std::io::Error),

@@ -66,7 +66,7 @@ pub(crate) struct View {
 
 impl View {
     pub(crate) fn new(database: &str) -> Self {
-        let title = format!("A week of flights through replicas that share {database}, and nothing else");
+        let title = format!("A week of flights, delivered by replicas that share only {database}");
         let large = size().is_ok_and(|(width, height)| width >= LEAST_SIZE.0 && height >= LEAST_SIZE.1);
         let terminal = stdout().is_terminal() && large;
         if terminal {
@@ -112,7 +112,7 @@ impl View {
             bar("scheduled", scene.scheduled, scene.flights, Color::DarkGrey),
             bar("delivered", scene.delivered, scene.flights, Color::Green),
             format!(
-                "           {:.0} a second · {} failed once and retried · {} by fallback · {:.1} s",
+                "           {:.0} per second · {} failed once and retried · {} by fallback · {:.1} s",
                 scene.rate,
                 scene.retried,
                 scene.fallback,
@@ -177,7 +177,7 @@ fn grid(scene: &Scene) -> Vec<String> {
         beside.push(format!("{name} {partitions:>3} partitions {:>6} done {state:>6}", number(*entered)));
     }
     beside.resize(6.max(beside.len()), String::new());
-    beside.push(format!("{} nobody    {unowned:>3} partitions", "·".dark_grey()));
+    beside.push(format!("{} unowned   {unowned:>3} partitions", "·".dark_grey()));
     for (line, beside) in lines.iter_mut().zip(beside) {
         line.push_str("   ");
         line.push_str(&beside);
