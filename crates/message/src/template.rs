@@ -4,7 +4,10 @@ mod target;
 
 use std::borrow::Cow;
 
-use crate::{event::Event, url::push_value};
+use crate::{
+    event::Event,
+    url::{Next, push_value},
+};
 
 /// A text with names in braces, which an event fills in.
 ///
@@ -107,14 +110,20 @@ impl Template {
     }
 
     /// The text for an event, as a URL. Values are percent-encoded, except for one at the start of the template,
-    /// which is the URL or its base.
+    /// which is the URL or its base. A path segment that a value leaves empty becomes `%2E`, which the webhook sink
+    /// rejects.
     pub fn url<'a>(&'a self, event: &Event<'a>) -> Cow<'a, str> {
         let Some((first, rest)) = self.0.split_first() else { return Cow::Borrowed("") };
         let mut url = first.text(event);
         for (at, piece) in rest.iter().enumerate() {
+            let next = match rest.get(at + 1) {
+                None => Next::End,
+                Some(Piece::Text(text)) if text.starts_with(['/', '?', '#']) => Next::Delimiter,
+                Some(_) => Next::Other,
+            };
             match piece {
                 Piece::Text(text) => url.to_mut().push_str(text),
-                _ => push_value(url.to_mut(), &piece.text(event), at + 1 == rest.len()),
+                _ => push_value(url.to_mut(), &piece.text(event), next),
             }
         }
         url

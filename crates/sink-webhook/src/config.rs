@@ -232,7 +232,7 @@ mod tests {
         assert_eq!(text(signed().concurrency(0)), "concurrency is 0, but must be at least 1");
         let secret = text(signed().header("authorization", "Bearer hunter2\n"));
         assert!(secret.contains("authorization") && !secret.contains("hunter2"), "{secret}");
-        assert!(text(signed().header("Webhook-Id", "1")).contains("the sink's own"));
+        assert!(text(signed().header("Webhook-Id", "1")).contains("reserved"));
     }
 
     #[test]

@@ -1,9 +1,12 @@
 //! The request of a message: its URL, its headers, its signatures.
 
-use std::time::{SystemTime, UNIX_EPOCH};
+use std::{
+    net::Ipv6Addr,
+    time::{SystemTime, UNIX_EPOCH},
+};
 
 use bytes::Bytes;
-use http::{HeaderMap, HeaderName, HeaderValue, Method, Request, Uri, header};
+use http::{HeaderMap, HeaderName, HeaderValue, Method, Request, Uri, header, uri::Authority};
 use http_body_util::Full;
 use keylane::Record;
 use keylane_message::Message;
@@ -45,19 +48,32 @@ pub(crate) fn endpoint(url: &str, config: &WebhookConfig) -> Result<(Uri, String
     if authority.as_str().contains('@') {
         return Err(wrong("a URL with credentials: send them in the header authorization"));
     }
-    if authority.host().is_empty() {
-        return Err(wrong("a URL without a host"));
-    }
-    // The client would fall back to the default port.
-    if authority.port().is_none() && authority.as_str().trim_end_matches(':') != authority.host() {
-        return Err(wrong("a URL whose port is not a number up to 65535"));
-    }
+    check_authority(authority).map_err(wrong)?;
     // Servers resolve dot segments even when they are encoded.
     if uri.path().split('/').any(|part| matches!(part, "%2E" | "%2E%2E" | ".%2E" | "%2E.")) {
-        return Err(wrong("a URL with . or .. from the record as a path segment"));
+        return Err(wrong("a URL in which record data makes a path segment empty, . or .."));
     }
     let endpoint = format!("{}://{authority}", uri.scheme_str().unwrap_or_default());
     Ok((uri, endpoint))
+}
+
+/// Requires exactly `host[:port]`. The parser accepts any text in brackets, and ignores what follows them.
+fn check_authority(authority: &Authority) -> Result<(), &'static str> {
+    let host = authority.host();
+    if host.is_empty() {
+        return Err("a URL without a host");
+    }
+    let is_valid = match host.strip_prefix('[').and_then(|rest| rest.strip_suffix(']')) {
+        Some(address) => address.parse::<Ipv6Addr>().is_ok(),
+        None => !host.contains(['[', ']']),
+    };
+    let after_host = authority.as_str().strip_prefix(host).filter(|_| is_valid);
+    match after_host.map(|rest| rest.split_once(':').unwrap_or((rest, ""))) {
+        Some(("", port)) if port.is_empty() || port.parse::<u16>().is_ok() => Ok(()),
+        // The client would fall back to the default port.
+        Some(("", _)) => Err("a URL whose port is not a number up to 65535"),
+        _ => Err("a URL whose host is neither a name nor an IP address"),
+    }
 }
 
 /// Checks a URL as far as that is possible without resolving its host.
@@ -122,7 +138,7 @@ pub(crate) fn request(
 /// An HTTP header, if its name and value are valid.
 pub(crate) fn header(name: &str, value: &str) -> Result<(HeaderName, HeaderValue), &'static str> {
     if OWN.iter().any(|own| own.eq_ignore_ascii_case(name)) {
-        return Err("it is the sink's own, or one of the connection");
+        return Err("it is reserved for the sink or the connection");
     }
     let name = HeaderName::from_bytes(name.as_bytes()).map_err(|_| "the name is not one of HTTP")?;
     let value = HeaderValue::from_bytes(value.as_bytes()).map_err(|_| "the value has control characters")?;

@@ -3,7 +3,8 @@
 use std::time::Duration;
 
 use keylane::{RetryPolicy, Signal};
-use keylane_webhook::{Route, Template, WebhookSink};
+use keylane_message::Event;
+use keylane_webhook::{Route, Template, WebhookConfig, WebhookSink};
 
 use crate::{
     server::{Server, answer},
@@ -47,6 +48,37 @@ async fn data_that_would_redirect_the_request_fails_its_record() {
         stage.end().await;
     }
     assert!(server.rest().await.is_empty());
+}
+
+/// Whether the sink accepts the URL for this key. Nothing is resolved or sent.
+fn accepts(template: &str, key: &str) -> bool {
+    let template = Template::parse(template).unwrap();
+    let url = template.url(&Event::new("1", "placed", key, b"{}"));
+    WebhookConfig::new().check_route(&Route::to(url)).is_ok()
+}
+
+#[test]
+fn data_cannot_cut_off_the_domain() {
+    let subdomain = "https://{key}.example.com:8443/hook";
+    for key in ["[other.test]", "[2606:4700::1]", "[other.test]:1", "other.test:1", "a[b]"] {
+        assert!(!accepts(subdomain, key), "{key}");
+    }
+    assert!(accepts(subdomain, "acme"));
+    assert!(!accepts("https://{key}/hook", "[other.test]"));
+    for key in ["[2606:4700::1]", "[2606:4700::1]:8443", "hooks.test:", "hooks.test:8443"] {
+        assert!(accepts("https://{key}/hook", key), "{key}");
+    }
+}
+
+#[test]
+fn an_empty_value_cannot_be_a_path_segment() {
+    for path in ["/orders/{key}/events", "/orders/{key}", "/{key}?a=b", "/{key}{key}/a", "/a/{key}.{key}/b"] {
+        assert!(!accepts(&format!("https://hooks.test{path}"), ""), "{path}");
+    }
+    for path in ["/a//{type}/", "/{key}{type}", "/{type}{key}", "/{key}.json", "/a?b=/{key}", "/a/?{key}"] {
+        assert!(accepts(&format!("https://hooks.test{path}"), ""), "{path}");
+    }
+    assert!(accepts("https://{key}", "hooks.test/"));
 }
 
 /// The delay of the first retry after a status 500 with this header.
