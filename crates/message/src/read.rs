@@ -177,7 +177,10 @@ impl Headers {
                 Form::CloudEvents
             }
             _ if self.get(PAYLOAD_TYPE).is_some() => Form::BaseEvent,
-            _ if self.get("id").is_some() => Form::Debezium,
+            // Other producers use a bare `id` for anything, such as the id of an entity.
+            _ if self.get("id").is_some_and(|id| is_uuid(id) || self.get("eventType").is_some()) => {
+                Form::Debezium
+            }
             _ => Form::Plain,
         })
     }
@@ -270,6 +273,11 @@ impl Headers {
         received.headers = all.unwrap_or(self.0);
         Ok(())
     }
+}
+
+fn is_uuid(text: &str) -> bool {
+    text.split('-').map(str::len).eq([8, 4, 4, 4, 12])
+        && text.bytes().all(|byte| byte == b'-' || byte.is_ascii_hexdigit())
 }
 
 /// The attributes of a CloudEvent.

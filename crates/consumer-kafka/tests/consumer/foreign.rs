@@ -66,13 +66,25 @@ async fn the_default_message_of_debezium_is_deduplicated() {
     let (topic, effects) = (broker::topic_of(1).await, Effects::new().await);
     // The last message uses the header for something else than an event id.
     for (id, body) in [("0", "old"), ("1", "a"), ("1", "a"), ("2", "a"), ("2", "b")] {
-        send_raw(&topic, &[("id", id)], Some(body)).await;
+        send_raw(&topic, &[("id", &format!("4d47e190-0402-4048-bc2c-89dd54343cd{id}"))], Some(body)).await;
     }
     for batch in [None, Some(1), Some(10)] {
         let group = broker::unused_name();
         consumed_earlier(&effects, &format!("{topic}:0:0"), &group).await;
         assert_eq!(handled(&topic, &group, &effects, batch).await, ["a", "a", "b"], "{batch:?}");
     }
+    effects.end().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[cfg_attr(not(feature = "server-tests"), ignore = "needs a server")]
+async fn other_bare_ids_are_not_event_ids() {
+    let _shared = BROKER.read().await;
+    let (topic, effects) = (broker::topic_of(1).await, Effects::new().await);
+    for (id, body) in [("42", "on"), ("42", "off"), ("42", "on")] {
+        send_raw(&topic, &[("id", id)], Some(body)).await;
+    }
+    assert_eq!(handled(&topic, &broker::unused_name(), &effects, Some(1)).await, ["on", "off", "on"]);
     effects.end().await;
 }
 

@@ -130,7 +130,18 @@ fn structured_data_is_decoded_by_its_media_type_and_null_means_unset() {
 
 #[test]
 fn the_default_message_of_debezium_has_an_id_and_keeps_its_headers() {
-    let received = read(&[("id", "7")], "{}").unwrap();
-    assert_eq!((received.form, received.event_id.as_deref()), (Form::Debezium, Some("7")));
-    assert_eq!(received.headers["id"], "7");
+    for id in ["4d47e190-0402-4048-bc2c-89dd54343cdc", "4D47E190-0402-4048-BC2C-89DD54343CDC"] {
+        let received = read(&[("id", id)], "{}").unwrap();
+        assert_eq!((received.form, received.event_id.as_deref()), (Form::Debezium, Some(id)));
+        assert_eq!(received.headers["id"], id);
+    }
+}
+
+#[test]
+fn a_bare_id_that_is_no_uuid_is_an_ordinary_header() {
+    for id in ["42", "", "\0\0\0*", &"a".repeat(36), &"a".repeat(300)] {
+        let received = read(&[("id", id)], "{}").unwrap();
+        assert_eq!((received.form, received.event_id, &*received.headers["id"]), (Form::Plain, None, id));
+    }
+    assert_eq!(read(&[("id", "42"), ("eventType", "t")], "{}").unwrap().event_id.as_deref(), Some("42"));
 }
