@@ -24,7 +24,7 @@ struct Table {
     #[serde(default, with = "humantime_serde")]
     shutdown_timeout: Option<Duration>,
     retry: Option<keylane::RetryPolicy>,
-    #[serde(default)]
+    #[serde(default, deserialize_with = "keylane_message::secret_table")]
     properties: BTreeMap<String, String>,
 }
 

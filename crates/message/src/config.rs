@@ -45,7 +45,7 @@ pub struct RouteConfig {
     #[serde(default)]
     pub key: Option<String>,
     /// Headers of every message.
-    #[serde(default)]
+    #[serde(default, deserialize_with = "crate::secret::secret_table")]
     pub headers: BTreeMap<String, String>,
     /// The form of the messages: `cloud-events` (the default), `cloud-events-json`, `base-event`, `debezium` or
     /// `plain`.

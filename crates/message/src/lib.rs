@@ -26,6 +26,7 @@ mod form;
 mod read;
 mod route;
 mod routes;
+mod secret;
 mod sink;
 mod template;
 mod topic;
@@ -39,6 +40,8 @@ pub use form::{Binding, Form};
 pub use read::{ReadError, Received, TraceContext};
 pub use route::{Message, Route};
 pub use routes::Routes;
+#[doc(hidden)]
+pub use secret::secret_table;
 pub use sink::{Routed, Routing, Sink, route};
 pub use template::{Template, TemplateError};
 pub use topic::is_topic_name;

@@ -21,7 +21,7 @@ struct Table {
     queue_bytes: Option<usize>,
     batch_size: Option<usize>,
     concurrency: Option<usize>,
-    #[serde(default)]
+    #[serde(default, deserialize_with = "keylane_message::secret_table")]
     properties: BTreeMap<String, String>,
 }
 

@@ -20,14 +20,28 @@ struct Table {
     #[serde(default, with = "humantime_serde")]
     max_retry_after: Option<Duration>,
     concurrency: Option<usize>,
-    #[serde(default)]
+    #[serde(default, deserialize_with = "secrets")]
     secrets: Vec<String>,
-    #[serde(default)]
+    #[serde(default, deserialize_with = "keylane_message::secret_table")]
     headers: BTreeMap<String, String>,
     #[serde(default)]
     allow_http: bool,
     #[serde(default)]
     allow_networks: Vec<String>,
+}
+
+/// One secret or a list. The error of an untagged enum does not quote the value.
+fn secrets<'de, D: Deserializer<'de>>(from: D) -> Result<Vec<String>, D::Error> {
+    #[derive(Deserialize)]
+    #[serde(untagged, expecting = "secrets: expected a string or a list of strings")]
+    enum Secrets {
+        One(String),
+        Many(Vec<String>),
+    }
+    Ok(match Secrets::deserialize(from)? {
+        Secrets::One(secret) => vec![secret],
+        Secrets::Many(secrets) => secrets,
+    })
 }
 
 /// Keys are named after the setters, in the plural for those that can be repeated. Durations are text such as

@@ -21,6 +21,7 @@ mod poison;
 mod rebalance;
 #[cfg(feature = "ssl")]
 mod secure;
+mod settings;
 mod stage;
 mod supervision;
 mod traced;

@@ -7,5 +7,6 @@ mod refusals;
 mod requests;
 mod routes;
 mod server;
+mod settings;
 mod stage;
 mod tls;
