@@ -25,7 +25,7 @@ pub enum StoreError {
         limit: Duration,
     },
     /// The store has a record that no guard of this version has written.
-    #[error("web: {call}: what the store has is not of this version: {problem}")]
+    #[error("web: {call}: the stored value is malformed or from an incompatible version: {problem}")]
     Answer {
         /// The name of the call.
         call: &'static str,
@@ -44,7 +44,7 @@ pub enum StoreError {
     #[error("web: the connection is in no transaction: begin one through sqlx")]
     NoTransaction,
     /// The tables are missing, or are of another version.
-    #[error("web: the tables have version {found}, but this build needs {needed}: run SqlStore::migrate")]
+    #[error("web: the schema version is {found}, but {needed} is required: run SqlStore::migrate")]
     Schema {
         /// The version of the tables; 0 if there are none.
         found: i64,
@@ -97,4 +97,9 @@ pub enum SettingError {
     /// The address of a store.
     #[error("web: the Redis URL is invalid: write it as redis://host:port/ or rediss://host:port/")]
     Address,
+    /// The Redis URL asks for TLS in a way that the client would ignore.
+    #[error(
+        "web: TLS parameters in the Redis URL are not supported, so the connection would be unencrypted: use rediss://"
+    )]
+    Unencrypted,
 }

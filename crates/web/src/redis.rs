@@ -3,13 +3,14 @@
 use std::{
     fmt,
     sync::{Arc, Mutex, PoisonError},
-    time::Duration,
+    time::{Duration, Instant},
 };
 
 use redis::{
     Client, ConnectionAddr, FromRedisValue, IntoConnectionInfo, RedisResult, ScriptInvocation,
     aio::{ConnectionManager, ConnectionManagerConfig},
 };
+use tokio::time::{error::Elapsed, timeout};
 
 use crate::error::{SettingError, StoreError};
 
@@ -19,8 +20,8 @@ const CALL_TIMEOUT: Duration = Duration::from_millis(500);
 const CONNECTION_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// A Redis server, or a server with its protocol, for the guards of one process. Clones are cheap and share one
-/// connection. The first call opens the connection, and it is opened again when it is lost or its server has
-/// become a replica.
+/// connection. The first call opens the connection, and it is opened again when it is lost, when its server does
+/// not respond, or when that has become a replica.
 #[derive(Clone)]
 pub struct Redis {
     connection: Arc<Connection>,
@@ -32,8 +33,13 @@ enum Connection {
     Given(ConnectionManager),
     Managed {
         client: Box<Client>,
-        current: Mutex<Option<Arc<ConnectionManager>>>,
+        current: Mutex<Option<Arc<Opened>>>,
     },
+}
+
+struct Opened {
+    manager: ConnectionManager,
+    at: Instant,
 }
 
 impl fmt::Debug for Redis {
@@ -48,11 +54,14 @@ impl Redis {
     ///
     /// # Errors
     /// [`SettingError::Address`], which has nothing of the address, because it may have a password.
+    /// [`SettingError::Unencrypted`] for a `redis://` URL with a parameter such as `ssl=true`.
     pub async fn open(url: &str) -> Result<Self, SettingError> {
         let info = url.into_connection_info().map_err(|_| SettingError::Address)?;
         if matches!(info.addr(), ConnectionAddr::TcpTls { .. }) {
             // The client panics if rustls has two providers and no default. An installed default stays.
             let _ = rustls::crypto::ring::default_provider().install_default();
+        } else if asks_for_tls(url) {
+            return Err(SettingError::Unencrypted);
         }
         let client = Box::new(Client::open(info).map_err(|_| SettingError::Address)?);
         let connection = Arc::new(Connection::Managed { client, current: Mutex::default() });
@@ -81,36 +90,59 @@ impl Redis {
         call: &'static str,
         script: &ScriptInvocation<'_>,
     ) -> Result<T, StoreError> {
-        match tokio::time::timeout(self.timeout, self.invoke(script)).await {
+        match self.invoke(script).await {
             Ok(answer) => answer.map_err(|error| StoreError::Store { call, source: error.into() }),
             Err(_) => Err(StoreError::NoAnswer { call, limit: self.timeout }),
         }
     }
 
-    async fn invoke<T: FromRedisValue>(&self, script: &ScriptInvocation<'_>) -> RedisResult<T> {
+    async fn invoke<T: FromRedisValue>(
+        &self,
+        script: &ScriptInvocation<'_>,
+    ) -> Result<RedisResult<T>, Elapsed> {
         let (client, current) = match &*self.connection {
-            Connection::Given(connection) => return script.invoke_async(&mut connection.clone()).await,
+            Connection::Given(connection) => {
+                return timeout(self.timeout, script.invoke_async(&mut connection.clone())).await;
+            }
             Connection::Managed { client, current } => (client, current),
         };
         let lock = || current.lock().unwrap_or_else(PoisonError::into_inner);
         let used = match &mut *lock() {
             Some(connection) => Arc::clone(connection),
-            empty => Arc::clone(empty.insert(Arc::new(self.connect(client)?))),
+            empty => match self.connect(client) {
+                Ok(manager) => Arc::clone(empty.insert(Arc::new(Opened { manager, at: Instant::now() }))),
+                Err(error) => return Ok(Err(error)),
+            },
         };
-        let result = script.invoke_async(&mut ConnectionManager::clone(&used)).await;
-        // The client reconnects only after I/O errors: it would keep a demoted primary, or a failed handshake.
-        if result.as_ref().is_err_and(|error| !error.is_io_error() && error.code() != Some("OOM")) {
+        let result = timeout(self.timeout, script.invoke_async(&mut used.manager.clone())).await;
+        // The client reconnects only after I/O errors: it would keep a demoted or silent primary, or a failed handshake.
+        let is_stale = match &result {
+            Ok(Ok(_)) => false,
+            Ok(Err(error)) => !error.is_io_error() && error.code() != Some("OOM"),
+            // A new connection may still be in its handshake, which can take longer than a call.
+            Err(_) => used.at.elapsed() >= CONNECTION_TIMEOUT,
+        };
+        if is_stale {
             lock().take_if(|connection| Arc::ptr_eq(connection, &used));
         }
         result
     }
 
     fn connect(&self, client: &Client) -> RedisResult<ConnectionManager> {
-        // A call that finds no connection fails at once. `run` limits the time of each call.
+        // A call that finds no connection fails at once. `invoke` limits the time of each call.
         let config = ConnectionManagerConfig::new()
             .set_number_of_retries(0)
             .set_connection_timeout(Some(CONNECTION_TIMEOUT.max(self.timeout)))
             .set_response_timeout(None);
         ConnectionManager::new_lazy_with_config(client.clone(), config)
     }
+}
+
+/// Whether the URL has another client's parameter for TLS, with a value that does not permit plain text.
+fn asks_for_tls(url: &str) -> bool {
+    let query = url.split_once('?').unwrap_or_default().1.to_ascii_lowercase();
+    query.split('&').map(|pair| pair.split_once('=').unwrap_or((pair, ""))).any(|(name, value)| {
+        ["ssl", "tls", "encrypt", "cert", "secure"].iter().any(|word| name.contains(word))
+            && !["false", "0", "no", "off", "none", "disable", "disabled"].contains(&value)
+    })
 }

@@ -39,26 +39,60 @@ async fn a_timeout_above_the_default_is_honoured() {
     }
 }
 
-#[tokio::test]
-#[cfg_attr(not(feature = "server-tests"), ignore = "needs a server")]
-async fn a_demoted_primary_is_left_for_the_new_one() {
-    let (old, new) = (OwnRedis::start().await, OwnRedis::start().await);
-    // Like the endpoint of a managed Redis: only new connections follow a failover.
+/// Like the endpoint of a managed Redis: only new connections follow the port that is sent, each after a delay.
+async fn endpoint(port: u16, delay: Duration) -> (Redis, watch::Sender<u16>) {
     let endpoint = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let url = format!("redis://{}/", endpoint.local_addr().unwrap());
-    let (promote, primary) = watch::channel(old.port);
+    let (promote, primary) = watch::channel(port);
     tokio::spawn(async move {
         while let Ok((mut client, _)) = endpoint.accept().await {
             let port = *primary.borrow();
             let mut server = TcpStream::connect(("127.0.0.1", port)).await.unwrap();
-            tokio::spawn(async move { tokio::io::copy_bidirectional(&mut client, &mut server).await });
+            tokio::spawn(async move {
+                tokio::time::sleep(delay).await;
+                tokio::io::copy_bidirectional(&mut client, &mut server).await
+            });
         }
     });
-    let redis = Redis::open(&url).await.unwrap().timeout(Duration::from_secs(10));
+    (Redis::open(&url).await.unwrap(), promote)
+}
+
+#[tokio::test]
+#[cfg_attr(not(feature = "server-tests"), ignore = "needs a server")]
+async fn a_demoted_primary_is_left_for_the_new_one() {
+    let (old, new) = (OwnRedis::start().await, OwnRedis::start().await);
+    let (redis, promote) = endpoint(old.port, Duration::ZERO).await;
+    let redis = redis.timeout(Duration::from_secs(10));
     assert_eq!(status(&redis).await, 200);
     command(&old, &["REPLICAOF", "127.0.0.1", &new.port.to_string()]).await;
     promote.send_replace(new.port);
     until(async || status(&redis).await == 200).await;
+}
+
+#[tokio::test]
+#[cfg_attr(not(feature = "server-tests"), ignore = "needs a server")]
+async fn a_silent_primary_is_left_for_the_new_one() {
+    let (old, new) = (OwnRedis::start().await, OwnRedis::start().await);
+    // Connecting takes longer than a call may, so a connection must outlive its first timeout.
+    let (redis, promote) = endpoint(old.port, Duration::from_millis(800)).await;
+    until(async || status(&redis).await == 200).await;
+    command(&old, &["CLIENT", "PAUSE", "3600000"]).await;
+    promote.send_replace(new.port);
+    until(async || status(&redis).await == 200).await;
+}
+
+#[tokio::test]
+async fn a_parameter_that_asks_for_tls_is_not_ignored() {
+    for query in ["ssl=true", "protocol=resp3&TLS=1", "ssl", "sslmode=require", "ssl_cert_reqs=required"] {
+        let error =
+            Redis::open(&format!("redis://:hunter2@127.0.0.1/?{query}")).await.unwrap_err().to_string();
+        assert!(error.contains("unencrypted") && !error.contains("hunter2"), "{error}");
+    }
+    for url in
+        ["redis://127.0.0.1/?ssl=False", "redis://:ssl@127.0.0.1/?name=tls", "rediss://127.0.0.1/?ssl=true"]
+    {
+        assert!(Redis::open(url).await.is_ok(), "{url}");
+    }
 }
 
 /// Root certificates come from the environment, so the test runs itself again in a process that trusts the server.
