@@ -37,13 +37,16 @@ impl Nats {
     /// Takes comma-separated URLs: `nats://host:4222`, or `tls://host:4222` to require TLS.
     ///
     /// # Errors
-    /// A URL is invalid or contains credentials.
+    /// A URL is invalid, or contains credentials or parameters.
     pub fn new(urls: &str) -> Result<Self, ConfigError> {
         if urls.contains('@') {
             return Err(ConfigError::new(
                 "url",
                 "it contains credentials: set a user and password, or a token",
             ));
+        }
+        if urls.contains('?') {
+            return Err(ConfigError::new("url", "parameters are not supported; for TLS use tls://"));
         }
         let servers: Result<Vec<ServerAddr>, _> = urls.split(',').map(|url| url.trim().parse()).collect();
         let servers =

@@ -12,6 +12,10 @@ use lapin::{
 
 use crate::{connection::RabbitMqConnection, properties::check_length, socket::Socket};
 
+/// The client ignores every other URL parameter, including those that ask for TLS.
+const PARAMETERS: &[&str] =
+    &["heartbeat", "frame_max", "channel_max", "connection_timeout", "auth_mechanism"];
+
 /// How to connect to RabbitMQ.
 #[derive(Clone)]
 #[must_use]
@@ -33,11 +37,18 @@ impl RabbitMq {
     /// Takes `amqp://user:password@host:5672/vhost`, or `amqps://…` for TLS. The default vhost is `%2f`.
     ///
     /// # Errors
-    /// The URL is invalid.
+    /// The URL is invalid or has an unknown parameter.
     pub fn new(url: &str) -> Result<Self, ConfigError> {
         let expected =
             "expected amqp[s]://user:password@host:port/vhost, with special characters percent-encoded";
         let uri: AMQPUri = url.parse().map_err(|_| ConfigError::new("url", expected))?;
+        let mut pairs = url.split_once('?').unwrap_or_default().1.split_terminator('&');
+        if !pairs.all(|pair| pair.split_once('=').is_some_and(|(name, _)| PARAMETERS.contains(&name))) {
+            // The name is not shown, because it can be part of a password that was not encoded.
+            let problem =
+                format!("only the parameters {} are supported; for TLS use amqps://", PARAMETERS.join(", "));
+            return Err(ConfigError::new("url", problem));
+        }
         Ok(Self { tls: (uri.scheme == AMQPScheme::AMQPS).then(Tls::default), uri })
     }
 
@@ -88,7 +99,11 @@ impl Broker for RabbitMq {
     fn check_target(exchange: &str) -> Result<(), String> {
         // An empty placeholder must not select the default exchange, which reaches every queue.
         if exchange.is_empty() {
-            return Err("the exchange name is empty: write amq.default for the default exchange".to_owned());
+            return Err(
+                "the exchange name is empty, or is amq.default from record data: only the fixed target \
+                        amq.default selects the default exchange"
+                    .to_owned(),
+            );
         }
         check_length("the exchange name", exchange)
     }

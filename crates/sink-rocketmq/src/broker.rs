@@ -31,11 +31,14 @@ impl RocketMq {
     /// Takes the proxy's gRPC endpoint: `http://host:8081`, or `https://host:8081` for TLS.
     ///
     /// # Errors
-    /// The URL is invalid, has no port, or contains credentials.
+    /// The URL is invalid, has no port, or contains credentials or parameters.
     pub fn new(url: &str) -> Result<Self, ConfigError> {
         let invalid =
             || ConfigError::new("url", "expected the proxy's http[s]://host:port, without credentials");
         let uri: Uri = url.parse().map_err(|_| invalid())?;
+        if uri.query().is_some() {
+            return Err(ConfigError::new("url", "parameters are not supported; for TLS use https://"));
+        }
         match (uri.scheme_str(), uri.host(), uri.port_u16()) {
             (Some(scheme @ ("http" | "https")), Some(host), Some(port)) if !url.contains('@') => {
                 let tls = (scheme == "https").then(Tls::default);

@@ -56,3 +56,20 @@ async fn rocketmq_verifies_both_sides() {
     let broker = |tls, password: &str| rocketmq::broker().tls(tls).credentials("keylane", password);
     verify::<rocketmq::Topic, _>("KEYLANE_TEST_ROCKETMQ_CA", "signature", broker).await;
 }
+
+#[test]
+fn a_url_parameter_that_would_be_ignored_is_rejected() {
+    use keylane_nats::Nats;
+    use keylane_rabbitmq::RabbitMq;
+    use keylane_rocketmq::RocketMq;
+    for query in ["ssl=true", "heartbeat=5&tls=1", "cacertfile=hunter2"] {
+        let errors = [
+            RabbitMq::new(&format!("amqp://127.0.0.1/%2f?{query}")).err(),
+            Nats::new(&format!("nats://127.0.0.1:4222?{query}")).err(),
+            RocketMq::new(&format!("http://127.0.0.1:8081?{query}")).err(),
+        ];
+        let errors = errors.map(|error| error.map(|error| error.problem).unwrap_or_default());
+        assert!(errors.iter().all(|text| text.contains("TLS") && !text.contains("hunter2")), "{errors:?}");
+    }
+    assert!(RabbitMq::new("amqp://127.0.0.1/%2f?heartbeat=5&frame_max=8192").is_ok());
+}
