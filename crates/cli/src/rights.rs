@@ -21,6 +21,17 @@ const TABLES: &[(&str, &str)] = &[
     ("dedup", "dedup_key"),
 ];
 
+/// What `schedule` calls on PostgreSQL to compute a partition.
+const HASH_FUNCTIONS: &[&str] = &[
+    "partition_of",
+    "xxh3_add64",
+    "xxh3_mul64",
+    "xxh3_mul128_fold64",
+    "xxh3_read64",
+    "xxh3_mix16",
+    "xxh3_avalanche",
+];
+
 /// The first missing right, with the text of the server.
 pub(crate) async fn missing(outbox: &dyn AnyOutbox, config: &Config) -> Option<String> {
     for (table, column) in TABLES {
@@ -94,10 +105,11 @@ pub(crate) async fn routines(outbox: &dyn AnyOutbox, config: &Config) -> Result<
         let schedule = name(outbox, config, "schedule");
         let sql = format!("SELECT '{schedule}(text,text,jsonb,jsonb,uuid)'::regprocedure::text");
         outbox.try_statement(sql).await.map_err(|error| error.to_string())?;
-        // The hash calls further functions, which depend on the length of the key.
-        let function = name(outbox, config, "partition_of");
-        let sql = format!("SELECT {function}(repeat('k', n)) FROM unnest(ARRAY[1, 4, 9, 17, 129, 241]) AS n");
-        outbox.try_statement(sql).await.map_err(|error| error.to_string())?;
+        // Looked up and not called, because a worker needs no right to execute them.
+        for function in HASH_FUNCTIONS {
+            let sql = format!("SELECT '{}'::regproc::text", name(outbox, config, function));
+            outbox.try_statement(sql).await.map_err(|error| error.to_string())?;
+        }
     }
     Ok(())
 }

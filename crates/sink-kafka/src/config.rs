@@ -55,9 +55,7 @@ pub struct KafkaConfig {
 #[non_exhaustive]
 pub enum ConfigError {
     /// A guarantee of the sink rests on the property.
-    #[error(
-        "the property {name} is the sink's own: it carries the order or the bounds that the sink promises"
-    )]
+    #[error("the property {name} is reserved, because the sink's ordering or limits depend on it: remove it")]
     Own {
         /// The name of the property.
         name: String,

@@ -6,13 +6,7 @@ use keylane::SchemaError;
 use keylane_message::Route;
 use tokio::time::timeout;
 
-use super::{
-    Plan, Source,
-    brokers::BROKERS,
-    config::Routes,
-    database::{Family, Opened},
-    rights,
-};
+use super::{Plan, Source, brokers::BROKERS, config::Routes, database::Opened, rights};
 
 /// How long a server may take to answer.
 const PATIENCE: Duration = Duration::from_secs(20);
@@ -86,7 +80,7 @@ async fn database(plan: &Plan, opened: &Opened, report: &mut Report) {
     let outbox = &*opened.outbox;
     let redact = |error: &dyn std::error::Error| plan.secrets.redact(&error.to_string());
     match timeout(PATIENCE, outbox.connect()).await {
-        Ok(Ok(())) => report.good("database", "it answers"),
+        Ok(Ok(())) => report.good("database", "connected"),
         Ok(Err(error)) => return report.bad("database", &redact(&error)),
         Err(_) => return report.bad("database", &format!("no response within {PATIENCE:?}")),
     }
@@ -129,9 +123,6 @@ async fn database(plan: &Plan, opened: &Opened, report: &mut Report) {
 }
 
 async fn routines(plan: &Plan, opened: &Opened, report: &mut Report) {
-    if opened.outbox.family() == Family::Sqlite {
-        return;
-    }
     match timeout(PATIENCE, rights::routines(&*opened.outbox, &plan.config)).await {
         Ok(Ok(())) => report.good("routines", "SQL producers have what they need"),
         Ok(Err(problem)) => {

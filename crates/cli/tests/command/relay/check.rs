@@ -105,6 +105,8 @@ async fn missing_rights_are_named() {
             sqlx::raw_sql(sqlx::AssertSqlSafe(sql)).execute(&mut admin).await.unwrap();
         };
         execute(format!("CREATE ROLE {role} LOGIN PASSWORD 'secret'")).await;
+        // Workers call no functions.
+        execute("REVOKE EXECUTE ON ALL FUNCTIONS IN SCHEMA public FROM PUBLIC".to_owned()).await;
         execute(file.printed(&["grants", "worker", "--to", &role]).await).await;
         let (_, place) = url.rsplit_once('@').unwrap();
         let text = text.replace(url, &format!("postgres://{role}:secret@{place}"));
@@ -142,10 +144,7 @@ async fn settings_that_cannot_be_are_told_before_anything_is_asked() {
             "relay.kafka.batch_size",
         ),
         (good.replace("[relay.kafka]", "[relay.kafka]\npatience = '5'"), "write it as in \"2s\""),
-        (
-            good.replace("[relay.kafka]", "[relay.kafka]\nproperties = { acks = '1' }"),
-            "acks is the sink's own",
-        ),
+        (good.replace("[relay.kafka]", "[relay.kafka]\nproperties = { acks = '1' }"), "acks is reserved"),
         (good.replace("orders", "${RELAY_NOTHING}"), "the variable RELAY_NOTHING"),
         (good.split("[[relay.route]]").next().unwrap().to_owned(), "there is no route"),
         ("table_prefix = 'a_'".to_owned(), "has no table [relay]"),

@@ -1,6 +1,6 @@
 //! `keylane relay --check` finds what can never deliver. It sends no request to an endpoint.
 
-use sqlx::{Connection, MySqlConnection, PgConnection};
+use sqlx::{Connection, MySqlConnection, PgConnection, SqliteConnection};
 
 use super::{
     away::BROKER,
@@ -49,11 +49,12 @@ async fn routes_that_can_never_deliver_are_bad() {
 
 async fn dropped(url: &str, routine: &str, drop: impl AsyncFnOnce()) {
     let text = with_routes(url, GOOD);
-    let file = Settings::new("routines", &text);
+    let name = format!("routines-{}", url.split(':').next().unwrap());
+    let file = Settings::new(&name, &text);
     file.printed(&["migrate"]).await;
     file.printed(&["relay", "--check"]).await;
     drop().await;
-    let (code, said) = check("routines", &text).await;
+    let (code, said) = check(&name, &text).await;
     assert!(code == Some(1) && bad(&said).contains(routine), "{said}");
 }
 
@@ -81,6 +82,16 @@ async fn dropped_routines_are_bad() {
     };
     on_mariadb("relay_routines", test).await;
     on_mysql("relay_routines", test).await;
+}
+
+#[tokio::test]
+async fn a_dropped_view_is_bad_on_sqlite() {
+    let file = File::new("check-view");
+    dropped(&file.url(), "outbox_schedule", async || {
+        let mut conn = SqliteConnection::connect(&file.url()).await.unwrap();
+        sqlx::raw_sql("DROP VIEW outbox_schedule").execute(&mut conn).await.unwrap();
+    })
+    .await;
 }
 
 #[tokio::test]
