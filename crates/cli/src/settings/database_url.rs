@@ -32,7 +32,7 @@ pub(crate) fn check(url: &str) -> Result<(String, Vec<String>), String> {
         _ => return Ok((url.to_owned(), Vec::new())),
     };
     if has_raw_delimiter(rest) {
-        let remedy = "percent-encode # as %23, / as %2F and ? as %3F";
+        let remedy = "percent-encode # as %23, / as %2F, ? as %3F and @ as %40";
         return Err(format!("the user or password in the database URL has a reserved character: {remedy}"));
     }
     let hosts = HostList::parse(url).map_err(|problem| FailoverError::Url(problem).to_string())?;
@@ -41,19 +41,23 @@ pub(crate) fn check(url: &str) -> Result<(String, Vec<String>), String> {
     let is_encrypted = query.split('&').map(split).rfind(|(name, _)| MODES.contains(name));
     let is_encrypted = is_encrypted.is_some_and(|(_, mode)| !is_optional(mode));
     let (mut kept, mut warnings) = (Vec::new(), Vec::new());
-    for pair in query.split('&').filter(|pair| !pair.is_empty()) {
+    let pairs: Vec<&str> = query.split('&').filter(|pair| !pair.is_empty()).collect();
+    // Whatever precedes an `@host` can be the rest of a password that has both `@` and `?`.
+    let last_host = pairs.iter().rposition(|pair| pair.trim_end_matches('@').contains('@'));
+    for (at, &pair) in pairs.iter().enumerate() {
         let (name, value) = split(pair);
+        let shown = if Some(at) <= last_host { format!("number {}", at + 1) } else { format!("{name:?}") };
         // PostgreSQL also takes `options[name]`, whose bracket may be percent-encoded.
         let stem = name.split(['[', '%']).next().unwrap_or(name);
         if [MODES, SHARED, own, failover].iter().any(|known| known.contains(&stem)) {
             kept.push(pair);
         } else if is_about_tls(name) && !is_optional(value) && !is_encrypted {
             return Err(format!(
-                "the database URL parameter {name:?} is not supported, so the connection could be unencrypted: \
+                "the database URL parameter {shown} is not supported, so the connection could be unencrypted: \
                  use {remedy}"
             ));
         } else {
-            warnings.push(format!("ignoring the unknown database URL parameter {name:?}"));
+            warnings.push(format!("ignoring the unknown database URL parameter {shown}"));
         }
     }
     let url = if kept.is_empty() { base.to_owned() } else { format!("{base}?{}", kept.join("&")) };
@@ -77,6 +81,10 @@ fn is_optional(value: &str) -> bool {
 
 /// Whether a delimiter ends the authority in the middle of the credentials. `rest` follows the scheme.
 fn has_raw_delimiter(rest: &str) -> bool {
+    let query = rest.split_once('?').unwrap_or_default().1;
+    if query.split('&').any(|pair| split(pair).0.contains('@')) {
+        return true;
+    }
     let (authority, tail) = rest.split_once(['/', '?']).unwrap_or((rest, ""));
     let Some((before, _)) = tail.split_once('@').filter(|_| !authority.contains('@')) else {
         return rest.contains('#');

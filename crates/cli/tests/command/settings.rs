@@ -63,6 +63,11 @@ async fn connection_urls_are_honoured_or_rejected() {
         let (success, said) = migrate(format!("{url}?ssl=false&pasword=hunter2@&statement-cache-capacity=9"));
         assert!(success && said.contains("\"pasword\"") && !said.contains("hunter2"), "{said}");
         assert_eq!(said.lines().count(), 2, "{said}");
+        // What the driver sees of a password with both `@` and `?`.
+        let (success, error) = migrate(format!("{url}?hunter2@db/x"));
+        assert!(!success && error.contains("%40") && !error.contains("hunter2"), "{error}");
+        let (success, said) = migrate(format!("{url}?hunter2=a&sslhunter2=no&b=c@db/x"));
+        assert!(success && said.contains("unknown") && !said.contains("hunter2"), "{said}");
         for reserved in ['#', '/', '?'] {
             let (success, error) = migrate(url.replace('@', &format!(":x{reserved}hunter2@")));
             assert!(!success && error.contains("%23") && !error.contains("hunter2"), "{error}");
