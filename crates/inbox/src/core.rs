@@ -1,11 +1,15 @@
 //! The steps that all calls of the inbox share, on a connection that the caller has opened.
 
-use std::time::Duration;
+use std::{borrow::Cow, sync::OnceLock, time::Duration};
 
-use keylane_sql::{Schema, Value};
+use keylane_sql::{Family, Schema, Value};
 
 use crate::{
-    error::InboxError, inbox::InboxDatabase, statements::Statements, take::Taken, templates::Templates,
+    error::InboxError,
+    inbox::InboxDatabase,
+    statements::{HAS_SNAPSHOT_CHECK, Statements, WITHOUT_SNAPSHOT_CHECK},
+    take::Taken,
+    templates::Templates,
 };
 
 /// The longest event id, in bytes.
@@ -24,6 +28,8 @@ pub(crate) struct Shared {
     pub(crate) lease: Duration,
     /// Whether statements may have names on the server.
     pub(crate) named: bool,
+    /// Whether the server has `innodb_snapshot_isolation`.
+    pub(crate) checks_snapshots: OnceLock<bool>,
 }
 
 /// The text of an error, cut to what the column takes.
@@ -43,6 +49,23 @@ impl Shared {
         };
         fits("consumer group", group, LONGEST_GROUP)?;
         ids.iter().try_for_each(|id| fits("event id", id, LONGEST_ID))
+    }
+
+    /// With `innodb_snapshot_isolation`, MariaDB refuses to lock a row that another consumer has written since the
+    /// caller's snapshot, and rolls the transaction back. This turns the check off for one statement.
+    pub(crate) async fn unchecked<'a, DB: InboxDatabase>(
+        &self,
+        conn: &mut DB::Connection,
+        sql: &'a str,
+    ) -> Result<Cow<'a, str>, sqlx::Error> {
+        if DB::DIALECT.family == Family::MySql && self.checks_snapshots.get().is_none() {
+            let found = DB::query(conn, HAS_SNAPSHOT_CHECK, Vec::new(), &[], self.named).await?;
+            self.checks_snapshots.get_or_init(|| !found.is_empty());
+        }
+        Ok(match self.checks_snapshots.get() {
+            Some(true) => format!("{WITHOUT_SNAPSHOT_CHECK}{sql}").into(),
+            _ => sql.into(),
+        })
     }
 
     /// Whether the open transaction is the one with the mark, on databases where [`finish`](Self::finish) does not

@@ -21,7 +21,7 @@ pub enum InboxError {
         source: SqlError,
     },
     /// The tables are missing, or are of another version.
-    #[error("inbox: the tables have version {found}, but this build needs {needed}: run Inbox::migrate")]
+    #[error("inbox: the schema version is {found}, but {needed} is required: run Inbox::migrate")]
     Schema {
         /// The version of the tables; 0 if there are none.
         found: i64,

@@ -95,6 +95,7 @@ impl<DB: InboxDatabase> InboxBuilder<DB> {
             owner: self.owner.chars().take(LONGEST_GROUP).collect(),
             lease: self.lease,
             named: DB::may_name(&self.pool),
+            checks_snapshots: std::sync::OnceLock::new(),
         };
         Inbox { pool: self.pool.clone(), shared: Arc::new(shared), sources: Sources::default() }
     }

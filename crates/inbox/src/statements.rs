@@ -40,6 +40,10 @@ pub(crate) const TAKE_MYSQL: &str = "\
 
 pub(crate) const TAKE_MYSQL_ROW: &str = "($1, $2, $3, {later:$4}, $5, 'PROCESSING', 1, {now})";
 
+/// The variable came in patch releases of several MariaDB series, so the version does not tell.
+pub(crate) const HAS_SNAPSHOT_CHECK: &str = "SHOW VARIABLES LIKE 'innodb_snapshot_isolation'";
+pub(crate) const WITHOUT_SNAPSHOT_CHECK: &str = "SET STATEMENT innodb_snapshot_isolation = OFF FOR ";
+
 /// Writes the failure of a message whose taking was rolled back.
 pub(crate) const WRITE_FAILURE_UPSERT: &str = "\
     INSERT INTO {inbox}message AS m (consumer_group, event_id, token, owner, cost_ms, error, status, attempts, \

@@ -62,9 +62,9 @@ impl Shared {
             let mut ids: BTreeMap<_, _> =
                 shared.iter().map(|id| (sources.qualified(id), id.clone())).collect();
             let values = vec![Value::Exact(group.to_owned()), Value::Exacts(shared)];
-            DB::execute(conn, &self.sql.retain, values, self.named)
-                .await
-                .map_err(InboxError::of::<DB>("take"))?;
+            let failed = InboxError::of::<DB>("take");
+            let sql = self.unchecked::<DB>(conn, &self.sql.retain).await.map_err(&failed)?;
+            DB::execute(conn, &sql, values, self.named).await.map_err(failed)?;
             let rows = ids.keys().cloned().collect();
             let (more, states) = self.take_rows::<DB>(conn, group, &token, rows, &Sources::default()).await?;
             ours.extend(more);
@@ -157,7 +157,8 @@ impl Shared {
         sources: &Sources,
     ) -> Result<BTreeSet<String>, sqlx::Error> {
         let row = &*self.sql.take_row;
-        let sql = self.sql.take.replace("{rows}", &vec![row; ids.len()].join(", "));
+        let sql = self.unchecked::<DB>(conn, &self.sql.take).await?;
+        let sql = sql.replace("{rows}", &vec![row; ids.len()].join(", "));
         let head = |id: &str| self.head(group, token, [self.owner_for(sources), sources.tag(id)].concat());
         let each = |id: &String| head(id).into_iter().chain([Value::Exact(id.clone())]);
         // A text with many rows would fill the server's cache of statements.
@@ -167,7 +168,8 @@ impl Shared {
             return Ok(ids.into_iter().collect());
         }
         let values = vec![Value::Exact(group.to_owned()), Value::Exacts(ids)];
-        let rows = DB::query(conn, &self.sql.states, values, STATES, false).await?;
+        let sql = self.unchecked::<DB>(conn, &self.sql.states).await?;
+        let rows = DB::query(conn, &sql, values, STATES, false).await?;
         let ours = rows.into_iter().filter(|row| row.text(2) == token);
         Ok(ours.map(|mut row| row.take_text(0)).collect())
     }
@@ -181,8 +183,9 @@ impl Shared {
         sources: &Sources,
     ) -> Result<States, InboxError> {
         let values = vec![Value::Exact(group.to_owned()), Value::Exacts(ids.clone())];
-        let rows = DB::query(conn, &self.sql.states, values, STATES, self.named).await;
-        let rows = rows.map_err(InboxError::of::<DB>("read states"))?;
+        let failed = InboxError::of::<DB>("read states");
+        let sql = self.unchecked::<DB>(conn, &self.sql.states).await.map_err(&failed)?;
+        let rows = DB::query(conn, &sql, values, STATES, self.named).await.map_err(failed)?;
         let mut met: Vec<(String, Met)> = Vec::with_capacity(ids.len());
         let mut shared = Vec::new();
         for mut row in rows {

@@ -2,10 +2,11 @@
 
 use futures::future::join_all;
 use keylane_inbox::{Once, OnceError};
+use sqlx::{Connection, Executor, MySqlConnection};
 
 use crate::{
     stage::Stage,
-    target::{Target, on_each},
+    target::{OnMariaDb, Target, on_each},
 };
 
 on_each!(
@@ -88,6 +89,28 @@ async fn a_message_is_consumed_in_the_callers_transaction<T: Target>() {
     stage.end().await;
 }
 
+#[tokio::test]
+#[cfg_attr(not(feature = "server-tests"), ignore = "needs a server")]
+async fn mariadb_sees_messages_that_are_newer_than_the_callers_snapshot() {
+    let stage = Stage::<OnMariaDb>::with("REPEATABLE READ", |builder| builder).await.unwrap();
+    let mut older = stage.inbox.pool().acquire().await.unwrap();
+    older.execute("SET innodb_snapshot_isolation = ON").await.unwrap();
+    let mut tx = older.begin_with("START TRANSACTION WITH CONSISTENT SNAPSHOT").await.unwrap();
+    let succeed = async |_: &mut MySqlConnection| Ok::<_, String>(());
+    stage.inbox.run("consumed", "group", succeed).await.unwrap();
+    stage.inbox.run("failed", "group", async |_| Err::<(), _>("failed")).await.unwrap_err();
+    stage.inbox.with_sources([("shared", "/a")]).run("shared", "group", succeed).await.unwrap();
+    let inbox = stage.inbox.with_sources([("shared", "/b")]);
+    for (id, expected) in [("consumed", Once::Seen), ("failed", Once::Done(())), ("shared", Once::Done(()))] {
+        assert_eq!(inbox.once(&mut tx, id, "group", succeed).await.unwrap(), expected, "{id}");
+    }
+    let still_on = tx.fetch_optional("SELECT 1 FROM DUAL WHERE @@innodb_snapshot_isolation").await;
+    assert!(still_on.unwrap().is_some(), "the caller's statements keep their isolation");
+    tx.commit().await.unwrap();
+    drop(older);
+    stage.end().await;
+}
+
 async fn tables_are_made_by_many_at_once<T: Target>() {
     let Some(stage) = Stage::<T>::new().await else { return };
     stage.execute("DROP TABLE {}message; DROP TABLE {}meta").await;
@@ -98,6 +121,6 @@ async fn tables_are_made_by_many_at_once<T: Target>() {
     stage.inbox.check().await.unwrap();
     stage.execute("UPDATE {}meta SET schema_version = 2").await;
     let error = stage.inbox.migrate().await.unwrap_err().to_string();
-    assert!(error.contains("version 2, but this build needs 1"), "{error}");
+    assert!(error.contains("version is 2, but 1 is required"), "{error}");
     stage.end().await;
 }
