@@ -28,10 +28,10 @@ fn connects(url: &str) {
 #[test]
 #[cfg_attr(not(feature = "server-tests"), ignore = "needs a server")]
 fn tls_that_is_required_is_had_where_the_server_offers_it() {
-    let Ok(url) = std::env::var("KEYLANE_TEST_MYSQL_URL") else {
-        eprintln!("skipped: MySQL does not run here");
-        return;
-    };
+    if let Ok(reason) = std::env::var("KEYLANE_TEST_MYSQL_SKIP") {
+        return eprintln!("MySQL is skipped: {reason}");
+    }
+    let url = url("KEYLANE_TEST_MYSQL_URL");
     let (url, _) = url.split_once('?').unwrap_or((&url, ""));
     connects(&format!("{url}?ssl-mode=REQUIRED"));
     let said = status(&format!("{url}?ssl-mode=VERIFY_CA"));
