@@ -49,7 +49,7 @@ pub struct ConsumerConfig {
 #[non_exhaustive]
 pub enum ConfigError {
     /// A guarantee of the consumer rests on the property.
-    #[error("the property {name} is the consumer's own: it carries what the consumer promises")]
+    #[error("the property {name} is reserved, because the consumer's guarantees depend on it: remove it")]
     Own {
         /// The name of the property.
         name: String,

@@ -54,7 +54,7 @@ pub enum LockError {
         resource: String,
     },
     /// The tables are missing, or are of another version.
-    #[error("lock: the tables have version {found}, but this build needs {needed}: run LockClient::migrate")]
+    #[error("lock: the schema version is {found}, but {needed} is required: run LockClient::migrate")]
     Schema {
         /// The version of the tables; 0 if there are none.
         found: i64,

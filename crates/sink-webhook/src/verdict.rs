@@ -66,7 +66,7 @@ pub enum SendError {
         problem: String,
     },
     /// The endpoint has answered with a status other than success.
-    #[error("{endpoint} answered {status}: {body:?}")]
+    #[error("{endpoint} returned {status}: {body:?}")]
     Status {
         /// Scheme, host and port.
         endpoint: String,
@@ -84,7 +84,7 @@ pub enum SendError {
         problem: String,
     },
     /// The endpoint has not answered in time.
-    #[error("{endpoint} has not answered within {limit:?}")]
+    #[error("{endpoint} did not respond within {limit:?}")]
     TimedOut {
         /// Scheme, host and port.
         endpoint: String,

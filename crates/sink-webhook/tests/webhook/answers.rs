@@ -59,7 +59,7 @@ async fn what_the_endpoint_refuses_fails_with_its_status_and_little_of_its_words
     stage.schedule_one("the payload").await;
     let failure = stage.failure().await;
     assert!(
-        failure.contains(&format!("http://{} answered 410: \"no such hook xxx", server.address)),
+        failure.contains(&format!("http://{} returned 410: \"no such hook xxx", server.address)),
         "{failure}"
     );
     assert!(failure.len() < 300 && !failure.contains("T0KEN") && !failure.contains("payload"), "{failure}");
@@ -74,7 +74,7 @@ async fn a_redirect_is_not_followed() {
     let server = Server::start(move |_| answer(307).header("location", &target).body("".into()).ok()).await;
     let mut stage = Stage::of(sink(&server)).await;
     stage.schedule_one("1").await;
-    assert!(stage.failure().await.contains("answered 307"));
+    assert!(stage.failure().await.contains("returned 307"));
     assert!(other.rest().await.is_empty());
     stage.end().await;
 }
@@ -150,7 +150,7 @@ async fn what_is_refused_goes_to_the_dead_letters_and_its_key_goes_on() {
     assert_eq!(letter.header("keylane-error-class"), "webhook-rejected");
     assert_eq!(letter.header("keylane-target"), format!("http://{}", server.address));
     assert_eq!(letter.header("keylane-event-id"), letter.header("webhook-id"));
-    assert!(letter.header("keylane-error").ends_with("answered 422: \"no\""), "{:?}", letter.parts);
+    assert!(letter.header("keylane-error").ends_with("returned 422: \"no\""), "{:?}", letter.parts);
     stage.end().await;
 }
 
@@ -170,6 +170,6 @@ async fn what_is_refused_goes_to_the_table_without_the_secret_of_its_url() {
     let [letter] = &letters[..] else { panic!("{letters:?}") };
     assert_eq!((&letter.payload[..], letter.attempts), (&b"1"[..], 1));
     assert_eq!(letter.target, format!("http://{}", server.address));
-    assert!(letter.error.ends_with("answered 422: \"no\""), "{}", letter.error);
+    assert!(letter.error.ends_with("returned 422: \"no\""), "{}", letter.error);
     stage.end().await;
 }

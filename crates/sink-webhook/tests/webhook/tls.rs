@@ -142,7 +142,7 @@ async fn a_redirect_out_of_tls_is_not_followed() {
     // The settings allow what is sent to by http as well: it is the redirect that is not followed.
     let mut stage = Stage::of(sink(server.address)).await;
     stage.schedule_one("1").await;
-    assert!(stage.failure().await.contains("answered 307"));
+    assert!(stage.failure().await.contains("returned 307"));
     assert!(other.rest().await.is_empty());
     stage.end().await;
 }
