@@ -76,10 +76,13 @@ impl Text {
     }
 
     fn target<'a>(&'a self, record: &Record, event: &Event<'a>, binding: Binding) -> Cow<'a, str> {
-        match self {
+        let target = match self {
             Self::Template(template) => template.target(event, binding),
             Self::By(_) => self.of(record, event),
-        }
+        };
+        // The default exchange reaches every queue, so a record must not select it. The sink rejects the empty name.
+        let selects_default = binding == Binding::Amqp && target == "amq.default" && self.fixed().is_none();
+        if selects_default { Cow::default() } else { target }
     }
 
     fn fixed(&self) -> Option<&str> {

@@ -81,9 +81,12 @@ impl Destination for Queue {
         let passive = QueueDeclareOptions { passive: true, ..Default::default() };
         let count = channel.queue_declare(name(), passive, Default::default()).await.unwrap().message_count();
         let options = BasicConsumeOptions { no_ack: true, ..Default::default() };
-        let consumer = channel.basic_consume(name(), "".into(), options, Default::default()).await.unwrap();
+        let mut consumer =
+            channel.basic_consume(name(), "".into(), options, Default::default()).await.unwrap();
         let messages =
-            consumer.take(count as usize).map(|delivery| stored(delivery.unwrap())).collect().await;
+            consumer.by_ref().take(count as usize).map(|delivery| stored(delivery.unwrap())).collect().await;
+        // A dropped consumer is cancelled in the background. If that comes after the delete, the broker's channel crashes.
+        channel.basic_cancel(consumer.tag(), Default::default()).await.unwrap();
         channel.queue_delete(name(), Default::default()).await.unwrap();
         messages
     }

@@ -4,3 +4,4 @@
 
 mod foreign;
 mod forms;
+mod targets;

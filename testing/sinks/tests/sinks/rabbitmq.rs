@@ -3,12 +3,13 @@
 use std::time::Duration;
 
 use keylane::RawEvent;
-use keylane_message::Route;
+use keylane_message::{Route, Template};
 use keylane_sink_tests::{
     Destination, Worker, assert_complete, exclusive, handler, numbered,
-    rabbitmq::{Queue, control},
+    rabbitmq::{Queue, channel, control},
     shared,
 };
+use lapin::types::{AMQPValue, FieldTable};
 
 use crate::contract::worker;
 
@@ -36,6 +37,58 @@ async fn the_default_exchange_takes_persistent_messages() {
     let headers = to.read().await.remove(0).headers;
     let fields = ["routing_key", "delivery_mode", "message_id", "cloudEvents_id"].map(|name| &*headers[name]);
     assert_eq!(fields, [&*to.0, "2", &ids[0], &ids[0]]);
+}
+
+#[tokio::test]
+#[cfg_attr(not(feature = "server-tests"), ignore = "needs a server")]
+async fn a_record_cannot_select_the_default_exchange() {
+    let (_lock, to) = (shared("rabbitmq").await, Queue::create().await);
+    let by_type = Route::to_template(Template::parse("{type}").unwrap());
+    for route in [by_type, Route::to_by(|record| record.delivery.record_type.to_string())] {
+        let worker = worker::<Queue>([route]).await;
+        worker.schedule([RawEvent::new("amq.default", to.target(), "0")]).await;
+        let failures = worker.finish(0).await;
+        assert!(failures.len() == 1 && failures[0].contains("fixed target"), "{failures:?}");
+    }
+    assert!(to.read().await.is_empty());
+}
+
+#[tokio::test]
+#[cfg_attr(not(feature = "server-tests"), ignore = "needs a server")]
+async fn exchange_and_routing_key_are_templates() {
+    let (_lock, to) = (shared("rabbitmq").await, Queue::create().await);
+    let [exchange, key] =
+        ["keylane-{key}", "{type}-{header.none}x"].map(|text| Template::parse(text).unwrap());
+    let worker = worker::<Queue>([Route::to_template(exchange).key_template(key)]).await;
+    worker.schedule([RawEvent::new("placed", to.0.strip_prefix("keylane-").unwrap(), "0")]).await;
+    worker.drain().await;
+    assert_eq!(to.read().await[0].headers["routing_key"], "placed-x");
+}
+
+#[tokio::test]
+#[cfg_attr(not(feature = "server-tests"), ignore = "needs a server")]
+async fn a_full_queue_is_an_outage_that_repeats_the_message_in_its_siblings() {
+    let (_lock, to) = (shared("rabbitmq").await, Queue::create().await);
+    let (channel, full) = (channel().await, || format!("{}-full", to.0).into());
+    let mut limits = FieldTable::default();
+    limits.insert("x-max-length".into(), AMQPValue::LongInt(1));
+    limits.insert("x-overflow".into(), AMQPValue::LongString("reject-publish".into()));
+    channel.queue_declare(full(), Default::default(), limits).await.unwrap();
+    channel
+        .queue_bind(full(), to.target().into(), "*".into(), Default::default(), Default::default())
+        .await
+        .unwrap();
+    let worker = worker::<Queue>([Route::to(to.target())]).await;
+    worker.schedule(numbered(1, 0..3)).await;
+    for _ in 0..2 {
+        worker.until_unavailable().await;
+    }
+    assert!(worker.backlog().await >= 2);
+    channel.queue_delete(full(), Default::default()).await.unwrap();
+    worker.drain().await;
+    let messages = to.read().await;
+    assert_complete(&messages, 1, 3);
+    assert!(messages.len() > 3);
 }
 
 #[tokio::test]
