@@ -54,6 +54,7 @@ cases! {
     }
     malformed {
         a_malformed_row_fails_alone_and_unchanged
+        a_malformed_row_waits_for_the_records_before_it
     }
     health {
         a_handler_of_another_service_is_reported
@@ -71,6 +72,9 @@ cases! {
         a_read_only_connection_costs_no_claimed_attempt
         a_read_only_connection_fails_one_transaction
         a_handler_that_breaks_its_connection_fails
+    }
+    stored {
+        a_waiting_migration_does_not_block_sql_producers
     }
 }
 

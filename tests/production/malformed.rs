@@ -1,7 +1,7 @@
 //! Rows and events that no handler can be given.
 
 use keylane::{
-    Mode, OutboxEvent, ScheduleError,
+    HandlerError, Mode, OutboxEvent, ScheduleError,
     admin::{Filter, Status},
     database::Database,
 };
@@ -55,6 +55,39 @@ pub(crate) async fn a_malformed_row_fails_alone_and_unchanged<T: User + SqlTarge
             assert!(outbox.admin().discard(failed.id).await.unwrap());
             until_empty(&outbox).await;
             assert_eq!(ledger.done_of("bad"), [2]);
+            running.shutdown().await;
+        }
+    }
+}
+
+pub(crate) async fn a_malformed_row_waits_for_the_records_before_it<T: User + SqlTarget>(
+    stage: &mut Stage<T>,
+) {
+    for (column, value) in
+        damages::<T>().into_iter().filter(|(of, _)| !["record_key", "handler"].contains(of))
+    {
+        for first_fails in [false, true] {
+            let ledger = Ledger::default();
+            let handler = ledger.handler("books", move |event, delivery| {
+                let fails = first_fails && (event.number, delivery.attempt) == (1, 1);
+                if fails { Err(HandlerError::new("once")) } else { Ok(()) }
+            });
+            let outbox = stage.outbox([handler]).await;
+            stage.schedule(&outbox, &[placed("bad", 1), placed("bad", 2)]).await;
+            let second = number(stage, "SELECT max(id) FROM {outbox}record").await;
+            stage
+                .execute(&format!("UPDATE {{outbox}}record SET {column} = {value} WHERE id = {second}"))
+                .await;
+            stage.schedule(&outbox, &[placed("bad", 3)]).await;
+            let running = outbox.start().await.unwrap();
+            until_count(&outbox, Status::Failed, 1).await;
+            assert_eq!(ledger.done_of("bad"), [1], "{column}");
+            stage.schedule(&outbox, &[placed("bad", 4)]).await;
+            until_count(&outbox, Status::Held, 2).await;
+
+            assert!(outbox.admin().discard(second).await.unwrap());
+            until_empty(&outbox).await;
+            assert_eq!(ledger.done_of("bad"), [1, 3, 4], "{column}");
             running.shutdown().await;
         }
     }

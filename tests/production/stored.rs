@@ -1,9 +1,11 @@
 //! Data stored by released versions opens whole. The rows are in `tests/golden`, with checksums of the
 //! released migrations that create their tables.
 
+use std::time::Duration;
+
 use keylane::{
     Outbox, ScheduleOptions,
-    admin::Filter,
+    admin::{Filter, Status},
     database::Database,
     testing::{run_until_idle, scheduled},
 };
@@ -12,6 +14,7 @@ use crate::{
     ledger::{Ledger, Placed, Step, placed},
     stage::Stage,
     target::SqlTarget,
+    user::qualifier,
 };
 
 const SCHEMA_2: &str = include_str!("../golden/schema-2.sql");
@@ -31,8 +34,44 @@ pub(crate) async fn data_of_schema_5_opens_whole<T: SqlTarget>(stage: &mut Stage
     assert_eq!((ledger.done_of("order-123"), ledger.done_of("customer-42")), (vec![7], vec![101]));
 }
 
+pub(crate) async fn a_waiting_migration_does_not_block_sql_producers<T: SqlTarget>(stage: &mut Stage<T>) {
+    let route = "INSERT INTO {outbox}handler (record_type, handler) VALUES ('order.placed', 'mail')";
+    downgrade(stage, 5, route).await;
+    let outbox = stage.outbox([]).await;
+    let (verb, limit) = match T::Db::NAME {
+        "PostgreSQL" => ("SELECT", "lock_timeout = '10s'"),
+        _ => ("CALL", "lock_wait_timeout = 10"),
+    };
+    let call = format!(
+        "SET {limit}; BEGIN; {verb} {}schedule('order.placed', 'a', '{{}}', NULL, {})",
+        qualifier(&stage.tables),
+        if verb == "CALL" { "NULL" } else { "gen_random_uuid()" }
+    );
+    let (mut open, mut other) = (T::connection(&stage.pool).await, T::connection(&stage.pool).await);
+    T::execute(&mut open, call.clone()).await.unwrap();
+    let business = async {
+        for _ in 0..10 {
+            tokio::time::sleep(Duration::from_millis(300)).await;
+            T::execute(&mut other, format!("{call}; COMMIT")).await.unwrap();
+        }
+        T::execute(&mut open, "COMMIT".to_owned()).await.unwrap();
+    };
+    let (migrated, ()) = tokio::join!(outbox.migrate(), business);
+    migrated.unwrap();
+    outbox.check().await.unwrap();
+    assert_eq!(outbox.admin().counts().await.unwrap().of(Status::Pending), 11);
+}
+
 /// Replaces the stage by tables of this version with these rows, and migrates them.
 async fn upgraded<T: SqlTarget>(stage: &mut Stage<T>, version: i64, rows: &str) -> (Outbox<T::Db>, Ledger) {
+    downgrade(stage, version, rows).await;
+    let ledger = Ledger::default();
+    let outbox = stage.outbox([ledger.keeper("mail")]).await;
+    outbox.migrate().await.unwrap();
+    (outbox, ledger)
+}
+
+async fn downgrade<T: SqlTarget>(stage: &mut Stage<T>, version: i64, rows: &str) {
     std::mem::replace(stage, Stage::bare().await.unwrap()).erase().await;
     if let Some(schema) = stage.tables.schema() {
         stage.execute(&format!("CREATE SCHEMA {schema}")).await;
@@ -49,10 +88,6 @@ async fn upgraded<T: SqlTarget>(stage: &mut Stage<T>, version: i64, rows: &str) 
     };
     let tokens = ["{uuid}", "{bytes}", "{past}", "{future}"].into_iter().zip(values);
     stage.execute(&tokens.fold(rows.to_owned(), |rows, (token, value)| rows.replace(token, value))).await;
-    let ledger = Ledger::default();
-    let outbox = stage.outbox([ledger.keeper("mail")]).await;
-    outbox.migrate().await.unwrap();
-    (outbox, ledger)
 }
 
 async fn assert_rows_of_schema_2<T: SqlTarget>(stage: &Stage<T>, outbox: &Outbox<T::Db>, ledger: &Ledger) {

@@ -9,6 +9,7 @@ use super::{
 use crate::{
     delivery::{
         shares::Shares,
+        signals::malformed,
         work::{Item, Items, LaneId, NO_HANDLER, Origin, Write},
     },
     handler::Groups,
@@ -307,7 +308,8 @@ impl Book {
         }
     }
 
-    /// Queues a record without a handler in this build, so that the records before it are still delivered.
+    /// Queues a record that no handler can be given, because it is malformed or this build lacks its handler. It stops
+    /// its lane only when the records before it are delivered.
     pub(super) fn queue_unroutable(&mut self, lane: LaneId, record: Arc<Record>, permit: Permit) {
         let Some(state) = self.table.get_mut(lane) else { return };
         state.insert(Item {
@@ -335,8 +337,19 @@ impl Book {
     }
 
     fn stop_as_unroutable(&mut self, lane: LaneId, record: &Record, permit: Permit) {
-        let record_type = record.delivery.record_type.to_string();
         let id = record.delivery.id;
+        if let Some(defect) = record.delivery.defect {
+            let (signal, error) = malformed(record, defect, OnFailure::Block);
+            self.wishes.signals.push(signal);
+            self.stop(lane, id, StopReason::Blocked);
+            return self.write(
+                lane,
+                record,
+                Change::Fail { error, lane: OnFailure::Block, counted: false },
+                permit,
+            );
+        }
+        let record_type = record.delivery.record_type.to_string();
         self.wishes.signals.push(Signal::Unroutable { record: id, lane: record.lane(), record_type });
         self.stop(lane, id, StopReason::Unroutable);
         self.write(lane, record, Change::Unroutable, permit);

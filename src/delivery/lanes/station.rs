@@ -143,6 +143,9 @@ impl Lanes {
             let in_lane = defect != Defect::Lane && matches!(admitted, Admission::Queue { .. });
             let rule = entry.map_or(OnFailure::Block, |entry| entry.lane_rules.on_failure);
             let rule = if in_lane { rule } else { OnFailure::Continue };
+            if rule == OnFailure::Block && admitted == (Admission::Queue { stops_lane: false }) {
+                return self.0.queue_unroutable(lane, record, permit);
+            }
             let (signal, error) = malformed(&record, defect, rule);
             self.0.wishes.signals.push(signal);
             return self.write_outcome(
