@@ -32,6 +32,20 @@ const MIGRATION_LIMIT: std::time::Duration = std::time::Duration::from_secs(300)
 /// The most tries of a migration that meets another one.
 const MIGRATION_TRIES: u32 = 20;
 
+/// A statement that waits for a table's lock makes all later users of the table wait behind it, the business
+/// transactions included. So a migration gives up quickly, and tries again.
+fn lock_timeout(family: Family) -> Option<&'static str> {
+    match family {
+        Family::Postgres => Some("SET lock_timeout = '250ms'"),
+        Family::MySql => Some("SET SESSION lock_wait_timeout = 1"),
+        Family::Sqlite => None,
+    }
+}
+
+/// The error of the server does not say what to look for.
+const LOCKED: &str =
+    "another transaction may be using the outbox tables: end it, or wait for a running backup";
+
 /// The server names at most one missing privilege.
 const PRIVILEGES: &str = "a migration needs SELECT, INSERT, UPDATE, CREATE, ALTER, CREATE ROUTINE and ALTER ROUTINE \
                           on the database: grant them and migrate again, which resumes where it stopped";
@@ -66,7 +80,7 @@ migrations!(
 impl<D: Driver> SchemaStore for SqlStore<D> {
     async fn migrate(&self) -> Result<(), SchemaError> {
         self.prove().await?;
-        let mut tries = 0;
+        let (mut tries, began) = (0, tokio::time::Instant::now());
         loop {
             let found = self.found().await?;
             let from = match found {
@@ -88,6 +102,15 @@ impl<D: Driver> SchemaStore for SqlStore<D> {
                     let pause = std::time::Duration::from_millis(50) * tries;
                     tracing::debug!(target: "keylane", error = %error, "retrying the migration");
                     tokio::time::sleep(pause).await;
+                }
+                Err(error) if error.class == ErrorClass::Retry => {
+                    if began.elapsed() > MIGRATION_LIMIT {
+                        return Err(StoreError { line: format!("{}; {LOCKED}", error.line), ..error }.into());
+                    }
+                    if tries == MIGRATION_TRIES {
+                        tracing::warn!(target: "keylane", error = %error, "the migration is waiting; {LOCKED}");
+                    }
+                    tokio::time::sleep(std::time::Duration::from_secs(2)).await;
                 }
                 Err(error) if D::FAMILY == Family::MySql && lacks_right::<D>(&error) => {
                     return Err(StoreError { line: format!("{}; {PRIVILEGES}", error.line), ..error }.into());
@@ -284,6 +307,9 @@ impl<D: Driver> SqlStore<D> {
             super::Session { role: super::Role::Control, timeout: MIGRATION_LIMIT, async_commit: false };
         within::<D, ()>("migrate", MIGRATION_LIMIT, async {
             let mut conn = connect::<D>(&self.pool, session, &self.settings.on_connect).await?;
+            if let Some(setting) = lock_timeout(D::FAMILY) {
+                D::script(&mut conn, AssertSqlSafe(Arc::from(setting))).await?;
+            }
             if let Some(schema) = tables.schema().filter(|_| D::FAMILY == Family::Postgres) {
                 create_schema::<D>(&mut conn, schema).await?;
             }
