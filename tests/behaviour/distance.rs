@@ -2,11 +2,11 @@
 
 use std::time::Duration;
 
-use keylane::{HandlerError, Outbox, Registration, Signal};
+use keylane::{HandlerError, Outbox, Registration, Signal, admin::Filter};
 
 use crate::{
     delay::DelayProxy,
-    ledger::{Ledger, dealt, run_of},
+    ledger::{Ledger, Step, dealt, run_of},
     outages::Remote,
     stage::{Stage, until_empty},
     target::SqlTarget,
@@ -69,4 +69,20 @@ pub(crate) async fn many_keys_resume_without_a_round_trip_each<T: Remote>(stage:
     until_empty(&near).await;
     assert_eq!(ledger.assert_in_order(), 1_600);
     running.shutdown().await;
+}
+
+/// Together, the writes take longer than one call may.
+pub(crate) async fn a_burst_of_dead_letters_repeats_no_call<T: Remote>(_: &Stage<T>) {
+    let (mut stage, ledger) = (Stage::<T>::open().await.unwrap(), Ledger::default());
+    stage.config.database.call_timeout = Duration::from_secs(5);
+    let near = stage.outbox([ledger.keeper("h")]).await;
+    stage.schedule(&near, &dealt(200, 1)).await;
+    let refusing = ledger.handler("h", |_, _| Err(HandlerError::permanent("refused")));
+    let (outbox, _proxy) = distant(&stage, 40, refusing.dead_letter_table()).await;
+    let running = outbox.start().await.unwrap();
+    until_empty(&near).await;
+    running.shutdown().await;
+    assert_eq!(near.admin().dead_letters(&Filter::all(), 0, 1_000).await.unwrap().len(), 200);
+    assert_eq!(ledger.steps(Step::Began).len(), 200);
+    stage.erase().await;
 }

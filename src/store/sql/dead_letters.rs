@@ -6,15 +6,15 @@ use uuid::Uuid;
 use super::{
     SqlStore,
     call::{begin, commit, query},
-    driver::{Driver, Kind, Value},
-    insert::uuid_value,
+    driver::{Driver, Kind},
+    letters::Letter,
     overview::{Page, lane, micros},
     records::numbers,
-    statements::{fill, filled, list},
+    statements::{fill, list},
 };
 use crate::{
     model::record::RecordId,
-    store::{DeadLetter, DeadLetterCause, DeadLetterStore, ErrorClass, Filter, StoreError},
+    store::{DeadLetter, DeadLetterCause, DeadLetterStore, Filter, StoreError},
 };
 
 #[async_trait]
@@ -25,25 +25,7 @@ impl<D: Driver> DeadLetterStore for SqlStore<D> {
         event: Option<Uuid>,
         cause: &DeadLetterCause,
     ) -> Result<(), StoreError> {
-        let DeadLetterCause { attempts, target, error, class, kind } = cause;
-        let of_event = event.map(|_| format!(" AND r.event_id = {}", D::DIALECT.parameter(7)));
-        let sql =
-            filled(&self.sql.copy_to_dead_letters, &[("{events}", of_event.unwrap_or_default())]).into();
-        let copy = |text: fn(&str) -> String| {
-            let class = class.as_deref().map_or(Value::Null, |class| text(class).into());
-            let (attempts, target, error) = (i64::from(*attempts), text(target), text(error));
-            let mut values =
-                vec![attempts.into(), target.into(), error.into(), class, (*kind).into(), id.into()];
-            values.extend(event.map(|event| uuid_value(D::FAMILY, event)));
-            self.write("copy to dead letters", &sql, values)
-        };
-        match copy(str::to_owned).await {
-            // Another process has just taken the id, for this record or for another one.
-            Err(StoreError { class: ErrorClass::Duplicate, .. }) => copy(str::to_owned).await,
-            Err(StoreError { class: ErrorClass::Record, .. }) => copy(in_ascii).await,
-            copied => copied,
-        }
-        .map(drop)
+        self.write_letter(Letter { id, event, cause: cause.clone() }).await
     }
 
     async fn dead_letters(
@@ -129,13 +111,4 @@ impl<D: Driver> DeadLetterStore for SqlStore<D> {
         })
         .await
     }
-}
-
-/// A text in a form that every database encoding can store, cut to 1,000 bytes.
-fn in_ascii(text: &str) -> String {
-    let escaped =
-        |c: char| if matches!(c, ' '..='~') { c.to_string() } else { c.escape_default().to_string() };
-    let mut ascii: String = text.chars().map(escaped).collect();
-    ascii.truncate(1_000);
-    ascii
 }

@@ -10,6 +10,7 @@ use async_trait::async_trait;
 use self::{
     call::within,
     driver::{Driver, Role, Session},
+    letters::Letters,
     link::Link,
     patience::Patience,
     proof::Proof,
@@ -47,6 +48,7 @@ mod grants;
 mod held;
 mod insert;
 mod interrupted;
+mod letters;
 mod link;
 mod lock_file;
 mod monitor;
@@ -111,6 +113,7 @@ pub(crate) struct SqlStore<D: Driver> {
     /// The time given to the reads of fetches.
     patience: Patience,
     sentinel: Sentinel,
+    letters: Letters,
     proof: Proof,
     /// The server that the store is bound to, if any. Never changes.
     home: Option<HomeServer>,
@@ -140,6 +143,7 @@ impl<D: Driver> SqlStore<D> {
             control: link(Role::Control, false),
             plain: link(Role::Plain, false),
             patience: Patience::default(),
+            letters: Letters::default(),
             sentinel: Sentinel::default(),
             at_once: sql.settle_at_once(settings.completed).map(AtOnce::new),
             settings,
