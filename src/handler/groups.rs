@@ -63,10 +63,15 @@ impl Aliases {
         published: &[Route],
     ) -> BTreeSet<Route> {
         let listed: BTreeSet<&String> = published.iter().map(|route| &route.handler).collect();
+        let of_type: BTreeSet<_> =
+            published.iter().map(|route| (&route.record_type, &route.handler)).collect();
         let stored = |route: &Route| {
             let id = self.0.get(&route.handler).unwrap_or(&route.handler);
-            let former = self.0.iter().find(|(alias, of)| *of == id && listed.contains(alias));
-            let handler = former.filter(|_| !listed.contains(id)).map_or(id, |(alias, _)| alias);
+            let former = self.0.iter().filter(|(_, of)| *of == id).map(|(alias, _)| alias);
+            let mut ids = std::iter::once(id).chain(former);
+            // Handlers that were merged have a former id for each of their record types.
+            let exact = ids.clone().find(|id| of_type.contains(&(&route.record_type, *id)));
+            let handler = exact.or_else(|| ids.find(|id| listed.contains(id))).unwrap_or(id);
             Route { record_type: route.record_type.clone(), handler: handler.clone() }
         };
         routes.into_iter().map(stored).collect()
@@ -113,6 +118,23 @@ mod tests {
             let published: Vec<Route> = listed.iter().map(route).collect();
             let resolved = aliases.resolve(published.iter().chain([&route(&"new")]), &published);
             assert_eq!(resolved, [route(&stored)].into(), "{listed:?}");
+        }
+    }
+
+    #[test]
+    fn merged_handlers_keep_one_stored_id_per_record_type() {
+        let routes = |pairs: &[(&str, &str)]| {
+            let route = |(of, id): &(&str, &str)| Route { record_type: (*of).into(), handler: (*id).into() };
+            Vec::from_iter(pairs.iter().map(route))
+        };
+        let aliases = Aliases(["a", "b"].map(|alias| (alias.to_owned(), "new".to_owned())).into());
+        let own = routes(&[("placed", "new"), ("paid", "new")]);
+        for listed in [[("placed", "a"), ("paid", "b")], [("placed", "new"), ("paid", "b")]] {
+            let published = routes(&listed);
+            assert_eq!(
+                aliases.resolve(own.iter().chain(&published), &published),
+                published.iter().cloned().collect()
+            );
         }
     }
 }

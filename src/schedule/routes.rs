@@ -60,6 +60,18 @@ impl Routes {
             if published.iter().any(|route| route.handler == *alias) {
                 store.publish_successor(alias, id).await?;
             }
+            // A rollback to a version with the former id has listed it again.
+            let has_both = |route: &Route| {
+                route.handler == *alias && published.contains(&Route { handler: id.clone(), ..route.clone() })
+            };
+            if published.iter().any(has_both) {
+                tracing::warn!(
+                    handler = id,
+                    alias,
+                    "a handler is listed under its id and its alias, so other producers schedule each event \
+                     for it twice; run `keylane handlers retire {alias}`"
+                );
+            }
         }
         Ok(())
     }
