@@ -169,10 +169,13 @@ impl Registry {
 
     /// The handlers without a choice of grouping whose events seem to share keys.
     pub(crate) fn ungrouped_with_similar_keys(&self) -> Vec<&str> {
-        let undecided = self.entries().filter(|entry| entry.grouping.is_none());
-        with_similar_keys(undecided.filter_map(|entry| {
+        // Members of groups are compared too, because a member may have been forgotten.
+        let compared = self.entries().filter(|entry| entry.grouping != Some(Grouping::Independent));
+        let mut similar = with_similar_keys(compared.filter_map(|entry| {
             Some((entry.id.as_str(), entry.takes.patterns()?.first()?.as_str(), entry.takes.key_template?))
-        }))
+        }));
+        similar.retain(|id| self.entries.get(*id).is_some_and(|entry| entry.grouping.is_none()));
+        similar
     }
 
     /// Whether any handler runs in the transaction of its completion.

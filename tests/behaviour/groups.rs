@@ -289,6 +289,7 @@ async fn similar_keys_cause_one_warning_unless_a_choice_was_made() {
         (with(handlers![on_cancelled]).independent_handlers(), 0),
         (with(handlers![on_cancelled]).group_handlers("orders"), 0),
         (with(handlers![audit]), 0),
+        (with(handlers![refund]), 1),
     ] {
         let (reader, writer) = std::io::pipe().unwrap();
         let log = tracing_subscriber::fmt().with_writer(Arc::new(writer)).finish();

@@ -40,9 +40,8 @@ pub(super) fn warn_of_ungrouped(registry: &Registry) {
     if !handlers.is_empty() {
         tracing::warn!(
             handlers = handlers.join(", "),
-            "these handlers take different event types with similar keys, but are not ordered among each other; \
-             call group_handlers(..) on the builder to order them per key, or independent_handlers() if that is \
-             intended"
+            "these handlers are not ordered relative to handlers of other event types with similar keys; call \
+             group_handlers(..) on the builder to order them per key, or independent_handlers() if that is intended"
         );
     }
 }
