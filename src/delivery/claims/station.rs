@@ -48,6 +48,9 @@ pub(in crate::delivery) struct Claims {
     bytes: usize,
     /// The mean payload of the last claim, which sizes the next one when nothing is held.
     mean_bytes: usize,
+    /// The most records per claim. A failed claim halves it, because its payloads may be more than the link carries
+    /// within the timeout. Each successful claim raises it by a quarter.
+    most_records: usize,
     /// The claimed records that wait for their calls.
     waiting: Queues,
     /// Outcomes that wait for a write. Pushed by `land`, `admit` and `stop`, taken by `next_outcomes`.
@@ -93,6 +96,7 @@ impl Claims {
             max_crashes: config.max_crashes,
             signals: Vec::new(),
             pace: Pace::default(),
+            most_records: usize::MAX,
             left_out: 0,
             renew_at: None,
             stopping: false,
@@ -137,12 +141,15 @@ impl Claims {
             Source::Suspect => 1,
         };
         let most = self.limits.max_in_flight_bytes;
-        let limit = limit.min(most / self.mean_bytes.max(1)).max(1);
+        let limit = limit.min(most / self.mean_bytes.max(1)).min(self.most_records).max(1);
         Some(Wanted { source, handlers: Handlers::Except(full), limit, bytes: fetch_bytes(most, self.bytes) })
     }
 
     /// A claim has failed: the next one waits.
     pub(in crate::delivery) fn claim_failed(&mut self, wanted: &Wanted, now: Instant) {
+        if wanted.source != Source::Suspect {
+            self.most_records = wanted.limit / 2;
+        }
         self.wants.failed(wanted.source, now);
     }
 
@@ -168,6 +175,7 @@ impl Claims {
             records.iter().map(|record| record.payload.len()).sum::<usize>().checked_div(claimed)
         {
             self.mean_bytes = mean;
+            self.most_records = self.most_records.saturating_add(self.most_records / 4 + 1);
             self.signals.push(Signal::Fetched { records: claimed });
             self.renew_at.get_or_insert(now + renew_after(self.lease));
         }
@@ -629,6 +637,36 @@ mod tests {
         assert!(
             claims.next_run(fixtures::PLAIN, now).is_none(),
             "what was not tried is not run without a claim"
+        );
+    }
+
+    /// As on a link that is too slow to carry more than 20 of its payloads within the timeout of a call.
+    #[tokio::test(start_paused = true)]
+    async fn claims_that_keep_failing_get_smaller_and_grow_again() {
+        let config = DeliveryConfig::default();
+        let (registry, ownership) = (fixtures::registry(|_| Ok(())), fixtures::owning_all());
+        let mut pending = Vec::from_iter((1..=2_000).map(|id| fixtures::record(id, &format!("key-{id}"))));
+        let (mut claims, mut limits) = (claims(&config), Vec::new());
+        for _ in 0..30 {
+            tokio::time::advance(ERROR_PAUSE).await;
+            let now = Instant::now();
+            claims.want();
+            let Some(wanted) = claims.next_claim(1, now) else { break };
+            if limits.is_empty() && wanted.limit > 20 {
+                claims.claim_failed(&wanted, now);
+            } else {
+                limits.push(wanted.limit);
+                claims.admit(
+                    &wanted,
+                    answer(&wanted, &mut pending),
+                    (&registry, &ownership),
+                    (Duration::ZERO, now),
+                );
+            }
+        }
+        assert!(
+            limits.first().is_some_and(|first| limits.iter().any(|limit| *limit > 2 * first)),
+            "{limits:?}"
         );
     }
 }
