@@ -127,4 +127,17 @@ mod tests {
         assert!(suspects.take_list(PartitionSet::ALL, &[], Instant::now()).is_empty());
         assert_eq!(suspects.spent(7), None);
     }
+
+    #[tokio::test(start_paused = true)]
+    async fn tracking_ends_after_enough_records_unless_one_is_suspected() {
+        let (partition, enough) = (Partition::of("a"), crashes::tracked_records(2));
+        let (mut suspects, _) = suspects(&[suspicion(None, 2), suspicion(Some(7), 1)]);
+        assert!((0..2 * enough).all(|_| !suspects.settled(partition)));
+        assert_eq!(suspects.care(partition, Some(1)), Care::Tracked);
+        assert!(suspects.end(7) && suspects.settled(partition));
+        assert_eq!(suspects.care(partition, Some(1)), Care::Usual);
+
+        suspects.take_list(PartitionSet::ALL, &[suspicion(None, 2)], Instant::now());
+        assert_eq!((1..=enough).find(|_| suspects.settled(partition)), Some(enough));
+    }
 }
