@@ -30,7 +30,7 @@ pub struct Replay {
 impl Admin {
     /// Prepares to schedule the matching records that were delivered within the last `since` again, if
     /// `retention.completed` has archived or kept them. They keep their event ids and their order per key, and come
-    /// behind the records that are already pending.
+    /// behind the records that are already pending. The order does not hold across a reset of the id sequence.
     ///
     /// ```
     #[doc = include_str!("../doc/failed.txt")]
