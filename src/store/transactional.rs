@@ -7,10 +7,7 @@ use async_trait::async_trait;
 use super::{FenceRow, StoreError};
 use crate::{
     handler::{HandlerError, States},
-    model::{
-        instance::InstanceId,
-        record::{Record, RecordId},
-    },
+    model::record::{Record, RecordId},
 };
 
 /// The error of a handler that has ended the transaction of its completion, or has begun another one instead.
@@ -65,6 +62,7 @@ pub trait TransactionalRun: Send + Sync + 'static {
     async fn run(&self, fence: FenceRow, work: &Work<'_>) -> Transacted;
 
     /// Does as [`run`](Self::run) with claimed records: the tokens of their claims take the place of the fence
-    /// row. If the reply of the commit is lost, nothing more is to be done: the lease decides.
-    async fn run_claimed(&self, owner: InstanceId, work: &Work<'_>) -> Transacted;
+    /// row, so only the instance and the server of `owner` matter. If the reply of the commit is lost, nothing more is
+    /// to be done: the lease decides.
+    async fn run_claimed(&self, owner: FenceRow, work: &Work<'_>) -> Transacted;
 }

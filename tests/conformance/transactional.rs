@@ -334,12 +334,14 @@ pub(crate) async fn a_transaction_completes_what_is_claimed_and_nothing_else<T: 
     };
     let pending = Source::Pending(Reading::Index { from: Partition::new(0).unwrap() });
     let states = States::default();
-    let runs = async |who, then, records: &[Arc<Record>]| {
+    let here = outbox.store.server().await.unwrap();
+    let runs_on = async |server, who, then, records: &[Arc<Record>]| {
         let records: Vec<&Record> = records.iter().map(Arc::as_ref).collect();
-        let timeout = Duration::from_secs(10);
+        let timeout = Duration::from_millis(if then == Then::Hang { 200 } else { 10_000 });
         let work = Work { records: &records, stopping: &[], states: &states, timeout, may_start: &|| true };
-        runner(outbox, then, Completed::Delete).run_claimed(who, &work).await
+        runner(outbox, then, Completed::Delete).run_claimed(FenceRow::of_settler(who, server), &work).await
     };
+    let runs = async |who, then, records: &[Arc<Record>]| runs_on(here, who, then, records).await;
     outbox.schedule_keys(&["order-1", "order-2"]).await;
     let short = claim(owner, pending, Duration::from_millis(1));
     let stale = outbox.store.claim_records(short).await.unwrap().records;
@@ -352,6 +354,12 @@ pub(crate) async fn a_transaction_completes_what_is_claimed_and_nothing_else<T: 
     assert!(matches!(refused, Transacted::Fenced), "its token is an older one: {refused:?}");
     let failed = runs(other, Then::Fail, &held[..1]).await;
     assert!(matches!(failed, Transacted::Failed(_)), "{failed:?}");
+    let hung = runs(other, Then::Hang, &held[..1]).await;
+    assert!(matches!(hung, Transacted::Failed(_)), "{hung:?}");
+    if ["PostgreSQL", "MySQL"].iter().any(|name| T::Db::NAME.contains(name)) {
+        let moved = runs_on(Server(here.0 + 1), other, Then::Hang, &held[..1]).await;
+        assert!(matches!(moved, Transacted::Aborted(_)), "a failover costs no attempt: {moved:?}");
+    }
     assert!(!has_effect(outbox, "order-1").await && !has_effect(outbox, "order-2").await);
     let done = runs(other, Then::Succeed, &held).await;
     assert!(matches!(done, Transacted::Committed), "{done:?}");

@@ -114,7 +114,7 @@ impl Slot {
     /// The tokens of the claims take the place of the fence row. A commit whose reply was lost leaves nothing to
     /// do: if it was not written, the record comes again after its lease, under another token.
     async fn run_claimed(&mut self, call: &dyn TransactionalRun, work: &Work<'_>) -> Transacted {
-        match call.run_claimed(self.fence.instance, work).await {
+        match call.run_claimed(self.fence, work).await {
             Ran::Committed => Transacted::Committed,
             Ran::Untried => Transacted::Untried,
             Ran::Failed(error) => Transacted::Failed(error),
@@ -223,7 +223,7 @@ mod tests {
             std::future::pending().await
         }
 
-        async fn run_claimed(&self, _: InstanceId, _: &Work<'_>) -> Ran {
+        async fn run_claimed(&self, _: FenceRow, _: &Work<'_>) -> Ran {
             std::future::pending().await
         }
     }
@@ -237,8 +237,8 @@ mod tests {
             (self.0)(fence)
         }
 
-        async fn run_claimed(&self, owner: InstanceId, _: &Work<'_>) -> Ran {
-            (self.0)(FenceRow::of_settler(owner, Server::default()))
+        async fn run_claimed(&self, owner: FenceRow, _: &Work<'_>) -> Ran {
+            (self.0)(owner)
         }
     }
 

@@ -203,8 +203,8 @@ mod tests {
             ran
         }
 
-        async fn run_claimed(&self, owner: InstanceId, work: &Work<'_>) -> Ran {
-            self.run(FenceRow::of_settler(owner, Server::default()), work).await
+        async fn run_claimed(&self, owner: FenceRow, work: &Work<'_>) -> Ran {
+            self.run(owner, work).await
         }
     }
 

@@ -91,8 +91,8 @@ impl TransactionalRun for MemoryTransactional {
         self.run_under(Right::Fence(fence), work).await
     }
 
-    async fn run_claimed(&self, owner: InstanceId, work: &Work<'_>) -> Transacted {
-        self.run_under(Right::Claims(owner), work).await
+    async fn run_claimed(&self, owner: FenceRow, work: &Work<'_>) -> Transacted {
+        self.run_under(Right::Claims(owner.instance), work).await
     }
 }
 

@@ -39,7 +39,7 @@ enum Right {
     /// The counter of a fence row.
     Fence(FenceRow),
     /// The tokens of the claims of this owner.
-    Claims(InstanceId),
+    Claims(FenceRow),
 }
 
 /// Runs a transactional handler on connections from the pool of the user.
@@ -119,9 +119,8 @@ impl<D: Driver> SqlTransactional<D> {
         let session = Session { role: Role::Plain, timeout: self.settings.call_timeout, async_commit: false };
         let probed = within::<D, _>("transaction", session.timeout, async {
             let mut conn = D::open_session(&self.pool, session).await?;
-            if let Right::Fence(fence) = right
-                && answering::<D>(&mut conn).await? != fence.server
-            {
+            let (Right::Fence(joined) | Right::Claims(joined)) = right;
+            if answering::<D>(&mut conn).await? != joined.server {
                 return Err(sqlx::Error::Io(std::io::Error::other(OTHER_SERVER)));
             }
             self.probe(&mut conn).await?;
@@ -218,7 +217,7 @@ impl<D: Driver> TransactionalRun for SqlTransactional<D> {
         self.run_under(Right::Fence(fence), work).await
     }
 
-    async fn run_claimed(&self, owner: InstanceId, work: &Work<'_>) -> Transacted {
+    async fn run_claimed(&self, owner: FenceRow, work: &Work<'_>) -> Transacted {
         self.run_under(Right::Claims(owner), work).await
     }
 }
@@ -255,7 +254,7 @@ impl<D: Driver> SqlTransactional<D> {
         let completing = with_names(self.named, async {
             match right {
                 Right::Fence(fence) => self.complete(&mut conn, fence, work).await,
-                Right::Claims(owner) => self.complete_claims(&mut conn, owner, work).await,
+                Right::Claims(owner) => self.complete_claims(&mut conn, owner.instance, work).await,
             }
         });
         match within::<D, _>("complete", limit, completing).await {

@@ -9,7 +9,7 @@ use super::*;
 use crate::{
     delivery::fixtures,
     handler::{BatchCall, BatchResults, BoxFuture, Form, States},
-    model::instance::{Generation, InstanceId},
+    model::instance::Generation,
     rules::crashes::Care,
     state::ownership::Ownership,
     store::{FenceRow, Transacted, TransactionalRun, Work},
@@ -131,7 +131,7 @@ impl TransactionalRun for Unused {
         unreachable!("no run is executed here")
     }
 
-    async fn run_claimed(&self, _: InstanceId, _: &Work<'_>) -> Transacted {
+    async fn run_claimed(&self, _: FenceRow, _: &Work<'_>) -> Transacted {
         unreachable!("no run is executed here")
     }
 }
