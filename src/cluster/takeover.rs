@@ -6,7 +6,7 @@
 use std::{future::pending, sync::Arc, time::Duration};
 
 use tokio::{
-    sync::watch,
+    sync::{Notify, watch},
     time::{sleep, timeout},
 };
 use xxhash_rust::xxh3::xxh3_64;
@@ -16,7 +16,7 @@ use crate::{
     model::instance::InstanceId,
     rules::{
         liveness::Suspect,
-        takeover::{self, LockObservations, WINDOW},
+        takeover::{self, LockObservations, SLOW_CHECK, WINDOW},
     },
     state::ownership::Ownership,
     store::{SessionLock, Store},
@@ -96,15 +96,23 @@ impl EarlyTakeover {
         // No peer knows the key yet, so no window can have started before now.
         let since = self.now();
         self.ownership.limit(Some(takeover::trusted_until(since)));
+        let slow = Notify::new();
         let while_useful = async {
             self.declare(key).await?;
             self.observers.emit(Signal::SessionLockHeld);
-            self.until_applies(false).await;
+            // The check goes on meanwhile, so whichever connection responds first saves the running calls.
+            tokio::select! {
+                biased;
+                () = self.until_applies(false) => {}
+                () = slow.notified() => {
+                    self.observers.emit(Signal::SessionLockUnavailable { error: no_response(SLOW_CHECK) });
+                }
+            }
             self.declare(key + 1).await
         };
         let failed = tokio::select! {
             withdrawn = while_useful => withdrawn.map(|()| None)?,
-            failed = self.keep_checking(lock, since) => Some(failed),
+            failed = self.keep_checking(lock, since, &slow) => Some(failed),
         };
         self.peers.crashed.send_if_modified(|crashed| !std::mem::take(crashed).is_empty());
         let mut cancelled = false;
@@ -136,18 +144,31 @@ impl EarlyTakeover {
         }
     }
 
-    /// Checks until a check fails. Returns the error, and when running calls must be cancelled.
-    async fn keep_checking(&self, lock: &mut dyn SessionLock, since: Duration) -> (String, Duration) {
+    /// Checks until a check fails. Returns the error, and when running calls must be cancelled. Notifies `slow`
+    /// of a check that may not return in time.
+    async fn keep_checking(
+        &self,
+        lock: &mut dyn SessionLock,
+        since: Duration,
+        slow: &Notify,
+    ) -> (String, Duration) {
         let (mut seen, mut members) = (LockObservations::default(), Vec::new());
         let (mut confirmed_at, mut due, mut changed_at) = (since, since, since);
         loop {
             let sent_at = self.now();
             let cancel_at = takeover::cancel_at(confirmed_at, due, sent_at);
-            let limit = cancel_at.saturating_sub(sent_at);
-            let mut locks = match timeout(limit, lock.check()).await {
+            let (mut check, wake_at) = (lock.check(), cancel_at.min(sent_at + SLOW_CHECK));
+            let mut reply = timeout(wake_at.saturating_sub(sent_at), &mut check).await;
+            let after_pause = takeover::after_pause(cancel_at, wake_at, self.now());
+            let cancel_at = after_pause.unwrap_or(cancel_at);
+            if reply.is_err() {
+                slow.notify_one();
+                reply = timeout(cancel_at.saturating_sub(self.now()), check).await;
+            }
+            let mut locks = match reply {
                 Ok(Ok(locks)) => locks,
                 Ok(Err(error)) => return (error.chain(), cancel_at),
-                Err(_) => return (format!("no response within {} ms", limit.as_millis()), cancel_at),
+                Err(_) => return (no_response(cancel_at.saturating_sub(sent_at)), cancel_at),
             };
             confirmed_at = sent_at;
             self.ownership.limit(Some(takeover::trusted_until(confirmed_at)));
@@ -168,6 +189,10 @@ impl EarlyTakeover {
             let busy = self.ownership.permits_out() > 0 || now < changed_at + WINDOW;
             let next = sent_at + takeover::check_interval(busy);
             due = seen.next_expiry(now, WINDOW).map_or(next, |expiry| expiry.min(next)).max(now);
+            if after_pause.is_some() {
+                // This reply is too old to extend the lease, so the next check counts as overdue.
+                due = sent_at;
+            }
             sleep(due.saturating_sub(now)).await;
         }
     }
@@ -175,4 +200,8 @@ impl EarlyTakeover {
     fn now(&self) -> Duration {
         self.ownership.clock().now()
     }
+}
+
+fn no_response(limit: Duration) -> String {
+    format!("no response within {} ms", limit.as_millis())
 }

@@ -18,6 +18,8 @@ pub const MAX_MEMBERS: usize = 128;
 
 const IDLE_INTERVAL: Duration = Duration::from_millis(850);
 const BUSY_INTERVAL: Duration = Duration::from_millis(250);
+/// How long a check may take before the lock is withdrawn. With calls running, that leaves 650 ms to do so.
+pub const SLOW_CHECK: Duration = Duration::from_millis(900);
 /// The time that a process has after a pause to check its lock before its calls are cancelled.
 const GRACE: Duration = Duration::from_millis(500);
 
@@ -44,6 +46,12 @@ pub fn trusted_until(confirmed_at: Duration) -> Duration {
 pub fn cancel_at(confirmed_at: Duration, due: Duration, now: Duration) -> Duration {
     let until = trusted_until(confirmed_at);
     until.max((until + now.saturating_sub(due)).min(now + GRACE))
+}
+
+/// The later time to cancel at, if the process was paused past `cancel_at` while a check was in flight. It shows by
+/// a wait that should have ended at `wake_at`.
+pub fn after_pause(cancel_at: Duration, wake_at: Duration, now: Duration) -> Option<Duration> {
+    (now > cancel_at.max(wake_at + GRACE)).then_some(now + GRACE)
 }
 
 /// The locks that an observer has seen held in its current session, each with the time it was first seen free.
@@ -107,5 +115,8 @@ mod tests {
         assert_eq!(cancel_at(ms(0), ms(250), ms(300)), ms(1_800));
         assert_eq!(cancel_at(ms(0), ms(1_700), ms(1_700)), ms(1_800), "the previous reply was slow");
         assert_eq!(cancel_at(ms(0), ms(250), ms(9_000)), ms(9_500));
+        assert_eq!(after_pause(ms(1_800), ms(1_150), ms(9_000)), Some(ms(9_500)));
+        assert_eq!(after_pause(ms(1_800), ms(1_150), ms(1_700)), None, "there is still time");
+        assert_eq!(after_pause(ms(1_800), ms(1_800), ms(1_810)), None, "the timer was only late");
     }
 }

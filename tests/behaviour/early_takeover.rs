@@ -1,8 +1,15 @@
 //! Early takeover with the default settings, on a paused clock.
 
-use std::time::Duration;
+use std::{
+    sync::{Arc, Mutex},
+    time::Duration,
+};
 
-use keylane::{Config, Running, Signal, memory::Fault};
+use keylane::{
+    Config, Running, Signal,
+    inner::conditions::{Conditions, Passage, Written},
+    memory::Fault,
+};
 use tokio::time::{Instant, sleep};
 
 use crate::{
@@ -12,12 +19,40 @@ use crate::{
 
 const KEYS: usize = 32;
 
+/// Delays one lock check on request.
+#[derive(Debug, Default)]
+struct NextCheck(Mutex<Option<Passage>>);
+
+impl NextCheck {
+    /// Returns when the delayed check is in flight.
+    async fn delay(&self, before: Duration, after: Duration) {
+        *self.0.lock().unwrap() = Some(Passage { before, fault: None, after });
+        while self.0.lock().unwrap().is_some() {
+            sleep(Duration::from_millis(1)).await;
+        }
+    }
+}
+
+impl Conditions for NextCheck {
+    fn meet(&self, call: &'static str) -> Passage {
+        self.0.lock().unwrap().take_if(|_| call == "check locks").unwrap_or_default()
+    }
+
+    fn now(&self) -> Instant {
+        Instant::now()
+    }
+
+    fn wrote(&self, _: Vec<Written>) {}
+}
+
 /// Two instances, each in the middle of calls that take 20 s.
 struct Pair {
     stage: Paused,
     ledger: Ledger,
     first: Running,
     second: Running,
+    /// Of the first instance.
+    next_check: Arc<NextCheck>,
 }
 
 impl Pair {
@@ -38,11 +73,13 @@ impl Pair {
         };
         let (outbox, second) = stage.run([slow()]).await;
         stage.config.cluster.early_takeover = early_takeover;
+        let next_check = Arc::new(NextCheck::default());
+        stage.pool = stage.pool.under(next_check.clone());
         let (_, first) = stage.run([slow()]).await;
         sleep(s(10)).await;
         stage.schedule(&outbox, &dealt(KEYS as u32, 1)).await;
         ledger.until(Step::Began, None, KEYS).await;
-        Self { stage, ledger, first, second }
+        Self { stage, ledger, first, second, next_check }
     }
 
     fn evictions(&self) -> usize {
@@ -116,6 +153,45 @@ async fn a_pause_longer_than_the_window_repeats_nothing() {
     tokio::time::advance(s(8)).await;
     pair.ledger.until_done(KEYS).await;
     assert_eq!((pair.ledger.steps(Step::Began).len(), pair.evictions(), pair.locks_taken()), (KEYS, 0, 2));
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_pause_during_a_check_repeats_nothing() {
+    let round_trip = Duration::from_millis(200);
+    // The response arrives during the pause, or after it.
+    for before in [Duration::ZERO, Duration::from_millis(10)] {
+        for pause in [s(2), s(8)] {
+            let pair = Pair::start(true).await;
+            sleep(s(1)).await;
+            pair.next_check.delay(before, round_trip).await;
+            tokio::time::advance(pause).await;
+            pair.ledger.until_done(KEYS).await;
+            let began = pair.ledger.steps(Step::Began).len();
+            assert_eq!((began, pair.evictions()), (KEYS, 0), "{before:?}, {pause:?}");
+        }
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn an_unresponsive_lock_connection_is_replaced_without_disturbing_calls() {
+    let pair = Pair::start(true).await;
+    sleep(s(1)).await;
+    pair.next_check.delay(s(3_600), Duration::ZERO).await;
+    // Two failures stand for a withdrawal that takes 250 ms.
+    pair.stage.pool.fail_next("declare lock", 2, Fault::NotApplied);
+    pair.ledger.until_done(KEYS).await;
+    assert_eq!((pair.ledger.steps(Step::Began).len(), pair.evictions(), pair.locks_taken()), (KEYS, 0, 3));
+}
+
+#[tokio::test(start_paused = true)]
+async fn an_unresponsive_database_cancels_calls_within_the_window() {
+    let pair = Pair::start(true).await;
+    sleep(s(1)).await;
+    pair.next_check.delay(s(3_600), Duration::ZERO).await;
+    pair.stage.pool.fail_next("declare lock", 40, Fault::NotApplied);
+    // The last successful check was sent 250 ms ago.
+    sleep(Duration::from_millis(1_650)).await;
+    assert_eq!(pair.stage.signals.count(|signal| matches!(signal, Signal::LeaseLapsed)), 1);
 }
 
 #[tokio::test(start_paused = true)]
