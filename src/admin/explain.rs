@@ -22,6 +22,8 @@ use crate::{
 const SEARCHED: usize = 1_000;
 /// The most stopped lanes and failed records of a key that are explained.
 const LISTED: usize = 100;
+/// In claimed mode, a record can stay set aside for up to this long after the worker that did it has stopped.
+const SET_ASIDE_FOR: Duration = Duration::from_secs(60);
 
 /// Why a record is where it is.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -35,8 +37,10 @@ pub enum Reason {
     Retrying,
     /// Its handler is paused.
     Paused,
-    /// The worker has no handler for it, or for an earlier record of its key.
+    /// No worker reports a handler for it, or for an earlier record of its key.
     Unroutable,
+    /// Only some workers have the handler, as during a rolling deploy.
+    Rollout,
     /// The worker has the handler, but cannot decode it or an earlier record of its key.
     Undecodable,
     /// It is scheduled for a later time.
@@ -64,6 +68,7 @@ impl Reason {
             Self::Retrying => "retrying",
             Self::Paused => "paused",
             Self::Unroutable => "unroutable",
+            Self::Rollout => "rollout",
             Self::Undecodable => "undecodable",
             Self::Delayed => "delayed",
             Self::NoOwner => "no_owner",
@@ -102,7 +107,7 @@ pub struct Explanation {
 
 impl Admin {
     /// Explains the failed and blocking records of a key, and the next records of its other handlers. The result is
-    /// empty if the key has no undelivered record. Dead letters are not searched. Up to eight statements.
+    /// empty if the key has no undelivered record. Dead letters are not searched. Up to eleven statements.
     ///
     /// ```
     #[doc = include_str!("../doc/failed.txt")]
@@ -111,7 +116,8 @@ impl Admin {
     /// # }
     /// ```
     pub async fn explain_key(&self, key: &str) -> Result<Vec<Explanation>, StoreError> {
-        let (fleet, filter, partition) = (self.fleet().await?, Filter::all().key(key), Partition::of(key));
+        let (fleet, filter, partition) =
+            (self.fleet_with_claims().await?, Filter::all().key(key), Partition::of(key));
         let front = self.store.front(partition, SEARCHED).await?;
         let mut next = BTreeMap::new();
         for (id, lane, status) in front.iter().filter(|(_, lane, _)| lane.key.as_str() == key) {
@@ -121,8 +127,15 @@ impl Admin {
         ids.extend(self.store.stopped_lanes(&filter, 0, LISTED).await?.iter().map(|stop| stop.record));
         ids.extend(next.into_values());
         let mut found = self.explain(&ids, &fleet).await?;
-        if found.is_empty() && front.len() >= SEARCHED {
-            found.push(not_found(key, partition, &fleet));
+        if front.len() >= SEARCHED {
+            for handler in &fleet.paused {
+                if found.iter().all(|found| found.handler.as_ref() != Some(handler)) {
+                    found.push(not_found(key, Some(handler), &fleet));
+                }
+            }
+            if found.is_empty() {
+                found.push(not_found(key, None, &fleet));
+            }
         }
         Ok(found)
     }
@@ -137,7 +150,7 @@ impl Admin {
     /// # }
     /// ```
     pub async fn explain_record(&self, id: RecordId) -> Result<Option<Explanation>, StoreError> {
-        let fleet = self.fleet().await?;
+        let fleet = self.fleet_with_claims().await?;
         let found = self.explain(&[id], &fleet).await?.pop();
         if found.as_ref().is_some_and(|found| found.reason != Reason::Delivered) {
             return Ok(found);
@@ -174,6 +187,11 @@ fn reason(record: &RecordState, cause: &RecordState, fleet: &Fleet) -> Reason {
         let handler = member.report.handler(&lane.handler);
         handler.is_some_and(|handler| handler.record_types.iter().any(|of| is_of_pattern(record_type, of)))
     };
+    let has_handler = fleet.members.iter().any(|member| member.live && handles(member));
+    let just_left = |member: &&Member| fleet.mode == Mode::Claimed && member.report_age < SET_ASIDE_FOR;
+    let mut candidates = fleet.serving(lane.partition).chain(fleet.members.iter().filter(just_left));
+    // A record that is not due again yet was set aside a moment ago, by a worker that may not report.
+    let is_served = fleet.is_served(lane.partition) || is_set_aside && cause.due_in.is_some();
     match (record.status, cause.status) {
         (Status::Completed, _) => Reason::Delivered,
         (Status::Failed, _) => Reason::Failed,
@@ -182,9 +200,10 @@ fn reason(record: &RecordState, cause: &RecordState, fleet: &Fleet) -> Reason {
         _ if cause.due_in.is_some() && error.is_empty() => Reason::Delayed,
         _ if fleet.paused.contains(&record.summary.lane.handler) => Reason::Paused,
         _ if cause.due_in.is_some() && !is_set_aside => Reason::Retrying,
-        _ if fleet.serving(lane.partition).next().is_none() => Reason::NoOwner,
-        _ if is_set_aside && fleet.serving(lane.partition).all(handles) => Reason::Undecodable,
-        _ if is_set_aside => Reason::Unroutable,
+        _ if !is_served => Reason::NoOwner,
+        _ if is_set_aside && !has_handler => Reason::Unroutable,
+        _ if is_set_aside && candidates.all(handles) => Reason::Undecodable,
+        _ if is_set_aside => Reason::Rollout,
         (_, Status::Delayed) if !error.is_empty() => Reason::Retrying,
         _ => Reason::Queued,
     }
@@ -198,8 +217,10 @@ fn describe(
     fleet: &Fleet,
 ) -> Explanation {
     let (message, remedy) = wording(reason, cause, due_in.unwrap_or_default(), fleet.mode);
-    let blocks =
-        matches!(reason, Reason::Failed | Reason::Retrying | Reason::Unroutable | Reason::Undecodable);
+    let blocks = matches!(
+        reason,
+        Reason::Failed | Reason::Retrying | Reason::Unroutable | Reason::Rollout | Reason::Undecodable
+    );
     let is_behind = cause.id != record.id;
     Explanation {
         record: Some(record.id),
@@ -224,10 +245,16 @@ fn wording(reason: Reason, cause: &FailureSummary, due_in: Duration, mode: Mode)
         Reason::Retrying => format!("Record {id} is retried in {due_in} (failed attempts: {attempts})."),
         Reason::Paused => format!("Handler {handler} is paused."),
         Reason::Unroutable => format!(
-            "A worker has no handler {handler} for {record_type}. Deploy one that has it, or discard record {id}."
+            "No worker reports a handler {handler} for {record_type}. Deploy one, or wait for its rollout. \
+             Discard record {id} only if the handler was removed on purpose."
+        ),
+        Reason::Rollout => format!(
+            "Only some workers report a handler {handler} for {record_type}. Wait for the rollout to finish: \
+             record {id} is delivered when one of them takes it."
         ),
         Reason::Undecodable => format!(
-            "Handler {handler} cannot decode record {id}. Deploy a version that can, or replace the payload."
+            "Handler {handler} cannot decode record {id}. Deploy a version that can, or wait for its rollout. \
+             Replace the payload only if it is malformed."
         ),
         Reason::Delayed => format!("It is scheduled for delivery in {due_in}."),
         Reason::NoOwner => no_owner(lane.partition, mode),
@@ -240,9 +267,8 @@ fn wording(reason: Reason, cause: &FailureSummary, due_in: Duration, mode: Mode)
     };
     let remedy = match reason {
         Reason::Failed | Reason::BehindFailed => Some(format!("failed retry {id}")),
-        // The command is pasted into a shell.
-        Reason::Paused if is_valid_name(handler) => Some(format!("handlers resume {handler}")),
-        Reason::Unroutable => Some(format!("held discard {id}")),
+        Reason::Paused => resume(handler),
+        Reason::Unroutable => Some("doctor".to_owned()),
         Reason::Undecodable => Some(format!("held replace {id} --payload FILE")),
         Reason::NoOwner => Some("instances list".to_owned()),
         Reason::DeadLetter => Some(format!("dead-letters retry {id}")),
@@ -251,30 +277,38 @@ fn wording(reason: Reason, cause: &FailureSummary, due_in: Duration, mode: Mode)
     (message, remedy)
 }
 
+/// The command is pasted into a shell.
+fn resume(handler: &str) -> Option<String> {
+    is_valid_name(handler).then(|| format!("handlers resume {handler}"))
+}
+
 fn no_owner(partition: Partition, mode: Mode) -> String {
     match mode {
-        Mode::Claimed => "No worker is alive. Start one.".to_owned(),
+        Mode::Claimed => "No worker reports or holds a claim. Start one, unless version 0.1.0 is running: it does not report.".to_owned(),
         Mode::Partitioned => {
             format!("No live worker owns partition {partition}. Start one, or wait for the takeover.")
         }
     }
 }
 
-fn not_found(key: &str, partition: Partition, fleet: &Fleet) -> Explanation {
-    let (reason, message) = match fleet.serving(partition).next() {
-        None => (Reason::NoOwner, no_owner(partition, fleet.mode)),
-        Some(_) => (
-            Reason::Unknown,
-            format!(
-                "The key is not blocked. Any records of it are behind the first {SEARCHED} of partition {partition}."
-            ),
+/// The search has reached its limit without finding a record of the key, or one for this `paused` handler.
+fn not_found(key: &str, paused: Option<&Name>, fleet: &Fleet) -> Explanation {
+    let (partition, status) = (Partition::of(key), Some("status".to_owned()));
+    let behind = format!("behind the first {SEARCHED} of partition {partition}");
+    let (reason, message, remedy) = match paused {
+        Some(handler) => (
+            Reason::Paused,
+            format!("Handler {handler} is paused. Any records of the key for it wait {behind}."),
+            resume(handler),
         ),
+        None if !fleet.is_served(partition) => (Reason::NoOwner, no_owner(partition, fleet.mode), status),
+        None => (Reason::Unknown, format!("The key is not blocked. Any records of it are {behind}."), status),
     };
-    let (key, remedy) = (key.into(), Some("keylane status".to_owned()));
+    let (key, remedy) = (key.into(), remedy.map(|words| format!("keylane {words}")));
     Explanation {
         record: None,
         key,
-        handler: None,
+        handler: paused.cloned(),
         reason,
         blocked_by: None,
         due_in: None,

@@ -16,6 +16,8 @@ pub(super) struct Fleet {
     pub(super) paused: BTreeSet<Name>,
     pub(super) members: Vec<Member>,
     owners: Vec<PartitionOwner>,
+    /// Whether records are claimed although no live worker reports, as with version 0.1.0.
+    has_silent_workers: bool,
 }
 
 pub(super) struct Member {
@@ -54,6 +56,10 @@ impl Fleet {
         let owner = self.owners.iter().find(|of| of.partition == partition).and_then(|of| of.owner);
         let live = self.members.iter().filter(|member| member.live);
         live.filter(move |member| self.mode == Mode::Claimed || owner == Some(member.instance.id))
+    }
+
+    pub(super) fn is_served(&self, partition: Partition) -> bool {
+        self.has_silent_workers || self.serving(partition).next().is_some()
     }
 
     /// The ids that share lanes with this one on a live worker, itself included.
@@ -102,6 +108,16 @@ impl Admin {
         self.store.set_paused(&self.fleet().await?.group(handler), false).await
     }
 
+    /// Also looks for the claims of workers that do not report.
+    pub(super) async fn fleet_with_claims(&self) -> Result<Fleet, StoreError> {
+        let mut fleet = self.fleet().await?;
+        if fleet.mode == Mode::Claimed && !fleet.members.iter().any(|member| member.live) {
+            fleet.has_silent_workers =
+                self.store.census(self.monitoring.cap()).await?.total.claimed.value > 0;
+        }
+        Ok(fleet)
+    }
+
     pub(super) async fn fleet(&self) -> Result<Fleet, StoreError> {
         let (mode, paused) = self.store.switches().await?;
         // Owners are read first, so that each of them is among the instances.
@@ -109,7 +125,7 @@ impl Admin {
         let reports = self.store.reports(WINDOW).await?.into_iter();
         let mut members = Vec::from_iter(reports.map(|row| Member::new(row, &owners, self.stale_after)));
         members.sort_unstable_by_key(|member| member.instance.id);
-        let fleet = Fleet { mode, paused, members, owners };
+        let fleet = Fleet { mode, paused, members, owners, has_silent_workers: false };
         Ok(Fleet { paused: fleet.paused.iter().flat_map(|id| fleet.group(id)).collect(), ..fleet })
     }
 }

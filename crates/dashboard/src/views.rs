@@ -37,7 +37,7 @@ pub(crate) fn explanation(explanation: &Explanation) -> Value {
         "tone": match reason {
             _ if repairable => "bad",
             Reason::NoOwner | Reason::DeadLetter => "bad",
-            Reason::BehindFailed | Reason::Retrying | Reason::Paused => "warn",
+            Reason::BehindFailed | Reason::Retrying | Reason::Rollout | Reason::Paused => "warn",
             Reason::Delivered => "good",
             _ => "info",
         },
