@@ -31,6 +31,7 @@ mod held;
 mod overview;
 mod records;
 mod replay;
+mod waiting;
 
 use std::{sync::Arc, time::Duration};
 
@@ -39,6 +40,7 @@ pub use self::{
     overview::{HandlerStatus, Overview, PartitionStatus, Worker},
     records::{Failures, RecordDetail},
     replay::Replay,
+    waiting::LaneCursor,
 };
 use crate::{
     config::RetentionConfig,

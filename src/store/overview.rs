@@ -80,6 +80,8 @@ pub struct Filter {
     pub(crate) handler: Option<Name>,
     pub(crate) key: Option<Name>,
     partition: Option<Partition>,
+    /// Only for stopped lanes: whether they need an operator.
+    pub(crate) blocked: Option<bool>,
 }
 
 impl Filter {
@@ -136,7 +138,7 @@ impl Filter {
 /// The debug form says only whether a key is set, because keys can be personal data.
 impl fmt::Debug for Filter {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let Self { handler, key, partition } = self;
+        let Self { handler, key, partition, .. } = self;
         let key_bytes = key.as_ref().map(|key| key.len());
         let mut text = f.debug_struct("Filter");
         text.field("handler", handler).field("key_bytes", &key_bytes).field("partition", partition).finish()

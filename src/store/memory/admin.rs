@@ -73,6 +73,9 @@ impl AdminStore for MemoryStore {
     ) -> Result<Vec<StoppedLane>, StoreError> {
         self.call("stopped lanes", |outbox, now| {
             let rows = outbox.lanes.range((Bound::Excluded(after), Bound::Unbounded));
+            let is_blocked = |reason| matches!(reason, StopReason::Blocked | StopReason::Unroutable);
+            let rows =
+                rows.filter(|(_, stopped)| filter.blocked.is_none_or(|is| is == is_blocked(stopped.reason)));
             let rows = rows.filter(|(_, stopped)| filter.fits(&stopped.lane)).take(limit);
             let lanes = rows.map(|(id, stopped)| {
                 let record = outbox.records.get(*id);

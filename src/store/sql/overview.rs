@@ -73,6 +73,11 @@ impl<D: Driver> SqlStore<D> {
         ];
         let page = Page { filter, after, limit };
         let (matching, values) = page.conditions(&D::DIALECT, "l.", "record_id");
+        let matching = match filter.blocked {
+            Some(true) => format!("l.reason IN ('blocked', 'unroutable') AND {matching}"),
+            Some(false) => format!("l.reason NOT IN ('blocked', 'unroutable') AND {matching}"),
+            None => matching,
+        };
         let partitions = numbers(filter.partitions());
         let sql = fill(&self.sql.stopped_lanes, &[("{matching}", matching), ("{partitions}", partitions)]);
         let rows = self.read("stopped lanes", sql, values, KINDS).await?;

@@ -1,9 +1,6 @@
 //! `keylane keys`.
 
-use keylane::{
-    RecordId,
-    admin::{Admin, Filter, StopReason},
-};
+use keylane::admin::{Admin, Filter, LaneCursor};
 use serde_json::json;
 
 use super::Outcome;
@@ -14,12 +11,12 @@ pub(crate) struct Keys {
     /// Only of this handler.
     #[arg(long, value_name = "ID")]
     handler: Option<String>,
-    /// The size of the page, 1 to 10000. Pages go by record id, and each lists its blocked keys first.
+    /// The size of the page, 1 to 10000.
     #[arg(long, default_value_t = 1_000, value_parser = clap::value_parser!(u16).range(1..=10_000))]
     limit: u16,
-    /// The highest record id of the previous page.
-    #[arg(long, default_value_t = 0)]
-    after: RecordId,
+    /// The position that the previous page has printed.
+    #[arg(long, value_name = "POSITION", default_value_t)]
+    after: LaneCursor,
     #[command(flatten)]
     format: Format,
 }
@@ -27,16 +24,14 @@ pub(crate) struct Keys {
 impl Keys {
     pub(super) async fn run(self, admin: &Admin) -> Outcome {
         let filter = self.handler.iter().fold(Filter::all(), |filter, id| filter.handler(id.as_str()));
-        let mut lanes = admin.stopped_lanes(&filter, self.after, self.limit.into()).await?;
-        let next = lanes.get(usize::from(self.limit) - 1).map(|last| last.record);
-        lanes.sort_by_key(|stop| (stop.reason != StopReason::Blocked, stop.reason != StopReason::Unroutable));
+        let (lanes, next) = admin.waiting_lanes(&filter, self.after, self.limit.into()).await?;
         let rows = Vec::from_iter(lanes.iter().map(|stop| json!({
             "key": stop.lane.key.as_str(), "handler": stop.lane.handler.as_str(), "reason": stop.reason.as_str(),
             "record": stop.record, "held": stop.held, "since_seconds": seconds(stop.since), "error": stop.last_error,
         })));
         self.format.print(&rows, "key handler reason record held since_seconds error")?;
-        if let Some(id) = next {
-            eprintln!("there may be more: --after {id}");
+        if let Some(next) = next {
+            eprintln!("there are more: --after {next}");
         }
         Ok(())
     }

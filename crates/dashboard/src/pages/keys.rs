@@ -2,7 +2,7 @@
 
 use axum::{extract::Query, response::Redirect};
 use keylane::{
-    admin::{Filter, StoppedLane},
+    admin::{Filter, LaneCursor, StoppedLane},
     partition::Partition,
 };
 use serde::Deserialize;
@@ -13,13 +13,18 @@ use crate::{
     monitor::needs_operator,
     page::{Page, Rendered},
     problem::Problem,
-    selection::{Cursor, PAGE_SIZE, Selection, Target},
+    selection::{PAGE_SIZE, Selection, Target},
     views,
 };
 
 #[derive(Deserialize)]
 pub(crate) struct InPartition {
     partition: Option<u8>,
+}
+
+#[derive(Deserialize)]
+pub(crate) struct Position {
+    after: Option<String>,
 }
 
 #[derive(Deserialize)]
@@ -31,21 +36,24 @@ pub(crate) async fn blocked(
     page: Page,
     Query(selection): Query<Selection>,
     Query(InPartition { partition }): Query<InPartition>,
-    Query(Cursor { after }): Query<Cursor>,
+    Query(Position { after }): Query<Position>,
 ) -> Rendered {
     let (mut filter, mut query) = (selection.filter(), selection.query());
     if let Some(partition) = partition.and_then(|number| Partition::new(number.into())) {
         filter = filter.partition(partition);
         query += &format!("&partition={}", partition.number());
     }
-    let lanes = page.admin().stopped_lanes(&filter, after, PAGE_SIZE + 1).await?;
+    let cursor = after.as_deref().map_or(Ok(LaneCursor::default()), str::parse);
+    let cursor =
+        cursor.map_err(|_| Problem::invalid("This is not a position in the list. Go to its first page."))?;
+    let (lanes, next) = page.admin().waiting_lanes(&filter, cursor, PAGE_SIZE).await?;
     let view = json!({
-        "lanes": lanes.iter().take(PAGE_SIZE).map(lane).collect::<Value>(),
+        "lanes": lanes.iter().map(lane).collect::<Value>(),
         "selection": selection,
         "partition": partition,
         "query": query,
-        "after": after,
-        "more": lanes.len() > PAGE_SIZE,
+        "after": cursor != LaneCursor::default(),
+        "next": next.map(|next| next.to_string()),
     });
     page.render("keys.html", view).await
 }

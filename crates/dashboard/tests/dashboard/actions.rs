@@ -2,7 +2,7 @@
 
 use std::fs;
 
-use keylane::{Mode, admin::Failures};
+use keylane::{Mode, RawEvent, ScheduleOptions, admin::Failures};
 use keylane_dashboard::{Permissions, User};
 
 use crate::{
@@ -121,4 +121,22 @@ async fn an_action_is_logged_with_its_user_and_without_content() {
     let entry =
         format!(r#"user="ada\nlovelace" action="replace" subject="record {id}" requested=1 changed=1"#);
     assert!(log.contains(&entry) && !log.contains("kettle") && !log.contains("order-1"), "{log}");
+}
+
+#[tokio::test]
+async fn an_undecodable_record_is_repaired_from_its_page() {
+    for mode in [Mode::Partitioned, Mode::Claimed] {
+        let shop = Shop::with(mode, Failures::Records).await;
+        let (outbox, event) = (&shop.outbox, RawEvent::new("order.placed", "order-1", "null"));
+        outbox
+            .transaction(async |tx| outbox.schedule_raw(tx, event, ScheduleOptions::new()).await)
+            .await
+            .unwrap();
+        let client = shop.operator().await;
+        until("the explanation", async || client.get("record?id=1").await.body.contains("cannot decode"))
+            .await;
+        let page = client.get("record?id=1").await;
+        page.shows(200, "Replace payload");
+        client.submit(&page.link("verb=discard"), "").await.shows(200, "Discarded 1 record.");
+    }
 }

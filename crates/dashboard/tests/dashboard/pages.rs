@@ -124,3 +124,17 @@ async fn an_outage_replaces_earlier_figures_until_it_ends() {
         until(statement, async || client.get("overview").await.status == status).await;
     }
 }
+
+#[tokio::test]
+async fn blocked_keys_come_before_retrying_ones() {
+    let shop = Shop::open().await;
+    let (client, pool) = (shop.operator().await, shop.pool.clone());
+    shop.running.shutdown().await;
+    let lanes = "WITH RECURSIVE n(id) AS (SELECT 1 UNION ALL SELECT id + 1 FROM n WHERE id < 60) \
+                 INSERT INTO outbox_lane (partition_no, record_key, handler, reason, record_id) \
+                 SELECT 0, 'order-' || id, 'shipping', iif(id = 60, 'blocked', 'retrying'), id FROM n";
+    keylane::sqlx::raw_sql(lanes).execute(&pool).await.unwrap();
+    let first = client.get("keys").await;
+    assert!(first.link("key?key=").ends_with("order-60"));
+    assert!(client.get(&first.link("after=")).await.link("key?key=").ends_with("order-50"));
+}
