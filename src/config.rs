@@ -232,6 +232,7 @@ setters! { MonitoringConfig {
     max_retrying: u64,
     max_failed: u64,
     max_ready_age: Duration,
+    max_unroutable_age: Duration,
     sample_interval: Duration
 } }
 

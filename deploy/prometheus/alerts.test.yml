@@ -71,6 +71,17 @@ tests:
             exp_annotations: { summary: Too many records are being retried. }
   - interval: 1m
     input_series:
+      - { series: 'keylane_alarm_active{job="shop",outbox="outbox",alarm="unroutable"}', values: 0x5 1 0x23 1x90 }
+    alert_rule_test:
+      - { alertname: KeylaneUnroutable, eval_time: 6m }
+      - { alertname: KeylaneUnroutable, eval_time: 29m }
+      - alertname: KeylaneUnroutable
+        eval_time: 100m
+        exp_alerts:
+          - exp_labels: { job: shop, outbox: outbox, severity: warning }
+            exp_annotations: { summary: Records stay unroutable or undecodable. }
+  - interval: 1m
+    input_series:
       - { series: 'keylane_blocked_keys{job="shop",outbox="outbox"}', values: 0x5 1 0x23 1x90 }
     alert_rule_test:
       - { alertname: KeylaneBlockedKeys, eval_time: 6m }

@@ -32,6 +32,11 @@ groups:
         for: 10m
         labels: { severity: warning }
         annotations: { summary: Too many records are being retried. }
+      - alert: KeylaneUnroutable
+        expr: max by (job, outbox) (keylane_alarm_active{alarm="unroutable"}) == 1
+        for: 2m
+        labels: { severity: warning }
+        annotations: { summary: Records stay unroutable or undecodable. }
       - alert: KeylaneBlockedKeys
         expr: max by (job, outbox) (keylane_blocked_keys) > 0
         for: 15m

@@ -100,7 +100,7 @@ impl Admin {
         let routes = self.store.routes().await?;
         let census = self.store.census(self.monitoring.cap()).await?;
         let backlog = census.total;
-        let mut alarms = self.monitoring.alarms(&backlog, census.dead_letters.value);
+        let mut alarms = self.monitoring.alarms(&census);
         // Earlier versions show only by their claims in claimed mode.
         let has_workers = fleet.members.iter().any(|member| member.live) || backlog.claimed.value > 0;
         if backlog.oldest_ready.is_some() && !has_workers {

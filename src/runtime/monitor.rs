@@ -178,7 +178,7 @@ impl Session<'_> {
 
     fn raise_alarms(self, census: &Census) {
         let Self { parts, ownership, .. } = self;
-        let now = parts.config.monitoring.alarms(&census.total, census.dead_letters.value);
+        let now = parts.config.monitoring.alarms(census);
         let before = ownership.vitals().alarms();
         ownership.vitals().set_alarms(now.clone());
         for alarm in now.iter().filter(|alarm| before.iter().all(|known| known.kind != alarm.kind)) {

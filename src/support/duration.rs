@@ -46,6 +46,7 @@ keys! {
     purge_interval "retention.purge_interval",
     call_timeout "database.call_timeout",
     max_ready_age "monitoring.max_ready_age",
+    max_unroutable_age "monitoring.max_unroutable_age",
     sample_interval "monitoring.sample_interval",
 }
 

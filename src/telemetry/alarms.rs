@@ -4,7 +4,7 @@ use std::{fmt, time::Duration};
 
 use serde::{Deserialize, Serialize};
 
-use super::backlog::Backlog;
+use super::backlog::Census;
 
 /// Counts stop here, unless a threshold is higher.
 const CAP: u64 = 10_000;
@@ -24,6 +24,10 @@ pub struct MonitoringConfig {
     /// A record that has been ready for longer raises an alarm. Default 1 min.
     #[serde(with = "crate::support::duration::max_ready_age")]
     pub max_ready_age: Duration,
+    /// A record that has been unroutable or undecodable for longer raises an alarm. Default 5 min. Set it above the
+    /// duration of a rolling deploy.
+    #[serde(with = "crate::support::duration::max_unroutable_age")]
+    pub max_unroutable_age: Duration,
     /// How often each worker samples the backlog. Default 15 s. Slow samples are taken less often.
     #[serde(with = "crate::support::duration::sample_interval")]
     pub sample_interval: Duration,
@@ -39,6 +43,7 @@ impl Default for MonitoringConfig {
             max_retrying: 100,
             max_failed: 0,
             max_ready_age: Duration::from_secs(60),
+            max_unroutable_age: Duration::from_secs(300),
             sample_interval: Duration::from_secs(15),
             name: None,
         }
@@ -58,6 +63,8 @@ pub enum AlarmKind {
     Failed,
     /// `monitoring.max_ready_age` is exceeded. Value and threshold are in seconds.
     OldestReady,
+    /// `monitoring.max_unroutable_age` is exceeded. Value and threshold are in seconds.
+    Unroutable,
     /// Records are ready, and no worker is alive. Only [`Admin::overview`](crate::admin::Admin::overview) raises it.
     NoWorkers,
 }
@@ -70,6 +77,7 @@ impl AlarmKind {
             Self::Retrying => "retrying",
             Self::Failed => "failed",
             Self::OldestReady => "oldest_ready",
+            Self::Unroutable => "unroutable",
             Self::NoWorkers => "no_workers",
         }
     }
@@ -98,6 +106,12 @@ impl fmt::Display for Alarm {
             AlarmKind::OldestReady => {
                 return write!(f, "oldest ready record: {value}s (threshold {threshold}s)");
             }
+            AlarmKind::Unroutable => {
+                return write!(
+                    f,
+                    "oldest unroutable or undecodable record: {value}s (threshold {threshold}s)"
+                );
+            }
             AlarmKind::NoWorkers => return f.write_str("records are ready, but no worker is alive"),
         };
         write!(f, "{subject}: {value}{} (threshold {threshold})", if *value >= CAP { "+" } else { "" })
@@ -111,22 +125,24 @@ impl MonitoringConfig {
     }
 
     /// Every threshold, and whether it is exceeded.
-    pub(crate) fn evaluate(&self, backlog: &Backlog, dead_letters: u64) -> [(Alarm, bool); 4] {
+    pub(crate) fn evaluate(&self, census: &Census) -> [(Alarm, bool); 5] {
         let of = |kind, value, threshold| (Alarm { kind, value, threshold }, value > threshold);
-        let (age, limit) = (backlog.oldest_ready.unwrap_or_default(), self.max_ready_age);
+        let of_age = |kind, age: Option<Duration>, limit: Duration| {
+            let age = age.unwrap_or_default();
+            (of(kind, age.as_secs(), limit.as_secs()).0, age > limit)
+        };
+        let backlog = &census.total;
         [
             of(AlarmKind::Pending, backlog.pending.value, self.max_pending),
             of(AlarmKind::Retrying, backlog.retrying.value, self.max_retrying),
-            of(AlarmKind::Failed, backlog.failed.value + dead_letters, self.max_failed),
-            (of(AlarmKind::OldestReady, age.as_secs(), limit.as_secs()).0, age > limit),
+            of(AlarmKind::Failed, backlog.failed.value + census.dead_letters.value, self.max_failed),
+            of_age(AlarmKind::OldestReady, backlog.oldest_ready, self.max_ready_age),
+            of_age(AlarmKind::Unroutable, census.oldest_unroutable, self.max_unroutable_age),
         ]
     }
 
-    pub(crate) fn alarms(&self, backlog: &Backlog, dead_letters: u64) -> Vec<Alarm> {
-        self.evaluate(backlog, dead_letters)
-            .into_iter()
-            .filter_map(|(alarm, raised)| raised.then_some(alarm))
-            .collect()
+    pub(crate) fn alarms(&self, census: &Census) -> Vec<Alarm> {
+        self.evaluate(census).into_iter().filter_map(|(alarm, raised)| raised.then_some(alarm)).collect()
     }
 
     pub(crate) fn problems(&self, problems: &mut Vec<String>) {

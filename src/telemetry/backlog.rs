@@ -39,7 +39,7 @@ pub struct Backlog {
     pub held: Count,
     /// Failed permanently.
     pub failed: Count,
-    /// The longest wait among due records and the first pending record of each partition.
+    /// The longest wait among the counted ready records and the first pending record of each partition.
     pub oldest_ready: Option<Duration>,
 }
 
@@ -97,6 +97,9 @@ pub struct Census {
     pub(crate) lags: BTreeMap<Partition, Duration>,
     pub(crate) dead_letters: Count,
     pub(crate) blocked_keys: Count,
+    /// The longest wait of an unroutable or undecodable record. Claimed mode stores no such time, so it is the
+    /// record's age.
+    pub(crate) oldest_unroutable: Option<Duration>,
 }
 
 impl Census {

@@ -103,9 +103,12 @@ impl Gauges {
         }
         let oldest = census.total.oldest_ready.unwrap_or_default();
         self.set("keylane_oldest_ready_age_seconds", &[], oldest.as_secs_f64());
-        self.set("keylane_blocked_keys", &[], census.blocked_keys.value as f64);
+        // Retrying lanes can fill the whole sample, and blocked ones may lie beyond it.
+        if census.blocked_keys.value > 0 || !census.blocked_keys.capped {
+            self.set("keylane_blocked_keys", &[], census.blocked_keys.value as f64);
+        }
         self.set("keylane_dead_letters", &[], census.dead_letters.value as f64);
-        for (alarm, raised) in config.evaluate(&census.total, census.dead_letters.value) {
+        for (alarm, raised) in config.evaluate(census) {
             self.set("keylane_alarm_active", &[("alarm", alarm.kind.as_str())], raised.into());
             self.set("keylane_alarm_threshold", &[("alarm", alarm.kind.as_str())], alarm.threshold as f64);
         }

@@ -119,11 +119,11 @@ fn alarm(signal: &Signal) -> bool {
         ),
         Signal::Unroutable { record, lane, record_type } => tracing::error!(
             target: "keylane", record, partition = %lane.partition, handler = %lane.handler, record_type,
-            "[ALERT] no handler for this record in this build; its key waits"
+            "[ALERT] no handler for this record in this version; its key waits"
         ),
         Signal::Undecodable { record, lane, record_type, error } => tracing::error!(
             target: "keylane", record, partition = %lane.partition, handler = %lane.handler, record_type, error,
-            "[ALERT] this build cannot decode this record; its key waits"
+            "[ALERT] this version cannot decode this record; its key waits"
         ),
         Signal::AlarmRaised { alarm } => {
             tracing::error!(target: "keylane", alarm = alarm.kind.as_str(), "[ALERT] {alarm}")

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use keylane::{
     Completed, HandlerError, Mode, RawEvent, RetryPolicy, ScheduleOptions, Signal,
-    admin::{Admin, AlarmKind, Explanation, Failures, Filter, Overview, Reason},
+    admin::{Admin, Alarm, AlarmKind, Explanation, Failures, Filter, Overview, Reason},
 };
 
 use crate::{
@@ -166,12 +166,20 @@ pub(crate) async fn every_reason_is_explained<T: User>(stage: &mut Stage<T>) {
     assert!(explained(&admin, "later", Reason::Delayed).await.due_in > Some(HOUR / 2));
     explained(&admin, "garbled", Reason::Undecodable).await;
     explained(&admin, "lost", Reason::Unroutable).await;
-    let backlog = admin.overview().await.unwrap().backlog;
+    let is_unroutable = |alarm: &Alarm| alarm.kind == AlarmKind::Unroutable;
+    let Overview { backlog, alarms, .. } = admin.overview().await.unwrap();
     assert_eq!((backlog.retrying.value, backlog.scheduled.value), (1, 1));
+    assert!(!alarms.iter().any(is_unroutable), "a rollout may still deliver them");
+    stage.config.monitoring.max_unroutable_age = Duration::from_millis(1);
+    until(&stage.outbox([]).await.admin(), "an alarm", |of| of.alarms.iter().any(is_unroutable)).await;
     if stage.config.mode == Mode::Claimed {
         explained(&admin, "slow", Reason::InFlight).await;
     } else {
         explained(&admin, "slow", Reason::Queued).await;
+        let (blocked, next) = admin.waiting_lanes(&Filter::all(), Default::default(), 3).await.unwrap();
+        let (others, end) = admin.waiting_lanes(&Filter::all(), next.unwrap(), 3).await.unwrap();
+        let keys = Vec::from_iter(blocked.iter().chain(&others).map(|stop| stop.lane.key.as_str()));
+        assert_eq!((&keys[..], end), (&["failed", "garbled", "lost", "retried"][..], None));
         let behind = admin.explain_record(failed.record.unwrap() + 1).await.unwrap().unwrap();
         assert_eq!(
             (behind.reason, behind.blocked_by, behind.remedy),

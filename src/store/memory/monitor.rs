@@ -44,10 +44,16 @@ impl MonitorStore for MemoryStore {
             for (_, row) in outbox.records.all().filter(|(_, row)| row.status != Status::Completed) {
                 let overdue = row.next_attempt.and_then(|at| now.checked_duration_since(at));
                 census.add(&row.new.handler, stage(row, overdue.is_some()), 1, overdue);
+                let age = now.saturating_duration_since(row.created);
                 if row.status == Status::Pending {
-                    census.add_head(&row.lane(), now.saturating_duration_since(row.created));
+                    census.add_head(&row.lane(), age);
+                } else if row.status == Status::Delayed && is_held(row) {
+                    census.oldest_unroutable = census.oldest_unroutable.max(Some(age));
                 }
             }
+            let unroutable = outbox.lanes.values().filter(|stop| stop.reason == StopReason::Unroutable);
+            let waited = unroutable.map(|stop| now.saturating_duration_since(stop.since)).max();
+            census.oldest_unroutable = census.oldest_unroutable.max(waited);
             let reasons = outbox.lanes.values().map(|stop| stop.reason);
             let blocked =
                 reasons.filter(|reason| matches!(reason, StopReason::Blocked | StopReason::Unroutable));

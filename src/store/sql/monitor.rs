@@ -73,8 +73,9 @@ impl<D: Driver> MonitorStore for SqlStore<D> {
 
     async fn census(&self, cap: u64) -> Result<Census, StoreError> {
         let tokens = [("{partitions}", numbers(PartitionSet::ALL)), ("{limit}", cap.to_string())];
-        let rows =
-            self.by_index("census", fill(&self.sql.census, &tokens), &[Text, Text, Int, Int, Text]).await?;
+        let rows = self
+            .by_index("census", fill(&self.sql.census, &tokens), &[Text, Text, Int, Int, Text, Int])
+            .await?;
         let read = |range: &str| {
             let value = rows.iter().filter(|row| row.text(4) == range).map(|row| row.int(2) as u64).sum();
             Count { value, capped: value >= cap }
@@ -82,11 +83,14 @@ impl<D: Driver> MonitorStore for SqlStore<D> {
         let blocked_keys = Count { capped: read("lanes").capped, ..read("blocked") };
         let mut census = Census { dead_letters: read("dead"), blocked_keys, ..Census::default() };
         for row in &rows {
+            if matches!((&*row.text(0), &*row.text(4)), ("unroutable", _) | ("held", "due" | "soon")) {
+                census.oldest_unroutable = census.oldest_unroutable.max(Some(micros(row.int(5))));
+            }
             let Some(stage) = Stage::ALL.into_iter().find(|stage| stage.as_str() == row.text(0)) else {
                 continue;
             };
-            let overdue = (row.text(4) == "due").then(|| micros(row.int(3)));
-            census.add(&row.text(1).into(), stage, row.int(2) as u64, overdue);
+            let ready_for = matches!(&*row.text(4), "pending" | "due").then(|| micros(row.int(3)));
+            census.add(&row.text(1).into(), stage, row.int(2) as u64, ready_for);
         }
         for (range, stages) in RANGES {
             stages.iter().for_each(|stage| census.total.of(*stage).capped |= read(range).capped);

@@ -98,6 +98,11 @@ async fn prometheus_scrapes_the_relay() {
         }
 
         let pool = sqlx::PgPool::connect_lazy(url).unwrap();
+        let crowd = "UPDATE outbox_lane SET reason = 'retrying'; \
+                     INSERT INTO outbox_lane (partition_no, record_key, handler, reason, record_id) \
+                     SELECT partition_no, record_key, 'h' || n, reason, record_id FROM outbox_lane, generate_series(1, 10000) n";
+        sqlx::raw_sql(crowd).execute(&pool).await.unwrap();
+        holds("keylane_dead_letters{} unless on (instance) keylane_blocked_keys{}").await;
         sqlx::query("ALTER TABLE outbox_dead_letter RENAME TO gone").execute(&pool).await.unwrap();
         holds("up{} == 1 unless on (instance) keylane_backlog_records{}").await;
         fs::remove_file(&targets).unwrap();
