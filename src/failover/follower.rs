@@ -1,6 +1,6 @@
 //! The task that moves a pool. The outbox reads the pool's options for each connection, so its workers move too.
 
-use std::time::Duration;
+use std::{sync::Arc, time::Duration};
 
 use sqlx::{ConnectOptions, Pool, pool::PoolOptions};
 use tokio::{
@@ -8,7 +8,7 @@ use tokio::{
     time::{Instant, sleep},
 };
 
-use super::host::{Host, Replicated, choose, roles, within};
+use super::host::{Host, Options, Replicated, choose, roles, within};
 
 /// The time between two checks of the primary, and between two searches for a new one.
 const INTERVAL: Duration = Duration::from_secs(1);
@@ -38,23 +38,40 @@ impl<DB: Replicated> Follower<DB> {
     }
 
     pub(super) fn spawn(self, pool: Pool<DB>) {
-        tokio::spawn(async move { pool.close_event().do_until(self.run(&pool)).await });
+        let known = pool.connect_options();
+        tokio::spawn(async move { pool.close_event().do_until(self.run(&pool, known)).await });
     }
 
-    async fn run(mut self, pool: &Pool<DB>) {
+    /// `known` are the pool's options as this task last saw them.
+    async fn run(mut self, pool: &Pool<DB>, mut known: Arc<Options<DB>>) {
         loop {
             // A demotion and an error both call for a search, which reports the state of each host.
             drop(self.until_demoted().await);
-            let primary = self.search().await;
+            let primary = self.search(pool, &mut known).await;
             if primary.address == self.current.address {
                 sleep(INTERVAL).await;
                 continue;
             }
             pool.set_connect_options(primary.options.clone());
+            known = pool.connect_options();
             self.moved_at.send_replace(Some(Instant::now()));
             tracing::warn!(target: "keylane", from = self.current.address, to = primary.address, "the primary has moved");
             self.current = primary;
         }
+    }
+
+    /// Applies options that the application has set, such as a new password, to all hosts. Until then each host keeps
+    /// its own, because a password file can differ by host. Returns whether there were any.
+    fn adopt(&mut self, pool: &Pool<DB>, known: &mut Arc<Options<DB>>) -> bool {
+        let options = pool.connect_options();
+        if Arc::ptr_eq(&options, known) {
+            return false;
+        }
+        for host in self.hosts.iter_mut().chain([&mut self.current]) {
+            host.options = DB::redirect(&options, &host.options);
+        }
+        *known = options;
+        true
     }
 
     /// Uses a connection outside of the pool, so that an exhausted pool is not mistaken for an outage.
@@ -66,11 +83,19 @@ impl<DB: Replicated> Follower<DB> {
         Ok(())
     }
 
-    async fn search(&self) -> Host<DB> {
+    async fn search(&mut self, pool: &Pool<DB>, known: &mut Arc<Options<DB>>) -> Host<DB> {
         let mut logged = String::new();
         loop {
-            let problem = match choose(roles(&self.hosts, self.timeout).await) {
-                Ok(primary) => return primary.clone(),
+            self.adopt(pool, known);
+            let found = choose(roles(&self.hosts, self.timeout).await).cloned();
+            let problem = match found {
+                // A move must not undo a change that was made during the search.
+                Ok(mut primary) => {
+                    if self.adopt(pool, known) {
+                        primary.options = DB::redirect(known, &primary.options);
+                    }
+                    return primary;
+                }
                 Err(error) => error.to_string(),
             };
             if problem != logged {

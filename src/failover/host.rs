@@ -18,6 +18,9 @@ pub trait Replicated: sqlx::Database + Sealed {
     /// The address and the options of a URL with one host.
     #[doc(hidden)]
     fn parse_host(url: &str) -> Result<(String, Options<Self>), sqlx::Error>;
+    /// `options` with the address of `host`.
+    #[doc(hidden)]
+    fn redirect(options: &Options<Self>, host: &Options<Self>) -> Options<Self>;
     /// The identity of the server, if it accepts writes. Prepares no statement, so it works behind a pooler.
     #[doc(hidden)]
     fn writer(conn: &mut Self::Connection) -> BoxFuture<'_, Result<Option<String>, sqlx::Error>>;

@@ -19,6 +19,10 @@ impl Replicated for MySql {
         Ok((format!("{host}:{}", options.get_port()), options.host(host.trim_matches(['[', ']']))))
     }
 
+    fn redirect(options: &MySqlConnectOptions, host: &MySqlConnectOptions) -> MySqlConnectOptions {
+        options.clone().host(host.get_host()).port(host.get_port())
+    }
+
     fn writer(conn: &mut MySqlConnection) -> BoxFuture<'_, Result<Option<String>, sqlx::Error>> {
         Box::pin(async {
             let rows = sqlx::raw_sql(WRITER).fetch_all(conn).await?;

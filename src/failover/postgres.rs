@@ -20,6 +20,16 @@ impl Replicated for Postgres {
         Ok((address, options.host(host.trim_matches(['[', ']']))))
     }
 
+    fn redirect(options: &PgConnectOptions, host: &PgConnectOptions) -> PgConnectOptions {
+        let moved = options.clone().host(host.get_host()).port(host.get_port());
+        match (options.get_socket(), host.get_socket()) {
+            (_, Some(directory)) => moved.socket(directory),
+            (None, None) => moved,
+            // sqlx cannot remove a socket from options, and prefers it to the host.
+            (Some(_), None) => host.clone(),
+        }
+    }
+
     fn writer(conn: &mut PgConnection) -> BoxFuture<'_, Result<Option<String>, sqlx::Error>> {
         Box::pin(async {
             let rows = sqlx::raw_sql(WRITER).fetch_all(conn).await?;

@@ -1,9 +1,18 @@
 //! The forms of a URL with several hosts.
 
 use keylane::failover::Hosts;
-use sqlx::{MySql, Postgres};
+use keylane_testkit::outbox::recorder::eventually;
+use sqlx::{AssertSqlSafe, MySql, MySqlPool, Postgres, pool::PoolOptions};
+use tokio::{
+    io::copy_bidirectional,
+    net::{TcpListener, TcpStream},
+    task::JoinSet,
+};
 
-use crate::{keylane::on_postgres, relay::process::Settings};
+use crate::{
+    keylane::{on_mariadb, on_postgres},
+    relay::process::Settings,
+};
 
 #[test]
 fn every_form_of_a_host_list_is_read() {
@@ -63,6 +72,44 @@ async fn two_hosts_may_be_one_server() {
             file.run(&["--database-url", &url.replace("postgres@", "nobody:hunter2@"), "status"]).await;
         let error = String::from_utf8(done.stderr).unwrap();
         assert!(error.contains("every host rejects") && !error.contains("hunter2"), "{error}");
+    })
+    .await;
+}
+
+/// Dropping the future cuts all connections.
+async fn forward(listener: TcpListener, to: String) {
+    let mut connections = JoinSet::new();
+    loop {
+        let (mut client, _) = listener.accept().await.unwrap();
+        let mut server = TcpStream::connect(&to).await.unwrap();
+        connections.spawn(async move { copy_bidirectional(&mut client, &mut server).await });
+    }
+}
+
+#[tokio::test]
+#[cfg_attr(not(feature = "server-tests"), ignore = "needs a server")]
+async fn a_pool_moves_with_its_rotated_password() {
+    on_mariadb("rotated", async |url| {
+        let root = MySqlPool::connect_lazy(url).unwrap();
+        let execute = async |sql: String| sqlx::raw_sql(AssertSqlSafe(sql)).execute(&root).await.unwrap();
+        let (address, database) = url.split_once('@').unwrap().1.split_once('/').unwrap();
+        let user = "keylane_rotated@'127.0.0.1'";
+        execute(format!("GRANT SELECT ON {database}.* TO {user} IDENTIFIED BY 'old'")).await;
+        let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let first = listener.local_addr().unwrap();
+        let forwarding = tokio::spawn(forward(listener, address.to_owned()));
+        let url = format!("mysql://keylane_rotated:old@{first},{address}/{database}?connect_timeout=60");
+        let pool = url.parse::<Hosts<MySql>>().unwrap().connect(PoolOptions::new()).await.unwrap();
+        assert_eq!(pool.connect_options().get_port(), first.port());
+
+        execute(format!("ALTER USER {user} IDENTIFIED BY 'new'")).await;
+        pool.set_connect_options((*pool.connect_options()).clone().password("new"));
+        forwarding.abort();
+        eventually("the move", async || (pool.connect_options().get_port() != first.port()).then_some(()))
+            .await;
+        sqlx::raw_sql("SELECT 1").execute(&pool).await.unwrap();
+        pool.close().await;
+        execute(format!("DROP USER {user}")).await;
     })
     .await;
 }
