@@ -67,16 +67,34 @@ impl Admin {
     /// ```
     pub async fn discard_all_held(&self, filter: &Filter) -> Result<usize, StoreError> {
         let mut discarded = 0;
+        self.discard_all_held_with(filter, |count| discarded += count).await?;
+        Ok(discarded)
+    }
+
+    /// Like [`discard_all_held`](Self::discard_all_held), but calls `progress` with the number of records that each
+    /// transaction has deleted.
+    ///
+    /// ```
+    #[doc = include_str!("../doc/failed.txt")]
+    /// admin.discard_all_held_with(&Filter::all(), |count| println!("deleted {count} more")).await?;
+    /// # Ok(())
+    /// # }
+    /// ```
+    pub async fn discard_all_held_with(
+        &self,
+        filter: &Filter,
+        mut progress: impl FnMut(usize),
+    ) -> Result<(), StoreError> {
         // Discarding the first record of a lane releases the others, so it goes last.
         for which in [Held::Behind, Held::Any] {
             let mut ids = self.store.held_ids(filter, 0, STEP).await?;
             while let Some(&last) = ids.last() {
-                discarded += self.store.repair_held(&ids, which, &Repair::Discard).await?;
+                progress(self.store.repair_held(&ids, which, &Repair::Discard).await?);
                 ids = self.store.held_ids(filter, last, STEP).await?;
             }
         }
         self.tell_workers();
-        Ok(discarded)
+        Ok(())
     }
 
     async fn repair_held(&self, record: RecordId, repair: Repair) -> Result<bool, StoreError> {

@@ -188,9 +188,11 @@ impl Selection {
         let mut after = Some(0);
         let bar = progress();
         while let Some(from) = after {
-            let (done, next) = target.step(admin, &filter, from, repair, begun).await?;
-            (*changed, after) = (*changed + done, next);
-            bar.inc(done as u64);
+            let count = |done| {
+                *changed += done;
+                bar.inc(done as u64);
+            };
+            after = target.step(admin, &filter, from, repair, begun, count).await?;
         }
         Ok(())
     }

@@ -62,7 +62,8 @@ impl Target {
         }
     }
 
-    /// Changes the next hundred above `after`. Returns how many were changed, and where the next step begins.
+    /// Changes the next hundred above `after`, or all held records, and tells `progress` how many. Returns where the
+    /// next step begins.
     ///
     /// A dead letter that is scheduled again while its target is still away is soon a dead letter again, with a higher
     /// id. Records that have failed since the command has `begun` are left out, because the command would never end.
@@ -73,18 +74,21 @@ impl Target {
         after: RecordId,
         repair: Repair,
         begun: Instant,
-    ) -> Result<(usize, Option<RecordId>), StoreError> {
+        mut progress: impl FnMut(usize),
+    ) -> Result<Option<RecordId>, StoreError> {
         let step = match (self, repair) {
             (Self::Failed, Repair::Retry) => admin.retry_all(filter, after).await?,
             (Self::Failed, Repair::Discard) => admin.discard_all(filter, after).await?,
-            (Self::Held, Repair::Retry) => return Ok((0, None)),
-            (Self::Held, Repair::Discard) => return Ok((admin.discard_all_held(filter).await?, None)),
+            (Self::Held, Repair::Retry) => return Ok(None),
+            (Self::Held, Repair::Discard) => {
+                return admin.discard_all_held_with(filter, progress).await.map(|()| None);
+            }
             (Self::DeadLetters, _) => {
                 // Before the question: the database answers for a later moment, so nothing older is left.
                 let elapsed = begun.elapsed();
                 let first = admin.dead_letters(filter, after, 1).await?;
                 if first.first().is_none_or(|letter| letter.since + RESOLUTION < elapsed) {
-                    return Ok((0, None));
+                    return Ok(None);
                 }
                 match repair {
                     Repair::Retry => admin.retry_dead_letters(filter, after).await?,
@@ -92,7 +96,8 @@ impl Target {
                 }
             }
         };
-        Ok((step.changed, step.next))
+        progress(step.changed);
+        Ok(step.next)
     }
 
     /// A count of them, in words.
