@@ -14,8 +14,11 @@ use super::{
 };
 use crate::{
     model::instance::{DeclaredLock, InstanceId},
-    store::{SessionLock, SessionLockStore, StoreError, session_lock::not_held},
+    store::{ErrorClass, SessionLock, SessionLockStore, StoreError, session_lock::not_held},
 };
+
+/// What the statement returns on a server whose locks do not end with their session.
+const UNSUPPORTED: i64 = -1;
 
 struct SqlSessionLock<D: Driver> {
     conn: D::Connection,
@@ -46,7 +49,13 @@ impl<D: Driver> SessionLockStore for SqlStore<D> {
             let check = Arc::clone(&self.sql.check_locks);
             Ok(holder.map(|holder| SqlSessionLock::<D> { conn, check, holder }))
         });
-        Ok(Box::new(locking.await?.ok_or_else(|| not_held("lock session"))?))
+        let lock = locking.await?.ok_or_else(|| not_held("lock session"))?;
+        if matches!(lock.holder, Holder::Server(UNSUPPORTED)) {
+            Box::new(lock).close().await;
+            let text = "this server keeps named locks after a disconnect: set cluster.early_takeover = false";
+            return Err(StoreError::new("lock session", ErrorClass::Setup, text));
+        }
+        Ok(Box::new(lock))
     }
 
     async fn declare_lock(&self, me: InstanceId, key: i64) -> Result<bool, StoreError> {
