@@ -4,12 +4,36 @@ use std::{collections::BTreeSet, time::Duration};
 
 use keylane::{
     Config, Mode,
-    admin::{Admin, Overview},
+    admin::{Admin, Filter, Overview},
     partition::Partition,
 };
 use tokio::time::{Instant, sleep};
 
 use super::finding::{Finding, Level, bad, ok, warn};
+
+const START: &str = "start the service or the relay, and read its log";
+
+/// Whether `Outbox::start` would refuse the mode of the settings. Other checks report a database that cannot tell.
+pub(super) async fn mode(admin: &Admin, config: &Config) -> Option<Finding> {
+    let overview = admin.overview().await.ok()?;
+    let (found, wanted) = (overview.mode.as_str(), config.mode.as_str());
+    let remedy = match overview.mode {
+        _ if found == wanted => return None,
+        Mode::Claimed => "set mode = \"claimed\" for the workers, and pass their settings with --config",
+        // The first worker in claimed mode converts tables that nothing else uses.
+        _ if overview.workers.is_empty()
+            && admin.stopped_lanes(&Filter::all(), 0, 1).await.ok()?.is_empty() =>
+        {
+            return None;
+        }
+        _ => "set the mode of the tables, or first stop all workers and resolve all `keylane keys`",
+    };
+    Some(bad(
+        "mode",
+        format!("the tables are in {found} mode, but the settings have mode = \"{wanted}\""),
+        remedy,
+    ))
+}
 
 /// A deploy leaves partitions unowned, and publishes handlers, a moment before a worker takes them. Such a problem
 /// counts only if it lasts for a rebalance interval.
@@ -24,12 +48,8 @@ pub(super) async fn check(admin: &Admin, config: &Config, rollout: Duration) -> 
             }
         };
         let live = overview.workers.iter().filter(|worker| worker.live).count();
-        if live == 0 {
-            return vec![bad(
-                "workers",
-                "no worker is alive",
-                "start the service or the relay, and read its log",
-            )];
+        if live == 0 && overview.mode == Mode::Partitioned {
+            return vec![bad("workers", "no worker is alive", START)];
         }
         for status in
             overview.partitions.iter().filter(|of| of.owner.is_some() || overview.mode == Mode::Claimed)
@@ -44,11 +64,25 @@ pub(super) async fn check(admin: &Admin, config: &Config, rollout: Duration) -> 
                 "see `keylane instances`, and read the logs of stale and draining workers",
             ),
         };
-        let findings = vec![workers, handlers(&overview, rollout)];
+        let findings = match live {
+            0 => vec![silent_workers(&overview)],
+            _ => vec![workers, handlers(&overview, rollout)],
+        };
         if Instant::now() >= deadline || findings.iter().all(|found| found.level < Level::Bad) {
             return findings;
         }
         sleep(Duration::from_millis(250)).await;
+    }
+}
+
+/// In claimed mode, workers of version 0.1.0 show only by their claims.
+fn silent_workers(overview: &Overview) -> Finding {
+    if overview.backlog.claimed.value > 0 {
+        ok("workers", "none reports, but records are claimed, as by version 0.1.0")
+    } else if overview.backlog.oldest_ready.is_some() {
+        bad("workers", "records are ready, but no worker reports or claims them", START)
+    } else {
+        warn("workers", "no worker reports; an idle one of version 0.1.0 would not", START)
     }
 }
 

@@ -72,6 +72,8 @@ impl Command {
             limited("transactions", server::transactions(outbox, self.max_transaction)).await,
             limited("bloat", server::bloat(outbox, config, self.max_bloat)).await,
         ]);
+        findings.extend(server::citus(outbox).await);
+        findings.extend(cluster::mode(&outbox.admin(), config).await);
         findings.extend(cluster::check(&outbox.admin(), config, self.max_rollout).await);
         findings
     }

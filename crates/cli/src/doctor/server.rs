@@ -3,9 +3,10 @@
 use std::time::Duration;
 
 use keylane::Config;
+use tokio::time::timeout;
 
 use super::{
-    finding::{Checked, Finding, ok, warn},
+    finding::{Checked, Finding, LIMIT, ok, warn},
     setup::is_record_table,
 };
 use crate::{
@@ -27,6 +28,20 @@ pub(super) async fn durability(outbox: &dyn AnyOutbox) -> Checked {
         Family::Sqlite => return Ok(ok("durability", "not applicable: each SQLite connection sets its own")),
     };
     Ok(judge("durability", &outbox.texts(sql.to_owned()).await?, "commits are flushed to disk", remedy))
+}
+
+/// Only a warning: the coordinator is safe, and no session can see where the producers connect.
+pub(super) async fn citus(outbox: &dyn AnyOutbox) -> Option<Finding> {
+    if outbox.family() != Family::Postgres {
+        return None;
+    }
+    let sql = "SELECT extname::text FROM pg_extension WHERE extname = 'citus'";
+    timeout(LIMIT, outbox.texts(sql.to_owned())).await.ok()?.ok()?.pop()?;
+    Some(warn(
+        "engine",
+        "Citus is untested, and each of its nodes allocates ids from its own range",
+        "leave the outbox tables unsharded, connect only to the coordinator, and run `keylane certify`",
+    ))
 }
 
 pub(super) async fn transactions(outbox: &dyn AnyOutbox, longest: Duration) -> Checked {

@@ -24,13 +24,13 @@ const CLEAR_SCREEN: &str = "\x1b[H\x1b[2J";
 
 #[derive(Debug, clap::Args)]
 pub(crate) struct Status {
-    /// Prints tables. The default on a terminal.
+    /// Prints only the tables, whose counts are capped.
     #[arg(long, conflicts_with = "json")]
     table: bool,
     /// Prints one JSON object.
     #[arg(long)]
     json: bool,
-    /// Prints exact counts, which reads the whole table. The default in a pipe if no option is given.
+    /// Prints exact counts, which reads the whole table. The default; on a terminal, the tables follow.
     #[arg(long, conflicts_with_all = ["table", "json", "watch", "check", "inbox"])]
     counts: bool,
     /// Refreshes every two seconds.
@@ -47,13 +47,19 @@ pub(crate) struct Status {
 impl Status {
     pub(crate) async fn run(self, shards: &[Shard]) -> Outcome<ExitCode> {
         let has_option = self.table || self.json || self.watch || self.check || self.inbox.is_some();
-        if self.counts || !has_option && !stdout().is_terminal() {
-            return Ok(counts(shards).await);
+        if !has_option {
+            // Scripts run on terminals too, as under `ssh -t`, so the counts come first and decide the exit code.
+            let with_tables = !self.counts && stdout().is_terminal();
+            let code = counts(shards, !with_tables).await;
+            if with_tables
+                && let Ok(databases) = open(shards).await
+                && let Ok((text, _)) = self.render(&databases).await
+            {
+                writeln!(stdout(), "\n{text}")?;
+            }
+            return Ok(code);
         }
-        let mut databases = Vec::new();
-        for shard in shards {
-            databases.push(Opened::new(shard, Vec::new()).await.map_err(|error| shard.says(chain(&*error)))?);
-        }
+        let databases = open(shards).await?;
         if !self.watch {
             let (text, code) = self.render(&databases).await?;
             writeln!(stdout(), "{text}")?;
@@ -115,10 +121,20 @@ impl Status {
     }
 }
 
+async fn open(shards: &[Shard]) -> Outcome<Vec<Opened>> {
+    let mut databases = Vec::new();
+    for shard in shards {
+        databases.push(Opened::new(shard, Vec::new()).await.map_err(|error| shard.says(chain(&*error)))?);
+    }
+    Ok(databases)
+}
+
 /// Scripts parse these lines, so alarms and errors go to stderr.
-async fn counts(shards: &[Shard]) -> ExitCode {
+async fn counts(shards: &[Shard], with_alarms: bool) -> ExitCode {
     let (mut totals, mut code) = (Vec::<(String, u64)>::new(), ExitCode::SUCCESS);
-    for (shard, counts) in shards.iter().zip(join_all(shards.iter().map(counts_of)).await) {
+    for (shard, counts) in
+        shards.iter().zip(join_all(shards.iter().map(|shard| counts_of(shard, with_alarms))).await)
+    {
         if let Err(error) = &counts {
             eprintln!("keylane: {}", shard.says(chain(&**error)));
             code = ExitCode::FAILURE;
@@ -134,13 +150,15 @@ async fn counts(shards: &[Shard]) -> ExitCode {
     code
 }
 
-async fn counts_of(shard: &Shard) -> Outcome<Vec<(String, u64)>> {
+async fn counts_of(shard: &Shard, with_alarms: bool) -> Outcome<Vec<(String, u64)>> {
     let opened = Opened::on_primary(shard).await?;
     let admin = opened.outbox.admin();
     let counts = admin.counts().await?;
     // The counts also work on an older schema and on a standby, where there is no overview.
-    for alarm in admin.overview().await.map(|overview| overview.alarms).unwrap_or_default() {
-        eprintln!("[ALERT] {}; see `keylane status --table`", shard.says(alarm));
+    if with_alarms && let Ok(overview) = admin.overview().await {
+        for alarm in overview.alarms {
+            eprintln!("[ALERT] {}; see `keylane status --table`", shard.says(alarm));
+        }
     }
     let records = counts.records.iter().map(|(status, count)| (format!("records {status}"), *count));
     let lanes = counts.stopped_lanes.iter().map(|(reason, count)| (format!("lanes {reason}"), *count));

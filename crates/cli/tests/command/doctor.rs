@@ -68,6 +68,8 @@ async fn faults_are_found_on_postgres() {
             ("ALTER TABLE outbox_record SET (autovacuum_enabled = off)", "bloat", "autovacuum"),
             ("DROP INDEX outbox_record_held", "indexes", "outbox_record_held"),
             ("DROP FUNCTION outbox_partition_of", "routines", "outbox_partition_of"),
+            // The catalog row stands in for the extension, which is not packaged.
+            ("UPDATE pg_extension SET extname = 'citus'", "engine", "Citus"),
             ("ALTER SEQUENCE outbox_record_id_seq CACHE 9", "sequence", "CACHE 9"),
             ("ALTER TABLE outbox_lane DROP held", "schema", "held"),
         ] {

@@ -22,3 +22,4 @@ mod server;
 mod settings;
 #[cfg(feature = "tls")]
 mod tls;
+mod waiting;

@@ -3,7 +3,8 @@
 use std::time::Duration;
 
 use keylane::{
-    Completed, Config, HandlerError, Outbox, RawEvent, Record, RecordTypes, Registration, ScheduleOptions,
+    Completed, Config, HandlerError, Mode, Outbox, RawEvent, Record, RecordTypes, Registration,
+    ScheduleOptions,
     database::{Database, Pool},
     handler::GenericHandler,
     sqlx::SqlitePool,
@@ -31,7 +32,16 @@ pub(crate) async fn service<P: Pool<Database: Database<Pool = P>>>(
     pool: P,
     ids: &[&str],
 ) -> Outbox<P::Database> {
+    service_in(Mode::Partitioned, pool, ids).await
+}
+
+pub(crate) async fn service_in<P: Pool<Database: Database<Pool = P>>>(
+    mode: Mode,
+    pool: P,
+    ids: &[&str],
+) -> Outbox<P::Database> {
     let mut config = Config::default();
+    config.mode = mode;
     config.delivery.poll_interval = Duration::from_millis(50);
     config.cluster.heartbeat_interval = Duration::from_millis(200);
     config.retention.completed = Completed::Archive;
@@ -41,7 +51,7 @@ pub(crate) async fn service<P: Pool<Database: Database<Pool = P>>>(
     outbox
 }
 
-fn command(url: &str, words: &str) -> Command {
+pub(crate) fn command(url: &str, words: &str) -> Command {
     let mut command = Command::new(env!("CARGO_BIN_EXE_keylane"));
     command.args(["--database-url", url]).args(words.split_whitespace()).kill_on_drop(true);
     command
@@ -138,4 +148,24 @@ async fn a_watch_outlasts_an_error_and_status_shows_consumers() {
     inbox.process("event-1", "billing", async || Ok::<_, std::io::Error>(())).await.unwrap();
     let group = &json(url, "status --inbox").await[0]["consumers"][0];
     assert!(group["consumer_group"] == "billing" && group["consumed"] == 1, "{group}");
+}
+
+#[tokio::test]
+#[cfg(target_os = "linux")]
+async fn status_on_a_terminal_keeps_the_counts() {
+    let file = File::new("terminal");
+    let (url, pool) = (&file.url(), SqlitePool::connect_lazy(&file.url()).unwrap());
+    service(pool.clone(), &["mail"]).await.publish_handlers().await.unwrap();
+    crate::waiting::schedule(&pool, "a", 1).await;
+    let on_terminal = async || {
+        let status = format!("'{}' --database-url '{url}' status", env!("CARGO_BIN_EXE_keylane"));
+        let output = Command::new("script").args(["-qec", &status, "/dev/null"]).output().await.unwrap();
+        let text = String::from_utf8(output.stdout).unwrap();
+        assert!(output.status.success() && text.starts_with("records pending: 1\r\n"), "{text}");
+        text
+    };
+    assert_eq!(on_terminal().await.matches("[ALERT]").count(), 1);
+    // As in schema 5, which has no overview.
+    sqlx::raw_sql("ALTER TABLE outbox_meta DROP paused").execute(&pool).await.unwrap();
+    assert!(!on_terminal().await.contains("[ALERT]"));
 }

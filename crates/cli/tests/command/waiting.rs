@@ -1,0 +1,185 @@
+//! What the commands say about records that wait: in a rollout, behind a pause, and without a handler.
+
+use keylane::{Mode, RawEvent, ScheduleOptions, partition::Partition};
+use keylane_testkit::outbox::recorder::eventually;
+use serde_json::Value;
+use sqlx::{AssertSqlSafe, SqlitePool, raw_sql};
+
+use crate::{
+    keylane::File,
+    operate::{json, run, service, service_in},
+};
+
+const MODES: [Mode; 2] = [Mode::Partitioned, Mode::Claimed];
+
+fn database(name: &str) -> (File, String, SqlitePool) {
+    let file = File::new(name);
+    let url = file.url();
+    let pool = SqlitePool::connect_lazy(&url).unwrap();
+    (file, url, pool)
+}
+
+/// Schedules events for the published handlers.
+pub(crate) async fn schedule(pool: &SqlitePool, key: &str, count: usize) {
+    let outbox = service(pool.clone(), &[]).await;
+    let mut tx = pool.begin().await.unwrap();
+    for _ in 0..count {
+        outbox.schedule_raw(&mut tx, RawEvent::new("t", key, "1"), ScheduleOptions::new()).await.unwrap();
+    }
+    tx.commit().await.unwrap();
+}
+
+async fn execute(pool: &SqlitePool, sql: &str) {
+    raw_sql(AssertSqlSafe(sql.to_owned())).execute(pool).await.unwrap();
+}
+
+async fn until_held(url: &str, count: u64) {
+    let is_held = |status: &Value| status["held"]["value"] == count && status["pending"]["value"] == 0;
+    eventually("held records", async || json(url, "status").await.pop().filter(is_held)).await;
+}
+
+#[tokio::test]
+async fn explain_never_advises_discarding_a_record_of_a_rollout() {
+    for mode in MODES {
+        let (_file, url, pool) = &database("rollout");
+        let _old = service_in(mode, pool.clone(), &["mail"]).await.start().await.unwrap();
+        service_in(mode, pool.clone(), &["mail", "sms"]).await.publish_handlers().await.unwrap();
+        schedule(pool, "a", 1).await;
+        until_held(url, 1).await;
+        let explained = async || json(url, "explain a").await.pop().unwrap();
+        let found = eventually("a worker", async || {
+            Some(explained().await).filter(|found| found["reason"] == "unroutable")
+        });
+        assert_eq!(found.await["remedy"], "keylane doctor");
+
+        // The row of a new worker that has not taken the record yet. The old one must not count it as a member.
+        let new = r#"INSERT INTO outbox_instance (instance_id, name, version, state, report, reported_at)
+            SELECT '00000000-0000-7000-8000-000000000000', 'new', version, 'CLAIMING',
+                   '{"stale_after_ms":600000,"handlers":{"sms":{"lane":"sms","record_types":["*"]}}}', reported_at
+            FROM outbox_instance"#;
+        let without_report = "UPDATE outbox_instance SET report = NULL WHERE name <> 'new'";
+        for change in [new, without_report] {
+            execute(pool, change).await;
+            let found = explained().await;
+            assert!(found["reason"] == "rollout" && found["remedy"].is_null(), "{mode:?}: {found}");
+            assert_eq!(run(url, "status --check").await.0, 0);
+        }
+    }
+}
+
+#[tokio::test]
+async fn a_record_that_stays_unroutable_raises_an_alarm() {
+    for mode in MODES {
+        let (_file, url, pool) = &database("unroutable");
+        service_in(mode, pool.clone(), &["gone"]).await.publish_handlers().await.unwrap();
+        let _running = service_in(mode, pool.clone(), &["mail"]).await.start().await.unwrap();
+        schedule(pool, "a", 3).await;
+        until_held(url, 3).await;
+        assert_eq!(run(url, "status --check").await.0, 0);
+        execute(pool, "UPDATE outbox_lane SET since = since - 3600000000").await;
+        execute(pool, "UPDATE outbox_record SET created_at = created_at - 3600000000").await;
+        let (code, text) = run(url, "status --check").await;
+        assert!(code == 3 && text.starts_with("[ALERT] oldest unroutable"), "{mode:?}: {text}");
+    }
+}
+
+#[tokio::test]
+async fn explain_names_a_pause_beyond_its_search() {
+    let (_file, url, pool) = &database("beyond");
+    let outbox = service(pool.clone(), &["mail"]).await;
+    outbox.publish_handlers().await.unwrap();
+    assert!(outbox.admin().pause_handler("mail").await.unwrap());
+    let _running = outbox.start().await.unwrap();
+    let mut keys = (0..).map(|number| format!("key-{number}"));
+    schedule(pool, &keys.find(|key| Partition::of(key) == Partition::of("a")).unwrap(), 1_000).await;
+    schedule(pool, "a", 1).await;
+    let owned = async || json(url, "explain a").await.pop().filter(|found| found["reason"] != "no_owner");
+    assert_eq!(eventually("an owner", owned).await["remedy"], "keylane handlers resume mail");
+}
+
+#[tokio::test]
+async fn every_handler_has_the_age_of_its_ready_records() {
+    let (_file, url, pool) = &database("ages");
+    service(pool.clone(), &["mail", "sms"]).await.publish_handlers().await.unwrap();
+    schedule(pool, "a", 1).await;
+    let handlers = json(url, "handlers").await;
+    assert_eq!(handlers.iter().filter(|row| row["oldest_ready_seconds"].is_number()).count(), 2);
+}
+
+/// Version 0.1.0 writes no row in claimed mode.
+#[tokio::test]
+async fn a_claim_shows_a_worker_that_does_not_report() {
+    let (file, url, pool) = &database("silent");
+    service_in(Mode::Claimed, pool.clone(), &["mail"]).await.publish_handlers().await.unwrap();
+    execute(pool, "UPDATE outbox_meta SET mode = 'claimed'").await;
+    let config = file.0.join("claimed.toml");
+    std::fs::write(&config, "mode = 'claimed'\ncluster.rebalance_interval = '100ms'").unwrap();
+    let workers = async || {
+        let rows = json(url, &format!("doctor --config {}", config.display())).await;
+        rows.into_iter().find(|row| row["check"] == "workers").unwrap()["level"].take()
+    };
+    assert_eq!(workers().await, "warn", "an idle worker would leave no trace");
+    schedule(pool, "a", 1).await;
+    schedule(pool, "b", 1).await;
+    assert_eq!(workers().await, "bad");
+    assert_eq!(json(url, "explain b").await[0]["reason"], "no_owner");
+    let claim = "UPDATE outbox_record SET status = 4, lock_owner = '00000000-0000-7000-8000-000000000000', \
+                 next_attempt_at = (unixepoch() + 500) * 1000000 WHERE record_key = 'a'";
+    execute(pool, claim).await;
+    assert_eq!(workers().await, "ok");
+    assert_eq!(json(url, "explain b").await[0]["reason"], "queued");
+}
+
+#[tokio::test]
+async fn doctor_finds_a_mode_that_stops_the_start() {
+    for (tables, configured) in [(Mode::Claimed, "partitioned"), (Mode::Partitioned, "claimed")] {
+        let (file, url, pool) = &database("mode");
+        let _running = service_in(tables, pool.clone(), &["mail"]).await.start().await.unwrap();
+        let config = file.0.join("mode.toml");
+        std::fs::write(&config, format!("mode = '{configured}'")).unwrap();
+        let is_found = |row: &Value| row["check"] == "mode" && row["level"] == "bad";
+        eventually("a worker", async || json(url, "instances").await.pop()).await;
+        let rows = json(url, &format!("doctor --config {}", config.display())).await;
+        assert!(rows.iter().any(is_found), "{rows:#?}");
+    }
+}
+
+#[tokio::test]
+async fn keys_lists_blocked_ones_first_across_pages() {
+    let (_file, url, pool) = &database("pages");
+    service(pool.clone(), &["mail"]).await;
+    for (id, reason) in (1..).zip(["retrying", "blocked", "retrying", "retrying", "unroutable", "blocked"]) {
+        let columns = "partition_no, record_key, handler, reason, record_id";
+        execute(
+            pool,
+            &format!("INSERT INTO outbox_lane ({columns}) VALUES (0, '{id}', 'mail', '{reason}', {id})"),
+        )
+        .await;
+    }
+    for limit in 1..=7 {
+        let (mut records, mut after) = (Vec::new(), Some(String::new()));
+        while let Some(option) = after {
+            let words = format!("keys --json --limit {limit} {option}");
+            let output = crate::operate::command(url, &words).output().await.unwrap();
+            let [rows, hint] = [output.stdout, output.stderr].map(|bytes| String::from_utf8(bytes).unwrap());
+            records
+                .extend(rows.lines().map(|row| serde_json::from_str::<Value>(row).unwrap()["record"].take()));
+            after = hint.find("--after").map(|at| hint[at..].to_owned());
+        }
+        assert_eq!(records, [2, 5, 6, 1, 3, 4], "{limit}");
+    }
+}
+
+#[tokio::test]
+async fn an_interrupted_discard_of_held_records_prints_its_count() {
+    let (_file, url, pool) = &database("interrupted");
+    service(pool.clone(), &["gone"]).await.publish_handlers().await.unwrap();
+    schedule(pool, "a", 150).await;
+    let running = service(pool.clone(), &["mail"]).await.start().await.unwrap();
+    until_held(url, 150).await;
+    running.shutdown().await;
+    let fault = "CREATE TRIGGER fault BEFORE DELETE ON outbox_record WHEN old.id = 150 \
+                 BEGIN SELECT raise(ABORT, 'no'); END";
+    execute(pool, fault).await;
+    assert_eq!(run(url, "held discard --all --yes").await, (1, "99 held records deleted\n".to_owned()));
+}
