@@ -17,9 +17,6 @@ use crate::{
     store::{ErrorClass, SessionLock, SessionLockStore, StoreError, session_lock::not_held},
 };
 
-/// What the statement returns on a server whose locks do not end with their session.
-const UNSUPPORTED: i64 = -1;
-
 struct SqlSessionLock<D: Driver> {
     conn: D::Connection,
     check: Arc<str>,
@@ -35,6 +32,10 @@ enum Holder {
 #[async_trait]
 impl<D: Driver> SessionLockStore for SqlStore<D> {
     async fn lock_session(&self, key: i64) -> Result<Box<dyn SessionLock>, StoreError> {
+        if self.locks_outlive_sessions().await? {
+            let text = "OceanBase keeps named locks after a disconnect: set cluster.early_takeover = false";
+            return Err(StoreError::new("lock session", ErrorClass::Setup, text));
+        }
         let sql = fill(&self.sql.lock_session, &[("{key}", key.to_string())]);
         let locking = self.call("lock session", async {
             // Unlike the others, a polling connection has no idle timeout, which would end it during a freeze.
@@ -49,18 +50,24 @@ impl<D: Driver> SessionLockStore for SqlStore<D> {
             let check = Arc::clone(&self.sql.check_locks);
             Ok(holder.map(|holder| SqlSessionLock::<D> { conn, check, holder }))
         });
-        let lock = locking.await?.ok_or_else(|| not_held("lock session"))?;
-        if matches!(lock.holder, Holder::Server(UNSUPPORTED)) {
-            Box::new(lock).close().await;
-            let text = "this server keeps named locks after a disconnect: set cluster.early_takeover = false";
-            return Err(StoreError::new("lock session", ErrorClass::Setup, text));
-        }
-        Ok(Box::new(lock))
+        Ok(Box::new(locking.await?.ok_or_else(|| not_held("lock session"))?))
     }
 
     async fn declare_lock(&self, me: InstanceId, key: i64) -> Result<bool, StoreError> {
         let values = vec![Value::Int(key), me.to_string().into(), Value::Int(key)];
         Ok(self.write("declare lock", &self.sql.declare_lock, values).await? == 1)
+    }
+}
+
+impl<D: Driver> SqlStore<D> {
+    /// Such a lock would shorten the lease without ever showing a crash.
+    async fn locks_outlive_sessions(&self) -> Result<bool, StoreError> {
+        if D::FAMILY != Family::MySql {
+            return Ok(false);
+        }
+        let rows =
+            self.read("lock session", safe(&"SELECT version()".into()), Vec::new(), &[Kind::Text]).await?;
+        Ok(rows.iter().any(|row| row.text(0).contains("OceanBase")))
     }
 }
 
