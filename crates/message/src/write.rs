@@ -78,7 +78,12 @@ impl<'a> Event<'a> {
         headers.push((names.id.into(), id));
         headers.push((names.source.into(), text(self.source)));
         headers.push((names.r#type.into(), text(self.record_type)));
-        headers.push((names.partitionkey.into(), text(self.key)));
+        if binding == Binding::RocketMq && self.key.contains(|c: char| c.is_ascii_control()) {
+            // RocketMQ rejects control characters in a property. Readers decode an attribute with the prefix of HTTP.
+            headers.push((HTTP.partitionkey.into(), utf8_percent_encode(self.key, ENCODED).into()));
+        } else {
+            headers.push((names.partitionkey.into(), text(self.key)));
+        }
         headers.extend(self.sequence.map(|number| (names.sequence.into(), sequence(number))));
         headers.push((CONTENT_TYPE.into(), Cow::Borrowed(self.content_type)));
         for (name, own) in [(names.traceparent, "traceparent"), (names.tracestate, "tracestate")] {

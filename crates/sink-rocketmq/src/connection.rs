@@ -116,6 +116,9 @@ fn check(status: Option<Status>) -> Result<(), SendError> {
         status.ok_or_else(|| SendError::unavailable("the response has no status"))?;
     let error = match code / 100 {
         200 => return Ok(()),
+        // Only the text tells these outages from mistakes: the proxy cannot get the topic's type, or no broker takes writes.
+        400 if code == WRONG_TOPIC_TYPE && message.contains("type is UNSPECIFIED,") => SendError::Unavailable,
+        403 if message.contains("no writable queue") => SendError::Unavailable,
         400 if code == WRONG_TOPIC_TYPE => SendError::Failed,
         400 | 413 | 431 => SendError::Rejected,
         403 => SendError::Failed,

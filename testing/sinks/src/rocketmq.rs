@@ -24,12 +24,20 @@ pub fn broker() -> RocketMq {
 
 impl Topic {
     pub async fn of_type(kind: &str) -> Self {
-        let name = unique_name();
+        let topic = Self::missing();
+        topic.update(&format!("-a +message.type={kind}")).await;
+        topic
+    }
+
+    pub fn missing() -> Self {
+        Self(unique_name())
+    }
+
+    /// Creates or changes the topic, with these options of `updateTopic`.
+    pub async fn update(&self, options: &str) {
         let output =
-            run(ADMIN, &format!("updateTopic -c DefaultCluster -t {name} -r 4 -w 4 -a +message.type={kind}"))
-                .await;
+            run(ADMIN, &format!("updateTopic -c DefaultCluster -t {} -r 4 -w 4 {options}", self.0)).await;
         assert!(output.contains("success"), "{output}");
-        Self(name)
     }
 }
 

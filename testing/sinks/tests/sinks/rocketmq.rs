@@ -39,3 +39,40 @@ async fn a_normal_topic_needs_an_unordered_sink() {
     }
     assert_complete(&to.read().await, 1, 1);
 }
+
+/// A topic looks like this while its brokers are down or being drained.
+async fn waits_until_writable(to: Topic) {
+    let worker = worker::<Topic>([Route::to(to.target())]).await;
+    worker.schedule(numbered(1, 0..1)).await;
+    worker.until_unavailable().await;
+    to.update("-p 6 -a +message.type=FIFO").await;
+    worker.drain().await;
+    assert_complete(&to.read().await, 1, 1);
+}
+
+#[tokio::test]
+#[cfg_attr(not(feature = "server-tests"), ignore = "needs a server")]
+async fn an_unknown_topic_is_an_outage() {
+    let _lock = shared("rocketmq").await;
+    waits_until_writable(Topic::missing()).await;
+}
+
+#[tokio::test]
+#[cfg_attr(not(feature = "server-tests"), ignore = "needs a server")]
+async fn a_topic_without_writable_queues_is_an_outage() {
+    let (_lock, to) = (shared("rocketmq").await, Topic::missing());
+    to.update("-p 4 -a +message.type=FIFO").await;
+    waits_until_writable(to).await;
+}
+
+#[tokio::test]
+#[cfg_attr(not(feature = "server-tests"), ignore = "needs a server")]
+async fn a_key_with_control_characters_arrives_intact() {
+    let (_lock, to) = (shared("rocketmq").await, Topic::create().await);
+    let (worker, key) = (worker::<Topic>([Route::to(to.target())]).await, "a\tb\u{1}%20");
+    worker.schedule([RawEvent::new("placed", key, "0")]).await;
+    worker.drain().await;
+    let message = to.read().await.remove(0);
+    assert_eq!(message.received().key.as_deref(), Some(key));
+    assert_eq!(message.headers["__SHARDINGKEY"].len(), 32);
+}
