@@ -40,7 +40,8 @@ async fn handle(inbox: &Inbox<Postgres>, message: Result<Received<'_>>) -> Resul
     let event_id = message.event_id.as_deref().ok_or("the message has no event id")?;
     loop {
         match inbox.run(event_id, "billing", async |tx| book(tx, &message.payload).await).await {
-            // A database outage must not use up the message's attempts.
+            // Bridges a database outage shorter than `INVISIBLE`, which this client cannot extend. After a longer one
+            // the broker redelivers the message and may reject the acknowledgement; the inbox skips the duplicate.
             Err(error) if error.is_retryable() => tokio::time::sleep(Duration::from_secs(1)).await,
             result => return Ok(result.map_err(|error| error.to_string())?),
         }
