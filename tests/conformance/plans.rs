@@ -54,6 +54,7 @@ fn filled(name: &str, sql: &str, home: i64) -> String {
         .replace("{find}", "1,2")
         .replace("{column}", "BIGINT")
         .replace("{given}", "x.k")
+        .replace("{causes}", "1, 'target', 'error', NULL, 'kind'")
         .replace("{instance}", "'1'")
         .replace("{slot}", "1")
         .replace("{counter}", "1")

@@ -25,6 +25,7 @@ const TOKENS: &[&str] = &[
     "instances",
     "partitions",
     "claims",
+    "causes",
     "counts",
     "returned",
     "attempts",

@@ -6,15 +6,16 @@ use uuid::Uuid;
 use super::{
     SqlStore,
     call::{begin, commit, query},
-    driver::{Driver, Kind},
+    driver::{Driver, Kind, Value},
     letters::Letter,
     overview::{Page, lane, micros},
     records::numbers,
-    statements::{fill, list},
+    reused_ids::of_events,
+    statements::{fill, filled, list},
 };
 use crate::{
     model::record::RecordId,
-    store::{DeadLetter, DeadLetterCause, DeadLetterStore, Filter, StoreError},
+    store::{DeadLetter, DeadLetterCause, DeadLetterStore, ErrorClass, Filter, StoreError},
 };
 
 #[async_trait]
@@ -25,7 +26,20 @@ impl<D: Driver> DeadLetterStore for SqlStore<D> {
         event: Option<Uuid>,
         cause: &DeadLetterCause,
     ) -> Result<(), StoreError> {
-        self.write_letter(Letter { id, event, cause: cause.clone() }).await
+        let letter = Letter { id, event, cause: cause.clone() };
+        let write = |letters: Vec<Letter>| async move { self.copy_letters(&letters, str::to_owned).await };
+        if let Some(written) = self.letters.together(letter.clone(), write).await {
+            return written;
+        }
+        let (_turn, alone) = (self.letters.turn.lock().await, [letter]);
+        match self.copy_letters(&alone, str::to_owned).await {
+            // Another process has just taken the id, for this record or for another one.
+            Err(StoreError { class: ErrorClass::Duplicate, .. }) => {
+                self.copy_letters(&alone, str::to_owned).await
+            }
+            Err(StoreError { class: ErrorClass::Record, .. }) => self.copy_letters(&alone, in_ascii).await,
+            copied => copied,
+        }
     }
 
     async fn dead_letters(
@@ -111,4 +125,44 @@ impl<D: Driver> DeadLetterStore for SqlStore<D> {
         })
         .await
     }
+}
+
+/// One column of a cause. `None` is NULL.
+type Column<'a> = &'a (dyn Fn(&DeadLetterCause) -> Option<Value> + Sync);
+
+impl<D: Driver> SqlStore<D> {
+    async fn copy_letters(&self, letters: &[Letter], text: fn(&str) -> String) -> Result<(), StoreError> {
+        let columns: [Column<'_>; 5] = [
+            &|cause| Some(i64::from(cause.attempts).into()),
+            &|cause| Some(text(&cause.target).into()),
+            &|cause| Some(text(&cause.error).into()),
+            &|cause| cause.class.as_deref().map(|class| text(class).into()),
+            &|cause| Some(cause.kind.into()),
+        ];
+        let mut values = Vec::new();
+        let given = columns.map(|column| {
+            let cases = letters.iter().map(|Letter { id, cause, .. }| match column(cause) {
+                Some(value) => {
+                    values.push(value);
+                    format!("WHEN {id} THEN {} ", D::DIALECT.parameter(values.len()))
+                }
+                None => format!("WHEN {id} THEN NULL "),
+            });
+            format!("CASE r.id {}END", String::from_iter(cases))
+        });
+        let events: Option<Vec<Uuid>> = letters.iter().map(|letter| letter.event).collect();
+        let ids = ("{ids}", list(letters.iter().map(|letter| letter.id)));
+        let lists = [("{causes}", given.join(", ")), ids, of_events::<D>(events.as_deref())];
+        let sql = filled(&self.sql.copy_to_dead_letters, &lists).into();
+        self.write("copy to dead letters", &sql, values).await.map(drop)
+    }
+}
+
+/// A text in a form that every database encoding can store, cut to 1,000 bytes.
+fn in_ascii(text: &str) -> String {
+    let escaped =
+        |c: char| if matches!(c, ' '..='~') { c.to_string() } else { c.escape_default().to_string() };
+    let mut ascii: String = text.chars().map(escaped).collect();
+    ascii.truncate(1_000);
+    ascii
 }

@@ -1,4 +1,4 @@
-//! Writes dead letters. Those that arrive during a write share the next statement, so that a burst of failures does
+//! The queue of dead letters. Those that arrive during a write share the next statement, so that a burst of failures does
 //! not queue for one round trip each.
 
 use std::sync::{Mutex, MutexGuard, PoisonError};
@@ -6,12 +6,6 @@ use std::sync::{Mutex, MutexGuard, PoisonError};
 use tokio::sync::oneshot;
 use uuid::Uuid;
 
-use super::{
-    SqlStore,
-    driver::{Driver, Value},
-    reused_ids::of_events,
-    statements::{filled, list},
-};
 use crate::{
     model::record::RecordId,
     store::{DeadLetterCause, ErrorClass, StoreError},
@@ -28,14 +22,15 @@ pub(super) struct Letter {
     pub(super) cause: DeadLetterCause,
 }
 
-type Waiting = (Letter, oneshot::Sender<Result<(), StoreError>>);
+type Written = Result<(), StoreError>;
+type Waiting = (Letter, oneshot::Sender<Written>);
 
 /// The dead letters that wait for a statement.
 #[derive(Default)]
 pub(super) struct Letters {
     waiting: Mutex<Vec<Waiting>>,
-    /// Held by the caller that writes for all.
-    turn: tokio::sync::Mutex<()>,
+    /// Held during a write, so that no write spends its time limit behind others.
+    pub(super) turn: tokio::sync::Mutex<()>,
 }
 
 impl Letters {
@@ -50,85 +45,35 @@ impl Letters {
         let count = waiting.len().min(PER_STATEMENT);
         waiting.drain(..count).collect()
     }
-}
 
-impl<D: Driver> SqlStore<D> {
-    pub(super) async fn write_letter(&self, letter: Letter) -> Result<(), StoreError> {
+    /// Has the letter written together with the others that wait, by this caller's `write` or by another's. Returns
+    /// `None` if it must be written alone: the statement was cancelled with its caller, or a letter was refused.
+    pub(super) async fn together<F>(
+        &self,
+        letter: Letter,
+        write: impl Fn(Vec<Letter>) -> F,
+    ) -> Option<Written>
+    where
+        F: Future<Output = Written>,
+    {
         let (caller, mut result) = oneshot::channel();
-        self.letters.waiting().push((letter.clone(), caller));
-        let shared = loop {
-            tokio::select! {
+        self.waiting().push((letter, caller));
+        loop {
+            let _turn = tokio::select! {
                 biased;
-                result = &mut result => break result,
-                _turn = self.letters.turn.lock() => self.write_waiting_letters().await,
+                result = &mut result => return result.ok(),
+                turn = self.turn.lock() => turn,
+            };
+            let (letters, callers): (Vec<_>, Vec<_>) = self.take().into_iter().unzip();
+            let error = if letters.is_empty() { None } else { write(letters).await.err() };
+            let of_one = [ErrorClass::Duplicate, ErrorClass::Record, ErrorClass::Refused];
+            if error.as_ref().is_some_and(|error| of_one.contains(&error.class)) {
+                continue;
             }
-        };
-        if let Ok(result) = shared {
-            return result;
-        }
-        // The statement was cancelled with its caller, or one of its letters was refused.
-        let _turn = self.letters.turn.lock().await;
-        let letter = [letter];
-        match self.copy_letters(&letter, str::to_owned).await {
-            // Another process has just taken the id, for this record or for another one.
-            Err(StoreError { class: ErrorClass::Duplicate, .. }) => {
-                self.copy_letters(&letter, str::to_owned).await
+            for caller in callers {
+                let copy = |error: &StoreError| StoreError::new(error.call, error.class, error.line.clone());
+                drop(caller.send(error.as_ref().map(copy).map_or(Ok(()), Err)));
             }
-            Err(StoreError { class: ErrorClass::Record, .. }) => self.copy_letters(&letter, in_ascii).await,
-            copied => copied,
         }
     }
-
-    /// Callers that are told nothing write their own letters.
-    async fn write_waiting_letters(&self) {
-        let (letters, callers): (Vec<_>, Vec<_>) = self.letters.take().into_iter().unzip();
-        if letters.is_empty() {
-            return;
-        }
-        let error = self.copy_letters(&letters, str::to_owned).await.err();
-        let of_one = [ErrorClass::Duplicate, ErrorClass::Record, ErrorClass::Refused];
-        if error.as_ref().is_some_and(|error| of_one.contains(&error.class)) {
-            return;
-        }
-        for caller in callers {
-            let error =
-                error.as_ref().map(|error| StoreError::new(error.call, error.class, error.line.clone()));
-            drop(caller.send(error.map_or(Ok(()), Err)));
-        }
-    }
-
-    async fn copy_letters(&self, letters: &[Letter], text: fn(&str) -> String) -> Result<(), StoreError> {
-        let columns: [&(dyn Fn(&DeadLetterCause) -> Option<Value> + Sync); 5] = [
-            &|cause| Some(i64::from(cause.attempts).into()),
-            &|cause| Some(text(&cause.target).into()),
-            &|cause| Some(text(&cause.error).into()),
-            &|cause| cause.class.as_deref().map(|class| text(class).into()),
-            &|cause| Some(cause.kind.into()),
-        ];
-        let mut values = Vec::new();
-        let given = columns.map(|column| {
-            let cases = letters.iter().map(|Letter { id, cause, .. }| match column(cause) {
-                Some(value) => {
-                    values.push(value);
-                    format!("WHEN {id} THEN {} ", D::DIALECT.parameter(values.len()))
-                }
-                None => format!("WHEN {id} THEN NULL "),
-            });
-            format!("CASE r.id {}END", String::from_iter(cases))
-        });
-        let events: Option<Vec<Uuid>> = letters.iter().map(|letter| letter.event).collect();
-        let ids = ("{ids}", list(letters.iter().map(|letter| letter.id)));
-        let lists = [("{given}", given.join(", ")), ids, of_events::<D>(events.as_deref())];
-        let sql = filled(&self.sql.copy_to_dead_letters, &lists).into();
-        self.write("copy to dead letters", &sql, values).await.map(drop)
-    }
-}
-
-/// A text in a form that every database encoding can store, cut to 1,000 bytes.
-fn in_ascii(text: &str) -> String {
-    let escaped =
-        |c: char| if matches!(c, ' '..='~') { c.to_string() } else { c.escape_default().to_string() };
-    let mut ascii: String = text.chars().map(escaped).collect();
-    ascii.truncate(1_000);
-    ascii
 }

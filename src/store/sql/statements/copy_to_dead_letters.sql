@@ -6,7 +6,7 @@ INSERT INTO {outbox}dead_letter
 SELECT coalesce((SELECT (SELECT max(highest.id) FROM {outbox}dead_letter AS highest) + 1
                  FROM {outbox}dead_letter AS taken WHERE taken.id = r.id), r.id),
        r.created_at, r.event_id, r.partition_no, r.record_key, r.handler, r.record_type, r.content_type, r.payload, r.headers,
-       {given}
+       {causes}
 FROM {outbox}record AS r {by:PRIMARY}
 WHERE r.id IN ({ids}){events} AND NOT EXISTS
       (SELECT 1 FROM {outbox}dead_letter AS there {by:{index}dead_letter_event}
