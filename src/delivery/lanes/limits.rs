@@ -14,6 +14,7 @@ use crate::{
         work::LaneId,
     },
     handler::Entry,
+    model::record::RecordId,
     rules::rate::Rate,
 };
 
@@ -60,8 +61,15 @@ impl Limits {
         &mut self.limited.entry(entry.number).or_insert_with(new).waiting
     }
 
-    /// The next lane that the limits and the share of its handler let run now.
-    pub(super) fn next(&mut self, shares: &Shares, vacancy: Vacancy, now: Instant) -> Option<LaneId> {
+    /// The next lane that the limits and the share of its handler let run now. Handlers take their turns by the id at
+    /// the `head` of their next lanes, so that records complete in ranges of ids, which are cheaper to settle.
+    pub(super) fn next(
+        &mut self,
+        shares: &Shares,
+        vacancy: Vacancy,
+        now: Instant,
+        head: impl Fn(LaneId) -> Option<RecordId>,
+    ) -> Option<LaneId> {
         let now = now - *self.start.get_or_insert(now);
         let of_kind = |limited: &Limited| limited.transactional == vacancy.transactional;
         let is_open = |number: usize, limited: &Limited| {
@@ -69,8 +77,10 @@ impl Limits {
             may_start && shares.longest_run(number, vacancy) > 0
         };
         let waiting = self.limited.iter_mut().filter(|(_, limited)| !limited.waiting.is_empty());
-        let mut open = waiting.filter(|(number, limited)| of_kind(limited) && is_open(**number, limited));
-        open.next()?.1.waiting.pop_front()
+        let open = waiting.filter(|(number, limited)| of_kind(limited) && is_open(**number, limited));
+        let (_, oldest) =
+            open.min_by_key(|(_, limited)| limited.waiting.front().and_then(|lane| head(*lane)))?;
+        oldest.waiting.pop_front()
     }
 
     /// A run of this handler begins.
@@ -119,6 +129,10 @@ mod tests {
         limits
     }
 
+    fn head(lane: LaneId) -> Option<RecordId> {
+        Some(lane.0.into())
+    }
+
     /// A run of the only handler, which is reported as a whole.
     fn run(ownership: &Ownership) -> Run {
         Run { goes_on: false, ..fixtures::run(ownership, 1) }
@@ -129,25 +143,36 @@ mod tests {
         let (mut limits, now) = (limits(Some(2), None), Instant::now());
         let (mut shares, ownership) = (fixtures::shares(), fixtures::owning_all());
         for lane in [1, 2] {
-            assert_eq!(limits.next(&shares, PLAIN, now), Some(LaneId(lane)));
+            assert_eq!(limits.next(&shares, PLAIN, now, head), Some(LaneId(lane)));
             limits.begin(0, now);
             shares.begin(&run(&ownership));
         }
-        let next = (limits.next(&shares, PLAIN, now), limits.next_start(&shares));
+        let next = (limits.next(&shares, PLAIN, now, head), limits.next_start(&shares));
         assert_eq!(next, (None, None), "it waits for an end");
         shares.land(&run(&ownership));
-        assert_eq!(limits.next(&shares, TRANSACTIONAL, now), None, "none is transactional");
-        assert_eq!(limits.next(&shares, PLAIN, now), Some(LaneId(3)));
+        assert_eq!(limits.next(&shares, TRANSACTIONAL, now, head), None, "none is transactional");
+        assert_eq!(limits.next(&shares, PLAIN, now, head), Some(LaneId(3)));
     }
 
     #[tokio::test(start_paused = true)]
     async fn so_many_begin_in_a_second() {
         let (mut limits, now) = (limits(None, Some(Rate::per_second(10))), Instant::now());
         let shares = fixtures::shares();
-        assert_eq!(limits.next(&shares, PLAIN, now), Some(LaneId(1)));
+        assert_eq!(limits.next(&shares, PLAIN, now, head), Some(LaneId(1)));
         limits.begin(0, now);
         let later = now + Duration::from_millis(100);
-        assert_eq!((limits.next(&shares, PLAIN, now), limits.next_start(&shares)), (None, Some(later)));
-        assert_eq!(limits.next(&shares, PLAIN, later), Some(LaneId(2)));
+        assert_eq!((limits.next(&shares, PLAIN, now, head), limits.next_start(&shares)), (None, Some(later)));
+        assert_eq!(limits.next(&shares, PLAIN, later, head), Some(LaneId(2)));
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn the_handler_with_the_oldest_record_is_next() {
+        let (mut limits, mut entry, shares) = (Limits::default(), fixtures::entry(), fixtures::shares());
+        for (number, lanes) in [[2, 3], [1, 4]].into_iter().enumerate() {
+            std::sync::Arc::get_mut(&mut entry).unwrap().number = number;
+            limits.queue_apart(&entry).extend(lanes.map(LaneId));
+        }
+        let order = std::iter::from_fn(|| limits.next(&shares, PLAIN, Instant::now(), head));
+        assert_eq!(Vec::from_iter(order), [1, 2, 3, 4].map(LaneId));
     }
 }

@@ -95,7 +95,7 @@ impl Ready {
     pub(super) fn next_run(&mut self, table: &mut LaneTable, vacancy: Vacancy, now: Instant) -> Option<Run> {
         self.pass_turn_on(table);
         let (lane, entry, items) = loop {
-            let lane = match self.limits.next(&self.shares, vacancy, now) {
+            let lane = match self.limits.next(&self.shares, vacancy, now, |lane| table.get(lane)?.head()) {
                 Some(lane) => lane,
                 None => self.next_unlimited(table, vacancy)?,
             };
