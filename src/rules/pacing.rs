@@ -28,10 +28,17 @@ pub fn fetch_size(limits: FetchLimits, in_flight: usize, in_flight_bytes: usize,
     limits.batch_size.min(slots).min(by_bytes).max(least)
 }
 
-/// The payload bytes at which a fetch is abandoned and repeated with fewer rows: what is free, plus a quarter of the
-/// limit, so that the usual variation in size does not cost a repetition.
+/// The most records of this mean payload per fetch: a quarter of the byte limit. Allocators keep what each thread has
+/// freed, so one large fetch per thread would multiply the resident memory.
+pub fn fetch_records(max_in_flight_bytes: usize, mean_bytes: usize) -> usize {
+    (max_in_flight_bytes / 4 / mean_bytes.max(1)).max(1)
+}
+
+/// The payload bytes at which a fetch is abandoned and repeated with fewer rows: a quarter of the limit beyond what
+/// it was sized for, so that the usual variation in size does not cost a repetition.
 pub fn fetch_bytes(max_in_flight_bytes: usize, in_flight_bytes: usize) -> usize {
-    max_in_flight_bytes.saturating_sub(in_flight_bytes).saturating_add(max_in_flight_bytes / 4)
+    let quarter = max_in_flight_bytes / 4;
+    max_in_flight_bytes.saturating_sub(in_flight_bytes).min(quarter) + quarter
 }
 
 /// The processor time that one task of runs should take.

@@ -22,7 +22,7 @@ use crate::{
     },
     rules::{
         claim::{Found, claim_size, crashes_of_a_suspect, renew_after},
-        pacing::{FetchLimits, fetch_bytes},
+        pacing::{FetchLimits, fetch_bytes, fetch_records},
     },
     state::ownership::Ownership,
     store::{ClaimEnd, ClaimOutcome, Claimed, Handlers, NO_HANDLER, Source},
@@ -141,7 +141,7 @@ impl Claims {
             Source::Suspect => 1,
         };
         let most = self.limits.max_in_flight_bytes;
-        let limit = limit.min(most / self.mean_bytes.max(1)).min(self.most_records).max(1);
+        let limit = limit.min(fetch_records(most, self.mean_bytes)).min(self.most_records).max(1);
         Some(Wanted { source, handlers: Handlers::Except(full), limit, bytes: fetch_bytes(most, self.bytes) })
     }
 

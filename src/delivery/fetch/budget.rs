@@ -232,7 +232,9 @@ impl Budget {
     ) -> BudgetStep {
         let DeliveryConfig { batch_size, max_in_flight, max_in_flight_bytes, .. } = self.config;
         let mean_bytes = self.mean_bytes;
-        let size = |limits, records, bytes| pacing::fetch_size(limits, records, bytes, mean_bytes);
+        let at_once = pacing::fetch_records(max_in_flight_bytes, mean_bytes);
+        let size =
+            |limits, records, bytes| pacing::fetch_size(limits, records, bytes, mean_bytes).min(at_once);
         let share = (max_in_flight / SHARES).max(2);
         // If memory is too full for a hungry partition, the other checks go on, because other lanes may fill
         // memory.
