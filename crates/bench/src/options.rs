@@ -70,8 +70,8 @@ impl Tuning {
         let delivery = &mut config.delivery;
         delivery.concurrency = self.concurrency.unwrap_or(delivery.concurrency);
         delivery.batch_size = self.batch.unwrap_or(delivery.batch_size);
-        // At least two batches fit, so that a fetch goes on while the last one is handled.
-        delivery.max_in_flight = delivery.max_in_flight.max(2 * delivery.batch_size);
+        // Four batches fit, as with the defaults, so that fetching, handling and settling overlap.
+        delivery.max_in_flight = delivery.max_in_flight.max(4 * delivery.batch_size);
         config
     }
 }
