@@ -443,8 +443,8 @@ mod tests {
             BudgetStep::CutQueues(_) | BudgetStep::Wait => 0,
         };
         let limits: Vec<usize> = (0..12).map(|_| limit()).collect();
-        // 3 MiB, in records of 1 KiB at first, then of 10 KiB.
-        assert_eq!((&limits[..3], limits[11]), (&[1_000, 307, 307][..], 307), "{limits:?}");
+        // 1 MiB, in records of 1 KiB at first, then of 10 KiB.
+        assert_eq!((&limits[..3], limits[11]), (&[1_000, 102, 102][..], 102), "{limits:?}");
     }
 
     /// Less than half a batch fits: a fetch of so few would cost as much as one of many.

@@ -333,6 +333,6 @@ async fn large_payloads_make_the_next_fetch_smaller() {
     let large = |id| Arc::new(Record { payload: vec![0; 8 << 20], ..fixtures::record(id, "a") });
     let result = FetchResult { more: true, ..empty(request, vec![large(1), large(2)]) };
     stage.take(&result, 2);
-    // Three quarters of 64 MiB, for records of 8 MiB.
-    assert_eq!(stage.begin().expect("there is more").limit, 6);
+    // A quarter of 64 MiB, for records of 8 MiB.
+    assert_eq!(stage.begin().expect("there is more").limit, 2);
 }
