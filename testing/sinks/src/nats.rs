@@ -74,16 +74,25 @@ impl Destination for Stream {
         let client = client().await;
         let count = self.api(&client, "STREAM.INFO", json!({})).await["state"]["messages"].as_u64().unwrap();
         let inbox = client.new_inbox();
-        let messages = client.subscribe(inbox.clone()).await.unwrap();
-        let consumer =
-            json!({ "stream_name": self.0, "config": { "deliver_subject": inbox, "ack_policy": "none" } });
-        self.api(&client, "CONSUMER.CREATE", consumer).await;
-        let stored = messages.take(count as usize).map(|message| {
-            let headers = message.headers.iter().flat_map(|headers| headers.iter());
-            let headers = headers.map(|(name, values)| (name.to_string(), values[0].to_string()));
-            let subject = ("subject".to_owned(), message.subject.to_string());
-            Stored { headers: headers.chain([subject]).collect(), body: message.payload.to_vec() }
-        });
-        tokio::time::timeout(Duration::from_secs(120), stored.collect()).await.unwrap()
+        let mut messages = client.subscribe(inbox.clone()).await.unwrap();
+        let consumer = json!({ "stream_name": self.0, "config": { "ack_policy": "none", "inactive_threshold": 60_000_000_000_u64 } });
+        let consumer = self.api(&client, "CONSUMER.CREATE", consumer).await;
+        let next = format!("$JS.API.CONSUMER.MSG.NEXT.{}.{}", self.0, consumer["name"].as_str().unwrap());
+        let mut stored = Vec::new();
+        // Pulled in batches, because the server disconnects a reader that falls behind a push.
+        while stored.len() < count as usize {
+            let batch = (count as usize - stored.len()).min(1_000);
+            client.publish_with_reply(next.clone(), inbox.clone(), batch.to_string().into()).await.unwrap();
+            let pulled = messages.by_ref().take(batch).map(|message| {
+                let headers = message.headers.iter().flat_map(|headers| headers.iter());
+                let headers = headers.map(|(name, values)| (name.to_string(), values[0].to_string()));
+                let subject = ("subject".to_owned(), message.subject.to_string());
+                Stored { headers: headers.chain([subject]).collect(), body: message.payload.to_vec() }
+            });
+            stored.extend(
+                tokio::time::timeout(Duration::from_secs(60), pulled.collect::<Vec<_>>()).await.unwrap(),
+            );
+        }
+        stored
     }
 }
