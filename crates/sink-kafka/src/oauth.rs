@@ -2,7 +2,7 @@
 
 use std::{
     error::Error,
-    panic::{AssertUnwindSafe, catch_unwind},
+    panic::{AssertUnwindSafe, RefUnwindSafe, UnwindSafe, catch_unwind},
     sync::Arc,
 };
 
@@ -13,6 +13,10 @@ type Callback = dyn Fn() -> Result<OAuthToken, Box<dyn Error + Send + Sync>> + S
 /// The service's token callback, if it has one.
 #[derive(Clone, Default)]
 pub(crate) struct Tokens(pub(crate) Option<Arc<Callback>>);
+
+// The settings that hold it stay unwind safe: `fetch` catches the callback's panics.
+impl UnwindSafe for Tokens {}
+impl RefUnwindSafe for Tokens {}
 
 impl Tokens {
     pub(crate) fn fetch(&self) -> Result<OAuthToken, Box<dyn Error>> {

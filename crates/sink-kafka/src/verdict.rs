@@ -103,18 +103,6 @@ pub enum SendError {
         /// The text of the broker or the client.
         code: Code,
     },
-    /// The message exceeds the limit that was set for the client.
-    #[error(
-        "the message for topic {topic} has {bytes} bytes, but the client property message.max.bytes is {limit}: raise or remove it"
-    )]
-    TooLarge {
-        /// The topic.
-        topic: String,
-        /// The size of key, headers and body, in bytes.
-        bytes: usize,
-        /// The value of the property.
-        limit: usize,
-    },
     /// No acknowledgement arrived in time.
     #[error("no acknowledgement of topic {topic} within {waited:?}")]
     NoAnswer {
@@ -129,6 +117,18 @@ pub enum SendError {
     /// The brokers are away, and another call tries whether they are back.
     #[error("the brokers are unavailable")]
     Away,
+    /// The message exceeds the limit that was set for the client.
+    #[error(
+        "the message for topic {topic} has {bytes} bytes, but the client property message.max.bytes is {limit}: raise or remove it"
+    )]
+    TooLarge {
+        /// The topic.
+        topic: String,
+        /// The size of key, headers and body, in bytes.
+        bytes: usize,
+        /// The value of the property.
+        limit: usize,
+    },
 }
 
 /// A message without an acknowledgement. It may have reached the topic all the same.
