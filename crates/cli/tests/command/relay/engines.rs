@@ -1,5 +1,8 @@
 //! The CLI on real clusters, which `dev/full.d/engines` starts.
 
+use std::time::Duration;
+
+use keylane_testkit::outbox::recorder::eventually;
 use tokio::process::Command;
 
 use super::{process::Settings, stream::Stream};
@@ -70,6 +73,10 @@ async fn mgr_is_certified_and_followed_with_one_primary() {
     let [fault, repair] =
         ["multi", "single"].map(|mode| format!("SELECT group_replication_switch_to_{mode}_primary_mode()"));
     cluster.fails_after(&fault, &repair).await;
+    // The group has elected a primary again. The proxy needs two health checks to follow, and later tests use it.
+    tokio::time::sleep(Duration::from_secs(6)).await;
+    let is_writable = async || sql(&cluster.proxy, "SELECT CAST(@@super_read_only AS CHAR)").await == ["0"];
+    eventually("a writable node behind the proxy", async || is_writable().await.then_some(())).await;
 }
 
 #[tokio::test]
