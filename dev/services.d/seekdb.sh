@@ -28,8 +28,10 @@ seekdb_node() {
   running seekdb/1 || launch_inside seekdb 1 env TELEMETRY_ENABLED=false \
     "$S"/seekdb/root/lib/python3*/site-packages/pylibseekdb/seekdb --nodaemon --port 7001 --base-dir "$S/data/seekdb/1" \
     --parameter datafile_size=1G --parameter datafile_maxsize=8G --parameter log_disk_size=4G --parameter syslog_level=ERROR
-  # On a busy machine, DDL and the first call of a procedure exceed the default query timeout of 10 s.
-  retry seekdb/1 node_sql seekdb 1 'SET GLOBAL ob_query_timeout = 120000000; CREATE DATABASE IF NOT EXISTS keylane_test'
+  # On a busy machine, DDL and the first call of a procedure exceed the default query timeout of 10 s. Lock waits
+  # would inherit the longer one.
+  retry seekdb/1 node_sql seekdb 1 'SET GLOBAL ob_query_timeout = 120000000; SET GLOBAL ob_trx_lock_timeout = 10000000;
+    CREATE DATABASE IF NOT EXISTS keylane_test'
 }
 
 seekdb_check() { echo '  option tcp-check'; }
