@@ -10,7 +10,7 @@ use keylane::{
     admin::{Admin, Rights},
     database::{Database, Pool},
     failover::{FailoverError, Hosts, Replicated},
-    sqlx::{self, AssertSqlSafe, Connection, MySql, Postgres, Sqlite, SqlitePool},
+    sqlx::{self, AssertSqlSafe, Connection, MySql, Postgres, Row, Sqlite, SqlitePool},
     tokio_util::sync::CancellationToken,
 };
 use keylane_inbox::{GroupOverview, Inbox, InboxError};
@@ -72,7 +72,7 @@ pub(crate) trait AnyOutbox: Send + Sync {
     async fn connect(&self) -> Result<(), FailoverError>;
     /// Runs a statement whose rows do not matter.
     async fn try_statement(&self, sql: String) -> Result<(), sqlx::Error>;
-    /// The texts in the first column.
+    /// The texts in the last column.
     async fn texts(&self, sql: String) -> Result<Vec<String>, sqlx::Error>;
 }
 
@@ -221,7 +221,8 @@ macro_rules! on_each {
             }
 
             async fn texts(&self, sql: String) -> Result<Vec<String>, sqlx::Error> {
-                sqlx::query_scalar(AssertSqlSafe(sql)).fetch_all(&self.pool).await
+                let rows = sqlx::query(AssertSqlSafe(sql)).fetch_all(&self.pool).await?;
+                rows.iter().map(|row| row.try_get(row.len().saturating_sub(1))).collect()
             }
         }
     )*};

@@ -50,7 +50,8 @@ pub(super) async fn limited(check: &'static str, work: impl Future<Output = Chec
     match tokio::time::timeout(LIMIT, work).await {
         Ok(Ok(finding)) => finding,
         Ok(Err(error)) => {
-            warn(check, format!("not checked: {error}"), "run doctor as a user with more privileges")
+            let message = format!("not checked: {error}");
+            warn(check, message, "grant the privilege if the error names one; otherwise run doctor again")
         }
         Err(_) => {
             warn(check, format!("not checked: no response within {LIMIT:?}"), "look for locks and load")

@@ -2,6 +2,7 @@
 
 mod cluster;
 mod finding;
+mod innodb;
 mod server;
 mod setup;
 

@@ -7,6 +7,7 @@ use tokio::time::timeout;
 
 use super::{
     finding::{Checked, Finding, LIMIT, ok, warn},
+    innodb,
     setup::is_record_table,
 };
 use crate::{
@@ -76,7 +77,11 @@ pub(super) async fn transactions(outbox: &dyn AnyOutbox, longest: Duration) -> C
     if outbox.family() == Family::Postgres && !outbox.texts(restricted.to_owned()).await?.is_empty() {
         fine.push_str(" among those of this user; seeing others needs pg_read_all_stats");
     }
-    Ok(judge("transactions", &outbox.texts(sql).await?, &fine, remedy))
+    let problems = match outbox.texts(sql).await {
+        Err(error) if innodb::is_unlistable(&error) => innodb::long_transactions(outbox, longest).await?,
+        listed => listed?,
+    };
+    Ok(judge("transactions", &problems, &fine, remedy))
 }
 
 pub(super) async fn bloat(outbox: &dyn AnyOutbox, config: &Config, mebibytes: u32) -> Checked {

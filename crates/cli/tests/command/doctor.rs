@@ -93,6 +93,17 @@ async fn faults_of_innodb(url: &str) {
     let mut open = pool.begin().await.unwrap();
     raw_sql("INSERT INTO outbox_dedup (dedup_key) VALUES ('a')").execute(&mut *open).await.unwrap();
     finds(url, "--max-transaction 0s", "transactions", "transaction open").await;
+    // MySQL cannot list transactions while one of them runs a statement with such a character.
+    let mut holder = pool.acquire().await.unwrap().detach();
+    raw_sql("DO GET_LOCK(DATABASE(), 0)").execute(&mut holder).await.unwrap();
+    let blocked = raw_sql("DO '\u{1F680}', GET_LOCK(DATABASE(), 300)").execute(&mut *open);
+    let (blocked, ()) = tokio::join!(blocked, async move {
+        finds(url, "--max-transaction 0s", "transactions", "transaction open").await;
+        let rows = json(url, "doctor --max-transaction 1h").await;
+        assert!(rows.iter().any(|row| row["check"] == "transactions" && row["level"] == "ok"), "{rows:#?}");
+        drop(holder);
+    });
+    blocked.unwrap();
     open.rollback().await.unwrap();
     let churn = "INSERT INTO outbox_record (event_id, partition_no, record_key, handler, record_type, payload) \
                  VALUES ('', 0, 'k', 'h', 't', REPEAT('x', 12000000)); DELETE FROM outbox_record";
