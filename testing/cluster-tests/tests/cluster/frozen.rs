@@ -28,10 +28,11 @@ impl Slow for Postgres {
     const SLEEPING: &str = "SELECT count(*) FROM pg_stat_activity WHERE wait_event = 'PgSleep'";
 }
 
-const MYSQL_TRIGGER: &[&str] =
-    &["CREATE TRIGGER {p}slow BEFORE DELETE ON {p}record FOR EACH ROW DO SLEEP(0.2)"];
+// A named lock marks the moment: MySQL cannot list sessions while any of them sends binary data.
+const MYSQL_TRIGGER: &[&str] = &["CREATE TRIGGER {p}slow BEFORE DELETE ON {p}record FOR EACH ROW \
+     DO GET_LOCK('{p}slow', 0), SLEEP(0.2), RELEASE_LOCK('{p}slow')"];
 const MYSQL_END: &str = "DROP TRIGGER {p}slow";
-const MYSQL_SLEEPING: &str = "SELECT COUNT(*) FROM information_schema.processlist WHERE state = 'User sleep'";
+const MYSQL_SLEEPING: &str = "SELECT COUNT(IS_USED_LOCK('{p}slow'))";
 
 impl Slow for MariaDb {
     const TRIGGER: &[&str] = MYSQL_TRIGGER;
@@ -57,7 +58,7 @@ pub(crate) async fn a_worker_frozen_in_its_transaction_holds_nobody_up<T: Slow>(
     }
     cluster.schedule(8).await;
     let began = Instant::now();
-    while T::numbers(&cluster.pool, T::SLEEPING.to_owned()).await[0][0] == 0 {
+    while T::numbers(&cluster.pool, T::SLEEPING.replace("{p}", &cluster.prefix)).await[0][0] == 0 {
         assert!(began.elapsed() < PATIENCE, "no outcome is written");
         sleep(Duration::from_millis(5)).await;
     }
