@@ -33,6 +33,7 @@ nats_stop() { stop_process nats INT; }
 nats_wipe() { rm -rf "$S/data/nats"; }
 
 nats_env() {
+  echo "export KEYLANE_TEST_NATS_SERVER='$(nats_program)'"
   echo "export KEYLANE_TEST_NATS='127.0.0.1:$(<"$S/nats/port")'"
   echo "export KEYLANE_TEST_NATS_CA='$S/data/nats/certificate.pem'"
 }

@@ -1,12 +1,16 @@
 //! TLS and credentials.
 
-use std::fmt::Debug;
+use std::{fmt::Debug, path::Path, process::Stdio};
 
 use keylane_message::Route;
 use keylane_rabbitmq::RabbitMq;
 use keylane_sink::{Broker, BrokerSink, SendError, SinkConfig, Tls};
 use keylane_sink_tests::{
     Destination, Worker, assert_complete, handler, nats, numbered, rabbitmq, rocketmq, shared, variable,
+};
+use tokio::{
+    io::{AsyncBufReadExt, BufReader},
+    process::Command,
 };
 
 /// `broker` takes the certificates and the password.
@@ -40,6 +44,48 @@ async fn verify<D: Destination, B: Broker + Debug>(
 async fn nats_verifies_both_sides() {
     let broker = |tls, password: &str| nats::broker().tls(tls).credentials("keylane", password);
     verify::<nats::Stream, _>("KEYLANE_TEST_NATS_CA", "authorization", broker).await;
+}
+
+/// On a server of its own, because NATS takes either users or a token. Both sides present the same certificate.
+#[tokio::test]
+#[cfg_attr(not(feature = "server-tests"), ignore = "needs a server")]
+async fn nats_is_given_a_token_and_a_client_certificate() {
+    let certificate = variable("KEYLANE_TEST_NATS_CA");
+    let key = Path::new(&certificate).with_file_name("key.pem");
+    let folder = std::env::temp_dir().join(format!("keylane-nats-{}", uuid::Uuid::now_v7()));
+    std::fs::create_dir(&folder).unwrap();
+    let settings = format!(
+        "listen: '127.0.0.1:-1'
+         jetstream {{ store_dir: {folder:?} }}
+         authorization {{ token: secret, timeout: 20 }}
+         tls {{ cert_file: {certificate:?}, key_file: {key:?}, ca_file: {certificate:?}, verify: true, timeout: 20 }}"
+    );
+    std::fs::write(folder.join("settings"), settings).unwrap();
+    let mut server = Command::new(variable("KEYLANE_TEST_NATS_SERVER"));
+    let server = server.arg("-c").arg(folder.join("settings")).stderr(Stdio::piped());
+    let mut server = server.kill_on_drop(true).spawn().unwrap();
+    let mut log = BufReader::new(server.stderr.take().unwrap()).lines();
+    let url = loop {
+        let line = log.next_line().await.unwrap().expect("nats-server has exited");
+        if let Some((_, address)) = line.split_once("Listening for client connections on ") {
+            break format!("tls://{address}");
+        }
+    };
+    let probe = async |tls: &Tls, token: &str| {
+        let broker = keylane_nats::Nats::new(&url).unwrap().tls(tls.clone()).token(token);
+        BrokerSink::new(broker, SinkConfig::default()).unwrap().probe(&[]).await
+    };
+    let anonymous = Tls::default().ca_file(&certificate);
+    let identified = anonymous.clone().identity(&certificate, &key);
+    assert_eq!(probe(&identified, "secret").await, Ok(vec![]));
+    // The server resets the connection, which may overtake its alert about the certificate.
+    let probed = probe(&anonymous, "secret").await;
+    assert!(matches!(probed, Err(SendError::Unavailable(_))), "{probed:?}");
+    let probed = probe(&identified, "hunter2").await;
+    let Err(SendError::Unavailable(text)) = probed else { panic!("{probed:?}") };
+    assert!(text.contains("authorization") && !text.contains("hunter2"), "{text}");
+    server.kill().await.unwrap();
+    std::fs::remove_dir_all(folder).unwrap();
 }
 
 #[tokio::test]
