@@ -279,6 +279,24 @@ async fn claimed_mode_rejects_groups_and_an_alias_must_be_free() {
 }
 
 #[tokio::test]
+async fn a_rollback_that_lists_an_alias_again_is_reported_with_its_remedy() {
+    let (log, _guard) = keylane_testkit::log::Log::begin();
+    let pool = MemoryPool::new();
+    let publish = async |handlers| {
+        let outbox = Outbox::builder(pool.clone()).handlers(handlers).build().await.unwrap();
+        outbox.migrate().await.unwrap();
+        outbox.publish_handlers().await.unwrap();
+        (log.lines_with("run `keylane handlers retire cancelled`").len(), outbox)
+    };
+    assert_eq!(publish(handlers![refund]).await.0, 0);
+    assert_eq!(publish(handlers![on_cancelled]).await.0, 0);
+    let (warnings, outbox) = publish(handlers![refund]).await;
+    assert_eq!(warnings, 1);
+    assert!(outbox.admin().retire_handler("cancelled").await.unwrap());
+    assert_eq!(publish(handlers![refund]).await.0, 1, "the remedy ends the warnings");
+}
+
+#[tokio::test]
 async fn similar_keys_cause_one_warning_unless_a_choice_was_made() {
     let with =
         |handlers| Outbox::builder(MemoryPool::new()).handlers(handlers![on_placed]).handlers(handlers);
