@@ -132,6 +132,7 @@ pub(crate) async fn an_attempt_that_takes_too_long_leaves_no_effect<T: User>(sta
         _ => Then::Succeed,
     };
     let handler = book(stage, &ledger, hangs).await.timeout(Duration::from_millis(150));
+    let handler = handler.retry(RetryPolicy::fixed(Duration::from_millis(30)).max_retries(100));
     let (outbox, running) = stage.run([handler]).await;
     stage.schedule(&outbox, &[placed("order-1", 1), placed("order-2", 1)]).await;
     until_empty(&outbox).await;

@@ -65,12 +65,20 @@ pub(crate) async fn a_list_is_published_as_a_whole<T: Target>(outbox: &Outbox<T>
 }
 
 pub(crate) async fn a_thousand_routes_are_published_at_once<T: Target>(outbox: &Outbox<T>) {
-    let routes: Vec<Route> = (0..1_000).map(|n| route("order.placed", &format!("handler-{n}"))).collect();
-    for _ in 0..2 {
-        let since = Instant::now();
-        outbox.store.publish_routes(&routes).await.unwrap();
-        // One by one, the writes took several seconds.
-        assert!(since.elapsed() < Duration::from_secs(1), "{:?}", since.elapsed());
+    // Row-by-row writes take several seconds every time, whereas a busy machine slows only some attempts.
+    for attempt in 1..=3 {
+        let routes =
+            Vec::from_iter((0..1_000).map(|n| route("order.placed", &format!("handler-{attempt}-{n}"))));
+        let mut slowest = Duration::ZERO;
+        for _ in 0..2 {
+            let since = Instant::now();
+            outbox.store.publish_routes(&routes).await.unwrap();
+            slowest = slowest.max(since.elapsed());
+        }
+        assert_eq!(outbox.store.routes().await.unwrap().len(), attempt * 1_000);
+        if slowest < Duration::from_secs(1) {
+            return;
+        }
     }
-    assert_eq!(outbox.store.routes().await.unwrap().len(), 1_000);
+    panic!("publishing took over a second three times");
 }

@@ -45,9 +45,12 @@ async fn a_group_that_starts_at_the_end_misses_nothing_across_a_restart() {
 /// Consumes five messages, and then `count` of a new topic with the same name.
 async fn recreated(count: usize, backoff_ms: &str) {
     let (topic, group) = (broker::topic_of(1).await, broker::unused_name());
-    send(&topic, 0, "old", 5).await;
+    send(&topic, 0, "old", 4).await;
     let config = config(&group).property("fetch.error.backoff.ms", backoff_ms);
     let (running, mut seen) = accepting(config, &topic);
+    bounded(broker::until_committed(&topic, &group, 4)).await;
+    // The consumer reads its first commit back before it makes the second.
+    send(&topic, 0, "last", 1).await;
     take(&mut seen, 5).await;
     bounded(broker::until_committed(&topic, &group, 5)).await;
     broker::recreate(&topic).await;

@@ -119,11 +119,17 @@ async fn a_frozen_broker_repeats_messages_and_swaps_none() {
     stage.schedule("order.placed", in_turns(20, 0, 100)).await;
     stage.until_settled(200).await;
     let frozen = tokio::spawn(async { away::service(&["pause", "kafka", "5"]).await });
-    stage.schedule("order.placed", in_turns(20, 100, 400)).await;
-    stage.until(|signal| is_away(signal) && calls.fetch_add(1, Relaxed) == 0).await;
+    // The pause begins at an unknown time, so records keep coming until it is over.
+    let mut records = 100;
+    while !frozen.is_finished() {
+        stage.schedule("order.placed", in_turns(20, records, records + 10)).await;
+        records += 10;
+        tokio::time::sleep(Duration::from_millis(200)).await;
+    }
     frozen.await.unwrap();
+    stage.until(|signal| is_away(signal) && calls.fetch_add(1, Relaxed) == 0).await;
     stage.until_idle().await;
-    check(stage, &topic, 400).await;
+    check(stage, &topic, records).await;
 }
 
 /// What follows is printed: how long after each return of the broker records arrive again, and how many messages the

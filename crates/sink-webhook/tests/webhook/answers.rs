@@ -7,7 +7,7 @@ use std::{
 
 use keylane::{Signal, admin::Filter};
 use keylane_webhook::{Route, WebhookSink};
-use tokio::{net::TcpListener, time::Instant};
+use tokio::{net::TcpSocket, time::Instant};
 
 use crate::{
     server::{Server, answer},
@@ -98,15 +98,16 @@ async fn an_error_of_the_endpoint_is_retried_and_counts() {
 
 #[tokio::test]
 async fn an_endpoint_that_is_away_costs_no_attempt_and_the_order_stays() {
-    let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
-    let address = listener.local_addr().unwrap();
-    drop(listener);
+    // A bound socket refuses connections until it listens, and keeps its port from other tests.
+    let socket = TcpSocket::new_v4().unwrap();
+    socket.bind(([127, 0, 0, 1], 0).into()).unwrap();
+    let address = socket.local_addr().unwrap();
     let route = Route::to(format!("http://{address}/"));
     let mut stage = Stage::of(WebhookSink::new(config()).unwrap().route(route)).await;
     stage.schedule((0..20).map(|number| (format!("key-{}", number % 2), number.to_string()))).await;
     stage.until(is_away).await;
     stage.until(is_away).await;
-    let server = Server::on(TcpListener::bind(address).await.unwrap(), |_| answer(200).body("".into()).ok());
+    let server = Server::on(socket.listen(128).unwrap(), |_| answer(200).body("".into()).ok());
     stage.until_idle().await;
     assert_eq!(stage.counted_retries(), 0);
     let numbers: Vec<usize> = server.rest().await.iter().map(|body| body.parse().unwrap()).collect();

@@ -10,11 +10,14 @@ use tower::Layer;
 
 use crate::stage::{Calls, OwnRedis, code, counting, gated, header, post, send, unique, until};
 
+/// A first call connects, loads a script and waits for the disk, which outlasts the default on a busy machine.
+const UNHURRIED: Duration = Duration::from_secs(3);
+
 #[tokio::test]
 #[cfg_attr(not(feature = "server-tests"), ignore = "needs a server")]
 async fn while_redis_is_away_the_setting_decides() {
     let mut own = OwnRedis::start().await;
-    let redis = own.open().await;
+    let redis = own.open().await.timeout(UNHURRIED);
     let limited = |when| {
         let builder = RateLimitLayer::builder(unique("away"), Limit::per_minute(2)).store(redis.clone());
         builder.when_away(when).build().unwrap().layer(counting(&Calls::default()))
@@ -86,10 +89,14 @@ async fn without_a_store_no_request_with_a_key_is_executed() {
 async fn a_key_that_was_claimed_without_an_answer_is_free_again() {
     let own = OwnRedis::start().await;
     let calls = Calls::default();
-    let redis = own.open().await.timeout(Duration::from_millis(200));
+    let redis = own.open().await;
     // Its lease is longer than the test has patience.
-    let service = IdempotencyLayer::builder(redis, unique("frozen")).build().unwrap().layer(counting(&calls));
-    assert_eq!(send(&service, post("first", "order")).await.status(), StatusCode::OK);
+    let waiting = |timeout| {
+        let builder = IdempotencyLayer::builder(redis.clone().timeout(timeout), unique("frozen"));
+        builder.build().unwrap().layer(counting(&calls))
+    };
+    assert_eq!(send(&waiting(UNHURRIED), post("first", "order")).await.status(), StatusCode::OK);
+    let service = waiting(Duration::from_millis(200));
     own.signal(Signal::STOP);
     let answer = send(&service, post("key", "order")).await;
     assert_eq!((answer.status(), code(&answer).as_str()), (StatusCode::SERVICE_UNAVAILABLE, "C0001"));
@@ -104,7 +111,7 @@ async fn a_key_that_was_claimed_without_an_answer_is_free_again() {
 async fn an_answer_outlives_a_redis_that_is_killed_during_the_execution() {
     let mut own = OwnRedis::start().await;
     let (calls, gate) = (Calls::default(), Arc::new(Semaphore::new(0)));
-    let service = IdempotencyLayer::builder(own.open().await, unique("killed"))
+    let service = IdempotencyLayer::builder(own.open().await.timeout(UNHURRIED), unique("killed"))
         .build()
         .unwrap()
         .layer(gated(&calls, &gate));

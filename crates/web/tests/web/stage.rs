@@ -47,7 +47,10 @@ pub(crate) async fn redis() -> Redis {
 /// A connection that reads what the guards have written.
 pub(crate) async fn raw_redis() -> keylane_web::redis_client::aio::MultiplexedConnection {
     let client = keylane_web::redis_client::Client::open(address()).unwrap();
-    client.get_multiplexed_async_connection().await.unwrap()
+    let config = keylane_web::redis_client::AsyncConnectionConfig::new()
+        .set_connection_timeout(Some(PATIENCE))
+        .set_response_timeout(Some(PATIENCE));
+    client.get_multiplexed_async_connection_with_config(&config).await.unwrap()
 }
 
 /// A POST with an idempotency key, if it is not empty.

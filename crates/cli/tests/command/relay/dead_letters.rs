@@ -37,8 +37,9 @@ async fn what_kafka_refuses_waits_in_the_table_until_sql_schedules_it_again() {
     on_postgres("relay_dead_table", async |url| {
         let (missing, topic) = (unused_topic(), topic().await);
         let text = settings(url, &[("order.placed", &missing)]) + "dead_letter_table = true\n";
-        let text = text.replace("[relay.kafka]", "[relay.kafka]\npatience = '2s'");
-        let file = Settings::new("dead-table", &text);
+        // Only for the missing topic: a late acknowledgement would repeat a message, and they are counted below.
+        let impatient = text.replace("[relay.kafka]", "[relay.kafka]\npatience = '2s'");
+        let file = Settings::new("dead-table", &impatient);
         file.printed(&["migrate"]).await;
         let relay = file.start().await;
         Producer::connect(url).await.schedule("order.placed", 3, 0, 4).await;

@@ -152,9 +152,9 @@ async fn other_brokers_are_taken_up_also_while_they_are_away() {
     on_postgres("relay_brokers", async |url| {
         let topic = topic().await;
         let real = settings(url, &[("order.placed", &topic)]);
-        let real = real.replace("[relay.kafka]", "[relay.kafka]\npatience = '2s'");
         // Nobody listens there.
         let nobody = real.replace(&super::broker::address(), "127.0.0.1:1");
+        let nobody = nobody.replace("[relay.kafka]", "[relay.kafka]\npatience = '2s'");
         let file = Settings::new("brokers", &real);
         file.printed(&["migrate"]).await;
         let mut relay = file.start().await;
