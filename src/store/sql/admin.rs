@@ -26,7 +26,7 @@ use crate::{
 const LOCK_TRIES: u32 = 3;
 const LOCK_PAUSE: Duration = Duration::from_millis(500);
 const LOCKED: &str = "the list of handlers is locked, probably by an open transaction that has scheduled from SQL: \
-                      see information_schema.innodb_trx";
+                      find it with `keylane doctor --max-transaction 0s`";
 
 #[async_trait]
 impl<D: Driver> AdminStore for SqlStore<D> {
