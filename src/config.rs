@@ -208,6 +208,7 @@ setters! { DeliveryConfig {
     stop_on_first_failure: bool,
     max_crashes: u32
     ; some on_failure: OnFailure
+    ; some circuit_breaker: crate::rules::breaker::CircuitBreaker
 } }
 
 setters! { ClusterConfig {

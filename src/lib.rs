@@ -122,6 +122,7 @@ pub use model::name::Name;
 pub use model::record::{Delivery, OnFailure, OutboxEvent, Record, RecordId};
 pub use outbox::builder::{BuildError, OutboxBuilder};
 pub use outbox::{Outbox, TransactionError};
+pub use rules::breaker::CircuitBreaker;
 pub use rules::retry::{Backoff, RetryPolicy};
 pub use runtime::readiness::StartError;
 pub use runtime::running::{Finished, Running, ShutdownReport};

@@ -6,6 +6,9 @@ pub struct Readme;
 #[doc = include_str!("../docs/handlers.md")]
 pub struct Handlers;
 
+#[doc = include_str!("../docs/outages.md")]
+pub struct Outages;
+
 #[doc = include_str!("../docs/upgrades.md")]
 pub struct Upgrades;
 

@@ -11,17 +11,20 @@ use tokio::{sync::watch, time::Instant};
 
 use super::{
     background::{Task, result_of},
+    circuits::Circuits,
     claims::{Claims, Wanted, Writer, Written},
     config::DeliveryConfig,
     execute::{Event, ExecContext, Executor, ExecutorSetup},
     paused::Paused,
+    probe::Search,
     shares::Shares,
 };
 use crate::{
     handler::Registry,
     model::{instance::InstanceId, record::RecordId},
+    partition::PartitionSet,
     state::ownership::Ownership,
-    store::{ClaimOutcome, Claimed, Claiming, FenceRow, Handlers, Store, StoreError},
+    store::{ClaimOutcome, Claimed, Claiming, FenceRow, Handlers, Source, Store, StoreError},
     support::commit_wake::CommitWake,
     telemetry::{Observers, Signal},
 };
@@ -47,8 +50,11 @@ pub(crate) struct Claimer {
     executor: Executor,
     /// Whether the lease held at the last check.
     leased: bool,
-    /// Updated by `woken`.
+    /// Updated by `woken` and `follow_circuits`.
     paused: Paused,
+    circuits: Circuits,
+    /// The number of the handler whose probe the claim in flight seeks.
+    probing: Option<usize>,
     /// When the claim under way was sent, on the clock.
     claim_sent: Option<Duration>,
     /// Whether the last call of the database has failed.
@@ -74,7 +80,8 @@ type Renewed = (Duration, Vec<(RecordId, i64)>, Result<Vec<RecordId>, StoreError
 impl Claimer {
     pub(crate) fn new(setup: ClaimerSetup) -> Self {
         let ClaimerSetup { store, registry, config, ownership, wake, observers, me, stopped } = setup;
-        let context = ExecContext::new(&registry, &observers, &ownership, Duration::MAX);
+        let context = ExecContext::new(&registry, &observers, &ownership, (&config, Duration::MAX));
+        let circuits = context.circuits.clone();
         let executor =
             ExecutorSetup { store: Arc::clone(&store), fence: me, claimed: true, config: &config, context };
         let shares = Shares::new(registry.entries(), config.memory());
@@ -83,6 +90,8 @@ impl Claimer {
             executor: Executor::new(executor),
             leased: false,
             paused: Paused::default(),
+            circuits,
+            probing: None,
             claim_sent: None,
             failing: false,
             claimed_last: false,
@@ -113,7 +122,7 @@ impl Claimer {
             if *self.stopped.borrow_and_update() {
                 self.claims.stop();
             }
-            self.paused.entries.iter().for_each(|entry| self.claims.release_handler(entry.number));
+            self.follow_circuits();
             let in_turn = self.claims.are_in_turn(self.store.has_one_writer());
             if in_turn {
                 // The outcomes of the runs under way are written before the next claim.
@@ -177,8 +186,26 @@ impl Claimer {
         self.claims.want();
     }
 
+    /// Runs after every event, because a claim or a run that began before a pause can queue records.
+    fn follow_circuits(&mut self) {
+        let review = self.circuits.review(|id| self.paused.is_by_operator(id), |id| self.claims.is_held(id));
+        self.claims.ramp(&review.limits);
+        if self.paused.follow(review, &self.registry) {
+            self.claims.want_all();
+        }
+        for entry in &self.paused.entries {
+            self.claims.release_handler(entry.number, &self.paused.circuits.probes);
+        }
+    }
+
     fn start_claim(&mut self) -> Option<Task<Answer>> {
-        let wanted = self.claims.next_claim(self.registry.entries().count(), Instant::now())?;
+        let may_probe = self.paused.circuits.wants_probe && !*self.stopped.borrow();
+        let probe = may_probe.then(|| self.circuits.seek(|id| self.paused.is_by_operator(id))).flatten();
+        self.probing = probe.as_ref().map(|search| search.handler);
+        let wanted = match probe {
+            Some(_) => Wanted::PROBE,
+            None => self.claims.next_claim(self.registry.entries().count(), Instant::now())?,
+        };
         let claim = Claiming {
             owner: self.me,
             lease: self.lease,
@@ -194,11 +221,18 @@ impl Claimer {
         };
         let (store, sent) = (Arc::clone(&self.store), self.ownership.clock().now());
         self.claim_sent = Some(sent);
-        Some(Task::start(async move { (wanted, sent, claim_what_fits(&*store, claim).await) }))
+        Some(Task::start(async move { (wanted, sent, claim_what_fits(&*store, claim, probe).await) }))
     }
 
     fn claimed(&mut self, (wanted, sent, answer): Answer) {
         (self.claim_sent, self.claimed_last) = (None, true);
+        match (self.probing.take(), &answer) {
+            (Some(handler), Ok(claimed)) => {
+                self.circuits.found(handler, claimed.records.first().map(|record| record.delivery.id));
+            }
+            (Some(handler), Err(_)) => self.circuits.search_failed(handler),
+            (None, _) => {}
+        }
         match answer {
             Ok(claimed) => {
                 self.answered();
@@ -281,7 +315,8 @@ impl Claimer {
         let now = Instant::now();
         let left = self.ownership.lease_left();
         let lapse = (!left.is_zero()).then(|| now + left);
-        lapse.into_iter().fold(self.claims.next_timer(now), Instant::min)
+        let review = self.paused.circuits.next.map(|pause| now + pause);
+        lapse.into_iter().chain(review).fold(self.claims.next_timer(now), Instant::min)
     }
 
     fn check_lease(&mut self) {
@@ -306,7 +341,15 @@ impl Claimer {
     }
 }
 
-async fn claim_what_fits(store: &dyn Store, mut claim: Claiming) -> Result<Claimed, StoreError> {
+async fn claim_what_fits(
+    store: &dyn Store,
+    mut claim: Claiming,
+    probe: Option<Search>,
+) -> Result<Claimed, StoreError> {
+    if let Some(search) = probe {
+        let Some(id) = search.run(store, PartitionSet::ALL).await? else { return Ok(Claimed::default()) };
+        (claim.source, claim.handlers) = (Source::Record(id), search.own);
+    }
     loop {
         match store.claim_records(claim.clone()).await {
             Err(error) => claim.limit = error.into_smaller_limit(claim.limit)?,

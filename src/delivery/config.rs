@@ -4,7 +4,10 @@ use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
-use crate::{model::record::OnFailure, rules::pacing::FetchLimits};
+use crate::{
+    model::record::OnFailure,
+    rules::{breaker::CircuitBreaker, pacing::FetchLimits},
+};
 
 /// How an instance fetches, calls handlers and retries. Key `delivery` of the settings.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
@@ -55,6 +58,10 @@ pub struct DeliveryConfig {
     /// What becomes of a key whose record has failed for good. Default: `block` with stop-on-first-failure,
     /// else `continue`. Set `continue` if the key may go on without the record.
     pub on_failure: Option<OnFailure>,
+    /// The circuit breaker of each handler that makes no choice of its own. Default: none. Set it so that an outage of
+    /// a handler's target costs few calls and fails no record.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub circuit_breaker: Option<CircuitBreaker>,
 }
 
 impl DeliveryConfig {
@@ -82,6 +89,7 @@ impl Default for DeliveryConfig {
             stop_on_first_failure: true,
             max_crashes: 3,
             on_failure: None,
+            circuit_breaker: None,
         }
     }
 }
@@ -123,6 +131,7 @@ impl DeliveryConfig {
                 self.max_in_flight, self.batch_size
             ));
         }
+        problems.extend(self.circuit_breaker.iter().flat_map(|it| it.problems("delivery.circuit_breaker")));
         if self.max_in_flight_bytes == 0 {
             problems.push("delivery.max_in_flight_bytes is 0, but must be at least 1".to_owned());
         }

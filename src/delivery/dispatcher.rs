@@ -6,9 +6,10 @@ use tokio::time::Instant;
 
 use super::{
     background::{Task, result_of},
+    circuits::Circuits,
     config::DeliveryConfig,
     execute::{Event, ExecContext, Executor, ExecutorSetup},
-    fetch::{Answer, FetchResult, Planner, Step, fetch},
+    fetch::{Answer, FetchResult, Planner, Selection, Step, fetch},
     lanes::{Lanes, Wishes},
     paused::Paused,
     settle::{Evicted, SettleQueue, Settler, Written},
@@ -65,7 +66,7 @@ pub(crate) struct Dispatcher {
     settler: Option<Settler>,
     /// Whether the lease held at the last check. Written by `ownership_changed`.
     leased: bool,
-    /// Updated by `woken`.
+    /// Updated by `woken` and `follow_circuits`.
     paused: Paused,
     /// What the runtime has given to this dispatcher. Never changes.
     outside: Outside,
@@ -78,6 +79,7 @@ struct Outside {
     ownership: Ownership,
     wake: CommitWake,
     observers: Observers,
+    circuits: Circuits,
     instance: InstanceId,
     longest_hold: Duration,
     max_in_flight: usize,
@@ -90,7 +92,8 @@ impl Dispatcher {
         let Setup { store, registry, config, ownership, wake, listen_state, observers, fence, longest_hold } =
             setup;
         let instance = fence.instance;
-        let context = ExecContext::new(&registry, &observers, &ownership, longest_hold);
+        let context = ExecContext::new(&registry, &observers, &ownership, (&config, longest_hold));
+        let circuits = context.circuits.clone();
         let executor =
             ExecutorSetup { store: Arc::clone(&store), fence, claimed: false, config: &config, context };
         let max_in_flight = config.max_in_flight;
@@ -115,6 +118,7 @@ impl Dispatcher {
                 ownership,
                 wake,
                 observers,
+                circuits,
                 instance,
                 longest_hold,
                 max_in_flight,
@@ -128,6 +132,7 @@ impl Dispatcher {
         let mut settling: Option<Task<Settled>> = None;
         self.woken();
         loop {
+            self.follow_circuits();
             self.requeue_paused();
             // The fetch starts before the runs: the database works while the handlers have the processor.
             fetching = fetching.or_else(|| self.start_fetch());
@@ -180,11 +185,23 @@ impl Dispatcher {
         self.planner.want();
     }
 
+    fn follow_circuits(&mut self) {
+        let Outside { circuits, registry, .. } = &self.outside;
+        let review = circuits.review(|id| self.paused.is_by_operator(id), |id| self.lanes.is_in_memory(id));
+        self.lanes.ramp(&review.limits);
+        if self.paused.follow(review, registry) {
+            self.planner.leave_out(&self.paused.ids);
+            self.planner.want();
+        } else if self.paused.circuits.wants_probe {
+            self.planner.want();
+        }
+    }
+
     /// Runs after every event, because a fetch or a run that began before the pause can queue records.
     fn requeue_paused(&mut self) {
         let groups = self.paused.entries.iter().map(|entry| entry.group_number);
         for number in Vec::from_iter(groups.filter(|number| self.lanes.of_handler(*number) > 0)) {
-            self.lanes.cut_handler(number, 0);
+            self.lanes.pause_handler(number, &self.paused.circuits.probes);
             self.follow_wishes();
         }
     }
@@ -202,9 +219,13 @@ impl Dispatcher {
                 Step::Fetch(begin) => {
                     let fetch_of = self.lanes.begin_fetch();
                     let request = self.planner.begin(begin, fetch_of, &self.outside.ownership, now);
-                    let handlers =
-                        self.paused.exclude_from(request.stored_handlers(&self.outside.registry.groups));
-                    return Some(Task::start(fetch(Arc::clone(&self.outside.store), request, handlers)));
+                    let Outside { store, registry, circuits, ownership, .. } = &self.outside;
+                    let pending = self.paused.exclude_from(request.stored_handlers(&registry.groups));
+                    let due = self.paused.exclude_from_due(pending.clone());
+                    let probe = circuits.seek(|id| self.paused.is_by_operator(id));
+                    let selection =
+                        Selection { pending, due, probe: probe.map(|it| (it, ownership.owned())) };
+                    return Some(Task::start(fetch(Arc::clone(store), request, selection)));
                 }
             }
         }
@@ -235,6 +256,7 @@ impl Dispatcher {
             self.outside.ownership.vitals().fetch_failed();
             self.outside.observers.emit(Signal::StoreFailed { call: error.call, error: error.chain() });
             self.planner.failed(&result.request, now);
+            result.probe.iter().for_each(|(handler, _)| self.outside.circuits.search_failed(*handler));
             return self.lanes.end_fetch();
         }
         self.outside.ownership.vitals().fetch_answered();
@@ -257,6 +279,10 @@ impl Dispatcher {
             self.lanes.fetched_all_of(result.request.partitions());
         }
         self.planner.admitted(&answer, self.lanes.in_memory().0 - before, now);
+        if let Some((handler, probe)) = result.probe {
+            self.outside.circuits.found(handler, probe.as_ref().map(|record| record.delivery.id));
+            probe.into_iter().for_each(|record| self.admit(record, result.request.began));
+        }
         self.lanes.end_fetch();
         self.follow_wishes();
     }
@@ -359,7 +385,8 @@ impl Dispatcher {
         let step = self.lanes.next_step().filter(|at| *at > now);
         // A run whose time has come waits for the end of another run.
         let start = self.lanes.next_start().filter(|at| *at > now);
-        let others = [lapse, self.queue.next_retry(), step, start].into_iter().flatten();
+        let review = self.paused.circuits.next.map(|pause| now + pause);
+        let others = [lapse, self.queue.next_retry(), step, start, review].into_iter().flatten();
         others.fold(self.planner.next_timer(now), Instant::min)
     }
 

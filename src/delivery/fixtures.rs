@@ -54,6 +54,7 @@ pub(super) fn registry_of(handler: Registration) -> Arc<Registry> {
         timeout: Duration::from_secs(1),
         stop_on_first_failure: true,
         on_failure: None,
+        circuit_breaker: None,
         ordered: true,
         grouping: None,
     };
@@ -179,12 +180,6 @@ pub(super) fn item(ownership: &Ownership, record: Record) -> Item {
 
 /// A context without an observer.
 pub(super) fn context(ownership: &Ownership) -> ExecContext {
-    ExecContext {
-        states: States::default(),
-        observers: Default::default(),
-        clock: ownership.clock(),
-        targets: ownership.vitals().targets().clone(),
-        meters: ownership.vitals().meters(),
-        longest_hold: Duration::from_secs(55),
-    }
+    let limits = (&DeliveryConfig::default(), Duration::from_secs(55));
+    ExecContext::new(&registry(|_| Ok(())), &Default::default(), ownership, limits)
 }

@@ -48,6 +48,7 @@
 use std::time::Duration;
 
 mod background;
+mod circuits;
 mod claimer;
 mod claims;
 mod config;
@@ -59,6 +60,7 @@ mod fixtures;
 mod lanes;
 mod outcome;
 mod paused;
+mod probe;
 mod resolve;
 mod roll;
 mod settle;

@@ -1,7 +1,9 @@
-//! The paused handlers. Fetches and claims leave their records out, and those in memory go back to the table.
+//! The handlers that are not called: those that an operator has paused, and those with an open circuit. Fetches and
+//! claims leave their records out, and those in memory go back to the table.
 
 use std::sync::Arc;
 
+use super::circuits::Review;
 use crate::{
     handler::{Entry, Registry},
     model::name::Name,
@@ -11,35 +13,76 @@ use crate::{
 
 #[derive(Default)]
 pub(super) struct Paused {
-    /// Stored ids, always of whole groups.
+    /// The stored ids that an operator has paused, always of whole groups.
+    by_operator: Vec<Name>,
+    /// What the circuits asked for at their last review.
+    pub(super) circuits: Review,
+    /// The stored ids whose records are left out, for either reason.
     pub(super) ids: Vec<Name>,
     /// Those of them that this process has.
     pub(super) entries: Vec<Arc<Entry>>,
+    /// The stored ids of which only due records are left out, because their open circuit defers the pending ones.
+    deferred: Vec<Name>,
 }
 
 impl Paused {
-    /// Returns whether the set has changed.
+    /// Takes the operator's pauses. Returns whether they have changed.
     pub(super) fn update(&mut self, vitals: &Vitals, registry: &Registry) -> bool {
         let ids = vitals.paused();
-        if ids == self.ids {
-            return false;
+        let changed = ids != self.by_operator;
+        if changed {
+            self.by_operator = ids;
+            self.combine(registry);
         }
-        self.ids = ids;
+        changed
+    }
+
+    /// Takes a review of the circuits. Returns whether one has opened or closed.
+    pub(super) fn follow(&mut self, review: Review, registry: &Registry) -> bool {
+        let changed = review.left != self.circuits.left || review.deferred != self.circuits.deferred;
+        self.circuits = review;
+        if changed {
+            self.combine(registry);
+        }
+        changed
+    }
+
+    fn combine(&mut self, registry: &Registry) {
+        let stored_ids = |numbers: &[usize]| -> Vec<Name> {
+            let entries = registry.entries().filter(|entry| numbers.contains(&entry.number));
+            entries.flat_map(|entry| entry.stored_ids()).map(Name::from).collect()
+        };
+        self.ids = [self.by_operator.clone(), stored_ids(&self.circuits.left)].concat();
+        self.deferred = stored_ids(&self.circuits.deferred);
         self.entries = registry.entries().filter(|entry| self.contains(&entry.id)).cloned().collect();
-        true
     }
 
     pub(super) fn contains(&self, handler: &str) -> bool {
         self.ids.iter().any(|id| id.as_str() == handler)
     }
 
-    /// A paused handler is never hot, so it is never fetched by name.
+    pub(super) fn is_by_operator(&self, handler: &str) -> bool {
+        self.by_operator.iter().any(|id| id.as_str() == handler)
+    }
+
+    /// The handlers whose pending records are read.
     pub(super) fn exclude_from(&self, handlers: Handlers) -> Handlers {
-        match handlers {
-            _ if self.ids.is_empty() => handlers,
-            Handlers::Every => Handlers::Except(self.ids.clone()),
-            Handlers::Except(others) => Handlers::Except([others, self.ids.clone()].concat()),
-            Handlers::Only(_) | Handlers::AnyOf(_) => handlers,
-        }
+        without(handlers, &self.ids)
+    }
+
+    /// The handlers whose due records are read, of those whose pending records are.
+    pub(super) fn exclude_from_due(&self, handlers: Handlers) -> Handlers {
+        without(handlers, &self.deferred)
+    }
+}
+
+fn without(handlers: Handlers, ids: &[Name]) -> Handlers {
+    let keep = |some: Vec<Name>| Handlers::AnyOf(some.into_iter().filter(|id| !ids.contains(id)).collect());
+    match handlers {
+        _ if ids.is_empty() => handlers,
+        Handlers::Every => Handlers::Except(ids.to_vec()),
+        Handlers::Except(others) => Handlers::Except([&others, ids].concat()),
+        Handlers::Only(one) => keep(vec![one]),
+        Handlers::AnyOf(some) => keep(some),
     }
 }

@@ -40,6 +40,8 @@ pub(super) struct Shares {
     taken: Vec<Taken>,
     /// The sum of the places in `taken`. Written with them.
     places: usize,
+    /// The most runs of the handlers that ramp up after an outage, by number. Set by `ramp`.
+    ramps: Vec<(usize, usize)>,
 }
 
 impl Shares {
@@ -49,7 +51,15 @@ impl Shares {
             handlers.partition(|entry| entry.form.is_transactional());
         let (plain, transactional) = (plain.len(), transactional.len());
         let bytes_per_place = sharing::bytes_per_place(limits);
-        Self { limits, bytes_per_place, plain, transactional, taken: Vec::new(), places: 0 }
+        Self {
+            limits,
+            bytes_per_place,
+            plain,
+            transactional,
+            taken: Vec::new(),
+            places: 0,
+            ramps: Vec::new(),
+        }
     }
 
     /// The limits of the memory that is shared.
@@ -62,13 +72,24 @@ impl Shares {
     pub(super) fn longest_run(&self, handler: usize, vacancy: Vacancy) -> usize {
         let Taken { runs, places } = self.of(handler);
         let alone_in_kind = if vacancy.transactional { self.transactional < 2 } else { self.plain < 2 };
-        if self.is_alone() {
+        if self.ramps.iter().any(|(number, most)| *number == handler && runs >= *most) {
+            0
+        } else if self.is_alone() {
             usize::MAX
         } else if alone_in_kind || sharing::may_call(runs, vacancy.free) {
             sharing::run_records(places, self.outside_runs())
         } else {
             0
         }
+    }
+
+    /// Limits the runs of these handlers, and no longer those of others.
+    pub(super) fn ramp(&mut self, limits: &[(usize, usize)]) {
+        limits.clone_into(&mut self.ramps);
+    }
+
+    pub(super) fn is_ramping(&self) -> bool {
+        !self.ramps.is_empty()
     }
 
     /// The runs of this handler that are under way.

@@ -19,7 +19,7 @@ use crate::{
         name::Name,
         record::{NAME_LIMIT_BYTES, OnFailure},
     },
-    rules::{lifecycle::LaneRules, rate::Rate, retry::RetryPolicy},
+    rules::{breaker::CircuitBreaker, lifecycle::LaneRules, rate::Rate, retry::RetryPolicy},
     store::TransactionalRun,
 };
 
@@ -33,6 +33,7 @@ pub(crate) struct Defaults {
     pub(crate) timeout: Duration,
     pub(crate) stop_on_first_failure: bool,
     pub(crate) on_failure: Option<OnFailure>,
+    pub(crate) circuit_breaker: Option<CircuitBreaker>,
     /// Whether the records of a key have an order, so that one may stop the others.
     pub(crate) ordered: bool,
     pub(crate) grouping: Option<Grouping>,
@@ -82,6 +83,7 @@ pub(crate) struct Entry {
     /// The most runs of the handler at once.
     pub(crate) concurrency: Option<usize>,
     pub(crate) rate: Option<Rate>,
+    pub(crate) circuit_breaker: Option<CircuitBreaker>,
     pub(crate) lane_rules: LaneRules,
     pub(crate) fallback: Option<Arc<dyn FallbackCall>>,
 }
@@ -220,6 +222,7 @@ fn entry(id: String, takes: RecordTypes, form: Form, options: Options, defaults:
         timeout: options.timeout.unwrap_or(defaults.timeout),
         concurrency: options.concurrency,
         rate: options.rate,
+        circuit_breaker: options.circuit_breaker.unwrap_or_else(|| defaults.circuit_breaker.clone()),
         lane_rules: LaneRules { stop_on_first_failure, on_failure },
         fallback: None,
     }
@@ -326,6 +329,12 @@ fn check_options(
         problem("concurrency is 0: it would never be called; set it to at least 1".to_owned());
     }
     options.rate.iter().filter_map(Rate::problem).for_each(&mut problem);
+    options
+        .circuit_breaker
+        .iter()
+        .flatten()
+        .flat_map(|it| it.problems("circuit_breaker"))
+        .for_each(&mut problem);
     options.retry.iter().flat_map(|retry| retry.problems("retry")).for_each(problem);
 }
 

@@ -193,6 +193,20 @@ impl<DB: Database> OutboxBuilder<DB> {
         self
     }
 
+    /// Gives a [circuit breaker](crate::CircuitBreaker) to each handler that makes no choice of its own.
+    ///
+    /// ```
+    #[doc = include_str!("../doc/outbox.txt")]
+    /// let builder = Outbox::builder(pool).circuit_breaker(keylane::CircuitBreaker::default());
+    /// let outbox = builder.handlers(handlers![send_mail]).build().await?;
+    /// # Ok(())
+    /// # }
+    /// ```
+    pub fn circuit_breaker(mut self, breaker: crate::rules::breaker::CircuitBreaker) -> Self {
+        self.config.delivery.circuit_breaker = Some(breaker);
+        self
+    }
+
     /// Puts all handlers in one group, so that the events of a key are handled in order across all event types; see
     /// [`Registration::group`]. A handler that names another group or is `independent` keeps its choice.
     ///
@@ -372,6 +386,7 @@ fn defaults(config: &Config, grouping: Option<Grouping>) -> Defaults {
         timeout: config.delivery.handler_timeout,
         stop_on_first_failure: config.delivery.stop_on_first_failure && ordered,
         on_failure: config.delivery.on_failure,
+        circuit_breaker: config.delivery.circuit_breaker.clone(),
         ordered,
         grouping,
     }

@@ -6,8 +6,8 @@
 //! property tests.
 //!
 //! This module is public so that everybody can read and test the decisions. Version numbers cover only what
-//! the root exports of it, [`RetryPolicy`](retry::RetryPolicy) and [`Backoff`](retry::Backoff): all other
-//! items change with any release.
+//! the root exports of it, [`RetryPolicy`](retry::RetryPolicy), [`Backoff`](retry::Backoff) and
+//! [`CircuitBreaker`](breaker::CircuitBreaker): all other items change with any release.
 //!
 //! | rule | decides |
 //! | --- | --- |
@@ -17,6 +17,7 @@
 //! | [`takeover`] | when a released session lock permits an early eviction |
 //! | [`lifecycle`] | the next step after an attempt, and what is written |
 //! | [`retry`] | whether and when a failed record is tried again |
+//! | [`breaker`] | when a handler whose target is down is no longer called |
 //! | [`pacing`] | how many records to fetch, and when to fetch again |
 //! | [`rate`] | when a handler with a rate limit may be called again |
 //! | [`sharing`] | how many calls and records of the memory a handler may have |
@@ -30,6 +31,8 @@
 
 pub mod assignment;
 mod backoff;
+pub mod breaker;
+pub(crate) mod circuit;
 pub mod claim;
 pub mod crashes;
 pub mod horizon;

@@ -261,6 +261,12 @@ impl RetryPolicy {
         Duration::try_from_secs_f64(capped * spread).ok()
     }
 
+    /// Whether an outage of the handler's target could cause this failure, as opposed to the record itself.
+    pub(crate) fn may_be_outage(&self, fault: Fault<'_>) -> bool {
+        let is_of_record = fault.permanent || fault.undecodable || fault.expired;
+        !is_of_record && (fault.unavailable || self.retries_class(fault.class))
+    }
+
     fn retries_class(&self, class: Option<&str>) -> bool {
         let listed = |list: &[String]| class.is_some_and(|class| list.iter().any(|entry| entry == class));
         !listed(&self.never_on) && (self.retry_on.is_empty() || listed(&self.retry_on))

@@ -5,7 +5,7 @@
 //! this process: after a restart or a handover, the wait of a record starts again.
 
 use std::{
-    collections::HashMap,
+    collections::{BTreeMap, BTreeSet, HashMap},
     sync::{
         Arc, Mutex, MutexGuard, PoisonError,
         atomic::{AtomicUsize, Ordering::Relaxed},
@@ -22,12 +22,25 @@ use crate::{
 const LIMIT: usize = 65_536;
 /// How long a record counts as waiting after its next try was due. After that it is with another instance, or gone.
 const OVERDUE: Duration = Duration::from_secs(60);
-/// The shortest time between two searches for the longest wait of a handler.
-const SEARCHED_EVERY: Duration = Duration::from_secs(1);
+/// The shortest time between two signals of an alarm.
+const LEAST_REPEAT: Duration = Duration::from_secs(1);
 
 /// The records of this instance that wait for the targets of their handlers.
 #[derive(Clone, Default)]
 pub(crate) struct Targets(Arc<Shared>);
+
+/// A handler whose circuit is open, or whose target has been unavailable for the time of its alarm.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) struct TargetOutage {
+    pub(crate) handler: Name,
+    pub(crate) lasted: Duration,
+    /// The records that were tried and wait. An open circuit leaves most records untried.
+    pub(crate) records: usize,
+    pub(crate) circuit_open: bool,
+    /// Whether it has lasted for `retry.unavailable_alarm`.
+    pub(crate) is_long: bool,
+    pub(crate) last_error: String,
+}
 
 #[derive(Default)]
 struct Shared {
@@ -44,14 +57,22 @@ struct Wait {
     due: Duration,
 }
 
+/// The waits are indexed in each order in which they are searched, because every failed call comes here.
 #[derive(Default)]
 struct Waits {
-    /// Added by `wait`, removed by `end` and once they are overdue.
     records: HashMap<RecordId, Wait>,
-    /// The handlers with an alarm that has not ended. Added by `wait`, removed by `end`.
-    alarms: HashMap<Name, Alarm>,
-    /// The last search for the longest wait, by handler. Written by `wait`.
-    searched: HashMap<Name, Duration>,
+    by_due: BTreeSet<(Duration, RecordId)>,
+    /// The handlers with a waiting record or a circuit that is not closed.
+    handlers: BTreeMap<Name, Target>,
+}
+
+#[derive(Default)]
+struct Target {
+    by_start: BTreeSet<(Duration, RecordId)>,
+    /// When the circuit opened, and whether it still stops the calls.
+    circuit: Option<(Duration, bool)>,
+    alarm: Option<Alarm>,
+    last_error: String,
 }
 
 /// An alarm, and the time of its last signal, on the clock.
@@ -75,14 +96,16 @@ impl Targets {
     pub(crate) fn wait(
         &self,
         id: RecordId,
-        handler: &Name,
+        (handler, error): (&Name, &str),
         (now, due): (Duration, Duration),
         alarm: Duration,
     ) -> Option<Signal> {
         let mut waits = self.waits();
-        let raised = waits.wait(id, handler, (now, due), alarm);
+        // Before this record is added, so that it does not keep up the alarm of an earlier outage.
+        waits.clear_overdue(now);
+        waits.add(id, handler, (now, due));
         self.0.waiting.store(waits.records.len(), Relaxed);
-        raised
+        waits.handlers.get_mut(handler)?.failed(handler, error, (now, alarm))
     }
 
     /// The record does not wait any more. Returns the end of the alarm of its handler, if it was the last one.
@@ -90,21 +113,62 @@ impl Targets {
         if self.0.waiting.load(Relaxed) == 0 {
             return None;
         }
-        let mut waits = self.waits();
-        let ended = waits.end(id, now());
+        let (mut waits, now) = (self.waits(), now());
+        let handler = waits.records.get(&id)?.handler.clone();
+        // Whichever record is the last to go, the alarm ends now.
+        let overdue = waits.clear_overdue(now).into_iter().find(|(of, _)| *of == handler);
+        let ended = waits.remove(id).or(overdue);
         self.0.waiting.store(waits.records.len(), Relaxed);
-        ended
+        ended.map(|(handler, since)| Signal::TargetBack { handler, lasted: now.saturating_sub(since) })
+    }
+
+    /// A call has failed while the handler's circuit is not closed: `circuit` is when it opened, and whether it still
+    /// stops the calls. Returns the alarm to raise, as [`Targets::wait`] does.
+    pub(crate) fn circuit_failed(
+        &self,
+        handler: &Name,
+        circuit: (Duration, bool),
+        error: &str,
+        (now, alarm): (Duration, Duration),
+    ) -> Option<Signal> {
+        let mut waits = self.waits();
+        let target = waits.handlers.entry(handler.clone()).or_default();
+        target.circuit = Some(circuit);
+        target.failed(handler, error, (now, alarm))
+    }
+
+    /// Returns the end of the handler's alarm, unless records still wait.
+    pub(crate) fn circuit_closed(&self, handler: &Name, now: Duration) -> Option<Signal> {
+        let mut waits = self.waits();
+        waits.clear_overdue(now);
+        waits.handlers.get_mut(handler)?.circuit = None;
+        let (handler, since) = waits.remove_if_recovered(handler)?;
+        Some(Signal::TargetBack { handler, lasted: now.saturating_sub(since) })
+    }
+
+    /// The outages, by handler id.
+    pub(crate) fn outages(&self, now: Duration) -> Vec<TargetOutage> {
+        let mut waits = self.waits();
+        waits.clear_overdue(now);
+        let outages = waits.handlers.iter().filter_map(|(handler, target)| {
+            let since = target.alarm.as_ref().map(|alarm| alarm.since);
+            let since = since.into_iter().chain(target.circuit.map(|(since, _)| since)).min()?;
+            Some(TargetOutage {
+                handler: handler.clone(),
+                lasted: now.saturating_sub(since),
+                records: target.by_start.len(),
+                circuit_open: target.circuit.is_some_and(|(_, open)| open),
+                is_long: target.alarm.is_some(),
+                last_error: target.last_error.clone(),
+            })
+        });
+        outages.collect()
     }
 
     /// The handlers with an alarm, and how long their records have waited.
     pub(crate) fn away(&self, now: Duration) -> Vec<(Name, Duration)> {
-        let mut waits = self.waits();
-        waits.clear_overdue(now);
-        let lasted = |alarm: &Alarm| now.saturating_sub(alarm.since);
-        let mut away: Vec<_> =
-            waits.alarms.iter().map(|(handler, alarm)| (handler.clone(), lasted(alarm))).collect();
-        away.sort_unstable();
-        away
+        let long = self.outages(now).into_iter().filter(|outage| outage.is_long);
+        long.map(|outage| (outage.handler, outage.lasted)).collect()
     }
 
     fn waits(&self) -> MutexGuard<'_, Waits> {
@@ -113,63 +177,54 @@ impl Targets {
 }
 
 impl Waits {
-    fn wait(
-        &mut self,
-        id: RecordId,
-        handler: &Name,
-        (now, due): (Duration, Duration),
-        alarm: Duration,
-    ) -> Option<Signal> {
-        let searched = self.searched.get(handler);
-        let searches = searched.is_none_or(|at| now.saturating_sub(*at) >= SEARCHED_EVERY);
-        if searches || self.records.len() >= LIMIT {
-            // Before this record is added, so that it does not keep up the alarm of an earlier outage.
-            self.clear_overdue(now);
-        }
+    fn add(&mut self, id: RecordId, handler: &Name, (now, due): (Duration, Duration)) {
         let has_capacity = self.records.len() < LIMIT;
         match self.records.get_mut(&id) {
-            Some(wait) => wait.due = due,
-            None if has_capacity => {
+            Some(wait) => drop(self.by_due.remove(&(std::mem::replace(&mut wait.due, due), id))),
+            None if has_capacity || !self.handlers.contains_key(handler) => {
                 self.records.insert(id, Wait { handler: handler.clone(), since: now, due });
+                self.handlers.entry(handler.clone()).or_default().by_start.insert((now, id));
             }
-            None => {}
+            None => return,
         }
-        if !searches {
-            return None;
-        }
-        self.searched.insert(handler.clone(), now);
-        self.raise(handler, now, alarm)
+        self.by_due.insert((due, id));
     }
 
-    fn raise(&mut self, handler: &Name, now: Duration, alarm: Duration) -> Option<Signal> {
-        let waiting = self.records.values().filter(|wait| wait.handler == *handler);
-        let (records, since) =
-            waiting.fold((0, now), |(records, since), wait| (records + 1, since.min(wait.since)));
+    /// Returns the handler and the start of its alarm, if that has ended with this record.
+    fn remove(&mut self, id: RecordId) -> Option<(Name, Duration)> {
+        let Wait { handler, since, due } = self.records.remove(&id)?;
+        self.by_due.remove(&(due, id));
+        self.handlers.get_mut(&handler)?.by_start.remove(&(since, id));
+        self.remove_if_recovered(&handler)
+    }
+
+    fn remove_if_recovered(&mut self, handler: &Name) -> Option<(Name, Duration)> {
+        self.handlers.get(handler).filter(|target| target.by_start.is_empty() && target.circuit.is_none())?;
+        Some((handler.clone(), self.handlers.remove(handler)?.alarm?.since))
+    }
+
+    /// Removes the records that are overdue. Returns the alarms that have ended with them.
+    fn clear_overdue(&mut self, now: Duration) -> Vec<(Name, Duration)> {
+        let mut ended = Vec::new();
+        while let Some(&(_, id)) = self.by_due.first().filter(|(due, _)| now.saturating_sub(*due) > OVERDUE) {
+            ended.extend(self.remove(id));
+        }
+        ended
+    }
+}
+
+impl Target {
+    fn failed(&mut self, handler: &Name, error: &str, (now, alarm): (Duration, Duration)) -> Option<Signal> {
+        error.clone_into(&mut self.last_error);
+        let starts = [self.by_start.first().map(|(since, _)| *since), self.circuit.map(|(since, _)| since)];
+        let since = starts.into_iter().flatten().min()?;
         let lasted = now.saturating_sub(since);
-        let told = self.alarms.get(handler).map(|alarm| alarm.told);
-        if lasted < alarm || told.is_some_and(|told| now.saturating_sub(told) < alarm.max(SEARCHED_EVERY)) {
+        let is_recent = |last: &Alarm| now.saturating_sub(last.told) < alarm.max(LEAST_REPEAT);
+        if lasted < alarm || self.alarm.as_ref().is_some_and(is_recent) {
             return None;
         }
-        self.alarms.insert(handler.clone(), Alarm { since, told: now });
-        Some(Signal::TargetAway { handler: handler.clone(), lasted, records })
-    }
-
-    fn end(&mut self, id: RecordId, now: Duration) -> Option<Signal> {
-        let Wait { handler, .. } = self.records.remove(&id)?;
-        let alarm = self.alarms.remove(&handler)?;
-        self.clear_overdue(now);
-        if self.records.values().any(|wait| wait.handler == handler) {
-            self.alarms.insert(handler, alarm);
-            return None;
-        }
-        Some(Signal::TargetBack { handler, lasted: now.saturating_sub(alarm.since) })
-    }
-
-    /// Removes the records that are overdue, and the alarms of handlers that have no other.
-    fn clear_overdue(&mut self, now: Duration) {
-        let Self { records, alarms, .. } = self;
-        records.retain(|_, wait| now.saturating_sub(wait.due) <= OVERDUE);
-        alarms.retain(|handler, _| records.values().any(|wait| wait.handler == *handler));
+        self.alarm = Some(Alarm { since, told: now });
+        Some(Signal::TargetAway { handler: handler.clone(), lasted, records: self.by_start.len() })
     }
 }
 
@@ -182,7 +237,7 @@ mod tests {
     /// A record of a handler fails at this second and is due one second later.
     fn waits_at(targets: &Targets, id: RecordId, handler: &str, at: u64) -> Option<(u64, usize)> {
         let at = Duration::from_secs(at);
-        match targets.wait(id, &handler.into(), (at, at + Duration::from_secs(1)), ALARM)? {
+        match targets.wait(id, (&handler.into(), "refused"), (at, at + Duration::from_secs(1)), ALARM)? {
             Signal::TargetAway { lasted, records, .. } => Some((lasted.as_secs(), records)),
             other => panic!("{other:?}"),
         }
@@ -266,6 +321,20 @@ mod tests {
         assert_eq!(away_at(&targets, 71), [("relay".to_owned(), 71)], "it was due at second 11");
         assert_eq!(away_at(&targets, 72), []);
         assert_eq!(targets.waited(1, || Duration::from_secs(72)), Duration::ZERO);
+    }
+
+    #[test]
+    fn an_open_circuit_is_an_outage_at_once_and_an_alarm_later() {
+        let (targets, handler, at) = (Targets::default(), Name::from("relay"), Duration::from_secs);
+        assert!(targets.circuit_failed(&handler, (at(1), true), "refused", (at(1), ALARM)).is_none());
+        let outage = targets.outages(at(3)).pop().unwrap();
+        assert_eq!((outage.lasted, outage.circuit_open, &*outage.last_error), (at(2), true, "refused"));
+        assert_eq!(away_at(&targets, 3), []);
+        let raised = targets.circuit_failed(&handler, (at(1), true), "timed out", (at(11), ALARM));
+        assert!(matches!(raised, Some(Signal::TargetAway { .. })), "{raised:?}");
+        assert_eq!(targets.outages(at(12))[0].last_error, "timed out");
+        assert!(matches!(targets.circuit_closed(&handler, at(13)), Some(Signal::TargetBack { .. })));
+        assert_eq!(targets.outages(at(13)), []);
     }
 
     #[test]

@@ -100,6 +100,8 @@ pub enum Source {
     Due,
     /// Records whose leases have run out twice in a row: their owners may have crashed because of them.
     Suspect,
+    /// This record, if it is pending or due: the probe of an open circuit.
+    Record(RecordId),
 }
 
 /// The result of a claim.

@@ -61,6 +61,23 @@ pub trait RecordStore: Send + Sync + 'static {
         pick: Pick<'_>,
     ) -> Result<(Vec<Arc<Record>>, i64), StoreError>;
 
+    /// The id of a record that is pending or due and does not wait behind another, at or shortly before a place in
+    /// the table: from 0, the oldest row, to 1, the newest. Reads a limited range of ids, so `None` proves nothing.
+    async fn sample(
+        &self,
+        partitions: PartitionSet,
+        pick: Pick<'_>,
+        place: f64,
+    ) -> Result<Option<RecordId>, StoreError>;
+
+    /// The first pending record of these handlers before this record and with its key. If there is none, this record,
+    /// provided that it is pending or due.
+    async fn first_of_key(
+        &self,
+        id: RecordId,
+        handlers: &Handlers,
+    ) -> Result<Option<Arc<Record>>, StoreError>;
+
     /// The stopped lanes of these partitions.
     async fn stops(&self, partitions: PartitionSet) -> Result<Vec<Stop>, StoreError>;
 
@@ -162,7 +179,7 @@ pub enum Handlers {
     Every,
     /// One handler.
     Only(Name),
-    /// Several handlers, at least one.
+    /// Any number of handlers.
     AnyOf(Vec<Name>),
     /// All handlers but these, known to this build or not.
     Except(Vec<Name>),
@@ -220,6 +237,14 @@ pub struct Suspicion {
     pub record: Option<RecordId>,
     /// The number of crashes.
     pub crashes: u32,
+}
+
+/// The ids that a sample reads: those above the first, up to the second. The arguments are the lowest and the highest
+/// id in the table, and a place between them.
+pub(crate) fn sampled_ids((lowest, highest): (RecordId, RecordId), place: f64) -> (RecordId, RecordId) {
+    const REACH: RecordId = 65_536;
+    let last = highest.saturating_sub((highest.saturating_sub(lowest) as f64 * (1.0 - place)) as RecordId);
+    (last.saturating_sub(REACH), last)
 }
 
 /// The most held records of a lane that return at once when the lane is released. More records return in

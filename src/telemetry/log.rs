@@ -191,6 +191,13 @@ impl LogObserver {
                     %event_id, trace_id, error, "record failed; retrying"
                 );
             }
+            Signal::CircuitOpened { handler, error } => tracing::error!(
+                target: "keylane", %handler, error,
+                "[ALERT] circuit opened: the handler fails for many keys; its records wait, no attempt counted"
+            ),
+            Signal::CircuitClosed { handler, lasted } => {
+                tracing::warn!(target: "keylane", %handler, ?lasted, "circuit closed; delivery resumes");
+            }
             Signal::TargetBack { handler, lasted } => tracing::warn!(
                 target: "keylane", %handler, ?lasted, "no records are waiting for the handler's target now"
             ),

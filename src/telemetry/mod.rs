@@ -152,6 +152,21 @@ pub enum Signal {
         /// The time since the first wait.
         lasted: Duration,
     },
+    /// Calls for many keys have failed and none has succeeded, so the handler's
+    /// [circuit breaker](crate::CircuitBreaker) has stopped them.
+    CircuitOpened {
+        /// The id of the handler.
+        handler: Name,
+        /// The error of the last call.
+        error: String,
+    },
+    /// The handler is called again: a call has succeeded, or no record is left to try.
+    CircuitClosed {
+        /// The id of the handler.
+        handler: Name,
+        /// The time since the circuit opened.
+        lasted: Duration,
+    },
     /// The fallback handler of a record is about to be called.
     FallbackTaken {
         /// The id of the record.

@@ -26,6 +26,16 @@ macro_rules! failures {
                 a_target_that_is_away_for_long_raises_an_alarm_until_it_is_back
                 an_unavailable_target_counts_after_a_limit
             }
+            breaker {
+                an_outage_costs_few_calls_and_ends_by_itself
+                an_outage_of_a_batch_handler_ends_by_itself
+                an_outage_in_claimed_mode_ends_by_itself
+                an_outage_of_a_transactional_handler_leaves_each_effect_once
+                an_open_circuit_stops_only_its_own_keys_of_a_group
+                one_tenant_cannot_hold_the_circuit_open
+                errors_of_the_records_do_not_open_the_circuit
+                attempts_count_again_after_max_unavailable
+            }
             fallbacks {
                 a_fallback_takes_over_what_is_spent
                 the_default_takes_what_has_none_of_its_own

@@ -10,6 +10,7 @@
 mod admin;
 mod batches;
 mod blocked;
+mod breaker;
 mod cancelling;
 #[macro_use]
 mod claimed_list;

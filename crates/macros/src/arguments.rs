@@ -10,6 +10,7 @@ use syn::{
 };
 
 use crate::{
+    breaker::Breaker,
     duration, name,
     options::{self, Options},
     rate::Rate,
@@ -27,6 +28,7 @@ pub(crate) struct HandlerArguments {
     pub(crate) independent: Option<Span>,
     pub(crate) aliases: Vec<String>,
     pub(crate) retry: Option<Retry>,
+    pub(crate) circuit_breaker: Option<Breaker>,
     pub(crate) timeout: Option<Duration>,
     pub(crate) concurrency: Option<usize>,
     pub(crate) rate: Option<Rate>,
@@ -71,6 +73,7 @@ impl HandlerArguments {
         "independent",
         "aliases",
         "retry",
+        "circuit_breaker",
         "timeout",
         "concurrency",
         "rate",
@@ -91,6 +94,7 @@ impl HandlerArguments {
             independent: None,
             aliases: Vec::new(),
             retry: None,
+            circuit_breaker: None,
             timeout: None,
             concurrency: None,
             rate: None,
@@ -132,6 +136,7 @@ impl HandlerArguments {
                     aliases.iter().map(|alias| name::check("the alias", alias)).collect::<Result<_>>()?;
             }
             "retry" => self.retry = Some(Retry::read(name, input)?),
+            "circuit_breaker" => self.circuit_breaker = Some(Breaker::read(name, input)?),
             "timeout" => {
                 let literal = options::value(name, input, "timeout = \"30s\"")?;
                 self.timeout = Some(duration::read_positive("the timeout", &literal)?);

@@ -43,6 +43,7 @@ fn registration(arguments: &HandlerArguments, function: &Function, form: &Form<'
     let (group, aliases) = (arguments.group.iter(), &arguments.aliases);
     let independent = arguments.independent.map(|_| quote!(.independent()));
     let retry = arguments.retry.iter().map(|retry| retry.tokens(keylane));
+    let breaker = arguments.circuit_breaker.as_ref().map(|breaker| breaker.tokens(keylane));
     let timeout = arguments.timeout.map(duration::tokens).into_iter();
     let concurrency = arguments.concurrency.iter();
     let rate = arguments.rate.iter().map(|rate| rate.tokens(keylane));
@@ -57,6 +58,7 @@ fn registration(arguments: &HandlerArguments, function: &Function, form: &Form<'
             #independent
             #(.aliases([#aliases]))*
             #(.retry(#retry))*
+            #breaker
             #(.timeout(#timeout))*
             #(.concurrency(#concurrency))*
             #(.rate(#rate))*

@@ -75,6 +75,10 @@ impl Queues {
         self.shares.land(run);
     }
 
+    pub(super) fn ramp(&mut self, limits: &[(usize, usize)]) {
+        self.shares.ramp(limits);
+    }
+
     /// Whether a run is under way.
     pub(super) fn is_running(&self) -> bool {
         self.shares.is_any()

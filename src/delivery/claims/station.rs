@@ -110,9 +110,28 @@ impl Claims {
         self.wants.want();
     }
 
-    /// Releases the waiting records of a paused handler.
-    pub(in crate::delivery) fn release_handler(&mut self, number: usize) {
-        self.waiting.take_of(number).iter().for_each(|item| self.release(item));
+    /// There may be pending and due records.
+    pub(in crate::delivery) fn want_all(&mut self) {
+        self.wants.want_all();
+    }
+
+    /// Releases the waiting records of a paused handler, except for these probes.
+    pub(in crate::delivery) fn release_handler(&mut self, number: usize, probes: &[RecordId]) {
+        for item in self.waiting.take_of(number) {
+            match probes.contains(&item.id()) {
+                true => self.waiting.put_back(number, item),
+                false => self.release(&item),
+            }
+        }
+    }
+
+    /// Limits the runs of the handlers that ramp up.
+    pub(in crate::delivery) fn ramp(&mut self, limits: &[(usize, usize)]) {
+        self.waiting.ramp(limits);
+    }
+
+    pub(in crate::delivery) fn is_held(&self, id: RecordId) -> bool {
+        self.held.contains_key(&id)
     }
 
     /// What to claim now, if anything.
@@ -138,7 +157,7 @@ impl Claims {
         let limit = match source {
             Source::Pending(reading) => reading.limit(limit),
             Source::Due => limit,
-            Source::Suspect => 1,
+            Source::Suspect | Source::Record(_) => 1,
         };
         let most = self.limits.max_in_flight_bytes;
         let limit = limit.min(fetch_records(most, self.mean_bytes)).min(self.most_records).max(1);
@@ -147,7 +166,7 @@ impl Claims {
 
     /// A claim has failed: the next one waits.
     pub(in crate::delivery) fn claim_failed(&mut self, wanted: &Wanted, now: Instant) {
-        if wanted.source != Source::Suspect {
+        if matches!(wanted.source, Source::Pending(_) | Source::Due) {
             self.most_records = wanted.limit / 2;
         }
         self.wants.failed(wanted.source, now);
@@ -403,7 +422,7 @@ mod tests {
     /// The answer of a database with these pending records.
     fn answer(wanted: &Wanted, pending: &mut Vec<Record>) -> Claimed {
         let is_read = |record: &Record| match wanted.source {
-            Source::Due | Source::Suspect => false,
+            Source::Due | Source::Suspect | Source::Record(_) => false,
             Source::Pending(Reading::Index { from }) => record.delivery.partition >= from,
             Source::Pending(Reading::Ids { from }) => record.delivery.id >= from,
         };

@@ -24,6 +24,12 @@ pub(in crate::delivery) struct Wanted {
     pub(in crate::delivery) bytes: usize,
 }
 
+impl Wanted {
+    /// The claim of a probe, whose id a search has yet to find.
+    pub(in crate::delivery) const PROBE: Self =
+        Self { source: Source::Record(0), handlers: Handlers::Every, limit: 1, bytes: usize::MAX };
+}
+
 /// What is wanted, and when.
 pub(super) struct Wants {
     /// The times of polls and retries.
@@ -113,7 +119,7 @@ impl Wants {
         self.claiming = false;
         match source {
             Source::Due => self.due |= found.is_full,
-            Source::Suspect => {}
+            Source::Suspect | Source::Record(_) => {}
             Source::Pending(reading) => {
                 let wanted = std::mem::take(&mut self.woken).then_some(Progress::new(Partition::FIRST));
                 self.progress = self.progress.and_then(|progress| progress.after(reading, found)).or(wanted);

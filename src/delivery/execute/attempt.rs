@@ -2,9 +2,13 @@
 
 use std::{sync::Arc, time::Duration};
 
-use super::{call::fall_back, context::ExecContext, flight::Flight};
+use super::{breaker::judge, call::fall_back, context::ExecContext, flight::Flight};
 use crate::{
-    delivery::{outcome::Outcome, roll::roll, signals::failed},
+    delivery::{
+        outcome::Outcome,
+        roll::roll,
+        signals::{ERROR_LIMIT_BYTES, failed},
+    },
     handler::{Entry, Failure, HandlerError},
     model::record::{Change, Record},
     rules::{
@@ -14,8 +18,6 @@ use crate::{
     telemetry::{Signal, meter::Attempt, trace::trace_id},
 };
 
-/// The longest error text that is stored, in bytes.
-const ERROR_LIMIT_BYTES: usize = 1000;
 const LOCK_CHECK_POLL: Duration = Duration::from_millis(10);
 
 /// Decides what to write after an attempt. If the attempt leads to the fallback handler, calls the fallback
@@ -38,8 +40,9 @@ pub(super) async fn decide(
     let mut unavailable = fault.is_some_and(|fault| fault.unavailable);
     let fallback = entry.fallback.as_deref();
     let policy = result.as_ref().err().and_then(HandlerError::policy).unwrap_or(&entry.retry);
-    let mut step = lifecycle::after_handler(fault, failures, waited, policy, fallback.is_some(), roll);
     let mut error = result.as_ref().err().map(|error| error.text(ERROR_LIMIT_BYTES)).unwrap_or_default();
+    let judged = fault.map(|fault| judge(flight, (entry, policy), record, (fault, &error), context));
+    let mut step = lifecycle::after_handler(judged, failures, waited, policy, fallback.is_some(), roll);
     if let (Step::Fallback, Err(cause), Some(fallback)) = (step, &result, fallback) {
         // After a pause of the process, giving up at once would repeat the handler's call needlessly.
         while flight.next(lane).is_some_and(|item| item.permit.ticket().awaits_lock_check()) {
@@ -73,7 +76,7 @@ pub(super) async fn decide(
     };
     context.ended(entry, record, attempt, flight.queued_for(lane));
     report(record, failures, step, &error, entry, context);
-    track_wait(record, step, unavailable, policy.unavailable_alarm, context);
+    track_wait(record, step, unavailable.then_some(&error), policy.unavailable_alarm, context);
     // `Step::Fallback` has no change, and the block above has replaced it.
     let change = lifecycle::change(step, stops_lane, entry.lane_rules, &error);
     Outcome::of(change.unwrap_or(Change::Complete))
@@ -90,14 +93,20 @@ fn may_fall_back(flight: &Flight<'_>, lane: usize, entry: &Entry, context: &Exec
 }
 
 /// Tracks whether the record waits for the target of its handler. Failures that count keep the wait, so that
-/// it does not start again with the next failure.
-fn track_wait(record: &Record, step: Step, unavailable: bool, alarm: Duration, context: &ExecContext) {
+/// it does not start again with the next failure. `unavailable` is the error, if it blames the target.
+fn track_wait(
+    record: &Record,
+    step: Step,
+    unavailable: Option<&str>,
+    alarm: Duration,
+    context: &ExecContext,
+) {
     let id = record.delivery.id;
-    let told = match step {
-        Step::Wait { delay } | Step::Retry { delay } if unavailable => {
+    let told = match (step, unavailable) {
+        (Step::Wait { delay } | Step::Retry { delay }, Some(error)) => {
             let handler = &record.delivery.handler;
             let now = context.clock.now();
-            context.targets.wait(id, handler, (now, now + delay), alarm)
+            context.targets.wait(id, (handler, error), (now, now + delay), alarm)
         }
         _ => context.targets.end(id, || context.clock.now()),
     };

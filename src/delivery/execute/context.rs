@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use crate::{
+    delivery::{circuits::Circuits, config::DeliveryConfig},
     handler::{Entry, Registry, States},
     model::record::Record,
     state::{ownership::Ownership, targets::Targets},
@@ -25,6 +26,7 @@ pub(in crate::delivery) struct ExecContext {
     /// the last outcome.
     pub(in crate::delivery) longest_hold: Duration,
     pub(in crate::delivery) meters: Meters,
+    pub(in crate::delivery) circuits: Circuits,
 }
 
 impl ExecContext {
@@ -32,9 +34,11 @@ impl ExecContext {
         registry: &Registry,
         observers: &Observers,
         ownership: &Ownership,
-        longest_hold: Duration,
+        (config, longest_hold): (&DeliveryConfig, Duration),
     ) -> Self {
+        let concurrency = (config.concurrency, config.transactional_concurrency);
         Self {
+            circuits: Circuits::new(registry, observers, ownership, concurrency),
             states: registry.states.clone(),
             observers: observers.clone(),
             clock: ownership.clock(),
@@ -57,6 +61,7 @@ impl ExecContext {
             meter.ended(record, attempt, queued_for);
         }
         if attempt == Attempt::Delivered {
+            self.circuits.succeeded(entry, record.delivery.id);
             // The subscriber is the user's code.
             let _ = caught(|| {
                 let (handler, event_id) = (&entry.id, record.delivery.event_id);

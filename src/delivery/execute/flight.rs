@@ -37,13 +37,15 @@ pub(super) struct Flight<'a> {
     unreported_since: Option<Duration>,
     /// When the call under way began, on the clock. Set by `begin`.
     started: Duration,
+    /// Whether the batch call of this run has delivered a record. Set by `note_success`.
+    has_successes: bool,
 }
 
 impl<'a> Flight<'a> {
     pub(super) fn new(run: &'a mut Run, slot: Option<Slot>, done: &'a UnboundedSender<Report>) -> Self {
         let Run { entry, lanes, .. } = run;
         let (unreported, unreported_since, started) = (false, None, Duration::ZERO);
-        Self { lanes, entry, done, slot, unreported, unreported_since, started }
+        Self { lanes, entry, done, slot, unreported, unreported_since, started, has_successes: false }
     }
 
     /// The entry of the handler.
@@ -58,6 +60,15 @@ impl<'a> Flight<'a> {
     /// How long the record of the last call of a lane had been in memory.
     pub(super) fn queued_for(&self, lane: usize) -> Duration {
         self.next(lane).map_or(Duration::ZERO, |item| self.started.saturating_sub(item.fetched_at))
+    }
+
+    /// The batch call has delivered a record, so its failures are no outage, wherever they stand in the results.
+    pub(super) fn note_success(&mut self) {
+        self.has_successes = true;
+    }
+
+    pub(super) fn has_successes(&self) -> bool {
+        self.has_successes
     }
 
     /// When the last call began, on the clock.

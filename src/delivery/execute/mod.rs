@@ -1,6 +1,7 @@
 //! Execute: the runs in their tasks, the calls of the user's code, and the outcome of each record.
 
 mod attempt;
+mod breaker;
 mod call;
 mod context;
 mod executor;

@@ -4,6 +4,7 @@ use std::sync::Arc;
 
 use super::{
     attempt::{decide, end_expired},
+    breaker::stop_if_open,
     call::{handle, handle_batch},
     context::ExecContext,
     flight::Flight,
@@ -34,7 +35,9 @@ async fn run_lane(
     call: &dyn Call,
     context: &ExecContext,
 ) {
-    while let Some(item) = flight.next(lane) {
+    while !stop_if_open(flight, entry, lane, context)
+        && let Some(item) = flight.next(lane)
+    {
         // The last check of the lease, directly before the call.
         let Some(started) = item.permit.starts_at() else { return flight.stop(lane) };
         let (record, has_expired) = (Arc::clone(&item.record), item.has_expired(started));
@@ -54,7 +57,8 @@ async fn run_lane(
 async fn run_batch(flight: &mut Flight<'_>, entry: &Entry, call: &dyn BatchCall, context: &ExecContext) {
     let lanes = 0..flight.lanes();
     for lane in lanes.clone() {
-        while end_expired(flight, entry, lane, context).await {}
+        while !stop_if_open(flight, entry, lane, context) && end_expired(flight, entry, lane, context).await {
+        }
     }
     let may_start = |flight: &Flight<'_>, lane| flight.rest(lane).all(|item| item.permit.may_start());
     if !lanes.clone().all(|lane| may_start(flight, lane)) {
@@ -77,9 +81,15 @@ async fn run_batch(flight: &mut Flight<'_>, entry: &Entry, call: &dyn BatchCall,
         return lanes.for_each(|lane| flight.stop(lane));
     }
     let given: Vec<&Record> = records.iter().map(|record| &**record).collect();
-    let mut results = flight.wait(handle_batch(call, &given, entry, context)).await.into_iter();
+    let results = flight.wait(handle_batch(call, &given, entry, context)).await;
     context.called(entry, started);
-    let mut records = records.iter();
+    // Only the first result of a lane is sure to count.
+    let mut firsts =
+        counts.iter().scan(0, |next, count| Some((std::mem::replace(next, *next + count), count)));
+    if firsts.any(|(first, count)| *count > 0 && results.get(first).is_some_and(Result::is_ok)) {
+        flight.note_success();
+    }
+    let (mut records, mut results) = (records.iter(), results.into_iter());
     for (lane, count) in lanes.zip(counts) {
         let mut failed = false;
         for record in records.by_ref().take(count) {

@@ -4,6 +4,7 @@ use std::{sync::Arc, time::Duration};
 
 use super::{
     attempt::{decide, end_expired},
+    breaker::stop_if_open,
     context::ExecContext,
     flight::Flight,
     slot::Transacted,
@@ -47,7 +48,9 @@ pub(super) async fn run_in_transactions(
 ) {
     let mut parts = parts(flight);
     while let Some(mut part) = parts.pop() {
-        part.retain(|item| flight.next(item.lane).is_some());
+        part.retain(|item| {
+            !stop_if_open(flight, entry, item.lane, context) && flight.next(item.lane).is_some()
+        });
         if let Some(expired) = part.iter().position(|item| item.has_expired(context)) {
             // The record ends at its place in the lane: behind the earlier records, before the later ones.
             let rest = part.split_off(expired + usize::from(expired == 0));

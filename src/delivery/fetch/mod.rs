@@ -11,4 +11,4 @@ mod stop_reads;
 
 pub(super) use answer::Answer;
 pub(super) use planner::{Planner, Step};
-pub(super) use query::{FetchResult, fetch};
+pub(super) use query::{FetchResult, Selection, fetch};

@@ -5,6 +5,7 @@ use std::{sync::Arc, time::Duration};
 use tokio::time::Instant;
 
 use crate::{
+    delivery::probe::Search,
     handler::Groups,
     model::{
         instance::Generation,
@@ -68,12 +69,24 @@ pub(in crate::delivery) struct FetchRequest {
     pub(in crate::delivery) reading: Reading,
 }
 
+/// The stored handler ids whose records a fetch reads.
+pub(in crate::delivery) struct Selection {
+    /// The handlers of pending records. Never changes.
+    pub(in crate::delivery) pending: Handlers,
+    /// The handlers of due records. Never changes.
+    pub(in crate::delivery) due: Handlers,
+    /// A probe of a handler that is left out, and the partitions in which to look for it. Never changes.
+    pub(in crate::delivery) probe: Option<(Search, PartitionSet)>,
+}
+
 /// What a fetch has brought.
 pub(in crate::delivery) struct FetchResult {
     pub(in crate::delivery) request: FetchRequest,
     pub(in crate::delivery) stops: Vec<Stop>,
     pub(in crate::delivery) suspicions: Vec<Suspicion>,
     pub(in crate::delivery) records: Vec<Arc<Record>>,
+    /// The number of the handler for which a probe was sought, and the probe.
+    pub(in crate::delivery) probe: Option<(usize, Option<Arc<Record>>)>,
     /// Whether pending records are among them.
     pub(in crate::delivery) new: bool,
     /// Whether the limit cut the fetch short: fetch again at once.
@@ -93,7 +106,7 @@ pub(in crate::delivery) struct FetchResult {
 pub(in crate::delivery) async fn fetch(
     store: Arc<dyn Store>,
     request: FetchRequest,
-    handlers: Handlers,
+    selection: Selection,
 ) -> FetchResult {
     let (stops, suspicions, records) = (Vec::new(), Vec::new(), Vec::new());
     let (new, more, more_due) = (false, false, false);
@@ -102,6 +115,7 @@ pub(in crate::delivery) async fn fetch(
         stops,
         suspicions,
         records,
+        probe: selection.probe.as_ref().map(|(search, _)| (search.handler, None)),
         new,
         more,
         more_due,
@@ -109,14 +123,23 @@ pub(in crate::delivery) async fn fetch(
         walked: None,
         cluster_changes: None,
     };
-    if let Err(error) = fill(&*store, &handlers, &mut result).await {
+    let filled = async {
+        fill(&*store, &selection, &mut result).await?;
+        if let Some((search, partitions)) = &selection.probe
+            && let Some(id) = search.run(&*store, *partitions).await?
+        {
+            result.probe = Some((search.handler, store.first_of_key(id, &search.members).await?));
+        }
+        Ok(())
+    };
+    if let Err(error) = filled.await {
         result.records.clear();
         result.error = Some(error);
     }
     result
 }
 
-async fn fill(store: &dyn Store, handlers: &Handlers, result: &mut FetchResult) -> Result<(), StoreError> {
+async fn fill(store: &dyn Store, selection: &Selection, result: &mut FetchResult) -> Result<(), StoreError> {
     if result.request.is_in_vain(store).await? {
         return Ok(());
     }
@@ -128,7 +151,7 @@ async fn fill(store: &dyn Store, handlers: &Handlers, result: &mut FetchResult) 
     if !unread.is_empty() {
         result.suspicions = store.suspicions(*unread).await?;
     }
-    let mut pick = Pick { skip, handlers, limit: *limit, bytes: *bytes };
+    let mut pick = Pick { skip, handlers: &selection.due, limit: *limit, bytes: *bytes };
     if *due {
         let (records, changes) = loop {
             match store.fetch_due(turn.partitions, pick).await {
@@ -140,7 +163,7 @@ async fn fill(store: &dyn Store, handlers: &Handlers, result: &mut FetchResult) 
         result.more_due = result.records.len() >= pick.limit;
         result.more = result.more_due;
     }
-    pick = pick.after(&result.records);
+    pick = Pick { handlers: &selection.pending, ..pick.after(&result.records) };
     let (pending, more) = loop {
         let read = match *part {
             true => by_partition(store, *turn, pick, &mut result.walked).await,
@@ -294,9 +317,13 @@ mod tests {
         }
     }
 
+    fn every() -> Selection {
+        Selection { pending: Handlers::Every, due: Handlers::Every, probe: None }
+    }
+
     /// Fetches at most `limit` records.
     async fn fetched(pool: &MemoryPool, limit: usize, skip: &BTreeSet<RecordId>) -> FetchResult {
-        fetch(fixtures::store(pool), request(limit, skip), Handlers::Every).await
+        fetch(fixtures::store(pool), request(limit, skip), every()).await
     }
 
     /// If its limit cuts a fetch short, the result says what is to be fetched again at once.
@@ -349,11 +376,11 @@ mod tests {
             ..request(limit, &skip.iter().copied().collect())
         };
         let store = fixtures::store(&pool);
-        let first = fetch(Arc::clone(&store), part(1, &[]), Handlers::Every).await;
+        let first = fetch(Arc::clone(&store), part(1, &[]), every()).await;
         assert_eq!((first.records.len(), first.more, first.walked), (1, true, None));
-        let second = fetch(Arc::clone(&store), part(2, &[1]), Handlers::Every).await;
+        let second = fetch(Arc::clone(&store), part(2, &[1]), every()).await;
         assert_eq!((second.records.len(), second.more, second.walked), (1, false, None));
-        let none = fetch(store, part(2, &[1, 2]), Handlers::Every).await;
+        let none = fetch(store, part(2, &[1, 2]), every()).await;
         assert_eq!((none.records.len(), none.more), (0, false));
         assert_eq!(none.walked.map(|(partitions, _)| partitions), Some(256));
     }
@@ -373,7 +400,7 @@ mod tests {
         assert!(store.evict(id, Some(beat)).await.unwrap());
         let found = async |stops, unread| {
             let request = FetchRequest { stops, unread, ..request(1, &BTreeSet::new()) };
-            let result = fetch(fixtures::store(&pool), request, Handlers::Every).await;
+            let result = fetch(fixtures::store(&pool), request, every()).await;
             (result.stops.len(), result.suspicions.len())
         };
         let (all, none) = (PartitionSet::ALL, PartitionSet::EMPTY);
@@ -391,12 +418,9 @@ mod tests {
         let mut walked = Vec::new();
         for _ in 0..3 {
             let reading = readings.begin(PartitionSet::ALL, PartitionSet::EMPTY, false);
-            let result = fetch(
-                fixtures::store(&pool),
-                FetchRequest { reading, ..request(9, &brought) },
-                Handlers::Every,
-            )
-            .await;
+            let result =
+                fetch(fixtures::store(&pool), FetchRequest { reading, ..request(9, &brought) }, every())
+                    .await;
             readings.end(&result.request.reading);
             brought.extend(result.records.iter().map(|record| record.delivery.id));
             walked.push(result.walked.is_some());

@@ -248,12 +248,13 @@ impl Book {
     }
 
     /// Requeues queued records of a handler until its records take at most `share` places in memory. The lanes
-    /// with the oldest heads keep their queues.
-    pub(super) fn cut_handler(&mut self, number: usize, share: usize) {
+    /// with the oldest heads keep their queues, and so do those that begin with one of the `probes`.
+    pub(super) fn cut_handler(&mut self, number: usize, share: usize, probes: &[RecordId]) {
         let is_of =
             |state: &LaneState| state.entry.as_ref().is_some_and(|entry| entry.group_number == number);
         let lanes = self.table.iter().filter(|(_, state)| is_of(state));
         let mut lanes: Vec<_> = lanes.filter_map(|(lane, state)| Some((state.head()?, lane))).collect();
+        lanes.retain(|(head, _)| !probes.contains(head));
         lanes.sort_unstable_by_key(|(head, _)| *head);
         while self.memory.of_handler(number) > share
             && let Some((_, lane)) = lanes.pop()
@@ -286,11 +287,14 @@ impl Book {
                 }
                 self.wishes.read_stops_of(of.into_iter().collect());
             }
-            Change::Retry { delay, stop, .. } => {
+            Change::Retry { delay, stop, counted, .. } => {
                 if *stop {
                     self.stop_is_durable(lane, id);
                 }
-                self.wishes.due_in.push(*delay);
+                // A deferred record is fetched when its circuit closes.
+                if *counted || !delay.is_zero() {
+                    self.wishes.due_in.push(*delay);
+                }
             }
             Change::Fail { lane: OnFailure::Block, .. } | Change::Unroutable => {
                 self.stop_is_durable(lane, id);

@@ -120,6 +120,10 @@ impl Ready {
         Some(run)
     }
 
+    pub(super) fn ramp(&mut self, limits: &[(usize, usize)]) {
+        self.shares.ramp(limits);
+    }
+
     /// A run was reported, or a part of it.
     pub(super) fn land(&mut self, run: &Run) {
         self.shares.land(run);
@@ -134,7 +138,7 @@ impl Ready {
     fn next_unlimited(&mut self, table: &LaneTable, vacancy: Vacancy) -> Option<LaneId> {
         loop {
             let lane = self.of(vacancy.transactional).pop_front()?;
-            if self.shares.is_alone() {
+            if self.shares.is_alone() && !self.shares.is_ramping() {
                 return Some(lane);
             }
             let entry = table.get(lane).and_then(|state| state.entry.as_ref());

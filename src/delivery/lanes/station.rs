@@ -355,7 +355,21 @@ impl Lanes {
     /// Requeues queued records of the handler with this number until its records take at most `share` places in
     /// memory.
     pub(in crate::delivery) fn cut_handler(&mut self, number: usize, share: usize) {
-        self.0.cut_handler(number, share);
+        self.0.cut_handler(number, share, &[]);
+    }
+
+    /// Requeues the queued records of a paused handler, except for these probes.
+    pub(in crate::delivery) fn pause_handler(&mut self, number: usize, probes: &[RecordId]) {
+        self.0.cut_handler(number, 0, probes);
+    }
+
+    /// Limits the runs of the handlers that ramp up.
+    pub(in crate::delivery) fn ramp(&mut self, limits: &[(usize, usize)]) {
+        self.0.ready.ramp(limits);
+    }
+
+    pub(in crate::delivery) fn is_in_memory(&self, id: RecordId) -> bool {
+        self.0.memory.knows(id)
     }
 
     /// The places in memory of the records of the handler with this number.

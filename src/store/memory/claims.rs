@@ -48,6 +48,12 @@ impl ClaimStore for MemoryStore {
                     let pending = partitions.flat_map(|partition| outbox.records.pending(partition, now));
                     pending.filter(is_wanted).take(claim.limit).collect()
                 }
+                Source::Record(id) => {
+                    let row = outbox.records.get(id).filter(|row| row.is_ready(now));
+                    Vec::from_iter(
+                        row.filter(|_| !outbox.cancelling.contains(&id)).map(|row| row.record(id, now)),
+                    )
+                }
                 Source::Due | Source::Suspect => {
                     let due = Partition::all().flat_map(|partition| outbox.records.due(partition, now));
                     let is_free = |record: &Arc<Record>| {

@@ -11,7 +11,7 @@ use super::{
 use crate::{
     model::{
         instance::InstanceId,
-        record::{Lane, Record, RecordId, Settlement, Stop},
+        record::{Lane, Record, RecordId, Settlement, Stop, StopReason},
     },
     partition::{Partition, PartitionSet},
     rules::{
@@ -20,7 +20,7 @@ use crate::{
     },
     store::{
         Allowance, CLOSED, FenceRow, Handlers, IdScan, Pick, RecordStore, Resolution, SettleError, Settled,
-        StoreError, Suspicion,
+        StoreError, Suspicion, sampled_ids,
     },
 };
 
@@ -97,6 +97,50 @@ impl RecordStore for MemoryStore {
         })
         .await
         .and_then(|found: (Vec<_>, _)| Allowance::new(pick.bytes).take_all(&found.0).map(|()| found))
+    }
+
+    async fn sample(
+        &self,
+        partitions: PartitionSet,
+        pick: Pick<'_>,
+        place: f64,
+    ) -> Result<Option<RecordId>, StoreError> {
+        self.call("sample", |outbox, now| {
+            let all = || outbox.records.ids(RecordId::MIN..RecordId::MAX);
+            let (from, to) = sampled_ids((all().next()?, all().next_back()?), place);
+            let is_free = |id: RecordId, lane: &Lane| {
+                let stop = outbox.stopped_by.get(lane).filter(|stop| **stop != id);
+                stop.and_then(|stop| outbox.lanes.get(stop))
+                    .is_none_or(|row| row.reason == StopReason::Releasing)
+            };
+            outbox.records.ids(from + 1..to + 1).rev().filter(|id| !pick.skip.contains(id)).find(|id| {
+                outbox.records.get(*id).is_some_and(|row| {
+                    let is_picked =
+                        partitions.contains(row.new.partition) && pick.handlers.include(&row.new.handler);
+                    is_picked && row.is_ready(now) && is_free(*id, &row.lane())
+                })
+            })
+        })
+        .await
+    }
+
+    async fn first_of_key(
+        &self,
+        id: RecordId,
+        handlers: &Handlers,
+    ) -> Result<Option<Arc<Record>>, StoreError> {
+        self.call("first of key", |outbox, now| {
+            let row = outbox.records.get(id)?;
+            let pending = outbox.records.pending(row.new.partition, now);
+            let mut earlier = pending.take_while(|record| record.delivery.id < id);
+            let first = earlier.find(|record| {
+                *record.delivery.key == *row.new.key && handlers.include(&record.delivery.handler)
+            });
+            first.or_else(|| {
+                (row.is_ready(now) && !outbox.cancelling.contains(&id)).then(|| row.record(id, now))
+            })
+        })
+        .await
     }
 
     async fn stops(&self, partitions: PartitionSet) -> Result<Vec<Stop>, StoreError> {

@@ -81,7 +81,13 @@ impl Row {
         matches!(self.status, Status::Pending | Status::Delayed)
     }
 
-    fn record(&self, id: RecordId, now: Instant) -> Arc<Record> {
+    /// Whether it is pending, or due and not suspected of crashes.
+    pub(super) fn is_ready(&self, now: Instant) -> bool {
+        let is_due = self.status == Status::Delayed && self.next_attempt.is_some_and(|at| at <= now);
+        self.status == Status::Pending || is_due && self.lock_crashes.is_none()
+    }
+
+    pub(super) fn record(&self, id: RecordId, now: Instant) -> Arc<Record> {
         let new = self.new.clone();
         Arc::new(Record {
             delivery: Delivery {
@@ -201,7 +207,7 @@ impl Rows {
     }
 
     /// The ids of all records in a range, in ascending order.
-    pub(super) fn ids(&self, ids: Range<RecordId>) -> impl Iterator<Item = RecordId> {
+    pub(super) fn ids(&self, ids: Range<RecordId>) -> impl DoubleEndedIterator<Item = RecordId> {
         self.rows.range(ids).map(|(id, _)| *id)
     }
 

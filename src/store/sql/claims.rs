@@ -99,11 +99,12 @@ impl<D: Driver> ClaimStore for SqlStore<D> {
         self.call("claim records", async {
             let mut conn = self.claims.borrow().await?;
             begin::<D>(&mut conn).await?;
-            let is_by_id = matches!(claim.source, Source::Pending(Reading::Ids { .. }));
+            let is_by_id = matches!(claim.source, Source::Pending(Reading::Ids { .. }) | Source::Record(_));
             let find = match claim.source {
                 Source::Pending(Reading::Index { .. }) => &self.sql.claimed_find_pending,
                 Source::Pending(Reading::Ids { .. }) => &self.sql.claimed_find_by_id,
                 Source::Due | Source::Suspect => &self.sql.claimed_find_due,
+                Source::Record(_) => &self.sql.claimed_find_one,
             };
             let mut found = ids::<D>(&mut conn, find, &bounds(&claim)).await?;
             let is_full = found.len() >= claim.limit;
@@ -253,7 +254,7 @@ async fn ids<D: Driver>(
 fn bounds(claim: &Claiming) -> [(&'static str, String); 7] {
     let (first, from) = match claim.source {
         Source::Pending(Reading::Index { from }) => (from, i64::from(from.number())),
-        Source::Pending(Reading::Ids { from }) => (Partition::FIRST, from),
+        Source::Pending(Reading::Ids { from }) | Source::Record(from) => (Partition::FIRST, from),
         Source::Due | Source::Suspect => (Partition::FIRST, 0),
     };
     let partitions = Partition::all().filter(|partition| *partition >= first);

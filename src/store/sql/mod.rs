@@ -62,6 +62,7 @@ mod overview;
 mod patience;
 #[cfg(feature = "postgres")]
 mod postgres;
+mod probes;
 mod producer;
 mod proof;
 mod purge;

@@ -22,7 +22,8 @@ use crate::{
         witnesses::Witness,
     },
     store::{
-        CLOSED, FenceRow, IdScan, Pick, RecordStore, Resolution, SettleError, Settled, StoreError, Suspicion,
+        CLOSED, FenceRow, Handlers, IdScan, Pick, RecordStore, Resolution, SettleError, Settled, StoreError,
+        Suspicion,
     },
 };
 
@@ -125,6 +126,23 @@ impl<D: Driver> RecordStore for SqlStore<D> {
             Ok((records, changes))
         })
         .await
+    }
+
+    async fn sample(
+        &self,
+        partitions: PartitionSet,
+        pick: Pick<'_>,
+        place: f64,
+    ) -> Result<Option<RecordId>, StoreError> {
+        self.sample_id(partitions, pick, place).await
+    }
+
+    async fn first_of_key(
+        &self,
+        id: RecordId,
+        handlers: &Handlers,
+    ) -> Result<Option<Arc<Record>>, StoreError> {
+        self.read_first_of_key(id, handlers).await
     }
 
     async fn stops(&self, partitions: PartitionSet) -> Result<Vec<Stop>, StoreError> {

@@ -81,7 +81,7 @@ statements! {
         set_aside count_held lock_lanes held_without_lane share_stops resume_lanes begin_release release_step stop_release return_some stops
         suspicions calm_partitions calls_of_gone count_crash count_crash_of_calls
         counts count_lanes stopped_lanes failed failed_ids lock_failed repair_retry repair_replace repair_discard end_tracking_of instances partitions
-        old_completed old_archived old_dedup still_due
+        old_completed old_archived old_dedup still_due id_bounds sample first_of_key
         event_of stops_of_keys orphaned_lanes lowest_archived renumber_archived unroutable_handlers
         held held_ids lock_held held_behind discard_held replace_held retry_held
         testing_unfinished testing_has_work testing_skip_backoff
@@ -90,10 +90,10 @@ statements! {
         switches set_paused record_states dead_letter_summaries any_record
         reports write_report join_claimer history history_end replay
         insert_rows insert_dedup_key free_dedup_key
-        mode claimed_enter claimed_take claimed_renew claimed_held claimed_delete claimed_keep claimed_archive claimed_release claimed_crashes
+        mode claimed_enter claimed_find_one claimed_take claimed_renew claimed_held claimed_delete claimed_keep claimed_archive claimed_release claimed_crashes
         meta shape write_version identity count_change count_partitions probe_write probe_primary;
     own: publish_routes fetch_by_partition fetch_due cancel write_failures scan_by_id last_id find_head lanes_of return_held held_of_lane track_call delete_old
-        claimed_find_pending claimed_find_by_id claimed_find_due claimed_read claimed_fail census heads front
+        claimed_find_pending claimed_find_by_id claimed_find_due claimed_read claimed_fail read_ready census heads front
         lock_session check_locks;
     postgres: beat_and_view bystanders scan_others scan_plain settle_delete settle_archive settle_keep draw_number
         insert_many lock_hashes id_sequence ids_ahead;
@@ -170,6 +170,7 @@ pub(crate) fn of_handlers(handlers: &Handlers) -> String {
     match handlers {
         Handlers::Every => String::new(),
         Handlers::Only(one) => format!(" AND handler = {}", quoted(one)),
+        Handlers::AnyOf(some) if some.is_empty() => " AND 1 = 0".to_owned(),
         Handlers::AnyOf(some) => {
             format!(" AND handler IN ({})", Vec::from_iter(some.iter().map(quoted)).join(", "))
         }

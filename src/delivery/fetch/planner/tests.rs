@@ -98,6 +98,7 @@ fn empty(request: FetchRequest, records: Vec<Arc<Record>>) -> FetchResult {
         records,
         stops: Vec::new(),
         suspicions: Vec::new(),
+        probe: None,
         new: false,
         more: false,
         more_due: false,
