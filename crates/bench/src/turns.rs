@@ -18,6 +18,12 @@ impl<const N: usize> From<[Figure; N]> for Measured {
     }
 }
 
+impl From<Vec<Figure>> for Measured {
+    fn from(figures: Vec<Figure>) -> Self {
+        Self { figures, curve: None }
+    }
+}
+
 impl<F: Into<Vec<Figure>>> From<(F, Curve)> for Measured {
     fn from((figures, curve): (F, Curve)) -> Self {
         Self { figures: figures.into(), curve: Some(curve) }

@@ -1,7 +1,9 @@
 //! `bench drain`: a backlog, from the start of a consumer to its last outcome written.
 
 mod group;
+mod outage;
 mod references;
+mod stopped;
 mod subject;
 
 use std::{iter, sync::Arc, time::Duration};
@@ -20,7 +22,7 @@ use super::{
     report::Report,
     stage::Stage,
     tally::{self, Event, Tally},
-    turns::in_turn,
+    turns::{Measured, in_turn},
     watch::{rates, watched},
 };
 
@@ -45,11 +47,21 @@ pub(super) async fn run<E: Engine>(stage: &Stage<E>, options: &Options) -> Resul
     let bench = Drain { stage, remote, options, meter: Meter::open(&stage.pool).await? };
     let subjects = options.subjects::<E>();
     let references = subjects.iter().copied().filter(|subject| *subject != Subject::Library);
-    let pairs: Vec<_> = match options.variant() {
-        Some(variant) => vec![(variant, Subject::Library)],
-        None => references.map(|reference| (Subject::Library, reference)).collect(),
+    let pairs: Vec<_> = match options.variants().is_empty() {
+        false => references.map(|variant| (variant, Subject::Library)).collect(),
+        true => references.map(|reference| (Subject::Library, reference)).collect(),
     };
-    let measure = |subject| bench.measure(subject).boxed();
+    let bench = &bench;
+    let measure = |subject| {
+        let measured = async move {
+            Ok::<Measured, _>(match (options.outage, options.stopped) {
+                (Some(outage), _) => outage::measure(bench, subject, outage).await?.into(),
+                (_, Some(keys)) => stopped::measure(bench, subject, keys.get()).await?.into(),
+                _ => bench.measure(subject).await?.into(),
+            })
+        };
+        measured.boxed()
+    };
     in_turn(stage, &options.show, &mut report, subjects, &pairs, measure).await?;
     describe(stage, options, &mut report);
     Ok(report)
@@ -57,6 +69,14 @@ pub(super) async fn run<E: Engine>(stage: &Stage<E>, options: &Options) -> Resul
 
 /// The notes that a reader of the figures needs.
 fn describe<E: Engine>(stage: &Stage<E>, options: &Options, report: &mut Report) {
+    if let Some(keys) = options.stopped {
+        return report.note(format!(
+            "the waits of a healthy handler's events beside {keys} stopped keys, and beside none"
+        ));
+    }
+    if let Some(outage) = options.outage {
+        report.note(format!("the first handler fails for {outage:?}; rates count from the first delivery"));
+    }
     let Load { keys, payload_bytes } = options.load;
     let records = options.records_of(Subject::Library);
     report.note(format!("{records} records of {payload_bytes} bytes, {keys} keys"));
@@ -105,7 +125,7 @@ impl<E: Engine> Drain<'_, E> {
 
     /// Fills the emptied table: each event is a record per handler.
     async fn fill(&self, subject: Subject, records: usize) -> Result<Arc<Tally>> {
-        if self.options.variant().is_some() {
+        if !self.options.variants().is_empty() {
             // Routes and crash counts of the previous subject must not carry over.
             self.stage.set_up().await?;
         }
@@ -137,13 +157,11 @@ impl<E: Engine> Drain<'_, E> {
     async fn work(&self, subject: Subject, tally: &Arc<Tally>) -> Result<Option<Running>> {
         let pool = &self.remote.pool;
         match subject {
-            Subject::Library | Subject::Grouped | Subject::AfterCrashes => {
-                return self.library(subject, tally).await.map(Some);
-            }
             Subject::Loop if self.transactional() => references::in_transactions::<E>(pool, tally).await?,
             Subject::Loop => references::in_batches::<E>(pool, tally).await?,
             Subject::Best => references::overlapping::<E>(pool, tally).await?,
             Subject::Naive(connections) => references::singly::<E>(pool, tally, connections).await?,
+            _ => return self.library(subject, tally).await.map(Some),
         }
         Ok(None)
     }

@@ -6,7 +6,7 @@ use clap::{Args, ValueEnum};
 
 use super::{
     engine::Engine,
-    options::{Load, Show, Tuning, round_trip},
+    options::{Load, Show, Tuning, round_trip, seconds},
 };
 
 /// Records that the slowest references are given.
@@ -31,6 +31,15 @@ pub(crate) struct Options {
     /// Instead of the references: partitions whose last two owners crashed, against partitions without crashes.
     #[arg(long, conflicts_with = "loop_only")]
     after_crashes: bool,
+    /// Instead of the references: the handler's target is down for this many seconds, with and without a circuit
+    /// breaker, against an undisturbed drain. Several handlers form a group, of which the first is down.
+    #[arg(long, value_name = "SECONDS", value_parser = seconds)]
+    #[arg(conflicts_with_all = ["handler_form", "loop_only", "grouped", "after_crashes", "plot"])]
+    pub(super) outage: Option<Duration>,
+    /// Instead of a drain: the latency of a healthy handler beside this many stopped keys, against none.
+    #[arg(long, value_name = "KEYS")]
+    #[arg(conflicts_with_all = ["handlers", "handler_form", "loop_only", "grouped", "after_crashes", "outage", "plot"])]
+    pub(super) stopped: Option<NonZeroUsize>,
     /// Adds this round-trip time, in milliseconds, between the database and whatever delivers. Not for SQLite.
     #[arg(long, value_name = "MS", value_parser = round_trip)]
     pub(super) rtt: Option<Duration>,
@@ -73,6 +82,11 @@ pub(super) enum Subject {
     Grouped,
     /// The library after two evictions.
     AfterCrashes,
+    /// After an outage in which the handler returned ordinary errors to a circuit breaker.
+    BreakerOn,
+    /// After an outage in which the handler returned `unavailable`.
+    BreakerOff,
+    BesideStopped,
     Loop,
     Best,
     /// On this many connections.
@@ -80,15 +94,22 @@ pub(super) enum Subject {
 }
 
 impl Options {
-    /// The variant of the library that is compared with the plain one, if any.
-    pub(super) fn variant(&self) -> Option<Subject> {
-        self.grouped.then_some(Subject::Grouped).or(self.after_crashes.then_some(Subject::AfterCrashes))
+    /// The variants of the library that are compared with the plain one, if any.
+    pub(super) fn variants(&self) -> Vec<Subject> {
+        let variants = [
+            (self.grouped, Subject::Grouped),
+            (self.after_crashes, Subject::AfterCrashes),
+            (self.outage.is_some(), Subject::BreakerOn),
+            (self.outage.is_some(), Subject::BreakerOff),
+            (self.stopped.is_some(), Subject::BesideStopped),
+        ];
+        variants.into_iter().filter_map(|(is_chosen, variant)| is_chosen.then_some(variant)).collect()
     }
 
     /// All subjects, the library first.
     pub(super) fn subjects<E: Engine>(&self) -> Vec<Subject> {
-        if let Some(variant) = self.variant() {
-            return vec![Subject::Library, variant];
+        if !self.variants().is_empty() {
+            return [vec![Subject::Library], self.variants()].concat();
         }
         let mut subjects = vec![Subject::Library, Subject::Loop];
         // A transactional handler takes one record per transaction anyway, so the single references are left out.
@@ -135,6 +156,9 @@ impl fmt::Display for Subject {
             Self::Library => f.write_str("library"),
             Self::Grouped => f.write_str("grouped"),
             Self::AfterCrashes => f.write_str("after crashes"),
+            Self::BreakerOn => f.write_str("breaker on"),
+            Self::BreakerOff => f.write_str("breaker off"),
+            Self::BesideStopped => f.write_str("beside stopped keys"),
             Self::Loop => f.write_str("loop"),
             Self::Best => f.write_str("best"),
             Self::Naive(connections) => write!(f, "naive{connections}"),
