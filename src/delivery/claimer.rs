@@ -48,6 +48,8 @@ pub(crate) struct ClaimerSetup {
 pub(crate) struct Claimer {
     claims: Claims,
     executor: Executor,
+    /// Each write takes a copy, which replaces this one afterwards.
+    writer: Writer,
     /// Whether the lease held at the last check.
     leased: bool,
     /// Updated by `woken` and `follow_circuits`.
@@ -73,6 +75,7 @@ pub(crate) struct Claimer {
 
 /// A claim that was answered: what was wanted, when it was sent on the clock, and the answer.
 type Answer = (Wanted, Duration, Result<Claimed, StoreError>);
+type Settled = (Writer, Vec<ClaimOutcome>, Written);
 /// A renewal that was answered: when it was sent, its claims with their tokens, and the records that are not held
 /// any more.
 type Renewed = (Duration, Vec<(RecordId, i64)>, Result<Vec<RecordId>, StoreError>);
@@ -88,6 +91,7 @@ impl Claimer {
         Self {
             claims: Claims::new(me.instance, &config, shares, Instant::now()),
             executor: Executor::new(executor),
+            writer: Writer::new(Arc::clone(&store), observers.clone(), me.instance),
             leased: false,
             paused: Paused::default(),
             circuits,
@@ -115,7 +119,7 @@ impl Claimer {
     /// whether all work has ended.
     pub(crate) async fn run(&mut self) -> bool {
         let mut claiming: Option<Task<Answer>> = None;
-        let mut settling: Option<Task<(Vec<ClaimOutcome>, Written)>> = None;
+        let mut settling: Option<Task<Settled>> = None;
         let mut renewing: Option<Task<Renewed>> = None;
         self.woken();
         loop {
@@ -162,8 +166,8 @@ impl Claimer {
                 }
                 settled = result_of(&mut settling) => {
                     settling = None;
-                    let Some((outcomes, written)) = settled else { return false };
-                    self.settled(outcomes, written);
+                    let Some(settled) = settled else { return false };
+                    self.settled(settled);
                 }
                 renewed = result_of(&mut renewing) => {
                     renewing = None;
@@ -261,17 +265,18 @@ impl Claimer {
         }
     }
 
-    fn start_settle(&mut self) -> Option<Task<(Vec<ClaimOutcome>, Written)>> {
+    fn start_settle(&mut self) -> Option<Task<Settled>> {
         let outcomes = self.claims.next_outcomes(Instant::now())?;
         self.ownership.vitals().settle_begins();
-        let writer = Writer::new(Arc::clone(&self.store), self.observers.clone(), self.me);
+        let mut writer = self.writer.clone();
         Some(Task::start(async move {
             let written = writer.write(&outcomes).await;
-            (outcomes, written)
+            (writer, outcomes, written)
         }))
     }
 
-    fn settled(&mut self, outcomes: Vec<ClaimOutcome>, Written { records, refused }: Written) {
+    fn settled(&mut self, (writer, outcomes, Written { records, refused }): Settled) {
+        self.writer = writer;
         self.answered();
         self.claimed_last = false;
         self.ownership.vitals().settle_ends();

@@ -1,5 +1,7 @@
 //! The dispatcher: the one task that knows all stations. Events in, commands out.
 
+mod fetching;
+
 use std::{sync::Arc, time::Duration};
 
 use tokio::time::Instant;
@@ -9,7 +11,7 @@ use super::{
     circuits::Circuits,
     config::DeliveryConfig,
     execute::{Event, ExecContext, Executor, ExecutorSetup},
-    fetch::{Answer, FetchResult, Planner, Selection, Step, fetch},
+    fetch::{FetchResult, Planner},
     lanes::{Lanes, Wishes},
     paused::Paused,
     settle::{Evicted, SettleQueue, Settler, Written},
@@ -18,7 +20,7 @@ use super::{
 };
 use crate::{
     handler::Registry,
-    model::{instance::InstanceId, record::Record},
+    model::instance::InstanceId,
     rules::pacing,
     state::{ownership::Ownership, vitals::ListenState},
     store::{FenceRow, Store},
@@ -66,6 +68,8 @@ pub(crate) struct Dispatcher {
     settler: Option<Settler>,
     /// Whether the lease held at the last check. Written by `ownership_changed`.
     leased: bool,
+    /// The count of the cluster's changes at the last poll. Written by `review_stops`.
+    changes: Option<i64>,
     /// Updated by `woken` and `follow_circuits`.
     paused: Paused,
     /// What the runtime has given to this dispatcher. Never changes.
@@ -111,6 +115,7 @@ impl Dispatcher {
                 Settler::new(Arc::clone(&store), observers.clone(), fence).with_spares_from(spares),
             ),
             leased: false,
+            changes: None,
             paused: Paused::default(),
             outside: Outside {
                 store,
@@ -204,99 +209,6 @@ impl Dispatcher {
             self.lanes.pause_handler(number, &self.paused.circuits.probes);
             self.follow_wishes();
         }
-    }
-
-    fn start_fetch(&mut self) -> Option<Task<FetchResult>> {
-        let now = Instant::now();
-        loop {
-            let (lanes, in_memory) = (&self.lanes, self.lanes.in_memory());
-            let of_handler = |number| lanes.of_handler(number);
-            match self.planner.next(in_memory, of_handler, &self.outside.ownership, now) {
-                Step::Wait => return None,
-                Step::CutQueues(share) => {
-                    self.cut_queues(share);
-                }
-                Step::Fetch(begin) => {
-                    let fetch_of = self.lanes.begin_fetch();
-                    let request = self.planner.begin(begin, fetch_of, &self.outside.ownership, now);
-                    let Outside { store, registry, circuits, ownership, .. } = &self.outside;
-                    let pending = self.paused.exclude_from(request.stored_handlers(&registry.groups));
-                    let due = self.paused.exclude_from_due(pending.clone());
-                    let probe = circuits.seek(|id| self.paused.is_by_operator(id));
-                    let selection =
-                        Selection { pending, due, probe: probe.map(|it| (it, ownership.owned())) };
-                    return Some(Task::start(fetch(Arc::clone(store), request, selection)));
-                }
-            }
-        }
-    }
-
-    /// Memory is full: cuts the long queues. If there are none, cuts the many short queues of one handler.
-    fn cut_queues(&mut self, share: usize) {
-        let cut = self.lanes.cut_queues(share);
-        if cut.is_empty() {
-            let groups = self.outside.registry.entries().filter(|entry| entry.number == entry.group_number);
-            let groups = groups.filter(|entry| !self.paused.contains(&entry.id));
-            let handlers = groups.map(|entry| (entry.number, entry.id.as_str()));
-            let lanes = &self.lanes;
-            let (over, share) =
-                self.planner.cut_handlers(handlers, |number| lanes.of_handler(number), Instant::now());
-            over.into_iter().for_each(|number| self.lanes.cut_handler(number, share));
-        }
-        self.planner.queues_cut(cut);
-        self.follow_wishes();
-    }
-
-    fn fetched(&mut self, mut result: FetchResult) {
-        let now = Instant::now();
-        if let Some(changes) = result.cluster_changes {
-            self.outside.ownership.publish_changes(changes);
-        }
-        if let Some(error) = &result.error {
-            self.outside.ownership.vitals().fetch_failed();
-            self.outside.observers.emit(Signal::StoreFailed { call: error.call, error: error.chain() });
-            self.planner.failed(&result.request, now);
-            result.probe.iter().for_each(|(handler, _)| self.outside.circuits.search_failed(*handler));
-            return self.lanes.end_fetch();
-        }
-        self.outside.ownership.vitals().fetch_answered();
-        self.lanes.take_stops(&result.stops, result.request.seq, result.request.stops);
-        self.lanes.take_suspicions(&result.suspicions, result.request.unread, now);
-        self.planner.answered(&result, self.lanes.releasing(), now);
-        let registry = &self.outside.registry;
-        self.lanes.resume_unstopped(&result.stops, |handler| registry.knows(handler));
-        let answer = Answer::from(&result);
-        let records = std::mem::take(&mut result.records);
-        if !records.is_empty() {
-            self.outside.observers.emit(Signal::Fetched { records: records.len() });
-        }
-        let (before, _) = self.lanes.in_memory();
-        match self.outside.ownership.lease_holds() {
-            true => records.into_iter().for_each(|record| self.admit(record, result.request.began)),
-            false => self.lanes.mark_missed(result.request.partitions()),
-        }
-        if answer.is_all_of_a_part() {
-            self.lanes.fetched_all_of(result.request.partitions());
-        }
-        self.planner.admitted(&answer, self.lanes.in_memory().0 - before, now);
-        if let Some((handler, probe)) = result.probe {
-            self.outside.circuits.found(handler, probe.as_ref().map(|record| record.delivery.id));
-            probe.into_iter().for_each(|record| self.admit(record, result.request.began));
-        }
-        self.lanes.end_fetch();
-        self.follow_wishes();
-    }
-
-    /// Admits a record to its lane. If the stops of its partition are not known in this generation, the
-    /// record gets no permit and is marked as missed.
-    fn admit(&mut self, record: Arc<Record>, began: Duration) {
-        let Outside { ownership, registry, .. } = &self.outside;
-        let delivery = &record.delivery;
-        let permit = ownership.permit(delivery.partition);
-        let permit =
-            permit.filter(|permit| self.planner.stops_are_read(delivery.partition, permit.generation()));
-        let entry = registry.entry(&delivery.handler, &delivery.record_type);
-        self.lanes.admit(record, began, permit, entry);
     }
 
     fn start_runs(&mut self) {
@@ -393,8 +305,10 @@ impl Dispatcher {
     fn timer_fired(&mut self) {
         let now = Instant::now();
         if self.planner.fire(self.lanes.in_memory().0, now) {
-            self.planner.read_stops_again(self.lanes.waiting_for_others());
-            self.planner.read_stops_again(self.outside.ownership.vitals().take_released());
+            if !self.outside.ownership.vitals().take_released().is_empty() {
+                self.lanes.parked().hurry();
+            }
+            self.planner.read_stops_again(self.lanes.next_review());
             // If a partition was owned for as long as a call may take, without a crash, it is no longer
             // suspected.
             let calm = self.lanes.calm(self.outside.longest_hold, now);
@@ -428,7 +342,7 @@ impl Dispatcher {
 mod tests {
     use super::*;
     use crate::{
-        delivery::fixtures,
+        delivery::{fetch::Step, fixtures},
         model::instance::Generation,
         partition::{Partition, PartitionSet},
         rules::reading::Readings,

@@ -33,6 +33,8 @@
 //! | run | the records of a lane that one task handles, one call after another or as a batch |
 //! | flight | a run under way; every end of its task leads to a report |
 //! | stop | a lane that stands still, and the record that causes it |
+//! | parked | a stopped lane with nothing in memory: only its stop is kept, outside the table of lanes |
+//! | probe | the one record that a handler with an open circuit is called with |
 //! | hold | to move a record of a stopped lane out of the pending set |
 //! | stale | rows of a lane that changed since the fetch under way began: they do not count |
 //! | missed | a record that was fetched and not admitted, or requeued: the next fetch begins at the head |
@@ -63,6 +65,7 @@ mod paused;
 mod probe;
 mod resolve;
 mod roll;
+mod scope;
 mod settle;
 mod shares;
 mod signals;

@@ -10,8 +10,8 @@ use crate::{
     state::ownership::Permit,
 };
 
-/// The place of a lane in the table of lanes. A lane keeps its place while it is stopped, a record of it is
-/// in memory, or a write of it is under way.
+/// The place of a lane in the table of lanes. A lane keeps its place while a record of it is
+/// in memory or a write of it is under way.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub(super) struct LaneId(pub(super) u32);
 

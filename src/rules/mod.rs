@@ -31,6 +31,7 @@
 
 pub mod assignment;
 mod backoff;
+pub(crate) mod batch_limit;
 pub mod breaker;
 pub(crate) mod circuit;
 pub mod claim;

@@ -38,7 +38,7 @@ pub(crate) async fn prepare<DB: Database>(inner: &Arc<Parts<DB>>) -> Result<BTre
         let ready = async {
             inner.store.check().await?;
             compare(&*inner.store, inner.own.as_deref()).await?;
-            // It reads every stopped lane, which may take too long. The periodic audit repeats it.
+            // Releasing many lanes may take too long. The periodic audit repeats it.
             match inner.store.release_orphans(PartitionSet::ALL).await {
                 Err(error) if error.class.may_pass() => {
                     inner.observers.emit(Signal::StoreFailed { call: error.call, error: error.chain() });

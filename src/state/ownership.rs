@@ -308,10 +308,6 @@ impl Shared {
 pub(crate) struct Permit(Ticket);
 
 impl Permit {
-    pub(crate) fn partition(&self) -> Partition {
-        self.0.partition
-    }
-
     pub(crate) fn generation(&self) -> Generation {
         self.0.generation
     }

@@ -341,7 +341,8 @@ mod tests {
     fn as_many_waits_are_known_as_memory_is_meant_for() {
         let targets = Targets::default();
         let most = LIMIT as RecordId;
-        for id in 0..most + 5 {
+        // Each failure beyond the limit would take a pass over all waits, if they were not indexed.
+        for id in 0..2 * most {
             waits_at(&targets, id, "relay", 0);
         }
         let waited = |id| targets.waited(id, || Duration::from_secs(5)).as_secs();

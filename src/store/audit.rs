@@ -24,7 +24,8 @@ pub struct Finding {
 pub trait AuditStore: Send + Sync + 'static {
     /// All settings that break a guarantee. Changes nothing.
     async fn findings(&self) -> Result<Vec<Finding>, StoreError>;
-    /// Up to 100 handlers with unroutable lanes, each with its longest wait.
+    /// Up to 100 handlers with unroutable lanes, each with its longest wait. Like `release_orphans`, it reads a
+    /// window of the stopped lanes, which moves on from call to call.
     async fn unroutable(&self) -> Result<Vec<(Name, Duration)>, StoreError>;
     /// Releases lanes of these partitions whose stopping record was deleted by hand, and drops the crash counts of
     /// such records. Returns whether a lane was released.

@@ -61,6 +61,8 @@ pub struct StoreError {
     /// this error, and no report of an error prints it by default.
     pub cause: Box<dyn Error + Send + Sync>,
     pub(crate) line: String,
+    /// Whether the call ran out of time, here or on the server, so that less work per call may succeed.
+    pub(crate) timed_out: bool,
 }
 
 impl StoreError {
@@ -82,7 +84,7 @@ impl StoreError {
         cause: impl Into<Box<dyn Error + Send + Sync>>,
         line: String,
     ) -> Self {
-        Self { call, class, cause: cause.into(), line }
+        Self { call, class, cause: cause.into(), line, timed_out: false }
     }
 
     /// The error and its cause in one line, the same as `Display`.

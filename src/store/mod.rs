@@ -65,6 +65,6 @@ pub(crate) use admin::PURGED_AT_ONCE;
 pub(crate) use allowance::Allowance;
 pub(crate) use claims::NO_HANDLER;
 pub(crate) use home::{HomeServer, OTHER_SERVER};
-pub(crate) use records::{RETURNED_AT_ONCE, RETURNED_BY_A_STEP, sampled_ids};
+pub(crate) use records::{RETURNED_AT_ONCE, RETURNED_BY_A_STEP, STOPS_PER_READ, sampled_ids};
 pub(crate) use schema::SCHEMA_VERSIONS;
 pub(crate) use transactional::{ENDED, NESTED};

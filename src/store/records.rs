@@ -78,8 +78,27 @@ pub trait RecordStore: Send + Sync + 'static {
         handlers: &Handlers,
     ) -> Result<Option<Arc<Record>>, StoreError>;
 
+    /// All stopped lanes of the lowest of these partitions, and which partitions those are: as many as have fewer than
+    /// `limit` together, and at least one.
+    async fn first_stops(
+        &self,
+        partitions: PartitionSet,
+        limit: usize,
+    ) -> Result<(Vec<Stop>, PartitionSet), StoreError>;
+
+    /// The stopped lanes of these keys, of all handlers.
+    async fn stops_of(&self, keys: &[(Partition, Name)]) -> Result<Vec<Stop>, StoreError>;
+
     /// The stopped lanes of these partitions.
-    async fn stops(&self, partitions: PartitionSet) -> Result<Vec<Stop>, StoreError>;
+    async fn stops(&self, mut partitions: PartitionSet) -> Result<Vec<Stop>, StoreError> {
+        let mut all = Vec::new();
+        while !partitions.is_empty() {
+            let (stops, read) = self.first_stops(partitions, STOPS_PER_READ).await?;
+            all.extend(stops);
+            partitions = partitions.without(read);
+        }
+        Ok(all)
+    }
 
     /// The counts of crashes of the earlier owners of these partitions, and of tracked calls in these
     /// partitions.
@@ -247,6 +266,8 @@ pub(crate) fn sampled_ids((lowest, highest): (RecordId, RecordId), place: f64) -
     (last.saturating_sub(REACH), last)
 }
 
+/// The stopped lanes that one statement reads.
+pub(crate) const STOPS_PER_READ: usize = 2_000;
 /// The most held records of a lane that return at once when the lane is released. More records return in
 /// steps.
 pub(crate) const RETURNED_AT_ONCE: u64 = 1_000;

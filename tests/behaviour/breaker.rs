@@ -256,7 +256,8 @@ mod on_the_paused_clock {
     /// Default settings; each call takes a second once the target is up.
     #[tokio::test(start_paused = true)]
     async fn calls_ramp_up_after_an_outage() {
-        let (stage, ledger, up_at) = (Paused::new(), Ledger::default(), Instant::now() + s(45));
+        let (mut stage, ledger, up_at) = (Paused::new(), Ledger::default(), Instant::now() + s(45));
+        stage.config.delivery.poll_interval = s(2);
         let (running_calls, kept) = (Arc::new(AtomicUsize::new(0)), ledger.clone());
         let handler = crate::ledger::typed("mailer", move |_, delivery| {
             let (calls, ledger) = (Arc::clone(&running_calls), kept.clone());
@@ -272,8 +273,9 @@ mod on_the_paused_clock {
             }
         });
         let outbox = stage.outbox([handler.circuit_breaker(CircuitBreaker::default())]).await;
-        stage.schedule(&outbox, &dealt(3_000, 1)).await;
+        stage.schedule(&outbox, &dealt(2_000, 1)).await;
         let running = outbox.start().await.unwrap();
+        sleep(s(70)).await;
         until_empty(&outbox).await;
         running.shutdown().await;
         let (failed, began) = (ledger.steps(Step::Failed).len(), ledger.steps(Step::Began));

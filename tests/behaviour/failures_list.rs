@@ -36,6 +36,9 @@ macro_rules! failures {
                 errors_of_the_records_do_not_open_the_circuit
                 attempts_count_again_after_max_unavailable
             }
+            crowds {
+                repairs_are_noticed_among_many_blocked_keys
+            }
             fallbacks {
                 a_fallback_takes_over_what_is_spent
                 the_default_takes_what_has_none_of_its_own

@@ -98,3 +98,16 @@ macro_rules! several_writers {
         }
     };
 }
+
+/// Cases with triggers that sleep.
+macro_rules! slow_writes {
+    ($target:ident) => {
+        stamp! { $target;
+            crowds {
+                a_settle_that_times_out_shrinks
+                a_write_of_claims_that_times_out_shrinks
+                a_repair_or_purge_that_times_out_shrinks
+            }
+        }
+    };
+}

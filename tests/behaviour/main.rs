@@ -18,6 +18,7 @@ mod claimed;
 mod codecs;
 mod connections;
 mod crossing;
+mod crowds;
 mod dead_letters;
 mod declarations;
 #[allow(dead_code, reason = "shared with the benchmarks")]
@@ -264,6 +265,7 @@ mod postgres {
     workloads!(PostgresTarget, remote);
     claimed!(PostgresTarget, by_sql);
     several_writers!(PostgresTarget);
+    slow_writes!(PostgresTarget);
     by_sql!(PostgresTarget);
     on_servers!(PostgresTarget);
 }
@@ -274,6 +276,7 @@ mod mariadb {
     workloads!(MariaDbTarget, remote);
     claimed!(MariaDbTarget, by_sql);
     several_writers!(MariaDbTarget);
+    slow_writes!(MariaDbTarget);
     by_sql!(MariaDbTarget);
     by_hand!(MariaDbTarget);
     on_servers!(MariaDbTarget);

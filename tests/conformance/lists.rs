@@ -61,6 +61,15 @@ macro_rules! everywhere {
                 many_are_repaired_at_once
                 repairing_many_leaves_others_as_they_are
             }
+            paging {
+                stops_are_read_in_pages_of_whole_partitions
+                stops_are_read_by_key
+                records_older_than_their_stop_return
+            }
+            probing {
+                a_sample_is_a_record_that_could_be_called
+                a_probe_is_the_first_record_of_its_key
+            }
             releasing {
                 much_that_is_held_returns_in_steps_and_in_order
                 a_release_outlives_who_began_it

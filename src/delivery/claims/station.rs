@@ -1,6 +1,7 @@
 //! The station of claims: the records that this instance has claimed, and what to claim next.
 
 mod intake;
+mod landing;
 
 use std::{collections::HashMap, time::Duration};
 
@@ -11,26 +12,23 @@ use crate::{
     delivery::{
         ERROR_PAUSE,
         config::DeliveryConfig,
-        outcome::{Outcome, Run},
+        outcome::Run,
         shares::{Shares, Vacancy},
         work::Item,
     },
     handler::Registry,
     model::{
         instance::InstanceId,
-        record::{Change, Record, RecordId},
+        record::{Record, RecordId},
     },
     rules::{
         claim::{Found, claim_size, crashes_of_a_suspect, renew_after},
         pacing::{FetchLimits, fetch_bytes, fetch_records},
     },
     state::ownership::Ownership,
-    store::{ClaimEnd, ClaimOutcome, Claimed, Handlers, NO_HANDLER, Source},
+    store::{ClaimEnd, ClaimOutcome, Claimed, Handlers, Source},
     telemetry::Signal,
 };
-
-/// The pause until a record without a handler in this build may be claimed again, by any instance.
-const UNKNOWN_PAUSE: Duration = Duration::from_secs(30);
 
 /// A record that this instance has claimed.
 struct Held {
@@ -218,49 +216,6 @@ impl Claims {
         self.waiting.next_run(vacancy, now)
     }
 
-    /// Adds the outcomes of a run.
-    pub(in crate::delivery) fn land(&mut self, run: Run, now: Instant) {
-        self.waiting.land(&run);
-        // From the end, so that records that were not tried keep their places.
-        for (item, outcome) in run.lanes.into_iter().rev().flat_map(|lane| lane.items.into_iter().rev()) {
-            let (id, token) = (item.id(), item.record.delivery.generation.0);
-            match outcome {
-                Outcome::Completed => self.end(&item.record, ClaimEnd::Complete),
-                Outcome::Changed(change) => self.change(&item.record, *change, now),
-                Outcome::Written | Outcome::Lost => self.remove(id, token),
-                Outcome::Untried if self.stopping => self.end(&item.record, ClaimEnd::Release),
-                // A lapse has removed it.
-                Outcome::Untried if !self.holds(id, token) => {}
-                Outcome::Untried => self.waiting.put_back(run.entry.number, item),
-                Outcome::Aborted(error) => {
-                    self.signals.push(Signal::StoreFailed { call: error.call, error: error.chain() });
-                    let error = error.chain();
-                    let (delay, counted) = (ERROR_PAUSE, false);
-                    self.change(&item.record, Change::Retry { delay, error, stop: false, counted }, now);
-                }
-            }
-        }
-    }
-
-    fn change(&mut self, record: &Record, change: Change, now: Instant) {
-        match change {
-            Change::Retry { delay, error, counted, .. } => {
-                self.wants.due_in(delay, now);
-                self.end(record, ClaimEnd::Retry { delay, error, counted });
-            }
-            Change::Fail { error, counted, .. } => self.end(record, ClaimEnd::Fail { error, counted }),
-            Change::Unroutable => self.wait_for_another_build(record),
-            Change::Complete | Change::CompleteAndResume => self.end(record, ClaimEnd::Complete),
-            // Changes of lanes, of which claimed mode has none.
-            Change::Resume | Change::Release | Change::StopRelease { .. } | Change::Hold { .. } => {}
-        }
-    }
-
-    fn wait_for_another_build(&mut self, record: &Record) {
-        let error = NO_HANDLER.to_owned();
-        self.end(record, ClaimEnd::Retry { delay: UNKNOWN_PAUSE, error, counted: false });
-    }
-
     fn end(&mut self, record: &Record, end: ClaimEnd) {
         let (id, event) = (record.delivery.id, Some(record.delivery.event_id));
         self.outcomes.push(ClaimOutcome { id, event, token: record.delivery.generation.0, end });
@@ -413,7 +368,11 @@ mod tests {
     use proptest::prelude::*;
 
     use super::*;
-    use crate::{delivery::fixtures, model::instance::Generation, rules::claim::Reading};
+    use crate::{
+        delivery::{fixtures, outcome::Outcome},
+        model::instance::Generation,
+        rules::claim::Reading,
+    };
 
     fn claims(config: &DeliveryConfig) -> Claims {
         Claims::new(InstanceId::generate(), config, fixtures::shares(), Instant::now())

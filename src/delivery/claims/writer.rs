@@ -2,12 +2,15 @@
 
 use std::sync::Arc;
 
+use tokio::time::Instant;
+
 use crate::{
     delivery::{
         resolve::{FIRST_PAUSE, LAST_PAUSE},
         signals::NO_TEXT,
     },
     model::{instance::InstanceId, record::RecordId},
+    rules::batch_limit::BatchLimit,
     store::{ClaimEnd, ClaimOutcome, ErrorClass, Store, StoreError},
     telemetry::{Observers, Signal},
 };
@@ -21,6 +24,8 @@ pub(in crate::delivery) struct Writer {
     observers: Observers,
     /// The owner of the claims. Never changes.
     owner: InstanceId,
+    /// The most outcomes per transaction. Lowered when one times out.
+    limit: BatchLimit,
 }
 
 /// The result of a write.
@@ -34,28 +39,48 @@ pub(in crate::delivery) struct Written {
 
 impl Writer {
     pub(in crate::delivery) fn new(store: Arc<dyn Store>, observers: Observers, owner: InstanceId) -> Self {
-        Self { store, observers, owner }
+        Self { store, observers, owner, limit: BatchLimit::default() }
     }
 
     /// Writes the outcomes, and tries again while the database is unreachable. A repetition after a lost reply
     /// writes nothing twice.
-    pub(in crate::delivery) async fn write(&self, outcomes: &[ClaimOutcome]) -> Written {
-        match self.write_together(outcomes).await {
-            Ok(records) => Written { records, refused: Vec::new() },
-            Err(_) => Box::pin(self.write_apart(outcomes)).await,
+    pub(in crate::delivery) async fn write(&mut self, mut outcomes: &[ClaimOutcome]) -> Written {
+        let mut all = Written::default();
+        while !outcomes.is_empty() {
+            let (part, rest) = outcomes.split_at(self.limit.of(outcomes.len()));
+            let Written { records, refused } = match self.write_together(part).await {
+                Ok(records) => Written { records, refused: Vec::new() },
+                Err(error) if error.timed_out => continue,
+                Err(_) => Box::pin(self.write_apart(part)).await,
+            };
+            all.records += records;
+            all.refused.extend(refused);
+            outcomes = rest;
         }
+        all
     }
 
-    /// Writes the outcomes as a whole. Returns the error if the database refuses them.
-    async fn write_together(&self, outcomes: &[ClaimOutcome]) -> Result<usize, StoreError> {
+    /// Writes the outcomes as a whole. Returns the error if the database refuses them, or if they have timed out and
+    /// the limit is lower now.
+    async fn write_together(&mut self, outcomes: &[ClaimOutcome]) -> Result<usize, StoreError> {
         let mut pause = FIRST_PAUSE;
         loop {
+            let began = Instant::now();
             let error = match self.store.settle_claims(self.owner, outcomes).await {
-                Ok(records) => return Ok(records),
+                Ok(records) => {
+                    self.limit.written(outcomes.len(), began.elapsed());
+                    return Ok(records);
+                }
                 Err(error) => error,
             };
             self.observers.emit(Signal::StoreFailed { call: error.call, error: error.chain() });
-            if matches!(error.class, ErrorClass::Record | ErrorClass::Duplicate | ErrorClass::Refused) {
+            let gives_up = match error.timed_out {
+                true => self.limit.shrink(outcomes.len(), began.elapsed()),
+                false => {
+                    matches!(error.class, ErrorClass::Record | ErrorClass::Duplicate | ErrorClass::Refused)
+                }
+            };
+            if gives_up {
                 return Err(error);
             }
             tokio::time::sleep(pause).await;
@@ -65,7 +90,7 @@ impl Writer {
 
     /// The database refuses an outcome: finds it by halves. Then its error text, the only content of a user, is
     /// replaced. If the database refuses that too, a trigger of the user is the cause.
-    async fn write_apart(&self, outcomes: &[ClaimOutcome]) -> Written {
+    async fn write_apart(&mut self, outcomes: &[ClaimOutcome]) -> Written {
         if let [one] = outcomes {
             let bare = without_text(one);
             let records = match bare == *one {

@@ -13,7 +13,12 @@ use super::{
     stop_reads::StopReads,
 };
 use crate::{
-    delivery::{ERROR_PAUSE, config::DeliveryConfig, timers::Timers},
+    delivery::{
+        ERROR_PAUSE,
+        config::DeliveryConfig,
+        scope::{Keys, partitions_of},
+        timers::Timers,
+    },
     model::{
         instance::{Generation, InstanceId},
         name::Name,
@@ -54,6 +59,8 @@ pub(in crate::delivery) struct Planner {
     listening: Listening,
     /// The number of the first partition of the next fetch: the one behind the last record of the last fetch.
     turn: u8,
+    /// The same for due records, in fetches of all partitions and in those of a part. Set by `answered`.
+    due_turns: [u8; 2],
     /// Whether a fetch of all partitions is wanted. Set by events, cleared when such a fetch begins.
     wanted: bool,
     /// Whether a fetch of due records is wanted. Set by events, cleared when a fetch of all partitions
@@ -88,6 +95,7 @@ impl Planner {
             timers: Timers::new(instance, config.poll_interval, now),
             listening: Listening::new(listen_state),
             turn: 0,
+            due_turns: [0; 2],
             wanted: true,
             due_wanted: true,
             news: true,
@@ -128,10 +136,10 @@ impl Planner {
         self.missed = self.missed.union(partitions);
     }
 
-    /// The stops of these partitions are to be read again: another process may have released a lane.
-    pub(in crate::delivery) fn read_stops_again(&mut self, partitions: PartitionSet) {
-        self.stop_reads.again(partitions);
-        self.budget.stops_change(partitions);
+    /// The stops of these keys are to be read again: they may have changed.
+    pub(in crate::delivery) fn read_stops_again(&mut self, keys: Keys) {
+        self.budget.stops_change(partitions_of(&keys));
+        self.stop_reads.again(keys);
     }
 
     /// Lanes were released in these partitions.
@@ -210,9 +218,13 @@ impl Planner {
     ) -> FetchRequest {
         self.began = now;
         let stops = self.stop_reads.begin(partitions, ownership);
-        let generations = stops.all.iter().filter_map(|p| Some((p, ownership.generation(p)?))).collect();
+        let generations =
+            stops.partitions.iter().filter_map(|p| Some((p, ownership.generation(p)?))).collect();
         self.budget.begin(partitions, &handlers);
-        let missed = std::mem::take(&mut self.missed).union(stops.unread);
+        // Records whose stops will not be known could not be admitted, and would crowd out the others.
+        let is_behind = self.stop_reads.is_behind() && !part;
+        let partitions = if is_behind { partitions.without(stops.partitions) } else { partitions };
+        let missed = std::mem::take(&mut self.missed).union(stops.partitions);
         if !missed.is_empty() {
             // Missed records are in the table already, although the version of the database stays the same.
             self.listening.version = None;
@@ -231,10 +243,10 @@ impl Planner {
             seq,
             began: ownership.clock().now(),
             turn: Turn { partitions, first: self.turn },
-            stops: stops.all,
-            unread: stops.unread,
+            stops,
             generations,
             due,
+            due_from: self.due_turns[usize::from(part)],
             asked,
             version: self.listening.version,
             skip,
@@ -250,7 +262,7 @@ impl Planner {
     pub(in crate::delivery) fn failed(&mut self, request: &FetchRequest, now: Instant) {
         self.want();
         self.due_wanted |= request.due;
-        self.stop_reads.again(request.stops);
+        self.stop_reads.again(request.stops.keys.clone());
         self.budget.released(request.partitions());
         self.walked(&request.handlers, now);
         // The next connection may lead to another database, so the known ids do not count.
@@ -285,7 +297,11 @@ impl Planner {
         if request.part && !result.more {
             self.cool(request, releasing, now);
         }
-        self.stop_reads.end(&request.generations);
+        if self.stop_reads.end(&request.generations, request.stops.partitions) {
+            self.want_due();
+            self.want();
+        }
+        self.due_turns[usize::from(request.part)] = request.due_from;
         if let Some(last) = result.records.last() {
             self.turn = last.delivery.partition.number().wrapping_add(1);
             let bytes: usize = result.records.iter().map(|record| record.payload.len()).sum();

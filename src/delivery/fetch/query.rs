@@ -5,7 +5,7 @@ use std::{sync::Arc, time::Duration};
 use tokio::time::Instant;
 
 use crate::{
-    delivery::probe::Search,
+    delivery::{probe::Search, scope::Scope},
     handler::Groups,
     model::{
         instance::Generation,
@@ -13,7 +13,7 @@ use crate::{
     },
     partition::{Partition, PartitionSet},
     rules::reading::{Reading, Statement},
-    store::{Handlers, IdScan, Pick, Store, StoreError, Suspicion},
+    store::{Handlers, IdScan, Pick, STOPS_PER_READ, Store, StoreError, Suspicion},
 };
 
 /// Partitions that are served in turn.
@@ -43,15 +43,15 @@ pub(in crate::delivery) struct FetchRequest {
     pub(in crate::delivery) began: Duration,
     /// Owned partitions, and where their turn begins.
     pub(in crate::delivery) turn: Turn,
-    /// Partitions whose stops are read first.
-    pub(in crate::delivery) stops: PartitionSet,
-    /// Partitions whose suspicions are read, because nothing is known of them yet: earlier owners may have
-    /// crashed.
-    pub(in crate::delivery) unread: PartitionSet,
+    /// The stops that are read first. Nothing is known of its partitions yet, so their suspicions are read too. The
+    /// fetch drops the partitions that it does not get to.
+    pub(in crate::delivery) stops: Scope,
     /// The generations of the partitions in `stops`.
     pub(in crate::delivery) generations: Vec<(Partition, Generation)>,
     /// Whether due records are fetched too.
     pub(in crate::delivery) due: bool,
+    /// The number of the partition whose due records are first. Moved on by the fetch.
+    pub(in crate::delivery) due_from: u8,
     /// Whether this process has a reason to fetch.
     pub(in crate::delivery) asked: bool,
     /// The version of the database at the last fetch. Replaced by the fetch if it reads the version.
@@ -143,25 +143,27 @@ async fn fill(store: &dyn Store, selection: &Selection, result: &mut FetchResult
     if result.request.is_in_vain(store).await? {
         return Ok(());
     }
-    let FetchRequest { turn, stops, unread, due, skip, limit, bytes, part, reading, .. } =
+    let FetchRequest { turn, stops, due, due_from, skip, limit, bytes, part, reading, .. } =
         &mut result.request;
-    if !stops.is_empty() {
-        result.stops = store.stops(*stops).await?;
+    if !stops.partitions.is_empty() {
+        (result.stops, stops.partitions) = store.first_stops(stops.partitions, STOPS_PER_READ).await?;
+        result.suspicions = store.suspicions(stops.partitions).await?;
     }
-    if !unread.is_empty() {
-        result.suspicions = store.suspicions(*unread).await?;
+    if !stops.keys.is_empty() {
+        result.stops.extend(store.stops_of(&Vec::from_iter(stops.keys.iter().cloned())).await?);
+    }
+    if turn.partitions.is_empty() {
+        return Ok(());
     }
     let mut pick = Pick { skip, handlers: &selection.due, limit: *limit, bytes: *bytes };
     if *due {
-        let (records, changes) = loop {
-            match store.fetch_due(turn.partitions, pick).await {
-                Ok(found) => break found,
-                Err(error) => pick.limit = error.into_smaller_limit(pick.limit)?,
-            }
-        };
-        (result.records, result.cluster_changes) = (records, Some(changes));
-        result.more_due = result.records.len() >= pick.limit;
-        result.more = result.more_due;
+        // However many retries are due, new records get half of the fetch.
+        let half = Pick { limit: limit.div_ceil(2), ..pick };
+        let (records, changes, more) = due_records(store, Turn { first: *due_from, ..*turn }, half).await?;
+        let last = records.last().filter(|_| more);
+        *due_from = last.map_or(0, |record| record.delivery.partition.number().wrapping_add(1));
+        (result.records, result.cluster_changes, result.more_due, result.more) =
+            (records, changes, more, more);
     }
     pick = Pick { handlers: &selection.pending, ..pick.after(&result.records) };
     let (pending, more) = loop {
@@ -181,6 +183,34 @@ async fn fill(store: &dyn Store, selection: &Selection, result: &mut FetchResult
         false => result.records.extend(pending),
     }
     Ok(())
+}
+
+/// Due records, the count of the cluster's changes, and whether there may be more records. The partitions take turns,
+/// or retries that keep coming due in the first ones would starve the others.
+async fn due_records(
+    store: &dyn Store,
+    turn: Turn,
+    whole: Pick<'_>,
+) -> Result<(Vec<Arc<Record>>, Option<i64>, bool), StoreError> {
+    let later: PartitionSet =
+        turn.partitions.iter().filter(|partition| partition.number() >= turn.first).collect();
+    let (mut records, mut changes) = (Vec::new(), None);
+    for partitions in [later, turn.partitions.without(later)].into_iter().filter(|some| !some.is_empty()) {
+        let mut pick = whole.after(&records);
+        let (found, count) = loop {
+            match store.fetch_due(partitions, pick).await {
+                Ok(found) => break found,
+                Err(error) => pick.limit = error.into_smaller_limit(pick.limit)?,
+            }
+        };
+        let is_full = found.len() >= pick.limit;
+        records.extend(found);
+        changes = Some(count);
+        if is_full {
+            return Ok((records, changes, true));
+        }
+    }
+    Ok((records, changes, false))
 }
 
 impl FetchRequest {
@@ -303,8 +333,8 @@ mod tests {
             seq: 1,
             began: Duration::ZERO,
             turn: Turn { partitions: PartitionSet::ALL, first: 0 },
-            stops: PartitionSet::EMPTY,
-            unread: PartitionSet::EMPTY,
+            stops: Scope::default(),
+            due_from: 0,
             generations: Vec::new(),
             due: true,
             asked: true,
@@ -344,10 +374,11 @@ mod tests {
                 break;
             }
         }
-        // Each fetch of due records brings a pending one too: due records cannot delay pending ones for ever.
+        // Due records take half of a fetch: they cannot delay pending ones for ever.
         let expected = [
-            (vec![3, 4, 1], true, true, true),
-            (vec![5, 2], true, true, false),
+            (vec![3, 1], true, true, true),
+            (vec![4, 2], true, true, true),
+            (vec![5], false, true, true),
             (vec![], false, false, false),
         ];
         assert_eq!(told, expected);
@@ -359,7 +390,8 @@ mod tests {
         assert!(unasked().is_unasked());
         assert!(!FetchRequest { asked: true, ..unasked() }.is_unasked());
         assert!(!FetchRequest { due: true, ..unasked() }.is_unasked());
-        assert!(!FetchRequest { stops: PartitionSet::ALL, ..unasked() }.is_unasked());
+        let stops = Scope { partitions: PartitionSet::ALL, ..Scope::default() };
+        assert!(!FetchRequest { stops, ..unasked() }.is_unasked());
         let mut request = unasked();
         let repeated =
             [None, None, Some(1), Some(1), Some(2), Some(2), None].map(|version| request.repeats(version));
@@ -398,15 +430,16 @@ mod tests {
         store.settle(fence, &[Settlement { id: 1, event: None, failures: 0, change }]).await.unwrap();
         let beat = store.view().await.unwrap().members[0].beat;
         assert!(store.evict(id, Some(beat)).await.unwrap());
-        let found = async |stops, unread| {
-            let request = FetchRequest { stops, unread, ..request(1, &BTreeSet::new()) };
+        let found = async |partitions, keys: &[&str]| {
+            let keys = keys.iter().map(|key| (Partition::of(key), (*key).into())).collect();
+            let request = FetchRequest { stops: Scope { partitions, keys }, ..request(1, &BTreeSet::new()) };
             let result = fetch(fixtures::store(&pool), request, every()).await;
             (result.stops.len(), result.suspicions.len())
         };
         let (all, none) = (PartitionSet::ALL, PartitionSet::EMPTY);
-        assert_eq!(found(none, none).await, (0, 0));
-        assert_eq!(found(all, none).await, (1, 0));
-        assert_eq!(found(none, all).await, (0, 1));
+        assert_eq!(found(none, &["b"]).await, (0, 0));
+        assert_eq!(found(none, &["a"]).await, (1, 0));
+        assert_eq!(found(all, &[]).await, (1, 1));
     }
 
     /// With a known watermark a fetch reads from there on, and searches for no head.

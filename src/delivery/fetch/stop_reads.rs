@@ -1,61 +1,57 @@
-//! The partitions whose stops are known, and those whose stops are to be read again.
+//! The partitions whose stops are known, and the keys whose stops are to be read again.
 
 use crate::{
+    delivery::scope::{Keys, Scope},
     model::instance::Generation,
     partition::{PARTITION_COUNT, Partition, PartitionSet},
     state::ownership::Ownership,
 };
 
-/// Reads the stops of a partition once when this instance begins to own it, and again when another process
-/// may have released a lane.
+/// Reads the stops of a partition once when this instance begins to own it, and those of single keys again when
+/// they may have changed.
 pub(super) struct StopReads {
     /// The generation for which the stops of a partition were read. Written when a fetch has read them.
     read_for: [Generation; PARTITION_COUNT],
-    /// Partitions whose stops are to be read again. Added by `again`, removed by `begin`.
-    again: PartitionSet,
-}
-
-/// The partitions whose stops a fetch reads.
-#[derive(Debug, PartialEq, Eq)]
-pub(super) struct StopsToRead {
-    /// Partitions of the fetch whose stops are not known in their generation.
-    pub(super) unread: PartitionSet,
-    /// All, those above among them.
-    pub(super) all: PartitionSet,
+    /// Keys whose stops are to be read again. Added by `again`, removed by `begin`.
+    again: Keys,
+    /// Whether the last read of whole partitions stopped short, because they have many stops. Set by `end`.
+    is_behind: bool,
 }
 
 impl StopReads {
     pub(super) fn none() -> Self {
-        Self { read_for: [Generation::default(); PARTITION_COUNT], again: PartitionSet::EMPTY }
+        Self { read_for: [Generation::default(); PARTITION_COUNT], again: Keys::new(), is_behind: false }
     }
 
-    pub(super) fn again(&mut self, partitions: PartitionSet) {
-        self.again = self.again.union(partitions);
+    pub(super) fn again(&mut self, keys: Keys) {
+        self.again.extend(keys);
     }
 
-    /// The partitions of `owned` whose stops are not known in their generation.
-    fn unread(&self, owned: PartitionSet, ownership: &Ownership) -> PartitionSet {
-        owned.iter().filter(|partition| self.is_unread(*partition, ownership)).collect()
+    /// What the next fetch reads, which is of the partitions `of`. Keys are read again even in hot partitions outside
+    /// of `of`, because no fetch of all partitions covers those.
+    pub(super) fn begin(&mut self, of: PartitionSet, ownership: &Ownership) -> Scope {
+        let partitions = of.iter().filter(|partition| self.is_unread(*partition, ownership)).collect();
+        let mut keys = std::mem::take(&mut self.again);
+        keys.retain(|(partition, _)| ownership.is_open(*partition) && !self.is_unread(*partition, ownership));
+        Scope { partitions, keys }
     }
 
-    /// What the next fetch reads, which is of the partitions `of`. Known stops are read again even in hot partitions
-    /// outside of `of`, because no fetch of all partitions covers those.
-    pub(super) fn begin(&mut self, of: PartitionSet, ownership: &Ownership) -> StopsToRead {
-        let unread = self.unread(of, ownership);
-        let read = self.again.iter().filter(|partition| {
-            ownership.is_open(*partition)
-                && (of.contains(*partition) || !self.is_unread(*partition, ownership))
-        });
-        let all = unread.union(read.collect());
-        self.again = self.again.without(all);
-        StopsToRead { unread, all }
-    }
-
-    /// The stops of these partitions were read in these generations.
-    pub(super) fn end(&mut self, generations: &[(Partition, Generation)]) {
-        for (partition, generation) in generations {
+    /// Of the partitions with these generations, the stops of those in `read` are known now. Returns whether a fetch
+    /// has left out records for lack of their stops.
+    pub(super) fn end(&mut self, generations: &[(Partition, Generation)], read: PartitionSet) -> bool {
+        if generations.is_empty() {
+            return false;
+        }
+        for (partition, generation) in generations.iter().filter(|(partition, _)| read.contains(*partition)) {
             self.read_for[partition.index()] = *generation;
         }
+        let is_behind = generations.iter().any(|(partition, _)| !read.contains(*partition));
+        std::mem::replace(&mut self.is_behind, is_behind) || is_behind
+    }
+
+    /// Whether the next fetch is unlikely to learn the stops of all its partitions.
+    pub(super) fn is_behind(&self) -> bool {
+        self.is_behind
     }
 
     /// Whether the stops of a partition were read in this generation.
@@ -77,28 +73,29 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn stops_are_read_once_per_generation_and_again_if_asked() {
-        let (mut reads, ownership) = (StopReads::none(), fixtures::owning_all());
-        let one: PartitionSet = [Partition::of("a")].into_iter().collect();
+        let (mut reads, ownership, a) = (StopReads::none(), fixtures::owning_all(), Partition::of("a"));
+        let (one, key) = (PartitionSet::from_iter([a]), || Keys::from([(a, "a".into())]));
         let others = PartitionSet::ALL.without(one);
         let generations: Vec<_> = Partition::all().map(|partition| (partition, GENERATION)).collect();
-        let read = |unread, all| StopsToRead { unread, all };
-        assert_eq!(reads.begin(one, &ownership), read(one, one));
-        assert!(!reads.are_read(Partition::of("a"), GENERATION), "not before the answer");
-        reads.end(&generations[..]);
-        assert!(reads.are_read(Partition::of("a"), GENERATION));
-        assert!(!reads.are_read(Partition::of("a"), Generation(2)));
-        assert_eq!(reads.begin(PartitionSet::ALL, &ownership), read(NONE, NONE));
-        reads.again(one);
-        assert_eq!(
-            reads.begin(others, &ownership),
-            read(NONE, one),
-            "no fetch of all partitions may cover it"
+        let begin = |reads: &mut StopReads, of| {
+            let Scope { partitions, keys } = reads.begin(of, &ownership);
+            (partitions, keys.len())
+        };
+        assert_eq!(begin(&mut reads, one), (one, 0));
+        assert!(reads.end(&generations, others) && reads.is_behind(), "the answer stopped short");
+        assert!(!reads.are_read(a, GENERATION));
+        assert!(
+            reads.end(&[(a, GENERATION)], one) && !reads.is_behind(),
+            "its records are yet to be fetched"
         );
-        assert_eq!(reads.begin(PartitionSet::ALL, &ownership), read(NONE, NONE), "once");
-        ownership.grant(&[(Partition::of("a"), Generation(2))]);
-        assert_eq!(reads.unread(PartitionSet::ALL, &ownership), one);
-        reads.again(one);
-        assert_eq!(reads.begin(others, &ownership), read(NONE, NONE), "what is unread waits for its fetch");
-        assert_eq!(reads.begin(PartitionSet::ALL, &ownership), read(one, one));
+        assert!(reads.are_read(a, GENERATION) && !reads.are_read(a, Generation(2)));
+        assert_eq!(begin(&mut reads, PartitionSet::ALL), (NONE, 0));
+        reads.again(key());
+        assert_eq!(begin(&mut reads, others), (NONE, 1), "no fetch of all partitions may cover it");
+        assert_eq!(begin(&mut reads, PartitionSet::ALL), (NONE, 0), "once");
+        ownership.grant(&[(a, Generation(2))]);
+        reads.again(key());
+        assert_eq!(begin(&mut reads, others), (NONE, 0), "what is unread waits for its fetch");
+        assert_eq!(begin(&mut reads, PartitionSet::ALL), (one, 0));
     }
 }

@@ -1,6 +1,6 @@
 //! Decides what to do with a record that a fetch has brought: a pure function.
 
-use super::{lane::LaneState, releases::Release};
+use super::{lane::LaneState, releases::Release, stop::StopState};
 use crate::{model::record::RecordId, partition::Partition};
 
 /// What to do with a fetched record.
@@ -17,11 +17,11 @@ pub(super) enum Admission {
     Queue { stops_lane: bool },
 }
 
-/// Decides about a record of a lane. `state`: what is known of the lane; `release`: how far its held records
+/// Decides about a record of a lane. `state`: the lane, if it is at work, and its stop; `release`: how far its held records
 /// have returned, if they return in steps; `stale`: the lane has changed since the fetch began.
 pub(super) fn admission(
     (id, partition, belongs): (RecordId, Partition, Partition),
-    state: Option<&LaneState>,
+    (state, stop): (Option<&LaneState>, Option<StopState>),
     release: Option<Release>,
     stale: bool,
 ) -> Admission {
@@ -32,7 +32,6 @@ pub(super) fn admission(
     if belongs != partition {
         return Admission::Misplaced { belongs };
     }
-    let stop = state.and_then(|state| state.stop);
     let stops_lane = stop.is_some_and(|stop| stop.record == id);
     match release.filter(|release| !release.is_before(id)) {
         // The step under way may have returned this record, and the next fetch brings the records behind it.

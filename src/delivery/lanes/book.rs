@@ -1,6 +1,6 @@
 //! The book of the lanes: all state of the lanes station, and the steps that change it.
 
-use std::{collections::HashSet, sync::Arc, time::Duration};
+use std::{sync::Arc, time::Duration};
 
 use super::{
     fetches::Fetches, lane::LaneState, memory::Memory, names::Names, ready::Ready, releases::Releases,
@@ -13,7 +13,7 @@ use crate::{
         work::{Item, Items, LaneId, NO_HANDLER, Origin, Write},
     },
     handler::Groups,
-    model::record::{Change, Lane, OnFailure, Record, RecordId, Settlement, Stop, StopReason},
+    model::record::{Change, OnFailure, Record, RecordId, Settlement, StopReason},
     partition::{Partition, PartitionSet},
     rules::crashes::Care,
     state::ownership::Permit,
@@ -40,6 +40,8 @@ pub(super) struct Book {
     pub(super) suspects: Suspects,
     /// What the lanes want of other stations. Taken by the dispatcher after each event.
     pub(super) wishes: Wishes,
+    /// Whether a record was missed because its detached lane has yet to drain. Set by `admit`, cleared by `begin_fetch`.
+    pub(super) awaits_rejoin: bool,
 }
 
 impl Book {
@@ -53,43 +55,8 @@ impl Book {
             releases: Releases::default(),
             suspects: Suspects::new(max_crashes),
             wishes: Wishes::default(),
+            awaits_rejoin: false,
         }
-    }
-
-    /// Takes over the stops of these partitions, read by fetch `seq`.
-    pub(super) fn take_stops(&mut self, stops: &[Stop], seq: u64, of: PartitionSet) {
-        let in_use = |lane: &Lane| self.table.of(lane).is_some() || self.fetches.is_stale(lane);
-        let stops = &self.names.take_list(stops, of, in_use);
-        let listed = stops.iter().filter(|stop| stop.stands_still());
-        let listed: HashSet<&Lane> = listed.map(|stop| &stop.lane).collect();
-        let released = self.table.iter().filter(|(_, state)| {
-            let refuted = state.stop.is_some_and(|stop| stop.is_refuted_by(seq));
-            refuted && of.contains(state.name.partition) && !listed.contains(&state.name)
-        });
-        let released: Vec<(LaneId, Partition)> =
-            released.map(|(lane, state)| (lane, state.name.partition)).collect();
-        released.iter().for_each(|(lane, _)| self.end_stop(*lane));
-        for Stop { lane, reason, record, .. } in stops.iter().filter(|stop| stop.stands_still()) {
-            let lane = self.table.of_or_insert(lane);
-            let (durable_since, own) = (Some(seq.saturating_sub(1)), false);
-            let stop = StopState { record: *record, reason: *reason, durable_since, own };
-            if let Some(state) = self.table.get_mut(lane).filter(|state| state.stop.is_none()) {
-                state.stop = Some(stop);
-                // Another lane of a former group has stopped the release that they share.
-                if !state.queue.is_empty() {
-                    self.abandon(lane);
-                }
-            }
-        }
-        let table = &self.table;
-        let is_stopped = |lane: &Lane| {
-            table.of(lane).and_then(|lane| table.get(lane)).is_some_and(|state| state.stop.is_some())
-        };
-        let returned = self.releases.take_list(stops, of, is_stopped);
-        let released: PartitionSet = released.into_iter().map(|(_, partition)| partition).collect();
-        // A fetch may have left out records of these lanes that are pending again.
-        self.wishes.released = self.wishes.released.union(released).union(returned);
-        self.wishes.fetch |= !released.union(returned).is_empty();
     }
 
     /// Stops the lane at this record: the queued records are held behind it.
@@ -169,7 +136,7 @@ impl Book {
                 self.fetches.mark_stale(&state.name);
                 state.stop = None;
                 if self.names.is_detached(&state.name) {
-                    self.wishes.read_stops_of([state.name.partition].into_iter().collect());
+                    self.wishes.read_stops_of(&state.name);
                 }
             }
             None => self.wishes.missed = PartitionSet::ALL,
@@ -200,6 +167,7 @@ impl Book {
     }
 
     pub(super) fn remove(&mut self, id: RecordId) -> Option<Partition> {
+        self.wishes.fetch |= self.awaits_rejoin;
         self.ready.remove(id);
         self.memory.remove(id)
     }
@@ -219,7 +187,7 @@ impl Book {
         self.end(id);
         if item.stops_lane {
             self.resume(lane, id);
-            self.wishes.read_stops_of([item.record.delivery.partition].into_iter().collect());
+            self.wishes.read_stops_of(&item.record.lane());
         }
     }
 
@@ -265,7 +233,6 @@ impl Book {
 
     /// Applies a durable change to its lane.
     pub(super) fn lane_settled(&mut self, lane: LaneId, id: RecordId, change: &Change, releasing: bool) {
-        let of = self.table.get(lane).map(|state| state.name.partition);
         match change {
             Change::Complete | Change::StopRelease { .. } => {}
             Change::Resume | Change::CompleteAndResume | Change::Fail { lane: OnFailure::Continue, .. } => {
@@ -273,19 +240,19 @@ impl Book {
                 // may go on already, or the record may have stopped it again, with a write that is not
                 // durable yet.
                 let came_later = |stop: StopState| stop.durable_since.is_none();
+                if let Some(state) = self.table.get(lane).filter(|_| releasing) {
+                    self.wishes.read_stops_of(&state.name);
+                }
                 if !(matches!(change, Change::Resume) && self.stop_of(lane).is_some_and(came_later)) {
                     self.resume(lane, id);
-                }
-                if releasing {
-                    self.wishes.read_stops_of(of.into_iter().collect());
                 }
             }
             Change::Release => {
                 if let Some(state) = self.table.get(lane) {
                     self.releases.step_ends(&state.name);
                     self.fetches.mark_stale(&state.name);
+                    self.wishes.read_stops_of(&state.name);
                 }
-                self.wishes.read_stops_of(of.into_iter().collect());
             }
             Change::Retry { delay, stop, counted, .. } => {
                 if *stop {
@@ -305,7 +272,7 @@ impl Book {
                 // A handler's own transaction, which is no settle, has let the lane go on meanwhile. The held
                 // record is pending again, and fetches since then have left it out and may have gone past it.
                 if state.stop.is_none() {
-                    of.into_iter().for_each(|partition| self.wishes.missed.insert(partition));
+                    self.wishes.missed.insert(state.name.partition);
                     self.wishes.fetch = true;
                 }
             }

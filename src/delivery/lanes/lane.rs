@@ -111,10 +111,10 @@ impl LaneState {
         }
     }
 
-    /// Whether nothing of the lane is in memory: no record, no run, no write, no stop.
+    /// Whether the lane has no record, run or write in memory. It may have a stop.
     pub(super) fn is_idle(&self) -> bool {
         let rests = !self.running && !self.ready && self.writes == 0;
-        rests && self.queue.is_empty() && self.stop.is_none()
+        rests && self.queue.is_empty()
     }
 }
 

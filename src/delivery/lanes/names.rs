@@ -4,32 +4,46 @@
 //! by its own record. The oldest stop then becomes that of the group; the other members stay *detached*, in lanes of
 //! their own, until their stops have ended.
 
-use std::collections::{HashMap, HashSet};
+use std::collections::{BTreeSet, HashMap, HashSet};
 
 use crate::{
+    delivery::scope::Scope,
     handler::{Entry, Groups},
     model::{
         name::Name,
         record::{Lane, Record, Stop},
     },
-    partition::PartitionSet,
 };
 
 #[derive(Default)]
 pub(super) struct Names {
     /// Never changes.
     groups: Groups,
-    /// Written by `take_list`.
-    detached: HashSet<Lane>,
+    /// Added by `take_list`, removed by it and by `rejoin`.
+    detached: BTreeSet<Lane>,
 }
 
 impl Names {
     pub(super) fn new(groups: Groups) -> Self {
-        Self { groups, detached: HashSet::new() }
+        Self { groups, detached: BTreeSet::new() }
     }
 
     pub(super) fn is_detached(&self, lane: &Lane) -> bool {
         self.detached.contains(lane)
+    }
+
+    /// The stored lane of a record, if it is detached.
+    pub(super) fn detached_lane(&self, record: &Record) -> Option<Lane> {
+        (!self.detached.is_empty()).then(|| record.lane()).filter(|lane| self.is_detached(lane))
+    }
+
+    /// The lane of the group that a stored lane belongs to, even while it is detached.
+    pub(super) fn shared(&self, stored: &Lane) -> Lane {
+        self.groups.shared(stored)
+    }
+
+    pub(super) fn rejoin(&mut self, lane: &Lane) {
+        self.detached.remove(lane);
     }
 
     pub(super) fn of(&self, stored: &Lane) -> Lane {
@@ -44,16 +58,25 @@ impl Names {
         }
     }
 
-    /// Takes the stored stops of the partitions `of`, and returns one stop per lane in memory. A detached lane
+    /// Takes the stored stops in the scope `of`, and returns one stop per lane in memory. A detached lane
     /// rejoins its group once it is neither listed nor `in_use`.
     pub(super) fn take_list(
         &mut self,
         stops: &[Stop],
-        of: PartitionSet,
+        of: &Scope,
         in_use: impl Fn(&Lane) -> bool,
     ) -> Vec<Stop> {
         let listed: HashSet<&Lane> = stops.iter().map(|stop| &stop.lane).collect();
-        self.detached.retain(|lane| !of.contains(lane.partition) || listed.contains(lane) || in_use(lane));
+        let from = |partition, key| self.detached.range(Lane { partition, key, handler: Name::default() }..);
+        let whole = of.partitions.iter().flat_map(|partition| {
+            from(partition, Name::default()).take_while(move |lane| lane.partition == partition)
+        });
+        let single = of.keys.iter().flat_map(|(partition, key)| {
+            from(*partition, key.clone())
+                .take_while(move |lane| lane.partition == *partition && lane.key == *key)
+        });
+        let ended = whole.chain(single).filter(|lane| !listed.contains(lane) && !in_use(lane));
+        Vec::from_iter(ended.cloned()).iter().for_each(|lane| self.rejoin(lane));
         let mut oldest_first: Vec<&Stop> = stops.iter().collect();
         oldest_first.sort_by_key(|stop| stop.record);
         let (mut stopped_by, mut named) = (HashMap::new(), Vec::new());

@@ -8,6 +8,7 @@ use std::{collections::BTreeMap, time::Duration};
 use tokio::time::Instant;
 
 use crate::{
+    delivery::scope::Scope,
     model::record::{Lane, RecordId, Stop, StopReason},
     partition::PartitionSet,
     store::RETURNED_BY_A_STEP,
@@ -73,17 +74,16 @@ impl Releases {
         self.lanes.keys().map(|lane| lane.partition).collect()
     }
 
-    /// Takes over a list of stops of the partitions `of`. `stopped`: whether a lane has a stop that is newer
+    /// Takes over a list of stops with the scope `of`. `stopped`: whether a lane has a stop that is newer
     /// than the list. Returns the partitions of lanes whose last held records have returned.
     pub(super) fn take_list(
         &mut self,
         stops: &[Stop],
-        of: PartitionSet,
+        of: &Scope,
         stopped: impl Fn(&Lane) -> bool,
     ) -> PartitionSet {
         let before = std::mem::take(&mut self.lanes);
-        let (listed, others): (BTreeMap<_, _>, _) =
-            before.into_iter().partition(|(lane, _)| of.contains(lane.partition));
+        let (listed, others): (BTreeMap<_, _>, _) = before.into_iter().partition(|(lane, _)| of.covers(lane));
         self.lanes = others;
         let releasing = stops.iter().filter(|stop| stop.reason == StopReason::Releasing);
         for Stop { lane, record, released_to, .. } in releasing.filter(|stop| !stopped(&stop.lane)) {
@@ -166,6 +166,10 @@ mod tests {
         Lane { partition: Partition::of("a"), key: "a".into(), handler: "h".into() }
     }
 
+    fn all() -> Scope {
+        Scope { partitions: PartitionSet::ALL, ..Scope::default() }
+    }
+
     fn listed(released_to: RecordId) -> [Stop; 1] {
         let (reason, record) = (StopReason::Releasing, 7);
         [Stop { lane: lane(), reason, record, record_exists: false, released_to }]
@@ -178,11 +182,11 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn steps_keep_their_pace() {
         let (mut releases, now, pause) = (Releases::default(), Instant::now(), Duration::from_millis(100));
-        releases.take_list(&listed(20), PartitionSet::ALL, |_| false);
+        releases.take_list(&listed(20), &all(), |_| false);
         releases.see(PartitionSet::ALL);
         assert_eq!(releases.due(pause, now, |_, _| true).len(), 1, "the first is at once");
         releases.step_ends(&lane());
-        releases.take_list(&listed(40), PartitionSet::ALL, |_| false);
+        releases.take_list(&listed(40), &all(), |_| false);
         releases.see(PartitionSet::ALL);
         assert!(releases.due(pause, now, |_, _| true).is_empty());
         assert_eq!(releases.next_step(), Some(now + pause), "somebody is to ask again then");
@@ -194,18 +198,18 @@ mod tests {
     #[test]
     fn a_step_is_asked_for_once_what_the_last_one_returned_was_seen() {
         let mut releases = Releases::default();
-        releases.take_list(&listed(0), PartitionSet::ALL, |_| false);
+        releases.take_list(&listed(0), &all(), |_| false);
         assert!(due(&mut releases, |_, _| true).is_empty(), "there may be more that is pending");
         releases.see(releases.partitions());
         assert!(due(&mut releases, |_, _| false).is_empty(), "too many are in memory");
         assert!(!releases.of(&lane()).unwrap().may_have_moved());
         assert_eq!(due(&mut releases, |_, _| true), [(lane(), 7)]);
-        releases.take_list(&listed(0), PartitionSet::ALL, |_| false);
+        releases.take_list(&listed(0), &all(), |_| false);
         assert!(releases.of(&lane()).unwrap().may_have_moved(), "the list may be from before the step");
         assert!(due(&mut releases, |_, _| true).is_empty(), "it is on its way");
         releases.step_ends(&lane());
         assert!(releases.of(&lane()).unwrap().may_have_moved(), "nobody has said how far");
-        releases.take_list(&listed(500), PartitionSet::ALL, |_| false);
+        releases.take_list(&listed(500), &all(), |_| false);
         assert!(due(&mut releases, |_, _| true).is_empty(), "a fetch has to bring what it returned");
         releases.see(releases.partitions());
         assert_eq!(due(&mut releases, |_, _| true).len(), 1);
@@ -214,7 +218,7 @@ mod tests {
     #[test]
     fn what_a_step_has_returned_goes_on_and_the_rest_waits() {
         let mut releases = Releases::default();
-        releases.take_list(&listed(20), PartitionSet::ALL, |_| false);
+        releases.take_list(&listed(20), &all(), |_| false);
         let release = releases.of(&lane()).unwrap();
         assert!(release.is_before(7) && release.is_before(20) && !release.is_before(21));
     }
@@ -222,20 +226,17 @@ mod tests {
     #[test]
     fn a_lane_that_the_list_lacks_has_gone_on() {
         let mut releases = Releases::default();
-        releases.take_list(&listed(20), PartitionSet::ALL, |_| false);
+        releases.take_list(&listed(20), &all(), |_| false);
         let elsewhere = PartitionSet::ALL.without(releases.partitions());
-        assert!(releases.take_list(&[], elsewhere, |_| false).is_empty());
-        assert_eq!(
-            releases.take_list(&[], PartitionSet::ALL, |_| false),
-            [lane().partition].into_iter().collect()
-        );
+        assert!(releases.take_list(&[], &Scope { partitions: elsewhere, ..all() }, |_| false).is_empty());
+        assert_eq!(releases.take_list(&[], &all(), |_| false), [lane().partition].into_iter().collect());
         assert_eq!(releases.of(&lane()), None);
     }
 
     #[test]
     fn a_later_stop_is_not_undone_by_an_older_list() {
         let mut releases = Releases::default();
-        releases.take_list(&listed(20), PartitionSet::ALL, |_| true);
+        releases.take_list(&listed(20), &all(), |_| true);
         assert_eq!(releases.of(&lane()), None);
     }
 
@@ -243,7 +244,7 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn the_next_step_is_due_when_half_of_the_last_one_is_left() {
         let mut releases = Releases::default();
-        releases.take_list(&listed(10), PartitionSet::ALL, |_| false);
+        releases.take_list(&listed(10), &all(), |_| false);
         releases.see(PartitionSet::ALL);
         let left = |records| move |_: &Lane, few: usize| records <= few;
         assert!(due(&mut releases, left(RETURNED_BY_A_STEP / 2 + 1)).is_empty());

@@ -1,24 +1,21 @@
 //! The station of the lanes: the records in memory, the order in which they run, and the stopped lanes.
 
-use std::{sync::Arc, time::Duration};
+mod intake;
+
+use std::time::Duration;
 
 use tokio::time::Instant;
 
-use super::{
-    admission::{Admission, admission},
-    book::Book,
-    table::Name,
-    wishes::Wishes,
-};
+use super::{book::Book, lists, parked::Parked, wishes::Wishes};
 use crate::{
     delivery::{
         outcome::{LaneRun, Outcome, Run},
+        scope::{Keys, Scope, key_of},
         shares::{Shares, Vacancy},
-        signals::{crashed, failed, malformed},
-        work::{Batch, Item, Items, LaneId, Origin, Write},
+        work::{Batch, Items, LaneId, Origin, Write},
     },
-    handler::{Entry, Groups},
-    model::record::{Change, Defect, Lane, OnFailure, Record, RecordId, Settlement, Stop, StopReason},
+    handler::Groups,
+    model::record::{Change, Lane, Record, RecordId, Settlement, Stop, StopReason},
     partition::{Partition, PartitionSet},
     rules::lifecycle::lane_goes_on,
     state::ownership::Permit,
@@ -54,6 +51,7 @@ impl Lanes {
 
     /// A fetch begins. Returns its number and the records in memory, which it leaves out.
     pub(in crate::delivery) fn begin_fetch(&mut self) -> (u64, Vec<RecordId>) {
+        self.0.awaits_rejoin = false;
         (self.0.fetches.begin(), self.0.memory.ids())
     }
 
@@ -67,12 +65,11 @@ impl Lanes {
         self.0.releases.see(partitions);
     }
 
-    /// Takes over the stops of these partitions, read by fetch `seq`.
-    pub(in crate::delivery) fn take_stops(&mut self, stops: &[Stop], seq: u64, of: PartitionSet) {
-        if of.is_empty() {
-            return;
+    /// Takes over the stops in a scope, read by fetch `seq`.
+    pub(in crate::delivery) fn take_stops(&mut self, stops: &[Stop], seq: u64, of: &Scope) {
+        if !of.is_empty() {
+            lists::take_stops(&mut self.0, stops, seq, of);
         }
-        self.0.take_stops(stops, seq, of);
     }
 
     /// The partitions with lanes that are released in steps.
@@ -95,98 +92,12 @@ impl Lanes {
 
     /// Resumes each listed lane whose stopping record is gone, or whose handler this build has.
     pub(in crate::delivery) fn resume_unstopped(&mut self, stops: &[Stop], knows: impl Fn(&str) -> bool) {
-        for Stop { lane: name, record, record_exists, .. } in stops {
-            let Some(lane) = self.0.table.of(&self.0.names.of(name)) else { continue };
-            let Some(stop) = self.0.stop_of(lane).filter(|stop| stop.record == *record) else { continue };
-            if !record_exists || stop.may_be_adopted() && knows(&name.handler) {
-                self.0.write_lane(lane, *record, Change::Resume);
-            }
-        }
+        lists::resume_unstopped(&mut self.0, stops, knows);
     }
 
     /// Some fetched records of these partitions were not admitted.
     pub(in crate::delivery) fn mark_missed(&mut self, partitions: PartitionSet) {
         self.0.wishes.missed = self.0.wishes.missed.union(partitions);
-    }
-
-    /// Admits a record to its lane: queues it, has it written as held or failed, or misses it. `began`: when
-    /// its fetch began, on the clock. Without a permit, the record is missed.
-    pub(in crate::delivery) fn admit(
-        &mut self,
-        mut record: Arc<Record>,
-        began: Duration,
-        permit: Option<Permit>,
-        entry: Option<&Arc<Entry>>,
-    ) {
-        let delivery = &record.delivery;
-        let (id, partition) = (delivery.id, delivery.partition);
-        if self.0.memory.knows(id) {
-            return;
-        }
-        let Some(permit) = permit else { return self.0.wishes.missed.insert(partition) };
-        let handler = self.0.names.of_record(&record, entry.map(Arc::as_ref));
-        let name =
-            |record: &Record| Lane { partition, key: record.delivery.key.clone(), handler: handler.clone() };
-        let (hash, found) = self.0.table.find(Name { partition, key: &delivery.key, handler: &handler });
-        let state = found.and_then(|lane| self.0.table.get(lane));
-        let release = if self.0.releases.is_empty() { None } else { self.0.releases.of(&name(&record)) };
-        let stale = !self.0.fetches.all_fresh() && self.0.fetches.is_stale(&name(&record));
-        let admitted = admission((id, partition, Partition::of(&delivery.key)), state, release, stale);
-        if admitted == Admission::Miss {
-            return self.0.wishes.missed.insert(partition);
-        }
-        Arc::make_mut(&mut record).delivery.generation = permit.generation();
-        self.0.memory.add(id, partition, record.payload.len(), entry.map(|entry| entry.group_number));
-        let lane = found.unwrap_or_else(|| self.0.table.insert(hash, name(&record)));
-        if let Some(defect) = record.delivery.defect.filter(|_| !matches!(admitted, Admission::Hold { .. })) {
-            // A row whose lane is unknown has no place in any order.
-            let in_lane = defect != Defect::Lane && matches!(admitted, Admission::Queue { .. });
-            let rule = entry.map_or(OnFailure::Block, |entry| entry.lane_rules.on_failure);
-            let rule = if in_lane { rule } else { OnFailure::Continue };
-            if rule == OnFailure::Block && admitted == (Admission::Queue { stops_lane: false }) {
-                return self.0.queue_unroutable(lane, record, permit);
-            }
-            let (signal, error) = malformed(&record, defect, rule);
-            self.0.wishes.signals.push(signal);
-            return self.write_outcome(
-                lane,
-                &record,
-                permit,
-                Change::Fail { error, lane: rule, counted: false },
-            );
-        }
-        match (admitted, entry) {
-            (Admission::Miss, _) => {}
-            (Admission::Misplaced { belongs }, _) => {
-                self.0.wishes.signals.push(Signal::Quarantined { record: id, partition, belongs });
-                let error = format!("stood in partition {partition}, but its key belongs to {belongs}");
-                let change = Change::Fail { error, lane: OnFailure::Continue, counted: true };
-                self.0.write(lane, &record, change, permit);
-            }
-            (Admission::Hold { behind }, _) => {
-                self.0.write(lane, &record, Change::Hold { behind }, permit);
-            }
-            (Admission::Queue { .. }, None) => self.0.queue_unroutable(lane, record, permit),
-            (Admission::Queue { stops_lane }, Some(entry)) => {
-                let care = self.0.suspects.care(partition, Some(id));
-                let expires = record.delivery.expires_in.map(|left| began.saturating_add(left));
-                let handler = entry.number;
-                let item = Item { record, handler, permit, stops_lane, care, expires, fetched_at: began };
-                match self.0.suspects.spent(id) {
-                    Some(crashes) => self.give_up(lane, item, crashes, entry),
-                    None => self.0.ready.push(&mut self.0.table, lane, entry, item),
-                }
-            }
-        }
-    }
-
-    /// A record that has met too many crashes has failed. Its fallback is not called either.
-    fn give_up(&mut self, lane: LaneId, item: Item, crashes: u32, entry: &Entry) {
-        let error = crashed(crashes);
-        let attempts = item.record.failures() + 1;
-        self.0.wishes.signals.push(failed(&item.record, attempts, &error, entry.lane_rules));
-        let change = Change::Fail { error, lane: entry.lane_rules.on_failure, counted: true };
-        self.write_outcome(lane, &item.record, item.permit, change);
     }
 
     /// The next run of a ready lane.
@@ -303,7 +214,15 @@ impl Lanes {
 
     /// Takes over the result of a settle.
     pub(in crate::delivery) fn settled(&mut self, batch: &Batch, settled: &Settled) {
-        let (mut holds, mut of_lanes) = (0, 0);
+        let pairs = batch.settlements.iter().zip(&batch.origins);
+        let holds = pairs.filter(|(settlement, _)| matches!(settlement.change, Change::Hold { .. }));
+        if settled.held < holds.clone().count() {
+            // A lane was released meanwhile. Its records are pending and will be fetched.
+            let lanes = holds.filter_map(|(_, origin)| self.0.table.get(origin.lane));
+            self.0.wishes.stops.extend(lanes.map(|state| key_of(&state.name)));
+            (self.0.wishes.missed, self.0.wishes.fetch) = (PartitionSet::ALL, true);
+        }
+        let mut of_lanes = 0;
         for (Settlement { id, change, .. }, Origin { lane, pause, .. }) in
             batch.settlements.iter().zip(&batch.origins)
         {
@@ -313,7 +232,6 @@ impl Lanes {
             } else {
                 self.0.end(id);
             }
-            holds += usize::from(matches!(change, Change::Hold { .. }));
             self.0.write_ends(lane, change, !pause.is_zero());
             self.0.lane_settled(lane, id, change, settled.releasing > 0);
             self.0.table.remove_if_idle(lane);
@@ -321,14 +239,6 @@ impl Lanes {
         // Some records were not in the expected state. They have left memory, so a fetch searches for them.
         if settled.applied + settled.held < batch.len() - of_lanes {
             self.0.wishes.missed = PartitionSet::ALL;
-        }
-        if settled.held < holds {
-            // A lane was released meanwhile. Its records are pending and will be fetched.
-            let pairs = batch.settlements.iter().zip(&batch.origins);
-            let held = pairs.filter(|(settlement, _)| matches!(settlement.change, Change::Hold { .. }));
-            let partitions = held.filter_map(|(_, origin)| Some(origin.permit.as_ref()?.partition()));
-            self.0.wishes.stops = self.0.wishes.stops.union(partitions.collect());
-            (self.0.wishes.missed, self.0.wishes.fetch) = (PartitionSet::ALL, true);
         }
     }
 
@@ -384,9 +294,10 @@ impl Lanes {
         let closed = self.0.table.iter().filter(|(_, state)| !is_open(state.name.partition));
         let closed: Vec<LaneId> = closed.map(|(lane, _)| lane).collect();
         for lane in closed {
-            self.0.abandon(lane);
             self.0.end_stop(lane);
+            self.0.abandon(lane);
         }
+        self.0.table.parked.close(is_open);
     }
 
     /// Partitions that were owned for `after` without a crash. They are no longer suspected.
@@ -398,11 +309,14 @@ impl Lanes {
         calm
     }
 
-    /// The partitions with a lane that waits for a person or for another build.
-    pub(in crate::delivery) fn waiting_for_others(&self) -> PartitionSet {
-        let waiting =
-            self.0.table.iter().filter(|(_, state)| state.stop.is_some_and(|stop| stop.waits_for_others()));
-        waiting.map(|(_, state)| state.name.partition).collect()
+    /// The keys whose stops are to be read again at a poll.
+    pub(in crate::delivery) fn next_review(&mut self) -> Keys {
+        lists::next_review(&mut self.0)
+    }
+
+    /// The stops that are not at work. Another process may have changed any of them.
+    pub(in crate::delivery) fn parked(&mut self) -> &mut Parked {
+        &mut self.0.table.parked
     }
 }
 

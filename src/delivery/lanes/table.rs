@@ -5,7 +5,7 @@ use std::hash::BuildHasher;
 use hashbrown::HashTable;
 use slab::Slab;
 
-use super::lane::LaneState;
+use super::{lane::LaneState, parked::Parked, stop::StopState};
 use crate::{delivery::work::LaneId, model::record::Lane, partition::Partition};
 
 /// All lanes in memory.
@@ -18,6 +18,8 @@ pub(super) struct LaneTable {
     by_name: HashTable<u32>,
     /// A random state per table, so that keys cannot be chosen to collide. Never changes.
     hasher: foldhash::fast::RandomState,
+    /// The stops of idle lanes. A stop moves there in `remove_if_idle`, and back in `insert`.
+    pub(super) parked: Parked,
 }
 
 /// The name of a lane, borrowed.
@@ -53,9 +55,15 @@ impl LaneTable {
         self.find(lane.into()).1
     }
 
+    /// The stop of a lane, whether or not it is parked.
+    pub(super) fn stop_of(&self, lane: &Lane) -> Option<StopState> {
+        self.of(lane).and_then(|lane| self.get(lane)?.stop).or_else(|| self.parked.get(lane))
+    }
+
     /// Gives a place to a lane that has none; `hash` is from [`LaneTable::find`].
     pub(super) fn insert(&mut self, hash: u64, lane: Lane) -> LaneId {
-        let place = self.places.insert(LaneState::new(lane, hash)) as u32;
+        let stop = self.parked.take(&lane);
+        let place = self.places.insert(LaneState { stop, ..LaneState::new(lane, hash) }) as u32;
         let Self { places, by_name, .. } = self;
         let rehash = |place: &u32| places.get(*place as usize).map_or(0, |state| state.hash);
         by_name.insert_unique(hash, place, rehash);
@@ -86,18 +94,20 @@ impl LaneTable {
         self.places.iter_mut().map(|(_, state)| state)
     }
 
-    /// Frees the place of an idle lane.
+    /// Frees the place of an idle lane, and parks its stop.
     pub(super) fn remove_if_idle(&mut self, lane: LaneId) {
         let Some(state) = self.places.get(lane.0 as usize).filter(|state| state.is_idle()) else { return };
         if let Ok(found) = self.by_name.find_entry(state.hash, |place| *place == lane.0) {
             found.remove();
         }
-        self.places.remove(lane.0 as usize);
+        if let LaneState { name, stop: Some(stop), .. } = self.places.remove(lane.0 as usize) {
+            self.parked.park(name, stop);
+        }
     }
 
     #[cfg(test)]
     pub(super) fn len(&self) -> usize {
-        self.places.len()
+        self.places.len() + usize::from(!self.parked.is_empty())
     }
 }
 

@@ -2,7 +2,15 @@
 
 use std::time::Duration;
 
-use crate::{delivery::work::Write, model::record::RecordId, partition::PartitionSet, telemetry::Signal};
+use crate::{
+    delivery::{
+        scope::{Keys, key_of},
+        work::Write,
+    },
+    model::record::{Lane, RecordId},
+    partition::PartitionSet,
+    telemetry::Signal,
+};
 
 /// The wishes since they were last taken.
 #[derive(Default)]
@@ -24,17 +32,17 @@ pub(in crate::delivery) struct Wishes {
     /// Partitions where a record below the watermark may be pending: one was requeued, or fetched and not
     /// admitted.
     pub(in crate::delivery) missed: PartitionSet,
-    /// Partitions whose stops are to be read again.
-    pub(in crate::delivery) stops: PartitionSet,
+    /// Keys whose stops are to be read again.
+    pub(in crate::delivery) stops: Keys,
     /// Partitions with a released lane: they are fetched even if memory is full.
     pub(in crate::delivery) released: PartitionSet,
 }
 
 impl Wishes {
-    /// A lane of these partitions goes on, perhaps in steps: its row says how far.
-    pub(super) fn read_stops_of(&mut self, partition: PartitionSet) {
-        self.stops = self.stops.union(partition);
-        self.released = self.released.union(partition);
+    /// This lane goes on, perhaps in steps: its row says how far.
+    pub(super) fn read_stops_of(&mut self, lane: &Lane) {
+        self.stops.insert(key_of(lane));
+        self.released.insert(lane.partition);
         self.fetch = true;
     }
 }

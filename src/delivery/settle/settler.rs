@@ -2,12 +2,15 @@
 
 use std::{collections::VecDeque, sync::Arc};
 
+use tokio::time::Instant;
+
 use crate::{
     delivery::{
         resolve::{FIRST_PAUSE, LAST_PAUSE, resolve},
         signals::NO_TEXT,
     },
     model::record::{Change, RecordId, Settlement},
+    rules::batch_limit::BatchLimit,
     store::{ErrorClass, FenceRow, Resolution, SPARE_ROWS, SettleError, Settled, Store, StoreError},
     telemetry::{Observers, Signal},
 };
@@ -28,13 +31,33 @@ pub(in crate::delivery) struct Settler {
     spares: VecDeque<FenceRow>,
     /// The settles that are left of the turn.
     left: u32,
+    /// The most outcomes per transaction. Lowered when one times out.
+    limit: BatchLimit,
+}
+
+/// What became of one transaction.
+enum Together {
+    Written(Settled),
+    Refused(StoreError),
+    /// It has timed out and was not written. The limit is lower now.
+    TooLarge,
 }
 
 /// The result of a batch.
+#[derive(Default)]
 pub(in crate::delivery) struct Written {
     pub(in crate::delivery) settled: Settled,
     /// Records whose outcome the database refuses. These outcomes were not written.
     pub(in crate::delivery) refused: Vec<RecordId>,
+}
+
+impl Written {
+    /// This result together with that of the earlier parts of its batch.
+    fn after(mut self, earlier: Option<Self>) -> Self {
+        let Some(Self { settled, mut refused }) = earlier else { return self };
+        refused.append(&mut self.refused);
+        Self { settled: both(&settled, &self.settled), refused }
+    }
 }
 
 /// This instance has been evicted: no write of it is applied any more.
@@ -42,7 +65,7 @@ pub(in crate::delivery) struct Evicted;
 
 impl Settler {
     pub(in crate::delivery) fn new(store: Arc<dyn Store>, observers: Observers, fence: FenceRow) -> Self {
-        Self { store, observers, fence, spares: VecDeque::new(), left: TURN }
+        Self { store, observers, fence, spares: VecDeque::new(), left: TURN, limit: BatchLimit::default() }
     }
 
     /// Settles under these rows, too, by turns: those from this slot on.
@@ -66,33 +89,40 @@ impl Settler {
     /// durable or refused. Errors: [`Evicted`], if the fence row is closed.
     pub(in crate::delivery) async fn settle(
         &mut self,
-        settlements: &[Settlement],
+        mut settlements: &[Settlement],
     ) -> Result<Written, Evicted> {
-        let error = match self.settle_together(settlements).await? {
-            Ok(settled) => return Ok(Written { settled, refused: Vec::new() }),
-            Err(error) => error,
-        };
-        Box::pin(self.settle_apart(settlements, error)).await
+        let mut all: Option<Written> = None;
+        while !settlements.is_empty() {
+            let (part, rest) = settlements.split_at(self.limit.of(settlements.len()));
+            let written = match self.settle_together(part).await? {
+                Together::Written(settled) => Written { settled, refused: Vec::new() },
+                Together::TooLarge => continue,
+                Together::Refused(error) => Box::pin(self.settle_apart(part, error)).await?,
+            };
+            (all, settlements) = (Some(written.after(all)), rest);
+        }
+        Ok(all.unwrap_or_default())
     }
 
-    /// Writes the batch as a whole. Returns the error if the database refuses it.
-    async fn settle_together(
-        &mut self,
-        settlements: &[Settlement],
-    ) -> Result<Result<Settled, StoreError>, Evicted> {
+    /// Writes the batch as a whole.
+    async fn settle_together(&mut self, settlements: &[Settlement]) -> Result<Together, Evicted> {
         let mut pause = FIRST_PAUSE;
         loop {
+            let began = Instant::now();
             let error = match self.store.settle(self.fence, settlements).await {
                 Ok(settled) => {
+                    self.limit.written(settlements.len(), began.elapsed());
                     self.moved();
                     self.observers.emit(Signal::Settled { records: settled.applied + settled.held });
-                    return Ok(Ok(settled));
+                    return Ok(Together::Written(settled));
                 }
                 Err(SettleError::Fenced) => None,
                 Err(SettleError::Store(error)) => Some(error),
             };
+            let mut has_shrunk = false;
             if let Some(error) = &error {
                 self.observers.emit(Signal::StoreFailed { call: error.call, error: error.chain() });
+                has_shrunk = error.timed_out && self.limit.shrink(settlements.len(), began.elapsed());
             }
             match resolve(&*self.store, &self.observers, self.fence).await {
                 Resolution::Closed => return Err(Evicted),
@@ -101,12 +131,15 @@ impl Settler {
                 Resolution::Applied => {
                     self.moved();
                     let (applied, releasing) = (settlements.len(), settlements.len());
-                    return Ok(Ok(Settled { applied, releasing, ..Settled::default() }));
+                    return Ok(Together::Written(Settled { applied, releasing, ..Settled::default() }));
                 }
                 Resolution::NotApplied => self.fence = self.fence.invalidated(),
             }
+            if has_shrunk {
+                return Ok(Together::TooLarge);
+            }
             if let Some(error) = error.filter(is_refusal) {
-                return Ok(Err(error));
+                return Ok(Together::Refused(error));
             }
             tokio::time::sleep(pause).await;
             pause = (pause * 2).min(LAST_PAUSE);
@@ -123,19 +156,17 @@ impl Settler {
         if let [one] = settlements {
             let bare = without_text(one);
             let refused = match bare == *one {
-                true => Err(error),
+                true => Together::Refused(error),
                 false => self.settle_together(&[bare]).await?,
             };
             return Ok(match refused {
-                Ok(settled) => Written { settled, refused: Vec::new() },
-                Err(_) => Written { settled: Settled::default(), refused: vec![one.id] },
+                Together::Written(settled) => Written { settled, refused: Vec::new() },
+                _ => Written { settled: Settled::default(), refused: vec![one.id] },
             });
         }
         let (first, second) = settlements.split_at(settlements.len() / 2);
-        let Written { settled: one, mut refused } = self.settle(first).await?;
-        let Written { settled: two, refused: more } = self.settle(second).await?;
-        refused.extend(more);
-        Ok(Written { settled: both(&one, &two), refused })
+        let first = self.settle(first).await?;
+        Ok(self.settle(second).await?.after(Some(first)))
     }
 }
 
@@ -165,8 +196,6 @@ fn both(one: &Settled, two: &Settled) -> Settled {
 #[cfg(test)]
 mod tests {
     use std::{sync::Mutex, time::Duration};
-
-    use tokio::time::Instant;
 
     use super::*;
     use crate::{

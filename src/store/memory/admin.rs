@@ -127,7 +127,7 @@ impl AdminStore for MemoryStore {
                 let failed = outbox.records.get(*id).is_some_and(|row| row.status == Status::Failed);
                 if failed && apply(outbox, *id, repair) {
                     outbox.starts.remove(id);
-                    outbox.resume_lane(*id);
+                    outbox.resume_repaired(*id);
                     repaired += 1;
                 }
             }

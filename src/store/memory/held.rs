@@ -63,6 +63,6 @@ fn apply(outbox: &mut Outbox, id: RecordId, behind: RecordId, repair: &Repair) {
     }
     if id == behind {
         outbox.records.change(id, |row| (row.status, row.next_attempt) = (Status::Pending, None));
-        outbox.resume_lane(id);
+        outbox.resume_repaired(id);
     }
 }

@@ -49,7 +49,7 @@ pub(super) struct Outbox {
     /// Stopped lanes by the record that stops them.
     pub(super) lanes: BTreeMap<RecordId, StoppedRow>,
     /// The record that has stopped each of those lanes. A lane has at most one stop.
-    pub(super) stopped_by: HashMap<Lane, RecordId>,
+    pub(super) stopped_by: BTreeMap<Lane, RecordId>,
     pub(super) instances: BTreeMap<InstanceId, InstanceRow>,
     pub(super) fences: BTreeMap<(InstanceId, u32), i64>,
     pub(super) claims: [Claim; PARTITION_COUNT],
@@ -122,7 +122,7 @@ impl Outbox {
             archive: BTreeMap::new(),
             dead_letters: DeadLetters::new(),
             lanes: BTreeMap::new(),
-            stopped_by: HashMap::new(),
+            stopped_by: BTreeMap::new(),
             instances: BTreeMap::new(),
             fences: BTreeMap::new(),
             claims: [Claim::default(); PARTITION_COUNT],

@@ -11,6 +11,7 @@ use super::{
 use crate::{
     model::{
         instance::InstanceId,
+        name::Name,
         record::{Lane, Record, RecordId, Settlement, Stop, StopReason},
     },
     partition::{Partition, PartitionSet},
@@ -143,20 +144,32 @@ impl RecordStore for MemoryStore {
         .await
     }
 
-    async fn stops(&self, partitions: PartitionSet) -> Result<Vec<Stop>, StoreError> {
+    async fn first_stops(
+        &self,
+        partitions: PartitionSet,
+        limit: usize,
+    ) -> Result<(Vec<Stop>, PartitionSet), StoreError> {
         self.call("stops", |outbox, _| {
-            let stopped = outbox.lanes.iter().filter(|(_, row)| partitions.contains(row.lane.partition));
-            let stop = |(id, row, lane): (&RecordId, &super::outbox::StoppedRow, &Lane)| Stop {
-                lane: lane.clone(),
-                reason: row.reason,
-                record: *id,
-                record_exists: outbox.records.get(*id).is_some(),
-                released_to: row.released_to,
+            let (mut stops, mut read) = (Vec::new(), PartitionSet::EMPTY);
+            for partition in partitions.iter() {
+                let more = Vec::from_iter(outbox.stops_from(partition, &Name::default()));
+                if !stops.is_empty() && stops.len() + more.len() >= limit {
+                    break;
+                }
+                stops.extend(more);
+                read.insert(partition);
+            }
+            (stops, read)
+        })
+        .await
+    }
+
+    async fn stops_of(&self, keys: &[(Partition, Name)]) -> Result<Vec<Stop>, StoreError> {
+        self.call("stops", |outbox, _| {
+            let of_key = |(partition, key): &(Partition, Name)| {
+                Vec::from_iter(outbox.stops_from(*partition, key).take_while(|stop| stop.lane.key == *key))
             };
-            stopped
-                .flat_map(|(id, row)| row.lanes.iter().map(move |lane| (id, row, lane)))
-                .map(stop)
-                .collect()
+            keys.iter().flat_map(of_key).collect()
         })
         .await
     }

@@ -7,11 +7,32 @@ use super::{
     rows::Row,
 };
 use crate::{
-    model::record::{RecordId, StopReason},
+    model::{
+        name::Name,
+        record::{Lane, RecordId, Stop, StopReason},
+    },
+    partition::Partition,
     store::{RETURNED_AT_ONCE, RETURNED_BY_A_STEP},
 };
 
 impl Outbox {
+    /// The stops of a partition from this key on.
+    pub(super) fn stops_from(&self, partition: Partition, key: &Name) -> impl Iterator<Item = Stop> {
+        let first = Lane { partition, key: key.clone(), handler: Name::default() };
+        let stopped = self.stopped_by.range(first..).take_while(move |(lane, _)| lane.partition == partition);
+        stopped.filter_map(|(lane, record)| {
+            let StoppedRow { reason, released_to, .. } = *self.lanes.get(record)?;
+            let record_exists = self.records.get(*record).is_some();
+            Some(Stop { lane: lane.clone(), reason, record: *record, record_exists, released_to })
+        })
+    }
+
+    /// Removes the stop of a repaired record. No pending record shows that a release in steps has begun, so the count
+    /// of changes tells the owner.
+    pub(super) fn resume_repaired(&mut self, id: RecordId) {
+        self.cluster_changes += i64::from(self.resume_lane(id));
+    }
+
     /// Stops the lane of this record, or changes the reason of the stop. If another record has stopped the
     /// lane, nothing changes.
     pub(super) fn stop_lane(&mut self, id: RecordId, reason: StopReason, now: Instant) {
@@ -63,7 +84,8 @@ impl Outbox {
             return self.remove_stop(id);
         }
         let last = held[RETURNED_BY_A_STEP - 1];
-        (row.released_to, row.held) = (last, row.held.saturating_sub(RETURNED_BY_A_STEP as u64));
+        let counted = held[..RETURNED_BY_A_STEP].iter().filter(|held| **held != id).count();
+        (row.released_to, row.held) = (last, row.held.saturating_sub(counted as u64));
         row.lanes.iter().for_each(|lane| self.records.return_held(lane, last));
     }
 

@@ -10,7 +10,8 @@ use super::{
     call::{begin, commit, query, rollback},
     driver::{Driver, Kind, Row, Value},
     overview::{Page, reason},
-    release::resume_lanes,
+    release::resume_repaired,
+    shrinking::in_parts,
     statements::{fill, list, safe},
 };
 use crate::{
@@ -86,24 +87,27 @@ impl<D: Driver> AdminStore for SqlStore<D> {
             Repair::Replace(payload) => (&self.sql.repair_replace, vec![payload.clone().into()]),
             Repair::Discard => (&self.sql.repair_discard, vec![]),
         };
-        self.call("repair", async {
-            let mut conn = self.control.borrow().await?;
-            begin::<D>(&mut conn).await?;
-            let named = [("{ids}", list(ids.iter().copied()))];
-            let lock = fill(&self.sql.lock_failed, &named);
-            let rows = query::<D>(&mut conn, lock, Vec::new(), &[Kind::Int]).await?;
-            let failed: BTreeSet<RecordId> = rows.iter().map(|row| row.int(0)).collect();
-            if !failed.is_empty() {
-                let failed_ids = [("{ids}", list(failed.iter().copied()))];
-                D::execute(&mut conn, fill(sql, &failed_ids), values).await?;
-                D::execute(&mut conn, fill(&self.sql.end_tracking_of, &failed_ids), Vec::new()).await?;
-                resume_lanes::<D>(&mut conn, &self.sql, &failed).await?;
-            }
-            commit::<D>(&mut conn).await?;
-            conn.keep();
-            Ok(failed.len())
-        })
-        .await
+        let parts = in_parts(ids, |ids| {
+            let values = values.clone();
+            self.call("repair", async move {
+                let mut conn = self.control.borrow().await?;
+                begin::<D>(&mut conn).await?;
+                let named = [("{ids}", list(ids.iter().copied()))];
+                let lock = fill(&self.sql.lock_failed, &named);
+                let rows = query::<D>(&mut conn, lock, Vec::new(), &[Kind::Int]).await?;
+                let failed: BTreeSet<RecordId> = rows.iter().map(|row| row.int(0)).collect();
+                if !failed.is_empty() {
+                    let failed_ids = [("{ids}", list(failed.iter().copied()))];
+                    D::execute(&mut conn, fill(sql, &failed_ids), values).await?;
+                    D::execute(&mut conn, fill(&self.sql.end_tracking_of, &failed_ids), Vec::new()).await?;
+                    resume_repaired::<D>(&mut conn, &self.sql, &failed).await?;
+                }
+                commit::<D>(&mut conn).await?;
+                conn.keep();
+                Ok(failed.len())
+            })
+        });
+        Ok(parts.await?.into_iter().sum())
     }
 
     async fn purge(&self, older_than: Duration, dedup_older_than: Duration) -> Result<u64, StoreError> {

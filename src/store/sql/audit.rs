@@ -12,10 +12,11 @@ use super::{
     overview::micros,
     records::numbers,
     reused_ids::{orphans, release_orphans},
+    shrinking::in_parts,
     statements::{fill, list, safe},
 };
 use crate::{
-    model::name::Name,
+    model::{name::Name, record::RecordId},
     partition::PartitionSet,
     store::{AuditStore, Finding, StoreError},
 };
@@ -37,9 +38,13 @@ impl<D: Driver> AuditStore for SqlStore<D> {
     async fn unroutable(&self) -> Result<Vec<(Name, Duration)>, StoreError> {
         self.call("audit", async {
             let mut conn = self.audit_link().borrow().await?;
-            let rows =
-                D::query_text(&mut conn, safe(&self.sql.unroutable_handlers), &[Kind::Text, Kind::Int])
-                    .await?;
+            let (matching, next) = self.unroutable.read::<D>(&mut conn, &self.sql).await?;
+            let find = fill(&self.sql.unroutable_handlers, &[("{matching}", matching)]);
+            let rows = D::query_text(&mut conn, find, &[Kind::Text, Kind::Int]).await?;
+            // The window stays on what it has found, so that the report does not come and go.
+            if rows.is_empty() {
+                self.unroutable.move_to(next);
+            }
             conn.keep();
             Ok(rows.iter().map(|row| (row.text(0).into(), micros(row.int(1)))).collect())
         })
@@ -47,9 +52,30 @@ impl<D: Driver> AuditStore for SqlStore<D> {
     }
 
     async fn release_orphans(&self, partitions: PartitionSet) -> Result<bool, StoreError> {
+        let mut released = false;
+        // Orphans come in crowds, after a TRUNCATE or a DELETE, so the next window follows at once if there were any.
+        loop {
+            let (found, next) = self.find_orphans(partitions).await?;
+            // Up to a thousand held records return behind each.
+            for ids in found.chunks(100) {
+                in_parts(ids, |ids| self.release_these(ids)).await?;
+            }
+            self.orphans.move_to(next);
+            released |= !found.is_empty();
+            if found.is_empty() || next == 0 {
+                return Ok(released);
+            }
+        }
+    }
+}
+
+impl<D: Driver> SqlStore<D> {
+    /// The orphans in the window, and the start of the next one. Also drops the crash counts of deleted records.
+    async fn find_orphans(&self, partitions: PartitionSet) -> Result<(Vec<RecordId>, RecordId), StoreError> {
         self.call("release orphaned lanes", async {
             let mut conn = self.audit_link().borrow().await?;
-            let matching = format!("l.partition_no IN ({})", numbers(partitions));
+            let (window, next) = self.orphans.read::<D>(&mut conn, &self.sql).await?;
+            let matching = format!("{window} AND l.partition_no + 0 IN ({})", numbers(partitions));
             let found = Vec::from_iter(orphans::<D>(&mut conn, &self.sql, matching).await?);
             let calls = fill(&self.sql.calls_of_gone, &[("{partitions}", numbers(partitions))]);
             let calls = D::query_text(&mut conn, calls, &[Kind::Int]).await?;
@@ -58,21 +84,23 @@ impl<D: Driver> AuditStore for SqlStore<D> {
                 D::execute(&mut conn, fill(&self.sql.end_tracking_of, &ids), Vec::new()).await?;
             }
             conn.keep();
-            // Up to a thousand held records return behind each.
-            for ids in found.chunks(100) {
-                let mut conn = self.control.borrow().await?;
-                begin::<D>(&mut conn).await?;
-                release_orphans::<D>(&mut conn, &self.sql, ids).await?;
-                commit::<D>(&mut conn).await?;
-                conn.keep();
-            }
-            Ok(!found.is_empty())
+            Ok((found, next))
         })
         .await
     }
-}
 
-impl<D: Driver> SqlStore<D> {
+    async fn release_these(&self, orphans: &[RecordId]) -> Result<(), StoreError> {
+        self.call("release orphaned lanes", async {
+            let mut conn = self.control.borrow().await?;
+            begin::<D>(&mut conn).await?;
+            release_orphans::<D>(&mut conn, &self.sql, orphans).await?;
+            commit::<D>(&mut conn).await?;
+            conn.keep();
+            Ok(())
+        })
+        .await
+    }
+
     /// An idle worker keeps its fetch connection open anyway.
     fn audit_link(&self) -> &Link<D> {
         if self.poll.is_open() { &self.poll } else { &self.control }

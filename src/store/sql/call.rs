@@ -11,6 +11,9 @@ use super::{
 };
 use crate::store::{ErrorClass, StoreError};
 
+/// The codes of a statement that the server has cancelled: on PostgreSQL, MariaDB, MySQL and OceanBase.
+const STATEMENT_TIMEOUTS: [&str; 4] = ["57014", "1969", "3024", "4012"];
+
 /// Runs a piece of work on a database within a time limit.
 pub(crate) async fn within<D: Driver, T>(
     name: &'static str,
@@ -19,11 +22,10 @@ pub(crate) async fn within<D: Driver, T>(
 ) -> Result<T, StoreError> {
     match tokio::time::timeout(limit, work).await {
         Ok(done) => done.map_err(|error| store_error::<D>(name, error)),
-        Err(_) => Err(StoreError::new(
-            name,
-            ErrorClass::Reconnect,
-            format!("no response within {} ms", limit.as_millis()),
-        )),
+        Err(_) => {
+            let line = format!("no response within {} ms", limit.as_millis());
+            Err(StoreError { timed_out: true, ..StoreError::new(name, ErrorClass::Reconnect, line) })
+        }
     }
 }
 
@@ -45,7 +47,9 @@ pub(crate) fn store_error<D: Driver>(call: &'static str, error: sqlx::Error) -> 
         _ => ErrorClass::Reconnect,
     };
     let line = cause::line::<D>(&error).replace(char::is_control, " ");
-    StoreError::told(call, class, error, line)
+    let code = error.as_database_error().map(D::code_of);
+    let timed_out = code.is_some_and(|code| STATEMENT_TIMEOUTS.contains(&code.as_str()));
+    StoreError { timed_out, ..StoreError::told(call, class, error, line) }
 }
 
 /// Runs one query.

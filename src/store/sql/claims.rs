@@ -1,6 +1,9 @@
 //! Claims of records in claimed mode.
 
-use std::{collections::BTreeMap, time::Duration};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    time::Duration,
+};
 
 use async_trait::async_trait;
 use serde::Serialize;
@@ -12,6 +15,7 @@ use super::{
     driver::{Driver, Kind},
     ranges::among,
     reused_ids::of_events,
+    shrinking::in_parts,
     statements::{Statements, fill, list, of_handlers, safe},
 };
 use crate::{
@@ -138,20 +142,23 @@ impl<D: Driver> ClaimStore for SqlStore<D> {
         lease: Duration,
         records: &[RecordId],
     ) -> Result<Vec<RecordId>, StoreError> {
-        let values = [owned(owner), leased(lease), among(&D::DIALECT, records)];
-        self.call("renew claims", async {
-            let mut conn = self.control.borrow().await?;
-            let renew = fill(&self.sql.claimed_renew, &values);
-            let renewed = D::execute(&mut conn, renew, Vec::new()).await?;
-            let mut lost = Vec::new();
-            if (renewed as usize) < records.len() {
-                let held = ids::<D>(&mut conn, &self.sql.claimed_held, &values).await?;
-                lost = records.iter().copied().filter(|id| !held.contains(id)).collect();
-            }
-            conn.keep();
-            Ok(lost)
-        })
-        .await
+        let parts = in_parts(records, |records| {
+            let values = [owned(owner), leased(lease), among(&D::DIALECT, records)];
+            self.call("renew claims", async move {
+                let mut conn = self.control.borrow().await?;
+                let renew = fill(&self.sql.claimed_renew, &values);
+                let renewed = D::execute(&mut conn, renew, Vec::new()).await?;
+                let mut lost = Vec::new();
+                if (renewed as usize) < records.len() {
+                    let held =
+                        BTreeSet::from_iter(ids::<D>(&mut conn, &self.sql.claimed_held, &values).await?);
+                    lost = records.iter().copied().filter(|id| !held.contains(id)).collect();
+                }
+                conn.keep();
+                Ok(lost)
+            })
+        });
+        Ok(parts.await?.concat())
     }
 
     async fn settle_claims(&self, owner: InstanceId, outcomes: &[ClaimOutcome]) -> Result<usize, StoreError> {

@@ -11,6 +11,7 @@ use super::{
     overview::{Page, lane, micros},
     records::numbers,
     reused_ids::of_events,
+    shrinking::in_parts,
     statements::{fill, filled, list},
 };
 use crate::{
@@ -27,7 +28,9 @@ impl<D: Driver> DeadLetterStore for SqlStore<D> {
         cause: &DeadLetterCause,
     ) -> Result<(), StoreError> {
         let letter = Letter { id, event, cause: cause.clone() };
-        let write = |letters: Vec<Letter>| async move { self.copy_letters(&letters, str::to_owned).await };
+        let write = |letters: Vec<Letter>| async move {
+            in_parts(&letters, |some| self.copy_letters(some, str::to_owned)).await.map(drop)
+        };
         if let Some(written) = self.letters.together(letter.clone(), write).await {
             return written;
         }
@@ -106,24 +109,26 @@ impl<D: Driver> DeadLetterStore for SqlStore<D> {
     }
 
     async fn take_dead_letters(&self, ids: &[RecordId], schedule: bool) -> Result<usize, StoreError> {
-        self.call("take dead letters", async {
-            let mut conn = self.control.borrow().await?;
-            begin::<D>(&mut conn).await?;
-            let lock = fill(&self.sql.lock_dead_letters, &[("{ids}", list(ids.iter().copied()))]);
-            let rows = query::<D>(&mut conn, lock, Vec::new(), &[Kind::Int]).await?;
-            if !rows.is_empty() {
-                let there = [("{ids}", list(rows.iter().map(|row| row.int(0))))];
-                if schedule {
-                    let again = fill(&self.sql.schedule_dead_letters, &there);
-                    D::execute(&mut conn, again, Vec::new()).await?;
+        let parts = in_parts(ids, |ids| {
+            self.call("take dead letters", async move {
+                let mut conn = self.control.borrow().await?;
+                begin::<D>(&mut conn).await?;
+                let lock = fill(&self.sql.lock_dead_letters, &[("{ids}", list(ids.iter().copied()))]);
+                let rows = query::<D>(&mut conn, lock, Vec::new(), &[Kind::Int]).await?;
+                if !rows.is_empty() {
+                    let there = [("{ids}", list(rows.iter().map(|row| row.int(0))))];
+                    if schedule {
+                        let again = fill(&self.sql.schedule_dead_letters, &there);
+                        D::execute(&mut conn, again, Vec::new()).await?;
+                    }
+                    D::execute(&mut conn, fill(&self.sql.delete_dead_letters, &there), Vec::new()).await?;
                 }
-                D::execute(&mut conn, fill(&self.sql.delete_dead_letters, &there), Vec::new()).await?;
-            }
-            commit::<D>(&mut conn).await?;
-            conn.keep();
-            Ok(rows.len())
-        })
-        .await
+                commit::<D>(&mut conn).await?;
+                conn.keep();
+                Ok(rows.len())
+            })
+        });
+        Ok(parts.await?.into_iter().sum())
     }
 }
 

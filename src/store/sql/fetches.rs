@@ -178,10 +178,12 @@ macro_rules! sqlx_fetches {
                 // This read follows the others, so it sees all commits before those that the others have seen.
                 let (lists, most) = fetches::below_lists(&scan);
                 let all = *scan.pick.handlers == crate::store::Handlers::Every;
-                let first = if all { below } else { below_of_handlers };
+                let first = if all { below } else { crate::store::sql::statements::here(&sql.pending_below)? };
                 let mut rows = sqlx::raw_sql(fill(first, &lists)).fetch_all(&mut *conn).await?;
-                if all && rows.len() >= most {
-                    rows = sqlx::raw_sql(fill(below_by_partition, &lists)).fetch_all(&mut *conn).await?;
+                if !all || rows.len() >= most {
+                    // The index passes the records of stopped keys by, but must look up each pending one's handler.
+                    let second = if all || rows.is_empty() { below_by_partition } else { below_of_handlers };
+                    rows = sqlx::raw_sql(fill(second, &lists)).fetch_all(&mut *conn).await?;
                 }
                 let late_ids = fetches::late_ids(ids(&rows)?, &scan);
                 if !late_ids.is_empty() {

@@ -9,7 +9,8 @@ use super::{
     call::{begin, commit},
     driver::{Driver, Kind},
     overview::Page,
-    release::resume_lanes,
+    release::resume_repaired,
+    shrinking::in_parts,
     statements::{fill, list},
 };
 use crate::{
@@ -33,23 +34,26 @@ impl<D: Driver> HeldStore for SqlStore<D> {
     }
 
     async fn repair_held(&self, ids: &[RecordId], which: Held, repair: &Repair) -> Result<usize, StoreError> {
-        self.call("repair", async {
-            let mut conn = self.control.borrow().await?;
-            begin::<D>(&mut conn).await?;
-            let lock = fill(&self.sql.lock_held, &[("{ids}", list(ids.iter().copied()))]);
-            let locked = D::query_text(&mut conn, lock, &[Kind::Int]).await?;
-            let read = fill(&self.sql.held_behind, &[("{ids}", list(locked.iter().map(|row| row.int(0))))]);
-            let rows = D::query_text(&mut conn, read, &[Kind::Int; 2]).await?;
-            let mut records: Vec<_> = rows.iter().map(|row| (row.int(0), row.int(1))).collect();
-            records.retain(|(id, behind)| which.includes(*id, *behind));
-            if !records.is_empty() {
-                self.repair_locked(&mut conn, &records, repair).await?;
-            }
-            commit::<D>(&mut conn).await?;
-            conn.keep();
-            Ok(records.len())
-        })
-        .await
+        let parts = in_parts(ids, |ids| {
+            self.call("repair", async move {
+                let mut conn = self.control.borrow().await?;
+                begin::<D>(&mut conn).await?;
+                let lock = fill(&self.sql.lock_held, &[("{ids}", list(ids.iter().copied()))]);
+                let locked = D::query_text(&mut conn, lock, &[Kind::Int]).await?;
+                let read =
+                    fill(&self.sql.held_behind, &[("{ids}", list(locked.iter().map(|row| row.int(0))))]);
+                let rows = D::query_text(&mut conn, read, &[Kind::Int; 2]).await?;
+                let mut records: Vec<_> = rows.iter().map(|row| (row.int(0), row.int(1))).collect();
+                records.retain(|(id, behind)| which.includes(*id, *behind));
+                if !records.is_empty() {
+                    self.repair_locked(&mut conn, &records, repair).await?;
+                }
+                commit::<D>(&mut conn).await?;
+                conn.keep();
+                Ok(records.len())
+            })
+        });
+        Ok(parts.await?.into_iter().sum())
     }
 }
 
@@ -91,6 +95,6 @@ impl<D: Driver> SqlStore<D> {
             let ids = [("{ids}", list(stopping.iter().copied()))];
             D::execute(conn, fill(&self.sql.retry_held, &ids), Vec::new()).await?;
         }
-        resume_lanes::<D>(conn, &self.sql, &stopping).await.map(drop)
+        resume_repaired::<D>(conn, &self.sql, &stopping).await
     }
 }

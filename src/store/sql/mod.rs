@@ -46,6 +46,7 @@ mod files;
 pub(crate) mod glue;
 mod grants;
 mod held;
+mod held_scan;
 mod insert;
 mod interrupted;
 mod letters;
@@ -77,12 +78,15 @@ mod session_lock;
 #[cfg(feature = "postgres")]
 mod sessions;
 mod settle;
+mod shrinking;
 mod snapshots;
 #[cfg(feature = "sqlite")]
 mod sqlite;
 pub(crate) mod statements;
+mod stops;
 mod testing;
 mod transactional;
+mod window;
 pub(crate) mod work;
 
 #[cfg(feature = "mysql")]
@@ -115,6 +119,9 @@ pub(crate) struct SqlStore<D: Driver> {
     patience: Patience,
     sentinel: Sentinel,
     letters: Letters,
+    /// Where the next audit looks for orphaned lanes, and for unroutable ones.
+    orphans: window::Window,
+    unroutable: window::Window,
     proof: Proof,
     /// The server that the store is bound to, if any. Never changes.
     home: Option<HomeServer>,
@@ -145,6 +152,8 @@ impl<D: Driver> SqlStore<D> {
             plain: link(Role::Plain, false),
             patience: Patience::default(),
             letters: Letters::default(),
+            orphans: Default::default(),
+            unroutable: Default::default(),
             sentinel: Sentinel::default(),
             at_once: sql.settle_at_once(settings.completed).map(AtOnce::new),
             settings,

@@ -8,15 +8,17 @@ use super::{
     call::{begin, commit, query},
     dialect::Family,
     driver::{Cell, Driver, Kind, Row, Value},
+    shrinking::up_to,
     statements::{fill, filled, safe},
 };
 use crate::{
     model::instance::InstanceId,
+    rules::batch_limit::BatchLimit,
     store::{PURGED_AT_ONCE, StoreError},
 };
 
 /// The most rows that one statement deletes.
-const BATCH: u64 = 2_000;
+const BATCH: usize = 2_000;
 
 /// Rows of a table that a query finds by their keys.
 struct Old<'a> {
@@ -50,23 +52,26 @@ impl<D: Driver> SqlStore<D> {
     }
 
     async fn purge_old(&self, old: &Old<'_>, values: &[Value]) -> Result<u64, StoreError> {
-        let mut purged = 0;
+        let (mut purged, mut limit) = (0, BatchLimit::default());
         while purged < PURGED_AT_ONCE {
-            let mut values = values.to_vec();
-            values.push(Value::Int(BATCH as i64));
-            let deleted = match D::FAMILY {
-                Family::MySql => self.purge_found(old, values).await?,
-                Family::Postgres | Family::Sqlite => {
-                    self.write("purge", &self.delete_old(old, &[("{find}", old.find.to_string())]), values)
-                        .await?
-                }
-            };
+            let (size, deleted) =
+                up_to(&mut limit, BATCH, |size| self.purge_batch(old, values, size)).await?;
             purged += deleted;
-            if deleted < BATCH {
+            if deleted < size as u64 {
                 break;
             }
         }
         Ok(purged)
+    }
+
+    async fn purge_batch(&self, old: &Old<'_>, values: &[Value], size: usize) -> Result<u64, StoreError> {
+        let values = [values, &[Value::Int(size as i64)]].concat();
+        match D::FAMILY {
+            Family::MySql => self.purge_found(old, values).await,
+            Family::Postgres | Family::Sqlite => {
+                self.write("purge", &self.delete_old(old, &[("{find}", old.find.to_string())]), values).await
+            }
+        }
     }
 
     /// Reads the keys first, then deletes by the keys. If both were one statement, the search would lock the
@@ -102,9 +107,10 @@ impl<D: Driver> SqlStore<D> {
     async fn purge_keys(&self) -> Result<u64, StoreError> {
         let Some(find) = &self.sql.unlocked_keys else { return Ok(0) };
         let old = Old { table: "key", key: "record_key", kind: &[Kind::Text], find };
-        let (mut purged, mut after) = (0, String::new());
+        let (mut purged, mut after, mut limit) = (0, String::new(), BatchLimit::default());
         while purged < PURGED_AT_ONCE {
-            let found = self.purge_unlocked(&old, after).await?;
+            let (_, found) =
+                up_to(&mut limit, BATCH, |size| self.purge_unlocked(&old, after.clone(), size)).await?;
             purged += found.len() as u64;
             match found.last() {
                 Some(last) => after = last.text(0),
@@ -114,11 +120,16 @@ impl<D: Driver> SqlStore<D> {
         Ok(purged)
     }
 
-    async fn purge_unlocked(&self, old: &Old<'_>, after: String) -> Result<Vec<Row>, StoreError> {
+    async fn purge_unlocked(
+        &self,
+        old: &Old<'_>,
+        after: String,
+        size: usize,
+    ) -> Result<Vec<Row>, StoreError> {
         self.call("purge", async {
             let mut conn = self.control.borrow().await?;
             begin::<D>(&mut conn).await?;
-            let values = vec![Value::Bytes(after.into_bytes()), Value::Int(BATCH as i64)];
+            let values = vec![Value::Bytes(after.into_bytes()), Value::Int(size as i64)];
             let found = query::<D>(&mut conn, safe(old.find), values, old.kind).await?;
             if !found.is_empty() {
                 D::execute(&mut conn, safe(&self.delete_by_key(old, &found)), Vec::new()).await?;

@@ -14,7 +14,8 @@ use super::{
 use crate::{
     model::{
         instance::InstanceId,
-        record::{Lane, Record, RecordId, Settlement, Stop, StopReason},
+        name::Name,
+        record::{Record, RecordId, Settlement, Stop},
     },
     partition::{Partition, PartitionSet},
     rules::{
@@ -145,26 +146,16 @@ impl<D: Driver> RecordStore for SqlStore<D> {
         self.read_first_of_key(id, handlers).await
     }
 
-    async fn stops(&self, partitions: PartitionSet) -> Result<Vec<Stop>, StoreError> {
-        const KINDS: &[Kind] =
-            &[Kind::Int, Kind::Text, Kind::Text, Kind::Text, Kind::Int, Kind::Int, Kind::Int];
-        let sql = fill(&self.sql.stops, &[("{partitions}", numbers(partitions))]);
-        let rows = self
-            .read_patiently("stops", async {
-                let mut conn = self.poll.borrow().await?;
-                let rows = query::<D>(&mut conn, sql, Vec::new(), KINDS).await?;
-                conn.keep();
-                Ok(rows)
-            })
-            .await?;
-        let stops = rows.iter().filter_map(|row| {
-            let (key, handler) = (row.text(1).into(), row.text(2).into());
-            let lane = Lane { partition: Partition::new(row.int(0))?, key, handler };
-            let reason = StopReason::parse(&row.text(3))?;
-            let (record_exists, released_to) = (row.int(5) == 1, row.int(6));
-            Some(Stop { lane, reason, record: row.int(4), record_exists, released_to })
-        });
-        Ok(stops.collect())
+    async fn first_stops(
+        &self,
+        partitions: PartitionSet,
+        limit: usize,
+    ) -> Result<(Vec<Stop>, PartitionSet), StoreError> {
+        self.read_first_stops(partitions, limit).await
+    }
+
+    async fn stops_of(&self, keys: &[(Partition, Name)]) -> Result<Vec<Stop>, StoreError> {
+        self.read_stops_of(keys).await
     }
 
     async fn suspicions(&self, partitions: PartitionSet) -> Result<Vec<Suspicion>, StoreError> {

@@ -10,7 +10,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use super::{
     dialect::Family,
     driver::{Driver, Kind, Row},
-    statements::{Statements, fill, filled, list, together},
+    held_scan::{self, Wanted},
+    statements::{Statements, fill, filled, list, safe, together},
 };
 use crate::{
     model::record::{RecordId, StopReason},
@@ -19,12 +20,15 @@ use crate::{
 
 /// The rows that a step reads on a database without an index of the held records per lane (MySQL).
 const READ_BY_A_STEP: usize = 5_000;
+/// The most ids per statement that returns held records. MySQL scans the table for a much longer list.
+const RETURNED_BY_A_STATEMENT: usize = 5_000;
+const STATEMENTS_PER_ROUND_TRIP: usize = 16;
 
 /// A stop: the rows of `outbox_lane` that name one record, one row per handler of its group.
 pub(super) struct StoppedRow {
     partition: i64,
     pub(super) record: RecordId,
-    in_steps: bool,
+    held: u64,
     pub(super) releasing: bool,
     pub(super) released_to: RecordId,
 }
@@ -37,18 +41,19 @@ pub(super) async fn lanes_of<D: Driver>(
     records: impl IntoIterator<Item = RecordId>,
 ) -> Result<Vec<StoppedRow>, sqlx::Error> {
     const KINDS: &[Kind] = &[Kind::Int, Kind::Int, Kind::Int, Kind::Text, Kind::Int];
-    let lists = [("{ids}", list(records)), ("{limit}", RETURNED_AT_ONCE.to_string())];
+    let lists = [("{ids}", list(records))];
     let text = together(first.into_iter().chain([filled(&sql.lanes_of, &lists)]));
     let mut stops = BTreeMap::new();
     for row in D::query_text(conn, text, KINDS).await? {
         let stop = stops.entry(row.int(1)).or_insert_with(|| StoppedRow {
             partition: row.int(0),
             record: row.int(1),
-            in_steps: false,
+            held: 0,
             releasing: row.text(3) == StopReason::Releasing.as_str(),
             released_to: row.int(4),
         });
-        stop.in_steps |= row.int(2) == 1;
+        // Only the first row of a group's stop counts all its records.
+        stop.held = stop.held.max(u64::try_from(row.int(2)).unwrap_or(0));
     }
     Ok(stops.into_values().collect())
 }
@@ -60,23 +65,90 @@ pub(super) async fn resume_lanes<D: Driver>(
     sql: &Statements,
     records: &BTreeSet<RecordId>,
 ) -> Result<usize, sqlx::Error> {
+    let (lanes, mut at_once) = lock_lanes::<D>(conn, sql, records).await?;
+    if D::FAMILY != Family::MySql {
+        return end_stops::<D>(conn, sql, &lanes, &at_once, by_lane(sql, &at_once)).await;
+    }
+    let found = held_scan::find::<D>(conn, sql, &at_once).await?;
+    at_once.retain(|lane| found.contains_key(&lane.record));
+    let held = Vec::from_iter(found.into_values().flatten());
+    let returns = held.chunks(RETURNED_BY_A_STATEMENT);
+    let returns = returns.map(|ids| filled(&sql.return_some, &[("{ids}", list(ids.iter().copied()))]));
+    end_stops::<D>(conn, sql, &lanes, &at_once, returns.collect()).await
+}
+
+/// As [`resume_lanes`], in the transaction of a handler. That may read from an old snapshot, so only a write is sure to
+/// find all held records.
+pub(super) async fn resume_lanes_of_work<D: Driver>(
+    conn: &mut D::Connection,
+    sql: &Statements,
+    records: &BTreeSet<RecordId>,
+) -> Result<usize, sqlx::Error> {
+    let (lanes, mut at_once) = lock_lanes::<D>(conn, sql, records).await?;
+    if D::FAMILY == Family::MySql {
+        let whole = at_once.iter().map(|lane| (lane.partition, 0)).collect();
+        let crowded = held_scan::crowded::<D>(conn, sql, &whole).await?;
+        at_once.retain(|lane| !crowded.contains(&lane.partition));
+    }
+    end_stops::<D>(conn, sql, &lanes, &at_once, by_lane(sql, &at_once)).await
+}
+
+/// As [`resume_lanes`], after a repair by another process than the owner. No pending record shows that a release in
+/// steps has begun, so the count of changes tells the owner.
+pub(super) async fn resume_repaired<D: Driver>(
+    conn: &mut D::Connection,
+    sql: &Statements,
+    records: &BTreeSet<RecordId>,
+) -> Result<(), sqlx::Error> {
+    if resume_lanes::<D>(conn, sql, records).await? > 0 {
+        D::execute(conn, safe(&sql.count_change), Vec::new()).await?;
+    }
+    Ok(())
+}
+
+/// Locks the stops of these records. Returns them all, and those with few enough held records to return at once.
+async fn lock_lanes<D: Driver>(
+    conn: &mut D::Connection,
+    sql: &Statements,
+    records: &BTreeSet<RecordId>,
+) -> Result<(Vec<StoppedRow>, Vec<Wanted>), sqlx::Error> {
     if records.is_empty() {
-        return Ok(0);
+        return Ok(Default::default());
     }
     let lock = filled(&sql.lock_lanes, &[("{ids}", list(records.iter().copied()))]);
     let lanes = lanes_of::<D>(conn, sql, Some(lock), records.iter().copied()).await?;
-    if lanes.is_empty() {
-        return Ok(0);
+    let few = lanes.iter().filter(|lane| lane.held <= RETURNED_AT_ONCE && !lane.releasing);
+    let few =
+        few.map(|lane| Wanted { partition: lane.partition, record: lane.record, held: lane.held as usize });
+    let few = few.collect();
+    Ok((lanes, few))
+}
+
+/// The statement that returns the held records of these lanes, if there are any lanes.
+fn by_lane(sql: &Statements, lanes: &[Wanted]) -> Vec<String> {
+    let ids = [("{ids}", list(lanes.iter().map(|lane| lane.record)))];
+    Vec::from_iter((!lanes.is_empty()).then(|| filled(&sql.return_held, &ids)))
+}
+
+/// Runs the statements that return the records of the lanes `at_once`, and removes their stops. The other lanes begin
+/// their release in steps; returns their number.
+async fn end_stops<D: Driver>(
+    conn: &mut D::Connection,
+    sql: &Statements,
+    lanes: &[StoppedRow],
+    at_once: &[Wanted],
+    mut statements: Vec<String>,
+) -> Result<usize, sqlx::Error> {
+    let at_once: BTreeSet<RecordId> = at_once.iter().map(|lane| lane.record).collect();
+    let in_steps =
+        BTreeSet::from_iter(lanes.iter().map(|lane| lane.record).filter(|id| !at_once.contains(id)));
+    for (sql, ids) in [(&sql.begin_release, &in_steps), (&sql.resume_lanes, &at_once)] {
+        statements.extend((!ids.is_empty()).then(|| filled(sql, &[("{ids}", list(ids.iter().copied()))])));
     }
-    let (in_steps, at_once): (Vec<_>, Vec<_>) =
-        lanes.into_iter().partition(|lane| lane.in_steps || lane.releasing);
-    let writes =
-        [(&sql.begin_release, &in_steps), (&sql.return_held, &at_once), (&sql.resume_lanes, &at_once)];
-    let writes = writes.into_iter().filter(|(_, lanes)| !lanes.is_empty());
-    let text = together(
-        writes.map(|(sql, lanes)| filled(sql, &[("{ids}", list(lanes.iter().map(|lane| lane.record)))])),
-    );
-    D::script(conn, text).await?;
+    // The ids of a million returned records would exceed the packet limit.
+    for some in statements.chunks(STATEMENTS_PER_ROUND_TRIP) {
+        D::script(conn, together(some.iter().cloned())).await?;
+    }
     Ok(in_steps.len())
 }
 
@@ -125,7 +197,8 @@ fn release_step(sql: &Statements, lane: &StoppedRow, rows: &[Row], read: usize) 
     let to = if cut { ids.last().copied() } else { rows.last().map(|row| row.int(1)) };
     let values = [
         ("{ids}", lane.record.to_string()),
-        ("{returned}", ids.len().to_string()),
+        // An unroutable record is held too, but does not count as behind itself.
+        ("{returned}", ids.iter().filter(|id| **id != lane.record).count().to_string()),
         ("{to}", to.unwrap_or(lane.released_to).to_string()),
     ];
     let mut statements = vec![filled(if is_last { &sql.resume_lanes } else { &sql.release_step }, &values)];

@@ -12,7 +12,7 @@ use super::{
     driver::{Driver, Role, Session, Value},
     insert::uuid_value,
     link::answering,
-    release::resume_lanes,
+    release::resume_lanes_of_work,
     reused_ids::{after_collision, renumber_archived},
     settle::complete,
     snapshots::unchecked,
@@ -158,7 +158,7 @@ impl<D: Driver> SqlTransactional<D> {
             }
         };
         let sql = unchecked::<D>(conn, &self.sql, &self.unchecked).await?;
-        resume_lanes::<D>(conn, sql, &work.stopping.iter().copied().collect()).await?;
+        resume_lanes_of_work::<D>(conn, sql, &work.stopping.iter().copied().collect()).await?;
         Ok(if completed == work.records.len() { Fence::Moved } else { Fence::Lost })
     }
 

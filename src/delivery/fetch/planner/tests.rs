@@ -296,18 +296,19 @@ async fn a_fetch_that_failed_leaves_all_to_the_next_one() {
     let (mut stage, (one, _)) = (Stage::new(), one_and_others());
     stage.advance();
     stage.fetch_of(PartitionSet::ALL, &[], (0, false));
-    stage.planner.read_stops_again(one);
+    let key = Keys::from([(Partition::of("a"), "a".into())]);
+    stage.planner.read_stops_again(key.clone());
     stage.planner.mark_missed(one);
     stage.planner.want();
     stage.planner.want_due();
     let request = stage.begin().expect("all is wanted");
-    assert_eq!((request.stops, request.due, request.asked), (one, true, true));
+    assert_eq!((&request.stops.keys, request.due, request.asked), (&key, true, true));
     stage.planner.failed(&request, stage.now);
     assert!(stage.begin().is_none(), "not at once");
     assert_eq!(stage.planner.next_timer(stage.now), stage.now + ERROR_PAUSE);
     stage.now += ERROR_PAUSE;
     let request = stage.begin().expect("after a pause");
-    assert_eq!((request.stops, request.due, request.asked), (one, true, true));
+    assert_eq!((&request.stops.keys, request.due, request.asked), (&key, true, true));
 }
 
 /// A lane is released in steps: its partition becomes hot.

@@ -1,12 +1,15 @@
 //! The lanes against a simulated table, under any order of events: each key is delivered in order, and no
 //! record is left.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    sync::Arc,
+};
 
 use proptest::prelude::*;
 
 use super::*;
-use crate::{delivery::fixtures, state::ownership::Ownership};
+use crate::{delivery::fixtures, handler::Entry, state::ownership::Ownership};
 
 const KEYS: [&str; 2] = ["a", "b"];
 
@@ -161,7 +164,7 @@ impl World {
 
     fn admit(&mut self) {
         let Some(Answer { seq, generation, of, stops, records }) = self.fetching.take() else { return };
-        self.lanes.take_stops(&stops, seq, of);
+        self.lanes.take_stops(&stops, seq, &Scope { partitions: of, ..Scope::default() });
         if !of.is_empty() {
             self.read_for = generation;
         }

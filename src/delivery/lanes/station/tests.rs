@@ -5,10 +5,12 @@ mod releases;
 mod runs;
 mod stops;
 
+use std::sync::Arc;
+
 use super::*;
 use crate::{
-    delivery::fixtures,
-    handler::{BatchCall, BatchResults, BoxFuture, Form, States},
+    delivery::{fixtures, work::Item},
+    handler::{BatchCall, BatchResults, BoxFuture, Entry, Form, States},
     model::instance::Generation,
     rules::crashes::Care,
     state::ownership::Ownership,
@@ -113,13 +115,17 @@ impl Stage {
     /// Takes over a list of stops, read by a fetch of its own.
     fn list(&mut self, stops: &[Stop]) {
         let (seq, _) = self.lanes.begin_fetch();
-        self.lanes.take_stops(stops, seq, PartitionSet::ALL);
+        self.lanes.take_stops(stops, seq, &Scope { partitions: PartitionSet::ALL, ..Scope::default() });
         self.lanes.end_fetch();
     }
 
     fn is_empty(&self) -> bool {
         self.lanes.0.table.len() == 0 && self.lanes.in_memory() == (0, 0) && self.ownership.permits_out() == 0
     }
+}
+
+fn key(key: &str) -> Keys {
+    Keys::from([(Partition::of(key), key.into())])
 }
 
 /// A handler that is not called.
@@ -215,7 +221,7 @@ async fn a_refused_hold_is_fetched_and_the_stops_of_its_lane_are_read_again() {
     stage.run(retried);
     stage.settle(1);
     let wishes = stage.wishes();
-    assert!(wishes.stops.contains(Partition::of("a")), "its stops are to be read");
+    assert!(wishes.stops == key("a"), "its stops are to be read");
     assert!(wishes.fetch && !wishes.missed.is_empty(), "it is to be fetched");
 }
 
@@ -328,7 +334,7 @@ async fn a_resume_that_is_written_twice_leaves_the_stop_that_came_in_between() {
     stage.writes.splice(..0, stop);
     stage.settle(0);
     stage.list(&stops);
-    assert!(stage.lanes.0.stop_of(LaneId(0)).is_some());
+    assert!(stage.lanes.0.table.stop_of(&stops[0].lane).is_some());
 }
 
 /// The records in memory, by id.

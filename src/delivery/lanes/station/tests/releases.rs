@@ -37,7 +37,7 @@ async fn a_lane_that_is_released_in_steps_goes_on_step_by_step() {
     assert!(step(&mut stage));
     stage.settle(0);
     let wishes = stage.wishes();
-    assert!(wishes.stops == set("a") && wishes.released == set("a") && wishes.fetch);
+    assert!(wishes.stops == key("a") && wishes.released == set("a") && wishes.fetch);
     stage.lanes.fetched_all_of(PartitionSet::ALL);
     stage.list(&[stop(10)]);
     assert!(!step(&mut stage), "the list was read before the step");
@@ -67,7 +67,7 @@ async fn a_stop_ends_a_release_in_steps() {
 /// So many records are held that they return in steps: the row of the lane tells how far they are.
 #[tokio::test(start_paused = true)]
 async fn the_stops_of_a_lane_that_goes_on_in_steps_are_read() {
-    for (releasing, read) in [(0, PartitionSet::EMPTY), (1, set("a"))] {
+    for (releasing, read) in [(0, Keys::new()), (1, key("a"))] {
         let mut stage = Stage::new();
         let stops = [stop("a", StopReason::Retrying, 0)];
         stage.list(&stops);

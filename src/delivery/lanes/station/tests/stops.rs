@@ -32,7 +32,7 @@ async fn a_lane_knows_why_it_stands_still() {
         let mut stage = Stage::new();
         stage.fetch(1, "a");
         stage.run(end);
-        let waits = stage.lanes.waiting_for_others() == set("a");
+        let waits = stage.lanes.next_review() == key("a");
         assert_eq!(waits, reason == StopReason::Unroutable);
         let mut stage = Stage::new();
         let listed = [Stop { record_exists: true, ..stop("a", reason, 0) }];
@@ -52,7 +52,7 @@ async fn a_record_without_a_handler_stops_its_lane() {
     let permit = stage.ownership.permit(record.delivery.partition);
     stage.lanes.admit(Arc::new(record), Duration::ZERO, permit, None);
     stage.fetch(2, "a");
-    assert_eq!(stage.lanes.waiting_for_others(), set("a"));
+    assert_eq!(stage.lanes.next_review(), key("a"));
     let wishes = stage.lanes.take_wishes();
     let told = wishes.signals.iter().any(|signal| matches!(signal, Signal::Unroutable { record: 1, .. }));
     assert!(told, "{:?}", wishes.signals);

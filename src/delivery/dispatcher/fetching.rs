@@ -1,0 +1,123 @@
+//! The dispatcher's part in a fetch: it starts one, and passes what that brings on to the lanes.
+
+use std::{sync::Arc, time::Duration};
+
+use tokio::time::Instant;
+
+use super::{Dispatcher, Outside};
+use crate::{
+    delivery::{
+        background::Task,
+        fetch::{Answer, FetchResult, Selection, Step, fetch},
+    },
+    model::record::Record,
+    telemetry::Signal,
+};
+
+impl Dispatcher {
+    pub(super) fn start_fetch(&mut self) -> Option<Task<FetchResult>> {
+        let now = Instant::now();
+        loop {
+            let (lanes, in_memory) = (&self.lanes, self.lanes.in_memory());
+            let of_handler = |number| lanes.of_handler(number);
+            match self.planner.next(in_memory, of_handler, &self.outside.ownership, now) {
+                Step::Wait => return None,
+                Step::CutQueues(share) => {
+                    self.cut_queues(share);
+                }
+                Step::Fetch(begin) => {
+                    let fetch_of = self.lanes.begin_fetch();
+                    let request = self.planner.begin(begin, fetch_of, &self.outside.ownership, now);
+                    let Outside { store, registry, circuits, ownership, .. } = &self.outside;
+                    let pending = self.paused.exclude_from(request.stored_handlers(&registry.groups));
+                    let due = self.paused.exclude_from_due(pending.clone());
+                    let probe = circuits.seek(|id| self.paused.is_by_operator(id));
+                    let selection =
+                        Selection { pending, due, probe: probe.map(|it| (it, ownership.owned())) };
+                    return Some(Task::start(fetch(Arc::clone(store), request, selection)));
+                }
+            }
+        }
+    }
+
+    /// Memory is full: cuts the long queues. If there are none, cuts the many short queues of one handler.
+    fn cut_queues(&mut self, share: usize) {
+        let cut = self.lanes.cut_queues(share);
+        if cut.is_empty() {
+            let groups = self.outside.registry.entries().filter(|entry| entry.number == entry.group_number);
+            let groups = groups.filter(|entry| !self.paused.contains(&entry.id));
+            let handlers = groups.map(|entry| (entry.number, entry.id.as_str()));
+            let lanes = &self.lanes;
+            let (over, share) =
+                self.planner.cut_handlers(handlers, |number| lanes.of_handler(number), Instant::now());
+            over.into_iter().for_each(|number| self.lanes.cut_handler(number, share));
+        }
+        self.planner.queues_cut(cut);
+        self.follow_wishes();
+    }
+
+    pub(super) fn fetched(&mut self, mut result: FetchResult) {
+        let now = Instant::now();
+        if let Some(changes) = result.cluster_changes {
+            self.outside.ownership.publish_changes(changes);
+        }
+        if let Some(error) = &result.error {
+            self.outside.ownership.vitals().fetch_failed();
+            self.outside.observers.emit(Signal::StoreFailed { call: error.call, error: error.chain() });
+            self.planner.failed(&result.request, now);
+            result.probe.iter().for_each(|(handler, _)| self.outside.circuits.search_failed(*handler));
+            return self.lanes.end_fetch();
+        }
+        self.outside.ownership.vitals().fetch_answered();
+        self.lanes.take_stops(&result.stops, result.request.seq, &result.request.stops);
+        self.lanes.take_suspicions(&result.suspicions, result.request.stops.partitions, now);
+        self.planner.answered(&result, self.lanes.releasing(), now);
+        let registry = &self.outside.registry;
+        self.lanes.resume_unstopped(&result.stops, |handler| registry.knows(handler));
+        let answer = Answer::from(&result);
+        let records = std::mem::take(&mut result.records);
+        if !records.is_empty() {
+            self.outside.observers.emit(Signal::Fetched { records: records.len() });
+        }
+        let (before, _) = self.lanes.in_memory();
+        match self.outside.ownership.lease_holds() {
+            true => records.into_iter().for_each(|record| self.admit(record, result.request.began)),
+            false => self.lanes.mark_missed(result.request.partitions()),
+        }
+        if answer.is_all_of_a_part() {
+            self.lanes.fetched_all_of(result.request.partitions());
+        }
+        self.planner.admitted(&answer, self.lanes.in_memory().0 - before, now);
+        if let Some((handler, probe)) = result.probe {
+            self.outside.circuits.found(handler, probe.as_ref().map(|record| record.delivery.id));
+            probe.into_iter().for_each(|record| self.admit(record, result.request.began));
+        }
+        self.lanes.end_fetch();
+        self.review_stops(result.cluster_changes);
+        self.follow_wishes();
+    }
+
+    /// A change of the cluster may be a repair that has begun a release in steps. Each fetch then reads a page of the
+    /// stops, until all were read.
+    fn review_stops(&mut self, changes: Option<i64>) {
+        if changes.is_some_and(|now| self.changes.replace(now).is_some_and(|before| before != now)) {
+            self.lanes.parked().hurry();
+        }
+        if self.lanes.parked().is_hurried() {
+            self.planner.read_stops_again(self.lanes.parked().next_page());
+            self.planner.want();
+        }
+    }
+
+    /// Admits a record to its lane. If the stops of its partition are not known in this generation, the
+    /// record gets no permit and is marked as missed.
+    pub(super) fn admit(&mut self, record: Arc<Record>, began: Duration) {
+        let Outside { ownership, registry, .. } = &self.outside;
+        let delivery = &record.delivery;
+        let permit = ownership.permit(delivery.partition);
+        let permit =
+            permit.filter(|permit| self.planner.stops_are_read(delivery.partition, permit.generation()));
+        let entry = registry.entry(&delivery.handler, &delivery.record_type);
+        self.lanes.admit(record, began, permit, entry);
+    }
+}

@@ -1,0 +1,108 @@
+//! What becomes of a record that has just been fetched: it is queued, held, failed without a call, or missed.
+
+use std::{sync::Arc, time::Duration};
+
+use super::Lanes;
+use crate::{
+    delivery::{
+        lanes::{
+            admission::{Admission, admission},
+            lists,
+            table::Name,
+        },
+        signals::{crashed, failed, malformed},
+        work::{Item, LaneId},
+    },
+    handler::Entry,
+    model::record::{Change, Defect, Lane, OnFailure, Record},
+    partition::Partition,
+    state::ownership::Permit,
+    telemetry::Signal,
+};
+
+impl Lanes {
+    /// Admits a record to its lane: queues it, has it written as held or failed, or misses it. `began`: when
+    /// its fetch began, on the clock. Without a permit, the record is missed.
+    pub(in crate::delivery) fn admit(
+        &mut self,
+        mut record: Arc<Record>,
+        began: Duration,
+        permit: Option<Permit>,
+        entry: Option<&Arc<Entry>>,
+    ) {
+        let delivery = &record.delivery;
+        let (id, partition) = (delivery.id, delivery.partition);
+        if self.0.memory.knows(id) {
+            return;
+        }
+        let permit = permit.filter(|_| lists::rejoin(&mut self.0, &record));
+        let Some(permit) = permit else { return self.0.wishes.missed.insert(partition) };
+        let handler = self.0.names.of_record(&record, entry.map(Arc::as_ref));
+        let name =
+            |record: &Record| Lane { partition, key: record.delivery.key.clone(), handler: handler.clone() };
+        let (hash, found) = self.0.table.find(Name { partition, key: &delivery.key, handler: &handler });
+        let state = found.and_then(|lane| self.0.table.get(lane));
+        let parked =
+            || (!self.0.table.parked.is_empty()).then(|| self.0.table.parked.get(&name(&record))).flatten();
+        let stop = state.map_or_else(parked, |state| state.stop);
+        let release = if self.0.releases.is_empty() { None } else { self.0.releases.of(&name(&record)) };
+        let stale = !self.0.fetches.all_fresh() && self.0.fetches.is_stale(&name(&record));
+        let admitted =
+            admission((id, partition, Partition::of(&delivery.key)), (state, stop), release, stale);
+        if admitted == Admission::Miss {
+            return self.0.wishes.missed.insert(partition);
+        }
+        Arc::make_mut(&mut record).delivery.generation = permit.generation();
+        self.0.memory.add(id, partition, record.payload.len(), entry.map(|entry| entry.group_number));
+        let lane = found.unwrap_or_else(|| self.0.table.insert(hash, name(&record)));
+        if let Some(defect) = record.delivery.defect.filter(|_| !matches!(admitted, Admission::Hold { .. })) {
+            // A row whose lane is unknown has no place in any order.
+            let in_lane = defect != Defect::Lane && matches!(admitted, Admission::Queue { .. });
+            let rule = entry.map_or(OnFailure::Block, |entry| entry.lane_rules.on_failure);
+            let rule = if in_lane { rule } else { OnFailure::Continue };
+            if rule == OnFailure::Block && admitted == (Admission::Queue { stops_lane: false }) {
+                return self.0.queue_unroutable(lane, record, permit);
+            }
+            let (signal, error) = malformed(&record, defect, rule);
+            self.0.wishes.signals.push(signal);
+            return self.write_outcome(
+                lane,
+                &record,
+                permit,
+                Change::Fail { error, lane: rule, counted: false },
+            );
+        }
+        match (admitted, entry) {
+            (Admission::Miss, _) => {}
+            (Admission::Misplaced { belongs }, _) => {
+                self.0.wishes.signals.push(Signal::Quarantined { record: id, partition, belongs });
+                let error = format!("stood in partition {partition}, but its key belongs to {belongs}");
+                let change = Change::Fail { error, lane: OnFailure::Continue, counted: true };
+                self.0.write(lane, &record, change, permit);
+            }
+            (Admission::Hold { behind }, _) => {
+                self.0.write(lane, &record, Change::Hold { behind }, permit);
+            }
+            (Admission::Queue { .. }, None) => self.0.queue_unroutable(lane, record, permit),
+            (Admission::Queue { stops_lane }, Some(entry)) => {
+                let care = self.0.suspects.care(partition, Some(id));
+                let expires = record.delivery.expires_in.map(|left| began.saturating_add(left));
+                let handler = entry.number;
+                let item = Item { record, handler, permit, stops_lane, care, expires, fetched_at: began };
+                match self.0.suspects.spent(id) {
+                    Some(crashes) => self.give_up(lane, item, crashes, entry),
+                    None => self.0.ready.push(&mut self.0.table, lane, entry, item),
+                }
+            }
+        }
+    }
+
+    /// A record that has met too many crashes has failed. Its fallback is not called either.
+    fn give_up(&mut self, lane: LaneId, item: Item, crashes: u32, entry: &Entry) {
+        let error = crashed(crashes);
+        let attempts = item.record.failures() + 1;
+        self.0.wishes.signals.push(failed(&item.record, attempts, &error, entry.lane_rules));
+        let change = Change::Fail { error, lane: entry.lane_rules.on_failure, counted: true };
+        self.write_outcome(lane, &item.record, item.permit, change);
+    }
+}

@@ -1,0 +1,4 @@
+-- As stops, of the keys in a JSON list.
+SELECT {int:l.partition_no}, l.record_key, l.handler, l.reason, l.record_id,
+       {int:coalesce((SELECT 1 FROM {outbox}record r WHERE r.id = l.record_id), 0)}, l.released_to
+FROM json_each($1) x CROSS JOIN {outbox}lane l ON l.partition_no = x.value ->> 'p' AND l.record_key = x.value ->> 'k'
