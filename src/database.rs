@@ -5,6 +5,7 @@ use std::{ops::DerefMut, sync::Arc};
 use crate::{
     handler::{BoxFuture, TransactionalBatchCall},
     model::{
+        client::AnyClient,
         record::{Cancel, NewRecord},
         statement::Statement,
     },
@@ -119,6 +120,24 @@ pub trait SqlDatabase: Database {
         dedup_key: Option<&str>,
         strict: bool,
     ) -> Result<Vec<Statement>, StoreError>;
+
+    /// The writes of a producer through another client.
+    #[doc(hidden)]
+    fn writer<'a>(producer: &'a Self::Producer, client: &'a mut dyn AnyClient) -> Box<dyn Writer + 'a>;
+
+    /// A pool that has not connected yet.
+    #[doc(hidden)]
+    fn pool_of(url: &str) -> Result<Self::Pool, OpenError>;
+}
+
+/// The writes of a producer in the user's transaction, whatever its client. [`Database`] describes each method.
+#[doc(hidden)]
+pub trait Writer: Send {
+    fn in_transaction(&mut self) -> BoxFuture<'_, Result<bool, StoreError>>;
+    fn insert<'a>(&'a mut self, records: &'a [NewRecord]) -> BoxFuture<'a, Result<(), StoreError>>;
+    fn insert_dedup_key<'a>(&'a mut self, dedup_key: &'a str) -> BoxFuture<'a, Result<bool, StoreError>>;
+    fn lock_keys<'a>(&'a mut self, keys: &'a [&'a str]) -> BoxFuture<'a, Result<(), StoreError>>;
+    fn cancel<'a>(&'a mut self, cancel: &'a Cancel) -> BoxFuture<'a, Result<u64, StoreError>>;
 }
 
 /// A pool whose type names its database, so that `Outbox::builder(pool)` needs no annotation.

@@ -1,5 +1,9 @@
-//! Scheduling without sqlx: the statements of [`Outbox::schedule`] as texts and values, for another client of
-//! the same database, such as Diesel, SeaORM or tokio-postgres.
+//! Scheduling without sqlx 0.9.
+//!
+//! For SeaORM, Diesel, tokio-postgres and sqlx 0.8, use the crate `keylane-adapters`. For any other client, implement
+//! [`Client`] and call [`Outbox::through`].
+//!
+//! # Rendered statements
 //!
 //! [`Outbox::statements`] renders the statements, and the caller runs them on its own connection:
 //!
@@ -19,6 +23,10 @@
 
 use uuid::Uuid;
 
+mod through;
+
+pub use through::Through;
+
 use crate::{
     config::OrderLevel,
     model::record::OutboxEvent,
@@ -29,7 +37,10 @@ use crate::{
 
 pub use crate::{
     database::SqlDatabase,
-    model::statement::{Statement, Step, Value},
+    model::{
+        client::{Cell, Client, ClientError, Column, Family, Query},
+        statement::{Statement, Step, Value},
+    },
 };
 
 /// The statements that schedule one event.
@@ -92,8 +103,8 @@ impl<DB: SqlDatabase> Outbox<DB> {
         options: ScheduleOptions,
     ) -> Result<Statements, ScheduleError> {
         let scheduler = &self.inner.scheduler;
-        let partition = Partition::of(&event.key);
         let records = scheduler.records_of(event, &options).await?;
+        let partition = Partition::of(records.first().map_or("", |record| &record.key));
         let strict = scheduler.config.order == OrderLevel::Strict;
         let statements = DB::statements(&scheduler.producer, &records, options.dedup_key_given(), strict)?;
         let event_id = records.first().map_or_else(Uuid::nil, |record| record.event_id);

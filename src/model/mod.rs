@@ -1,5 +1,6 @@
 //! Plain data that every layer shares: records, instances, names and statements.
 
+pub(crate) mod client;
 pub(crate) mod codec;
 pub(crate) mod instance;
 pub(crate) mod name;

@@ -4,7 +4,10 @@ use std::sync::Arc;
 
 use tokio_util::sync::CancellationToken;
 
-use self::checks::{check_pool, check_timeouts, warn_of_ungrouped};
+use self::{
+    checks::{check_pool, check_timeouts, warn_of_ungrouped},
+    pool::PoolSource,
+};
 use crate::{
     config::{Config, ConfigError},
     database::{Database, Pool},
@@ -23,6 +26,7 @@ use crate::{
 };
 
 mod checks;
+pub(super) mod pool;
 
 /// Why an outbox was not built.
 #[derive(Debug, thiserror::Error)]
@@ -49,7 +53,7 @@ fn join(problems: &[RegistryError]) -> String {
 /// Builds an [`Outbox`].
 #[must_use = "finish with .build()"]
 pub struct OutboxBuilder<DB: Database> {
-    pool: DB::Pool,
+    pool: PoolSource<DB>,
     worker_pool: Option<DB::Pool>,
     config: Config,
     registrations: Vec<Registration>,
@@ -74,12 +78,12 @@ impl<DB: Database> Outbox<DB> {
     where
         DB: Database<Pool = P>,
     {
-        OutboxBuilder::new(pool)
+        OutboxBuilder::new(PoolSource::Given(pool))
     }
 }
 
 impl<DB: Database> OutboxBuilder<DB> {
-    fn new(pool: DB::Pool) -> Self {
+    pub(super) fn new(pool: PoolSource<DB>) -> Self {
         Self {
             pool,
             worker_pool: None,
@@ -326,6 +330,7 @@ impl<DB: Database> OutboxBuilder<DB> {
         let dead_letters = DeadLetterTable::default();
         states.insert(dead_letters.clone());
         config.validate()?;
+        let pool = pool.into_pool()?;
         let settings = config.store_settings();
         let defaults = defaults(&config, grouping);
         let ordered = defaults.ordered;

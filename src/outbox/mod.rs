@@ -2,6 +2,7 @@
 
 pub(crate) mod builder;
 mod deploy;
+mod url;
 
 use std::{
     sync::Arc,
@@ -16,7 +17,7 @@ use crate::{
     database::Database,
     model::record::{Named, OutboxEvent},
     runtime::{claiming, partitioned, parts::Parts, readiness::StartError, running::Running},
-    schedule::{RawEvent, ScheduleError, ScheduleOptions, Scheduled},
+    schedule::{Caller, RawEvent, ScheduleError, ScheduleOptions, Scheduled},
     store::{Mode, StoreError},
 };
 
@@ -79,7 +80,7 @@ impl<DB: Database> Outbox<DB> {
         self.schedule_with(conn, event, ScheduleOptions::new()).await
     }
 
-    /// Does as [`schedule`](Self::schedule), with headers, a due time, an event id or a dedup key.
+    /// Does as [`schedule`](Self::schedule), with another key, headers, a due time, an event id or a dedup key.
     ///
     /// ```
     #[doc = include_str!("../doc/outbox.txt")]
@@ -149,7 +150,8 @@ impl<DB: Database> Outbox<DB> {
         events: impl IntoIterator<Item = &'e E>,
     ) -> Result<Vec<Scheduled>, ScheduleError> {
         let events = events.into_iter().map(RawEvent::encode).collect::<Result<Vec<_>, _>>()?;
-        self.inner.scheduler.schedule(conn, events, &ScheduleOptions::new()).await
+        let scheduler = &self.inner.scheduler;
+        scheduler.schedule(&mut scheduler.on(conn), events, &ScheduleOptions::new(), Caller::Async).await
     }
 
     /// Schedules an encoded event.
@@ -167,9 +169,11 @@ impl<DB: Database> Outbox<DB> {
         event: RawEvent,
         options: ScheduleOptions,
     ) -> Result<Scheduled, ScheduleError> {
-        let scheduled = self.inner.scheduler.schedule(conn, vec![event], &options).await?;
-        let none = || Scheduled { event_id: Uuid::nil(), records: 0, duplicate: false };
-        Ok(scheduled.into_iter().next().unwrap_or_else(none))
+        let scheduler = &self.inner.scheduler;
+        scheduler
+            .schedule(&mut scheduler.on(conn), vec![event], &options, Caller::Async)
+            .await
+            .map(Scheduled::only)
     }
 
     /// Cancels an event that is not due yet, in the user's transaction: if the transaction commits, the event
@@ -204,7 +208,8 @@ impl<DB: Database> Outbox<DB> {
         key: &str,
         event_id: Uuid,
     ) -> Result<u64, ScheduleError> {
-        self.inner.scheduler.cancel(conn, key, Named::Event(event_id)).await
+        let scheduler = &self.inner.scheduler;
+        scheduler.cancel(&mut scheduler.on(conn), key, Named::Event(event_id)).await
     }
 
     /// Does as [`cancel`](Self::cancel), by the dedup key with which the event was scheduled for later.
@@ -225,7 +230,8 @@ impl<DB: Database> Outbox<DB> {
         key: &str,
         dedup_key: impl Into<String>,
     ) -> Result<u64, ScheduleError> {
-        self.inner.scheduler.cancel(conn, key, Named::DedupKey(dedup_key.into())).await
+        let scheduler = &self.inner.scheduler;
+        scheduler.cancel(&mut scheduler.on(conn), key, Named::DedupKey(dedup_key.into())).await
     }
 
     /// Runs work in a transaction of the pool, commits it and wakes the workers of this process.

@@ -6,8 +6,9 @@ use uuid::Uuid;
 
 mod routes;
 mod scheduler;
+mod writer;
 
-pub(crate) use routes::Routes;
+pub(crate) use routes::{Caller, Routes};
 pub(crate) use scheduler::{DefaultHeaders, Scheduler};
 
 use crate::{
@@ -29,6 +30,13 @@ pub struct Scheduled {
     pub records: usize,
     /// Whether the dedup key existed already, so that nothing was written.
     pub duplicate: bool,
+}
+
+impl Scheduled {
+    /// The result of a call with one event.
+    pub(crate) fn only(all: Vec<Self>) -> Self {
+        all.into_iter().next().unwrap_or(Self { event_id: Uuid::nil(), records: 0, duplicate: false })
+    }
 }
 
 /// Why an event was not scheduled. Nothing was written. Whether the user's transaction can go on depends on
@@ -103,7 +111,7 @@ pub enum ScheduleError {
     },
     /// The connection is in no transaction.
     #[error(
-        "the connection is in no transaction, so the event would be kept even if the business change is not: begin one (pool.begin()) and schedule on it, use Outbox::transaction, or set schedule.require_transaction to false"
+        "the connection is in no transaction, so the event would be kept even if the business change is not: begin one (pool.begin() in sqlx) and schedule on it, use Outbox::transaction, or set schedule.require_transaction to false"
     )]
     NoTransaction,
     /// Too many distinct keys for one call at the strict order level.
@@ -136,11 +144,12 @@ impl From<serde_json::Error> for ScheduleError {
     }
 }
 
-/// Headers, due time, deadline, event id and dedup key of an event.
+/// Key, headers, due time, deadline, event id and dedup key of an event.
 ///
 /// ```
 #[doc = include_str!("../doc/outbox.txt")]
 /// let options = ScheduleOptions::new()
+///     .key("customer-7") // instead of the event's own key
 ///     .header("tenant", "north")
 ///     .trace_id("4bf92f35")
 ///     .dedup_key("request-17") // a second call with it writes nothing
@@ -155,6 +164,7 @@ impl From<serde_json::Error> for ScheduleError {
 /// ```
 #[derive(Clone, Debug, Default)]
 pub struct ScheduleOptions {
+    key: Option<String>,
     headers: Headers,
     due: Due,
     deadline: Option<Deadline>,
@@ -166,6 +176,13 @@ impl ScheduleOptions {
     /// No headers, due at once, no deadline, a new event id, no dedup key.
     pub fn new() -> Self {
         Self::default()
+    }
+
+    /// Orders the event under this key instead of its own. Use the same key to cancel it.
+    #[must_use]
+    pub fn key(mut self, key: impl Into<String>) -> Self {
+        self.key = Some(key.into());
+        self
     }
 
     /// Adds a header.

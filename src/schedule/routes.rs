@@ -11,11 +11,19 @@ use tokio::{sync::Mutex, time::Instant};
 use crate::{
     handler::{ANY_TEXT, Aliases, EVERY_TYPE, Route, is_of_pattern},
     model::name::Name,
-    store::{Store, StoreError},
+    store::{ErrorClass, Store, StoreError},
 };
 
 /// The pause after a failed read of the list of handlers.
 const READ_AGAIN_AFTER: Duration = Duration::from_secs(1);
+
+/// How a producer waits for a read of the list.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Caller {
+    Async,
+    /// It blocks its thread, which may have no runtime or be the only thread of one.
+    Blocking,
+}
 
 /// The published handlers per record type, shared by all users of an outbox.
 pub(crate) struct Routes {
@@ -26,6 +34,8 @@ pub(crate) struct Routes {
     /// The time of the last failed read of the list. The task that reads the list holds this lock, so that
     /// the others wait for its result instead of reading the list, too.
     reading: Mutex<Option<Instant>>,
+    /// The same for blocking callers, which must not wait for a task: their thread may be the one that runs it.
+    reading_blocked: std::sync::Mutex<Option<Instant>>,
 }
 
 struct Published {
@@ -49,7 +59,13 @@ impl Published {
 impl Routes {
     pub(crate) fn new(own: BTreeSet<Route>, aliases: Aliases) -> Self {
         let published = RwLock::new(Published::new(own.iter(), None));
-        Self { own, aliases, published, reading: Mutex::new(None) }
+        Self {
+            own,
+            aliases,
+            published,
+            reading: Mutex::new(None),
+            reading_blocked: std::sync::Mutex::new(None),
+        }
     }
 
     /// Publishes the handlers of this process.
@@ -104,19 +120,76 @@ impl Routes {
     ///
     /// # Errors
     /// The list was never read: other processes may have more handlers than this one.
-    pub(super) async fn keep_fresh(&self, store: &dyn Store, max_age: Duration) -> Result<(), StoreError> {
+    pub(super) async fn keep_fresh(
+        &self,
+        store: &dyn Store,
+        max_age: Duration,
+        caller: Caller,
+    ) -> Result<(), StoreError> {
         if !self.is_stale(max_age) {
             return Ok(());
         }
-        let mut failed_at = self.reading.lock().await;
-        let known = self.read().refreshed.is_some();
-        let pausing = known && failed_at.is_some_and(|at| at.elapsed() < READ_AGAIN_AFTER);
-        if !self.is_stale(max_age) || pausing {
-            return Ok(());
+        if caller == Caller::Blocking {
+            let mut failed_at = self.reading_blocked.lock().unwrap_or_else(PoisonError::into_inner);
+            return match self.is_read_due(max_age, *failed_at) {
+                true => self.after_read(self.refresh_on_thread(store), &mut failed_at),
+                false => Ok(()),
+            };
         }
-        let read = self.refresh(store).await;
+        let mut failed_at = self.reading.lock().await;
+        match self.is_read_due(max_age, *failed_at) {
+            true => self.after_read(self.refresh(store).await, &mut failed_at),
+            false => Ok(()),
+        }
+    }
+
+    fn is_read_due(&self, max_age: Duration, failed_at: Option<Instant>) -> bool {
+        let known = self.read().refreshed.is_some();
+        self.is_stale(max_age) && !(known && failed_at.is_some_and(|at| at.elapsed() < READ_AGAIN_AFTER))
+    }
+
+    fn after_read(
+        &self,
+        read: Result<(), StoreError>,
+        failed_at: &mut Option<Instant>,
+    ) -> Result<(), StoreError> {
         *failed_at = read.is_err().then(Instant::now);
-        if known { Ok(()) } else { read }
+        if self.read().refreshed.is_some() { Ok(()) } else { read }
+    }
+
+    /// Reads the list in the way that this caller can wait for.
+    pub(super) async fn refresh_for(&self, store: &dyn Store, caller: Caller) -> Result<(), StoreError> {
+        match caller {
+            Caller::Async => self.refresh(store).await,
+            Caller::Blocking => {
+                let _one_at_a_time = self.reading_blocked.lock().unwrap_or_else(PoisonError::into_inner);
+                self.refresh_on_thread(store)
+            }
+        }
+    }
+
+    /// Reads the list on a new thread, with a runtime and a connection of its own. Waiting for the outbox's runtime
+    /// could deadlock, and starting one on the caller's thread could panic.
+    fn refresh_on_thread(&self, store: &dyn Store) -> Result<(), StoreError> {
+        let failed = |error: std::io::Error| StoreError::new("routes", ErrorClass::Resource, error);
+        let read = || {
+            let runtime =
+                tokio::runtime::Builder::new_current_thread().enable_all().build().map_err(failed)?;
+            let read = runtime.block_on(async {
+                let store = store.for_heartbeat();
+                let read = self.refresh(&*store).await;
+                store.close_idle(Duration::ZERO).await;
+                read
+            });
+            // A lookup of the host may outlast the time limit of the read.
+            runtime.shutdown_background();
+            read
+        };
+        std::thread::scope(|scope| {
+            let thread = std::thread::Builder::new().name("keylane-routes".to_owned());
+            let ended = thread.spawn_scoped(scope, read).map_err(failed)?.join();
+            ended.unwrap_or_else(|_| Err(failed(std::io::Error::other("the thread of the read panicked"))))
+        })
     }
 
     /// All handlers that events are scheduled for.

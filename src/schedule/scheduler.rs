@@ -9,10 +9,10 @@ use std::{
 
 use uuid::{ContextV7, Timestamp, Uuid};
 
-use super::{RawEvent, Routes, ScheduleError, ScheduleOptions, Scheduled};
+use super::{Caller, RawEvent, Routes, ScheduleError, ScheduleOptions, Scheduled, writer::OwnDriver};
 use crate::{
     config::{OrderLevel, ScheduleConfig},
-    database::Database,
+    database::{Database, Writer},
     handler::is_valid_name,
     model::{
         name::Name,
@@ -60,23 +60,29 @@ pub(crate) struct Scheduler<DB: Database> {
 }
 
 impl<DB: Database> Scheduler<DB> {
+    /// The writes on a connection of the outbox's own driver.
+    pub(crate) fn on<'a>(&'a self, conn: &'a mut DB::Connection) -> OwnDriver<'a, DB> {
+        OwnDriver { conn, producer: &self.producer }
+    }
+
     /// Checks the events, resolves their handlers and inserts their records in the given order.
     pub(crate) async fn schedule(
         &self,
-        conn: &mut DB::Connection,
+        writer: &mut dyn Writer,
         events: Vec<RawEvent>,
         options: &ScheduleOptions,
+        caller: Caller,
     ) -> Result<Vec<Scheduled>, ScheduleError> {
         let options = &*self.with_default_headers(options);
-        self.check(&events, options)?;
+        let events = self.checked(events, options)?;
         if events.is_empty() {
             return Ok(Vec::new());
         }
-        if self.config.require_transaction && !DB::in_transaction(conn).await? {
+        if self.config.require_transaction && !writer.in_transaction().await? {
             return Err(ScheduleError::NoTransaction);
         }
-        let (mut scheduled, records) = self.resolve(events, options).await?;
-        let write = self.write(conn, &records, options.dedup_key.as_deref());
+        let (mut scheduled, records) = self.resolve(events, options, caller).await?;
+        let write = self.write(writer, &records, options.dedup_key.as_deref());
         if !with_names(self.named, write).await? {
             scheduled.iter_mut().for_each(|done| (done.records, done.duplicate) = (0, true));
         }
@@ -90,10 +96,9 @@ impl<DB: Database> Scheduler<DB> {
         event: RawEvent,
         options: &ScheduleOptions,
     ) -> Result<Vec<NewRecord>, ScheduleError> {
-        let events = vec![event];
         let options = &*self.with_default_headers(options);
-        self.check(&events, options)?;
-        Ok(self.resolve(events, options).await?.1)
+        let events = self.checked(vec![event], options)?;
+        Ok(self.resolve(events, options, Caller::Async).await?.1)
     }
 
     /// Adds the default headers and the current trace. The options' own headers of the same names stay.
@@ -117,8 +122,9 @@ impl<DB: Database> Scheduler<DB> {
         &self,
         events: Vec<RawEvent>,
         options: &ScheduleOptions,
+        caller: Caller,
     ) -> Result<(Vec<Scheduled>, Vec<NewRecord>), ScheduleError> {
-        self.routes.keep_fresh(&*self.store, self.config.route_refresh).await?;
+        self.routes.keep_fresh(&*self.store, self.config.route_refresh, caller).await?;
         let mut scheduled = Vec::with_capacity(events.len());
         let mut records = Vec::with_capacity(events.len());
         let ids = EventIds::new();
@@ -126,7 +132,7 @@ impl<DB: Database> Scheduler<DB> {
         for event in events {
             // Most events of a call are of the type of the event before.
             if event.record_type != record_type {
-                handlers = self.handlers_of(&event.record_type).await?;
+                handlers = self.handlers_of(&event.record_type, caller).await?;
                 record_type = event.record_type.clone();
             }
             let event_id = options.event_id.unwrap_or_else(|| ids.draw());
@@ -140,12 +146,12 @@ impl<DB: Database> Scheduler<DB> {
     /// exists, writes nothing and returns false.
     async fn write(
         &self,
-        conn: &mut DB::Connection,
+        writer: &mut dyn Writer,
         records: &[NewRecord],
         dedup_key: Option<&str>,
     ) -> Result<bool, ScheduleError> {
         if let Some(dedup_key) = dedup_key
-            && !DB::insert_dedup_key(conn, &self.producer, dedup_key).await?
+            && !writer.insert_dedup_key(dedup_key).await?
         {
             return Ok(false);
         }
@@ -155,36 +161,44 @@ impl<DB: Database> Scheduler<DB> {
                 return Err(ScheduleError::TooManyKeys { keys: keys.len() });
             }
             let keys: Vec<&str> = keys.into_iter().collect();
-            DB::lock_keys(conn, &self.producer, &keys).await?;
+            writer.lock_keys(&keys).await?;
         }
-        DB::insert(conn, &self.producer, records).await?;
+        writer.insert(records).await?;
         Ok(true)
     }
 
     /// Cancels records that are not due yet. Returns their number.
     pub(crate) async fn cancel(
         &self,
-        conn: &mut DB::Connection,
+        writer: &mut dyn Writer,
         key: &str,
         named: Named,
     ) -> Result<u64, ScheduleError> {
         check_key(key)?;
-        if self.config.require_transaction && !DB::in_transaction(conn).await? {
+        if self.config.require_transaction && !writer.in_transaction().await? {
             return Err(ScheduleError::NoTransaction);
         }
         let cancel = Cancel { partition: Partition::of(key), key: key.to_owned(), named };
-        Ok(with_names(self.named, DB::cancel(conn, &self.producer, &cancel)).await?)
+        Ok(with_names(self.named, writer.cancel(&cancel)).await?)
     }
 
-    /// Checks all that needs no database.
-    fn check(&self, events: &[RawEvent], options: &ScheduleOptions) -> Result<(), ScheduleError> {
+    /// Applies the key of the options, and checks all that needs no database.
+    fn checked(
+        &self,
+        mut events: Vec<RawEvent>,
+        options: &ScheduleOptions,
+    ) -> Result<Vec<RawEvent>, ScheduleError> {
+        if let Some(key) = &options.key {
+            events.iter_mut().for_each(|event| event.key.clone_from(key));
+        }
         let bytes: usize = options.headers.iter().map(|(name, value)| name.len() + value.len()).sum();
         let limit = self.config.max_header_bytes;
         if bytes > limit {
             return Err(ScheduleError::HeadersTooLarge { bytes, limit });
         }
         options.dedup_key.as_deref().map_or(Ok(()), check_dedup_key)?;
-        events.iter().try_for_each(|event| self.check_event(event))
+        events.iter().try_for_each(|event| self.check_event(event))?;
+        Ok(events)
     }
 
     fn check_event(&self, event: &RawEvent) -> Result<(), ScheduleError> {
@@ -205,13 +219,13 @@ impl<DB: Database> Scheduler<DB> {
     }
 
     /// The handlers of a type by the list in memory. If the list has none, reads the table.
-    async fn handlers_of(&self, record_type: &str) -> Result<Arc<[Name]>, ScheduleError> {
+    async fn handlers_of(&self, record_type: &str, caller: Caller) -> Result<Arc<[Name]>, ScheduleError> {
         let mut handlers = self.routes.of(record_type);
         if handlers.is_empty() {
             // The read does not use the connection of the user: a read before the insert would make SQLite
             // refuse the insert if another process wrote meanwhile, and MySQL would read the state at the
             // start of the transaction.
-            self.routes.refresh(&*self.store).await?;
+            self.routes.refresh_for(&*self.store, caller).await?;
             handlers = self.routes.of(record_type);
         }
         match handlers.is_empty() {

@@ -119,6 +119,12 @@ pub enum OpenError {
         /// The size that the settings need.
         needs: u32,
     },
+    /// The URL given to [`Outbox::from_url`](crate::Outbox::from_url) cannot be used.
+    #[error("the database URL is not valid: {problem}")]
+    Url {
+        /// What is wrong with it.
+        problem: String,
+    },
 }
 
 /// Why a schema cannot be used by this build.

@@ -115,7 +115,7 @@ impl<DB: InboxDatabase> Inbox<DB> {
             DB::script(&mut inner, set).await.map_err(in_call)?;
         }
         let depth = DB::TransactionManager::get_transaction_depth(&inner);
-        let taken = self.shared.take::<DB>(&mut inner, group, event_ids, &self.sources).await?;
+        let taken = self.shared.take::<DB>(&mut *inner, group, event_ids, &self.sources).await?;
         let mut batch = Batch::of(event_ids, &taken);
         if batch.fresh.is_empty() {
             inner.rollback().await.map_err(in_call)?;
@@ -130,10 +130,10 @@ impl<DB: InboxDatabase> Inbox<DB> {
             }
         }
         let nested = DB::TransactionManager::get_transaction_depth(&inner) != depth;
-        if nested || !Shared::is_same::<DB>(&mut inner).await? {
+        if nested || !Shared::is_same::<DB>(&mut *inner).await? {
             return Err(OnceError::Ended);
         }
-        if !self.shared.finish::<DB>(&mut inner, group, &taken, began.elapsed(), true).await? {
+        if !self.shared.finish::<DB>(&mut *inner, group, &taken, began.elapsed(), true).await? {
             return Err(OnceError::Ended);
         }
         inner.commit().await.map_err(in_call)?;

@@ -2,7 +2,7 @@
 
 use std::{borrow::Cow, sync::OnceLock, time::Duration};
 
-use keylane_sql::{Family, Schema, Value};
+use keylane_sql::{Family, Schema, Value, Wire};
 
 use crate::{
     error::InboxError,
@@ -55,11 +55,11 @@ impl Shared {
     /// caller's snapshot, and rolls the transaction back. This turns the check off for one statement.
     pub(crate) async fn unchecked<'a, DB: InboxDatabase>(
         &self,
-        conn: &mut DB::Connection,
+        conn: &mut impl Wire,
         sql: &'a str,
     ) -> Result<Cow<'a, str>, sqlx::Error> {
         if DB::DIALECT.family == Family::MySql && self.checks_snapshots.get().is_none() {
-            let found = DB::query(conn, HAS_SNAPSHOT_CHECK, Vec::new(), &[], self.named).await?;
+            let found = conn.query(HAS_SNAPSHOT_CHECK, Vec::new(), &[], self.named).await?;
             self.checks_snapshots.get_or_init(|| !found.is_empty());
         }
         Ok(match self.checks_snapshots.get() {
@@ -70,9 +70,9 @@ impl Shared {
 
     /// Whether the open transaction is the one with the mark, on databases where [`finish`](Self::finish) does not
     /// check that itself. Removes the mark.
-    pub(crate) async fn is_same<DB: InboxDatabase>(conn: &mut DB::Connection) -> Result<bool, InboxError> {
+    pub(crate) async fn is_same<DB: InboxDatabase>(conn: &mut impl Wire) -> Result<bool, InboxError> {
         let Some((_, take)) = Templates::of::<DB>().mark else { return Ok(true) };
-        match DB::script(conn, take).await {
+        match conn.script(take).await {
             Ok(()) => Ok(true),
             Err(error) if DB::is_refusal(&error) => Ok(false),
             Err(error) => Err(InboxError::of::<DB>("finish")(error)),
@@ -83,7 +83,7 @@ impl Shared {
     /// transaction must be the one that has taken them.
     pub(crate) async fn finish<DB: InboxDatabase>(
         &self,
-        conn: &mut DB::Connection,
+        conn: &mut impl Wire,
         group: &str,
         taken: &Taken,
         cost: Duration,
@@ -98,15 +98,14 @@ impl Shared {
             Value::Text(taken.token.clone()),
             Value::Exacts(ids),
         ];
-        let done =
-            DB::execute(conn, sql, values, self.named).await.map_err(InboxError::of::<DB>("finish"))?;
+        let done = conn.execute(sql, values, self.named).await.map_err(InboxError::of::<DB>("finish"))?;
         Ok(done.rows == all)
     }
 
     /// Writes a failure, after a rollback of its effects and of the taking.
     pub(crate) async fn write_failure<DB: InboxDatabase>(
         &self,
-        conn: &mut DB::Connection,
+        conn: &mut impl Wire,
         group: &str,
         id: &str,
         error: &str,
@@ -121,7 +120,7 @@ impl Shared {
             Value::millis(cost),
             Value::Text(bounded(error)),
         ];
-        let done = DB::execute(conn, &self.sql.write_failure, values, self.named).await;
+        let done = conn.execute(&self.sql.write_failure, values, self.named).await;
         done.map(drop).map_err(InboxError::of::<DB>("write failure"))
     }
 }

@@ -25,6 +25,7 @@
 //! | --- | --- |
 //! | in the database of the inbox | [`Inbox::run`]; [`Inbox::run_batch`] for many messages |
 //! | the same, in a transaction of your own | [`Inbox::once`], [`Inbox::once_batch`] |
+//! | the same, in a transaction of SeaORM, Diesel or another client | `once_on` of the crate `keylane-adapters` |
 //! | elsewhere | [`Inbox::process`], or [`Inbox::claim`] by hand |
 //! | elsewhere, and the service has no SQL database | `RedisInbox::process` (feature `redis`) |
 //!
@@ -34,6 +35,7 @@ mod batch;
 mod claim;
 mod core;
 mod error;
+mod foreign;
 mod inbox;
 mod once;
 mod overview;
@@ -48,6 +50,8 @@ mod templates;
 pub use batch::Batch;
 pub use claim::{Claim, ClaimError, ProcessError};
 pub use error::{InboxError, OnceError};
+#[doc(hidden)]
+pub use foreign::OpenMessage;
 pub use inbox::{Inbox, InboxBuilder, InboxDatabase};
 pub use keylane_sql::{BadName, SqlError};
 pub use once::Once;

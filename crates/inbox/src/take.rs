@@ -5,7 +5,7 @@ use std::{
     time::Duration,
 };
 
-use keylane_sql::{Family, Kind, Value};
+use keylane_sql::{Family, Kind, Value, Wire};
 
 use crate::{
     core::{LONGEST_GROUP, Shared},
@@ -48,7 +48,7 @@ impl Shared {
     /// Takes the messages, sorted, so that two batches never wait for one another.
     pub(crate) async fn take<DB: InboxDatabase>(
         &self,
-        conn: &mut DB::Connection,
+        conn: &mut impl Wire,
         group: &str,
         ids: &[&str],
         sources: &Sources,
@@ -64,7 +64,7 @@ impl Shared {
             let values = vec![Value::Exact(group.to_owned()), Value::Exacts(shared)];
             let failed = InboxError::of::<DB>("take");
             let sql = self.unchecked::<DB>(conn, &self.sql.retain).await.map_err(&failed)?;
-            DB::execute(conn, &sql, values, self.named).await.map_err(failed)?;
+            conn.execute(&sql, values, self.named).await.map_err(failed)?;
             let rows = ids.keys().cloned().collect();
             let (more, states) = self.take_rows::<DB>(conn, group, &token, rows, &Sources::default()).await?;
             ours.extend(more);
@@ -75,7 +75,7 @@ impl Shared {
 
     async fn take_rows<DB: InboxDatabase>(
         &self,
-        conn: &mut DB::Connection,
+        conn: &mut impl Wire,
         group: &str,
         token: &str,
         wanted: BTreeSet<String>,
@@ -100,7 +100,7 @@ impl Shared {
     /// The id of a message's row.
     pub(crate) async fn row_of<DB: InboxDatabase>(
         &self,
-        conn: &mut DB::Connection,
+        conn: &mut impl Wire,
         group: &str,
         id: &str,
         sources: &Sources,
@@ -130,7 +130,7 @@ impl Shared {
     /// The taking on databases whose insert returns the messages that it has taken.
     async fn take_returning<DB: InboxDatabase>(
         &self,
-        conn: &mut DB::Connection,
+        conn: &mut impl Wire,
         group: &str,
         token: &str,
         ids: Vec<String>,
@@ -143,14 +143,14 @@ impl Shared {
         };
         let head = self.head(group, token, self.owner_for(sources).to_owned());
         let values = head.into_iter().chain([Value::Exacts(ids)]).collect();
-        let taken = DB::query(conn, sql, values, &[Kind::Text], self.named).await?;
+        let taken = conn.query(sql, values, &[Kind::Text], self.named).await?;
         Ok(taken.into_iter().map(|mut row| row.take_text(0)).collect())
     }
 
     /// The taking on databases whose insert tells only whether any of the messages was there before.
     async fn take_and_look<DB: InboxDatabase>(
         &self,
-        conn: &mut DB::Connection,
+        conn: &mut impl Wire,
         group: &str,
         token: &str,
         ids: Vec<String>,
@@ -163,13 +163,13 @@ impl Shared {
         let each = |id: &String| head(id).into_iter().chain([Value::Exact(id.clone())]);
         // A text with many rows would fill the server's cache of statements.
         let named = self.named && ids.len() == 1;
-        let done = DB::execute(conn, &sql, ids.iter().flat_map(each).collect(), named).await?;
-        if done.last_insert_id == 0 {
+        let done = conn.execute(&sql, ids.iter().flat_map(each).collect(), named).await?;
+        if conn.reports_insert_id() && done.last_insert_id == 0 {
             return Ok(ids.into_iter().collect());
         }
         let values = vec![Value::Exact(group.to_owned()), Value::Exacts(ids)];
         let sql = self.unchecked::<DB>(conn, &self.sql.states).await?;
-        let rows = DB::query(conn, &sql, values, STATES, false).await?;
+        let rows = conn.query(&sql, values, STATES, false).await?;
         let ours = rows.into_iter().filter(|row| row.text(2) == token);
         Ok(ours.map(|mut row| row.take_text(0)).collect())
     }
@@ -177,7 +177,7 @@ impl Shared {
     /// The states of messages that could not be taken.
     pub(crate) async fn states<DB: InboxDatabase>(
         &self,
-        conn: &mut DB::Connection,
+        conn: &mut impl Wire,
         group: &str,
         ids: Vec<String>,
         sources: &Sources,
@@ -185,7 +185,7 @@ impl Shared {
         let values = vec![Value::Exact(group.to_owned()), Value::Exacts(ids.clone())];
         let failed = InboxError::of::<DB>("read states");
         let sql = self.unchecked::<DB>(conn, &self.sql.states).await.map_err(&failed)?;
-        let rows = DB::query(conn, &sql, values, STATES, self.named).await.map_err(failed)?;
+        let rows = conn.query(&sql, values, STATES, self.named).await.map_err(failed)?;
         let mut met: Vec<(String, Met)> = Vec::with_capacity(ids.len());
         let mut shared = Vec::new();
         for mut row in rows {

@@ -35,6 +35,7 @@ mod lent;
 mod schema;
 mod tables;
 mod value;
+mod wire;
 
 pub use database::{Answer, SqlDatabase, by_family};
 pub use dialect::{Dialect, Family};
@@ -42,4 +43,5 @@ pub use error::SqlError;
 pub use lent::Lent;
 pub use schema::Schema;
 pub use tables::{BadName, Placement, Tables};
-pub use value::{Executed, Kind, Row, Value};
+pub use value::{Cell, Executed, Kind, Row, Value, fill};
+pub use wire::Wire;

@@ -38,12 +38,23 @@ pub enum Kind {
 #[derive(Clone, PartialEq)]
 pub struct Row(pub(crate) Vec<Cell>);
 
+/// A value of a [`Row`].
 #[derive(Clone, PartialEq)]
-pub(crate) enum Cell {
+pub enum Cell {
+    /// NULL.
     Null,
+    /// A 64-bit integer.
     Int(i64),
+    /// A text.
     Text(String),
+    /// Bytes.
     Bytes(Vec<u8>),
+}
+
+impl FromIterator<Cell> for Row {
+    fn from_iter<I: IntoIterator<Item = Cell>>(cells: I) -> Self {
+        Self(cells.into_iter().collect())
+    }
 }
 
 /// The effect of a statement.
@@ -54,6 +65,13 @@ pub struct Executed {
     pub rows: u64,
     /// The value of `LAST_INSERT_ID` on MySQL; 0 on other databases.
     pub last_insert_id: u64,
+}
+
+impl Executed {
+    /// The effect as a client reports it that has no `LAST_INSERT_ID`.
+    pub fn of_rows(rows: u64) -> Self {
+        Self { rows, last_insert_id: 0 }
+    }
 }
 
 impl Value {
@@ -121,7 +139,7 @@ impl Row {
 
 /// The text with a place for each element of its list, and whether the server may keep it: a text for each length of a
 /// list would fill its cache of statements.
-pub(crate) fn fill(sql: &str, values: &[Value], named: bool) -> (Arc<str>, bool) {
+pub fn fill(sql: &str, values: &[Value], named: bool) -> (Arc<str>, bool) {
     match values.iter().find_map(Value::list) {
         Some(list) => {
             let places = vec!["?"; list.len()].join(", ");

@@ -9,35 +9,69 @@ use std::{
     sync::Arc,
 };
 
-use sqlx::AssertSqlSafe;
-
 use super::{
     call::{begin, commit, query},
+    dialect::Family,
     driver::{Driver, Kind, Row, Value},
-    insert::{key_value, partition_value, uuid_value},
-    statements::{Statements, fill, list, safe},
+    insert::{Producer, key_value, partition_value, uuid_value},
+    statements::{Statements, fill, filled, here, list},
+    wire::Wire,
 };
 use crate::model::record::{Cancel, Named, Record, RecordId};
 
+/// Cancels the records and frees their dedup keys. Returns the number of records.
+pub(super) async fn cancel_records<D: Driver>(
+    conn: &mut dyn Wire,
+    producer: &Producer,
+    cancel: &Cancel,
+) -> Result<u64, sqlx::Error> {
+    let sql = producer.statements::<D>(conn).await?;
+    match D::FAMILY {
+        // One statement cancels, frees and counts.
+        Family::Postgres => {
+            let (text, values) = naming::<D>(&sql.cancel, cancel);
+            let rows = conn.query(text, values, &[Kind::Int]).await?;
+            Ok(rows.first().map_or(0, |row| row.int(0).unsigned_abs()))
+        }
+        // Finds and locks the records, then deletes those that are not due at that moment.
+        Family::MySql => {
+            let (find, values) = naming::<D>(here(&sql.find_cancelled)?, cancel);
+            let found = conn.query(find, values, &[Kind::Int, Kind::Text, Kind::Text]).await?;
+            if found.is_empty() {
+                return Ok(0);
+            }
+            let ids = [("{ids}", list(found.iter().map(|row| row.int(0))))];
+            conn.query(filled(&sql.lock_records, &ids).into(), Vec::new(), &[]).await?;
+            let cancelled = conn.execute(filled(&sql.cancel, &ids).into(), Vec::new()).await?;
+            if cancelled > 0 {
+                free_dedup_keys(conn, sql, &found, 1).await?;
+            }
+            Ok(cancelled)
+        }
+        Family::Sqlite => {
+            let (delete, values) = naming::<D>(&sql.cancel, cancel);
+            let cancelled = conn.query(delete, values, &[Kind::Text, Kind::Text]).await?;
+            free_dedup_keys(conn, sql, &cancelled, 0).await?;
+            Ok(cancelled.len() as u64)
+        }
+    }
+}
+
 /// A statement that finds the records to cancel, with its parameters.
-pub(super) fn naming<D: Driver>(sql: &str, cancel: &Cancel) -> (AssertSqlSafe<Arc<str>>, Vec<Value>) {
+fn naming<D: Driver>(sql: &str, cancel: &Cancel) -> (Arc<str>, Vec<Value>) {
     let (column, name) = match &cancel.named {
         Named::Event(event_id) => ("event_id", uuid_value(D::FAMILY, *event_id)),
         Named::DedupKey(dedup_key) => ("dedup_key", key_value(D::FAMILY, dedup_key)),
     };
-    let sql = fill(sql, &[("{named}", column.to_owned())]);
+    let sql = filled(sql, &[("{named}", column.to_owned())]);
     let partition = partition_value(D::FAMILY, cancel.partition);
-    (sql, vec![partition, key_value(D::FAMILY, &cancel.key), name])
+    (sql.into(), vec![partition, key_value(D::FAMILY, &cancel.key), name])
 }
 
 /// Frees the dedup keys of cancelled records. The keys are in this column of `rows`, the times of the records in the
 /// next one, as text.
-#[cfg_attr(
-    not(any(feature = "mysql", feature = "sqlite")),
-    expect(dead_code, reason = "PostgreSQL does it in the same statement")
-)]
-pub(super) async fn free_dedup_keys<D: Driver>(
-    conn: &mut D::Connection,
+async fn free_dedup_keys(
+    conn: &mut dyn Wire,
     sql: &Statements,
     rows: &[Row],
     column: usize,
@@ -51,7 +85,7 @@ pub(super) async fn free_dedup_keys<D: Driver>(
         }
     }
     for (dedup_key, created) in keys {
-        D::execute(conn, safe(&sql.free_dedup_key), vec![dedup_key.into(), created.into()]).await?;
+        conn.execute(Arc::clone(&sql.free_dedup_key), vec![dedup_key.into(), created.into()]).await?;
     }
     Ok(())
 }

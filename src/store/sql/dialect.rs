@@ -1,18 +1,11 @@
 //! The fragments of statements that differ between the databases: data, not code.
 
+pub(crate) use crate::model::client::Family;
 use crate::store::{NO_HANDLER, Tables};
 
 /// The interval since a time on PostgreSQL, where subtracting an infinite time would fail the whole statement.
 const SINCE: &str =
     "CASE WHEN isfinite(@) THEN clock_timestamp() - @ WHEN @ = '-infinity' THEN interval '0' END";
-
-/// The families of databases that share statements.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Family {
-    Postgres,
-    MySql,
-    Sqlite,
-}
 
 /// The fragments of one family of databases.
 #[derive(Debug)]

@@ -255,9 +255,9 @@ pub(crate) trait Driver: Database {
     ) -> DriverResult<'c, Head>;
     /// Inserts records that share their due time, as one statement.
     fn insert_rows<'c>(conn: &'c mut Self::Connection, insert: Insert<'c>) -> DriverResult<'c, ()>;
-    /// The statement that locks a key of the strict order, if this database needs one.
-    fn lock_key(_: &Producer, _: &str) -> Option<(String, Vec<Value>)> {
-        None
+    /// The statements that lock these sorted keys for the strict order, without arrays as parameters.
+    fn locks(_: &Producer, _: &Statements, _: &[&str]) -> Vec<(String, Vec<Value>)> {
+        Vec::new()
     }
     /// Applies the migrations.
     fn migrate<'c>(

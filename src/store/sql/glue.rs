@@ -203,6 +203,17 @@ macro_rules! sqlx_database {
             ) -> Result<Vec<crate::model::statement::Statement>, crate::store::StoreError> {
                 crate::store::sql::statements_of::<$database>(producer, records, dedup_key, strict)
             }
+
+            fn writer<'a>(
+                producer: &'a Self::Producer,
+                client: &'a mut dyn crate::model::client::AnyClient,
+            ) -> Box<dyn crate::database::Writer + 'a> {
+                Box::new(crate::store::sql::foreign::Foreign::<$database>::new(producer, client))
+            }
+
+            fn pool_of(url: &str) -> Result<Self::Pool, crate::store::OpenError> {
+                crate::store::sql::url::lazy_pool(url)
+            }
         }
 
         impl crate::database::HasDatabase for $connection {
@@ -272,7 +283,11 @@ macro_rules! sqlx_database {
                 producer: &'a Self::Producer,
                 dedup_key: &'a str,
             ) -> crate::handler::BoxFuture<'a, Result<bool, crate::store::StoreError>> {
-                Box::pin(crate::store::sql::insert_dedup_key::<$database>(conn, producer, dedup_key))
+                use crate::store::sql::{producer::insert_dedup_key, store_error, wire::Native};
+                Box::pin(async move {
+                    let new = insert_dedup_key::<Self>(&mut Native::<Self>(conn), producer, dedup_key).await;
+                    new.map_err(|error| store_error::<Self>("insert dedup key", error))
+                })
             }
 
             fn lock_keys<'a>(
@@ -291,10 +306,10 @@ macro_rules! sqlx_database {
                 producer: &'a Self::Producer,
                 cancel: &'a crate::model::record::Cancel,
             ) -> crate::handler::BoxFuture<'a, Result<u64, crate::store::StoreError>> {
+                use crate::store::sql::{cancel::cancel_records, store_error, wire::Native};
                 Box::pin(async move {
-                    let failed = |error| crate::store::sql::store_error::<$database>("cancel", error);
-                    let sql = producer.statements::<$database>(conn).await.map_err(failed)?;
-                    cancel_records(conn, sql, cancel).await.map_err(failed)
+                    let cancelled = cancel_records::<Self>(&mut Native::<Self>(conn), producer, cancel).await;
+                    cancelled.map_err(|error| store_error::<Self>("cancel", error))
                 })
             }
 

@@ -43,6 +43,7 @@ mod engine;
 mod fetches;
 #[cfg(any(feature = "mysql", feature = "postgres"))]
 mod files;
+mod foreign;
 pub(crate) mod glue;
 mod grants;
 mod held;
@@ -71,7 +72,6 @@ mod ranges;
 mod records;
 mod release;
 mod reused_ids;
-#[cfg(any(feature = "mysql", feature = "sqlite"))]
 mod rows;
 mod schema;
 mod session_lock;
@@ -86,7 +86,9 @@ pub(crate) mod statements;
 mod stops;
 mod testing;
 mod transactional;
+mod url;
 mod window;
+mod wire;
 pub(crate) mod work;
 
 #[cfg(feature = "mysql")]
@@ -98,7 +100,7 @@ pub use sqlite::class_of_code;
 
 pub(crate) use call::store_error;
 pub(crate) use insert::Producer;
-pub(crate) use producer::{insert, insert_dedup_key, statements_of};
+pub(crate) use producer::{insert, statements_of};
 pub(crate) use transactional::SqlTransactional;
 
 /// A store on one sqlx database, over separate connections.

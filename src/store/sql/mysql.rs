@@ -8,7 +8,6 @@ use sqlx::{
 };
 
 use super::{
-    cancel,
     decode::{records, records_and_changes},
     dialect::{Dialect, Family, Mark},
     driver::{Driver, DriverResult, Kind, Role, Session, Value},
@@ -18,10 +17,10 @@ use super::{
     glue::{sqlx_codec, sqlx_database, sqlx_driver},
     insert::{Producer, key_value},
     rows::{kept_parts, sqlx_insert},
-    statements::{Statements, fill, filled, here, list},
+    statements::{Statements, fill, filled},
+    wire::Native,
 };
 use crate::{
-    model::record::Cancel,
     rules::horizon::Horizon,
     store::{ErrorClass, SchemaError},
 };
@@ -76,10 +75,11 @@ impl Driver for MySql {
     };
 
     fn open_session(pool: &sqlx::MySqlPool, _: Session) -> DriverResult<'static, MySqlConnection> {
-        let options = pool.connect_options();
+        // Workers count matched rows: a write that changes nothing must not look like a lost claim.
+        let options = (*pool.connect_options()).clone().found_rows(true);
         Box::pin(async move {
             let connected = options.connect().await;
-            let printable = || (*options).clone().host("host").username("user");
+            let printable = || options.clone().host("host").username("user");
             let mut conn =
                 connected.map_err(|error| blame(error, &printable(), &["ssl-ca", "ssl-cert", "ssl-key"]))?;
             // Before the statements of the user, which would otherwise open a transaction.
@@ -153,9 +153,10 @@ impl Driver for MySql {
         })
     }
 
-    fn lock_key(producer: &Producer, key: &str) -> Option<(String, Vec<Value>)> {
-        let sql = producer.sql.lock_keys.as_ref()?;
-        Some((lock_text(sql, 1), vec![key_value(Self::FAMILY, key)]))
+    fn locks(_: &Producer, sql: &Statements, keys: &[&str]) -> Vec<(String, Vec<Value>)> {
+        let Some(sql) = &sql.lock_keys else { return Vec::new() };
+        let values = |keys: &[&str]| keys.iter().map(|key| key_value(Self::FAMILY, key)).collect();
+        kept_parts(keys).map(|keys| (lock_text(sql, keys.len()), values(keys))).collect()
     }
 
     sqlx_insert!(MySqlConnection);
@@ -174,7 +175,9 @@ async fn read(
 }
 
 fn number_of(error: &dyn sqlx::error::DatabaseError) -> u16 {
-    error.try_downcast_ref().map_or(0, MySqlDatabaseError::number)
+    // The error of another client has its number as its code.
+    let of_client = || error.code()?.parse().ok();
+    error.try_downcast_ref().map(MySqlDatabaseError::number).or_else(of_client).unwrap_or(0)
 }
 
 /// Whether a transaction is open that was begun by a statement, or because autocommit is off: without a
@@ -219,32 +222,11 @@ async fn lock_keys(
     producer: &Producer,
     keys: &[&str],
 ) -> Result<(), sqlx::Error> {
-    let sql = here(&producer.statements::<MySql>(conn).await?.lock_keys)?;
-    for keys in kept_parts(keys) {
-        let values = keys.iter().map(|key| key_value(MySql::FAMILY, key)).collect();
-        bind(sqlx::query(AssertSqlSafe(lock_text(sql, keys.len()))), values).execute(&mut *conn).await?;
+    let sql = producer.statements::<MySql>(&mut Native::<MySql>(conn)).await?;
+    for (text, values) in MySql::locks(producer, sql, keys) {
+        bind(sqlx::query(AssertSqlSafe(text)), values).execute(&mut *conn).await?;
     }
     Ok(())
-}
-
-/// Finds and locks the records, then deletes those that are not due at that moment.
-async fn cancel_records(
-    conn: &mut MySqlConnection,
-    sql: &Statements,
-    what: &Cancel,
-) -> Result<u64, sqlx::Error> {
-    let (find, values) = cancel::naming::<MySql>(here(&sql.find_cancelled)?, what);
-    let found = MySql::query(conn, find, values, &[Kind::Int, Kind::Text, Kind::Text]).await?;
-    if found.is_empty() {
-        return Ok(0);
-    }
-    let ids = [("{ids}", list(found.iter().map(|row| row.int(0))))];
-    MySql::query(conn, fill(&sql.lock_records, &ids), Vec::new(), &[Kind::Int]).await?;
-    let cancelled = MySql::execute(conn, fill(&sql.cancel, &ids), Vec::new()).await?;
-    if cancelled > 0 {
-        cancel::free_dedup_keys::<MySql>(conn, sql, &found, 1).await?;
-    }
-    Ok(cancelled)
 }
 
 fn lock_text(sql: &str, keys: usize) -> String {

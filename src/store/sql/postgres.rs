@@ -7,19 +7,20 @@ use sqlx::{AssertSqlSafe, PgConnection, Postgres, postgres::PgArguments};
 
 use super::{
     arrays::bind_columns,
-    cancel,
     decode::{RecordRow, record, records, records_and_changes},
     dialect::{Dialect, Family, Mark},
-    driver::{AFTER_RECORD, Driver, DriverResult, Kind, Session, Value},
+    driver::{AFTER_RECORD, Driver, DriverResult, Session, Value},
     engine,
     glue::{sqlx_codec, sqlx_database, sqlx_driver},
     insert::{Insert, Producer, extra_values, fill_extras},
     notifier::PgNotifier,
-    numbers, sessions,
+    numbers,
+    rows::kept_parts,
+    sessions,
     statements::{Statements, fill, filled, here, of_handlers, safe},
 };
 use crate::{
-    model::record::{Cancel, NewRecord, Record, RecordId},
+    model::record::{NewRecord, Record, RecordId},
     partition::{Partition, PartitionSet},
     rules::{
         horizon::{Bystanders, Head, Horizon, Server},
@@ -275,11 +276,15 @@ impl Driver for Postgres {
         })
     }
 
-    fn lock_key(producer: &Producer, key: &str) -> Option<(String, Vec<Value>)> {
-        let hash = i64::from(lock_hash(&producer.tables, key));
-        let sql = producer.sql.lock_hashes.as_ref()?;
-        let text = filled(sql, &[("{hashes}", "ARRAY[$2::int8::int4]".to_owned())]);
-        Some((text, vec![i64::from(LOCK_NAMESPACE).into(), hash.into()]))
+    fn locks(producer: &Producer, sql: &Statements, keys: &[&str]) -> Vec<(String, Vec<Value>)> {
+        let Some(sql) = &sql.lock_hashes else { return Vec::new() };
+        let statement = |hashes: &[i32]| {
+            let places = Vec::from_iter((0..hashes.len()).map(|at| format!("${}::int8::int4", at + 2)));
+            let values =
+                [LOCK_NAMESPACE].iter().chain(hashes).map(|number| i64::from(*number).into()).collect();
+            (filled(sql, &[("{hashes}", format!("ARRAY[{}]", places.join(", ")))]), values)
+        };
+        kept_parts(&lock_hashes(&producer.tables, keys)).map(statement).collect()
     }
 
     sqlx_driver!(Postgres, PgConnection);
@@ -320,9 +325,7 @@ const LOCK_NAMESPACE: i32 = 0x6b65_796c;
 
 /// Locks keys until the end of the user's transaction, so that the ids of a key follow its commits.
 async fn lock_keys(conn: &mut PgConnection, producer: &Producer, keys: &[&str]) -> Result<(), sqlx::Error> {
-    let mut hashes: Vec<i32> = keys.iter().map(|key| lock_hash(&producer.tables, key)).collect();
-    hashes.sort_unstable();
-    hashes.dedup();
+    let hashes = lock_hashes(&producer.tables, keys);
     let sql = fill(here(&producer.sql.lock_hashes)?, &[("{hashes}", "$2::int4[]".to_owned())]);
     sqlx::query(sql)
         .persistent(naming::are_given())
@@ -338,15 +341,12 @@ fn of(sql: &Arc<str>, pick: Pick<'_>) -> AssertSqlSafe<Arc<str>> {
     fill(sql, &[("{handlers}", of_handlers(pick.handlers))])
 }
 
-/// Cancels, frees the dedup keys and counts in one statement.
-async fn cancel_records(
-    conn: &mut PgConnection,
-    sql: &Statements,
-    what: &Cancel,
-) -> Result<u64, sqlx::Error> {
-    let (sql, values) = cancel::naming::<Postgres>(&sql.cancel, what);
-    let rows = Postgres::query(conn, sql, values, &[Kind::Int]).await?;
-    Ok(rows.first().map_or(0, |row| row.int(0).unsigned_abs()))
+/// The advisory locks of keys, in the order in which every producer takes them.
+fn lock_hashes(tables: &Tables, keys: &[&str]) -> Vec<i32> {
+    let mut hashes: Vec<i32> = keys.iter().map(|key| lock_hash(tables, key)).collect();
+    hashes.sort_unstable();
+    hashes.dedup();
+    hashes
 }
 
 /// The advisory lock of a key: a hash of the key and the names of the tables.

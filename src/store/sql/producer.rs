@@ -1,12 +1,15 @@
 //! The producer's side: inserts on the connection of the user.
 
-use std::time::{Duration, SystemTime, UNIX_EPOCH};
+use std::{
+    sync::Arc,
+    time::{Duration, SystemTime, UNIX_EPOCH},
+};
 
 use super::{
     call::store_error,
     driver::Driver,
     insert::{Extra, Insert, Producer, key_value},
-    statements::safe,
+    wire::Wire,
 };
 use crate::{
     model::{
@@ -43,28 +46,33 @@ pub(crate) async fn insert<D: Driver>(
     producer: &Producer,
     records: &[NewRecord],
 ) -> Result<(), StoreError> {
-    let extra = |row: &NewRecord| (row.due, row.deadline);
-    let alike = |a: &NewRecord, b: &NewRecord| {
-        extra(a) == extra(b) && a.dedup_key == b.dedup_key && a.headers == b.headers
-    };
-    for group in records.chunk_by(alike) {
-        for rows in chunks(group) {
-            let insert = Insert { producer, rows, extras: extras::<D>(&group[0])? };
-            D::insert_rows(conn, insert).await.map_err(|error| store_error::<D>("insert", error))?;
-        }
+    for insert in inserts::<D>(producer, records) {
+        D::insert_rows(conn, insert?).await.map_err(|error| store_error::<D>("insert", error))?;
     }
     Ok(())
 }
 
+/// Splits records, in their order, into those that one statement can insert.
+pub(super) fn inserts<'a, D: Driver>(
+    producer: &'a Producer,
+    records: &'a [NewRecord],
+) -> Vec<Result<Insert<'a>, StoreError>> {
+    let extra = |row: &NewRecord| (row.due, row.deadline);
+    let alike = |a: &NewRecord, b: &NewRecord| {
+        extra(a) == extra(b) && a.dedup_key == b.dedup_key && a.headers == b.headers
+    };
+    let parts = records.chunk_by(alike).flat_map(chunks);
+    parts.map(|rows| Ok(Insert { producer, rows, extras: extras::<D>(&rows[0])? })).collect()
+}
+
 /// Inserts a dedup key. Returns false if the key exists.
-pub(crate) async fn insert_dedup_key<D: Driver>(
-    conn: &mut D::Connection,
+pub(super) async fn insert_dedup_key<D: Driver>(
+    conn: &mut dyn Wire,
     producer: &Producer,
     dedup_key: &str,
-) -> Result<bool, StoreError> {
-    let failed = |error| store_error::<D>("insert dedup key", error);
-    let sql = safe(&producer.statements::<D>(conn).await.map_err(failed)?.insert_dedup_key);
-    Ok(D::execute(conn, sql, vec![dedup_key.into()]).await.map_err(failed)? == 1)
+) -> Result<bool, sqlx::Error> {
+    let sql = Arc::clone(&producer.statements::<D>(conn).await?.insert_dedup_key);
+    Ok(conn.execute(sql, vec![dedup_key.into()]).await? == 1)
 }
 
 /// The statements of one event in their order, for users who run them without sqlx.
@@ -80,7 +88,7 @@ pub(crate) fn statements_of<D: Driver>(
         statements.push(Statement { step: Step::InsertDedupKey, text, values });
     }
     let key = records.first().filter(|_| strict).map(|record| &*record.key);
-    if let Some((text, values)) = key.and_then(|key| D::lock_key(producer, key)) {
+    for (text, values) in D::locks(producer, &producer.sql, key.as_slice()) {
         statements.push(Statement { step: Step::LockKey, text, values });
     }
     for row in records {

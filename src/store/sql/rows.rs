@@ -15,6 +15,10 @@ pub(crate) fn kept_parts<T>(mut all: &[T]) -> impl Iterator<Item = &[T]> {
 }
 
 /// `insert_rows` of databases without arrays.
+#[cfg_attr(
+    not(any(feature = "mysql", feature = "sqlite")),
+    expect(unused_macros, reason = "PostgreSQL takes arrays")
+)]
 macro_rules! sqlx_insert {
     ($connection:ty) => {
         fn insert_rows<'c>(
@@ -34,6 +38,10 @@ macro_rules! sqlx_insert {
     };
 }
 
+#[cfg_attr(
+    not(any(feature = "mysql", feature = "sqlite")),
+    expect(unused_imports, reason = "PostgreSQL takes arrays")
+)]
 pub(crate) use sqlx_insert;
 
 #[cfg(test)]

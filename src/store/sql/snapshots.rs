@@ -4,13 +4,12 @@
 //! writes such rows on purpose: a key that another producer has locked, a record whose lease was renewed. Its
 //! statements therefore turn the check off, each for itself, and those of the user keep it.
 
-use sqlx::AssertSqlSafe;
-
 use super::{
     dialect::Family,
     driver::Driver,
     insert::Producer,
     statements::{Statements, Unchecked},
+    wire::{Native, Wire},
 };
 
 /// The variable came in patch releases of several series, so the version does not tell.
@@ -23,8 +22,16 @@ pub(super) async fn unchecked<'a, D: Driver>(
     plain: &'a Statements,
     known: &'a Unchecked,
 ) -> Result<&'a Statements, sqlx::Error> {
+    unchecked_on::<D>(&mut Native::<D>(conn), plain, known).await
+}
+
+async fn unchecked_on<'a, D: Driver>(
+    conn: &mut dyn Wire,
+    plain: &'a Statements,
+    known: &'a Unchecked,
+) -> Result<&'a Statements, sqlx::Error> {
     if D::FAMILY == Family::MySql && known.get().is_none() {
-        let found = D::query_text(conn, AssertSqlSafe(HAS_VARIABLE.into()), &[]).await?;
+        let found = conn.query(HAS_VARIABLE.into(), Vec::new(), &[]).await?;
         known.get_or_init(|| (!found.is_empty()).then(|| Box::new(plain.prefixed(UNCHECKED))));
     }
     Ok(known.get().and_then(Option::as_deref).unwrap_or(plain))
@@ -33,8 +40,8 @@ pub(super) async fn unchecked<'a, D: Driver>(
 impl Producer {
     pub(super) async fn statements<D: Driver>(
         &self,
-        conn: &mut D::Connection,
+        conn: &mut dyn Wire,
     ) -> Result<&Statements, sqlx::Error> {
-        unchecked::<D>(conn, &self.sql, &self.unchecked).await
+        unchecked_on::<D>(conn, &self.sql, &self.unchecked).await
     }
 }

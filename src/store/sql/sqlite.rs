@@ -8,18 +8,16 @@ use sqlx::{
 };
 
 use super::{
-    cancel,
     decode::{records, records_and_changes},
     dialect::{Dialect, Family, Mark},
-    driver::{Driver, DriverResult, Kind, Role, Session},
+    driver::{Driver, DriverResult, Role, Session},
     fetches::{sqlx_cells, sqlx_fetches},
     glue::{sqlx_codec, sqlx_database, sqlx_driver},
     insert::Producer,
     rows::sqlx_insert,
-    statements::{Statements, fill},
+    statements::fill,
 };
 use crate::{
-    model::record::Cancel,
     rules::horizon::Horizon,
     store::{ErrorClass, OpenError},
 };
@@ -120,18 +118,6 @@ async fn finds_transaction(conn: &mut SqliteConnection) -> Result<bool, sqlx::Er
 /// Locks nothing: SQLite has one writer at a time, so ids follow commits.
 async fn lock_keys(_: &mut SqliteConnection, _: &Producer, _: &[&str]) -> Result<(), sqlx::Error> {
     Ok(())
-}
-
-/// Cancels records, then frees their dedup keys.
-async fn cancel_records(
-    conn: &mut SqliteConnection,
-    sql: &Statements,
-    what: &Cancel,
-) -> Result<u64, sqlx::Error> {
-    let (delete, values) = cancel::naming::<Sqlite>(&sql.cancel, what);
-    let cancelled = Sqlite::query(conn, delete, values, &[Kind::Text, Kind::Text]).await?;
-    cancel::free_dedup_keys::<Sqlite>(conn, sql, &cancelled, 0).await?;
-    Ok(cancelled.len() as u64)
 }
 
 /// What to do about a result code, extended or not. The function is total: an unknown code breaks the

@@ -50,5 +50,7 @@ impl SqlDatabase for MySql {
 }
 
 fn number_of(error: &dyn sqlx::error::DatabaseError) -> u16 {
-    error.try_downcast_ref().map_or(0, MySqlDatabaseError::number)
+    // The error of another client has its number as its code.
+    let of_client = || error.code()?.parse().ok();
+    error.try_downcast_ref().map(MySqlDatabaseError::number).or_else(of_client).unwrap_or(0)
 }
