@@ -1,9 +1,10 @@
 //! `#[derive(OutboxEvent)]`: the record type and the key of an event.
 
 use proc_macro2::{Ident, Span, TokenStream};
-use quote::quote_spanned;
+use quote::{ToTokens, format_ident, quote, quote_spanned};
 use syn::{
-    Data, DeriveInput, Error, Fields, Index, LitStr, Member, Path, Result, parse_quote, spanned::Spanned,
+    Data, DataEnum, DeriveInput, Error, Fields, Index, LitStr, Member, Path, Result, Variant, parse_quote,
+    spanned::Spanned,
 };
 
 use crate::{
@@ -157,29 +158,103 @@ impl Arguments {
             let span = Span::call_site().located_at(*option);
             return Ok(quote_spanned!(span=> ::core::convert::Into::into(#function(self))));
         }
+        if let Data::Enum(data) = &input.data {
+            return self.key_of_variants(data, input);
+        }
         let literal = required("key", &self.key, &input.ident)?;
-        let fail = |problem: String| Error::new(literal.span(), problem);
-        let pieces = key::parse(&literal.value()).map_err(fail)?;
-        // `self` must resolve as in `fn key(&self)`, even if a macro wrote the literal.
-        let span = Span::call_site().located_at(literal.span());
-        let fields = fields(&pieces, input, span).map_err(fail)?;
-        match (fields.is_empty(), self.constant_key) {
-            (true, None) => Err(fail(
-                "the key names no field, so all events of this type would wait for one another: \
+        let known = match &input.data {
+            Data::Struct(data) => members(&data.fields),
+            Data::Enum(_) | Data::Union(_) => Vec::new(),
+        };
+        let of_self = |field: Member, span| quote_spanned!(span=> self.#field);
+        formatted(literal, self.constant_key, (&known, None), of_self)
+    }
+
+    /// A `match` with each variant's own key, or else the enum's.
+    fn key_of_variants(&self, data: &DataEnum, input: &DeriveInput) -> Result<TokenStream> {
+        let mut arms = Vec::new();
+        for variant in &data.variants {
+            let (name, own) = (&variant.ident, VariantKey::read(variant)?);
+            let (literal, constant) = match (&own.key, &self.key) {
+                (Some(literal), _) => (literal, own.constant_key),
+                (None, Some(literal)) => (literal, own.constant_key.or(self.constant_key)),
+                (None, None) => {
+                    let problem = format!(
+                        "`{name}` needs a key: write `#[outbox(key = \"order-{{id}}\")]` on it, or on `{}` for all \
+                         variants",
+                        input.ident
+                    );
+                    return Err(Error::new(name.span(), problem));
+                }
+            };
+            // Mixed-site names, so that neither a constant nor a macro of the user can capture them.
+            let fields: Vec<Member> = variant.fields.members().collect();
+            let bound = |at: usize| format_ident!("_field_{at}", span = Span::mixed_site());
+            let binding = |field: Member, _| {
+                let named = |known: &Member| text_of(known) == text_of(&field);
+                bound(fields.iter().position(named).unwrap_or_default()).into_token_stream()
+            };
+            let key = formatted(literal, constant, (&members(&variant.fields), Some(name)), binding)?;
+            let bindings = (0..fields.len()).map(bound);
+            arms.push(quote!(Self::#name { #(#fields: ref #bindings,)* .. } => #key,));
+        }
+        Ok(quote_spanned!(Span::call_site()=> match *self { #(#arms)* }))
+    }
+}
+
+/// The options of `#[outbox(…)]` on a variant.
+#[derive(Default)]
+struct VariantKey {
+    key: Option<LitStr>,
+    constant_key: Option<Span>,
+}
+
+impl VariantKey {
+    fn read(variant: &Variant) -> Result<Self> {
+        let (mut own, mut options) = (Self::default(), Options::new(&["key", "constant_key"]));
+        for attribute in variant.attrs.iter().filter(|attribute| attribute.path().is_ident("outbox")) {
+            attribute.parse_args_with(|input: syn::parse::ParseStream<'_>| {
+                options.read(input, |name, input| {
+                    match name == "key" {
+                        true => own.key = Some(options::value(name, input, "key = \"order-{id}\"")?),
+                        false => own.constant_key = Some(options::flag(name, input)?),
+                    }
+                    Ok(())
+                })
+            })?;
+        }
+        Ok(own)
+    }
+}
+
+/// The expression of a key template. `known` are the fields of the struct or variant, and `access` reads one.
+fn formatted(
+    literal: &LitStr,
+    constant_key: Option<Span>,
+    known: (&[String], Option<&Ident>),
+    access: impl Fn(Member, Span) -> TokenStream,
+) -> Result<TokenStream> {
+    let fail = |problem: String| Error::new(literal.span(), problem);
+    let pieces = key::parse(&literal.value()).map_err(fail)?;
+    // `self` must resolve as in `fn key(&self)`, even if a macro wrote the literal.
+    let span = Span::call_site().located_at(literal.span());
+    let fields = fields(&pieces, known, span, access).map_err(fail)?;
+    match (fields.is_empty(), constant_key) {
+        (true, None) => Err(fail(
+            "the key names no field, so all events of this type would wait for one another: \
                  name a field, as in `order-{id}`, or add `constant_key` if this is meant"
-                    .to_owned(),
-            )),
-            (false, Some(span)) => {
-                Err(Error::new(span, "the key names a field, so it is not constant: take `constant_key` out"))
-            }
-            (true, Some(_)) => {
-                let text: String = pieces.into_iter().map(Piece::into_text).collect();
-                Ok(quote_spanned!(span=> ::std::borrow::Cow::Borrowed(#text)))
-            }
-            (false, None) => {
-                let format = LitStr::new(&key::format_string(&pieces), span);
-                Ok(quote_spanned!(span=> ::std::borrow::Cow::Owned(::std::format!(#format, #(#fields),*))))
-            }
+                .to_owned(),
+        )),
+        (false, Some(span)) => {
+            Err(Error::new(span, "the key names a field, so it is not constant: take `constant_key` out"))
+        }
+        (true, Some(_)) => {
+            let text: String = pieces.into_iter().map(Piece::into_text).collect();
+            Ok(quote_spanned!(span=> ::std::borrow::Cow::Borrowed(#text)))
+        }
+        (false, None) => {
+            let format = LitStr::new(&key::format_string(&pieces), span);
+            Ok(quote_spanned!(span=> ::std::borrow::Cow::Owned(::std::format!(#format, #(#fields),*))))
         }
     }
 }
@@ -207,32 +282,33 @@ fn check_shape(input: &DeriveInput) -> Result<()> {
 /// An expression for each field that the key names.
 fn fields(
     pieces: &[Piece],
-    input: &DeriveInput,
+    (known, variant): (&[String], Option<&Ident>),
     span: Span,
+    access: impl Fn(Member, Span) -> TokenStream,
 ) -> std::result::Result<Vec<TokenStream>, String> {
-    let known = match &input.data {
-        Data::Struct(data) => members(&data.fields),
-        Data::Enum(_) | Data::Union(_) => Vec::new(),
-    };
     let mut fields = Vec::new();
     for piece in pieces {
         let Piece::Field { path, .. } = piece else { continue };
         if !known.contains(&path[0]) {
-            return Err(unknown(&path[0], &known, &input.data));
+            return Err(unknown(&path[0], known, variant));
         }
         let path = path.iter().map(|name| member(name, span)).collect::<syn::Result<Vec<_>>>();
-        let path = path.map_err(|error| error.to_string())?;
-        fields.push(quote_spanned!(span=> self #(.#path)*));
+        let mut path = path.map_err(|error| error.to_string())?.into_iter();
+        let field = path.next().map(|field| access(field, span));
+        fields.push(quote_spanned!(span=> #field #(.#path)*));
     }
     Ok(fields)
 }
 
 fn members(fields: &Fields) -> Vec<String> {
-    let name = |member| match member {
+    fields.members().map(|member| text_of(&member)).collect()
+}
+
+fn text_of(member: &Member) -> String {
+    match member {
         Member::Named(name) => name.to_string(),
         Member::Unnamed(index) => index.index.to_string(),
-    };
-    fields.members().map(name).collect()
+    }
 }
 
 fn member(name: &str, span: Span) -> Result<Member> {
@@ -246,20 +322,19 @@ fn member(name: &str, span: Span) -> Result<Member> {
     Ok(Member::Named(name))
 }
 
-fn unknown(name: &str, known: &[String], data: &Data) -> String {
-    match data {
-        Data::Struct(_) if known.is_empty() => {
+fn unknown(name: &str, known: &[String], variant: Option<&Ident>) -> String {
+    match variant {
+        None if known.is_empty() => {
             format!(
                 "the key names `{name}`, but the struct has no fields: add one, or write `key = \"…\", constant_key`"
             )
         }
-        Data::Struct(_) => {
+        None => {
             format!("the key names `{name}`, which is not a field; the fields are {}", options::names(known))
         }
-        Data::Enum(_) | Data::Union(_) => {
-            "an enum has no fields that all its variants share: write `key_with = path::to::function` \
-             instead of `key`"
-                .to_owned()
-        }
+        Some(variant) => format!(
+            "the key names `{name}`, which is not a field of `{variant}`: give that variant its own \
+             `#[outbox(key = \"…\")]`"
+        ),
     }
 }

@@ -23,7 +23,7 @@ mod signature;
 
 use proc_macro2::TokenStream;
 
-/// Makes a struct an event, with a stable name and a key.
+/// Makes a struct or an enum an event, with a stable name and a key.
 ///
 #[cfg_attr(not(doctest), doc = include_str!("doc/event.md"))]
 ///
@@ -34,11 +34,13 @@ use proc_macro2::TokenStream;
 /// | `record_type = "…"` | The name stored with every record: 1 to 128 ASCII letters, digits and `. _ - : /`. Records outlive the Rust name, so never change it. |
 /// | `key = "…"` | The key, which orders the events, with fields in braces: `{tail}`, `{0}`, `{order.id}`, `{number:05}`; `{{` and `}}` stand for braces. |
 /// | `constant_key` | Allows a `key` without a field. All events of the type then wait for one another. |
-/// | `key_with = path` | Instead of `key`: a function from `&Self` to a `String`. The only way for an enum. |
+/// | `key_with = path` | Instead of `key`: a function from `&Self` to a `String`. |
 /// | `version = 2` | The version of the payload's form, 1 if not given. A build with an older version leaves newer payloads to others. |
 /// | `upcast = path` | A function from the version of an older payload and the payload as a `serde_json::Value` to the form of this version: `fn(u32, Value) -> Result<Value, E>`. |
 /// | `codec = cbor` | The codec of the payload: `json` if not given, `cbor`, `message_pack`, `protobuf` (features of the library), or the path of a constant `Codec<Self>`. |
 /// | `crate = path` | The path of `keylane`, if the crate has another name. |
+///
+/// An enum has one record type. Its `key` applies to every variant that has no `#[outbox(key = "…")]` of its own.
 #[proc_macro_derive(OutboxEvent, attributes(outbox))]
 pub fn derive_outbox_event(input: proc_macro::TokenStream) -> proc_macro::TokenStream {
     event::expand(input.into()).unwrap_or_else(syn::Error::into_compile_error).into()

@@ -85,3 +85,27 @@ fn are_accepted() {
     assert_eq!(Door::Shut.key(), "front");
     assert!(matches!(Light("hall".to_owned()).key(), Cow::Borrowed("hall")));
 }
+
+#[derive(Serialize, Deserialize, OutboxEvent)]
+#[outbox(record_type = "account", key = "account-{id}")]
+enum Account {
+    Opened {
+        owner: String,
+        id: u64,
+    },
+    Closed {
+        id: u64,
+    },
+    #[outbox(key = "account-{1.id:03}")]
+    Charged(u32, Order),
+    #[outbox(key = "audit", constant_key)]
+    Audited,
+}
+
+#[test]
+fn each_variant_has_a_key() {
+    assert_eq!(Account::Opened { owner: "ann".to_owned(), id: 7 }.key(), "account-7");
+    assert_eq!(Account::Closed { id: 8 }.key(), "account-8");
+    assert_eq!(Account::Charged(1, Order { id: 9, ..Order::default() }).key(), "account-009");
+    assert_eq!(Account::Audited.key(), "audit");
+}

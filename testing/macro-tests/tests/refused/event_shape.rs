@@ -4,7 +4,7 @@ use keylane::OutboxEvent;
 #[outbox(record_type = "door", key = "door-{id}")]
 enum Door {
     Opened { id: u64 },
-    Shut { id: u64 },
+    Shut { number: u64 },
 }
 
 #[derive(OutboxEvent)]
