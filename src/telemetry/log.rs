@@ -84,7 +84,7 @@ impl Observer for LogObserver {
             | Signal::Settled { .. } => {
                 tracing::trace!(target: "keylane", ?signal);
             }
-            _ => tracing::info!(target: "keylane", ?signal),
+            _ => super::routine::log(signal),
         }
     }
 }
@@ -93,7 +93,8 @@ impl Observer for LogObserver {
 fn takeover(signal: &Signal) -> bool {
     match signal {
         Signal::PeerEvicted { instance, silent_for } => {
-            tracing::warn!(target: "keylane", %instance, ?silent_for, "declared a peer dead");
+            let silent_for = silent_for.map(tracing::field::debug);
+            tracing::warn!(target: "keylane", %instance, silent_for, "declared a peer dead");
         }
         Signal::SessionLockHeld => tracing::info!(target: "keylane", "early takeover active"),
         Signal::SessionLockUnavailable { error } => {
@@ -135,7 +136,7 @@ fn alarm(signal: &Signal) -> bool {
             target: "keylane", problem, "[ALERT] a database setting breaks a guarantee"
         ),
         Signal::HandlersMissing { handlers } => tracing::warn!(
-            target: "keylane", ?handlers,
+            target: "keylane", handlers = super::routine::list(handlers),
             "this process lacks published handlers, so their records wait; unless a rollout is in progress, give \
              each service its own outbox (table_prefix), or call Admin::retire_handler for removed handlers"
         ),

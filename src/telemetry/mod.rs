@@ -19,6 +19,7 @@ mod observers;
 mod otel;
 mod outage;
 pub(crate) mod report;
+mod routine;
 pub(crate) mod trace;
 
 pub use alarms::{Alarm, AlarmKind, MonitoringConfig};
