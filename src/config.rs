@@ -217,7 +217,8 @@ setters! { ClusterConfig {
     rebalance_interval: Duration,
     graceful_shutdown_timeout: Duration,
     handover_timeout: Duration,
-    purge_instances_after: Duration
+    purge_instances_after: Duration,
+    early_takeover: bool
     ; some instance_name: String
 } }
 
@@ -235,6 +236,7 @@ setters! { MonitoringConfig {
     max_ready_age: Duration,
     max_unroutable_age: Duration,
     sample_interval: Duration
+    ; some name: String
 } }
 
 setters! { DatabaseConfig {
@@ -245,12 +247,14 @@ setters! { DatabaseConfig {
 } }
 
 /// All problems of a configuration.
-#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+#[derive(Clone, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
 pub struct ConfigError {
     /// Each problem as one sentence: the value, the limit, the remedy.
     pub problems: Vec<String>,
 }
+
+crate::support::report::debug_as_display!(ConfigError);
 
 impl fmt::Display for ConfigError {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {

@@ -1,6 +1,7 @@
 //! A transactional outbox: write your business row and its event in one transaction; Keylane delivers
 //! the event to your handler, **at least once** and **in order per key**, from a cluster of replicas
-//! that share nothing but your database.
+//! that share nothing but your database. Order holds per key and handler; to order a key across several handlers,
+//! [put them in a group](OutboxBuilder::group_handlers).
 //!
 //! # Five minutes
 //!
@@ -9,7 +10,7 @@
 //! 3. Build an [`Outbox`] on your sqlx pool, [`migrate`](Outbox::migrate) once, [`start`](Outbox::start)
 //!    the workers.
 //! 4. [`schedule`](Outbox::schedule) in your own transaction, and [`wake`](Outbox::wake) after the
-//!    commit, or let [`transaction`](Outbox::transaction) do both.
+//!    commit, or let [`transact`](Outbox::transact) do both.
 //! 5. [`shutdown`](Running::shutdown) hands the partitions over to the other replicas.
 //!
 //! ```
@@ -54,8 +55,9 @@
 //!
 //! | to | see |
 //! | --- | --- |
-//! | schedule | [`Outbox`], [`ScheduleOptions`], [`RawEvent`]; without sqlx: [`sql`] |
+//! | schedule | [`Outbox`], [`ScheduleOptions`], [`RawEvent`]; with SeaORM, Diesel or another client: [`sql`] |
 //! | handle | [`handler`]: typed, generic, batch, transactional, fallback |
+//! | wrap every call; wait for a key | [`OutboxBuilder::around`]; [`Outbox::settled`] |
 //! | set | [`Config`] and its parts, [`RetryPolicy`] |
 //! | administrate, repair failed records | [`Outbox::admin`], [`admin`] |
 //! | watch | [`telemetry`]: [`Signal`], [`Observer`]; [`health`]: [`Running::health`] |
@@ -63,7 +65,6 @@
 //! | follow the primary among several hosts | `failover`, with the feature `postgres` or `mysql` |
 //! | be generic over the database, sort its errors | [`database`] |
 //! | test | [`testing`]; [`memory`]: the same semantics without a server, on a clock that can be paused |
-//! | know how it decides | [`rules`]: pure functions |
 //!
 //! # Features
 //!
@@ -111,12 +112,13 @@ mod state;
 mod store;
 mod support;
 
+pub use admin::SettledError;
 pub use cluster::ClusterConfig;
 pub use config::{Config, ConfigError, OrderLevel, RetentionConfig, ScheduleConfig};
 pub use delivery::DeliveryConfig;
 pub use handler::{
     BatchHandler, BatchResults, ClassifiedError, Failure, FallbackHandler, GenericHandler, Handler,
-    HandlerError, RecordTypes, Registration, State, TransactionalHandler,
+    HandlerCall, HandlerError, RecordTypes, Registration, State, TransactionalHandler,
 };
 pub use model::name::Name;
 pub use model::record::{Delivery, OnFailure, OutboxEvent, Record, RecordId};

@@ -28,9 +28,11 @@ mod dead_letters;
 mod explain;
 mod fleet;
 mod held;
+mod liveness;
 mod overview;
 mod records;
 mod replay;
+mod settled;
 mod waiting;
 
 use std::{sync::Arc, time::Duration};
@@ -40,6 +42,7 @@ pub use self::{
     overview::{HandlerStatus, Overview, PartitionStatus, Worker},
     records::{Failures, RecordDetail},
     replay::Replay,
+    settled::SettledError,
     waiting::LaneCursor,
 };
 use crate::{

@@ -29,7 +29,7 @@ pub trait Replicated: sqlx::Database + Sealed {
 }
 
 /// Why there is no pool. The texts name hosts, but no passwords.
-#[derive(Debug, thiserror::Error)]
+#[derive(thiserror::Error)]
 #[non_exhaustive]
 pub enum FailoverError {
     /// The URL is malformed.
@@ -50,6 +50,8 @@ pub enum FailoverError {
     #[error(transparent)]
     Pool(#[from] sqlx::Error),
 }
+
+crate::support::report::debug_as_display!(FailoverError);
 
 /// One host of a URL.
 pub struct Host<DB: Replicated> {

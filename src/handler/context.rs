@@ -12,7 +12,8 @@ use crate::model::{
     record::{Delivery, OutboxEvent, Record},
 };
 
-/// A value shared with handlers. Given to the builder by `state(value)` and cloned per call.
+/// A value shared with handlers. Given to the builder by `state(value)` and cloned per call. The outbox itself
+/// is always available, as `State<Outbox<DB>>`.
 ///
 /// ```
 /// use keylane::{OutboxEvent, State, outbox_handler};
@@ -36,7 +37,15 @@ pub struct State<T>(pub T);
 #[derive(Clone, Default)]
 pub struct States(HashMap<TypeId, Arc<dyn Any + Send + Sync>>);
 
+/// Makes a value for each call, or `None` if it no longer exists.
+struct Provider<T>(Box<dyn Fn() -> Option<T> + Send + Sync>);
+
 impl States {
+    /// Shares a value that the states must not own, unless the user has shared one of that type.
+    pub(crate) fn provide<T: 'static>(&mut self, provider: impl Fn() -> Option<T> + Send + Sync + 'static) {
+        self.0.entry(TypeId::of::<T>()).or_insert_with(|| Arc::new(Provider(Box::new(provider))));
+    }
+
     pub(crate) fn insert<T: Clone + Send + Sync + 'static>(&mut self, value: T) {
         self.0.insert(TypeId::of::<T>(), Arc::new(value));
     }
@@ -48,9 +57,12 @@ impl States {
     /// The value of this type. If the value is missing and the registration has declared the type,
     /// [`build`](crate::OutboxBuilder::build) returns an error; otherwise the call fails here.
     pub fn get<T: Clone + Send + Sync + 'static>(&self) -> Result<State<T>, HandlerError> {
-        let value = self.0.get(&TypeId::of::<T>()).and_then(|value| value.downcast_ref::<T>());
+        let value = self.0.get(&TypeId::of::<T>()).and_then(|value| match value.downcast_ref::<T>() {
+            Some(value) => Some(value.clone()),
+            None => value.downcast_ref::<Provider<T>>()?.0(),
+        });
         match value {
-            Some(value) => Ok(State(value.clone())),
+            Some(value) => Ok(State(value)),
             None => Err(HandlerError::new(format!(
                 "no state of type {}: give it to the builder with .state(value)",
                 type_name::<T>()

@@ -75,3 +75,25 @@ impl<E: Into<Box<dyn Error + Send + Sync>>> ViaError for Returned<E> {
         self.convert(HandlerError::new)
     }
 }
+
+/// The function returned `Box<dyn Error>`. The only purpose of this trait is a clear error of the compiler.
+pub trait ViaLocalBox<E> {
+    /// Never callable.
+    fn into_handler_error(&self) -> HandlerError
+    where
+        E: SendableError;
+}
+
+impl ViaLocalBox<Box<dyn Error>> for &&Returned<Box<dyn Error>> {
+    fn into_handler_error(&self) -> HandlerError {
+        self.convert(|error| HandlerError::new(error.to_string()))
+    }
+}
+
+/// Implemented by nothing; see [`ViaLocalBox`].
+#[diagnostic::on_unimplemented(
+    message = "a handler cannot return `Box<dyn Error>`, because its error must be `Send + Sync`",
+    label = "this handler's error cannot move between threads",
+    note = "return `Result<(), keylane::HandlerError>`, `anyhow::Result<()>` or `Result<(), Box<dyn Error + Send + Sync>>`"
+)]
+pub trait SendableError {}

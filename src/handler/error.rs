@@ -8,6 +8,8 @@ use crate::{
     support::unwind::caught,
 };
 
+mod context;
+
 /// An error that declares how it is retried.
 ///
 /// The macros find an implementation of this trait. Plain handlers call [`HandlerError::classified`].

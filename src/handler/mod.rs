@@ -12,6 +12,7 @@
 //! `#[outbox_handler]` and `#[outbox_fallback_handler]` generate the same [`Registration`] from an `async
 //! fn`, and use only public items.
 
+mod around;
 mod batch;
 mod calls;
 mod context;
@@ -21,11 +22,14 @@ mod error;
 mod forms;
 mod groups;
 mod guard;
+mod inherit;
 mod record_types;
 mod registration;
 mod registry;
 mod registry_error;
 
+pub(crate) use around::Around;
+pub use around::{HandlerCall, Hook};
 pub use batch::{DecodedBatch, Undecodable};
 pub use calls::{BatchCall, BoxFuture, Call, FallbackCall, TransactionalBatchCall, TransactionalCall};
 pub use context::{Context, State, States};
@@ -37,6 +41,7 @@ pub use forms::{
 };
 pub(crate) use groups::{Aliases, Grouping, Groups};
 pub(crate) use guard::{Guarded, guarded};
+pub(crate) use inherit::inherited_headers;
 pub(crate) use record_types::{ANY_TEXT, is_of_pattern};
 pub use record_types::{RecordTypes, Route};
 pub use registration::{Declare, Registration};

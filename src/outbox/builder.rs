@@ -1,6 +1,6 @@
 //! Building an outbox: all settings and handlers are checked, and no connection is opened.
 
-use std::sync::Arc;
+use std::sync::{Arc, Once, atomic::AtomicBool};
 
 use tokio_util::sync::CancellationToken;
 
@@ -12,11 +12,11 @@ use crate::{
     config::{Config, ConfigError},
     database::{Database, Pool},
     handler::{
-        DeadLetterTable, Defaults, Grouping, Registration, Registry, RegistryError, States,
+        Around, DeadLetterTable, Defaults, Grouping, Registration, Registry, RegistryError, States,
         TransactionalBatchCall,
     },
     model::record::Headers,
-    outbox::Outbox,
+    outbox::{Outbox, this::This},
     runtime::parts::Parts,
     schedule::{DefaultHeaders, Routes, Scheduler},
     state::notifications::{Announcer, Owned},
@@ -29,7 +29,7 @@ mod checks;
 pub(super) mod pool;
 
 /// Why an outbox was not built.
-#[derive(Debug, thiserror::Error)]
+#[derive(thiserror::Error)]
 #[non_exhaustive]
 pub enum BuildError {
     /// The configuration has problems.
@@ -45,6 +45,8 @@ pub enum BuildError {
     #[error(transparent)]
     Database(#[from] OpenError),
 }
+
+crate::support::report::debug_as_display!(BuildError);
 
 fn join(problems: &[RegistryError]) -> String {
     problems.iter().map(ToString::to_string).collect::<Vec<_>>().join("; ")
@@ -62,6 +64,7 @@ pub struct OutboxBuilder<DB: Database> {
     observers: Vec<Arc<dyn Observer>>,
     shutdown: CancellationToken,
     default_headers: Option<DefaultHeaders>,
+    pub(super) around: Around<DB>,
 }
 
 impl<DB: Database> Outbox<DB> {
@@ -94,6 +97,7 @@ impl<DB: Database> OutboxBuilder<DB> {
             observers: Vec::new(),
             shutdown: CancellationToken::new(),
             default_headers: None,
+            around: Around::none(),
         }
     }
 
@@ -133,7 +137,7 @@ impl<DB: Database> OutboxBuilder<DB> {
 
     /// Shares a value with handlers that take `State<T>`: one value per type, and exactly that type. If the
     /// type has parameters, name them where the value is made (`unbounded_channel::<Order>()`), because they
-    /// cannot be inferred here.
+    /// cannot be inferred here. `State<Outbox<DB>>` needs no call: it is this outbox, unless you share another.
     ///
     /// ```
     /// # use keylane::{memory::MemoryPool, *};
@@ -316,21 +320,13 @@ impl<DB: Database> OutboxBuilder<DB> {
     /// # Errors
     /// [`BuildError`] with all problems of its kind.
     pub async fn build(self) -> Result<Outbox<DB>, BuildError> {
-        let Self {
-            pool,
-            worker_pool,
-            config,
-            registrations,
-            grouping,
-            mut states,
-            mut observers,
-            shutdown,
-            default_headers,
-        } = self;
-        let dead_letters = DeadLetterTable::default();
+        let Self { mut registrations, grouping, mut states, mut observers, config, worker_pool, .. } = self;
+        let (this, dead_letters) = (This::new(), DeadLetterTable::default());
         states.insert(dead_letters.clone());
+        states.provide(this.getter());
+        self.around.apply(&mut registrations);
         config.validate()?;
-        let pool = pool.into_pool()?;
+        let pool = self.pool.into_pool()?;
         let settings = config.store_settings();
         let defaults = defaults(&config, grouping);
         let ordered = defaults.ordered;
@@ -351,7 +347,8 @@ impl<DB: Database> OutboxBuilder<DB> {
         let scheduler = Scheduler {
             producer: DB::producer(&settings.tables),
             config: config.schedule.clone(),
-            default_headers,
+            default_headers: self.default_headers,
+            on_first_event: (Once::new(), this.start_reminder()),
             routes: Arc::new(Routes::new(registry.routes(), registry.aliases.clone())),
             store: Arc::clone(&store),
             named: DB::names_statements(&pool),
@@ -365,22 +362,21 @@ impl<DB: Database> OutboxBuilder<DB> {
         let alone = if ordered { Arc::clone(&owned) } else { Owned::default() };
         let announce = |notifier| Announcer::start(notifier, alone, observers.clone());
         let announcer = notifier.clone().and_then(announce).map(Arc::new);
-        Ok(Outbox {
-            inner: Arc::new(Parts {
-                pool,
-                config,
-                store,
-                own,
-                registry: Arc::new(registry),
-                scheduler,
-                wake: CommitWake::default(),
-                notifier,
-                announcer,
-                owned,
-                observers,
-                shutdown,
-            }),
-        })
+        Ok(this.set(Parts {
+            pool,
+            config,
+            store,
+            own,
+            registry: Arc::new(registry),
+            scheduler,
+            wake: CommitWake::default(),
+            notifier,
+            announcer,
+            owned,
+            observers,
+            shutdown: self.shutdown,
+            started: AtomicBool::new(false),
+        }))
     }
 }
 

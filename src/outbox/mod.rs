@@ -2,10 +2,14 @@
 
 pub(crate) mod builder;
 mod deploy;
+mod hooks;
+mod settled;
+mod this;
+mod transact;
 mod url;
 
 use std::{
-    sync::Arc,
+    sync::{Arc, atomic::Ordering},
     time::{Duration, SystemTime},
 };
 
@@ -34,7 +38,7 @@ impl<DB: Database> Clone for Outbox<DB> {
 }
 
 /// Why [`Outbox::transaction`] did not commit.
-#[derive(Debug, thiserror::Error)]
+#[derive(thiserror::Error)]
 #[non_exhaustive]
 pub enum TransactionError<E> {
     /// The transaction could not be opened, and the work was not run.
@@ -234,7 +238,8 @@ impl<DB: Database> Outbox<DB> {
         scheduler.cancel(&mut scheduler.on(conn), key, Named::DedupKey(dedup_key.into())).await
     }
 
-    /// Runs work in a transaction of the pool, commits it and wakes the workers of this process.
+    /// Runs work in a transaction of the pool, commits it and wakes the workers of this process. The work has one type
+    /// of error; to use `?` on several, call [`transact`](Self::transact).
     ///
     /// ```
     #[doc = include_str!("../doc/outbox.txt")]
@@ -302,6 +307,7 @@ impl<DB: Database> Outbox<DB> {
     /// # Errors
     /// [`StartError`] for what waiting cannot fix.
     pub async fn start(&self) -> Result<Running, StartError> {
+        self.inner.started.store(true, Ordering::Relaxed);
         match self.inner.config.mode {
             Mode::Partitioned => partitioned::start(&self.inner).await,
             Mode::Claimed => claiming::start(&self.inner).await,

@@ -1,6 +1,11 @@
 //! The parts of an outbox: the builder makes them, the outbox holds them, the runtime starts from them.
 
-use std::{collections::BTreeSet, sync::Arc, time::Duration};
+use std::{
+    any::Any,
+    collections::BTreeSet,
+    sync::{Arc, atomic::AtomicBool},
+    time::Duration,
+};
 
 use tokio::{
     runtime::{Handle, RuntimeFlavor},
@@ -41,6 +46,8 @@ pub(crate) struct Parts<DB: Database> {
     pub(crate) observers: Observers,
     /// Cancelled by the service when the workers are to shut down.
     pub(crate) shutdown: CancellationToken,
+    /// Whether the service has ever called `start`.
+    pub(crate) started: AtomicBool,
 }
 
 /// The time after which an unused connection of the workers is closed.
@@ -62,11 +69,13 @@ pub(crate) struct WorkerParts {
     pub(crate) announce: watch::Sender<InstanceId>,
     /// The paused handlers as last read, which a new session starts with.
     pub(crate) paused: watch::Sender<BTreeSet<Name>>,
+    /// Keeps the outbox alive for handlers that take it as state, even if the service has dropped its own.
+    _outbox: Arc<dyn Any + Send + Sync>,
 }
 
 impl<DB: Database> Parts<DB> {
     /// The parts of workers, and what controls the workers.
-    pub(crate) fn for_workers(&self, paused: BTreeSet<Name>) -> (WorkerParts, Controls) {
+    pub(crate) fn for_workers(self: &Arc<Self>, paused: BTreeSet<Name>) -> (WorkerParts, Controls) {
         // What runs in paused time, which only a runtime of one thread has, is repeatable without threads only.
         if self.store.own_thread() || Handle::current().runtime_flavor() != RuntimeFlavor::CurrentThread {
             self.observers.separate();
@@ -85,6 +94,7 @@ impl<DB: Database> Parts<DB> {
             stopped,
             announce,
             paused: watch::Sender::new(paused),
+            _outbox: Arc::clone(self) as _,
         };
         let controls = Controls {
             token: self.shutdown.clone(),

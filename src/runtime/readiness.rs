@@ -12,7 +12,7 @@ use crate::{
 };
 
 /// Why the workers did not start.
-#[derive(Debug, thiserror::Error)]
+#[derive(thiserror::Error)]
 #[non_exhaustive]
 pub enum StartError {
     /// The outbox has no handlers, so it can only schedule.
@@ -26,6 +26,8 @@ pub enum StartError {
     #[error("the heartbeat thread could not be started: {0}")]
     Thread(#[from] std::io::Error),
 }
+
+crate::support::report::debug_as_display!(StartError);
 
 /// Checks the schema and the mode of the tables, and publishes the handlers. Returns the paused ones.
 pub(crate) async fn prepare<DB: Database>(inner: &Arc<Parts<DB>>) -> Result<BTreeSet<Name>, StartError> {

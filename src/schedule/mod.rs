@@ -41,7 +41,7 @@ impl Scheduled {
 
 /// Why an event was not scheduled. Nothing was written. Whether the user's transaction can go on depends on
 /// the database.
-#[derive(Debug, thiserror::Error)]
+#[derive(thiserror::Error)]
 #[non_exhaustive]
 pub enum ScheduleError {
     /// The key is empty.
@@ -137,6 +137,8 @@ pub enum ScheduleError {
     #[error(transparent)]
     Store(#[from] StoreError),
 }
+
+crate::support::report::debug_as_display!(ScheduleError);
 
 impl From<serde_json::Error> for ScheduleError {
     fn from(error: serde_json::Error) -> Self {

@@ -3,7 +3,7 @@
 use std::{
     borrow::Cow,
     collections::BTreeSet,
-    sync::Arc,
+    sync::{Arc, Once},
     time::{Duration, SystemTime, UNIX_EPOCH},
 };
 
@@ -13,7 +13,7 @@ use super::{Caller, RawEvent, Routes, ScheduleError, ScheduleOptions, Scheduled,
 use crate::{
     config::{OrderLevel, ScheduleConfig},
     database::{Database, Writer},
-    handler::is_valid_name,
+    handler::{inherited_headers, is_valid_name},
     model::{
         name::Name,
         record::{Cancel, Due, Headers, KEY_LIMIT_BYTES, NAME_LIMIT_BYTES, Named, NewRecord},
@@ -53,6 +53,7 @@ pub(crate) struct Scheduler<DB: Database> {
     pub(crate) producer: DB::Producer,
     pub(crate) config: ScheduleConfig,
     pub(crate) default_headers: Option<DefaultHeaders>,
+    pub(crate) on_first_event: (Once, Box<dyn Fn() + Send + Sync>),
     pub(crate) routes: Arc<Routes>,
     pub(crate) store: Arc<dyn Store>,
     /// Whether the server may keep named statements of the pool's connections.
@@ -101,9 +102,10 @@ impl<DB: Database> Scheduler<DB> {
         Ok(self.resolve(events, options, Caller::Async).await?.1)
     }
 
-    /// Adds the default headers and the current trace. The options' own headers of the same names stay.
+    /// Adds the inherited and default headers and the current trace. The options' own headers of the same names stay.
     fn with_default_headers<'o>(&self, options: &'o ScheduleOptions) -> Cow<'o, ScheduleOptions> {
-        let mut headers = self.default_headers.as_ref().map(|headers| headers()).unwrap_or_default();
+        let mut headers = inherited_headers();
+        headers.extend(self.default_headers.iter().flat_map(|headers| headers()));
         let inherited = trace::inherited(|name| options.headers.get(name).or(headers.get(name)).cloned());
         let all = inherited.iter().chain(&headers).chain(&options.headers);
         // A trace must not make an event fail that fits without it.
@@ -139,6 +141,7 @@ impl<DB: Database> Scheduler<DB> {
             scheduled.push(Scheduled { event_id, records: handlers.len(), duplicate: false });
             add_records(&mut records, event, event_id, &handlers, options);
         }
+        self.on_first_event.0.call_once(&self.on_first_event.1);
         Ok((scheduled, records))
     }
 

@@ -5,8 +5,8 @@ use std::{sync::Arc, time::Duration};
 use async_trait::async_trait;
 
 use super::{
-    AdminStore, AuditStore, ClaimStore, ClusterStore, DeadLetterStore, HeldStore, MonitorStore, Notifier,
-    RecordStore, SchemaStore, SessionLockStore, TestingStore,
+    AdminStore, AuditStore, ClaimStore, ClusterStore, DeadLetterStore, HeldStore, KeyStore, MonitorStore,
+    Notifier, RecordStore, SchemaStore, SessionLockStore, TestingStore,
 };
 use crate::rules::horizon::Server;
 
@@ -22,6 +22,7 @@ pub trait Store:
     + AuditStore
     + HeldStore
     + DeadLetterStore
+    + KeyStore
     + MonitorStore
     + SchemaStore
     + TestingStore

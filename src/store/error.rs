@@ -101,7 +101,7 @@ impl fmt::Debug for StoreError {
 }
 
 /// Why a store could not be opened.
-#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+#[derive(Clone, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
 pub enum OpenError {
     /// The database is in memory: each connection would open a separate one.
@@ -127,8 +127,10 @@ pub enum OpenError {
     },
 }
 
+crate::support::report::debug_as_display!(OpenError);
+
 /// Why a schema cannot be used by this build.
-#[derive(Debug, thiserror::Error)]
+#[derive(thiserror::Error)]
 #[non_exhaustive]
 pub enum SchemaError {
     /// The tables do not exist.
@@ -265,3 +267,5 @@ pub enum SchemaError {
     #[error(transparent)]
     Store(#[from] StoreError),
 }
+
+crate::support::report::debug_as_display!(SchemaError);

@@ -9,6 +9,7 @@
 //! * [`HeldStore`]: people repair records that are held.
 //! * [`AuditStore`]: checks that are repeated while the workers run.
 //! * [`MonitorStore`]: bounded reads for monitoring, pauses and replays.
+//! * [`KeyStore`]: a service waits for the records of a key.
 //! * [`SchemaStore`]: the tables are created, upgraded and checked.
 //! * [`TestingStore`]: users' tests read records and skip back-off.
 //!
@@ -27,6 +28,7 @@ mod error;
 mod fence;
 mod held;
 mod home;
+mod keys;
 pub(crate) mod memory;
 mod monitor;
 mod notifier;
@@ -50,6 +52,7 @@ pub use dead_letters::{DeadLetter, DeadLetterCause, DeadLetterStore};
 pub use error::{ErrorClass, OpenError, SchemaError, StoreError};
 pub use fence::{CLOSED, FenceRow, Resolution, SETTLER_SLOT, SPARE_ROWS};
 pub use held::{Held, HeldStore};
+pub use keys::{KeySearch, KeyState, KeyStore};
 pub use monitor::{FailureSummary, History, MonitorStore, RecordState, Reported};
 pub use notifier::{Listener, Notifier};
 pub use overview::{Counts, FailedRecord, Filter, Instance, PartitionOwner, StoppedLane};

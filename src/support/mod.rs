@@ -4,6 +4,7 @@ pub(crate) mod clock;
 pub(crate) mod commit_wake;
 pub(crate) mod duration;
 pub(crate) mod naming;
+pub(crate) mod report;
 pub(crate) mod setters;
 pub(crate) mod ticker;
 pub(crate) mod unwind;

@@ -21,7 +21,7 @@ const MAX_ROUNDS: usize = 1000;
 const TIME_LIMIT: Duration = Duration::from_secs(120);
 
 /// Why a test helper failed.
-#[derive(Debug, thiserror::Error)]
+#[derive(thiserror::Error)]
 #[non_exhaustive]
 pub enum TestError {
     /// The workers could not start.
@@ -48,6 +48,8 @@ pub enum TestError {
     )]
     NeverIdle,
 }
+
+crate::support::report::debug_as_display!(TestError);
 
 /// The committed events of this type that are not yet delivered, in the order they were scheduled. Delayed,
 /// held and failed events are included, and an event with several handlers appears once.

@@ -35,8 +35,10 @@ mod failures_list;
 mod early_takeover;
 mod faults;
 mod finishing;
+mod first_week;
 mod groups;
 mod health;
+mod hooks;
 mod hostile;
 mod large;
 mod leases;
@@ -57,6 +59,7 @@ mod retrying;
 mod rights;
 mod routing;
 mod settings;
+mod settled;
 mod sharing;
 mod silence;
 mod starting;
@@ -126,6 +129,18 @@ macro_rules! everywhere {
             }
             cancelling {
                 a_cancelled_event_is_not_delivered
+            }
+            first_week {
+                an_option_replaces_the_key_of_an_event
+            }
+            hooks {
+                a_hook_shares_the_transaction_and_the_tenant_is_passed_on
+            }
+            settled {
+                a_key_settles_after_its_earlier_records_only
+                a_key_does_not_settle_before_a_retry
+                a_blocked_or_paused_key_gives_its_reason
+                a_key_behind_a_long_backlog_is_not_taken_for_settled
             }
             expiring {
                 what_has_expired_is_not_called

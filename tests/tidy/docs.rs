@@ -233,6 +233,7 @@ fn every_error_is_in_the_errors_page() {
         ("src/outbox/builder.rs", "BuildError"),
         ("src/runtime/readiness.rs", "StartError"),
         ("src/outbox/mod.rs", "TransactionError"),
+        ("src/admin/settled.rs", "SettledError"),
         ("src/store/error.rs", "SchemaError"),
         ("src/store/error.rs", "OpenError"),
         ("src/store/error.rs", "ErrorClass"),

@@ -1,5 +1,5 @@
-//! tokio's budget of operations, without a standstill at its end. `keylane` has the same rule in `src/wake.rs`, which is
-//! not public.
+//! tokio's budget of operations, without a standstill at its end. `keylane` has the same rule in
+//! `src/support/wake.rs`, which is not public.
 
 use std::{
     future::{Future, poll_fn},

@@ -45,7 +45,7 @@ pub struct ConsumerConfig {
 }
 
 /// A setting that is not valid.
-#[derive(Debug, thiserror::Error)]
+#[derive(thiserror::Error)]
 #[non_exhaustive]
 pub enum ConfigError {
     /// A guarantee of the consumer rests on the property.
@@ -92,6 +92,13 @@ pub enum ConfigError {
     /// The thread of the client could not be started.
     #[error("the thread of the kafka client could not be started: {0}")]
     Thread(std::io::Error),
+}
+
+/// The message with its remedy, which a `main` that returns this error prints.
+impl std::fmt::Debug for ConfigError {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        std::fmt::Display::fmt(self, f)
+    }
 }
 
 impl ConfigError {

@@ -7,7 +7,7 @@ use keylane_sql::{BadName, SqlError};
 use crate::inbox::InboxDatabase;
 
 /// Why a call of the inbox failed. Nothing of the call has happened.
-#[derive(Debug, thiserror::Error)]
+#[derive(thiserror::Error)]
 #[non_exhaustive]
 pub enum InboxError {
     /// A call of the database has failed.
@@ -55,8 +55,15 @@ pub enum InboxError {
     },
 }
 
+/// The message with its remedy, which a `main` that returns this error prints.
+impl std::fmt::Debug for InboxError {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        std::fmt::Display::fmt(self, f)
+    }
+}
+
 /// Why a message was not consumed. Nothing of its effect is in the transaction.
-#[derive(Debug, thiserror::Error)]
+#[derive(thiserror::Error)]
 #[non_exhaustive]
 pub enum OnceError<E> {
     /// The work failed. Its effects were rolled back.
@@ -88,6 +95,24 @@ pub enum OnceError<E> {
     /// The inbox failed.
     #[error(transparent)]
     Inbox(#[from] InboxError),
+}
+
+/// The message with its remedy, which a `main` that returns this error prints.
+impl<E: std::fmt::Debug> std::fmt::Debug for OnceError<E> {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        // `Display` needs an `E` that has it, so the variants without one are shown with another.
+        let other = match self {
+            Self::Work(error) => return write!(f, "the work failed: {error:?}"),
+            Self::Commit(error) => return write!(f, "whether the commit happened is not known: {error}"),
+            Self::Inbox(error) => return write!(f, "{error}"),
+            Self::InProgress { event_id, owner, left } => {
+                OnceError::<u8>::InProgress { event_id: event_id.clone(), owner: owner.clone(), left: *left }
+            }
+            Self::Ended => OnceError::Ended,
+            Self::NoTransaction => OnceError::NoTransaction,
+        };
+        write!(f, "{other}")
+    }
 }
 
 impl InboxError {

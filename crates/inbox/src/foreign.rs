@@ -1,8 +1,7 @@
 //! The two halves of [`Inbox::once`] for `keylane-adapters`, which runs the work between them.
 
-use std::time::Instant;
-
 use keylane_sql::Wire;
+use tokio::time::Instant;
 
 use crate::{
     core::Shared,

@@ -84,9 +84,7 @@ impl Shared {
         let ids = wanted.iter().cloned().collect();
         let taken = match DB::DIALECT.family {
             Family::MySql => self.take_and_look::<DB>(conn, group, token, ids, sources).await,
-            Family::Postgres | Family::Sqlite => {
-                self.take_returning::<DB>(conn, group, token, ids, sources).await
-            }
+            Family::Postgres | Family::Sqlite => self.take_returning(conn, group, token, ids, sources).await,
         };
         let ours = taken.map_err(InboxError::of::<DB>("take"))?;
         let others: Vec<String> = wanted.difference(&ours).cloned().collect();
@@ -128,7 +126,7 @@ impl Shared {
     }
 
     /// The taking on databases whose insert returns the messages that it has taken.
-    async fn take_returning<DB: InboxDatabase>(
+    async fn take_returning(
         &self,
         conn: &mut impl Wire,
         group: &str,

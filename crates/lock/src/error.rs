@@ -5,7 +5,7 @@ use std::time::Duration;
 use keylane_sql::{BadName, SqlDatabase, SqlError};
 
 /// Why a lock could not be taken or released.
-#[derive(Debug, thiserror::Error)]
+#[derive(thiserror::Error)]
 #[non_exhaustive]
 pub enum LockError {
     /// A call of the database has failed.
@@ -80,6 +80,13 @@ pub enum LockError {
         /// What was set.
         lease: Duration,
     },
+}
+
+/// The message with its remedy, which a `main` that returns this error prints.
+impl std::fmt::Debug for LockError {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        std::fmt::Display::fmt(self, f)
+    }
 }
 
 impl LockError {

@@ -54,7 +54,7 @@ pub enum StoreError {
 }
 
 /// Why the settings of a guard are refused.
-#[derive(Debug, thiserror::Error)]
+#[derive(thiserror::Error)]
 #[non_exhaustive]
 pub enum SettingError {
     /// The name of a limit or a scope.
@@ -102,4 +102,11 @@ pub enum SettingError {
         "web: TLS parameters in the Redis URL are not supported, so the connection would be unencrypted: use rediss://"
     )]
     Unencrypted,
+}
+
+/// The message with its remedy, which a `main` that returns this error prints.
+impl std::fmt::Debug for SettingError {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        std::fmt::Display::fmt(self, f)
+    }
 }

@@ -62,18 +62,16 @@ async fn outbox(pool: &PgPool) -> Result<Outbox<Postgres>> {
         Ok(text) => toml::from_str(&text).map_err(|error| format!("OUTBOX_CONFIG: {error}"))?,
         Err(_) => Config::default(),
     };
-    let orders = lifecycle::Orders { pool: pool.clone(), outbox: Default::default() };
     let outbox = Outbox::builder(pool.clone())
         .config(config)
         .default_headers(keylane_web::event_headers)
-        .state(orders.clone())
         .handlers(lifecycle::handlers())
         .group_handlers("orders")
         // Outside the group, so that a Kafka outage does not delay payments.
         .handler(kafka.registration("kafka").independent())
         .build()
         .await?;
-    Ok(orders.outbox.get_or_init(|| outbox).clone())
+    Ok(outbox)
 }
 
 /// Runs once per deployment, before the replicas start.

@@ -16,6 +16,7 @@ mod dead_letters;
 mod faults;
 mod held;
 mod journal;
+mod keys;
 mod letters;
 mod locks;
 mod monitor;

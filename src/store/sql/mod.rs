@@ -50,6 +50,7 @@ mod held;
 mod held_scan;
 mod insert;
 mod interrupted;
+mod keys;
 mod letters;
 mod link;
 mod lock_file;

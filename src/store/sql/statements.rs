@@ -94,7 +94,7 @@ statements! {
         meta shape write_version identity count_change count_partitions probe_write probe_primary;
     own: publish_routes fetch_by_partition fetch_due cancel write_failures scan_by_id last_id find_head stops_by_key return_held held_of_lane track_call delete_old
         claimed_find_pending claimed_find_by_id claimed_find_due claimed_read claimed_fail read_ready census heads front
-        lock_session check_locks;
+        lock_session check_locks key_state;
     postgres: beat_and_view bystanders scan_others scan_plain settle_delete settle_archive settle_keep draw_number
         insert_many lock_hashes id_sequence ids_ahead;
     mysql: ahead below below_by_partition below_of_handlers pending_below crowded held_behind_stops late unlocked_keys find_cancelled claimed_lock lock_keys

@@ -68,3 +68,16 @@ fn any_other_error_has_no_class() {
     let error = converted!(fmt::Error);
     assert_eq!((error.fault().class, error.fault().permanent), (None, false));
 }
+
+#[test]
+fn a_handler_error_keeps_its_meaning_through_anyhow() {
+    use anyhow::Context;
+    let declined = || HandlerError::permanent("declined").context("card");
+    let by_into = || -> anyhow::Result<()> { Err(declined().into()) };
+    let by_question_mark = || -> anyhow::Result<()> { Err(declined())? };
+    for returned in [by_into(), by_question_mark()] {
+        let Err(error) = returned.context("billing") else { unreachable!() };
+        let error = converted!(error);
+        assert_eq!((error.fault().permanent, &*error.text(100)), (true, "billing: card: declined"));
+    }
+}
