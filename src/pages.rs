@@ -23,3 +23,12 @@ pub struct TestingHandlers;
 
 #[doc = include_str!("../docs/failover.md")]
 pub struct Failover;
+
+#[doc = include_str!("../docs/recipes.md")]
+pub struct Recipes;
+
+#[doc = include_str!("../docs/hosted.md")]
+pub struct Hosted;
+
+#[doc = include_str!("../docs/operations.md")]
+pub struct Operations;

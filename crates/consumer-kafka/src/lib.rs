@@ -65,3 +65,8 @@ pub use keylane_macros::message_handler;
 pub use message::Message;
 pub use rdkafka::client::OAuthToken;
 pub use source::PartitionLag;
+
+/// Compiles the code in the manual.
+#[cfg(doctest)]
+#[doc = include_str!("../../../docs/consuming.md")]
+pub struct Page;
