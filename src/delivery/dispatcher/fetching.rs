@@ -97,7 +97,7 @@ impl Dispatcher {
         self.follow_wishes();
     }
 
-    /// A change of the cluster may be a repair that has begun a release in steps. Each fetch then reads a page of the
+    /// A change of the cluster may be a repair, which ends stops. Each fetch then reads a page of the
     /// stops, until all were read.
     fn review_stops(&mut self, changes: Option<i64>) {
         if changes.is_some_and(|now| self.changes.replace(now).is_some_and(|before| before != now)) {

@@ -63,7 +63,7 @@ pub(super) fn resume_unstopped(book: &mut Book, stops: &[Stop], knows: impl Fn(&
 }
 
 /// The keys whose stops are read again next, because an operator may have ended them: those at work, and a page of the
-/// parked ones. A repair is usually noticed sooner, by the records that it makes pending.
+/// parked ones. This finds what was changed by hand or by an older version.
 pub(super) fn next_review(book: &mut Book) -> Keys {
     let mut keys = book.table.parked.next_page();
     let waiting =

@@ -127,10 +127,11 @@ impl AdminStore for MemoryStore {
                 let failed = outbox.records.get(*id).is_some_and(|row| row.status == Status::Failed);
                 if failed && apply(outbox, *id, repair) {
                     outbox.starts.remove(id);
-                    outbox.resume_repaired(*id);
+                    outbox.resume_lane(*id);
                     repaired += 1;
                 }
             }
+            outbox.cluster_changes += i64::from(repaired > 0);
             repaired
         })
         .await

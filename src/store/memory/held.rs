@@ -40,6 +40,7 @@ impl HeldStore for MemoryStore {
             };
             let records: Vec<_> = ids.iter().filter_map(with_stop).collect();
             records.iter().for_each(|(id, behind)| apply(outbox, *id, *behind, repair));
+            outbox.cluster_changes += i64::from(records.iter().any(|(id, behind)| id == behind));
             records.len()
         })
         .await
@@ -63,6 +64,6 @@ fn apply(outbox: &mut Outbox, id: RecordId, behind: RecordId, repair: &Repair) {
     }
     if id == behind {
         outbox.records.change(id, |row| (row.status, row.next_attempt) = (Status::Pending, None));
-        outbox.resume_repaired(id);
+        outbox.resume_lane(id);
     }
 }

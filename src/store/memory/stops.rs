@@ -27,12 +27,6 @@ impl Outbox {
         })
     }
 
-    /// Removes the stop of a repaired record. No pending record shows that a release in steps has begun, so the count
-    /// of changes tells the owner.
-    pub(super) fn resume_repaired(&mut self, id: RecordId) {
-        self.cluster_changes += i64::from(self.resume_lane(id));
-    }
-
     /// Stops the lane of this record, or changes the reason of the stop. If another record has stopped the
     /// lane, nothing changes.
     pub(super) fn stop_lane(&mut self, id: RecordId, reason: StopReason, now: Instant) {

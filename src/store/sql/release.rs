@@ -93,14 +93,14 @@ pub(super) async fn resume_lanes_of_work<D: Driver>(
     end_stops::<D>(conn, sql, &lanes, &at_once, by_lane(sql, &at_once)).await
 }
 
-/// As [`resume_lanes`], after a repair by another process than the owner. No pending record shows that a release in
-/// steps has begun, so the count of changes tells the owner.
+/// As [`resume_lanes`], after a repair. The count of changes tells the owner to read its stops again.
 pub(super) async fn resume_repaired<D: Driver>(
     conn: &mut D::Connection,
     sql: &Statements,
     records: &BTreeSet<RecordId>,
 ) -> Result<(), sqlx::Error> {
-    if resume_lanes::<D>(conn, sql, records).await? > 0 {
+    if !records.is_empty() {
+        resume_lanes::<D>(conn, sql, records).await?;
         D::execute(conn, safe(&sql.count_change), Vec::new()).await?;
     }
     Ok(())
