@@ -41,7 +41,7 @@ pub(super) struct Book {
     /// What the lanes want of other stations. Taken by the dispatcher after each event.
     pub(super) wishes: Wishes,
     /// Whether a record was missed because its detached lane has yet to drain. Set by `admit`, cleared by `begin_fetch`.
-    pub(super) awaits_rejoin: bool,
+    pub(super) is_rejoining: bool,
 }
 
 impl Book {
@@ -55,7 +55,7 @@ impl Book {
             releases: Releases::default(),
             suspects: Suspects::new(max_crashes),
             wishes: Wishes::default(),
-            awaits_rejoin: false,
+            is_rejoining: false,
         }
     }
 
@@ -167,7 +167,7 @@ impl Book {
     }
 
     pub(super) fn remove(&mut self, id: RecordId) -> Option<Partition> {
-        self.wishes.fetch |= self.awaits_rejoin;
+        self.wishes.fetch |= self.is_rejoining;
         self.ready.remove(id);
         self.memory.remove(id)
     }

@@ -85,7 +85,7 @@ pub(super) fn rejoin(book: &mut Book, record: &Record) -> bool {
         return true;
     }
     book.fetches.mark_stale(&book.names.shared(&own));
-    book.awaits_rejoin = true;
+    book.is_rejoining = true;
     book.wishes.fetch |= !is_at_work;
     false
 }

@@ -51,7 +51,7 @@ impl Lanes {
 
     /// A fetch begins. Returns its number and the records in memory, which it leaves out.
     pub(in crate::delivery) fn begin_fetch(&mut self) -> (u64, Vec<RecordId>) {
-        self.0.awaits_rejoin = false;
+        self.0.is_rejoining = false;
         (self.0.fetches.begin(), self.0.memory.ids())
     }
 

@@ -55,6 +55,19 @@ impl Lanes {
         Arc::make_mut(&mut record).delivery.generation = permit.generation();
         self.0.memory.add(id, partition, record.payload.len(), entry.map(|entry| entry.group_number));
         let lane = found.unwrap_or_else(|| self.0.table.insert(hash, name(&record)));
+        self.place(lane, (record, began), permit, admitted, entry);
+    }
+
+    /// Carries out an admission.
+    fn place(
+        &mut self,
+        lane: LaneId,
+        (record, began): (Arc<Record>, Duration),
+        permit: Permit,
+        admitted: Admission,
+        entry: Option<&Arc<Entry>>,
+    ) {
+        let (id, partition) = (record.delivery.id, record.delivery.partition);
         if let Some(defect) = record.delivery.defect.filter(|_| !matches!(admitted, Admission::Hold { .. })) {
             // A row whose lane is unknown has no place in any order.
             let in_lane = defect != Defect::Lane && matches!(admitted, Admission::Queue { .. });
