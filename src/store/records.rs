@@ -54,7 +54,8 @@ pub trait RecordStore: Send + Sync + 'static {
     }
 
     /// Delayed records of these partitions whose time has come, the longest due first; and the count of the
-    /// cluster's changes, see [`ClusterStore`](super::ClusterStore).
+    /// cluster's changes, see [`ClusterStore`](super::ClusterStore). A record that was never tried is left out while
+    /// `pick` would take an older pending record of its partition, which may be of its key.
     async fn fetch_due(
         &self,
         partitions: PartitionSet,

@@ -124,3 +124,21 @@ async fn what_is_due_does_not_wait_for_the_next_poll() {
     let took = done[999].at - done[0].at;
     assert!(took < Duration::from_secs(5), "the last came {took:?} after the first");
 }
+
+/// The backlog of a pause holds both events of each order, and the second is due by then.
+pub(crate) async fn a_due_event_waits_for_the_older_records_of_its_key<T: User>(stage: &Stage<T>) {
+    const ORDERS: u32 = 200;
+    let (mut config, ledger) = (stage.config.clone(), Ledger::default());
+    config.delivery.batch_size = 20;
+    let outbox = stage.builder().await.config(config).handler(ledger.keeper("h")).build().await.unwrap();
+    let (mut work, orders) = (T::begin(&stage.pool).await, crate::ledger::dealt(ORDERS, 1));
+    outbox.schedule_all(&mut work, &orders).await.unwrap();
+    for order in &orders {
+        outbox.schedule_after(&mut work, &placed(&order.key, 2), Duration::from_millis(1)).await.unwrap();
+    }
+    T::commit(work).await;
+    let running = outbox.start().await.unwrap();
+    ledger.until_done(2 * ORDERS as usize).await;
+    running.shutdown().await;
+    assert_eq!(ledger.assert_in_order(), 2 * ORDERS as usize);
+}

@@ -184,6 +184,7 @@ macro_rules! everywhere {
             delayed {
                 a_delayed_event_is_not_early_and_holds_nothing_back
                 an_event_for_a_time_is_not_early
+                a_due_event_waits_for_the_older_records_of_its_key
                 a_delayed_event_survives_a_restart
                 many_that_are_due_at_once_are_all_delivered
             }

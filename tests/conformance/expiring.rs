@@ -35,7 +35,7 @@ pub(crate) async fn each_fetch_brings_how_long_until_the_deadline<T: Target>(out
         Some(Deadline::At(SystemTime::UNIX_EPOCH)),
         None,
     ];
-    for due in [Due::Now, Due::After(Duration::ZERO)] {
+    for due in [Due::After(Duration::ZERO), Due::Now] {
         outbox.schedule(&deadlines.map(|deadline| expiring(deadline, due))).await;
         // One record at a time, because some databases have another statement for one row.
         for deadline in deadlines {

@@ -197,11 +197,31 @@ pub(crate) async fn two_outboxes_on_one_database_do_not_meet<T: Target>(outbox: 
 
 /// Each kind of fetch leaves out the handlers that are fetched separately, and can fetch one handler
 /// separately.
+pub(crate) async fn a_due_record_waits_for_older_pending_ones<T: Target>(outbox: &Outbox<T>) {
+    let first = outbox.schedule_keys(&["order-1"]).await;
+    outbox
+        .schedule(&[NewRecord {
+            handler: "late".into(),
+            due: Due::After(Duration::ZERO),
+            ..record("order-1")
+        }])
+        .await;
+    let due = async |pick| outbox.store.fetch_due(PartitionSet::ALL, pick).await.unwrap().0.len();
+    assert_eq!(due(Pick::new(&[], ALL)).await, 0);
+    assert_eq!(due(Pick::new(&first, ALL)).await, 1, "the older one is in memory");
+    let alone = Handlers::Only("late".into());
+    assert_eq!(
+        due(Pick { handlers: &alone, ..Pick::new(&[], ALL) }).await,
+        1,
+        "the older one's handler is paused"
+    );
+}
+
 pub(crate) async fn a_fetch_brings_the_handlers_asked_for<T: Target>(outbox: &Outbox<T>) {
     let of = |handler: &str, due| NewRecord { handler: handler.into(), due, ..record("order-1") };
     let handlers = ["a", "b:c/d", "a", "e", "b:c/d"];
-    outbox.schedule(&handlers.map(|handler| of(handler, Due::Now))).await;
     outbox.schedule(&handlers.map(|handler| of(handler, Due::After(Duration::ZERO)))).await;
+    outbox.schedule(&handlers.map(|handler| of(handler, Due::Now))).await;
     let all = outbox.pending().await;
     let names = |records: &[Arc<keylane::Record>]| -> Vec<String> {
         records.iter().map(|record| record.delivery.handler.to_string()).collect()

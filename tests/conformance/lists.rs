@@ -82,6 +82,7 @@ macro_rules! everywhere {
             }
             fetching {
                 fetch_of_an_empty_outbox_is_empty
+                a_due_record_waits_for_older_pending_ones
                 fetch_returns_a_partition_in_id_order
                 fetch_takes_the_partitions_in_the_turn_given
                 fetch_reads_only_the_partitions_named

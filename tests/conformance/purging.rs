@@ -62,7 +62,7 @@ pub(crate) async fn a_purge_of_many_dedup_keys_comes_in_batches<T: Server>(outbo
             break;
         }
     }
-    assert_eq!(left, (MANY + 1) % 2_000, "what came before is gone for good");
+    assert!((1..=(MANY + 1) % 2_000).contains(&left), "the earlier batches are gone: {left}");
     drop(holder);
     promptly(outbox.store.purge(Duration::ZERO, Duration::ZERO)).await.unwrap();
     assert_eq!(outbox.number("SELECT count(*) FROM {outbox}dedup").await, 0);

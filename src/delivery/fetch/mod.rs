@@ -8,6 +8,7 @@ mod listening;
 mod planner;
 mod query;
 mod stop_reads;
+mod withheld;
 
 pub(super) use answer::Answer;
 pub(super) use planner::{Planner, Step};

@@ -11,6 +11,7 @@ use super::{
     listening::Listening,
     query::{FetchRequest, FetchResult, Turn},
     stop_reads::StopReads,
+    withheld::Withheld,
 };
 use crate::{
     delivery::{
@@ -66,6 +67,8 @@ pub(in crate::delivery) struct Planner {
     /// Whether a fetch of due records is wanted. Set by events, cleared when a fetch of all partitions
     /// begins.
     due_wanted: bool,
+    /// Whether due records may have been left out behind pending ones. Moved on by `answered`.
+    withheld: Withheld,
     /// Whether something has happened that the last fetch cannot have seen. Set by events, cleared when a
     /// fetch begins.
     news: bool,
@@ -98,6 +101,7 @@ impl Planner {
             due_turns: [0; 2],
             wanted: true,
             due_wanted: true,
+            withheld: Withheld::Nothing,
             news: true,
             missed: PartitionSet::EMPTY,
             head_search: HeadSearch::default(),
@@ -282,6 +286,7 @@ impl Planner {
         let request = &result.request;
         if !request.part {
             self.readings.end(&request.reading);
+            self.due_wanted |= self.withheld.after(result);
         }
         self.head_search.fetched(result.records.len());
         if let Some((partitions, took)) = result.walked

@@ -361,7 +361,7 @@ mod tests {
     async fn a_fetch_brings_what_is_due_first_and_tells_what_is_left() {
         let pool = MemoryPool::new();
         let later = Due::After(Duration::from_secs(1));
-        fixtures::schedule(&pool, &[Due::Now, Due::Now, later, later, later]).await;
+        fixtures::schedule(&pool, &[later, later, later, Due::Now, Due::Now]).await;
         tokio::time::advance(Duration::from_secs(2)).await;
         let mut brought = BTreeSet::new();
         let mut told = Vec::new();
@@ -376,9 +376,9 @@ mod tests {
         }
         // Due records take half of a fetch: they cannot delay pending ones for ever.
         let expected = [
-            (vec![3, 1], true, true, true),
-            (vec![4, 2], true, true, true),
-            (vec![5], false, true, true),
+            (vec![1, 4], true, true, true),
+            (vec![2, 5], true, true, true),
+            (vec![3], false, true, true),
             (vec![], false, false, false),
         ];
         assert_eq!(told, expected);

@@ -92,7 +92,14 @@ impl RecordStore for MemoryStore {
         let skip: HashSet<RecordId> = pick.skip.iter().copied().collect();
         let is_wanted = |record: &Arc<Record>| is_wanted(record, &skip, pick.handlers);
         self.call("fetch due", |outbox, now| {
-            let due = partitions.iter().flat_map(|partition| outbox.records.due(partition, now));
+            let records = &outbox.records;
+            let due = partitions.iter().flat_map(|partition| {
+                let head = std::cell::LazyCell::new(move || records.pending(partition, now).find(is_wanted));
+                records.due(partition, now).filter(move |due| {
+                    let was_tried = records.get(due.delivery.id).is_some_and(|row| row.last_error.is_some());
+                    was_tried || head.as_ref().is_none_or(|head| due.delivery.id < head.delivery.id)
+                })
+            });
             let due = due.filter(is_wanted).filter(|record| !outbox.cancelling.contains(&record.delivery.id));
             (due.take(pick.limit).collect(), outbox.cluster_changes)
         })

@@ -1,5 +1,6 @@
 -- Delayed records whose time has come, by the partial index (partition_no, next_attempt_at), and the count of the
 -- cluster's changes in a row that is no record. Unlike clock_timestamp(), the time of the statement bounds the scan.
+-- A record that was never tried waits until the older pending records of its partition are in memory.
 SELECT NULL, NULL, NULL, NULL, NULL, NULL, NULL, NULL, NULL, NULL, NULL, NULL, cluster_changes FROM {outbox}meta WHERE id = 1
 UNION ALL (SELECT r.id, r.event_id, r.partition_no::int8, r.record_key, r.handler, r.record_type, r.content_type,
        r.payload, r.headers, r.attempts::int8, {since:r.created_at}, {since:r.expires_at}, NULL
@@ -8,5 +9,9 @@ CROSS JOIN LATERAL (
     SELECT * FROM {outbox}record o
     WHERE o.partition_no = p.no AND o.status = 4 AND o.next_attempt_at <= statement_timestamp()
       AND o.id NOT IN (SELECT unnest($2::int8[])){handlers}
+      AND (o.last_error IS NOT NULL OR o.id < coalesce((
+          SELECT h.id FROM {outbox}record h
+          WHERE h.partition_no BETWEEN p.no AND p.no AND h.status = 0 AND h.id NOT IN (SELECT unnest($2::int8[])){handlers}
+          ORDER BY h.partition_no, h.id LIMIT 1), o.id + 1))
     ORDER BY o.next_attempt_at LIMIT $3
 ) AS r LIMIT $4)
