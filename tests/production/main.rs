@@ -51,6 +51,7 @@ cases! {
     stored {
         data_of_schema_2_opens_whole
         data_of_schema_5_opens_whole
+        data_of_schema_6_opens_whole
     }
     malformed {
         a_malformed_row_fails_alone_and_unchanged

@@ -19,6 +19,7 @@ use crate::{
 
 const SCHEMA_2: &str = include_str!("../golden/schema-2.sql");
 const SCHEMA_5: &str = include_str!("../golden/schema-5.sql");
+const SCHEMA_6: &str = include_str!("../golden/schema-6.sql");
 
 pub(crate) async fn data_of_schema_2_opens_whole<T: SqlTarget>(stage: &mut Stage<T>) {
     let (outbox, ledger) = upgraded(stage, 2, SCHEMA_2).await;
@@ -32,6 +33,26 @@ pub(crate) async fn data_of_schema_5_opens_whole<T: SqlTarget>(stage: &mut Stage
     assert!(outbox.admin().retry_dead_letter(101).await.unwrap());
     assert_rows_of_schema_2(stage, &outbox, &ledger).await;
     assert_eq!((ledger.done_of("order-123"), ledger.done_of("customer-42")), (vec![7], vec![101]));
+}
+
+pub(crate) async fn data_of_schema_6_opens_whole<T: SqlTarget>(stage: &mut Stage<T>) {
+    let (outbox, ledger) = upgraded(stage, 6, &[SCHEMA_2, SCHEMA_5, SCHEMA_6].concat()).await;
+    let admin = outbox.admin();
+    assert!(admin.retire_handler("letters").await.unwrap());
+    let handlers = admin.overview().await.unwrap().handlers;
+    let states =
+        Vec::from_iter(handlers.iter().map(|of| (of.id.as_str(), of.paused, of.record_types.concat())));
+    let [placed, shipped] = ["order.placed", "order.shipped"].map(str::to_owned);
+    assert_eq!(states[states.len() - 2..], [("mail", true, placed), ("post", false, shipped)]);
+    let calls = handlers[handlers.len() - 2].activity;
+    assert_eq!((calls.delivered, calls.errors, calls.max), (3, 1, Some(Duration::from_millis(5))));
+    let tracked = "UPDATE {outbox}start SET crashes = crashes WHERE crashes = 1 AND tracked_at IS NOT NULL";
+    assert_eq!(stage.execute(tracked).await, 1);
+
+    assert!(admin.resume_handler("mail").await.unwrap() && admin.retire_handler("post").await.unwrap());
+    let cancelled = outbox.transaction(async |tx| outbox.cancel_dedup_key(tx, "user-456", "reminder").await);
+    assert_eq!(cancelled.await.unwrap(), 1);
+    assert_rows_of_schema_2(stage, &outbox, &ledger).await;
 }
 
 pub(crate) async fn a_waiting_migration_does_not_block_sql_producers<T: SqlTarget>(stage: &mut Stage<T>) {
