@@ -8,10 +8,11 @@ use serde::{Deserialize, Deserializer, Serialize, de};
 use crate::{
     form::Form,
     route::Route,
+    statuses,
     template::{Template, TemplateError},
 };
 
-/// A [`Route`] as plain data. Unknown fields are refused. All texts but `events` and `form` are
+/// A [`Route`] as plain data. Unknown fields are refused. Targets, the key and header values are
 /// [templates](Template).
 ///
 /// ```
@@ -60,6 +61,12 @@ pub struct RouteConfig {
     /// The retry policy of the route: `"standard-webhooks"`, or a table like `[retry]`. Default: that of the handler.
     #[serde(default, deserialize_with = "retry", skip_serializing_if = "Option::is_none")]
     pub retry: Option<RetryPolicy>,
+    /// The HTTP statuses that are retried, such as `404` or `"4xx"`. A status takes precedence over a class.
+    #[serde(default, deserialize_with = "statuses::patterns", skip_serializing_if = "Vec::is_empty")]
+    pub retry_statuses: Vec<String>,
+    /// The HTTP statuses that fail a record permanently, in the same notation.
+    #[serde(default, deserialize_with = "statuses::patterns", skip_serializing_if = "Vec::is_empty")]
+    pub reject_statuses: Vec<String>,
     /// Whether the records are sent to Kafka as tombstones.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub tombstone: bool,
@@ -119,6 +126,12 @@ pub enum RouteProblem {
     /// The retry policy is not valid.
     #[error("{0}")]
     Retry(String),
+    /// The text is neither a status of a failure nor a class of them.
+    #[error("{0:?} is not valid: use a status from 300 to 599, or \"3xx\", \"4xx\" or \"5xx\"")]
+    Status(String),
+    /// A status is both retried and rejected.
+    #[error("{0} is in retry_statuses too: remove it from one of the lists")]
+    StatusTwice(String),
 }
 
 impl RouteConfig {
@@ -133,6 +146,8 @@ impl RouteConfig {
             dead_letters: None,
             dead_letter_table: false,
             retry: None,
+            retry_statuses: Vec::new(),
+            reject_statuses: Vec::new(),
             tombstone: false,
         }
     }
@@ -140,7 +155,7 @@ impl RouteConfig {
     /// The route.
     ///
     /// # Errors
-    /// A text is no template, the retry policy is not valid, or dead letters have two places.
+    /// A text is no template, the retry policy or a status is not valid, or dead letters have two places.
     pub fn route(&self) -> Result<Route, RouteError> {
         let error =
             |field: &str, problem| RouteError { to: self.to.clone(), field: field.to_owned(), problem };
@@ -172,6 +187,19 @@ impl RouteConfig {
             }
             route = route.retry(policy.clone());
         }
+        if let Some(twice) = self.reject_statuses.iter().find(|status| self.retry_statuses.contains(status)) {
+            return Err(error("reject_statuses", RouteProblem::StatusTwice(twice.clone())));
+        }
+        let retried = self.retry_statuses.iter().map(|pattern| (pattern, "retry_statuses", true));
+        let rejected = self.reject_statuses.iter().map(|pattern| (pattern, "reject_statuses", false));
+        let mut patterns = Vec::from_iter(retried.chain(rejected));
+        // Classes first, so that single statuses override them.
+        patterns.sort_by_key(|(pattern, ..)| !pattern.ends_with("xx"));
+        for (pattern, field, retried) in patterns {
+            let range = statuses::parse(pattern)
+                .ok_or_else(|| error(field, RouteProblem::Status(pattern.clone())))?;
+            route = if retried { route.retry_statuses(range) } else { route.reject_statuses(range) };
+        }
         Ok(if self.tombstone { route.tombstone() } else { route })
     }
 }
@@ -195,6 +223,20 @@ mod tests {
         assert!(takes(&config));
         config.events.push("refund.*".to_owned());
         assert!(!takes(&config));
+    }
+
+    #[test]
+    fn a_status_overrides_its_class() {
+        let route = |text: &str| toml::from_str::<RouteConfig>(&format!("to = 'a'\n{text}")).unwrap().route();
+        let both = route("retry_statuses = [501, '4xx']\nreject_statuses = ['5xx', 422]").unwrap();
+        let retried = [301, 404, 422, 500, 501].map(|status| both.retries_status(status));
+        assert_eq!(retried, [None, Some(true), Some(false), Some(false), Some(true)]);
+        for wrong in ["200", "600", "-1", "'2xx'", "'40x'", "'255xx'"] {
+            let error = route(&format!("retry_statuses = [{wrong}]")).unwrap_err().to_string();
+            assert!(error.contains("retry_statuses: ") && error.contains("from 300 to 599"), "{error}");
+        }
+        let twice = route("retry_statuses = [404]\nreject_statuses = [404]").unwrap_err();
+        assert_eq!(twice.problem, RouteProblem::StatusTwice("404".to_owned()));
     }
 
     #[test]

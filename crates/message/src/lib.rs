@@ -28,6 +28,7 @@ mod route;
 mod routes;
 mod secret;
 mod sink;
+mod statuses;
 mod template;
 mod topic;
 mod url;

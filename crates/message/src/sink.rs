@@ -125,6 +125,16 @@ impl<S: Sink> Routed<S> {
         self.with(|route| route.retry(policy))
     }
 
+    /// Like [`Route::retry_statuses`].
+    pub fn retry_statuses(self, statuses: impl IntoIterator<Item = u16>) -> Self {
+        self.with(|route| route.retry_statuses(statuses))
+    }
+
+    /// Like [`Route::reject_statuses`].
+    pub fn reject_statuses(self, statuses: impl IntoIterator<Item = u16>) -> Self {
+        self.with(|route| route.reject_statuses(statuses))
+    }
+
     /// Like [`Route::tombstone`].
     pub fn tombstone(self) -> Self {
         self.with(Route::tombstone)

@@ -16,6 +16,7 @@ use rustls::{ClientConfig, RootCertStore, crypto::ring};
 use tokio::time::timeout;
 
 use crate::{
+    backoff::Trouble,
     config::{ConfigError, WebhookConfig},
     connect::{ConnectError, Connector, System},
     verdict::SendError,
@@ -65,8 +66,13 @@ impl Client {
         &self,
         endpoint: &str,
         request: Request<Full<Bytes>>,
-    ) -> Result<Answer, SendError> {
-        let answer = self.0.request(request).await.map_err(|error| sorted(endpoint, &error))?;
+    ) -> Result<Answer, (SendError, Trouble)> {
+        let answer = self.0.request(request).await.map_err(|error| {
+            (
+                sorted(endpoint, &error),
+                if error.is_connect() { Trouble::Connect } else { Trouble::NoResponse },
+            )
+        })?;
         let pause = pause(answer.headers(), SystemTime::now());
         Ok(Answer { status: answer.status().as_u16(), pause, body: beginning(answer).await })
     }

@@ -132,8 +132,7 @@ impl WebhookConfig {
         self
     }
 
-    /// Sets the time limit of a request, including the connection. Then the endpoint counts as away. Default
-    /// 15 s.
+    /// Sets the time limit of a request, including the connection. Default 15 s.
     pub fn timeout(mut self, timeout: Duration) -> Self {
         self.timeout = timeout;
         self

@@ -21,7 +21,7 @@
 //! in the repository describes all settings and all errors.
 
 mod address;
-mod away;
+mod backoff;
 mod client;
 mod config;
 mod connect;

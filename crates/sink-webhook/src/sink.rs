@@ -10,11 +10,11 @@ use keylane_message::{Binding, Message, Route, Routes, Sink};
 use tokio::time::timeout;
 
 use crate::{
-    away::{Admission, Endpoints},
-    client::Client,
+    backoff::{Backoff, Paused, Ticket, Trouble},
+    client::{Answer, Client},
     config::{ConfigError, WebhookConfig},
     request::{endpoint, request},
-    verdict::{SendError, Verdict, verdict},
+    verdict::{SendError, Verdict, is_gone, verdict, verdict_on},
 };
 
 /// The shortest pause for an endpoint that is away.
@@ -46,7 +46,7 @@ impl WebhookSink {
     /// [`ConfigError`]: a setting is not valid.
     pub fn new(config: WebhookConfig) -> Result<Self, ConfigError> {
         config.check()?;
-        let sender = Sender { client: Client::new(&config)?, config, endpoints: Endpoints::default() };
+        let sender = Sender { client: Client::new(&config)?, config, backoff: Backoff::default() };
         Ok(Self { routes: Routes::default(), skip_unrouted: false, sender })
     }
 
@@ -97,7 +97,7 @@ impl GenericHandler for WebhookSink {
         match self.routes.of(record) {
             Some(route) => {
                 let message = route.message(record, &self.sender.config.source, Binding::Http);
-                self.sender.deliver(record, message).await.map_err(|error| route.failure(error))
+                self.sender.deliver(record, message, Some(route)).await.map_err(|error| route.failure(error))
             }
             None if self.skip_unrouted => Ok(()),
             None => {
@@ -140,7 +140,7 @@ impl DeadLetters {
         let letter = routes.dead_letter(record, failure, source, Binding::Http);
         let letter =
             letter.ok_or_else(|| HandlerError::permanent("the record's route has no dead letters"))?;
-        sender.deliver(record, letter).await
+        sender.deliver(record, letter, None).await
     }
 }
 
@@ -148,41 +148,56 @@ impl DeadLetters {
 struct Sender {
     config: WebhookConfig,
     client: Client,
-    endpoints: Endpoints,
+    backoff: Backoff,
 }
 
 impl Sender {
-    /// Sends a message unless its endpoint is away.
-    async fn deliver(&self, record: &Record, message: Message<'_>) -> Result<(), HandlerError> {
+    /// Sends a message unless its URL or host is paused. A dead letter has no route.
+    async fn deliver(
+        &self,
+        record: &Record,
+        message: Message<'_>,
+        route: Option<&Route>,
+    ) -> Result<(), HandlerError> {
+        let WebhookConfig { retry_after, timeout: limit, .. } = self.config;
         let rejected = |error: SendError| error.told(Duration::ZERO);
         let (uri, endpoint) = endpoint(&message.target, &self.config).map_err(rejected)?;
+        let ticket = self.backoff.admit(record.delivery.id, &endpoint, &message.target, retry_after);
         let request = request(uri, message, record, &self.config).map_err(rejected)?;
-        let _trial = match self.endpoints.admit(&endpoint, self.config.retry_after) {
-            Admission::Go(trial) => trial,
-            Admission::Wait(pause) => return Err(SendError::Away { endpoint }.told(pause)),
+        let ticket = ticket.map_err(|Paused { wait, cause }| SendError::Paused { cause }.told(wait))?;
+        let (error, trouble) = match timeout(limit, self.client.send(&endpoint, request)).await {
+            Ok(Ok(answer)) => return self.judge(ticket, endpoint, answer, route),
+            Ok(Err((error, _))) if error.verdict() == Verdict::Rejected => return Err(rejected(error)),
+            Ok(Err(failure)) => failure,
+            Err(_) => (SendError::TimedOut { endpoint, limit }, Trouble::NoResponse),
         };
-        let limit = self.config.timeout;
-        let answer = timeout(limit, self.client.send(&endpoint, request)).await;
-        let answer =
-            answer.unwrap_or_else(|_| Err(SendError::TimedOut { endpoint: endpoint.clone(), limit }));
-        let (asked, error) = match answer {
-            Ok(answer) if verdict(answer.status) == Verdict::Delivered => {
-                self.endpoints.set_back(&endpoint);
-                return Ok(());
-            }
-            Ok(answer) => {
-                let (status, body) = (answer.status, answer.body);
-                (answer.pause, SendError::Status { endpoint: endpoint.clone(), status, body })
-            }
-            Err(error) => (None, error),
-        };
-        let pause = asked.map(|asked| asked.clamp(LEAST_PAUSE, self.config.max_retry_after));
-        let pause = pause.unwrap_or(self.config.retry_after);
-        match error.verdict() {
-            Verdict::Away => self.endpoints.set_away(&endpoint, pause),
-            _ => self.endpoints.set_back(&endpoint),
+        let counts = ticket.failed(trouble, error.to_string(), retry_after);
+        Err(error.judged(if counts { Verdict::Other } else { Verdict::Away }, retry_after))
+    }
+
+    fn judge(
+        &self,
+        ticket: Ticket<'_>,
+        endpoint: String,
+        Answer { status, pause: asked, body }: Answer,
+        route: Option<&Route>,
+    ) -> Result<(), HandlerError> {
+        let WebhookConfig { retry_after, max_retry_after, .. } = self.config;
+        let verdict = route.map_or(verdict(status), |route| verdict_on(route, status));
+        let error = SendError::Status { endpoint, status, body };
+        let pause = asked.map_or(retry_after, |asked| asked.clamp(LEAST_PAUSE, max_retry_after));
+        if route.is_some_and(|route| is_gone(route, status)) {
+            ticket.failed(Trouble::PauseRequested, error.to_string(), max_retry_after);
+        } else if verdict == Verdict::Away {
+            let trouble = if asked.is_some() { Trouble::PauseRequested } else { Trouble::Unavailable };
+            ticket.failed(trouble, error.to_string(), pause);
+        } else {
+            ticket.responded();
         }
-        let error = error.told(pause);
-        Err(if asked.is_some() { error.retry_after(pause) } else { error })
+        match verdict {
+            Verdict::Delivered => Ok(()),
+            _ if asked.is_some() => Err(error.judged(verdict, pause).retry_after(pause)),
+            _ => Err(error.judged(verdict, pause)),
+        }
     }
 }

@@ -2,7 +2,10 @@
 
 use std::time::Duration;
 
-use keylane::HandlerError;
+use keylane::{HandlerError, RetryPolicy};
+use keylane_message::Route;
+
+const GONE: u16 = 410;
 
 /// The consequence of an answer, or of its absence.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -18,7 +21,7 @@ pub enum Verdict {
     Other,
 }
 
-/// Sorts an HTTP status.
+/// Sorts an HTTP status, for a route that changes nothing about it.
 pub fn verdict(status: u16) -> Verdict {
     match status {
         200..=299 => Verdict::Delivered,
@@ -28,6 +31,27 @@ pub fn verdict(status: u16) -> Verdict {
         300..=499 => Verdict::Rejected,
         _ => Verdict::Other,
     }
+}
+
+/// Sorts an HTTP status by the choices of a route.
+pub(crate) fn verdict_on(route: &Route, status: u16) -> Verdict {
+    match (verdict(status), route.retries_status(status)) {
+        (Verdict::Delivered, _) => Verdict::Delivered,
+        (_, Some(false)) => Verdict::Rejected,
+        (Verdict::Rejected, Some(true)) => Verdict::Other,
+        (Verdict::Rejected, None) if status != GONE && is_standard(route) => Verdict::Other,
+        (usual, _) => usual,
+    }
+}
+
+/// Whether the status means that the endpoint wants no more messages, as Standard Webhooks defines it.
+pub(crate) fn is_gone(route: &Route, status: u16) -> bool {
+    status == GONE && route.retries_status(status).is_none() && is_standard(route)
+}
+
+/// A policy is plain data, so it is recognized by its schedule. Its other fields may be adjusted.
+fn is_standard(route: &Route) -> bool {
+    route.retry_policy().is_some_and(|policy| policy.delays == RetryPolicy::standard_webhooks().delays)
 }
 
 /// The reason why a record was not delivered. The text has scheme, host and port of the endpoint. The rest of
@@ -91,29 +115,44 @@ pub enum SendError {
         /// The time limit.
         limit: Duration,
     },
-    /// An earlier request has found the endpoint away, or the endpoint has asked for a pause.
+    /// No longer returned: [`Paused`](Self::Paused) also has the cause.
     #[error("{endpoint} is unavailable; backing off")]
     Away {
         /// Scheme, host and port.
         endpoint: String,
     },
+    /// No request was sent, because the URL or its host is paused.
+    #[error("{cause} (backing off)")]
+    #[non_exhaustive]
+    Paused {
+        /// The last error of that URL or host.
+        cause: String,
+    },
 }
 
 impl SendError {
-    /// The consequence for the record.
+    /// The usual consequence for the record. Its route can choose another, and repeated timeouts can count.
     pub fn verdict(&self) -> Verdict {
         match self {
             Self::Unrouted { .. } | Self::Url { .. } | Self::Header { .. } | Self::NotPublic { .. } => {
                 Verdict::Rejected
             }
             Self::Status { status, .. } => verdict(*status),
-            Self::Unreachable { .. } | Self::TimedOut { .. } | Self::Away { .. } => Verdict::Away,
+            Self::Unreachable { .. } | Self::TimedOut { .. } | Self::Away { .. } | Self::Paused { .. } => {
+                Verdict::Away
+            }
         }
     }
 
     /// The error for the outbox. `pause` is the wait of the record if the endpoint is away.
     pub(crate) fn told(self, pause: Duration) -> HandlerError {
-        match self.verdict() {
+        let verdict = self.verdict();
+        self.judged(verdict, pause)
+    }
+
+    /// Like `told`, with a verdict that takes the route and other requests into account.
+    pub(crate) fn judged(self, verdict: Verdict, pause: Duration) -> HandlerError {
+        match verdict {
             Verdict::Rejected => HandlerError::permanent(self).class("webhook-rejected"),
             Verdict::Away => HandlerError::new(self).class("webhook-away").uncounted(pause),
             Verdict::Delivered | Verdict::Other => HandlerError::new(self).class("webhook"),
@@ -138,6 +177,23 @@ mod tests {
                 assert_eq!(verdict(*status), expected, "{status}");
             }
         }
+    }
+
+    #[test]
+    fn a_route_overrides_its_policy() {
+        use Verdict::{Away, Other, Rejected};
+        let sorted = |route: Route| [301, 404, 410, 500, 503].map(|status| verdict_on(&route, status));
+        let plain = || Route::to("https://example.com");
+        let standard = || plain().retry(RetryPolicy::standard_webhooks().jitter(0.2));
+        assert_eq!(
+            sorted(plain().retry(RetryPolicy::default())),
+            [Rejected, Rejected, Rejected, Other, Away]
+        );
+        assert_eq!(sorted(standard()), [Other, Other, Rejected, Other, Away]);
+        assert_eq!(sorted(plain().retry_statuses([404, 503])), [Rejected, Other, Rejected, Other, Away]);
+        let strict = standard().reject_statuses(400..600).retry_statuses([410]);
+        assert_eq!(sorted(strict), [Other, Rejected, Other, Rejected, Rejected]);
+        assert!(is_gone(&standard(), GONE) && !is_gone(&standard().reject_statuses([GONE]), GONE));
     }
 
     #[test]

@@ -1,7 +1,7 @@
 //! What can be checked of a route without a record.
 
 use super::{DeadLetters, Route, Text};
-use crate::form::Binding;
+use crate::{form::Binding, statuses::FAILURES};
 
 impl Text {
     fn sample(&self, first: &str) -> Option<String> {
@@ -26,6 +26,14 @@ impl Route {
     ) -> Result<(), String> {
         if self.tombstone && binding != Binding::Kafka {
             return Err("tombstone: only Kafka has tombstones".to_owned());
+        }
+        for (status, retried) in &self.statuses {
+            let field = if *retried { "retry_statuses" } else { "reject_statuses" };
+            if binding != Binding::Http {
+                return Err(format!("{field}: only webhooks have statuses"));
+            } else if !FAILURES.contains(status) {
+                return Err(format!("{field}: {status} is not a failure: use statuses from 300 to 599"));
+            }
         }
         if let Some(problem) = self.retry.as_ref().and_then(|policy| policy.problems("retry").pop()) {
             return Err(problem);
