@@ -133,7 +133,9 @@ impl<'a, R: Keyed, W: Fn(&'a R) -> Option<Outgoing<'a>>> Call<'a, R, W> {
         }
         self.give_up(|_| SendError::Behind);
         let untold = || Err(NotSent::of(SendError::Behind, Verdict::Away));
-        self.results.into_iter().map(|result| result.unwrap_or_else(untold)).collect()
+        let outage = self.producers.outage();
+        let results = self.results.into_iter().map(|result| result.unwrap_or_else(untold));
+        results.map(|result| result.map_err(|error| error.during(outage.as_deref()))).collect()
     }
 
     /// Sends messages that were refused in a batch, one message per key at a time. If the cause was the
@@ -170,9 +172,10 @@ impl<'a, R: Keyed, W: Fn(&'a R) -> Option<Outgoing<'a>>> Call<'a, R, W> {
         // This comes before the end of the session, so that other calls do not send its dropped messages
         // again.
         if answers.contains(&Answer::Acknowledged) {
-            self.producers.set_away(false);
+            self.producers.set_outage(None);
         } else if !complete {
-            self.producers.set_away(true);
+            let cause = session.last_error().or_else(|| self.producers.outage());
+            self.producers.set_outage(Some(cause.unwrap_or_else(|| "no broker responds".to_owned())));
         }
         drop(retire);
         if !self.refreshed && self.is_stale(&session, indices, &answers, deadline).await {

@@ -75,7 +75,7 @@ fn partitions(
     // A consumer derives the size of its buffers from this one.
     config.remove("message.max.bytes");
     let needs_token = tokens.0.is_some();
-    let reader: BaseConsumer<Events> = config.create_with_context(Events(tokens))?;
+    let reader: BaseConsumer<Events> = config.create_with_context(Events::new(tokens))?;
     if needs_token {
         // The client asks for its token when it is polled, after the log lines of its start.
         for _ in 0..20 {

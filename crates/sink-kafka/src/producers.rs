@@ -1,9 +1,6 @@
 //! The sessions of a sink and their limits.
 
-use std::sync::{
-    Arc, Mutex, PoisonError,
-    atomic::{AtomicBool, Ordering::Relaxed},
-};
+use std::sync::{Arc, Mutex, PoisonError};
 
 use rdkafka::error::KafkaError;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
@@ -23,8 +20,8 @@ pub(crate) struct Producers {
     alone: Mutex<Option<Arc<Session>>>,
     /// Permits of the queue, one per started KiB.
     room: Arc<Semaphore>,
-    /// Whether no acknowledgement has come since a call gave up.
-    away: AtomicBool,
+    /// Why a call gave up, if no acknowledgement has come since.
+    outage: Mutex<Option<String>>,
     /// The permit of the one call that tries whether the brokers are back.
     probe: Semaphore,
 }
@@ -38,7 +35,7 @@ impl Producers {
         }
         let room = Arc::new(Semaphore::new(config.queue_bytes / 1024));
         let (many, alone) = (Mutex::new(None), Mutex::new(None));
-        Ok(Self { config, many, alone, room, away: AtomicBool::new(false), probe: Semaphore::new(1) })
+        Ok(Self { config, many, alone, room, outage: Mutex::default(), probe: Semaphore::new(1) })
     }
 
     /// The session in use, or a new one.
@@ -60,14 +57,21 @@ impl Producers {
         Arc::clone(&self.room).acquire_many_owned(u32::try_from(shares).ok()?).await.ok()
     }
 
-    pub(crate) fn set_away(&self, away: bool) {
-        if self.away.swap(away, Relaxed) != away {
+    pub(crate) fn set_outage(&self, cause: Option<String>) {
+        let away = cause.is_some();
+        let before =
+            std::mem::replace(&mut *self.outage.lock().unwrap_or_else(PoisonError::into_inner), cause);
+        if before.is_some() != away {
             tracing::debug!(target: "keylane_kafka", away, "broker availability changed");
         }
     }
 
+    pub(crate) fn outage(&self) -> Option<String> {
+        self.outage.lock().unwrap_or_else(PoisonError::into_inner).clone()
+    }
+
     pub(crate) fn is_away(&self) -> bool {
-        self.away.load(Relaxed)
+        self.outage().is_some()
     }
 
     /// While the brokers are away, one call at a time tries them. All others get `None`.

@@ -115,7 +115,21 @@ impl Ticket {
     }
 }
 
-pub(crate) struct Events(pub(crate) Tokens);
+pub(crate) struct Events {
+    tokens: Tokens,
+    /// Why the client last failed to reach a broker.
+    last_error: Mutex<Option<String>>,
+}
+
+impl Events {
+    pub(crate) fn new(tokens: Tokens) -> Self {
+        Self { tokens, last_error: Mutex::default() }
+    }
+
+    fn last_error(&self) -> MutexGuard<'_, Option<String>> {
+        self.last_error.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
 
 impl ConsumerContext for Events {}
 
@@ -123,7 +137,7 @@ impl ClientContext for Events {
     const ENABLE_REFRESH_OAUTH_TOKEN: bool = true;
 
     fn generate_oauth_token(&self, _: Option<&str>) -> Result<OAuthToken, Box<dyn std::error::Error>> {
-        self.0.fetch()
+        self.tokens.fetch()
     }
 
     fn log(&self, _: RDKafkaLogLevel, facility: &str, text: &str) {
@@ -133,6 +147,10 @@ impl ClientContext for Events {
     // An error here fails no record, because the client goes on trying.
     fn error(&self, error: KafkaError, reason: &str) {
         tracing::debug!(target: "keylane_kafka", %error, reason, "the kafka client has met an error");
+        // That summary follows the error of each broker, and says less.
+        if error.rdkafka_error_code() != Some(Code::AllBrokersDown) {
+            *self.last_error() = Some(reason.to_owned());
+        }
     }
 }
 
@@ -157,8 +175,10 @@ pub(crate) struct Session {
 
 impl Session {
     pub(crate) fn open(config: &KafkaConfig, alone: bool) -> Result<Arc<Self>, KafkaError> {
-        let producer =
-            ThreadedProducer::from_config_and_context(&config.client(alone), Events(config.tokens.clone()))?;
+        let producer = ThreadedProducer::from_config_and_context(
+            &config.client(alone),
+            Events::new(config.tokens.clone()),
+        )?;
         Ok(Arc::new(Self { producer: Some(producer), retired: AtomicBool::new(false) }))
     }
 
@@ -207,6 +227,11 @@ impl Session {
 
     pub(crate) fn is_retired(&self) -> bool {
         self.retired.load(Relaxed)
+    }
+
+    /// Why the client last failed to reach a broker, if it has.
+    pub(crate) fn last_error(&self) -> Option<String> {
+        self.producer.as_ref()?.context().last_error().clone()
     }
 
     /// The fatal error of the client, if any.

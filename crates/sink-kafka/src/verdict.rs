@@ -133,18 +133,26 @@ pub enum SendError {
 
 /// A message without an acknowledgement. It may have reached the topic all the same.
 #[derive(Debug, thiserror::Error)]
-#[error("{error}")]
+#[error("{error}{}", cause.as_ref().map(|cause| format!(": {cause}")).unwrap_or_default())]
 #[non_exhaustive]
 pub struct NotSent {
     /// The reason.
     pub error: SendError,
     /// The consequence.
     pub verdict: Verdict,
+    /// Why the brokers cannot be reached.
+    cause: Option<String>,
 }
 
 impl NotSent {
     pub(crate) fn of(error: SendError, verdict: Verdict) -> Self {
-        Self { error, verdict }
+        Self { error, verdict, cause: None }
+    }
+
+    /// Adds the cause of an outage, so that a record that was never sent does not hide it.
+    pub(crate) fn during(self, outage: Option<&str>) -> Self {
+        let is_affected = matches!(self.verdict, Verdict::Away | Verdict::ProducerBroken);
+        Self { cause: outage.filter(|_| is_affected).map(str::to_owned), ..self }
     }
 
     /// Whether a repetition may succeed. If not, the topic or the broker refuses this message.
@@ -159,7 +167,7 @@ impl NotSent {
                 HandlerError::permanent(self.error).class("kafka-rejected")
             }
             Verdict::Away | Verdict::ProducerBroken => {
-                HandlerError::new(self.error).class("kafka-away").uncounted(retry_after)
+                HandlerError::new(self).class("kafka-away").uncounted(retry_after)
             }
             Verdict::Other => HandlerError::new(self.error).class("kafka"),
         }

@@ -7,7 +7,7 @@ use std::{
 };
 
 use keylane::{GenericHandler, HandlerError, Record, RecordTypes, Registration, Signal};
-use keylane_kafka::Route;
+use keylane_kafka::{Event, KafkaConfig, KafkaProducer, Route};
 use rdkafka::Message as _;
 use tokio::{
     process::Command,
@@ -64,6 +64,21 @@ async fn check(stage: Stage, topic: &str, records: usize) -> usize {
 fn route(topic: &str) -> Route {
     let attempt = |record: &Record| record.delivery.attempt.to_string();
     Route::to(topic).events(["order.placed"]).header_by("attempt", attempt)
+}
+
+#[tokio::test]
+async fn every_error_of_an_outage_names_its_cause() {
+    // A bound socket refuses connections, and keeps its port from other tests.
+    let socket = tokio::net::TcpSocket::new_v4().unwrap();
+    socket.bind(([127, 0, 0, 1], 0).into()).unwrap();
+    let config = KafkaConfig::new(socket.local_addr().unwrap().to_string()).patience(Duration::from_secs(2));
+    let (producer, event) = (KafkaProducer::new(config).unwrap(), Event::new("1", "t", "key", b"{}"));
+    let send = async || producer.send("orders", &event).await.unwrap_err().to_string();
+    let first = send().await;
+    let (probe, unsent) = tokio::join!(send(), send());
+    for error in [first, probe, unsent] {
+        assert!(error.contains("Connection refused"), "{error}");
+    }
 }
 
 /// `flock` stands for another program of tests.
