@@ -235,6 +235,7 @@ setters! { MonitoringConfig {
     max_failed: u64,
     max_ready_age: Duration,
     max_unroutable_age: Duration,
+    max_undelivered_age: Duration,
     sample_interval: Duration
     ; some name: String
 } }

@@ -4,7 +4,12 @@ use std::{fmt, sync::Arc, time::Duration};
 
 use serde::{Serialize, Serializer};
 
-use crate::{model::name::Name, partition::PartitionSet, state::ownership::Ownership, telemetry::Alarm};
+use crate::{
+    model::name::Name,
+    partition::PartitionSet,
+    state::ownership::Ownership,
+    telemetry::{Alarm, Stall, stalls::one_per_handler},
+};
 
 /// The shortest time that a failure must last to count as a reason.
 const LEAST: Duration = Duration::from_secs(1);
@@ -117,6 +122,13 @@ pub enum Degradation {
     },
     /// The backlog exceeds a threshold of [`MonitoringConfig`](crate::MonitoringConfig), as of the last sample.
     Alarm(Alarm),
+    /// The records of a handler are not getting through.
+    Stalled(Stall),
+    /// An operator has paused a handler. This is deliberate, and raises no alarm.
+    Paused {
+        /// The id of the handler.
+        handler: Name,
+    },
 }
 
 fn as_numbers<S: Serializer>(partitions: &PartitionSet, to: S) -> Result<S::Ok, S::Error> {
@@ -197,6 +209,17 @@ fn amiss(session: &Ownership, lease_holds: bool, limit: Duration) -> impl Iterat
         .chain(unroutable)
         .chain(settings)
         .chain(vitals.alarms().into_iter().map(Degradation::Alarm))
+        .chain(undelivering(session))
+}
+
+/// The stalled and the paused handlers. An outage shows without waiting for the next sample.
+fn undelivering(session: &Ownership) -> impl Iterator<Item = Degradation> + use<> {
+    let (vitals, paused) = (session.vitals(), session.vitals().paused());
+    let sampled = vitals.stalls().into_iter().filter(|stall| !stall.cause.is_outage());
+    let stalls = sampled.chain(vitals.outages(session.clock().now()));
+    let stalls = one_per_handler(stalls.filter(|stall| !paused.contains(&stall.handler)));
+    let paused = paused.into_iter().map(|handler| Degradation::Paused { handler });
+    stalls.into_iter().map(Degradation::Stalled).chain(paused)
 }
 
 impl fmt::Display for HealthState {
@@ -236,6 +259,8 @@ impl fmt::Display for Degradation {
                 write!(f, "records of the handler {handler} have been unroutable for {waiting_for:.1?}")
             }
             Self::Alarm(alarm) => alarm.fmt(f),
+            Self::Stalled(stall) => stall.fmt(f),
+            Self::Paused { handler } => write!(f, "the handler {handler} is paused"),
             Self::Misconfigured { problem } => f.write_str(problem),
             Self::NotificationsAbsent => f.write_str("commits of other processes are found by polls alone"),
         }

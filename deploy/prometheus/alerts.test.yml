@@ -136,3 +136,42 @@ tests:
         exp_alerts:
           - exp_labels: { job: shop, outbox: eu, severity: critical }
             exp_annotations: { summary: No relay serves this shard. }
+  - interval: 1m
+    input_series:
+      - { series: 'keylane_stalled_since_seconds{job="shop",outbox="outbox",handler="mail",cause="circuit_open"}', values: _x5 60 stale _x23 1500x90 }
+      - { series: 'keylane_stalled_since_seconds{job="shop",outbox="outbox",handler="hooks",cause="retrying"}', values: _x5 60 stale _x23 1500x90 }
+      - { series: 'keylane_stalled_since_seconds{job="shop",outbox="outbox",handler="books",cause="retrying"}', values: _x5 60 stale _x23 1500x90 }
+      - { series: 'keylane_attempts_total{job="shop",outbox="outbox",handler="hooks",outcome="delivered"}', values: 7x120 }
+      - { series: 'keylane_attempts_total{job="shop",outbox="outbox",handler="books",outcome="delivered"}', values: 0+60x120 }
+    alert_rule_test:
+      - { alertname: KeylaneOutage, eval_time: 6m }
+      - { alertname: KeylaneOutage, eval_time: 29m }
+      - alertname: KeylaneOutage
+        eval_time: 100m
+        exp_alerts:
+          - exp_labels: { job: shop, outbox: outbox, handler: mail, severity: critical }
+            exp_annotations:
+              summary: The target of a handler is down.
+              description: mail, since 1970-01-01 00:25:00 +0000 UTC. `keylane status --table` shows the last error.
+      - { alertname: KeylaneNothingDelivered, eval_time: 6m }
+      - { alertname: KeylaneNothingDelivered, eval_time: 29m }
+      - alertname: KeylaneNothingDelivered
+        eval_time: 100m
+        exp_alerts:
+          - exp_labels: { job: shop, outbox: outbox, handler: hooks, severity: critical }
+            exp_annotations:
+              summary: A handler keeps failing and delivers nothing.
+              description: hooks, since 1970-01-01 00:25:00 +0000 UTC. `keylane status --table` shows the last error.
+      - { alertname: KeylaneUndelivered, eval_time: 6m }
+      - { alertname: KeylaneUndelivered, eval_time: 29m }
+      - alertname: KeylaneUndelivered
+        eval_time: 100m
+        exp_alerts:
+          - exp_labels: { job: shop, outbox: outbox, handler: hooks, severity: warning }
+            exp_annotations:
+              summary: A retrying or held record has waited too long.
+              description: hooks, since 1970-01-01 00:25:00 +0000 UTC. `keylane status --table` shows the last error.
+          - exp_labels: { job: shop, outbox: outbox, handler: books, severity: warning }
+            exp_annotations:
+              summary: A retrying or held record has waited too long.
+              description: books, since 1970-01-01 00:25:00 +0000 UTC. `keylane status --table` shows the last error.

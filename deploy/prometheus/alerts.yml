@@ -17,6 +17,29 @@ groups:
         for: 2m
         labels: { severity: critical }
         annotations: { summary: A ready record has waited too long. }
+      - alert: KeylaneOutage
+        expr: min by (job, outbox, handler) (keylane_stalled_since_seconds{cause=~"circuit_open|target_unavailable"} > 0)
+        for: 2m
+        labels: { severity: critical }
+        annotations:
+          summary: The target of a handler is down.
+          description: "{{ $labels.handler }}, since {{ $value | humanizeTimestamp }}. `keylane status --table` shows the last error."
+      - alert: KeylaneNothingDelivered
+        expr: >-
+          min by (job, outbox, handler) (keylane_stalled_since_seconds{cause="retrying"} > 0)
+          unless sum by (job, outbox, handler) (increase(keylane_attempts_total{outcome="delivered"}[5m])) > 0
+        for: 2m
+        labels: { severity: critical }
+        annotations:
+          summary: A handler keeps failing and delivers nothing.
+          description: "{{ $labels.handler }}, since {{ $value | humanizeTimestamp }}. `keylane status --table` shows the last error."
+      - alert: KeylaneUndelivered
+        expr: min by (job, outbox, handler) (keylane_stalled_since_seconds{cause=~"retrying|blocked"} > 0)
+        for: 2m
+        labels: { severity: warning }
+        annotations:
+          summary: A retrying or held record has waited too long.
+          description: "{{ $labels.handler }}, since {{ $value | humanizeTimestamp }}. `keylane status --table` shows the last error."
       - alert: KeylaneFailed
         expr: max by (job, outbox) (keylane_alarm_active{alarm="failed"}) == 1
         for: 2m

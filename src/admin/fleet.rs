@@ -7,7 +7,10 @@ use crate::{
     model::{instance::InstanceState, name::Name},
     partition::Partition,
     store::{Instance, Mode, PartitionOwner, Reported, StoreError},
-    telemetry::report::{HandlerReport, Report, WINDOW},
+    telemetry::{
+        Stall,
+        report::{HandlerReport, Report, WINDOW},
+    },
 };
 
 pub(super) struct Fleet {
@@ -56,6 +59,12 @@ impl Fleet {
         let owner = self.owners.iter().find(|of| of.partition == partition).and_then(|of| of.owner);
         let live = self.members.iter().filter(|member| member.live);
         live.filter(move |member| self.mode == Mode::Claimed || owner == Some(member.instance.id))
+    }
+
+    /// The open circuits and unavailable targets that live workers report.
+    pub(super) fn outages(&self) -> Vec<Stall> {
+        let live = self.members.iter().filter(|member| member.live);
+        live.flat_map(|of| of.report.outages.iter().map(|outage| outage.stall(of.report_age))).collect()
     }
 
     pub(super) fn is_served(&self, partition: Partition) -> bool {

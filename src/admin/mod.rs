@@ -63,7 +63,7 @@ pub use crate::{
         StoppedLane,
     },
     telemetry::{
-        Alarm, AlarmKind,
+        Alarm, AlarmKind, Stall, StallCause,
         backlog::{Backlog, Count},
         report::Activity,
     },

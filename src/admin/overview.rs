@@ -15,6 +15,7 @@ use crate::{
         alarms::{Alarm, AlarmKind},
         backlog::{Backlog, Census, Count},
         report::Activity,
+        stalls::Stall,
     },
 };
 
@@ -32,6 +33,8 @@ pub struct Overview {
     pub blocked_keys: Count,
     /// The exceeded thresholds, by the settings of this process.
     pub alarms: Vec<Alarm>,
+    /// The handlers whose records are not getting through, by id. Paused handlers are left out.
+    pub stalls: Vec<Stall>,
     /// The handlers that are published, are paused or have records, by id.
     pub handlers: Vec<HandlerStatus>,
     /// Up to 1,000 workers that have neither left nor been evicted, the oldest first.
@@ -85,7 +88,7 @@ pub struct HandlerStatus {
 }
 
 impl Admin {
-    /// Reads the backlog, alarms, handlers, workers and partitions in up to seven statements. Counts stop at 10,000
+    /// Reads the backlog, alarms, handlers, workers and partitions in up to nine statements. Counts stop at 10,000
     /// or above the highest threshold, so the cost does not grow with the backlog.
     ///
     /// ```
@@ -100,7 +103,9 @@ impl Admin {
         let routes = self.store.routes().await?;
         let census = self.store.census(self.monitoring.cap()).await?;
         let backlog = census.total;
-        let mut alarms = self.monitoring.alarms(&census);
+        let paused = Vec::from_iter(fleet.paused.iter().cloned());
+        let assessment = self.monitoring.assess(&census, fleet.outages(), &paused);
+        let mut alarms = assessment.alarms();
         // Earlier versions show only by their claims in claimed mode.
         let has_workers = fleet.members.iter().any(|member| member.live) || backlog.claimed.value > 0;
         if backlog.oldest_ready.is_some() && !has_workers {
@@ -125,6 +130,7 @@ impl Admin {
             dead_letters: census.dead_letters,
             blocked_keys: census.blocked_keys,
             alarms,
+            stalls: assessment.stalls,
             handlers: handlers(&routes, &census, &fleet),
             workers: workers.collect(),
             partitions: partitions.collect(),

@@ -15,10 +15,11 @@ use crate::{
     store::{Mode, NewInstance, Store},
     telemetry::{
         Signal,
+        alarms::Assessment,
         backlog::Census,
         export::Gauges,
         meter::Meter,
-        report::{HandlerReport, Report},
+        report::{HandlerReport, OutageReport, Report},
     },
 };
 
@@ -108,6 +109,9 @@ impl<'a> Monitor<'a> {
                 outdated |= report.advance(elapsed, meter.take());
             }
         }
+        let outages = ownership.vitals().outages(ownership.clock().now());
+        outdated |= !outages.is_empty() || !self.report.outages.is_empty();
+        self.report.outages = outages.into_iter().map(OutageReport::of).collect();
         outdated
     }
 
@@ -166,8 +170,12 @@ impl Session<'_> {
             let began = Instant::now();
             match self.store.census(config.cap()).await {
                 Ok(census) => {
-                    self.export(&census, &mut gauges);
-                    self.raise_alarms(&census);
+                    let vitals = self.ownership.vitals();
+                    let outages = vitals.outages(self.ownership.clock().now());
+                    let assessment = config.assess(&census, outages, &vitals.paused());
+                    self.export(&census, &assessment, &mut gauges);
+                    self.report_stalls(&assessment);
+                    self.raise_alarms(&assessment);
                 }
                 Err(error) => self.parts.report(&error),
             }
@@ -176,9 +184,23 @@ impl Session<'_> {
         }
     }
 
-    fn raise_alarms(self, census: &Census) {
+    fn report_stalls(self, Assessment { stalls, .. }: &Assessment) {
+        let before = self.ownership.vitals().replace_stalls(stalls.clone());
+        for stall in stalls {
+            if !before.iter().any(|known| (&known.handler, known.cause) == (&stall.handler, stall.cause)) {
+                self.parts.observers.emit(Signal::HandlerStalled { stall: stall.clone() });
+            }
+        }
+        for known in
+            before.into_iter().filter(|known| stalls.iter().all(|stall| stall.handler != known.handler))
+        {
+            self.parts.observers.emit(Signal::StallEnded { handler: known.handler });
+        }
+    }
+
+    fn raise_alarms(self, assessment: &Assessment) {
         let Self { parts, ownership, .. } = self;
-        let now = parts.config.monitoring.alarms(census);
+        let now = assessment.alarms();
         let before = ownership.vitals().alarms();
         ownership.vitals().set_alarms(now.clone());
         for alarm in now.iter().filter(|alarm| before.iter().all(|known| known.kind != alarm.kind)) {
@@ -189,12 +211,12 @@ impl Session<'_> {
         }
     }
 
-    fn export(self, census: &Census, gauges: &mut Gauges) {
+    fn export(self, census: &Census, assessment: &Assessment, gauges: &mut Gauges) {
         let Self { parts, ownership, .. } = self;
-        gauges.backlog(census, &parts.config.monitoring);
+        gauges.backlog(census, assessment);
         let paused = ownership.vitals().paused();
         for id in parts.registry.entries().map(|entry| Name::from(entry.id.as_str())) {
-            gauges.handler(&id, paused.contains(&id));
+            gauges.handler(&id, paused.contains(&id), census, assessment);
         }
         if parts.config.mode == Mode::Partitioned {
             let owned = Partition::all().filter(|partition| ownership.is_open(*partition));

@@ -14,7 +14,7 @@ use crate::{
     model::name::Name,
     partition::PartitionSet,
     state::targets::Targets,
-    telemetry::{Alarm, meter::Meters},
+    telemetry::{Alarm, Stall, meter::Meters},
 };
 
 /// The signs of health of one session. The wings write them, [`Running::health`](crate::Running::health)
@@ -50,6 +50,8 @@ struct Signs {
     released: PartitionSet,
     /// The exceeded thresholds, as of the last sample.
     alarms: Vec<Alarm>,
+    /// The stalled handlers, as of the last sample.
+    stalls: Vec<Stall>,
     /// The paused handlers with their groups. Delivery reads them when it is woken.
     paused: Vec<Name>,
     meters: Meters,
@@ -145,6 +147,21 @@ impl Vitals {
 
     pub(crate) fn alarms(&self) -> Vec<Alarm> {
         self.signs().alarms.clone()
+    }
+
+    /// Returns the stalls of the previous sample.
+    pub(crate) fn replace_stalls(&self, stalls: Vec<Stall>) -> Vec<Stall> {
+        std::mem::replace(&mut self.signs().stalls, stalls)
+    }
+
+    pub(crate) fn stalls(&self) -> Vec<Stall> {
+        self.signs().stalls.clone()
+    }
+
+    /// The open circuits and unavailable targets of this instance.
+    pub(crate) fn outages(&self, now: Duration) -> Vec<Stall> {
+        let outages = self.targets().away(now).into_iter();
+        outages.map(|(handler, lasted)| Stall::outage(handler, false, lasted, None)).collect()
     }
 
     pub(crate) fn set_paused(&self, paused: Vec<Name>) {

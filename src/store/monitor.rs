@@ -11,7 +11,10 @@ use crate::{
         record::{Lane, RecordId, Status},
     },
     partition::Partition,
-    telemetry::backlog::Census,
+    telemetry::{
+        backlog::Census,
+        stalls::{Stall, StallCause},
+    },
 };
 
 /// A failed record or dead letter without its payload.
@@ -43,6 +46,39 @@ pub struct RecordState {
     pub claimed: bool,
     /// The record that stops its lane.
     pub stopped_by: Option<RecordId>,
+}
+
+/// A first retry that is further away than this is no hiccup.
+const LONG_DELAY: Duration = Duration::from_secs(600);
+
+/// The tables do not keep the time at which a delayed event became due, so the age of a record alone would turn one
+/// failed attempt of last week's reminder into a week's outage. These rules ask for a second sign.
+impl RecordState {
+    /// The wait in the lane that this record stops. `oldest_held` is the age of the oldest held record.
+    pub(super) fn stall_of_lane(
+        &self,
+        stopped_for: Duration,
+        oldest_held: Option<Duration>,
+    ) -> Option<Stall> {
+        if self.status == Status::Failed {
+            return Some(self.stall(StallCause::Blocked, oldest_held?.min(stopped_for)));
+        }
+        // A key that lets a record through now and then is never stopped for long, but its backlog ages.
+        let backlog = oldest_held.unwrap_or_default().min(self.summary.age);
+        Some(self.stall(StallCause::Retrying, stopped_for.max(backlog)))
+    }
+
+    /// The wait of a retrying record that stops no lane, as in claimed mode.
+    pub(super) fn stall_without_lane(&self) -> Option<Stall> {
+        let persists =
+            self.summary.attempts > 1 || self.summary.attempts == 1 && self.due_in > Some(LONG_DELAY);
+        (self.status == Status::Delayed && self.stopped_by.is_none() && persists)
+            .then(|| self.stall(StallCause::Retrying, self.summary.age))
+    }
+
+    fn stall(&self, cause: StallCause, lasted: Duration) -> Stall {
+        Stall::new(self.summary.lane.handler.clone(), cause, lasted, Some(self.summary.error.clone()))
+    }
 }
 
 /// An instance with its last report.

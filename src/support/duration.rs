@@ -50,6 +50,7 @@ keys! {
     call_timeout "database.call_timeout",
     max_ready_age "monitoring.max_ready_age",
     max_unroutable_age "monitoring.max_unroutable_age",
+    max_undelivered_age "monitoring.max_undelivered_age",
     sample_interval "monitoring.sample_interval",
 }
 

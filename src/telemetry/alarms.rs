@@ -4,7 +4,11 @@ use std::{fmt, time::Duration};
 
 use serde::{Deserialize, Serialize};
 
-use super::backlog::Census;
+use super::{
+    backlog::{Backlog, Census},
+    stalls::{Stall, one_per_handler},
+};
+use crate::model::name::Name;
 
 /// Counts stop here, unless a threshold is higher.
 const CAP: u64 = 10_000;
@@ -28,6 +32,9 @@ pub struct MonitoringConfig {
     /// duration of a rolling deploy.
     #[serde(with = "crate::support::duration::max_unroutable_age")]
     pub max_unroutable_age: Duration,
+    /// A retrying or held record that has been due for longer raises an alarm. Default 5 min.
+    #[serde(with = "crate::support::duration::max_undelivered_age")]
+    pub max_undelivered_age: Duration,
     /// How often each worker samples the backlog. Default 15 s. Slow samples are taken less often.
     #[serde(with = "crate::support::duration::sample_interval")]
     pub sample_interval: Duration,
@@ -44,6 +51,7 @@ impl Default for MonitoringConfig {
             max_failed: 0,
             max_ready_age: Duration::from_secs(60),
             max_unroutable_age: Duration::from_secs(300),
+            max_undelivered_age: Duration::from_secs(300),
             sample_interval: Duration::from_secs(15),
             name: None,
         }
@@ -67,6 +75,10 @@ pub enum AlarmKind {
     Unroutable,
     /// Records are ready, and no worker is alive. Only [`Admin::overview`](crate::admin::Admin::overview) raises it.
     NoWorkers,
+    /// `monitoring.max_undelivered_age` is exceeded. Value and threshold are in seconds. A [`Stall`] has the details.
+    Undelivered,
+    /// Handlers have an open circuit or an unavailable target. The value is their number. A [`Stall`] has the details.
+    Outage,
 }
 
 impl AlarmKind {
@@ -79,6 +91,8 @@ impl AlarmKind {
             Self::OldestReady => "oldest_ready",
             Self::Unroutable => "unroutable",
             Self::NoWorkers => "no_workers",
+            Self::Undelivered => "undelivered",
+            Self::Outage => "outage",
         }
     }
 }
@@ -113,8 +127,27 @@ impl fmt::Display for Alarm {
                 );
             }
             AlarmKind::NoWorkers => return f.write_str("records are ready, but no worker is alive"),
+            AlarmKind::Undelivered => {
+                return write!(f, "oldest retrying or held record: {value}s (threshold {threshold}s)");
+            }
+            AlarmKind::Outage => {
+                return write!(f, "handlers with an open circuit or unavailable target: {value}");
+            }
         };
         write!(f, "{subject}: {value}{} (threshold {threshold})", if *value >= CAP { "+" } else { "" })
+    }
+}
+
+/// What a sample means.
+pub(crate) struct Assessment {
+    /// Every threshold, and whether it is exceeded.
+    pub(crate) thresholds: [(Alarm, bool); 7],
+    pub(crate) stalls: Vec<Stall>,
+}
+
+impl Assessment {
+    pub(crate) fn alarms(&self) -> Vec<Alarm> {
+        self.thresholds.iter().filter_map(|(alarm, raised)| raised.then_some(*alarm)).collect()
     }
 }
 
@@ -124,25 +157,34 @@ impl MonitoringConfig {
         CAP.max(self.max_pending.max(self.max_retrying).max(self.max_failed).saturating_add(1))
     }
 
-    /// Every threshold, and whether it is exceeded.
-    pub(crate) fn evaluate(&self, census: &Census) -> [(Alarm, bool); 5] {
+    /// The records of paused handlers wait on purpose, so their waiting raises no alarm.
+    pub(crate) fn assess(&self, census: &Census, outages: Vec<Stall>, paused: &[Name]) -> Assessment {
         let of = |kind, value, threshold| (Alarm { kind, value, threshold }, value > threshold);
         let of_age = |kind, age: Option<Duration>, limit: Duration| {
             let age = age.unwrap_or_default();
             (of(kind, age.as_secs(), limit.as_secs()).0, age > limit)
         };
-        let backlog = &census.total;
-        [
-            of(AlarmKind::Pending, backlog.pending.value, self.max_pending),
-            of(AlarmKind::Retrying, backlog.retrying.value, self.max_retrying),
-            of(AlarmKind::Failed, backlog.failed.value + census.dead_letters.value, self.max_failed),
-            of_age(AlarmKind::OldestReady, backlog.oldest_ready, self.max_ready_age),
+        let active =
+            || census.handlers.iter().filter(|(id, _)| !paused.contains(id)).map(|(_, backlog)| backlog);
+        let sum = |count: fn(&Backlog) -> u64| active().map(count).sum();
+        let is_active = |stall: &Stall| !paused.contains(&stall.handler);
+        let undelivered = || census.undelivered.values().filter(|stall| is_active(stall));
+        let outages = one_per_handler(outages.into_iter().filter(is_active));
+        let thresholds = [
+            of(AlarmKind::Pending, sum(|backlog| backlog.pending.value), self.max_pending),
+            of(AlarmKind::Retrying, sum(|backlog| backlog.retrying.value), self.max_retrying),
+            of(AlarmKind::Failed, census.total.failed.value + census.dead_letters.value, self.max_failed),
+            of_age(
+                AlarmKind::OldestReady,
+                active().filter_map(|of| of.oldest_ready).max(),
+                self.max_ready_age,
+            ),
             of_age(AlarmKind::Unroutable, census.oldest_unroutable, self.max_unroutable_age),
-        ]
-    }
-
-    pub(crate) fn alarms(&self, census: &Census) -> Vec<Alarm> {
-        self.evaluate(census).into_iter().filter_map(|(alarm, raised)| raised.then_some(alarm)).collect()
+            of_age(AlarmKind::Undelivered, undelivered().map(|of| of.lasted).max(), self.max_undelivered_age),
+            of(AlarmKind::Outage, outages.len() as u64, 0),
+        ];
+        let overdue = undelivered().filter(|stall| stall.lasted > self.max_undelivered_age).cloned();
+        Assessment { thresholds, stalls: one_per_handler(overdue.chain(outages)) }
     }
 
     pub(crate) fn problems(&self, problems: &mut Vec<String>) {

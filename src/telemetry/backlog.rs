@@ -2,6 +2,7 @@
 
 use std::{collections::BTreeMap, fmt, time::Duration};
 
+use super::stalls::{Stall, StallCause};
 use crate::{
     model::{name::Name, record::Lane},
     partition::Partition,
@@ -100,6 +101,8 @@ pub struct Census {
     /// The longest wait of an unroutable or undecodable record. Claimed mode stores no such time, so it is the
     /// record's age.
     pub(crate) oldest_unroutable: Option<Duration>,
+    /// The longest wait of a retrying or held record, by handler and cause, however short.
+    pub(crate) undelivered: BTreeMap<(Name, StallCause), Stall>,
 }
 
 impl Census {
@@ -113,6 +116,14 @@ impl Census {
     pub(crate) fn add_head(&mut self, lane: &Lane, age: Duration) {
         self.lags.entry(lane.partition).or_insert(age);
         self.add(&lane.handler, Stage::Pending, 0, Some(age));
+    }
+
+    pub(crate) fn add_undelivered(&mut self, stall: Option<Stall>) {
+        let Some(stall) = stall else { return };
+        let key = (stall.handler.clone(), stall.cause);
+        if self.undelivered.get(&key).is_none_or(|known| known.lasted < stall.lasted) {
+            self.undelivered.insert(key, stall);
+        }
     }
 
     /// Where a total is capped, any handler may have more records than were seen.

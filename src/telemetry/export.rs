@@ -1,18 +1,24 @@
 //! Signals and samples as metrics. `docs/monitoring.md` lists them.
 
-use std::{collections::BTreeSet, sync::Arc, time::Duration};
+use std::{
+    collections::BTreeSet,
+    sync::Arc,
+    time::{Duration, UNIX_EPOCH},
+};
 
 use metrics::{Counter, Histogram, counter, gauge, histogram};
 
-use super::{Observer, Signal, alarms::MonitoringConfig, backlog::Census};
+use super::{Observer, Signal, StallCause, alarms::Assessment, backlog::Census};
 use crate::{
     model::name::Name,
     partition::{Partition, PartitionSet},
 };
 
 /// Histogram buckets in seconds. Without buckets, the Prometheus exporter renders summaries.
-pub const BUCKETS: &[f64] =
-    &[0.001, 0.005, 0.01, 0.025, 0.05, 0.1, 0.25, 0.5, 1.0, 2.5, 5.0, 10.0, 30.0, 60.0, 300.0];
+pub const BUCKETS: &[f64] = &[
+    0.001, 0.005, 0.01, 0.025, 0.05, 0.1, 0.25, 0.5, 1.0, 2.5, 5.0, 10.0, 30.0, 60.0, 300.0, 900.0, 3_600.0,
+    14_400.0, 43_200.0, 86_400.0,
+];
 
 const COUNTERS: [&str; 5] = [
     "keylane_heartbeats_total",
@@ -96,7 +102,7 @@ impl Gauges {
         Self { outbox, current: BTreeSet::new(), outdated: BTreeSet::new() }
     }
 
-    pub(crate) fn backlog(&mut self, census: &Census, config: &MonitoringConfig) {
+    pub(crate) fn backlog(&mut self, census: &Census, assessment: &Assessment) {
         for (status, count) in census.total.counts() {
             self.set("keylane_backlog_records", &[("status", status)], count.value as f64);
             self.set("keylane_backlog_capped", &[("status", status)], count.capped.into());
@@ -108,14 +114,30 @@ impl Gauges {
             self.set("keylane_blocked_keys", &[], census.blocked_keys.value as f64);
         }
         self.set("keylane_dead_letters", &[], census.dead_letters.value as f64);
-        for (alarm, raised) in config.evaluate(census) {
+        for (alarm, raised) in assessment.thresholds {
             self.set("keylane_alarm_active", &[("alarm", alarm.kind.as_str())], raised.into());
             self.set("keylane_alarm_threshold", &[("alarm", alarm.kind.as_str())], alarm.threshold as f64);
         }
+        for stall in &assessment.stalls {
+            let since = stall.since.duration_since(UNIX_EPOCH).unwrap_or_default();
+            let labels = [("handler", stall.handler.as_str()), ("cause", stall.cause.as_str())];
+            self.set("keylane_stalled_since_seconds", &labels, since.as_secs_f64());
+        }
     }
 
-    pub(crate) fn handler(&mut self, id: &Name, paused: bool) {
-        self.set("keylane_handler_paused", &[("handler", id)], paused.into());
+    pub(crate) fn handler(&mut self, id: &Name, paused: bool, census: &Census, assessment: &Assessment) {
+        let labels = [("handler", id.as_str())];
+        self.set("keylane_handler_paused", &labels, paused.into());
+        let waits =
+            census.undelivered.values().filter(|stall| stall.handler == *id).map(|stall| stall.lasted);
+        self.set(
+            "keylane_oldest_undelivered_age_seconds",
+            &labels,
+            waits.max().unwrap_or_default().as_secs_f64(),
+        );
+        let is_open =
+            assessment.stalls.iter().any(|of| of.handler == *id && of.cause == StallCause::CircuitOpen);
+        self.set("keylane_circuit_open", &labels, is_open.into());
     }
 
     pub(crate) fn partitions(&mut self, census: &Census, owned: PartitionSet, unowned: PartitionSet) {

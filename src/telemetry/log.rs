@@ -6,7 +6,7 @@ use std::{
 };
 
 use super::{
-    Observer, Signal,
+    AlarmKind, Observer, Signal,
     outage::{Line, Outage},
 };
 use crate::{model::name::Name, support::clock::Clock};
@@ -23,7 +23,7 @@ pub struct LogObserver {
 
 impl Observer for LogObserver {
     fn on(&self, signal: &Signal) {
-        if alarm(signal) || takeover(signal) || self.target(signal) {
+        if stall(signal) || alarm(signal) || takeover(signal) || self.target(signal) {
             return;
         }
         match signal {
@@ -99,6 +99,31 @@ fn takeover(signal: &Signal) -> bool {
         Signal::SessionLockHeld => tracing::info!(target: "keylane", "early takeover active"),
         Signal::SessionLockUnavailable { error } => {
             tracing::info!(target: "keylane", error, "no session lock; takeovers wait for the stale timeout");
+        }
+        _ => return false,
+    }
+    true
+}
+
+/// Writes the signals about handlers that deliver nothing. Returns whether the signal was one of them.
+fn stall(signal: &Signal) -> bool {
+    match signal {
+        Signal::HandlerStalled { stall } => {
+            let alarm = if stall.cause.is_outage() { AlarmKind::Outage } else { AlarmKind::Undelivered };
+            tracing::error!(
+                target: "keylane", alarm = alarm.as_str(), handler = %stall.handler, cause = stall.cause.as_str(),
+                since = stall.since_text(), error = stall.last_error, "[ALERT] {}", stall.summary()
+            );
+        }
+        Signal::StallEnded { handler } => {
+            tracing::info!(target: "keylane", %handler, "handler no longer stalled")
+        }
+        // Each stalled handler has its own line, which says more.
+        Signal::AlarmRaised { alarm } if matches!(alarm.kind, AlarmKind::Undelivered | AlarmKind::Outage) => {
+            tracing::debug!(target: "keylane", alarm = alarm.kind.as_str(), "{alarm}");
+        }
+        Signal::PausesChanged { handlers } if !handlers.is_empty() => {
+            tracing::warn!(target: "keylane", ?handlers, "handlers are paused; their records wait");
         }
         _ => return false,
     }

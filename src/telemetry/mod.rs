@@ -20,6 +20,7 @@ mod otel;
 mod outage;
 pub(crate) mod report;
 mod routine;
+pub(crate) mod stalls;
 pub(crate) mod trace;
 
 pub use alarms::{Alarm, AlarmKind, MonitoringConfig};
@@ -29,6 +30,7 @@ pub use log::LogObserver;
 pub(crate) use observers::Observers;
 #[cfg(feature = "otel")]
 pub use otel::set_parent;
+pub use stalls::{Stall, StallCause};
 
 use crate::{
     model::{
@@ -309,6 +311,16 @@ pub enum Signal {
     AlarmCleared {
         /// The threshold.
         kind: AlarmKind,
+    },
+    /// The records of a handler are not getting through. The signal comes again if the cause changes.
+    HandlerStalled {
+        /// The handler, the start and the last error.
+        stall: Stall,
+    },
+    /// A handler is no longer stalled, or was paused.
+    StallEnded {
+        /// The id of the handler.
+        handler: Name,
     },
     /// This worker has learned of a pause or of its end.
     PausesChanged {

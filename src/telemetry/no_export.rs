@@ -2,7 +2,7 @@
 
 use std::{sync::Arc, time::Duration};
 
-use super::{Observer, alarms::MonitoringConfig, backlog::Census};
+use super::{Observer, alarms::Assessment, backlog::Census};
 use crate::{model::name::Name, partition::PartitionSet};
 
 pub(super) struct HandlerMetrics;
@@ -26,8 +26,8 @@ impl Gauges {
     pub(crate) fn new(_: String) -> Self {
         Self
     }
-    pub(crate) fn backlog(&mut self, _: &Census, _: &MonitoringConfig) {}
-    pub(crate) fn handler(&mut self, _: &Name, _: bool) {}
+    pub(crate) fn backlog(&mut self, _: &Census, _: &Assessment) {}
+    pub(crate) fn handler(&mut self, _: &Name, _: bool, _: &Census, _: &Assessment) {}
     pub(crate) fn partitions(&mut self, _: &Census, _: PartitionSet, _: PartitionSet) {}
     pub(crate) fn finish(&mut self) {}
 }

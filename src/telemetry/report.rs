@@ -4,6 +4,8 @@ use std::{collections::BTreeMap, time::Duration};
 
 use serde::{Deserialize, Serialize};
 
+use super::stalls::{Stall, StallCause};
+
 /// The period that an [`Activity`] covers, to within one bucket.
 pub(crate) const WINDOW: Duration = Duration::from_secs(300);
 const BUCKET_MS: u64 = 30_000;
@@ -32,6 +34,34 @@ pub(crate) struct Report {
     pub(crate) stale_after_ms: u64,
     pub(crate) stopped: bool,
     pub(crate) handlers: BTreeMap<String, HandlerReport>,
+    pub(crate) outages: Vec<OutageReport>,
+}
+
+/// An open circuit or an unavailable target.
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+#[serde(default)]
+pub(crate) struct OutageReport {
+    pub(crate) handler: String,
+    /// At the time of the report.
+    pub(crate) lasted_ms: u64,
+    pub(crate) circuit_open: bool,
+    pub(crate) last_error: Option<String>,
+}
+
+impl OutageReport {
+    pub(crate) fn of(stall: Stall) -> Self {
+        Self {
+            handler: stall.handler.to_string(),
+            lasted_ms: stall.lasted.as_millis() as u64,
+            circuit_open: stall.cause == StallCause::CircuitOpen,
+            last_error: stall.last_error,
+        }
+    }
+
+    pub(crate) fn stall(&self, report_age: Duration) -> Stall {
+        let lasted = Duration::from_millis(self.lasted_ms).saturating_add(report_age);
+        Stall::outage(self.handler.as_str().into(), self.circuit_open, lasted, self.last_error.clone())
+    }
 }
 
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]

@@ -14,6 +14,7 @@ mod postgres_server;
 #[cfg(unix)]
 mod private_mariadb;
 mod snapshots;
+mod stalls;
 mod stored;
 mod testing;
 
@@ -64,6 +65,11 @@ cases! {
     monitoring {
         counts_are_capped_and_a_missing_worker_is_an_alarm
     }
+    stalls {
+        one_failure_of_an_old_record_is_no_alarm
+        a_retrying_key_is_found_behind_many_blocked_ones
+        many_failed_records_are_listed_in_order
+    }
 }
 
 cases! {
@@ -107,5 +113,10 @@ cases! {
         every_reason_is_explained_in_claimed_mode
         a_replay_merges_kept_and_archived_records_in_order
         an_event_scheduled_by_a_handler_inherits_its_trace
+    }
+    stalls {
+        a_failing_target_is_an_alarm_until_it_recovers
+        a_pause_is_no_alarm
+        records_held_behind_a_failed_one_are_an_alarm
     }
 }

@@ -14,10 +14,10 @@ use crate::{
     user::User,
 };
 
-const MODES: [Mode; 2] = [Mode::Partitioned, Mode::Claimed];
-const HOUR: Duration = Duration::from_secs(3_600);
+pub(crate) const MODES: [Mode; 2] = [Mode::Partitioned, Mode::Claimed];
+pub(crate) const HOUR: Duration = Duration::from_secs(3_600);
 
-async fn until(admin: &Admin, what: &str, holds: impl Fn(&Overview) -> bool) -> Overview {
+pub(crate) async fn until(admin: &Admin, what: &str, holds: impl Fn(&Overview) -> bool) -> Overview {
     eventually(what, async || Some(admin.overview().await.unwrap()).filter(&holds)).await
 }
 

@@ -8,7 +8,7 @@ use std::{
 use async_trait::async_trait;
 use tokio::time::Instant;
 
-use super::{admin::failed_record, held::is_held, rows::Row, store::MemoryStore};
+use super::{admin::failed_record, held::is_held, outbox::Outbox, rows::Row, store::MemoryStore};
 use crate::{
     model::{
         instance::InstanceState,
@@ -59,6 +59,7 @@ impl MonitorStore for MemoryStore {
                 reasons.filter(|reason| matches!(reason, StopReason::Blocked | StopReason::Unroutable));
             census.blocked_keys.value = blocked.count() as u64;
             census.dead_letters.value = outbox.dead_letters.len() as u64;
+            add_undelivered(&mut census, outbox, now);
             census
         })
         .await
@@ -85,18 +86,7 @@ impl MonitorStore for MemoryStore {
 
     async fn record_states(&self, ids: &[RecordId]) -> Result<Vec<RecordState>, StoreError> {
         self.call("record states", |outbox, now| {
-            let stops =
-                |id: &RecordId| outbox.lanes.get(id).is_some_and(|stop| stop.reason != StopReason::Releasing);
-            let state = |id: &RecordId| {
-                outbox.records.get(*id).map(|row| RecordState {
-                    summary: summary(*id, row, now),
-                    status: row.status,
-                    due_in: row.next_attempt.filter(|at| *at > now).map(|at| at - now),
-                    claimed: row.lock_owner.is_some(),
-                    stopped_by: outbox.stopped_by.get(&row.lane()).copied().filter(stops),
-                })
-            };
-            BTreeSet::from_iter(ids).into_iter().filter_map(state).collect()
+            BTreeSet::from_iter(ids).into_iter().filter_map(|id| state(outbox, *id, now)).collect()
         })
         .await
     }
@@ -187,6 +177,36 @@ impl MonitorStore for MemoryStore {
             count
         })
         .await
+    }
+}
+
+fn state(outbox: &Outbox, id: RecordId, now: Instant) -> Option<RecordState> {
+    let stops = |id: &RecordId| outbox.lanes.get(id).is_some_and(|stop| stop.reason != StopReason::Releasing);
+    outbox.records.get(id).map(|row| RecordState {
+        summary: summary(id, row, now),
+        status: row.status,
+        due_in: row.next_attempt.filter(|at| *at > now).map(|at| at - now),
+        claimed: row.lock_owner.is_some(),
+        stopped_by: outbox.stopped_by.get(&row.lane()).copied().filter(stops),
+    })
+}
+
+fn add_undelivered(census: &mut Census, outbox: &Outbox, now: Instant) {
+    let mut oldest_held = BTreeMap::new();
+    for (id, row) in outbox.records.all() {
+        if row.status == Status::Held {
+            let stop = outbox.stopped_by.get(&row.lane());
+            oldest_held.entry(stop).or_insert(now.saturating_duration_since(row.created));
+        } else if row.status == Status::Delayed && row.attempts > 0 && !is_held(row) {
+            census.add_undelivered(state(outbox, id, now).and_then(|state| state.stall_without_lane()));
+        }
+    }
+    for (id, stop) in &outbox.lanes {
+        if matches!(stop.reason, StopReason::Retrying | StopReason::Blocked) {
+            let (stopped_for, held) = (now.saturating_duration_since(stop.since), oldest_held.get(&Some(id)));
+            let state = state(outbox, *id, now);
+            census.add_undelivered(state.and_then(|state| state.stall_of_lane(stopped_for, held.copied())));
+        }
     }
 }
 

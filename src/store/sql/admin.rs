@@ -78,7 +78,7 @@ impl<D: Driver> AdminStore for SqlStore<D> {
         after: RecordId,
         limit: usize,
     ) -> Result<Vec<RecordId>, StoreError> {
-        self.list_ids("failed ids", &self.sql.failed_ids, Page { filter, after, limit }).await
+        self.list_failed_ids(Page { filter, after, limit }).await
     }
 
     async fn repair_all(&self, ids: &[RecordId], repair: &Repair) -> Result<usize, StoreError> {

@@ -1,6 +1,10 @@
 //! Bounded reads for operators and monitoring, pauses, and replays.
 
-use std::{collections::BTreeSet, sync::Arc, time::Duration};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    sync::Arc,
+    time::Duration,
+};
 
 use async_trait::async_trait;
 use sqlx::AssertSqlSafe;
@@ -74,7 +78,7 @@ impl<D: Driver> MonitorStore for SqlStore<D> {
     async fn census(&self, cap: u64) -> Result<Census, StoreError> {
         let tokens = [("{partitions}", numbers(PartitionSet::ALL)), ("{limit}", cap.to_string())];
         let rows = self
-            .by_index("census", fill(&self.sql.census, &tokens), &[Text, Text, Int, Int, Text, Int])
+            .by_index("census", fill(&self.sql.census, &tokens), &[Text, Text, Int, Int, Text, Int, Int])
             .await?;
         let read = |range: &str| {
             let value = rows.iter().filter(|row| row.text(4) == range).map(|row| row.int(2) as u64).sum();
@@ -102,6 +106,7 @@ impl<D: Driver> MonitorStore for SqlStore<D> {
                 census.add_head(&head.summary.lane, head.summary.age);
             }
         }
+        self.add_undelivered(&mut census, &rows, cap).await?;
         Ok(census)
     }
 
@@ -203,6 +208,35 @@ impl<D: Driver> MonitorStore for SqlStore<D> {
 }
 
 impl<D: Driver> SqlStore<D> {
+    /// Reads the few records per handler that have waited longest. `counted` are the rows of the census.
+    async fn add_undelivered(
+        &self,
+        census: &mut Census,
+        counted: &[Row],
+        cap: u64,
+    ) -> Result<(), StoreError> {
+        let retried = counted.iter().filter(|row| row.text(0) != Stage::Held.as_str());
+        let mut ids = Vec::from_iter(retried.filter_map(|row| row.optional_int(6)));
+        if ids.is_empty() && census.total.held.value == 0 {
+            return Ok(());
+        }
+        let held = counted.iter().filter(|row| row.text(4) == "held");
+        let held = BTreeMap::from_iter(held.map(|row| (row.text(1), micros(row.int(5)))));
+        let tokens = [("{ids}", list(ids.iter().copied())), ("{limit}", cap.to_string())];
+        let lanes =
+            self.by_index("census", fill(&self.sql.stalled_lanes, &tokens), &[Text, Int, Int]).await?;
+        ids.extend(lanes.iter().map(|lane| lane.int(1)));
+        for state in self.record_states(&ids).await? {
+            census.add_undelivered(state.stall_without_lane());
+            for lane in lanes.iter().filter(|lane| lane.int(1) == state.summary.id) {
+                census.add_undelivered(
+                    state.stall_of_lane(micros(lane.int(2)), held.get(&lane.text(0)).copied()),
+                );
+            }
+        }
+        Ok(())
+    }
+
     /// Reads on the fetch connection, whose plans use indexes whatever the statistics say.
     async fn by_index(
         &self,

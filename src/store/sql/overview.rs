@@ -7,16 +7,21 @@ use super::{
     dialect::Dialect,
     driver::{Driver, Kind, Row, Value},
     records::numbers,
-    statements::{fill, list, safe},
+    statements::{fill, filled, list, safe},
 };
 use crate::{
     model::{
         instance::Generation,
         record::{Lane, RecordId, StopReason},
     },
-    partition::Partition,
+    partition::{Partition, PartitionSet},
     store::{ErrorClass, FailedRecord, Filter, Instance, PartitionOwner, StoppedLane, StoreError},
 };
+
+/// The stopped lanes that one statement of a list reads.
+const LANE_WINDOW: i64 = 10_000;
+/// The range of ids that one statement searches when there are many failed records.
+const ID_WINDOW: RecordId = 50_000;
 
 impl<D: Driver> SqlStore<D> {
     pub(super) async fn list_instances(&self, limit: usize) -> Result<Vec<Instance>, StoreError> {
@@ -52,11 +57,41 @@ impl<D: Driver> SqlStore<D> {
         Ok(partitions.collect())
     }
 
+    /// No index serves a filter by handler or reason, so each statement reads only a window of the lanes.
     pub(super) async fn list_stopped_lanes(
         &self,
         filter: &Filter,
-        after: RecordId,
+        mut after: RecordId,
         limit: usize,
+    ) -> Result<Vec<StoppedLane>, StoreError> {
+        let mut lanes = Vec::new();
+        loop {
+            let end =
+                if filter.partitions().len() > 1 { self.end_of_lane_window(after).await? } else { None };
+            lanes.extend(
+                self.stopped_lanes_up_to(Page { filter, after, limit: limit - lanes.len() }, end).await?,
+            );
+            match end {
+                Some(end) if lanes.len() < limit => after = end,
+                _ => return Ok(lanes),
+            }
+        }
+    }
+
+    /// `None` if the window reaches the last lane.
+    async fn end_of_lane_window(&self, after: RecordId) -> Result<Option<RecordId>, StoreError> {
+        let sql = fill(
+            &self.sql.lane_window,
+            &[("{from}", after.to_string()), ("{limit}", LANE_WINDOW.to_string())],
+        );
+        let rows = self.read("stopped lanes", sql, Vec::new(), &[Kind::Int; 2]).await?;
+        Ok(rows.first().filter(|row| row.int(0) == LANE_WINDOW).map(|row| row.int(1)))
+    }
+
+    async fn stopped_lanes_up_to(
+        &self,
+        page: Page<'_>,
+        end: Option<RecordId>,
     ) -> Result<Vec<StoppedLane>, StoreError> {
         const KINDS: &[Kind] = &[
             Kind::Int,
@@ -71,8 +106,11 @@ impl<D: Driver> SqlStore<D> {
             Kind::Int,
             Kind::Int,
         ];
-        let page = Page { filter, after, limit };
-        let (matching, values) = page.conditions(&D::DIALECT, "l.", "record_id");
+        let filter = page.filter;
+        let (mut matching, values) = page.conditions(&D::DIALECT, "l.", "record_id");
+        if let Some(end) = end {
+            matching = format!("l.record_id <= {end} AND {matching}");
+        }
         let matching = match filter.blocked {
             Some(true) => format!("l.reason IN ('blocked', 'unroutable') AND {matching}"),
             Some(false) => format!("l.reason NOT IN ('blocked', 'unroutable') AND {matching}"),
@@ -135,6 +173,33 @@ impl<D: Driver> SqlStore<D> {
             })
         });
         Ok(failed.collect())
+    }
+
+    /// No index serves a filter by handler, and MySQL has none in the order of ids. Many failed records are therefore
+    /// searched in windows.
+    pub(super) async fn list_failed_ids(&self, mut page: Page<'_>) -> Result<Vec<RecordId>, StoreError> {
+        const CALL: &str = "failed ids";
+        let many = fill(&self.sql.many_failed, &[("{partitions}", numbers(PartitionSet::ALL))]);
+        if self.read(CALL, many, Vec::new(), &[Kind::Int]).await?.is_empty() {
+            return self.list_ids(CALL, &self.sql.failed_ids, page).await;
+        }
+        let mut ids = Vec::new();
+        while page.limit > 0 {
+            let next = fill(&self.sql.next_id, &[("{from}", page.after.to_string())]);
+            let next = self.read(CALL, next, Vec::new(), &[Kind::Int]).await?;
+            let Some(first) = next.first().and_then(|row| row.optional_int(0)) else { break };
+            let last = first.saturating_add(ID_WINDOW);
+            // MySQL's index has this column before the id. It is null unless a row was failed by hand.
+            let range = format!("id BETWEEN {first} AND {last}");
+            let window = format!(
+                "{range} AND (next_attempt_at IS NULL AND {range} OR next_attempt_at IS NOT NULL) AND {{matching}}"
+            );
+            let found =
+                self.list_ids(CALL, &filled(&self.sql.failed_ids, &[("{matching}", window)]), page).await?;
+            page = Page { after: last, limit: page.limit.saturating_sub(found.len()), ..page };
+            ids.extend(found);
+        }
+        Ok(ids)
     }
 
     pub(super) async fn list_ids(

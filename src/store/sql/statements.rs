@@ -88,7 +88,7 @@ statements! {
         copy_to_dead_letters dead_letters dead_letter_ids lock_dead_letters schedule_dead_letters delete_dead_letters
         routes retire_handler publish_successor successor_of other_successors inherit_routes
         switches set_paused record_states dead_letter_summaries any_record
-        reports write_report join_claimer history history_end replay
+        stalled_lanes many_failed next_id reports write_report join_claimer history history_end replay
         insert_rows insert_dedup_key free_dedup_key
         mode claimed_enter claimed_find_one claimed_take claimed_renew claimed_held claimed_delete claimed_keep claimed_archive claimed_release claimed_crashes
         meta shape write_version identity count_change count_partitions probe_write probe_primary;

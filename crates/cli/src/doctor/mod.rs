@@ -1,6 +1,7 @@
 //! `keylane doctor`: checks that change nothing, each with its remedy.
 
 mod cluster;
+mod delivery;
 mod finding;
 mod innodb;
 mod server;
@@ -76,6 +77,7 @@ impl Command {
         findings.extend(server::citus(outbox).await);
         findings.extend(cluster::mode(&outbox.admin(), config).await);
         findings.extend(cluster::check(&outbox.admin(), config, self.max_rollout).await);
+        findings.extend(delivery::check(&outbox.admin()).await);
         findings
     }
 }

@@ -7,7 +7,7 @@ use crate::output::{plain, table};
 
 const COUNTS: [&str; 8] =
     ["pending", "retrying", "scheduled", "claimed", "held", "failed", "blocked_keys", "dead_letters"];
-const LISTS: [&str; 4] = ["alarms", "handlers", "instances", "consumers"];
+const LISTS: [&str; 5] = ["alarms", "stalls", "handlers", "instances", "consumers"];
 
 /// Adds up the statuses, each of which has `shard`, and `error` if it could not be read.
 pub(super) fn as_json(mut shards: Vec<Value>) -> Value {
@@ -47,14 +47,21 @@ pub(super) fn as_tables(all: &Value) -> String {
         let message = row["error"].as_str().or(row["message"].as_str())?;
         Some(format!("[ALERT] shard {}: {}", row["shard"].as_str()?, plain(message)))
     };
-    let alerts = Vec::from_iter(list("shards").iter().chain(&list("alarms")).filter_map(alert));
+    let mut notices =
+        Vec::from_iter(["shards", "alarms", "stalls"].map(list).iter().flatten().filter_map(alert));
+    if notices.is_empty() {
+        notices.push("No alarms.".to_owned());
+    }
+    notices.extend(list("handlers").iter().filter(|row| row["state"] == "paused").filter_map(|row| {
+        Some(format!("[PAUSED] shard {}: {}", row["shard"].as_str()?, rows::pause(row["handler"].as_str()?)))
+    }));
     let mut total = all.clone();
     total["shard"] = "(total)".into();
     let shards = [list("shards"), vec![total]].concat();
     let of_mode =
         if shards.iter().any(|shard| shard["mode"] == "claimed") { "claimed" } else { "blocked_keys" };
     let mut parts = vec![
-        if alerts.is_empty() { "No alarms.".to_owned() } else { alerts.join("\n") },
+        notices.join("\n"),
         table(&shards, &format!("shard {} {of_mode} dead_letters per_second", rows::BACKLOG)),
     ];
     let handlers = format!("handler state {} {}", rows::BACKLOG, rows::ACTIVITY);

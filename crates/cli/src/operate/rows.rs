@@ -3,7 +3,7 @@
 use keylane::admin::{Activity, Backlog, Overview};
 use serde_json::{Value, json};
 
-use crate::output::seconds;
+use crate::output::{plain, seconds};
 
 pub(super) const BACKLOG: &str = "pending retrying scheduled held failed oldest_ready_seconds";
 pub(super) const ACTIVITY: &str = "per_second errors avg_cost_seconds max_cost_seconds";
@@ -32,6 +32,25 @@ pub(super) fn handlers(overview: &Overview) -> Vec<Value> {
         with_activity(with_backlog(row, handler.backlog), handler.activity)
     });
     rows.collect()
+}
+
+pub(super) fn stalls(overview: &Overview) -> Vec<Value> {
+    let rows = overview.stalls.iter().map(|stall| {
+        json!({
+            "handler": stall.handler.as_str(),
+            "cause": stall.cause.as_str(),
+            "since": stall.since_text(),
+            "lasted_seconds": seconds(stall.lasted),
+            "last_error": stall.last_error,
+            "message": stall.to_string(),
+        })
+    });
+    rows.collect()
+}
+
+/// The notice about a paused handler.
+pub(super) fn pause(handler: &str) -> String {
+    format!("handler {0}: its records wait for `keylane handlers resume {0}`", plain(handler))
 }
 
 pub(super) fn instances(overview: &Overview) -> Vec<Value> {

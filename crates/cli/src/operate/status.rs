@@ -159,6 +159,9 @@ async fn counts_of(shard: &Shard, with_alarms: bool) -> Outcome<Vec<(String, u64
         for alarm in overview.alarms {
             eprintln!("[ALERT] {}; see `keylane status --table`", shard.says(alarm));
         }
+        for stall in overview.stalls {
+            eprintln!("[ALERT] {}", shard.says(stall));
+        }
     }
     let records = counts.records.iter().map(|(status, count)| (format!("records {status}"), *count));
     let lanes = counts.stopped_lanes.iter().map(|(reason, count)| (format!("lanes {reason}"), *count));
@@ -171,6 +174,7 @@ fn as_json(overview: &Overview, consumers: Vec<Value>) -> Value {
     }));
     let mut all = rows::total(overview);
     all["alarms"] = alarms.collect();
+    all["stalls"] = rows::stalls(overview).into();
     all["handlers"] = rows::handlers(overview).into();
     all["instances"] = rows::instances(overview).into();
     all["consumers"] = consumers.into();
@@ -179,9 +183,14 @@ fn as_json(overview: &Overview, consumers: Vec<Value>) -> Value {
 
 fn as_tables(overview: &Overview, consumers: &[Value]) -> String {
     let alarms = Vec::from_iter(overview.alarms.iter().map(|alarm| format!("[ALERT] {alarm}")));
+    let stalls = overview.stalls.iter().map(|stall| format!("[ALERT] {stall}"));
+    let paused = overview.handlers.iter().filter(|handler| handler.paused);
+    let paused = paused.map(|handler| format!("[PAUSED] {}", rows::pause(&handler.id)));
+    let none = alarms.is_empty().then(|| "No alarms.".to_owned());
+    let notices = Vec::from_iter(none.into_iter().chain(alarms).chain(stalls).chain(paused));
     let of_mode = if overview.mode == Mode::Claimed { "claimed" } else { "blocked_keys" };
     let mut parts = vec![
-        if alarms.is_empty() { "No alarms.".to_owned() } else { alarms.join("\n") },
+        notices.join("\n"),
         table(&[rows::total(overview)], &format!("{} {of_mode} dead_letters", rows::BACKLOG)),
         table(&rows::handlers(overview), &format!("handler state {} {}", rows::BACKLOG, rows::ACTIVITY)),
         match overview.workers.is_empty() {

@@ -2,7 +2,7 @@
 
 use std::cmp::Reverse;
 
-use keylane::admin::{Alarm, HandlerStatus, Instance};
+use keylane::admin::{Alarm, AlarmKind, Instance, Overview, Stall};
 use serde_json::{Value, json};
 
 use super::map;
@@ -21,13 +21,16 @@ pub(crate) async fn overview(page: Page) -> Rendered {
     let sample = page.sample().await?;
     let overview = &sample.overview;
     let alarm = |alarm: &Alarm| json!({ "kind": alarm.kind.as_str(), "message": alarm.to_string() });
+    // The notice of each stalled handler says more than these two.
+    let is_explained = |alarm: &&Alarm| matches!(alarm.kind, AlarmKind::Undelivered | AlarmKind::Outage);
     let backlog = [series(&sample, |point| point.pending as f64), series(&sample, |point| point.held as f64)];
     let view = json!({
-        "alarms": overview.alarms.iter().map(alarm).collect::<Value>(),
+        "alarms": overview.alarms.iter().filter(|alarm| !is_explained(alarm)).map(alarm).collect::<Value>(),
+        "stalls": overview.stalls.iter().map(stall).collect::<Value>(),
         "backlog": views::backlog(&overview.backlog),
         "activity": views::activity(&overview.activity),
         "workers": overview.workers.iter().filter(|worker| worker.live).count(),
-        "handlers": overview.handlers.iter().map(handler).collect::<Value>(),
+        "handlers": handler_rows(overview),
         "throughput_chart": chart::plot(&[series(&sample, |point| point.per_second)]),
         "backlog_chart": chart::plot(&backlog),
         "map": map::view(&sample),
@@ -57,7 +60,7 @@ pub(crate) async fn instances(page: Page) -> Rendered {
 }
 
 pub(crate) async fn handlers(page: Page) -> Rendered {
-    let handlers: Value = page.sample().await?.overview.handlers.iter().map(handler).collect();
+    let handlers = handler_rows(&page.sample().await?.overview);
     page.render("handlers.html", json!({ "handlers": handlers })).await
 }
 
@@ -65,13 +68,27 @@ fn series(sample: &Sample, value: fn(&Point) -> f64) -> Series {
     sample.history.iter().map(|point| (sample.at - point.at, value(point))).collect()
 }
 
-fn handler(handler: &HandlerStatus) -> Value {
+fn handler_rows(overview: &Overview) -> Value {
+    let rows = overview.handlers.iter().map(|handler| {
+        json!({
+            "id": &*handler.id,
+            "types": handler.record_types,
+            "paused": handler.paused,
+            "stall": overview.stalls.iter().find(|stall| stall.handler == handler.id).map(stall),
+            "backlog": views::backlog(&handler.backlog),
+            "activity": views::activity(&handler.activity),
+        })
+    });
+    rows.collect()
+}
+
+fn stall(stall: &Stall) -> Value {
     json!({
-        "id": &*handler.id,
-        "types": handler.record_types,
-        "paused": handler.paused,
-        "backlog": views::backlog(&handler.backlog),
-        "activity": views::activity(&handler.activity),
+        "handler": &*stall.handler,
+        "cause": stall.cause.as_str().replace('_', " "),
+        "summary": stall.summary(),
+        "lasted": format::duration(stall.lasted),
+        "error": stall.last_error,
     })
 }
 

@@ -41,6 +41,9 @@ async fn an_operator_finds_a_blocked_key_repairs_it_and_sees_it_drain() {
 
     let long = AWKWARD.to_owned() + &"w".repeat(150);
     let id = shop.fail(&long, &long, &long).await;
+    shop.stall(&long).await;
+    browser.click("a", "Overview").await;
+    browser.sees("records have been failing since").await;
     browser.resize(360).await;
     browser.fill("//input[@type='search']", &format!("{id}{ENTER}")).await;
     browser.sees("<marquee>").await;

@@ -31,6 +31,20 @@ pub(crate) async fn crawl(client: &Client) -> BTreeMap<String, Reply> {
 }
 
 #[tokio::test]
+async fn a_stalled_handler_shows_with_its_start_and_error() {
+    let shop = Shop::open().await;
+    shop.stall(AWKWARD).await;
+    let pages = crawl(&shop.operator().await).await;
+    for text in
+        ["1 alarm", "Handler shipping: records have been failing since 20", "(16 min)", "&lt;marquee&gt;"]
+    {
+        pages["overview"].shows(200, text);
+    }
+    pages["handlers"].shows(200, "Retrying, 16 min");
+    pages["keys?handler=shipping"].shows(200, "&lt;marquee&gt;");
+}
+
+#[tokio::test]
 async fn stored_text_stays_text_on_every_page() {
     for (mode, table) in [
         (Mode::default(), Failures::Records),

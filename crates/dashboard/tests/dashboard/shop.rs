@@ -24,6 +24,9 @@ use crate::client::{Client, until};
 /// Markup, a terminal escape, a direction override and URL syntax.
 pub(crate) const AWKWARD: &str = "\"'></textarea></title><marquee>\u{1b}[31m\u{202e}&id=1#+%";
 
+/// An item whose error is an outage.
+const UNAVAILABLE: &str = "unavailable";
+
 #[derive(Serialize, Deserialize, OutboxEvent)]
 #[outbox(record_type = "order.placed", key = "{key}")]
 struct Order {
@@ -44,7 +47,10 @@ type Shared = Arc<Mutex<Warehouse>>;
 async fn ship(order: Order, State(warehouse): State<Shared>) -> Result<(), HandlerError> {
     let mut warehouse = warehouse.lock().unwrap();
     if let Some(error) = order.error.filter(|_| !warehouse.fixed) {
-        return Err(HandlerError::permanent(error));
+        return Err(match order.item == UNAVAILABLE {
+            true => HandlerError::new(error).uncounted(Duration::from_millis(200)),
+            false => HandlerError::permanent(error),
+        });
     }
     warehouse.shipped.push(order.item);
     Ok(())
@@ -129,6 +135,16 @@ impl Shop {
         self.order(key, item, Some(error)).await;
         until("the failure", async || self.failed().await.len() > before).await;
         self.failed().await[before]
+    }
+
+    /// Makes a record wait for its target since 16 minutes ago.
+    pub(crate) async fn stall(&self, error: &str) {
+        self.order("stalled", UNAVAILABLE, Some(error)).await;
+        let older = "UPDATE outbox_lane SET since = since - 960000000 WHERE record_key = 'stalled'";
+        until("the retry", async || {
+            keylane::sqlx::query(older).execute(&self.pool).await.unwrap().rows_affected() == 1
+        })
+        .await;
     }
 
     pub(crate) async fn failed(&self) -> Vec<RecordId> {

@@ -2,8 +2,9 @@
 -- of a group, that of the record's handler stands for all.
 SELECT {int:l.partition_no}, l.record_key, l.handler, l.reason, l.record_id, r.event_id, r.record_type,
        {int:coalesce(r.attempts, 0)}, r.last_error,
-       (SELECT max(g.held) FROM {outbox}lane g WHERE g.record_id = l.record_id), {age:l.since}
-FROM {outbox}lane l LEFT JOIN {outbox}record r ON r.id = l.record_id
+       (SELECT max(g.held) FROM {outbox}lane g {by:{index}lane_record} WHERE g.record_id = l.record_id), {age:l.since}
+FROM {outbox}lane l LEFT JOIN {outbox}record r {by:PRIMARY} ON r.id = l.record_id
 WHERE l.handler = (SELECT coalesce(min(CASE WHEN g.handler = s.handler THEN g.handler END), min(g.handler))
-                   FROM {outbox}lane g LEFT JOIN {outbox}record s ON s.id = g.record_id WHERE g.record_id = l.record_id)
+                   FROM {outbox}lane g {by:{index}lane_record} LEFT JOIN {outbox}record s {by:PRIMARY} ON s.id = g.record_id
+                   WHERE g.record_id = l.record_id)
   AND l.record_id > $1 AND {matching}

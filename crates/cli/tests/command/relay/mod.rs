@@ -18,6 +18,7 @@ mod prometheus;
 mod shards;
 mod signals;
 mod stage;
+mod stalls;
 mod stream;
 mod webhook;
 

@@ -65,7 +65,8 @@ async fn prometheus_scrapes_the_relay() {
         let route = endpoint_route("t", &format!("http://{}/{{key}}", listener.local_addr().unwrap()));
         tokio::spawn(endpoint(listener));
         let text = format!(
-            "monitoring.sample_interval = '200ms'\ndelivery.poll_interval = '100ms'\n\
+            "monitoring.sample_interval = '200ms'\nmonitoring.max_undelivered_age = '1ms'\n\
+             delivery.poll_interval = '100ms'\n\
              [relay]\ndatabase_url = '{url}'\nhealth = '127.0.0.1:0'\nlog = 'json'\n{route}"
         );
         let file = Settings::new("prometheus", &text);
