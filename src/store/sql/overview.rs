@@ -111,6 +111,10 @@ impl<D: Driver> SqlStore<D> {
         if let Some(end) = end {
             matching = format!("l.record_id <= {end} AND {matching}");
         }
+        if filter.partitions() == PartitionSet::ALL {
+            // The list of all partitions would invite a scan of the whole primary key.
+            matching = matching.replace("l.partition_no IN ({partitions})", "1 = 1");
+        }
         let matching = match filter.blocked {
             Some(true) => format!("l.reason IN ('blocked', 'unroutable') AND {matching}"),
             Some(false) => format!("l.reason NOT IN ('blocked', 'unroutable') AND {matching}"),

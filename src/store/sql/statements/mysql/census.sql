@@ -42,6 +42,6 @@ UNION ALL SELECT stage, handler, count(*), 0, 'later', 0, min(CASE WHEN last_err
 UNION ALL SELECT 'dead', NULL, count(*), 0, 'dead', 0, NULL FROM (SELECT id FROM {outbox}dead_letter ORDER BY id LIMIT {limit}) d
 UNION ALL SELECT CASE WHEN reason = 'unroutable' THEN 'unroutable' ELSE 'blocked' END, NULL, count(DISTINCT record_id), 0,
                  'blocked', {age:min(since)}, NULL FROM (
-    SELECT record_id, reason, since FROM {outbox}lane ORDER BY record_id LIMIT {limit}
+    SELECT record_id, reason, since FROM {outbox}lane FORCE INDEX ({index}lane_record) ORDER BY record_id LIMIT {limit}
 ) l WHERE reason IN ('blocked', 'unroutable') GROUP BY reason
-UNION ALL SELECT 'lanes', NULL, count(*), 0, 'lanes', 0, NULL FROM (SELECT record_id FROM {outbox}lane ORDER BY record_id LIMIT {limit}) l
+UNION ALL SELECT 'lanes', NULL, count(*), 0, 'lanes', 0, NULL FROM (SELECT record_id FROM {outbox}lane FORCE INDEX ({index}lane_record) ORDER BY record_id LIMIT {limit}) l
