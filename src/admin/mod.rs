@@ -28,6 +28,7 @@ mod dead_letters;
 mod explain;
 mod fleet;
 mod held;
+mod history;
 mod liveness;
 mod overview;
 mod records;

@@ -4,14 +4,17 @@ use std::{collections::VecDeque, time::Duration};
 
 use tokio::time::Instant;
 
-use super::{Admin, STEP};
+use super::{Admin, STEP, history::Findings};
 use crate::{
     model::record::RecordId,
+    partition::{Partition, PartitionSet},
     store::{Filter, History, StoreError},
 };
 
 /// The rows of each table that one step examines.
 const PAGE: usize = 2_000;
+/// The most events that a search keeps in memory. With more, it covers fewer partitions and is repeated for the rest.
+const EVENTS: usize = 500_000;
 
 /// A replay in progress: see [`Admin::replay`].
 #[must_use = "nothing is replayed until `step` is called"]
@@ -24,13 +27,19 @@ pub struct Replay {
     after: RecordId,
     /// The highest id at the start. It keeps a replay from finding its own records.
     end: RecordId,
+    /// The partitions of the current search, and those that wait for a later one.
+    searched: PartitionSet,
+    postponed: PartitionSet,
+    findings: Findings,
     found: VecDeque<(RecordId, History)>,
+    keys_with_newer_records: u64,
 }
 
 impl Admin {
-    /// Prepares to schedule the matching records that were delivered within the last `since` again, if
-    /// `retention.completed` has archived or kept them. They keep their event ids and their order per key, and come
-    /// behind the records that are already pending. The order does not hold across a reset of the id sequence.
+    /// Prepares to schedule the matching events that were delivered within the last `since` again, if
+    /// `retention.completed` has archived or kept them. Each event is scheduled once, however often it was replayed
+    /// before, and dead letters are left out. The events keep their ids and the order in which each key was first
+    /// delivered. They come behind the records that are already pending: see [`Replay::keys_with_newer_records`].
     ///
     /// ```
     #[doc = include_str!("../doc/failed.txt")]
@@ -52,7 +61,11 @@ impl Admin {
             // An archived record whose id was reused has a negative one.
             after: RecordId::MIN,
             end: self.store.history_end().await?,
+            searched: filter.partitions(),
+            postponed: PartitionSet::EMPTY,
+            findings: Findings::default(),
             found: VecDeque::new(),
+            keys_with_newer_records: 0,
         })
     }
 }
@@ -63,11 +76,17 @@ impl Replay {
         Self { dry_run, ..self }
     }
 
+    /// The number of replayed keys so far that also have undelivered events. Those can be delivered before the replayed
+    /// ones, and such a key then ends on an old event. A [dry run](Self::dry_run) finds them in advance.
+    pub fn keys_with_newer_records(&self) -> u64 {
+        self.keys_with_newer_records
+    }
+
     /// Schedules up to a hundred records and returns their number, which may be 0. Returns `None` at the end. After
     /// an error the same step can be tried again; its records may then be scheduled twice.
     pub async fn step(&mut self) -> Result<Option<u64>, StoreError> {
         let Some(&(_, table)) = self.found.front() else {
-            return if self.after < self.end { self.search().await.map(|()| Some(0)) } else { Ok(None) };
+            return if self.searched.is_empty() { Ok(None) } else { self.search().await.map(|()| Some(0)) };
         };
         let ids = Vec::from_iter(
             self.found.iter().take(STEP).take_while(|(_, of)| *of == table).map(|(id, _)| *id),
@@ -81,19 +100,31 @@ impl Replay {
         Ok(Some(count))
     }
 
-    /// Merges the next page of both tables, as far as both were read.
+    /// Reads the next page of both tables. The order is known only after the last one.
     async fn search(&mut self) -> Result<(), StoreError> {
-        let (mut found, mut read_to) = (Vec::new(), self.end);
+        let mut read_to = self.end;
         for table in [History::Kept, History::Archive] {
             let page = self.admin.store.history(table, self.after, PAGE).await?;
-            read_to = page.get(PAGE - 1).map_or(read_to, |(id, ..)| read_to.min(*id));
-            let oldest = self.since.saturating_add(self.began.elapsed());
-            let recent = page.iter().filter(|(.., delivered)| delivered.is_some_and(|ago| ago <= oldest));
-            found.extend(recent.filter(|(_, lane, _)| self.filter.fits(lane)).map(|(id, ..)| (*id, table)));
+            read_to = page.get(PAGE - 1).map_or(read_to, |last| read_to.min(last.id));
+            let period = self.since.saturating_add(self.began.elapsed());
+            let rows = page.iter().filter(|row| row.id <= self.end && self.filter.fits(&row.lane));
+            for row in rows.filter(|row| self.searched.contains(row.lane.partition)) {
+                self.findings.add(row, table, period);
+            }
         }
-        found.retain(|(id, _)| *id <= read_to);
-        found.sort_by_key(|(id, _)| *id);
-        (self.found, self.after) = (found.into(), read_to);
+        self.after = read_to;
+        while self.findings.len() > EVENTS && self.searched.len() > 1 {
+            let half = PartitionSet::from_iter(self.searched.iter().take(self.searched.len() / 2));
+            self.postponed = self.postponed.union(self.searched.iter().skip(half.len()).collect());
+            self.searched = half;
+            self.findings.retain(|partition: Partition| half.contains(partition));
+        }
+        if self.after >= self.end {
+            let plan = std::mem::take(&mut self.findings).plan();
+            self.keys_with_newer_records += plan.keys_with_newer_records;
+            (self.found, self.after) = (plan.records.into(), RecordId::MIN);
+            self.searched = std::mem::replace(&mut self.postponed, PartitionSet::EMPTY);
+        }
         Ok(())
     }
 }

@@ -53,7 +53,7 @@ pub use error::{ErrorClass, OpenError, SchemaError, StoreError};
 pub use fence::{CLOSED, FenceRow, Resolution, SETTLER_SLOT, SPARE_ROWS};
 pub use held::{Held, HeldStore};
 pub use keys::{KeySearch, KeyState, KeyStore};
-pub use monitor::{FailureSummary, History, MonitorStore, RecordState, Reported};
+pub use monitor::{FailureSummary, History, HistoryRow, MonitorStore, RecordState, Reported};
 pub use notifier::{Listener, Notifier};
 pub use overview::{Counts, FailedRecord, Filter, Instance, PartitionOwner, StoppedLane};
 pub use records::{Handlers, IdScan, Pick, RecordStore, SettleError, Settled, Suspicion};

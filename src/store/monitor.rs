@@ -3,6 +3,7 @@
 use std::{collections::BTreeSet, time::Duration};
 
 use async_trait::async_trait;
+use uuid::Uuid;
 
 use super::{FailedRecord, Instance, Mode, NewInstance, StoreError};
 use crate::{
@@ -99,8 +100,18 @@ pub enum History {
     Archive,
 }
 
-/// A record, and the time since its delivery.
-pub(crate) type HistoryRow = (RecordId, Lane, Option<Duration>);
+/// A record as a replay sees it.
+#[derive(Clone, Debug)]
+#[doc(hidden)]
+pub struct HistoryRow {
+    pub id: RecordId,
+    pub lane: Lane,
+    pub event_id: Uuid,
+    /// The time since its completion, and that moment in microseconds, which is only compared with other rows.
+    pub completed: Option<(Duration, i64)>,
+    /// Whether it was completed by moving it to the dead letters.
+    pub is_dead_letter: bool,
+}
 
 /// The cost of these calls does not grow with the backlog.
 #[async_trait]
@@ -137,7 +148,7 @@ pub trait MonitorStore: Send + Sync + 'static {
         after: RecordId,
         limit: usize,
     ) -> Result<Vec<HistoryRow>, StoreError>;
-    /// Schedules delivered records again in id order. Returns their number.
+    /// Schedules delivered records again in the order of the list. Returns their number.
     async fn replay(&self, of: History, ids: &[RecordId]) -> Result<u64, StoreError>;
 }
 

@@ -112,10 +112,6 @@ impl Filter {
     }
 
     /// The partitions that a match can be in.
-    #[cfg_attr(
-        not(any(feature = "postgres", feature = "mysql", feature = "sqlite")),
-        expect(dead_code, reason = "it selects index ranges in SQL")
-    )]
     pub(crate) fn partitions(&self) -> PartitionSet {
         let of_key = self.key.as_deref().map(Partition::of);
         let fits = |partition: &Partition| {

@@ -61,6 +61,7 @@ fn filled(name: &str, sql: &str, home: i64) -> String {
         .replace("{home}", &home.to_string())
         .replace("AS SIGNED) = ?", &format!("AS SIGNED) = {home}"))
         .replace("{counts}", "WHEN 1 THEN 1")
+        .replace("{positions}", "WHEN 1 THEN 1")
         .replace("{returned}", "1")
         .replace("{ids}", &ids.map(|id| id.to_string()).collect::<Vec<_>>().join(","))
         .replace("{attempts}", "0")

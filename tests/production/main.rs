@@ -13,6 +13,7 @@ mod mysql_family;
 mod postgres_server;
 #[cfg(unix)]
 mod private_mariadb;
+mod replays;
 mod snapshots;
 mod stalls;
 mod stored;
@@ -113,6 +114,10 @@ cases! {
         every_reason_is_explained_in_claimed_mode
         a_replay_merges_kept_and_archived_records_in_order
         an_event_scheduled_by_a_handler_inherits_its_trace
+    }
+    replays {
+        a_replay_repeats_each_kept_delivery_once_in_order
+        a_replay_repeats_each_archived_delivery_once_in_order
     }
     stalls {
         a_failing_target_is_an_alarm_until_it_recovers

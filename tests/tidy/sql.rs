@@ -27,6 +27,7 @@ const TOKENS: &[&str] = &[
     "claims",
     "causes",
     "counts",
+    "positions",
     "returned",
     "attempts",
     "events",

@@ -155,7 +155,18 @@ impl MonitorStore for MemoryStore {
                 }
             };
             let page = rows.into_iter().filter(|(id, ..)| *id > after).take(limit);
-            page.map(|(id, row, at)| (id, row.lane(), at.map(|at| now - at))).collect()
+            let micros = |at: Instant| at.saturating_duration_since(outbox.created).as_micros() as i64;
+            let of = |(id, row, at): (RecordId, &Row, Option<Instant>)| HistoryRow {
+                id,
+                lane: row.lane(),
+                event_id: row.new.event_id,
+                completed: at.map(|at| (now - at, micros(at))),
+                is_dead_letter: outbox
+                    .dead_letters
+                    .get(&id)
+                    .is_some_and(|of| of.row.new.event_id == row.new.event_id),
+            };
+            page.map(of).collect()
         })
         .await
     }

@@ -68,6 +68,8 @@ pub(super) struct Outbox {
     /// How the records are delivered. Set by a process that starts in claimed mode.
     pub(super) mode: Mode,
     pub(super) paused: BTreeSet<Name>,
+    /// The origin of times that are reported as numbers.
+    pub(super) created: Instant,
     /// The last report of each worker, and the times of its first and last one.
     pub(super) reports: BTreeMap<InstanceId, (NewInstance, String, std::ops::Range<Instant>)>,
 }
@@ -113,6 +115,7 @@ impl Outbox {
             journal: Journal::default(),
             last_id: 0,
             paused: BTreeSet::new(),
+            created: Instant::now(),
             reports: BTreeMap::new(),
             between: 0,
             last_number: 0,

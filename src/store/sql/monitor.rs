@@ -196,13 +196,24 @@ impl<D: Driver> MonitorStore for SqlStore<D> {
     ) -> Result<Vec<HistoryRow>, StoreError> {
         let (sql, values) =
             (fill(&self.sql.history, &[table(of)]), vec![after.into(), (limit as i64).into()]);
-        let rows = self.read("history", sql, values, &[Int, Int, Text, Text, Int]).await?;
-        let row = |row: &Row| Some((row.int(0), lane(row, 1)?, row.optional_int(4).map(micros)));
+        let rows =
+            self.read("history", sql, values, &[Int, Int, Text, Text, Kind::Uuid, Int, Int, Int]).await?;
+        let row = |row: &Row| {
+            Some(HistoryRow {
+                id: row.int(0),
+                lane: lane(row, 1)?,
+                event_id: row.uuid(4)?,
+                completed: row.optional_int(5).map(micros).zip(row.optional_int(6)),
+                is_dead_letter: row.int(7) > 0,
+            })
+        };
         Ok(rows.iter().filter_map(row).collect())
     }
 
     async fn replay(&self, of: History, ids: &[RecordId]) -> Result<u64, StoreError> {
-        let sql = fill(&self.sql.replay, &[table(of), ("{ids}", list(ids.iter().copied()))]);
+        let positions = ids.iter().enumerate().map(|(position, id)| format!("WHEN {id} THEN {position} "));
+        let tokens = [table(of), ("{ids}", list(ids.iter().copied())), ("{positions}", positions.collect())];
+        let sql = fill(&self.sql.replay, &tokens);
         self.write("replay", &sql.0, Vec::new()).await
     }
 }

@@ -88,12 +88,12 @@ statements! {
         copy_to_dead_letters dead_letters dead_letter_ids lock_dead_letters schedule_dead_letters delete_dead_letters
         routes retire_handler publish_successor successor_of other_successors inherit_routes
         switches set_paused record_states dead_letter_summaries any_record
-        stalled_lanes many_failed next_id reports write_report join_claimer history history_end replay
+        stalled_lanes many_failed next_id reports write_report join_claimer history_end replay
         insert_rows insert_dedup_key free_dedup_key
         mode claimed_enter claimed_find_one claimed_take claimed_renew claimed_held claimed_delete claimed_keep claimed_archive claimed_release claimed_crashes
         meta shape write_version identity count_change count_partitions probe_write probe_primary;
     own: publish_routes fetch_by_partition fetch_due cancel write_failures scan_by_id last_id find_head stops_by_key return_held held_of_lane track_call delete_old
-        claimed_find_pending claimed_find_by_id claimed_find_due claimed_read claimed_fail read_ready census heads front
+        claimed_find_pending claimed_find_by_id claimed_find_due claimed_read claimed_fail read_ready census heads front history
         lock_session check_locks key_state;
     postgres: beat_and_view bystanders scan_others scan_plain settle_delete settle_archive settle_keep draw_number
         insert_many lock_hashes id_sequence ids_ahead;

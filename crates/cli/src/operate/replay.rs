@@ -46,8 +46,18 @@ impl Replay {
         }
         let records = bar.position();
         bar.finish_and_clear();
+        let keys = replay.keys_with_newer_records();
+        if keys > 0 {
+            eprintln!(
+                "warning: keys with newer undelivered records: {keys}. Those come first, so such a key ends on an old \
+                 event. Replay it again once they are delivered."
+            );
+        }
         match (format.json, records) {
-            (true, _) => println!("{}", json!({ "records": records, "dry_run": dry_run })),
+            (true, _) => println!(
+                "{}",
+                json!({ "records": records, "dry_run": dry_run, "keys_with_newer_records": keys })
+            ),
             (_, 0) => println!(
                 "no delivered record matches; they are stored only if retention.completed is archive or keep"
             ),

@@ -1,0 +1,6 @@
+-- A page of the records or of the archive. completed_at is null until a record is delivered. Unlike its age, the time in
+-- microseconds can be compared across pages. The last column is whether the record ended as a dead letter.
+SELECT h.id, {int:h.partition_no}, h.record_key, h.handler, h.event_id, {age:h.completed_at},
+       h.completed_at,
+       (SELECT count(*) FROM {outbox}dead_letter d {by:PRIMARY} WHERE d.id = h.id AND d.event_id = h.event_id)
+FROM {outbox}{table} h {by:PRIMARY} WHERE h.id > $1 ORDER BY h.id LIMIT $2
