@@ -216,8 +216,9 @@ fn amiss(session: &Ownership, lease_holds: bool, limit: Duration) -> impl Iterat
 fn undelivering(session: &Ownership) -> impl Iterator<Item = Degradation> + use<> {
     let (vitals, paused) = (session.vitals(), session.vitals().paused());
     let sampled = vitals.stalls().into_iter().filter(|stall| !stall.cause.is_outage());
-    let stalls = sampled.chain(vitals.outages(session.clock().now()));
-    let stalls = one_per_handler(stalls.filter(|stall| !paused.contains(&stall.handler)));
+    let stalls = sampled
+        .chain(vitals.outages(session.clock().now()).into_iter().filter(|of| !paused.contains(&of.handler)));
+    let stalls = one_per_handler(stalls);
     let paused = paused.into_iter().map(|handler| Degradation::Paused { handler });
     stalls.into_iter().map(Degradation::Stalled).chain(paused)
 }

@@ -175,3 +175,16 @@ tests:
             exp_annotations:
               summary: A retrying or held record has waited too long.
               description: books, since 1970-01-01 00:25:00 +0000 UTC. `keylane status --table` shows the last error.
+  - interval: 1m
+    input_series:
+      - { series: 'keylane_stalled_since_seconds{job="shop",outbox="outbox",handler="audit",cause="missing"}', values: _x5 60 stale _x23 1500x90 }
+    alert_rule_test:
+      - { alertname: KeylaneMissingHandler, eval_time: 6m }
+      - { alertname: KeylaneMissingHandler, eval_time: 29m }
+      - alertname: KeylaneMissingHandler
+        eval_time: 100m
+        exp_alerts:
+          - exp_labels: { job: shop, outbox: outbox, handler: audit, severity: critical }
+            exp_annotations:
+              summary: A handler that no worker has blocks keys.
+              description: Deploy it, or run `keylane handlers retire audit --discard`.

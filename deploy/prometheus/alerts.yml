@@ -40,6 +40,13 @@ groups:
         annotations:
           summary: A retrying or held record has waited too long.
           description: "{{ $labels.handler }}, since {{ $value | humanizeTimestamp }}. `keylane status --table` shows the last error."
+      - alert: KeylaneMissingHandler
+        expr: min by (job, outbox, handler) (keylane_stalled_since_seconds{cause="missing"} > 0)
+        for: 1m
+        labels: { severity: critical }
+        annotations:
+          summary: A handler that no worker has blocks keys.
+          description: "Deploy it, or run `keylane handlers retire {{ $labels.handler }} --discard`."
       - alert: KeylaneFailed
         expr: max by (job, outbox) (keylane_alarm_active{alarm="failed"}) == 1
         for: 2m

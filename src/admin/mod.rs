@@ -26,7 +26,7 @@
 
 mod dead_letters;
 mod explain;
-mod fleet;
+pub(crate) mod fleet;
 mod held;
 mod history;
 mod liveness;

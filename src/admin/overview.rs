@@ -4,7 +4,7 @@ use std::{collections::BTreeSet, time::Duration};
 
 use super::{
     Admin,
-    fleet::{Fleet, Member},
+    fleet::{Fleet, Member, missing_handlers},
 };
 use crate::{
     handler::Route,
@@ -88,7 +88,7 @@ pub struct HandlerStatus {
 }
 
 impl Admin {
-    /// Reads the backlog, alarms, handlers, workers and partitions in up to nine statements. Counts stop at 10,000
+    /// Reads the backlog, alarms, handlers, workers and partitions in up to eleven statements. Counts stop at 10,000
     /// or above the highest threshold, so the cost does not grow with the backlog.
     ///
     /// ```
@@ -104,7 +104,8 @@ impl Admin {
         let census = self.store.census(self.monitoring.cap()).await?;
         let backlog = census.total;
         let paused = Vec::from_iter(fleet.paused.iter().cloned());
-        let assessment = self.monitoring.assess(&census, fleet.outages(), &paused);
+        let missing = missing_handlers(&*self.store, &census, self.stale_after).await?;
+        let assessment = self.monitoring.assess(&census, [fleet.outages(), missing].concat(), &paused);
         let mut alarms = assessment.alarms();
         // Earlier versions show only by their claims in claimed mode.
         let has_workers = fleet.members.iter().any(|member| member.live) || backlog.claimed.value > 0;

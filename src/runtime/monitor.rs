@@ -6,13 +6,14 @@ use tokio::time::{Instant, sleep, timeout};
 
 use super::parts::WorkerParts;
 use crate::{
+    admin::fleet::missing_handlers,
     model::{
         instance::{InstanceId, default_name},
         name::Name,
     },
     partition::Partition,
     state::ownership::Ownership,
-    store::{Mode, NewInstance, Store},
+    store::{Mode, NewInstance, Store, StoreError},
     telemetry::{
         Signal,
         alarms::Assessment,
@@ -168,11 +169,8 @@ impl Session<'_> {
         loop {
             sleep((took * PAUSE_PER_SAMPLE).min(LONGEST_PAUSE).max(config.sample_interval)).await;
             let began = Instant::now();
-            match self.store.census(config.cap()).await {
-                Ok(census) => {
-                    let vitals = self.ownership.vitals();
-                    let outages = vitals.outages(self.ownership.clock().now());
-                    let assessment = config.assess(&census, outages, &vitals.paused());
+            match self.sample().await {
+                Ok((census, assessment)) => {
                     self.export(&census, &assessment, &mut gauges);
                     self.report_stalls(&assessment);
                     self.raise_alarms(&assessment);
@@ -182,6 +180,16 @@ impl Session<'_> {
             gauges.finish();
             took = began.elapsed();
         }
+    }
+
+    async fn sample(self) -> Result<(Census, Assessment), StoreError> {
+        let Self { parts, store, ownership } = self;
+        let (config, vitals) = (&parts.config, ownership.vitals());
+        let census = store.census(config.monitoring.cap()).await?;
+        let mut reported = missing_handlers(store, &census, config.cluster.stale_instance_timeout).await?;
+        reported.extend(vitals.outages(ownership.clock().now()));
+        let assessment = config.monitoring.assess(&census, reported, &vitals.paused());
+        Ok((census, assessment))
     }
 
     fn report_stalls(self, Assessment { stalls, .. }: &Assessment) {

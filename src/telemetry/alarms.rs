@@ -6,7 +6,7 @@ use serde::{Deserialize, Serialize};
 
 use super::{
     backlog::{Backlog, Census},
-    stalls::{Stall, one_per_handler},
+    stalls::{Stall, StallCause, one_per_handler},
 };
 use crate::model::name::Name;
 
@@ -79,6 +79,9 @@ pub enum AlarmKind {
     Undelivered,
     /// Handlers have an open circuit or an unavailable target. The value is their number. A [`Stall`] has the details.
     Outage,
+    /// Records block keys, and no live worker has their handlers. The value is the number of handlers. A [`Stall`] has
+    /// the details.
+    MissingHandler,
 }
 
 impl AlarmKind {
@@ -93,6 +96,20 @@ impl AlarmKind {
             Self::NoWorkers => "no_workers",
             Self::Undelivered => "undelivered",
             Self::Outage => "outage",
+            Self::MissingHandler => "missing_handler",
+        }
+    }
+
+    /// Whether a [`Stall`] for each affected handler explains the alarm.
+    pub const fn has_stalls(self) -> bool {
+        matches!(self, Self::Undelivered | Self::Outage | Self::MissingHandler)
+    }
+
+    pub(crate) fn of(cause: StallCause) -> Self {
+        match cause {
+            StallCause::Blocked | StallCause::Retrying => Self::Undelivered,
+            StallCause::Missing => Self::MissingHandler,
+            StallCause::TargetUnavailable | StallCause::CircuitOpen => Self::Outage,
         }
     }
 }
@@ -130,6 +147,9 @@ impl fmt::Display for Alarm {
             AlarmKind::Undelivered => {
                 return write!(f, "oldest retrying or held record: {value}s (threshold {threshold}s)");
             }
+            AlarmKind::MissingHandler => {
+                return write!(f, "handlers that block keys and have no worker: {value}");
+            }
             AlarmKind::Outage => {
                 return write!(f, "handlers with an open circuit or unavailable target: {value}");
             }
@@ -141,7 +161,7 @@ impl fmt::Display for Alarm {
 /// What a sample means.
 pub(crate) struct Assessment {
     /// Every threshold, and whether it is exceeded.
-    pub(crate) thresholds: [(Alarm, bool); 7],
+    pub(crate) thresholds: [(Alarm, bool); 8],
     pub(crate) stalls: Vec<Stall>,
 }
 
@@ -157,8 +177,9 @@ impl MonitoringConfig {
         CAP.max(self.max_pending.max(self.max_retrying).max(self.max_failed).saturating_add(1))
     }
 
-    /// The records of paused handlers wait on purpose, so their waiting raises no alarm.
-    pub(crate) fn assess(&self, census: &Census, outages: Vec<Stall>, paused: &[Name]) -> Assessment {
+    /// The records of paused handlers wait on purpose, so their waiting raises no alarm. `reported` are the outages
+    /// and the missing handlers.
+    pub(crate) fn assess(&self, census: &Census, reported: Vec<Stall>, paused: &[Name]) -> Assessment {
         let of = |kind, value, threshold| (Alarm { kind, value, threshold }, value > threshold);
         let of_age = |kind, age: Option<Duration>, limit: Duration| {
             let age = age.unwrap_or_default();
@@ -169,6 +190,7 @@ impl MonitoringConfig {
         let sum = |count: fn(&Backlog) -> u64| active().map(count).sum();
         let is_active = |stall: &Stall| !paused.contains(&stall.handler);
         let undelivered = || census.undelivered.values().filter(|stall| is_active(stall));
+        let (outages, missing): (Vec<_>, _) = reported.into_iter().partition(|stall| stall.cause.is_outage());
         let outages = one_per_handler(outages.into_iter().filter(is_active));
         let thresholds = [
             of(AlarmKind::Pending, sum(|backlog| backlog.pending.value), self.max_pending),
@@ -182,9 +204,10 @@ impl MonitoringConfig {
             of_age(AlarmKind::Unroutable, census.oldest_unroutable, self.max_unroutable_age),
             of_age(AlarmKind::Undelivered, undelivered().map(|of| of.lasted).max(), self.max_undelivered_age),
             of(AlarmKind::Outage, outages.len() as u64, 0),
+            of(AlarmKind::MissingHandler, missing.len() as u64, 0),
         ];
         let overdue = undelivered().filter(|stall| stall.lasted > self.max_undelivered_age).cloned();
-        Assessment { thresholds, stalls: one_per_handler(overdue.chain(outages)) }
+        Assessment { thresholds, stalls: one_per_handler(overdue.chain(outages).chain(missing)) }
     }
 
     pub(crate) fn problems(&self, problems: &mut Vec<String>) {

@@ -109,7 +109,7 @@ fn takeover(signal: &Signal) -> bool {
 fn stall(signal: &Signal) -> bool {
     match signal {
         Signal::HandlerStalled { stall } => {
-            let alarm = if stall.cause.is_outage() { AlarmKind::Outage } else { AlarmKind::Undelivered };
+            let alarm = AlarmKind::of(stall.cause);
             tracing::error!(
                 target: "keylane", alarm = alarm.as_str(), handler = %stall.handler, cause = stall.cause.as_str(),
                 since = stall.since_text(), error = stall.last_error, "[ALERT] {}", stall.summary()
@@ -119,7 +119,7 @@ fn stall(signal: &Signal) -> bool {
             tracing::info!(target: "keylane", %handler, "handler no longer stalled")
         }
         // Each stalled handler has its own line, which says more.
-        Signal::AlarmRaised { alarm } if matches!(alarm.kind, AlarmKind::Undelivered | AlarmKind::Outage) => {
+        Signal::AlarmRaised { alarm } if alarm.kind.has_stalls() => {
             tracing::debug!(target: "keylane", alarm = alarm.kind.as_str(), "{alarm}");
         }
         Signal::PausesChanged { handlers } if !handlers.is_empty() => {

@@ -20,6 +20,8 @@ pub enum StallCause {
     Blocked,
     /// A record keeps failing. Later records of its key may be held behind it.
     Retrying,
+    /// No live worker has the handler, as after a rollback, and its records block their keys.
+    Missing,
     /// The target has been unavailable for [`RetryPolicy::unavailable_alarm`](crate::RetryPolicy).
     TargetUnavailable,
     /// The circuit breaker is open.
@@ -32,6 +34,7 @@ impl StallCause {
         match self {
             Self::Blocked => "blocked",
             Self::Retrying => "retrying",
+            Self::Missing => "missing",
             Self::TargetUnavailable => "target_unavailable",
             Self::CircuitOpen => "circuit_open",
         }
@@ -44,7 +47,8 @@ impl StallCause {
 }
 
 /// A handler whose records are due but not getting through. It explains the alarms
-/// [`Undelivered`](super::AlarmKind::Undelivered) and [`Outage`](super::AlarmKind::Outage).
+/// [`Undelivered`](super::AlarmKind::Undelivered), [`Outage`](super::AlarmKind::Outage) and
+/// [`MissingHandler`](super::AlarmKind::MissingHandler).
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 #[non_exhaustive]
 pub struct Stall {
@@ -89,10 +93,20 @@ impl Stall {
         let state = match self.cause {
             StallCause::Blocked => "records have been held behind a failed one",
             StallCause::Retrying => "records have been failing",
+            StallCause::Missing => "no live worker has it, and its records have blocked keys",
             StallCause::TargetUnavailable => "its target has been unavailable",
             StallCause::CircuitOpen => "its circuit has been open",
         };
-        format!("handler {}: {state} since {}", self.handler.escape_debug(), self.since_text())
+        let handler = self.handler.escape_debug();
+        let summary = format!("handler {handler}: {state} since {}", self.since_text());
+        // An id that was written by hand could be anything, and the command is meant to be pasted into a shell.
+        let is_plain = self.handler.chars().all(|c| c.is_ascii_alphanumeric() || "._-:/".contains(c));
+        match self.cause {
+            StallCause::Missing if is_plain => {
+                format!("{summary}; deploy it, or run `keylane handlers retire {handler} --discard`")
+            }
+            _ => summary,
+        }
     }
 }
 

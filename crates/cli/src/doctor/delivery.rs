@@ -20,6 +20,7 @@ fn finding(stall: &Stall) -> Finding {
         StallCause::Blocked => {
             warn(CHECK, stall, "see `keylane failed list`, then retry, replace or discard")
         }
+        StallCause::Missing => bad(CHECK, stall, "deploy the handler, or retire it and discard its records"),
         _ => bad(CHECK, stall, "fix the cause of the error; delivery then resumes by itself"),
     }
 }

@@ -4,13 +4,14 @@ mod combined;
 mod explain;
 mod keys;
 mod replay;
+mod retire;
 mod rows;
 mod status;
 
 use std::{error::Error, process::ExitCode};
 
 use clap::Subcommand;
-use keylane::admin::{Admin, InstanceId};
+use keylane::admin::InstanceId;
 
 pub(crate) use self::status::Status;
 use crate::{
@@ -62,8 +63,13 @@ pub(crate) enum Handlers {
     Pause { id: String },
     /// Ends a pause.
     Resume { id: String },
-    /// Stops scheduling events for a handler. Its records stay.
-    Retire { id: String },
+    /// Stops scheduling events for a handler. Its records stay, unless --discard is given.
+    Retire {
+        id: String,
+        /// Also deletes its undelivered records, which unblocks their keys. Refused while a live worker has the handler.
+        #[arg(long)]
+        discard: bool,
+    },
 }
 
 impl Command {
@@ -81,14 +87,15 @@ impl Command {
                 ).into()),
             },
             Self::Instances { format, .. } => format.print(&rows::instances(&admin.overview().await?), rows::INSTANCES)?,
-            Self::Handlers { action, format } => action.unwrap_or(Handlers::List).run(admin, format).await?,
+            Self::Handlers { action, format } => action.unwrap_or(Handlers::List).run(outbox, format).await?,
         }
         Ok(ExitCode::SUCCESS)
     }
 }
 
 impl Handlers {
-    async fn run(self, admin: &Admin, format: Format) -> Outcome {
+    async fn run(self, outbox: &dyn AnyOutbox, format: Format) -> Outcome {
+        let admin = &outbox.admin();
         let (done, id, needs, state) = match self {
             Self::List => {
                 let columns = format!("handler state {} {} record_types", rows::BACKLOG, rows::ACTIVITY);
@@ -96,7 +103,11 @@ impl Handlers {
             }
             Self::Pause { id } => (admin.pause_handler(&id).await?, id, "published", "paused"),
             Self::Resume { id } => (admin.resume_handler(&id).await?, id, "paused", "resumed"),
-            Self::Retire { id } => (admin.retire_handler(&id).await?, id, "published", "retired"),
+            Self::Retire { id, discard: true } => {
+                return retire::with_records(admin, &id, outbox.config().schedule.route_refresh, format)
+                    .await;
+            }
+            Self::Retire { id, .. } => (admin.retire_handler(&id).await?, id, "published", "retired"),
         };
         if !done {
             return Err(format!("no handler {id:?} is {needs}: see `keylane handlers`").into());

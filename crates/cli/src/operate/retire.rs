@@ -14,12 +14,21 @@ const PATIENCE: Duration = Duration::from_secs(60);
 const ROUND: Duration = Duration::from_millis(500);
 
 /// Producers keep scheduling for the handler for `route_refresh`, so this keeps discarding at least that long.
-pub(super) async fn with_records(admin: &Admin, id: &str, route_refresh: Duration, format: Format) -> Outcome {
+pub(super) async fn with_records(
+    admin: &Admin,
+    id: &str,
+    route_refresh: Duration,
+    format: Format,
+) -> Outcome {
     let overview = admin.overview().await?;
     let mut workers = overview.workers.iter().filter(|worker| worker.live);
-    if let Some(worker) = workers.find(|worker| worker.handlers.iter().any(|handler| handler.as_str() == id)) {
+    if let Some(worker) = workers.find(|worker| worker.handlers.iter().any(|handler| handler.as_str() == id))
+    {
         let name = plain(&worker.instance.name);
-        return Err(format!("the worker {name} still has the handler {id:?}: stop it, or leave out --discard").into());
+        return Err(format!(
+            "the worker {name} still has the handler {id:?}: stop it, or leave out --discard"
+        )
+        .into());
     }
     if !overview.handlers.iter().any(|handler| handler.id.as_str() == id) {
         return Err(format!("no handler {id:?} is published or has records: see `keylane handlers`").into());
@@ -54,6 +63,9 @@ pub(super) async fn with_records(admin: &Admin, id: &str, route_refresh: Duratio
     }
     match left {
         0 => Ok(()),
-        _ => Err(format!("records that are not due or that no worker has fetched: {left}; run this again later").into()),
+        _ => Err(format!(
+            "records that are not due or that no worker has fetched: {left}; run this again later"
+        )
+        .into()),
     }
 }

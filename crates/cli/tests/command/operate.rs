@@ -3,8 +3,8 @@
 use std::time::Duration;
 
 use keylane::{
-    Completed, Config, HandlerError, Mode, Outbox, RawEvent, Record, RecordTypes, Registration,
-    ScheduleOptions,
+    Completed, Config, HandlerError, Mode, Outbox, OutboxBuilder, RawEvent, Record, RecordTypes,
+    Registration, ScheduleOptions,
     database::{Database, Pool},
     handler::GenericHandler,
     sqlx::SqlitePool,
@@ -40,13 +40,31 @@ pub(crate) async fn service_in<P: Pool<Database: Database<Pool = P>>>(
     pool: P,
     ids: &[&str],
 ) -> Outbox<P::Database> {
+    migrated(builder(mode, pool, ids)).await
+}
+
+/// A service that orders each key across all of its handlers.
+pub(crate) async fn service_in_group(pool: SqlitePool, ids: &[&str]) -> Outbox<keylane::sqlx::Sqlite> {
+    migrated(builder(Mode::Partitioned, pool, ids).group_handlers("all")).await
+}
+
+fn builder<P: Pool<Database: Database<Pool = P>>>(
+    mode: Mode,
+    pool: P,
+    ids: &[&str],
+) -> OutboxBuilder<P::Database> {
     let mut config = Config::default();
+    config.monitoring.sample_interval = Duration::from_millis(500);
     config.mode = mode;
     config.delivery.poll_interval = Duration::from_millis(50);
     config.cluster.heartbeat_interval = Duration::from_millis(200);
     config.retention.completed = Completed::Archive;
     let handlers = ids.iter().map(|id| Registration::generic(*id, RecordTypes::all(), Picky));
-    let outbox = Outbox::builder(pool).config(config).handlers(handlers).build().await.unwrap();
+    Outbox::builder(pool).config(config).handlers(handlers)
+}
+
+async fn migrated<DB: Database>(builder: OutboxBuilder<DB>) -> Outbox<DB> {
+    let outbox = builder.build().await.unwrap();
     outbox.migrate().await.unwrap();
     outbox
 }

@@ -7,7 +7,7 @@ use sqlx::{AssertSqlSafe, SqlitePool, raw_sql};
 
 use crate::{
     keylane::File,
-    operate::{json, run, service, service_in},
+    operate::{command, json, run, service, service_in, service_in_group},
 };
 
 const MODES: [Mode; 2] = [Mode::Partitioned, Mode::Claimed];
@@ -182,4 +182,56 @@ async fn an_interrupted_discard_of_held_records_prints_its_count() {
                  BEGIN SELECT raise(ABORT, 'no'); END";
     execute(pool, fault).await;
     assert_eq!(run(url, "held discard --all --yes").await, (1, "99 held records deleted\n".to_owned()));
+}
+
+#[tokio::test]
+async fn replay_warns_of_newer_events_that_come_first() {
+    let (_file, url, pool) = &database("overtaken");
+    let running = service(pool.clone(), &["mail"]).await.start().await.unwrap();
+    schedule(pool, "a", 2).await;
+    schedule(pool, "b", 1).await;
+    until_held(url, 0).await;
+    running.shutdown().await;
+    let replay =
+        async |words| json(url, &format!("replay --handler mail --since 1h {words}")).await.remove(0);
+    assert_eq!(replay("--key b").await["keys_with_newer_records"], 0);
+    schedule(pool, "a", 2).await;
+    schedule(pool, "c", 1).await;
+    assert_eq!(replay("--dry-run").await["keys_with_newer_records"], 1, "b has only its own copy");
+    let output = command(url, "replay --handler mail --since 1h").output().await.unwrap();
+    assert!(String::from_utf8_lossy(&output.stderr).starts_with("warning: "), "{output:?}");
+}
+
+#[tokio::test]
+async fn a_rolled_back_canary_raises_an_alarm_whose_command_clears_it() {
+    let (_file, url, pool) = &database("canary");
+    let old = service_in_group(pool.clone(), &["mail"]).await;
+    let canary = service_in_group(pool.clone(), &["audit", "mail"]).await.start().await.unwrap();
+    let refused = async || {
+        let output = command(url, "handlers retire audit --discard").output().await.unwrap();
+        String::from_utf8_lossy(&output.stderr).contains("still has").then_some(())
+    };
+    let has_reported = |row: &Value| row["handlers"].as_array().is_some_and(|ids| !ids.is_empty());
+    eventually("a report", async || json(url, "instances").await.pop().filter(has_reported)).await;
+    let was_refused = refused().await;
+    canary.shutdown().await;
+    let running = old.start().await.unwrap();
+    for key in ["a", "b"] {
+        schedule(pool, key, 5).await;
+    }
+    until_held(url, 20).await;
+    eventually("a report", async || json(url, "instances").await.pop().filter(has_reported)).await;
+    execute(pool, "UPDATE outbox_lane SET since = since - 40000000").await;
+    let (code, text) = run(url, "status --check").await;
+    assert!(code == 3 && text.contains("`keylane handlers retire audit --discard`"), "{code}: {text}");
+    assert_eq!(was_refused, Some(()), "while the canary ran");
+    let is_degraded = || running.health().state.to_string().contains("retire audit --discard");
+    eventually("the health", async || is_degraded().then_some(())).await;
+
+    assert_eq!(json(url, "handlers retire audit --discard").await[0]["discarded"], 10);
+    until_held(url, 0).await;
+    let delivered =
+        sqlx::query_scalar::<_, i64>("SELECT count(*) FROM outbox_archive WHERE handler = 'mail'");
+    assert_eq!(delivered.fetch_one(pool).await.unwrap(), 10);
+    assert_eq!(run(url, "status --check").await.0, 0);
 }

@@ -2,7 +2,7 @@
 
 use std::cmp::Reverse;
 
-use keylane::admin::{Alarm, AlarmKind, Instance, Overview, Stall};
+use keylane::admin::{Alarm, Instance, Overview, Stall};
 use serde_json::{Value, json};
 
 use super::map;
@@ -21,11 +21,9 @@ pub(crate) async fn overview(page: Page) -> Rendered {
     let sample = page.sample().await?;
     let overview = &sample.overview;
     let alarm = |alarm: &Alarm| json!({ "kind": alarm.kind.as_str(), "message": alarm.to_string() });
-    // The notice of each stalled handler says more than these two.
-    let is_explained = |alarm: &&Alarm| matches!(alarm.kind, AlarmKind::Undelivered | AlarmKind::Outage);
     let backlog = [series(&sample, |point| point.pending as f64), series(&sample, |point| point.held as f64)];
     let view = json!({
-        "alarms": overview.alarms.iter().filter(|alarm| !is_explained(alarm)).map(alarm).collect::<Value>(),
+        "alarms": overview.alarms.iter().filter(|alarm| !alarm.kind.has_stalls()).map(alarm).collect::<Value>(),
         "stalls": overview.stalls.iter().map(stall).collect::<Value>(),
         "backlog": views::backlog(&overview.backlog),
         "activity": views::activity(&overview.activity),

@@ -35,9 +35,12 @@ async fn a_stalled_handler_shows_with_its_start_and_error() {
     let shop = Shop::open().await;
     shop.stall(AWKWARD).await;
     let pages = crawl(&shop.operator().await).await;
-    for text in
-        ["1 alarm", "Handler shipping: records have been failing since 20", "(16 min)", "&lt;marquee&gt;"]
-    {
+    for text in [
+        "1 alarm",
+        "Handler shipping: records have been failing since 20",
+        "lasted 16 min",
+        "&lt;marquee&gt;",
+    ] {
         pages["overview"].shows(200, text);
     }
     pages["handlers"].shows(200, "Retrying, 16 min");
