@@ -160,8 +160,8 @@ impl Vitals {
 
     /// The open circuits and unavailable targets of this instance.
     pub(crate) fn outages(&self, now: Duration) -> Vec<Stall> {
-        let outages = self.targets().away(now).into_iter();
-        outages.map(|(handler, lasted)| Stall::outage(handler, false, lasted, None)).collect()
+        let outages = self.targets().outages(now).into_iter();
+        outages.map(|of| Stall::outage(of.handler, of.circuit_open, of.lasted, Some(of.last_error))).collect()
     }
 
     pub(crate) fn set_paused(&self, paused: Vec<Name>) {

@@ -121,6 +121,7 @@ cases! {
     }
     stalls {
         a_failing_target_is_an_alarm_until_it_recovers
+        an_open_circuit_is_an_alarm_at_once
         a_pause_is_no_alarm
         records_held_behind_a_failed_one_are_an_alarm
     }

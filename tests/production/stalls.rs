@@ -9,7 +9,7 @@ use std::{
 };
 
 use keylane::{
-    HandlerError, Mode, Registration, RetryPolicy, Signal,
+    CircuitBreaker, HandlerError, Mode, Registration, RetryPolicy, Signal,
     admin::{AlarmKind, Failures, Filter, Overview, StallCause},
 };
 
@@ -58,10 +58,8 @@ pub(crate) async fn a_failing_target_is_an_alarm_until_it_recovers<T: User>(stag
             (Some(kind), "mail", cause)
         );
         assert!(stall.lasted >= short, "{stall:?}");
-        if cause == StallCause::Retrying {
-            assert_eq!(stall.last_error.as_deref(), Some("connection refused"));
-            until_health(&running, "Z; last error: connection refused").await;
-        }
+        assert_eq!(stall.last_error.as_deref(), Some("connection refused"));
+        until_health(&running, "Z; last error: connection refused").await;
         let began = |signal: &Signal| matches!(signal, Signal::HandlerStalled { .. });
         stage.signals.at_least(round, "the signal", began).await;
 
@@ -72,6 +70,28 @@ pub(crate) async fn a_failing_target_is_an_alarm_until_it_recovers<T: User>(stag
             .signals
             .at_least(round, "its signal", |signal| matches!(signal, Signal::StallEnded { .. }))
             .await;
+        running.shutdown().await;
+    }
+}
+
+pub(crate) async fn an_open_circuit_is_an_alarm_at_once<T: User>(stage: &mut Stage<T>) {
+    let short = Duration::from_millis(50);
+    stage.config.retry = RetryPolicy::fixed(short).max_retries(100);
+    for mode in MODES {
+        stage.config.mode = mode;
+        let (handler, works) = failing(&Ledger::default(), || HandlerError::new("connection refused"));
+        let breaker =
+            CircuitBreaker::default().probe_interval(short).max_probe_interval(short * 10).ramp_up(short);
+        let (outbox, running) = stage.run([handler.circuit_breaker(breaker)]).await;
+        stage.schedule(&outbox, &dealt(30, 2)).await;
+        let overview = until(&outbox.admin(), "a stall", |of| !of.stalls.is_empty()).await;
+        let (kind, stall) = (kinds(&overview).pop(), &overview.stalls[0]);
+        assert_eq!((kind, stall.cause), (Some(AlarmKind::Outage), StallCause::CircuitOpen));
+        assert_eq!(stall.last_error.as_deref(), Some("connection refused"));
+        until_health(&running, "handler mail: its circuit has been open since").await;
+        works.store(true, SeqCst);
+        until_empty(&outbox).await;
+        until(&outbox.admin(), "its end", |of| of.alarms.is_empty()).await;
         running.shutdown().await;
     }
 }
