@@ -30,13 +30,19 @@ pub(crate) fn now() -> Nanos {
 pub(crate) struct Ledger {
     journal: Arc<Journal>,
     replica: String,
+    outage: PathBuf,
 }
 
 impl Ledger {
     pub(crate) fn open(dir: &Path, replica: usize) -> io::Result<Self> {
         let name = name_of(replica);
         let journal = Journal::open(&file_of(dir, replica), name.clone(), now)?;
-        Ok(Self { journal: Arc::new(journal), replica: name })
+        Ok(Self { journal: Arc::new(journal), replica: name, outage: outage_file(dir) })
+    }
+
+    /// Whether the books take no entries.
+    pub(crate) fn is_down(&self) -> bool {
+        self.outage.exists()
     }
 
     /// Enters that a handler is called.
@@ -102,4 +108,9 @@ impl Follower {
 /// The file of a replica; number 0 is that of the producer.
 pub(crate) fn file_of(dir: &Path, replica: usize) -> PathBuf {
     dir.join(format!("ledger-{replica}.jsonl"))
+}
+
+/// The books are down for all replicas while this file exists.
+pub(crate) fn outage_file(dir: &Path) -> PathBuf {
+    dir.join("outage")
 }

@@ -7,7 +7,8 @@
 //! ```
 //!
 //! 6,099 flights are scheduled in the order in which they happened, each in a transaction with its
-//! business row, keyed by aircraft. Three processes deliver them to two grouped handlers. In the
+//! business row, keyed by aircraft. Three processes deliver them to two grouped handlers. Early
+//! on, the handlers' target is down for four seconds, and circuit breakers wait for it. In the
 //! middle of it one process is killed; the others take over, and a fourth joins. At the end the books
 //! are compared with the week: is every flight there, and in order? The exit code says so too.
 //!

@@ -33,10 +33,15 @@ async fn enter_late(
     keep_books(&event.flight, delivery, &ledger).await
 }
 
-/// Enters a flight into the books. It refuses cancelled flights, and fails once for some others.
+/// Enters a flight into the books. It refuses cancelled flights, and fails once for some others. While the books are
+/// down it returns an ordinary error, like a handler that knows nothing about outages.
 async fn keep_books(flight: &Flight, delivery: &Delivery, ledger: &Ledger) -> Result<(), HandlerError> {
     let call = ledger.begin(CallKind::Single, delivery)?;
     tokio::time::sleep(flight.work()).await;
+    if ledger.is_down() {
+        call.end(&[End::Unavailable])?;
+        return Err(HandlerError::new("the books are down: connection refused"));
+    }
     if flight.departed.is_none() {
         call.end(&[End::Permanent])?;
         return Err(HandlerError::permanent("cancelled: this flight never departed"));
@@ -70,6 +75,8 @@ pub(crate) async fn run<DB: Place>(
         .handlers(handlers![enter_on_time, enter_late, note_cancelled])
         // Without the group, a flight could overtake an earlier one of the other type.
         .group_handlers("flights")
+        // Without the breaker, the outage would use up the retries of hundreds of flights.
+        .circuit_breaker(settings::breaker())
         .build()
         .await?;
     let mut told_to_stop = pin!(end_of_input());

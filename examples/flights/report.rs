@@ -4,7 +4,12 @@ use std::time::Duration;
 
 use keylane_checker::Invariant;
 
-use crate::{settings, show::Course, verdict::Verdict, view::number};
+use crate::{
+    settings,
+    show::{Course, OUTAGE},
+    verdict::Verdict,
+    view::number,
+};
 
 /// Prints the verdict; true if it is good.
 pub(crate) fn print(verdict: &Verdict, course: &Course) -> bool {
@@ -19,7 +24,7 @@ pub(crate) fn print(verdict: &Verdict, course: &Course) -> bool {
     problems.is_empty()
 }
 
-fn rows(verdict: &Verdict, course: &Course, limit: Duration) -> [(&'static str, String, String); 12] {
+fn rows(verdict: &Verdict, course: &Course, limit: Duration) -> [(&'static str, String, String); 13] {
     let seconds = verdict.span.as_secs_f64();
     let rate = (verdict.delivered + verdict.fallback) as f64 / seconds.max(0.001);
     let time = |time: Option<Duration>| {
@@ -37,6 +42,15 @@ fn rows(verdict: &Verdict, course: &Course, limit: Duration) -> [(&'static str, 
         ("delivered", number(verdict.delivered), "recorded by the handlers of two event types".to_owned()),
         ("by fallback", number(verdict.fallback), "cancelled flights, rejected by their handler".to_owned()),
         ("retried", number(verdict.retried), "failed once; later flights of the aircraft waited".to_owned()),
+        (
+            "outage",
+            time(Some(OUTAGE)),
+            format!(
+                "{} flights waited it out, with {} failed calls",
+                number(course.waited_out),
+                number(verdict.outage_calls)
+            ),
+        ),
         ("lost", number(verdict.lost), "missing from every ledger".to_owned()),
         (
             "out of order",

@@ -3,7 +3,7 @@
 
 use std::time::Duration;
 
-use keylane::Config;
+use keylane::{CircuitBreaker, Config};
 
 /// The settings of a process that shares the tables with this prefix.
 pub(crate) fn of(prefix: &str, replica: usize) -> Config {
@@ -20,6 +20,12 @@ pub(crate) fn of(prefix: &str, replica: usize) -> Config {
     config.cluster.handover_timeout = Duration::from_secs(8);
     config.cluster.instance_name = Some(name_of(replica));
     config
+}
+
+/// A circuit breaker that notices a recovery within a second.
+pub(crate) fn breaker() -> CircuitBreaker {
+    let second = Duration::from_secs(1);
+    CircuitBreaker::default().probe_interval(second / 4).max_probe_interval(second).ramp_up(second)
 }
 
 /// The name under which a replica is found in the table of instances.

@@ -1,4 +1,4 @@
-//! The course of events: three replicas, a week of traffic, one killed, a fourth to the rescue.
+//! The course of events: three replicas, a week of traffic, an outage, one killed, a fourth to the rescue.
 
 use std::{collections::BTreeMap, error::Error, pin::pin, time::Duration};
 
@@ -23,6 +23,9 @@ const LATECOMER: usize = 4;
 /// Parts of the week, in percent, between which the kill falls: as soon as the victim has something
 /// in its hands.
 const KILL_BETWEEN: (usize, usize) = (40, 50);
+/// The part of the week, in percent, at which the books go down. They stay down for longer than three retries take.
+const OUTAGE_AT: usize = 5;
+pub(crate) const OUTAGE: Duration = Duration::from_secs(4);
 const TICK: Duration = Duration::from_millis(100);
 /// The replicas must share the partitions after this time.
 const JOIN_LIMIT: Duration = Duration::from_secs(15);
@@ -35,6 +38,8 @@ const TIME_LIMIT: Duration = Duration::from_secs(600);
 #[derive(Default)]
 pub(crate) struct Course {
     pub(crate) victim: usize,
+    /// Flights that were undelivered when the outage ended.
+    pub(crate) waited_out: usize,
     pub(crate) killed_at: Option<Nanos>,
     /// From the kill until all partitions of the victim were owned by replicas that live.
     pub(crate) takeover: Option<Duration>,
@@ -50,6 +55,8 @@ pub(crate) struct Course {
 
 enum Act {
     Traffic,
+    Outage { since: Instant },
+    Recovered,
     Killed { at: Instant, orphans: Vec<usize>, lapses: usize },
     TakenOver,
     AllThere,
@@ -190,9 +197,20 @@ impl<'a, DB: Place> Show<'a, DB> {
 
     /// What happens next, if it is time for it.
     async fn play(&mut self) -> std::io::Result<()> {
+        let percent = self.stage.scheduled() * 100 / self.flights.len().max(1);
         match &self.act {
-            Act::Traffic => {
-                let percent = self.stage.scheduled() * 100 / self.flights.len().max(1);
+            Act::Traffic if percent >= OUTAGE_AT => {
+                std::fs::write(ledger::outage_file(&self.fleet.dir), "")?;
+                self.note("the books are down: every handler call fails".to_owned());
+                self.act = Act::Outage { since: Instant::now() };
+            }
+            Act::Outage { since } if since.elapsed() >= OUTAGE => {
+                std::fs::remove_file(ledger::outage_file(&self.fleet.dir))?;
+                self.course.waited_out = self.stage.scheduled().saturating_sub(self.watch.delivered);
+                self.note(format!("the books are back; {} flights have waited", self.course.waited_out));
+                self.act = Act::Recovered;
+            }
+            Act::Recovered => {
                 let in_hand = self.watch.replicas.get(&VICTIM).map_or(0, |followed| followed.in_hand.len());
                 if percent >= KILL_BETWEEN.1 || (percent >= KILL_BETWEEN.0 && in_hand > 0) {
                     self.kill().await?;
@@ -220,7 +238,7 @@ impl<'a, DB: Place> Show<'a, DB> {
                     self.act = Act::AllThere;
                 }
             }
-            Act::AllThere => {}
+            Act::Traffic | Act::Outage { .. } | Act::AllThere => {}
         }
         Ok(())
     }

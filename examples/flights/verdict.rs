@@ -52,6 +52,10 @@ pub(crate) struct Verdict {
     pub(crate) fallback: usize,
     /// Failed once, delivered by a later attempt.
     pub(crate) retried: usize,
+    /// Calls that failed because the books were down.
+    pub(crate) outage_calls: usize,
+    /// Flights that departed, but used up their retries and went to the fallback handler.
+    pub(crate) given_up: usize,
     /// Never entered.
     pub(crate) lost: usize,
     /// Scheduled while an earlier flight of the aircraft was not in the books yet.
@@ -95,8 +99,17 @@ fn judge(history: &[Event]) -> Result<Report, Violation> {
     let mut excusing = Expect::default().excusing;
     excusing.insert(LAPSE.to_owned());
     let groups = ["on-time", "late"].map(|handler| (handler.to_owned(), "flights".to_owned())).into();
-    let mut judge =
-        Judge::new(Expect { truth, repeats, excusing, groups, ownership: false, ..Expect::default() });
+    // The first failures of an outage count as attempts, until the circuit opens.
+    let (ownership, unavailable_counts) = (false, true);
+    let mut judge = Judge::new(Expect {
+        truth,
+        repeats,
+        excusing,
+        groups,
+        ownership,
+        unavailable_counts,
+        ..Expect::default()
+    });
     history.iter().try_for_each(|event| judge.take(event))?;
     judge.finish()
 }
@@ -146,6 +159,11 @@ impl Verdict {
         }
         let failed = |call: &Call<'_>| matches!(call.end, Some((_, End::Failed)));
         self.retried += usize::from(entry.calls.iter().any(failed));
+        let ended =
+            |wanted| entry.calls.iter().filter(|call| call.end.is_some_and(|(_, end)| end == wanted)).count();
+        self.outage_calls += ended(End::Unavailable);
+        let fell_back = entry.calls.iter().any(|call| call.kind == CallKind::Fallback);
+        self.given_up += usize::from(fell_back && ended(End::Permanent) == 0);
         let busy = before.and_then(|before| before.calls.iter().filter_map(Call::entered).min());
         self.waited +=
             usize::from(busy.zip(entry.committed).is_some_and(|(busy, committed)| committed < busy));
@@ -163,6 +181,12 @@ impl Verdict {
         let mut problems = course.troubles.clone();
         if self.unscheduled > 0 {
             problems.push(format!("{} flights were not scheduled", self.unscheduled));
+        }
+        if self.outage_calls == 0 {
+            problems.push("no call met the outage".to_owned());
+        }
+        if self.given_up > 0 {
+            problems.push(format!("{} flights used up their retries", self.given_up));
         }
         problems.extend(self.violation.as_ref().map(Violation::to_string));
         match course.takeover {
