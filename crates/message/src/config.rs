@@ -2,7 +2,7 @@
 
 use std::{collections::BTreeMap, fmt};
 
-use keylane::RetryPolicy;
+use keylane::{CircuitBreaker, RetryPolicy};
 use serde::{Deserialize, Deserializer, Serialize, de};
 
 use crate::{
@@ -67,6 +67,9 @@ pub struct RouteConfig {
     /// The HTTP statuses that fail a record permanently, in the same notation.
     #[serde(default, deserialize_with = "statuses::patterns", skip_serializing_if = "Vec::is_empty")]
     pub reject_statuses: Vec<String>,
+    /// The [circuit breaker](Route::circuit_breaker) of the route's sink: `true`, `false` (`Some(None)`) or a table.
+    #[serde(default, with = "crate::breaker", skip_serializing_if = "Option::is_none")]
+    pub circuit_breaker: Option<Option<CircuitBreaker>>,
     /// Whether the records are sent to Kafka as tombstones.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub tombstone: bool,
@@ -132,6 +135,9 @@ pub enum RouteProblem {
     /// A status is both retried and rejected.
     #[error("{0} is in retry_statuses too: remove it from one of the lists")]
     StatusTwice(String),
+    /// The circuit breaker is not valid.
+    #[error("{0}")]
+    CircuitBreaker(String),
 }
 
 impl RouteConfig {
@@ -148,6 +154,7 @@ impl RouteConfig {
             retry: None,
             retry_statuses: Vec::new(),
             reject_statuses: Vec::new(),
+            circuit_breaker: None,
             tombstone: false,
         }
     }
@@ -155,7 +162,7 @@ impl RouteConfig {
     /// The route.
     ///
     /// # Errors
-    /// A text is no template, the retry policy or a status is not valid, or dead letters have two places.
+    /// A text is no template, the retry policy, a status or the breaker is not valid, or dead letters have two places.
     pub fn route(&self) -> Result<Route, RouteError> {
         let error =
             |field: &str, problem| RouteError { to: self.to.clone(), field: field.to_owned(), problem };
@@ -200,6 +207,12 @@ impl RouteConfig {
                 .ok_or_else(|| error(field, RouteProblem::Status(pattern.clone())))?;
             route = if retried { route.retry_statuses(range) } else { route.reject_statuses(range) };
         }
+        if let Some(problem) =
+            self.circuit_breaker.iter().flatten().find_map(|of| of.problems("circuit_breaker").pop())
+        {
+            return Err(error("circuit_breaker", RouteProblem::CircuitBreaker(problem)));
+        }
+        route.circuit_breaker.clone_from(&self.circuit_breaker);
         Ok(if self.tombstone { route.tombstone() } else { route })
     }
 }

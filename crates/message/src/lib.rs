@@ -19,6 +19,7 @@
 //! Routes come from code ([`Route`]) or from a file ([`RouteConfig`], with [templates](Template)).
 //! `docs/messages.md` in the repository shows the forms with their headers and bodies.
 
+mod breaker;
 mod cause;
 mod config;
 mod event;

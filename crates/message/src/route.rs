@@ -1,12 +1,14 @@
 //! Routes: the target and the form of each record's message. Pure functions of the record.
 
 mod check;
+mod failures;
 
 use std::{borrow::Cow, collections::BTreeMap, fmt, sync::Arc};
 
 use keylane::{Failure, HandlerError, Record, RecordTypes, RetryPolicy};
 
 use crate::{
+    breaker::Choice,
     cause::Cause,
     event::Event,
     form::{Binding, Form},
@@ -54,6 +56,7 @@ pub struct Route {
     retry: Option<Arc<RetryPolicy>>,
     /// Whether each of these statuses is retried.
     statuses: BTreeMap<u16, bool>,
+    pub(crate) circuit_breaker: Choice,
     tombstone: bool,
 }
 
@@ -117,6 +120,7 @@ impl fmt::Debug for Route {
             .field("dead_letters", &self.dead_letters)
             .field("retry", &self.retry)
             .field("statuses", &self.statuses)
+            .field("circuit_breaker", &self.circuit_breaker)
             .field("tombstone", &self.tombstone)
             .finish()
     }
@@ -148,6 +152,7 @@ impl Route {
             dead_letters: None,
             retry: None,
             statuses: BTreeMap::new(),
+            circuit_breaker: None,
             tombstone: false,
         }
     }
@@ -231,29 +236,6 @@ impl Route {
     pub fn retry(mut self, policy: RetryPolicy) -> Self {
         self.retry = Some(Arc::new(policy));
         self
-    }
-
-    /// Retries a webhook that gets one of these statuses, such as `[404]` or `400..500`, instead of failing it
-    /// permanently. For each status, the last call of this method or of [`Route::reject_statuses`] decides.
-    pub fn retry_statuses(mut self, statuses: impl IntoIterator<Item = u16>) -> Self {
-        self.statuses.extend(statuses.into_iter().map(|status| (status, true)));
-        self
-    }
-
-    /// Fails a webhook permanently if it gets one of these statuses.
-    pub fn reject_statuses(mut self, statuses: impl IntoIterator<Item = u16>) -> Self {
-        self.statuses.extend(statuses.into_iter().map(|status| (status, false)));
-        self
-    }
-
-    /// Whether the route retries this status. `None` if it leaves that to the sink.
-    pub fn retries_status(&self, status: u16) -> Option<bool> {
-        self.statuses.get(&status).copied()
-    }
-
-    /// The policy set by [`Route::retry`].
-    pub fn retry_policy(&self) -> Option<&RetryPolicy> {
-        self.retry.as_deref()
     }
 
     /// Sends the records to Kafka as tombstones, which delete their keys from a compacted topic. The payload is not

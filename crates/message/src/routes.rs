@@ -1,7 +1,7 @@
 //! The routes of a sink, and the choice of a record's route.
 
 use keylane::{
-    Failure, HandlerError, Record, RecordTypes, State,
+    CircuitBreaker, Failure, HandlerError, Record, RecordTypes, Registration, State,
     handler::{Context, DeadLetterTable},
 };
 
@@ -49,6 +49,23 @@ impl Routes {
         types.reduce(RecordTypes::or).unwrap_or_else(RecordTypes::all)
     }
 
+    /// Gives the registration of a sink its circuit breaker: the one that a route chooses, or else the default if all
+    /// routes have one destination. A broker is one destination. URLs are if the routes share one, apart from the record
+    /// key in its path; among several, one that is down must not stop the others.
+    pub fn with_circuit_breaker(&self, registration: Registration, binding: Binding) -> Registration {
+        match self.circuit_breaker(binding) {
+            Some(breaker) => registration.circuit_breaker(breaker),
+            None => registration.without_circuit_breaker(),
+        }
+    }
+
+    fn circuit_breaker(&self, binding: Binding) -> Option<CircuitBreaker> {
+        let chosen = self.0.iter().find_map(|route| route.circuit_breaker.clone());
+        let url = self.0.first().and_then(Route::service_url);
+        let is_one_url = url.is_some() && self.0.iter().all(|route| route.service_url() == url);
+        chosen.unwrap_or_else(|| (binding != Binding::Http || is_one_url).then(CircuitBreaker::default))
+    }
+
     /// Whether a route has dead letters. The sink then needs a fallback.
     pub fn has_dead_letters(&self) -> bool {
         self.0.iter().any(Route::has_dead_letters)
@@ -86,5 +103,39 @@ impl Routes {
     /// The number of routes.
     pub fn count(&self) -> usize {
         self.0.len()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::RouteConfig;
+
+    /// The `keys` of the breaker of a sink with these routes.
+    fn keys(binding: Binding, routes: &[&str]) -> Option<usize> {
+        let route = |text: &&str| toml::from_str::<RouteConfig>(text).unwrap().route().unwrap();
+        Routes(routes.iter().map(route).collect()).circuit_breaker(binding).map(|breaker| breaker.keys)
+    }
+
+    #[test]
+    fn only_one_destination_has_a_breaker_by_default() {
+        let [fixed, by_key] = ["to = 'https://a.example/in'", "to = 'https://a.example/{key}/in'"];
+        assert_eq!(keys(Binding::Kafka, &["to = 'a'", "to = '{type}'"]), Some(10));
+        assert_eq!([keys(Binding::Http, &[fixed, fixed]), keys(Binding::Http, &[by_key])], [Some(10); 2]);
+        for many in [
+            &[fixed, by_key][..],
+            &["to = 'https://{key}.example/'"],
+            &["to = 'https://a.example/{header.tenant}'"],
+            &["to = '{header.url}'"],
+        ] {
+            assert_eq!(keys(Binding::Http, many), None, "{many:?}");
+        }
+    }
+
+    #[test]
+    fn a_route_chooses_for_its_sink() {
+        assert_eq!(keys(Binding::Kafka, &["to = 'a'", "to = 'b'\ncircuit_breaker = false"]), None);
+        assert_eq!(keys(Binding::Http, &["to = '{header.url}'\ncircuit_breaker = true"]), Some(10));
+        assert_eq!(keys(Binding::Nats, &["to = 'a'\ncircuit_breaker = { keys = 50 }"]), Some(50));
     }
 }

@@ -1,6 +1,6 @@
 //! A sink and its routes in one expression.
 
-use keylane::{Record, Registration, RetryPolicy};
+use keylane::{CircuitBreaker, Record, Registration, RetryPolicy};
 
 use crate::{form::Form, route::Route};
 
@@ -133,6 +133,16 @@ impl<S: Sink> Routed<S> {
     /// Like [`Route::reject_statuses`].
     pub fn reject_statuses(self, statuses: impl IntoIterator<Item = u16>) -> Self {
         self.with(|route| route.reject_statuses(statuses))
+    }
+
+    /// Like [`Route::circuit_breaker`].
+    pub fn circuit_breaker(self, breaker: CircuitBreaker) -> Self {
+        self.with(|route| route.circuit_breaker(breaker))
+    }
+
+    /// Like [`Route::without_circuit_breaker`].
+    pub fn without_circuit_breaker(self) -> Self {
+        self.with(Route::without_circuit_breaker)
     }
 
     /// Like [`Route::tombstone`].

@@ -147,6 +147,13 @@ impl Template {
         }
     }
 
+    /// Whether it is a URL with a fixed host, in which only the record key varies.
+    pub(crate) fn is_of_one_service(&self) -> bool {
+        let Some((Piece::Text(start), rest)) = self.0.split_first() else { return false };
+        let ends_host = start.split_once("://").is_some_and(|(_, rest)| rest.contains(['/', '?']));
+        rest.is_empty() || ends_host && rest.iter().all(|piece| matches!(piece, Piece::Text(_) | Piece::Key))
+    }
+
     /// A template that yields this text unchanged, including braces.
     pub(crate) fn of_text(text: String) -> Self {
         Self(vec![Piece::Text(text)])

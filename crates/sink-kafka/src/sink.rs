@@ -63,6 +63,7 @@ impl KafkaSink {
         let sink = Arc::new(self);
         let registration = Registration::generic_batch(id, types, size, Relay(Arc::clone(&sink)));
         let registration = registration.timeout(timeout).concurrency(concurrency);
+        let registration = sink.routes.with_circuit_breaker(registration, Binding::Kafka);
         if has_dead_letters { registration.with_fallback_call(DeadLetters(sink)) } else { registration }
     }
 

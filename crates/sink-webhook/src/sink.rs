@@ -78,6 +78,7 @@ impl WebhookSink {
         let sink = Arc::new(self);
         let registration = Registration::generic(id, types, Relay(Arc::clone(&sink)));
         let registration = registration.timeout(timeout).concurrency(concurrency);
+        let registration = sink.routes.with_circuit_breaker(registration, Binding::Http);
         if has_dead_letters { registration.with_fallback_call(DeadLetters(sink)) } else { registration }
     }
 }

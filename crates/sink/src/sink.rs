@@ -100,6 +100,7 @@ impl<B: Broker> BrokerSink<B> {
                 // Connecting and sending take at most two timeouts each; reaching this limit would count an attempt.
                 .timeout(sink.config.timeout * 4 + Duration::from_secs(10))
                 .concurrency(sink.config.concurrency);
+        let registration = sink.routes.with_circuit_breaker(registration, B::BINDING);
         if sink.routes.has_dead_letters() {
             registration.with_fallback_call(Shared(sink))
         } else {

@@ -7,7 +7,7 @@ mod operations;
 
 use std::error::Error;
 
-use keylane::{Config, Outbox};
+use keylane::{CircuitBreaker, Config, Outbox};
 use keylane_inbox::Inbox;
 use keylane_kafka::{KafkaConfig, KafkaSink, Route};
 use keylane_web::SqlStore;
@@ -67,6 +67,8 @@ async fn outbox(pool: &PgPool) -> Result<Outbox<Postgres>> {
         .default_headers(keylane_web::event_headers)
         .handlers(lifecycle::handlers())
         .group_handlers("orders")
+        // An outage of the payment provider then delays orders instead of failing them.
+        .circuit_breaker(CircuitBreaker::default())
         // Outside the group, so that a Kafka outage does not delay payments.
         .handler(kafka.registration("kafka").independent())
         .build()

@@ -2,7 +2,7 @@
 
 use std::{collections::BTreeMap, net::SocketAddr};
 
-use keylane::Registration;
+use keylane::{CircuitBreaker, Registration};
 use keylane_message::{Route, RouteConfig};
 use serde::{Deserialize, Deserializer, de::Error};
 
@@ -101,6 +101,15 @@ impl RelayConfig {
         }
         let mut routes = Routes::default();
         for (at, config) in self.route.iter().enumerate() {
+            if let Some(other) = self.route[..at].iter().position(|other| disagree_on_breaker(config, other))
+            {
+                return Err(format!(
+                    "relay.route {}: circuit_breaker differs from that of route {}, but routes to one kind of target \
+                     share one breaker: set it on only one of them",
+                    at + 1,
+                    other + 1
+                ));
+            }
             let route = compiled(config).map_err(|problem| format!("relay.route {}: {problem}", at + 1))?;
             match brokers::split(&config.to) {
                 Some((name, _)) => routes.brokers.entry(name).or_default().push(route),
@@ -146,12 +155,15 @@ impl RelayConfig {
         names.flatten().filter(|name| name.replace("{{", "").contains('{'))
     }
 
-    /// A handler for each kind of target that has routes.
+    /// A handler for each kind of target that has routes. `breaker` is for those whose routes choose none.
     ///
     /// # Errors
     /// The mistake, as a sentence.
-    pub(crate) fn registrations(&self) -> Result<Vec<Registration>, String> {
-        let Routes { topics, endpoints, brokers } = self.routes()?;
+    pub(crate) fn registrations(
+        &self,
+        breaker: Option<&CircuitBreaker>,
+    ) -> Result<Vec<Registration>, String> {
+        let Routes { topics, endpoints, brokers } = self.with_breaker(breaker).routes()?;
         let [to_topics, to_endpoints, ..] = self.handlers();
         let mut registrations = Vec::new();
         if !topics.is_empty() {
@@ -168,6 +180,16 @@ impl RelayConfig {
             registrations.push(self.broker(name)?.register(id, routes, self.unrouted));
         }
         Ok(registrations)
+    }
+
+    fn with_breaker(&self, breaker: Option<&CircuitBreaker>) -> Self {
+        let mut config = self.clone();
+        for route in &mut config.route {
+            if !self.route.iter().any(|other| other.circuit_breaker.is_some() && share_sink(route, other)) {
+                route.circuit_breaker = breaker.cloned().map(Some);
+            }
+        }
+        config
     }
 
     /// The sink of one of the [`BROKERS`], without routes.
@@ -196,6 +218,16 @@ fn with_keys(error: &str) -> String {
 
 fn is_url(config: &RouteConfig) -> bool {
     ["https://", "http://"].iter().any(|scheme| config.to.starts_with(scheme))
+}
+
+fn share_sink(one: &RouteConfig, other: &RouteConfig) -> bool {
+    let sink = |config: &RouteConfig| (brokers::split(&config.to).map(|(name, _)| name), is_url(config));
+    sink(one) == sink(other)
+}
+
+fn disagree_on_breaker(one: &RouteConfig, other: &RouteConfig) -> bool {
+    let choices = one.circuit_breaker.as_ref().zip(other.circuit_breaker.as_ref());
+    share_sink(one, other) && choices.is_some_and(|(one, other)| one != other)
 }
 
 fn compiled(config: &RouteConfig) -> Result<Route, String> {

@@ -67,7 +67,8 @@ impl Plan {
         }
         let mut databases = Vec::new();
         for shard in &self.shards {
-            let registrations = self.relay.registrations().map_err(|problem| self.error(&problem))?;
+            let breaker = shard.config.delivery.circuit_breaker.as_ref();
+            let registrations = self.relay.registrations(breaker).map_err(|problem| self.error(&problem))?;
             let opened = Opened::new(shard, registrations).await;
             databases.push(opened.map_err(|error| self.error(&shard.says(error)))?);
         }

@@ -135,3 +135,17 @@ async fn a_route_chooses_which_statuses_are_retried() {
     assert!(stage.failure().await.contains("returned 503"));
     stage.end().await;
 }
+
+#[tokio::test]
+async fn an_outage_of_the_only_url_opens_the_circuit_and_fails_nothing() {
+    let calls = AtomicUsize::new(0);
+    let server =
+        Server::start(move |_| status(if calls.fetch_add(1, Relaxed) < 10 { 500 } else { 200 })).await;
+    let sink = WebhookSink::new(config().concurrency(1)).unwrap();
+    let mut stage = Stage::of(sink.route(Route::to(server.url("/")))).await;
+    stage.schedule(events(0..40)).await;
+    stage.until(|signal| matches!(signal, Signal::CircuitOpened { .. })).await;
+    stage.until_idle().await;
+    assert_eq!((stage.counted_retries(), server.rest().await.len()), (9, 50));
+    stage.end().await;
+}

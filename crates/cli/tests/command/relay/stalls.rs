@@ -102,3 +102,37 @@ async fn an_unavailable_endpoint_is_an_alarm_everywhere() {
 async fn a_long_retry_schedule_is_an_alarm_everywhere() {
     an_endpoint_fails_for_16_minutes(500, "retry = 'standard-webhooks'").await;
 }
+
+#[tokio::test]
+#[cfg_attr(not(feature = "server-tests"), ignore = "needs a server")]
+async fn the_breaker_is_set_on_a_route_or_for_all_of_them() {
+    on_postgres("stalls_breaker", async |url| {
+        let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+        // A URL per record type is no single destination, so it has no breaker by default.
+        let route = endpoint_route("t", &format!("http://{}/{{type}}", listener.local_addr().unwrap()));
+        tokio::spawn(endpoint(listener, 500));
+        let relay =
+            format!("retry.max_retries = 100\n[relay]\ndatabase_url = '{url}'\nlog = 'json'\n{route}");
+        let on_route = format!("{relay}circuit_breaker = {{ keys = 2 }}\n");
+        for text in [&on_route, &format!("delivery.circuit_breaker.keys = 2\n{relay}")] {
+            let file = Settings::new("breaker", text);
+            file.printed(&["migrate"]).await;
+            let mut relay = file.start().await;
+            Producer::connect(url).await.schedule("t", 3, 0, 1).await;
+            relay.says("[ALERT] circuit opened").await;
+            relay.signal("TERM").await;
+            assert_eq!(relay.ended().await, Some(0));
+        }
+        for (text, problem) in [
+            (on_route.replace("keys = 2", "keys = 1"), "circuit_breaker.keys is 1"),
+            (
+                on_route + "[[relay.route]]\nto = 'https://example.com'\ncircuit_breaker = false",
+                "share one breaker",
+            ),
+        ] {
+            let output = Settings::new("breaker", &text).run(&["migrate"]).await;
+            assert!(String::from_utf8_lossy(&output.stderr).contains(problem), "{output:?}");
+        }
+    })
+    .await;
+}
