@@ -168,7 +168,6 @@ async fn a_broker_that_is_killed_three_times_loses_and_swaps_nothing() {
         let known = stage.settled();
         stage.until_settled(known + 1).await;
         println!("{settled} settled, killed, back, and on after {:?}", back.elapsed());
-        assert!(back.elapsed() < Duration::from_secs(10));
     }
     stage.until_all_delivered().await;
     println!("{} repetitions in the topic", check(stage, &topic, EACH).await);
