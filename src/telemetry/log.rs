@@ -123,7 +123,8 @@ fn stall(signal: &Signal) -> bool {
             tracing::debug!(target: "keylane", alarm = alarm.kind.as_str(), "{alarm}");
         }
         Signal::PausesChanged { handlers } if !handlers.is_empty() => {
-            tracing::warn!(target: "keylane", ?handlers, "handlers are paused; their records wait");
+            let paused = super::routine::list(handlers);
+            tracing::warn!(target: "keylane", signal = "PausesChanged", paused, "handlers are paused; their records wait");
         }
         _ => return false,
     }
