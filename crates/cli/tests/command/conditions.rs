@@ -13,6 +13,8 @@ async fn each_condition_is_compared_with_its_baseline() {
         for (command, subject, name) in [
             ("drain --grouped", "grouped / library", "rate"),
             ("drain --after-crashes", "after crashes / library", "rate"),
+            ("drain --outage 0.2", "breaker on / library", "rate"),
+            ("drain --stopped 100", "beside stopped keys / library", "p95"),
             ("memory --large 3", "instance / max_in_flight_bytes", "most resident"),
             ("writers --only restart --settled 100", "started during a long one / plain", "rate"),
         ] {
