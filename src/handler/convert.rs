@@ -84,7 +84,7 @@ pub trait ViaLocalBox<E> {
         E: SendableError;
 }
 
-impl ViaLocalBox<Box<dyn Error>> for &&Returned<Box<dyn Error>> {
+impl ViaLocalBox<Box<dyn Error>> for &Returned<Box<dyn Error>> {
     fn into_handler_error(&self) -> HandlerError {
         self.convert(|error| HandlerError::new(error.to_string()))
     }
