@@ -70,3 +70,8 @@ pub use source::PartitionLag;
 #[cfg(doctest)]
 #[doc = include_str!("../../../docs/consuming.md")]
 pub struct Page;
+
+/// Compiled here, because this crate's tests have the Prometheus exporter.
+#[cfg(all(doctest, feature = "metrics"))]
+#[doc = include_str!("../../../docs/monitoring.md")]
+pub struct MonitoringPage;

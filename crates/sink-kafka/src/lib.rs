@@ -53,3 +53,8 @@ pub use rdkafka::client::OAuthToken;
 pub use rdkafka::error::RDKafkaErrorCode;
 pub use sink::KafkaSink;
 pub use verdict::{NotSent, SendError, Verdict, verdict};
+
+/// Compiles the code in the manual.
+#[cfg(doctest)]
+#[doc = include_str!("../../../docs/kafka.md")]
+pub struct Page;

@@ -37,3 +37,8 @@ pub use keylane_message::{Form, Message, Route, RouteConfig, Sink, Template, rou
 pub use sign::{Secret, SecretError};
 pub use sink::WebhookSink;
 pub use verdict::{SendError, Verdict, verdict};
+
+/// Compiles the code in the manual.
+#[cfg(doctest)]
+#[doc = include_str!("../../../docs/webhook.md")]
+pub struct Page;
