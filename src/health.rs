@@ -23,10 +23,10 @@ const POLLS: u32 = 3;
 ///
 /// ```
 /// # use keylane::Running;
-/// /// What a page of readiness answers, in any web framework.
-/// fn readiness(running: &Running) -> (u16, String) {
+/// /// A liveness route, in any web framework. A process that is not `ready` can still serve requests.
+/// fn liveness(running: &Running) -> (u16, String) {
 ///     let health = running.health();
-///     (if health.ready { 200 } else { 503 }, health.state.to_string())
+///     (if health.live { 200 } else { 503 }, health.state.to_string())
 /// }
 /// ```
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]

@@ -56,7 +56,7 @@ impl Admin {
     }
 
     /// Deletes all held records that match, a hundred per transaction, and returns their number. After an error,
-    /// call it again.
+    /// call it again. Unlike [`discard_all`](Self::discard_all), which deletes one page, it does not stop after a hundred.
     ///
     /// ```
     #[doc = include_str!("../doc/failed.txt")]
