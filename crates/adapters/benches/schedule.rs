@@ -8,7 +8,7 @@
 //! transaction alternate, and each round compares their median times.
 #![allow(clippy::print_stdout, missing_docs)]
 
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use anyhow::Result;
 use keylane::{
@@ -17,6 +17,7 @@ use keylane::{
     sqlx::{self, AssertSqlSafe, Postgres},
 };
 use serde::{Deserialize, Serialize};
+use tokio::time::Instant;
 
 const ROUNDS: usize = 7;
 const PAIRS: u32 = 500;

@@ -22,7 +22,7 @@ macro_rules! steps {
                     continue;
                 }
                 Step::Sleep(time) => {
-                    tokio::task::block_in_place(|| std::thread::sleep(time));
+                    tokio::task::block_in_place(|| tokio::runtime::Handle::current().block_on(tokio::time::sleep(time)));
                     continue;
                 }
                 Step::Schedule(note) => one(outbox.on($tx).schedule(&note)$(.$await)?),
