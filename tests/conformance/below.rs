@@ -121,7 +121,7 @@ pub(crate) async fn what_is_below_thousands_of_rows_is_added<T: SqlTarget>(outbo
     let mut worker = outbox.join().await.over(outbox.store_that(Completed::Keep));
     // In addition to the two records and the skipped one: one row less than the limit, exactly the limit, and
     // more.
-    for (more, rows) in [(4_094, 4_094), (1, 4_095), (1, 4_096), (1, 4_097), (1_000, 5_097)] {
+    for (more, rows) in [(1_022, 1_022), (1, 1_023), (1, 1_024), (1, 1_025), (1_000, 2_025)] {
         let new: Vec<NewRecord> = (0..more).map(|n| record(&format!("order-{n}"))).collect();
         outbox.schedule(&new).await;
         let done: Vec<RecordId> =

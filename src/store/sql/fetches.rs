@@ -15,7 +15,7 @@ const REACH_AHEAD: i64 = 65_536;
 
 /// The rows below a scan that are read in addition to the records in memory. If there are more, the rows are
 /// read by partition.
-const ROWS_BELOW: usize = 4_096;
+const ROWS_BELOW: usize = 1_024;
 
 type Lists = Vec<(&'static str, String)>;
 
@@ -180,7 +180,15 @@ macro_rules! sqlx_fetches {
                 let all = *scan.pick.handlers == crate::store::Handlers::Every;
                 let first = if all { below } else { crate::store::sql::statements::here(&sql.pending_below)? };
                 let mut rows = sqlx::raw_sql(fill(first, &lists)).fetch_all(&mut *conn).await?;
-                if !all || rows.len() >= most {
+                let mut is_incomplete = !all || rows.len() >= most;
+                if all && is_incomplete {
+                    // Nearly always nothing is late. The heads show that at a fraction of the cost of 256 ranges.
+                    let heads = fill(&sql.find_head, &fetches::head_lists(scan.partitions, scan.pick.skip));
+                    let head = get::<i64>(&sqlx::raw_sql(heads).fetch_one(&mut *conn).await?, 0)?;
+                    is_incomplete = head.is_some_and(|head| head < scan.from);
+                    rows.clear();
+                }
+                if is_incomplete {
                     // The index passes the records of stopped keys by, but must look up each pending one's handler.
                     let second = if all || rows.is_empty() { below_by_partition } else { below_of_handlers };
                     rows = sqlx::raw_sql(fill(second, &lists)).fetch_all(&mut *conn).await?;
