@@ -1,6 +1,7 @@
 //! The dispatcher: the one task that knows all stations. Events in, commands out.
 
 mod fetching;
+mod looking;
 
 use std::{sync::Arc, time::Duration};
 
@@ -11,7 +12,7 @@ use super::{
     circuits::Circuits,
     config::DeliveryConfig,
     execute::{Event, ExecContext, Executor, ExecutorSetup},
-    fetch::{FetchResult, Planner},
+    fetch::{FetchResult, Lookahead, Planner},
     lanes::{Lanes, Wishes},
     paused::Paused,
     settle::{Evicted, SettleQueue, Settler, Written},
@@ -19,7 +20,7 @@ use super::{
     work::Batch,
 };
 use crate::{
-    handler::Registry,
+    handler::{Groups, Registry},
     model::instance::InstanceId,
     rules::pacing,
     state::{ownership::Ownership, vitals::ListenState},
@@ -58,6 +59,8 @@ pub(crate) enum Ended {
 pub(crate) struct Dispatcher {
     /// Station 1: decides when to fetch, from which partitions, and how many records.
     planner: Planner,
+    /// Also of station 1: finds the records behind a backlog that does not fit into memory.
+    lookahead: Lookahead,
     /// Station 2: the records in memory, lane by lane.
     lanes: Lanes,
     /// Station 3: the tasks that run.
@@ -80,6 +83,8 @@ pub(crate) struct Dispatcher {
 struct Outside {
     store: Arc<dyn Store>,
     registry: Arc<Registry>,
+    /// Those of the registry, for the tasks of fetches.
+    groups: Arc<Groups>,
     ownership: Ownership,
     wake: CommitWake,
     observers: Observers,
@@ -104,6 +109,7 @@ impl Dispatcher {
         let spares = fence.slot + 1 + config.transactional_concurrency as u32;
         Self {
             planner: Planner::new(&config, instance, listen_state, Instant::now()),
+            lookahead: Lookahead::new(Instant::now()),
             lanes: Lanes::new(
                 config.max_crashes,
                 Shares::new(registry.entries(), config.memory()),
@@ -119,6 +125,7 @@ impl Dispatcher {
             paused: Paused::default(),
             outside: Outside {
                 store,
+                groups: Arc::new(registry.groups.clone()),
                 registry,
                 ownership,
                 wake,
@@ -298,7 +305,9 @@ impl Dispatcher {
         // A run whose time has come waits for the end of another run.
         let start = self.lanes.next_start().filter(|at| *at > now);
         let review = self.paused.circuits.next.map(|pause| now + pause);
-        let others = [lapse, self.queue.next_retry(), step, start, review].into_iter().flatten();
+        // A round whose time has come waits for the end of the fetch in flight.
+        let round = self.lookahead.next_round().filter(|at| *at > now);
+        let others = [lapse, self.queue.next_retry(), step, start, review, round].into_iter().flatten();
         others.fold(self.planner.next_timer(now), Instant::min)
     }
 

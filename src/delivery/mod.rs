@@ -40,6 +40,8 @@
 //! | missed | a record that was fetched and not admitted, or requeued: the next fetch begins at the head |
 //! | hot | a partition with a lane that fills more than its share of memory: it is fetched by itself |
 //! | hot handler | a handler that fills more than its share of memory: it is fetched by itself, too |
+//! | lookahead | lists the table behind a backlog, and picks the records of lanes that could run now |
+//! | saturated | a handler with many ready lanes that it cannot start |
 //! | share | the part of the calls and of the memory that the runs of one handler may take |
 //! | exhausted | a hot partition whose last fetch brought nothing that could be admitted |
 //! | releasing | a lane whose held records return in steps |

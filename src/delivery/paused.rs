@@ -70,9 +70,14 @@ impl Paused {
         without(handlers, &self.ids)
     }
 
-    /// The handlers whose due records are read, of those whose pending records are.
-    pub(super) fn exclude_from_due(&self, handlers: Handlers) -> Handlers {
-        without(handlers, &self.deferred)
+    /// The stored ids whose pending records are read, but not their due ones.
+    pub(super) fn deferred(&self) -> Vec<Name> {
+        self.deferred.clone()
+    }
+
+    /// Whether the handler is neither paused nor behind an open circuit.
+    pub(super) fn is_called(&self, entry: &Entry) -> bool {
+        !self.contains(&entry.id) && !self.circuits.deferred.contains(&entry.number)
     }
 }
 

@@ -43,6 +43,20 @@ impl Groups {
         self.lanes.get(handler.as_str()).or(self.unknown.as_ref()).unwrap_or(handler)
     }
 
+    /// The known ids that share lanes with one of these, all other known ids, and whether unknown ids belong to the
+    /// former.
+    pub(crate) fn split(&self, handlers: &[Name]) -> (Vec<Name>, Vec<Name>, bool) {
+        let is_shared = |lane: &Name| handlers.iter().any(|handler| self.lane_name(handler) == lane);
+        let ids = self.lanes.keys().map(|id| Name::from(id.as_str()));
+        let (members, others) = ids.partition(|id| is_shared(self.lane_name(id)));
+        (members, others, self.unknown.as_ref().is_some_and(is_shared))
+    }
+
+    /// Whether the records of ids that this build lacks share the lanes of a group.
+    pub(crate) fn has_unknown(&self) -> bool {
+        self.unknown.is_some()
+    }
+
     /// All stored ids that share lanes with this one, itself included.
     pub(crate) fn members(&self, handler: &Name) -> Vec<Name> {
         let lane = self.lane_name(handler);

@@ -160,8 +160,12 @@ impl Registry {
 
     /// The handler with this id, if it takes the record type.
     pub(crate) fn entry(&self, handler: &str, record_type: &str) -> Option<&Arc<Entry>> {
-        let entry = self.entries.get(handler).or_else(|| self.entries.get(self.aliases.0.get(handler)?))?;
-        entry.takes.takes(record_type).then_some(entry)
+        self.entry_of(handler).filter(|entry| entry.takes.takes(record_type))
+    }
+
+    /// The handler with this id or former id.
+    pub(crate) fn entry_of(&self, handler: &str) -> Option<&Arc<Entry>> {
+        self.entries.get(handler).or_else(|| self.entries.get(self.aliases.0.get(handler)?))
     }
 
     /// Whether there is a handler with this id.

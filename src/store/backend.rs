@@ -5,8 +5,8 @@ use std::{sync::Arc, time::Duration};
 use async_trait::async_trait;
 
 use super::{
-    AdminStore, AuditStore, ClaimStore, ClusterStore, DeadLetterStore, HeldStore, KeyStore, MonitorStore,
-    Notifier, RecordStore, SchemaStore, SessionLockStore, TestingStore,
+    AdminStore, AuditStore, ClaimStore, ClusterStore, DeadLetterStore, HeldStore, KeyStore, LookaheadStore,
+    MonitorStore, Notifier, RecordStore, SchemaStore, SessionLockStore, TestingStore,
 };
 use crate::rules::horizon::Server;
 
@@ -23,6 +23,7 @@ pub trait Store:
     + HeldStore
     + DeadLetterStore
     + KeyStore
+    + LookaheadStore
     + MonitorStore
     + SchemaStore
     + TestingStore

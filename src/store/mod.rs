@@ -1,6 +1,7 @@
 //! The store: all that Keylane needs of a database, as traits over plain values, one file per trait.
 //!
 //! * [`RecordStore`]: the delivery wing reads records and writes outcomes.
+//! * [`LookaheadStore`]: delivery finds records behind a backlog.
 //! * [`ClusterStore`]: the cluster wing reads and writes members and claims.
 //! * [`SessionLockStore`]: the cluster wing detects crashed instances early.
 //! * [`ClaimStore`]: claimed mode takes records and writes their outcomes.
@@ -29,6 +30,7 @@ mod fence;
 mod held;
 mod home;
 mod keys;
+mod lookahead;
 pub(crate) mod memory;
 mod monitor;
 mod notifier;
@@ -53,6 +55,7 @@ pub use error::{ErrorClass, OpenError, SchemaError, StoreError};
 pub use fence::{CLOSED, FenceRow, Resolution, SETTLER_SLOT, SPARE_ROWS};
 pub use held::{Held, HeldStore};
 pub use keys::{KeySearch, KeyState, KeyStore};
+pub use lookahead::{Listed, Listing, LookaheadStore};
 pub use monitor::{FailureSummary, History, HistoryRow, MonitorStore, RecordState, Reported};
 pub use notifier::{Listener, Notifier};
 pub use overview::{Counts, FailedRecord, Filter, Instance, PartitionOwner, StoppedLane};
@@ -68,6 +71,7 @@ pub(crate) use admin::PURGED_AT_ONCE;
 pub(crate) use allowance::Allowance;
 pub(crate) use claims::NO_HANDLER;
 pub(crate) use home::{HomeServer, OTHER_SERVER};
+pub(crate) use lookahead::LISTING_REACH;
 pub(crate) use records::{RETURNED_AT_ONCE, RETURNED_BY_A_STEP, STOPS_PER_READ, sampled_ids};
 pub(crate) use schema::SCHEMA_VERSIONS;
 pub(crate) use transactional::{ENDED, NESTED};

@@ -171,6 +171,9 @@ pub struct Pick<'a> {
     pub skip: &'a [RecordId],
     /// The handlers whose records are taken.
     pub handlers: &'a Handlers,
+    /// The handlers among them whose due records are left out. The due records of others still wait for their pending
+    /// ones.
+    pub not_due: &'a [Name],
     /// The most records.
     pub limit: usize,
     /// The most payload bytes. A read of several records that exceeds it fails.
@@ -180,7 +183,7 @@ pub struct Pick<'a> {
 impl<'a> Pick<'a> {
     /// The records of all handlers.
     pub fn new(skip: &'a [RecordId], limit: usize) -> Self {
-        Self { skip, handlers: &Handlers::Every, limit, bytes: usize::MAX }
+        Self { skip, handlers: &Handlers::Every, not_due: &[], limit, bytes: usize::MAX }
     }
 
     /// What may be read in addition to these records: at least one more.

@@ -231,7 +231,7 @@ pub(crate) async fn a_fetch_brings_the_handlers_asked_for<T: Target>(outbox: &Ou
     for (handlers, expected) in
         [(only, vec!["b:c/d", "b:c/d"]), (except, vec!["e"]), (Handlers::Every, handlers.to_vec())]
     {
-        let pick = Pick { skip: &[], handlers: &handlers, limit: ALL, bytes: usize::MAX };
+        let pick = Pick { handlers: &handlers, ..Pick::new(&[], ALL) };
         let partitions = [Partition::of("order-1")];
         let fetched = outbox.store.fetch_by_partition(&partitions, pick).await.unwrap();
         assert_eq!(names(&fetched), expected, "by partition, {handlers:?}");

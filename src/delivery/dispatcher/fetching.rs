@@ -8,7 +8,7 @@ use super::{Dispatcher, Outside};
 use crate::{
     delivery::{
         background::Task,
-        fetch::{Answer, FetchResult, Selection, Step, fetch},
+        fetch::{Answer, FetchRequest, FetchResult, Selection, Step, fetch},
     },
     model::record::Record,
     telemetry::Signal,
@@ -17,24 +17,28 @@ use crate::{
 impl Dispatcher {
     pub(super) fn start_fetch(&mut self) -> Option<Task<FetchResult>> {
         let now = Instant::now();
+        let (request, not_due) =
+            self.next_round(now).or_else(|| Some((self.next_request(now)?, self.paused.deferred())))?;
+        let Outside { store, groups, circuits, ownership, .. } = &self.outside;
+        let selection = Selection {
+            pending: self.paused.exclude_from(request.stored_handlers(groups)),
+            not_due,
+            groups: Arc::clone(groups),
+            probe: circuits.seek(|id| self.paused.is_by_operator(id)).map(|it| (it, ownership.owned())),
+        };
+        Some(Task::start(fetch(Arc::clone(store), request, selection)))
+    }
+
+    fn next_request(&mut self, now: Instant) -> Option<FetchRequest> {
         loop {
             let (lanes, in_memory) = (&self.lanes, self.lanes.in_memory());
             let of_handler = |number| lanes.of_handler(number);
             match self.planner.next(in_memory, of_handler, &self.outside.ownership, now) {
                 Step::Wait => return None,
-                Step::CutQueues(share) => {
-                    self.cut_queues(share);
-                }
+                Step::CutQueues(share) => self.cut_queues(share),
                 Step::Fetch(begin) => {
                     let fetch_of = self.lanes.begin_fetch();
-                    let request = self.planner.begin(begin, fetch_of, &self.outside.ownership, now);
-                    let Outside { store, registry, circuits, ownership, .. } = &self.outside;
-                    let pending = self.paused.exclude_from(request.stored_handlers(&registry.groups));
-                    let due = self.paused.exclude_from_due(pending.clone());
-                    let probe = circuits.seek(|id| self.paused.is_by_operator(id));
-                    let selection =
-                        Selection { pending, due, probe: probe.map(|it| (it, ownership.owned())) };
-                    return Some(Task::start(fetch(Arc::clone(store), request, selection)));
+                    return Some(self.planner.begin(begin, fetch_of, &self.outside.ownership, now));
                 }
             }
         }
@@ -65,6 +69,7 @@ impl Dispatcher {
             self.outside.ownership.vitals().fetch_failed();
             self.outside.observers.emit(Signal::StoreFailed { call: error.call, error: error.chain() });
             self.planner.failed(&result.request, now);
+            self.end_round(&mut result, now);
             result.probe.iter().for_each(|(handler, _)| self.outside.circuits.search_failed(*handler));
             return self.lanes.end_fetch();
         }
@@ -84,10 +89,12 @@ impl Dispatcher {
             true => records.into_iter().for_each(|record| self.admit(record, result.request.began)),
             false => self.lanes.mark_missed(result.request.partitions()),
         }
-        if answer.is_all_of_a_part() {
-            self.lanes.fetched_all_of(result.request.partitions());
+        if !self.end_round(&mut result, now) {
+            if answer.is_all_of_a_part() {
+                self.lanes.fetched_all_of(result.request.partitions());
+            }
+            self.planner.admitted(&answer, self.lanes.in_memory().0 - before, now);
         }
-        self.planner.admitted(&answer, self.lanes.in_memory().0 - before, now);
         if let Some((handler, probe)) = result.probe {
             self.outside.circuits.found(handler, probe.as_ref().map(|record| record.delivery.id));
             probe.into_iter().for_each(|record| self.admit(record, result.request.began));
@@ -95,6 +102,16 @@ impl Dispatcher {
         self.lanes.end_fetch();
         self.review_stops(result.cluster_changes);
         self.follow_wishes();
+    }
+
+    /// If the fetch was a round of the lookahead, hands that back and returns true.
+    fn end_round(&mut self, result: &mut FetchResult, now: Instant) -> bool {
+        result
+            .request
+            .round
+            .take()
+            .map(|round| self.lookahead.end(round, &self.outside.groups, now))
+            .is_some()
     }
 
     /// A change of the cluster may be a repair, which ends stops. Each fetch then reads a page of the

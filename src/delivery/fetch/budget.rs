@@ -5,7 +5,7 @@
 //! fetches of all partitions leave it out, which the watermark allows, and it is fetched by itself whenever
 //! half of its share is used up. Once such a fetch brings all that the partition has, the partition is no
 //! longer hot. A handler whose many lanes fill memory is fetched by itself in the same way, see
-//! [`HotHandlers`].
+//! [`HotHandlers`]. What such backlogs still hide is found by the lookahead, for which an eighth of memory is kept.
 
 use std::time::Duration;
 
@@ -14,6 +14,7 @@ use tokio::time::Instant;
 use super::hot_handlers::HotHandlers;
 use crate::{
     delivery::config::DeliveryConfig,
+    model::name::Name,
     partition::{Partition, PartitionSet},
     rules::pacing::{self, FetchLimits},
     state::ownership::Ownership,
@@ -50,6 +51,17 @@ pub(super) enum BudgetStep {
     CutQueues(usize),
     /// Begin no fetch now.
     Wait,
+}
+
+/// Where records wait in the table because of the records before them.
+pub(in crate::delivery) struct Blocked {
+    /// Whether memory is too full for a fetch of all partitions that is wanted.
+    pub(in crate::delivery) is_full: bool,
+    pub(in crate::delivery) hot: PartitionSet,
+    /// The first members of the hot groups.
+    pub(in crate::delivery) hot_handlers: Vec<Name>,
+    /// The most records that a lookahead may bring.
+    pub(in crate::delivery) limit: usize,
 }
 
 /// Which fetch is wanted.
@@ -220,36 +232,30 @@ impl Budget {
     }
 
     /// What to fetch next, and how many records. The arguments are the records and payload bytes in memory,
-    /// and the places in memory of a handler by number. The last quarter of memory is kept for partitions
+    /// and the places in memory of a handler by number. An eighth of memory is kept for partitions
     /// without records in memory, a little per fetch: so a few slow keys never hide the other partitions.
     pub(super) fn next_step(
         &mut self,
-        (records, bytes): (usize, usize),
+        in_memory: (usize, usize),
         of_handler: impl Fn(usize) -> usize,
         wanted: Wanted,
         ownership: &Ownership,
         now: Instant,
     ) -> BudgetStep {
-        let DeliveryConfig { batch_size, max_in_flight, max_in_flight_bytes, .. } = self.config;
-        let mean_bytes = self.mean_bytes;
-        let at_once = pacing::fetch_records(max_in_flight_bytes, mean_bytes);
-        let size =
-            |limits, records, bytes| pacing::fetch_size(limits, records, bytes, mean_bytes).min(at_once);
-        let share = (max_in_flight / SHARES).max(2);
+        let DeliveryConfig { batch_size, max_in_flight, .. } = self.config;
+        let share = self.share();
         // If memory is too full for a hungry partition, the other checks go on, because other lanes may fill
         // memory.
         if let Some(partition) = self.hungry(share / 2, ownership) {
-            let limits = FetchLimits { batch_size: share, max_in_flight, max_in_flight_bytes };
             let partitions = [partition].into_iter().collect();
-            let (handlers, limit) = (Handlers::Every, size(limits, records, bytes));
+            let (handlers, limit) = (Handlers::Every, self.size(share, 1, in_memory));
             if limit > 0 {
                 return some(FetchBudget { partitions, handlers, limit, part: true });
             }
         }
         if let Some((handlers, wants)) = self.handlers.hungry(wanted.at_all, &of_handler) {
-            let limits =
-                FetchLimits { batch_size: wants.min(batch_size), max_in_flight, max_in_flight_bytes };
-            let (partitions, limit) = (self.common(ownership), size(limits, records, bytes));
+            let (partitions, limit) =
+                (self.common(ownership), self.size(wants.min(batch_size), 1, in_memory));
             if limit > 0 {
                 return some(FetchBudget { partitions, handlers, limit, part: true });
             }
@@ -257,17 +263,7 @@ impl Budget {
         if !wanted.at_all {
             return BudgetStep::Wait;
         }
-        let common = FetchLimits {
-            batch_size,
-            max_in_flight: max_in_flight - max_in_flight / 4,
-            max_in_flight_bytes: max_in_flight_bytes - max_in_flight_bytes / 4,
-        };
-        let hot = self.handlers.in_memory(of_handler);
-        let (limit, batch) = (size(common, records, bytes), size(common, 0, 0));
-        // What hot handlers have may stay for long, so no more than this becomes free.
-        let most = size(common, hot, max_in_flight_bytes / max_in_flight.max(1) * hot);
-        // A fetch of a few records costs as much as one of many, so it waits until half of what may come fits.
-        if records == 0 || limit >= most.div_ceil(2).max(batch / LEAST_FETCH).max(1) {
+        if let Some(limit) = self.room_for_all(in_memory, of_handler) {
             self.full_since = None;
             let (partitions, handlers) = (self.common(ownership), self.handlers.others());
             return some(FetchBudget { partitions, handlers, limit, part: false });
@@ -276,11 +272,58 @@ impl Budget {
             self.full_since = None;
             return BudgetStep::CutQueues(share);
         }
-        let kept =
-            FetchLimits { batch_size: (max_in_flight / 64).max(1), max_in_flight, max_in_flight_bytes };
         let partitions = if wanted.news { ownership.idle() } else { PartitionSet::EMPTY };
-        let (handlers, limit) = (self.handlers.others(), size(kept, records, bytes));
+        let (handlers, limit) =
+            (self.handlers.others(), self.size((max_in_flight / 64).max(1), 1, in_memory));
         some(FetchBudget { partitions, handlers, limit, part: true })
+    }
+
+    /// Where records may be hidden by a backlog, if anywhere. The arguments are those of [`Budget::next_step`].
+    pub(super) fn blocked(
+        &self,
+        in_memory: (usize, usize),
+        of_handler: impl Fn(usize) -> usize,
+        is_wanted: bool,
+    ) -> Option<Blocked> {
+        let is_full = is_wanted && self.room_for_all(in_memory, of_handler).is_none();
+        let (hot, hot_handlers, limit) =
+            (self.hot, self.handlers.ids(), self.size(self.share(), 0, in_memory));
+        (is_full || !hot.is_empty() || !hot_handlers.is_empty()).then_some(Blocked {
+            is_full,
+            hot,
+            hot_handlers,
+            limit,
+        })
+    }
+
+    /// The limit of a fetch of all partitions, if one is worthwhile now.
+    fn room_for_all(&self, in_memory: (usize, usize), of_handler: impl Fn(usize) -> usize) -> Option<usize> {
+        let DeliveryConfig { batch_size, max_in_flight, max_in_flight_bytes, .. } = self.config;
+        let size = |in_memory| self.size(batch_size, 2, in_memory);
+        let hot = self.handlers.in_memory(of_handler);
+        // What hot handlers have may stay for long, so no more than this becomes free.
+        let most = size((hot, max_in_flight_bytes / max_in_flight.max(1) * hot));
+        // A fetch of a few records costs as much as one of many, so it waits until half of what may come fits.
+        let least = most.div_ceil(2).max(size((0, 0)) / LEAST_FETCH).max(1);
+        Some(size(in_memory)).filter(|limit| in_memory.0 == 0 || *limit >= least)
+    }
+
+    /// How many of `batch_size` records fit, if this many eighths of memory are to stay free.
+    fn size(&self, batch_size: usize, kept: usize, (records, bytes): (usize, usize)) -> usize {
+        let DeliveryConfig { max_in_flight, max_in_flight_bytes, .. } = self.config;
+        let usable = |all: usize| all - all / 8 * kept - all % 8 * kept / 8;
+        let limits = FetchLimits {
+            batch_size,
+            max_in_flight: usable(max_in_flight),
+            max_in_flight_bytes: usable(max_in_flight_bytes),
+        };
+        let at_once = pacing::fetch_records(max_in_flight_bytes, self.mean_bytes);
+        pacing::fetch_size(limits, records, bytes, self.mean_bytes).min(at_once)
+    }
+
+    /// The records that one lane may keep in memory after a cut, and that one fetch brings for it.
+    fn share(&self) -> usize {
+        (self.config.max_in_flight / SHARES).max(2)
     }
 
     /// The byte limit of a fetch, with this many payload bytes in memory.
@@ -398,7 +441,7 @@ mod tests {
         let BudgetStep::Fetch(idle) = budget.next_step(full, |_| 0, WANTED, &ownership, now) else {
             panic!("memory is kept for the idle")
         };
-        assert_eq!((idle.part, idle.limit), (true, 62), "the last quarter, a little at a time");
+        assert_eq!((idle.part, idle.limit), (true, 62), "a little at a time");
         let later = now + BUSY_FOR;
         assert_eq!(
             budget.next_step(full, |_| 0, WANTED, &ownership, later),
@@ -484,8 +527,8 @@ mod tests {
         };
         assert_eq!(next(0, 0), Some((only.clone(), 100, true)));
         assert_eq!(next(200, 100), Some((only.clone(), 100, true)), "half of its share is left");
-        assert_eq!(next(390, 100), Some((only.clone(), 10, true)));
-        assert_eq!(next(400, 100), None, "memory is full");
+        assert_eq!(next(340, 100), Some((only.clone(), 10, true)));
+        assert_eq!(next(350, 100), None, "the rest is for the lookahead");
         assert_eq!(next(200, 101), None, "it has enough");
         assert!(budget.cool_handler(&only));
         assert!(!budget.cool_handler(&only), "it is like the others");

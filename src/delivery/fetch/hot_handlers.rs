@@ -90,11 +90,15 @@ impl HotHandlers {
         Some(number)
     }
 
+    pub(super) fn ids(&self) -> Vec<Name> {
+        self.hot.iter().map(|hot| hot.id.clone()).collect()
+    }
+
     /// The handlers that the other fetches bring.
     pub(super) fn others(&self) -> Handlers {
         match self.hot.is_empty() {
             true => Handlers::Every,
-            false => Handlers::Except(self.hot.iter().map(|hot| hot.id.clone()).collect()),
+            false => Handlers::Except(self.ids()),
         }
     }
 

@@ -1,5 +1,7 @@
 //! The planner decides when to fetch, what, and how many records. No async, no IO; the time is an argument.
 
+mod ahead;
+
 use std::time::Duration;
 
 use tokio::time::Instant;
@@ -259,6 +261,7 @@ impl Planner {
             handlers,
             part,
             reading,
+            round: None,
         }
     }
 
@@ -268,7 +271,7 @@ impl Planner {
         self.due_wanted |= request.due;
         self.stop_reads.again(request.stops.keys.clone());
         self.budget.released(request.partitions());
-        self.walked(&request.handlers, now);
+        self.walked(request, now);
         // The next connection may lead to another database, so the known ids do not count.
         self.readings.discard();
         self.listening.version = None;
@@ -295,11 +298,11 @@ impl Planner {
             self.mark_missed(next);
             self.want();
         }
-        self.walked(&request.handlers, now);
+        self.walked(request, now);
         if self.budget.releasing(releasing) {
             self.want();
         }
-        if request.part && !result.more {
+        if request.part && !result.more && request.round.is_none() {
             self.cool(request, releasing, now);
         }
         if self.stop_reads.end(&request.generations, request.stops.partitions) {
@@ -314,9 +317,9 @@ impl Planner {
         }
     }
 
-    /// A fetch of these handlers has ended.
-    fn walked(&mut self, handlers: &Handlers, now: Instant) {
-        if self.budget.walked(handlers, now - self.began, now) {
+    /// A fetch has ended.
+    fn walked(&mut self, request: &FetchRequest, now: Instant) {
+        if request.round.is_none() && self.budget.walked(&request.handlers, now - self.began, now) {
             self.missed = PartitionSet::ALL;
             self.want();
         }

@@ -4,11 +4,13 @@ use std::{sync::Arc, time::Duration};
 
 use tokio::time::Instant;
 
+use super::lookahead::{PAGE, Round, in_order};
 use crate::{
     delivery::{probe::Search, scope::Scope},
     handler::Groups,
     model::{
         instance::Generation,
+        name::Name,
         record::{Record, RecordId, Stop},
     },
     partition::{Partition, PartitionSet},
@@ -67,14 +69,18 @@ pub(in crate::delivery) struct FetchRequest {
     pub(in crate::delivery) part: bool,
     /// The id from which pending records are read. Moved on by the fetch.
     pub(in crate::delivery) reading: Reading,
+    /// What the fetch does instead of reading pending records in order, if it looks ahead. Completed by the fetch.
+    pub(in crate::delivery) round: Option<Round>,
 }
 
 /// The stored handler ids whose records a fetch reads.
 pub(in crate::delivery) struct Selection {
     /// The handlers of pending records. Never changes.
     pub(in crate::delivery) pending: Handlers,
-    /// The handlers of due records. Never changes.
-    pub(in crate::delivery) due: Handlers,
+    /// Those of them whose due records are left out. Never changes.
+    pub(in crate::delivery) not_due: Vec<Name>,
+    /// Which ids share lanes. Never changes.
+    pub(in crate::delivery) groups: Arc<Groups>,
     /// A probe of a handler that is left out, and the partitions in which to look for it. Never changes.
     pub(in crate::delivery) probe: Option<(Search, PartitionSet)>,
 }
@@ -143,7 +149,7 @@ async fn fill(store: &dyn Store, selection: &Selection, result: &mut FetchResult
     if result.request.is_in_vain(store).await? {
         return Ok(());
     }
-    let FetchRequest { turn, stops, due, due_from, skip, limit, bytes, part, reading, .. } =
+    let FetchRequest { turn, stops, due, due_from, skip, limit, bytes, part, reading, round, .. } =
         &mut result.request;
     if !stops.partitions.is_empty() {
         (result.stops, stops.partitions) = store.first_stops(stops.partitions, STOPS_PER_READ).await?;
@@ -155,7 +161,8 @@ async fn fill(store: &dyn Store, selection: &Selection, result: &mut FetchResult
     if turn.partitions.is_empty() {
         return Ok(());
     }
-    let mut pick = Pick { skip, handlers: &selection.due, limit: *limit, bytes: *bytes };
+    let (handlers, not_due) = (&selection.pending, &selection.not_due);
+    let mut pick = Pick { skip, handlers, not_due, limit: *limit, bytes: *bytes };
     if *due {
         // However many retries are due, new records get half of the fetch.
         let half = Pick { limit: limit.div_ceil(2), ..pick };
@@ -165,7 +172,11 @@ async fn fill(store: &dyn Store, selection: &Selection, result: &mut FetchResult
         (result.records, result.cluster_changes, result.more_due, result.more) =
             (records, changes, more, more);
     }
-    pick = Pick { handlers: &selection.pending, ..pick.after(&result.records) };
+    pick = pick.after(&result.records);
+    if let Some(round) = round {
+        result.records.extend(read_picked(store, round, &selection.groups, pick).await?);
+        return list_pages(store, round, turn.partitions, pick).await;
+    }
     let (pending, more) = loop {
         let read = match *part {
             true => by_partition(store, *turn, pick, &mut result.walked).await,
@@ -181,6 +192,51 @@ async fn fill(store: &dyn Store, selection: &Selection, result: &mut FetchResult
     match result.records.is_empty() {
         true => result.records = pending,
         false => result.records.extend(pending),
+    }
+    Ok(())
+}
+
+/// The picked records of a round that overtake nothing. They were listed before the check, so it sees every record
+/// that was committed before them.
+async fn read_picked(
+    store: &dyn Store,
+    round: &mut Round,
+    groups: &Groups,
+    pick: Pick<'_>,
+) -> Result<Vec<Arc<Record>>, StoreError> {
+    if round.picked.is_empty() {
+        return Ok(Vec::new());
+    }
+    round.passed = store.first_passed(&round.picked, pick.skip).await?;
+    let mut free = in_order(&round.picked, &round.passed, groups);
+    while !free.is_empty() {
+        match store.read_ready(&Vec::from_iter(free.iter().map(|(id, _)| *id)), pick.bytes).await {
+            Ok(mut records) => {
+                // An id may have been reused for a lane that was not checked.
+                records.retain(|record| free.binary_search(&(record.delivery.id, record.lane())).is_ok());
+                return Ok(records);
+            }
+            Err(error) => free.truncate(error.into_smaller_limit(free.len())?),
+        }
+    }
+    Ok(Vec::new())
+}
+
+async fn list_pages(
+    store: &dyn Store,
+    round: &mut Round,
+    partitions: PartitionSet,
+    pick: Pick<'_>,
+) -> Result<(), StoreError> {
+    for page in round.pages.iter_mut().flatten() {
+        let after = match page.after {
+            Some(after) => after,
+            None => {
+                let head = store.find_head(partitions, pick.skip).await?;
+                head.first.map_or(head.horizon.last_id, |first| first.saturating_sub(1))
+            }
+        };
+        page.listing = Some(store.list_ready(partitions, pick.handlers, after, PAGE).await?);
     }
     Ok(())
 }
@@ -220,11 +276,16 @@ impl FetchRequest {
 
     /// The stored ids to fetch. Ids that share lanes are always fetched together, or one would overtake another.
     pub(in crate::delivery) fn stored_handlers(&self, groups: &Groups) -> Handlers {
-        match &self.handlers {
-            Handlers::Only(hot) => Handlers::AnyOf(groups.members(hot)),
-            Handlers::Except(hot) => Handlers::Except(hot.iter().flat_map(|id| groups.members(id)).collect()),
-            others => others.clone(),
-        }
+        let (named, takes_named) = match &self.handlers {
+            Handlers::Every => return Handlers::Every,
+            Handlers::Only(one) => (std::slice::from_ref(one), true),
+            Handlers::AnyOf(some) => (&some[..], true),
+            Handlers::Except(others) => (&others[..], false),
+        };
+        // Ids that this build lacks cannot be named, so the side that has them is described by the other.
+        let (members, others, has_unknown) = groups.split(named);
+        let listed = if has_unknown { others } else { members };
+        if takes_named == has_unknown { Handlers::Except(listed) } else { Handlers::AnyOf(listed) }
     }
 
     /// Whether the fetch can be left out: this process has no reason to fetch, and no other connection has
@@ -344,11 +405,12 @@ mod tests {
             handlers: Handlers::Every,
             part: false,
             reading: Readings::default().begin(PartitionSet::ALL, PartitionSet::EMPTY, false),
+            round: None,
         }
     }
 
     fn every() -> Selection {
-        Selection { pending: Handlers::Every, due: Handlers::Every, probe: None }
+        Selection { pending: Handlers::Every, not_due: Vec::new(), groups: Arc::default(), probe: None }
     }
 
     /// Fetches at most `limit` records.

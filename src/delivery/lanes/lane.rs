@@ -1,6 +1,6 @@
 //! One lane in memory: its queue, its run, its stop.
 
-use std::sync::Arc;
+use std::{sync::Arc, time::Duration};
 
 use super::{stop::StopState, turns::Turns};
 use crate::{
@@ -22,6 +22,8 @@ pub(super) struct LaneState {
     pub(super) entry: Option<Arc<Entry>>,
     /// Whether a run of the lane is under way. Set by `take`, cleared by the report that ends the run.
     pub(super) running: bool,
+    /// The last run. Set by `take`.
+    pub(super) taken: Taken,
     /// Whether the lane is in a queue of ready lanes. Set by `becomes_ready`, cleared when the lane is
     /// popped.
     pub(super) ready: bool,
@@ -35,6 +37,13 @@ pub(super) struct LaneState {
     pub(super) refused: u32,
 }
 
+/// The size of a run, and when its first record was fetched.
+#[derive(Clone, Copy, Default)]
+pub(super) struct Taken {
+    pub(super) records: usize,
+    pub(super) fetched_at: Duration,
+}
+
 impl LaneState {
     pub(super) fn new(name: Lane, hash: u64) -> Self {
         Self {
@@ -43,6 +52,7 @@ impl LaneState {
             queue: Items::new(),
             entry: None,
             running: false,
+            taken: Taken::default(),
             ready: false,
             stop: None,
             writes: 0,
@@ -105,10 +115,19 @@ impl LaneState {
         let handler = self.queue.first().map(|item| item.handler);
         let alike = |item: &&Item| Some(item.handler) == handler && item.care == Care::Usual;
         let most = 1 + self.queue.iter().take(most).skip(1).take_while(alike).count();
+        self.taken = Taken {
+            records: most,
+            fetched_at: self.queue.first().map_or(Duration::ZERO, |item| item.fetched_at),
+        };
         match most < self.queue.len() {
             true => self.queue.drain(..most).collect(),
             false => std::mem::take(&mut self.queue),
         }
+    }
+
+    /// The run in progress, if there is one.
+    pub(super) fn run(&self) -> Option<Taken> {
+        self.running.then_some(self.taken)
     }
 
     /// Whether the lane has no record, run or write in memory. It may have a stop.

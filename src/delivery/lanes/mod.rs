@@ -13,10 +13,12 @@ mod ready;
 mod releases;
 mod station;
 mod stop;
+mod survey;
 mod suspects;
 mod table;
 mod turns;
 mod wishes;
 
 pub(super) use station::Lanes;
+pub(super) use survey::Survey;
 pub(super) use wishes::Wishes;

@@ -124,6 +124,15 @@ impl Ready {
         self.shares.ramp(limits);
     }
 
+    pub(super) fn max_in_flight(&self) -> usize {
+        self.shares.limits().max_in_flight
+    }
+
+    /// The places in memory of these records.
+    pub(super) fn places_of(&self, items: &[Item]) -> usize {
+        items.iter().map(|item| self.shares.places_of(item)).sum()
+    }
+
     /// A run was reported, or a part of it.
     pub(super) fn land(&mut self, run: &Run) {
         self.shares.land(run);

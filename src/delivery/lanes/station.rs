@@ -6,7 +6,13 @@ use std::time::Duration;
 
 use tokio::time::Instant;
 
-use super::{book::Book, lists, parked::Parked, wishes::Wishes};
+use super::{
+    book::Book,
+    lists,
+    parked::Parked,
+    survey::{self, Survey},
+    wishes::Wishes,
+};
 use crate::{
     delivery::{
         outcome::{LaneRun, Outcome, Run},
@@ -276,6 +282,16 @@ impl Lanes {
     /// Limits the runs of the handlers that ramp up.
     pub(in crate::delivery) fn ramp(&mut self, limits: &[(usize, usize)]) {
         self.0.ready.ramp(limits);
+    }
+
+    /// What the lanes wait for at this time on the clock.
+    pub(in crate::delivery) fn survey(&self, now: Duration) -> Survey {
+        survey::survey(&self.0, now)
+    }
+
+    /// Whether a further record of this stored lane would only wait in memory.
+    pub(in crate::delivery) fn has_enough(&self, stored: &Lane, survey: &Survey) -> bool {
+        survey::has_enough(&self.0, stored, survey)
     }
 
     pub(in crate::delivery) fn is_in_memory(&self, id: RecordId) -> bool {

@@ -19,6 +19,7 @@ mod journal;
 mod keys;
 mod letters;
 mod locks;
+mod lookahead;
 mod monitor;
 mod outbox;
 mod pool;

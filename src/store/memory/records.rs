@@ -100,6 +100,7 @@ impl RecordStore for MemoryStore {
                     was_tried || head.as_ref().is_none_or(|head| due.delivery.id < head.delivery.id)
                 })
             });
+            let due = due.filter(|record| !pick.not_due.contains(&record.delivery.handler));
             let due = due.filter(is_wanted).filter(|record| !outbox.cancelling.contains(&record.delivery.id));
             (due.take(pick.limit).collect(), outbox.cluster_changes)
         })

@@ -2,7 +2,7 @@
 
 use std::{collections::HashSet, sync::Arc};
 
-use super::statements::{list, of_handlers};
+use super::statements::{list, of_due, of_handlers};
 use crate::{
     model::record::{Record, RecordId},
     partition::PartitionSet,
@@ -29,6 +29,7 @@ pub(super) fn fetch_lists(partitions: PartitionSet, pick: Pick<'_>) -> Lists {
         ("{partitions}", numbers(partitions)),
         ("{skip}", skipped(pick.skip.iter().copied())),
         ("{handlers}", of_handlers(pick.handlers)),
+        ("{matching}", of_due(pick)),
         ("{limit}", pick.limit.to_string()),
     ]
 }

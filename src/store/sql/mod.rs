@@ -54,6 +54,7 @@ mod keys;
 mod letters;
 mod link;
 mod lock_file;
+mod lookahead;
 mod monitor;
 #[cfg(feature = "mysql")]
 mod mysql;

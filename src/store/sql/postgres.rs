@@ -17,7 +17,7 @@ use super::{
     numbers,
     rows::kept_parts,
     sessions,
-    statements::{Statements, fill, filled, here, of_handlers, safe},
+    statements::{Statements, fill, filled, here, of_due, of_handlers, safe},
 };
 use crate::{
     model::record::{NewRecord, Record, RecordId},
@@ -338,7 +338,7 @@ async fn lock_keys(conn: &mut PgConnection, producer: &Producer, keys: &[&str]) 
 
 /// Fills the condition on the handlers into a fetch.
 fn of(sql: &Arc<str>, pick: Pick<'_>) -> AssertSqlSafe<Arc<str>> {
-    fill(sql, &[("{handlers}", of_handlers(pick.handlers))])
+    fill(sql, &[("{handlers}", of_handlers(pick.handlers)), ("{matching}", of_due(pick))])
 }
 
 /// The advisory locks of keys, in the order in which every producer takes them.

@@ -4,13 +4,12 @@ use std::sync::Arc;
 
 use super::{
     SqlStore,
-    cancel::still_due,
     driver::{Driver, Kind},
     records::numbers,
     statements::{fill, list, of_handlers, safe},
 };
 use crate::{
-    model::record::{Record, RecordId, Status},
+    model::record::{Record, RecordId},
     partition::PartitionSet,
     store::{Handlers, Pick, StoreError, sampled_ids},
 };
@@ -51,12 +50,7 @@ impl<D: Driver> SqlStore<D> {
             let values = [("{to}", id.to_string()), ("{handlers}", of_handlers(handlers))];
             let rows = D::query_text(&mut conn, fill(&self.sql.first_of_key, &values), &[Kind::Int]).await?;
             let first = rows.first().and_then(|row| row.optional_int(0)).unwrap_or(id);
-            let read = fill(&self.sql.read_ready, &[("{to}", first.to_string())]);
-            let mut found = D::read_claimed(&mut conn, read, usize::MAX).await?;
-            // The status is read in the place of a claim's token. A delayed record may be about to be cancelled.
-            if found.iter().any(|record| record.delivery.generation.0 == Status::Delayed.code()) {
-                found = still_due::<D>(&mut conn, &self.sql, found).await?.0;
-            }
+            let mut found = self.ready_records(&mut conn, &[first], usize::MAX).await?;
             conn.keep();
             Ok(found.pop())
         })

@@ -8,7 +8,7 @@ use sqlx::AssertSqlSafe;
 use super::dialect::{Dialect, Family};
 use crate::{
     model::name::Name,
-    store::{Completed, Handlers, Tables},
+    store::{Completed, Handlers, Pick, Tables},
 };
 
 macro_rules! statements {
@@ -81,7 +81,7 @@ statements! {
         set_aside count_held lock_lanes held_without_lane share_stops resume_lanes begin_release release_step stop_release return_some stops lanes_of lane_window
         suspicions calm_partitions calls_of_gone count_crash count_crash_of_calls
         counts count_lanes stopped_lanes failed failed_ids lock_failed repair_retry repair_replace repair_discard end_tracking_of instances partitions
-        old_completed old_archived old_dedup still_due id_bounds sample first_of_key
+        old_completed old_archived old_dedup still_due id_bounds sample first_of_key ids_after list_ready
         event_of stops_of_keys orphaned_lanes lowest_archived renumber_archived unroutable_handlers
         held held_ids lock_held held_behind discard_held replace_held retry_held
         testing_unfinished testing_has_work testing_skip_backoff
@@ -94,7 +94,7 @@ statements! {
         meta shape write_version identity count_change count_partitions probe_write probe_primary;
     own: publish_routes fetch_by_partition fetch_due cancel write_failures scan_by_id last_id find_head stops_by_key return_held held_of_lane track_call delete_old
         claimed_find_pending claimed_find_by_id claimed_find_due claimed_read claimed_fail read_ready census heads front history
-        lock_session check_locks key_state;
+        lock_session check_locks key_state first_passed;
     postgres: beat_and_view bystanders scan_others scan_plain settle_delete settle_archive settle_keep draw_number
         insert_many lock_hashes id_sequence ids_ahead;
     mysql: ahead below below_by_partition below_of_handlers pending_below crowded held_behind_stops late unlocked_keys find_cancelled claimed_lock lock_keys
@@ -176,6 +176,11 @@ pub(crate) fn of_handlers(handlers: &Handlers) -> String {
             format!(" AND handler NOT IN ({})", others.join(", "))
         }
     }
+}
+
+/// A condition on the handlers whose due records a fetch leaves out.
+pub(crate) fn of_due(pick: Pick<'_>) -> String {
+    of_handlers(&Handlers::Except(pick.not_due.to_vec()))
 }
 
 /// The statements without MariaDB's snapshot check, once the server is known to have it.

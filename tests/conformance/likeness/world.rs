@@ -109,13 +109,13 @@ impl<'a, T: Likened> World<'a, T> {
                     }
                 });
                 let (skip, handlers) = (self.ids(skip), of_handlers(*handlers));
-                let pick = Pick { skip: &skip, handlers: &handlers, limit: *limit, bytes: usize::MAX };
+                let pick = Pick { skip: &skip, handlers: &handlers, ..Pick::new(&[], *limit) };
                 let found = self.store.fetch_by_partition(&partitions, pick).await;
                 self.records(found)
             }
             Command::Scan { skip, handlers } => {
                 let (skip, handlers) = (self.ids(skip), of_handlers(*handlers));
-                let pick = Pick { skip: &skip, handlers: &handlers, limit: ALL, bytes: usize::MAX };
+                let pick = Pick { skip: &skip, handlers: &handlers, ..Pick::new(&[], ALL) };
                 let (partitions, reach) = (PartitionSet::ALL, i64::MAX - 1);
                 let scan =
                     IdScan { partitions, from: 1, reach, within: &[], list: 0, open: &[], ahead: None, pick };
@@ -124,7 +124,7 @@ impl<'a, T: Likened> World<'a, T> {
             }
             Command::FetchDue { skip, handlers } => {
                 let (skip, handlers) = (self.ids(skip), of_handlers(*handlers));
-                let pick = Pick { skip: &skip, handlers: &handlers, limit: ALL, bytes: usize::MAX };
+                let pick = Pick { skip: &skip, handlers: &handlers, ..Pick::new(&[], ALL) };
                 let found = self.store.fetch_due(PartitionSet::ALL, pick).await.map(|(mut due, changes)| {
                     // Times that are equal on one clock may differ on another.
                     due.sort_by_key(|record| record.delivery.id);

@@ -1,4 +1,5 @@
--- One record, if it is pending or due, in the columns of a claim, with its status for a token.
+-- Those of some records that are pending or due, in the columns of a claim, with the status for a token.
 SELECT id, event_id, partition_no, record_key, handler, record_type, content_type, payload, headers,
        attempts, {age:created_at}, {age:expires_at}, status + 0
-FROM {outbox}record WHERE id = {to} AND (status + 0 = 0 OR status + 0 = 4 AND next_attempt_at <= {now})
+FROM {outbox}record {by:PRIMARY}
+WHERE id IN ({ids}) AND (status + 0 = 0 OR status + 0 = 4 AND next_attempt_at <= {now})

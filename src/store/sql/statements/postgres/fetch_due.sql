@@ -8,7 +8,7 @@ FROM unnest($1::int2[]) AS p (no)
 CROSS JOIN LATERAL (
     SELECT * FROM {outbox}record o
     WHERE o.partition_no = p.no AND o.status = 4 AND o.next_attempt_at <= statement_timestamp()
-      AND o.id NOT IN (SELECT unnest($2::int8[])){handlers}
+      AND o.id NOT IN (SELECT unnest($2::int8[])){handlers}{matching}
       AND (o.last_error IS NOT NULL OR o.id < coalesce((
           SELECT h.id FROM {outbox}record h
           WHERE h.partition_no BETWEEN p.no AND p.no AND h.status = 0 AND h.id NOT IN (SELECT unnest($2::int8[])){handlers}

@@ -4,7 +4,7 @@ SELECT NULL, NULL, NULL, NULL, NULL, NULL, NULL, NULL, NULL, NULL, NULL, NULL, c
 UNION ALL SELECT * FROM (SELECT id, event_id, partition_no, record_key, handler, record_type, content_type, payload, headers,
        attempts, {age:created_at}, {age:expires_at}, NULL
 FROM {outbox}record o INDEXED BY {index}record_delayed
-WHERE partition_no IN ({partitions}) AND status = 4 AND next_attempt_at <= {now} AND id NOT IN ({skip}){handlers}
+WHERE partition_no IN ({partitions}) AND status = 4 AND next_attempt_at <= {now} AND id NOT IN ({skip}){handlers}{matching}
   AND (last_error IS NOT NULL OR NOT EXISTS (
       SELECT 1 FROM {outbox}record h INDEXED BY {index}record_pending
       WHERE h.partition_no = o.partition_no AND h.status = 0 AND h.id < o.id AND h.id NOT IN ({skip}){handlers}))

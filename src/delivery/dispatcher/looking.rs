@@ -1,0 +1,78 @@
+//! The dispatcher's part in a lookahead: it decides from the state of the lanes where to look, and what to pick.
+
+use tokio::time::Instant;
+
+use super::{Dispatcher, Outside};
+use crate::{
+    delivery::{
+        fetch::{Blocked, FetchRequest, Need},
+        lanes::Survey,
+        paused::Paused,
+    },
+    handler::Entry,
+    model::name::Name,
+    partition::PartitionSet,
+    store::{Handlers, Listed},
+};
+
+/// Full memory hides records only if slow lanes hold at least the records in memory divided by this number. Otherwise
+/// it is waiting for the database, and reading ahead would only add to that.
+const SLOW_PART: usize = 4;
+
+impl Dispatcher {
+    /// The fetch of the next round, if one is due, and the stored ids whose due records it leaves out.
+    pub(super) fn next_round(&mut self, now: Instant) -> Option<(FetchRequest, Vec<Name>)> {
+        let in_memory = self.lanes.in_memory();
+        let blocked = self.planner.blocked(in_memory, |number| self.lanes.of_handler(number), now);
+        if !self.lookahead.is_due(blocked.is_some(), now) {
+            return None;
+        }
+        let blocked = blocked.filter(|blocked| blocked.limit > 0)?;
+        // The lanes that are still ready afterwards are those whose handlers cannot start them.
+        self.start_runs();
+        let survey = self.lanes.survey(self.outside.ownership.clock().now());
+        let (partitions, handlers) = self.hidden(&blocked, &survey)?;
+        let Outside { registry, ownership, .. } = &self.outside;
+        let need = |(id, stored): &Listed| {
+            let entry =
+                registry.entry_of(&stored.handler).filter(|entry| takes_more(entry, &survey, &self.paused));
+            match entry {
+                _ if self.lanes.is_in_memory(*id) => Need::InMemory,
+                Some(_)
+                    if partitions.contains(stored.partition) && !self.lanes.has_enough(stored, &survey) =>
+                {
+                    Need::Now
+                }
+                _ => Need::Later,
+            }
+        };
+        let round = self.lookahead.begin((partitions, blocked.limit), &registry.groups, need, now)?;
+        let busy = registry.entries().filter(|entry| !takes_more(entry, &survey, &self.paused));
+        let not_due = busy.flat_map(|entry| entry.stored_ids()).map(Name::from).collect();
+        let fetch = (self.lanes.begin_fetch(), in_memory.1);
+        Some((
+            self.planner.begin_round(round, (partitions, handlers, blocked.limit), fetch, ownership),
+            not_due,
+        ))
+    }
+
+    /// The partitions and groups that other fetches do not get through, and in which some handler could take more.
+    fn hidden(&self, blocked: &Blocked, survey: &Survey) -> Option<(PartitionSet, Handlers)> {
+        let Outside { registry, ownership, .. } = &self.outside;
+        let is_full = blocked.is_full && survey.slow * SLOW_PART >= self.lanes.in_memory().0;
+        let is_hot = |entry: &Entry| {
+            blocked.hot_handlers.iter().any(|first| *registry.groups.lane_name(first) == entry.lane)
+        };
+        let open = registry.entries().filter(|entry| takes_more(entry, survey, &self.paused));
+        let open = Vec::from_iter(open.filter(|entry| is_full || !blocked.hot.is_empty() || is_hot(entry)));
+        let owned = ownership.owned();
+        let everywhere = is_full || open.iter().any(|entry| is_hot(entry));
+        let partitions = if everywhere { owned } else { owned.without(owned.without(blocked.hot)) };
+        let handlers = Handlers::AnyOf(open.iter().map(|entry| entry.id.as_str().into()).collect());
+        (survey.slow > 0 && !open.is_empty() && !partitions.is_empty()).then_some((partitions, handlers))
+    }
+}
+
+fn takes_more(entry: &Entry, survey: &Survey, paused: &Paused) -> bool {
+    !survey.saturated.contains(&entry.number) && paused.is_called(entry)
+}

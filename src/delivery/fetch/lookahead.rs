@@ -1,0 +1,249 @@
+//! Finds the records that could run now, behind a backlog that does not fit into memory.
+//!
+//! Fetches read in id order, so the backlog of a hot key or of a slow member of a group hides all that follows it.
+//! While they are blocked, the lookahead lists the table without payloads and picks the records of other lanes. All that
+//! it knows is a hint: before a picked record is admitted, the database confirms that it overtakes nothing.
+//!
+//! A *sweep* lists the whole backlog. A *tail* lists only the newest ids, so that new records do not wait for a sweep.
+
+use std::{
+    collections::{HashMap, VecDeque},
+    time::Duration,
+};
+
+use tokio::time::Instant;
+use xxhash_rust::xxh3::{xxh3_64, xxh3_64_with_seed};
+
+use crate::{
+    handler::Groups,
+    model::record::{Lane, RecordId},
+    partition::PartitionSet,
+    store::{Listed, Listing},
+};
+
+/// The rows of one listing.
+pub(super) const PAGE: usize = 4_096;
+/// The most records that a round picks for one lane, which is one run.
+const PER_LANE: usize = 32;
+/// The most lanes that are remembered as passed over. Further ones cost a check each time they are listed.
+const MOST_PASSED: usize = 262_144;
+/// Other fetches wait for a round, so the pause after it is this many times as long.
+const PAUSE_PER_ROUND: u32 = 3;
+const LEAST_PAUSE: Duration = Duration::from_millis(1);
+/// The pause between two sweeps, in multiples of the time that the last one took.
+const PAUSE_PER_SWEEP: u32 = 20;
+const LEAST_SWEEP_PAUSE: Duration = Duration::from_secs(1);
+/// The pause between two tails, and between two looks at whether there is anything to do.
+const TICK: Duration = Duration::from_millis(100);
+/// A tail begins where the table ended this long ago, because ids become visible out of order.
+const TAIL_OVERLAP: Duration = Duration::from_millis(500);
+/// The time without blocked fetches after which all that is known is dropped.
+const KEPT_FOR: Duration = Duration::from_secs(5);
+
+/// What the lanes say about a listed record.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(in crate::delivery) enum Need {
+    InMemory,
+    /// It would only wait in memory, because its handler or its lane has enough to do.
+    Later,
+    Now,
+}
+
+/// The work of one fetch that looks ahead.
+#[derive(Debug, Default)]
+pub(in crate::delivery) struct Round {
+    /// The records to check and read, in id order.
+    pub(super) picked: Vec<Listed>,
+    /// The pages to list, for the tail and for the sweep.
+    pub(super) pages: [Option<Page>; 2],
+    /// The records that picked ones would have overtaken. Set by the fetch.
+    pub(super) passed: Vec<Listed>,
+}
+
+impl Round {
+    /// Whether the fetch reads due records too: with each tail and at the start of a sweep, but not for every page.
+    pub(super) fn reads_due(&self) -> bool {
+        self.pages[TAIL].is_some() || self.pages[SWEEP].as_ref().is_some_and(|page| page.after.is_none())
+    }
+}
+
+/// One page of a pass.
+#[derive(Debug)]
+pub(super) struct Page {
+    /// `None` begins at the first pending record that is not in memory.
+    pub(super) after: Option<RecordId>,
+    /// Set by the fetch.
+    pub(super) listing: Option<Listing>,
+}
+
+/// A sweep or a tail in progress.
+#[derive(Default)]
+struct Pass {
+    after: Option<RecordId>,
+    /// Listed rows that wait for room in a round.
+    rows: VecDeque<Listed>,
+    is_listed: bool,
+    /// The time that the rounds since its start have taken.
+    took: Duration,
+}
+
+const TAIL: usize = 0;
+const SWEEP: usize = 1;
+
+/// The lookahead of one instance.
+pub(in crate::delivery) struct Lookahead {
+    passes: [Option<Pass>; 2],
+    next_pass: [Instant; 2],
+    /// The partitions of the last sweep. A further one makes the next sweep due.
+    swept: PartitionSet,
+    /// Where the table ended at recent times, the oldest first.
+    ends: VecDeque<(Instant, RecordId)>,
+    /// The first record that was left in the table, by the hash of its lane. Cleared by each sweep.
+    passed: HashMap<u64, RecordId, foldhash::fast::RandomState>,
+    next_round: Instant,
+    /// When the last round began.
+    began: Instant,
+    is_blocked: bool,
+}
+
+impl Lookahead {
+    pub(in crate::delivery) fn new(now: Instant) -> Self {
+        let (passes, swept, ends, passed) = Default::default();
+        Self {
+            passes,
+            next_pass: [now; 2],
+            swept,
+            ends,
+            passed,
+            next_round: now,
+            began: now,
+            is_blocked: false,
+        }
+    }
+
+    /// Takes note of whether fetches are blocked. Returns whether a round may begin; if none does, the next chance is a
+    /// tick later.
+    pub(in crate::delivery) fn is_due(&mut self, is_blocked: bool, now: Instant) -> bool {
+        if !is_blocked && !self.swept.is_empty() && now > self.next_round + KEPT_FOR {
+            *self = Self::new(now);
+        }
+        self.is_blocked = is_blocked;
+        let is_due = is_blocked && now >= self.next_round;
+        if is_due {
+            self.next_round = now + TICK;
+        }
+        is_due
+    }
+
+    /// When to ask again, if fetches are blocked.
+    pub(in crate::delivery) fn next_round(&self) -> Option<Instant> {
+        self.is_blocked.then_some(self.next_round)
+    }
+
+    /// The next round, which picks at most `limit` records. `None` if there is nothing to do.
+    pub(in crate::delivery) fn begin(
+        &mut self,
+        (partitions, limit): (PartitionSet, usize),
+        groups: &Groups,
+        need: impl Fn(&Listed) -> Need,
+        now: Instant,
+    ) -> Option<Round> {
+        self.began = now;
+        self.start_passes(partitions, now);
+        let (mut round, mut of_lanes) = (Round::default(), HashMap::<u64, usize>::new());
+        for kind in [TAIL, SWEEP] {
+            let Some(mut pass) = self.passes[kind].take() else { continue };
+            while round.picked.len() < limit
+                && let Some(row) = pass.rows.pop_front()
+            {
+                let (id, lane) = (row.0, hash(groups, &row.1));
+                match self.passed.get(&lane) {
+                    Some(first) if *first < id => continue,
+                    // It was passed over before, and is judged again.
+                    Some(first) if *first == id => drop(self.passed.remove(&lane)),
+                    _ => {}
+                }
+                match need(&row) {
+                    Need::InMemory => {}
+                    Need::Now if of_lanes.get(&lane).is_none_or(|picked| *picked < PER_LANE) => {
+                        *of_lanes.entry(lane).or_default() += 1;
+                        round.picked.push(row);
+                    }
+                    Need::Now | Need::Later => self.pass_over(lane, id),
+                }
+            }
+            match (pass.rows.is_empty(), pass.is_listed) {
+                (true, true) => {
+                    self.end_pass(kind, &pass, now);
+                    continue;
+                }
+                (true, false) => round.pages[kind] = Some(Page { after: pass.after, listing: None }),
+                (false, _) => {}
+            }
+            self.passes[kind] = Some(pass);
+        }
+        round.picked.sort_unstable_by_key(|(id, _)| *id);
+        round.picked.dedup_by_key(|(id, _)| *id);
+        (!round.picked.is_empty() || round.pages.iter().any(Option::is_some)).then_some(round)
+    }
+
+    /// The fetch of a round has ended, with or without an error.
+    pub(in crate::delivery) fn end(&mut self, round: Round, groups: &Groups, now: Instant) {
+        let took = now - self.began;
+        self.next_round = now + (took * PAUSE_PER_ROUND).max(LEAST_PAUSE);
+        round.passed.iter().for_each(|(id, lane)| self.pass_over(hash(groups, lane), *id));
+        for (pass, page) in self.passes.iter_mut().zip(round.pages) {
+            let Some(pass) = pass else { continue };
+            pass.took += took;
+            if let Some(Listing { rows, listed_to, is_last }) = page.and_then(|page| page.listing) {
+                (pass.rows, pass.after, pass.is_listed) = (rows.into(), Some(listed_to), is_last);
+                self.ends.extend(is_last.then_some((now, listed_to)));
+            }
+        }
+    }
+
+    fn start_passes(&mut self, partitions: PartitionSet, now: Instant) {
+        let has_grown = !partitions.without(self.swept).is_empty();
+        if self.passes[SWEEP].is_none() && (has_grown || now >= self.next_pass[SWEEP]) {
+            (self.passes[SWEEP], self.swept) = (Some(Pass::default()), partitions);
+            self.passed.clear();
+        }
+        while self.ends.get(1).is_some_and(|(at, _)| *at + TAIL_OVERLAP <= now) {
+            self.ends.pop_front();
+        }
+        if self.passes[TAIL].is_none() && now >= self.next_pass[TAIL] {
+            self.passes[TAIL] =
+                self.ends.front().map(|(_, end)| Pass { after: Some(*end), ..Pass::default() });
+        }
+    }
+
+    fn end_pass(&mut self, kind: usize, pass: &Pass, now: Instant) {
+        let pause = if kind == TAIL { TICK } else { (pass.took * PAUSE_PER_SWEEP).max(LEAST_SWEEP_PAUSE) };
+        self.next_pass[kind] = now + pause;
+    }
+
+    fn pass_over(&mut self, lane: u64, id: RecordId) {
+        if self.passed.len() < MOST_PASSED {
+            let first = self.passed.entry(lane).or_insert(id);
+            *first = id.min(*first);
+        }
+    }
+}
+
+fn hash(groups: &Groups, stored: &Lane) -> u64 {
+    xxh3_64_with_seed(stored.key.as_bytes(), xxh3_64(groups.lane_name(&stored.handler).as_bytes()))
+}
+
+/// The picked records that overtake none of the `passed` ones.
+pub(super) fn in_order(picked: &[Listed], passed: &[Listed], groups: &Groups) -> Vec<Listed> {
+    let mut firsts: HashMap<Lane, RecordId> = HashMap::new();
+    for (id, stored) in passed {
+        let first = firsts.entry(groups.shared(stored)).or_insert(*id);
+        *first = (*id).min(*first);
+    }
+    let is_free = |(id, stored): &&Listed| firsts.get(&groups.shared(stored)).is_none_or(|first| id < first);
+    picked.iter().filter(is_free).cloned().collect()
+}
+
+#[cfg(test)]
+mod tests;

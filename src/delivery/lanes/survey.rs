@@ -1,0 +1,51 @@
+//! What the records in memory wait for, which decides whether more of them would help.
+
+use std::time::Duration;
+
+use super::{book::Book, lane::LaneState};
+use crate::model::record::Lane;
+
+/// A lane whose first record has been in memory for this long is slow.
+const SLOW: Duration = Duration::from_millis(20);
+/// A lane with this many records in its queue and its run has enough to do.
+const ENOUGH: usize = 4;
+/// A handler is saturated if the lanes that wait for it to start a run hold memory divided by this number.
+const SATURATED_AT: usize = 32;
+
+/// The state of the lanes at one moment, after all runs that may start have started.
+pub(in crate::delivery) struct Survey {
+    /// The records in slow lanes.
+    pub(in crate::delivery) slow: usize,
+    /// The numbers of the handlers that cannot start what they have.
+    pub(in crate::delivery) saturated: Vec<usize>,
+}
+
+pub(super) fn survey(book: &Book, now: Duration) -> Survey {
+    let (mut slow, mut waiting) = (0, Vec::new());
+    for (_, state) in book.table.iter() {
+        let oldest =
+            state.run().map(|run| run.fetched_at).or(state.queue.first().map(|item| item.fetched_at));
+        if oldest.is_some_and(|fetched_at| fetched_at + SLOW <= now) {
+            slow += records(state);
+        }
+        if let Some(entry) = state.entry.as_ref().filter(|_| state.ready) {
+            waiting.resize(waiting.len().max(entry.number + 1), 0);
+            waiting[entry.number] += book.ready.places_of(&state.queue);
+        }
+    }
+    let least = (book.ready.max_in_flight() / SATURATED_AT).max(1);
+    Survey { slow, saturated: (0..waiting.len()).filter(|number| waiting[*number] >= least).collect() }
+}
+
+/// Whether a further record of this stored lane would only wait in memory.
+pub(super) fn has_enough(book: &Book, stored: &Lane, survey: &Survey) -> bool {
+    let state = book.table.of(&book.names.of(stored)).and_then(|lane| book.table.get(lane));
+    state.is_some_and(|state| {
+        let is_saturated = state.entry.as_ref().is_some_and(|entry| survey.saturated.contains(&entry.number));
+        records(state) >= if is_saturated { 1 } else { ENOUGH }
+    })
+}
+
+fn records(state: &LaneState) -> usize {
+    state.queue.len() + state.run().map_or(0, |run| run.records)
+}

@@ -1,0 +1,71 @@
+//! Lists and reads records behind a backlog.
+
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    sync::Arc,
+};
+
+use async_trait::async_trait;
+
+use super::store::MemoryStore;
+use crate::{
+    model::record::{Record, RecordId},
+    partition::PartitionSet,
+    store::{Allowance, Handlers, LISTING_REACH, Listed, Listing, LookaheadStore, StoreError},
+};
+
+#[async_trait]
+impl LookaheadStore for MemoryStore {
+    async fn list_ready(
+        &self,
+        partitions: PartitionSet,
+        handlers: &Handlers,
+        after: RecordId,
+        limit: usize,
+    ) -> Result<Listing, StoreError> {
+        self.call("list ready", |outbox, now| {
+            let later = || outbox.records.ids(after.saturating_add(1)..RecordId::MAX);
+            let Some((from, highest)) = later().next().zip(later().next_back()) else {
+                return Listing { rows: Vec::new(), listed_to: after, is_last: true };
+            };
+            let to = highest.min(from.saturating_add(LISTING_REACH - 1));
+            let rows = later().take_while(|id| *id <= to).filter_map(|id| {
+                let row = outbox.records.get(id)?;
+                let is_taken = partitions.contains(row.new.partition) && handlers.include(&row.new.handler);
+                (is_taken && row.is_ready(now)).then(|| (id, row.lane()))
+            });
+            Listing::new(rows.take(limit).collect(), limit, to, highest)
+        })
+        .await
+    }
+
+    async fn first_passed(&self, picked: &[Listed], skip: &[RecordId]) -> Result<Vec<Listed>, StoreError> {
+        let ids = || picked.iter().map(|(id, _)| *id);
+        let (highest, skip) = (ids().max(), BTreeSet::from_iter(ids().chain(skip.iter().copied())));
+        let partitions: PartitionSet = picked.iter().map(|(_, lane)| lane.partition).collect();
+        self.call("first passed", |outbox, now| {
+            let keys = BTreeSet::from_iter(ids().filter_map(|id| Some(outbox.records.get(id)?.lane().key)));
+            let mut firsts = BTreeMap::new();
+            for record in partitions.iter().flat_map(|partition| outbox.records.pending(partition, now)) {
+                let id = record.delivery.id;
+                if Some(id) < highest && keys.contains(&record.delivery.key) && !skip.contains(&id) {
+                    firsts.entry(record.lane()).or_insert(id);
+                }
+            }
+            firsts.into_iter().map(|(lane, id)| (id, lane)).collect()
+        })
+        .await
+    }
+
+    async fn read_ready(&self, ids: &[RecordId], bytes: usize) -> Result<Vec<Arc<Record>>, StoreError> {
+        self.call("read ready", |outbox, now| {
+            let ids = BTreeSet::from_iter(ids).into_iter().filter(|id| !outbox.cancelling.contains(id));
+            let read = |id: &RecordId| {
+                Some(outbox.records.get(*id).filter(|row| row.is_ready(now))?.record(*id, now))
+            };
+            ids.filter_map(read).collect()
+        })
+        .await
+        .and_then(|found: Vec<_>| Allowance::new(bytes).take_all(&found).map(|()| found))
+    }
+}
