@@ -75,16 +75,18 @@ impl Fleet {
         self.has_silent_workers || self.serving(partition).next().is_some()
     }
 
+    /// The ids that a pause of this one stops on a live worker. Without workers, that is the id alone.
+    fn paused_by(&self, id: &str) -> Vec<Name> {
+        let mut live = self.members.iter().filter(|member| member.live).peekable();
+        match live.peek() {
+            Some(_) => live.flat_map(|member| member.report.paused_by(id)).map(Name::from).collect(),
+            None => vec![id.into()],
+        }
+    }
+
     /// The ids that share lanes with this one on a live worker, itself included.
     fn group(&self, id: &str) -> Vec<Name> {
-        let mut ids = vec![id.into()];
-        for Member { report, .. } in self.members.iter().filter(|member| member.live) {
-            let lane = report.handler(id).map(|handler| &handler.lane);
-            ids.extend(
-                report.stored_ids().filter(|(_, of)| Some(&of.lane) == lane).map(|(id, _)| Name::from(id)),
-            );
-        }
-        ids
+        [self.paused_by(id), vec![id.into()]].concat()
     }
 }
 
@@ -110,7 +112,7 @@ pub(crate) async fn missing_handlers(
 }
 
 impl Admin {
-    /// Pauses a handler and the rest of its group on all workers, within about two poll intervals. Runs in flight
+    /// Pauses a handler and the rest of its group on all workers, within about two poll intervals. Calls in flight
     /// finish. Events are still scheduled, and the pause survives restarts. Returns false if no such handler is
     /// published.
     ///
@@ -160,6 +162,6 @@ impl Admin {
         let mut members = Vec::from_iter(reports.map(|row| Member::new(row, &owners, self.stale_after)));
         members.sort_unstable_by_key(|member| member.instance.id);
         let fleet = Fleet { mode, paused, members, owners, has_silent_workers: false };
-        Ok(Fleet { paused: fleet.paused.iter().flat_map(|id| fleet.group(id)).collect(), ..fleet })
+        Ok(Fleet { paused: fleet.paused.iter().flat_map(|id| fleet.paused_by(id)).collect(), ..fleet })
     }
 }

@@ -59,7 +59,8 @@ impl<'a> Monitor<'a> {
         ownership.vitals().set_meters(meters.collect());
 
         let stale_after_ms = config.cluster.stale_instance_timeout.as_millis() as u64;
-        let mut report = Report { stale_after_ms, ..Report::default() };
+        let mut report =
+            Report { stale_after_ms, groups_unknown: registry.groups.has_unknown(), ..Report::default() };
         for entry in entries {
             let lane = registry.groups.lane_name(&entry.id.as_str().into()).to_string();
             let handler = HandlerReport { lane, aliases: entry.aliases.clone(), ..HandlerReport::default() };
@@ -71,14 +72,14 @@ impl<'a> Monitor<'a> {
         let name = config.cluster.instance_name.clone().unwrap_or_else(default_name);
         let me = NewInstance { id, name, version: env!("CARGO_PKG_VERSION").to_owned(), fence_rows: 0 };
         let session = Session { parts, store, ownership };
-        session.apply_pauses();
+        session.apply_pauses(&report);
         Self { session, me, report, counted_at: Instant::now() }
     }
 
     /// Never ends.
     pub(super) async fn run(&mut self) {
-        let session = self.session;
-        tokio::join!(session.follow_pauses(), session.keep_sampling(), self.keep_reporting());
+        let (session, handlers) = (self.session, self.report.clone());
+        tokio::join!(session.follow_pauses(&handlers), session.keep_sampling(), self.keep_reporting());
     }
 
     /// Reports the last calls after a graceful shutdown.
@@ -129,7 +130,7 @@ impl<'a> Monitor<'a> {
 
 impl Session<'_> {
     /// Polls show when the pauses may have changed. Without polls, as in claimed mode, they are read regularly.
-    async fn follow_pauses(self) {
+    async fn follow_pauses(self, report: &Report) {
         let Self { parts, store, ownership } = self;
         let mut changes = ownership.changes();
         let mut outdated = *changes.borrow_and_update() != 0;
@@ -139,7 +140,7 @@ impl Session<'_> {
                     Ok((_, paused)) => {
                         outdated = false;
                         parts.paused.send_replace(paused);
-                        self.apply_pauses();
+                        self.apply_pauses(report);
                     }
                     Err(error) => parts.report(&error),
                 }
@@ -150,11 +151,12 @@ impl Session<'_> {
         }
     }
 
-    /// Ids that share lanes are paused together, or one would overtake another.
-    fn apply_pauses(self) {
+    /// Decides by the report, as [`Admin`](crate::admin::Admin) does for this worker.
+    fn apply_pauses(self, report: &Report) {
         let Self { parts, ownership, .. } = self;
-        let with_group = |id: &Name| parts.registry.groups.members(id).into_iter().chain([id.clone()]);
-        let handlers = Vec::from_iter(BTreeSet::from_iter(parts.paused.borrow().iter().flat_map(with_group)));
+        let named = parts.paused.borrow().clone();
+        let handlers = BTreeSet::from_iter(named.iter().flat_map(|id| report.paused_by(id)).map(Name::from));
+        let handlers = Vec::from_iter(handlers);
         if handlers != ownership.vitals().paused() {
             ownership.vitals().set_paused(handlers.clone());
             parts.wake.nudge();

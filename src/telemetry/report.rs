@@ -35,6 +35,8 @@ pub(crate) struct Report {
     pub(crate) stopped: bool,
     pub(crate) handlers: BTreeMap<String, HandlerReport>,
     pub(crate) outages: Vec<OutageReport>,
+    /// Whether the records of handlers that the worker lacks share the lanes of its group.
+    pub(crate) groups_unknown: bool,
 }
 
 /// An open circuit or an unavailable target.
@@ -102,6 +104,16 @@ impl Report {
         let renamed =
             || self.handlers.values().find(|handler| handler.aliases.iter().any(|alias| alias == id));
         self.handlers.get(id).or_else(renamed)
+    }
+
+    /// The stored ids whose records the worker leaves in the table while this id is paused. Ids that share lanes are
+    /// paused together, or one would overtake another. The pause of a handler that the worker lacks does not spread to its
+    /// group: such records are never called anyway, and block only their own keys.
+    pub(crate) fn paused_by<'a>(&'a self, id: &'a str) -> Vec<&'a str> {
+        match self.handler(id) {
+            Some(own) => self.stored_ids().filter(|(_, of)| of.lane == own.lane).map(|(id, _)| id).collect(),
+            None => Vec::from_iter((!self.groups_unknown).then_some(id)),
+        }
     }
 
     /// All stored ids with their handlers.
