@@ -23,7 +23,10 @@ use crate::{
     handler::{Groups, Registry},
     model::instance::InstanceId,
     rules::pacing,
-    state::{ownership::Ownership, vitals::ListenState},
+    state::{
+        ownership::{Calls, Ownership},
+        vitals::ListenState,
+    },
     store::{FenceRow, Store},
     support::commit_wake::CommitWake,
     telemetry::{Observers, Signal},
@@ -69,8 +72,8 @@ pub(crate) struct Dispatcher {
     queue: SettleQueue,
     /// Writes the outcomes of station 4. `None` while a settle is under way: its task has the settler.
     settler: Option<Settler>,
-    /// Whether the lease held at the last check. Written by `ownership_changed`.
-    leased: bool,
+    /// What the lease allowed at the last check. Written by `ownership_changed`.
+    calls: Calls,
     /// The count of the cluster's changes at the last poll. Written by `review_stops`.
     changes: Option<i64>,
     /// Updated by `woken` and `follow_circuits`.
@@ -120,7 +123,7 @@ impl Dispatcher {
             settler: Some(
                 Settler::new(Arc::clone(&store), observers.clone(), fence).with_spares_from(spares),
             ),
-            leased: false,
+            calls: Calls::Cancelled,
             changes: None,
             paused: Paused::default(),
             outside: Outside {
@@ -331,12 +334,15 @@ impl Dispatcher {
 
     fn ownership_changed(&mut self) {
         let ownership = &self.outside.ownership;
-        let holds = ownership.calls_may_run();
-        if self.leased && !holds {
+        let calls = ownership.calls();
+        if self.calls == Calls::Run && calls != Calls::Run {
             self.outside.observers.emit(Signal::LeaseLapsed);
+        }
+        if self.calls != Calls::Cancelled && calls == Calls::Cancelled {
             self.executor.cancel_all();
         }
-        self.leased = holds;
+        self.executor.suspend(calls == Calls::Suspended);
+        self.calls = calls;
         self.planner.close(|partition| ownership.is_open(partition));
         self.lanes.close(|partition| ownership.is_open(partition));
         for write in self.queue.retry(Instant::now()) {

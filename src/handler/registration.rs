@@ -89,6 +89,7 @@ pub(crate) struct Options {
     pub(crate) on_failure: Option<OnFailure>,
     pub(crate) grouping: Option<Grouping>,
     pub(crate) aliases: Vec<String>,
+    pub(crate) suspendable: Option<bool>,
 }
 
 impl Registration {
@@ -317,6 +318,16 @@ impl Registration {
     /// handler wait and delay no other handler. `build` refuses a rate of zero.
     pub fn rate(mut self, rate: Rate) -> Self {
         self.options.rate = Some(rate);
+        self
+    }
+
+    /// Sets whether a call may be suspended while the database does not confirm this instance's ownership, and resumed
+    /// once it does. Default: true, except for transactional handlers, whose calls are always cancelled.
+    ///
+    /// Set it to false if the call's work continues in the background until its future is dropped, as with a child
+    /// process or a client with a send queue. Such a call is cancelled and later repeated.
+    pub fn suspendable(mut self, suspendable: bool) -> Self {
+        self.options.suspendable = Some(suspendable);
         self
     }
 

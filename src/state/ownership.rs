@@ -28,6 +28,15 @@ use crate::{
 /// process was stopped meanwhile.
 const JUMP_TOLERANCE: Duration = Duration::from_millis(500);
 
+/// What the lease allows of calls that have started.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Calls {
+    Run,
+    /// Only the short lease of early takeover has lapsed, and the instance may yet be confirmed as the owner.
+    Suspended,
+    Cancelled,
+}
+
 /// The partitions and the lease of this instance.
 #[derive(Clone)]
 pub(crate) struct Ownership(Arc<Shared>);
@@ -55,7 +64,7 @@ struct Lease {
     trusted_until: AtomicU64,
     /// No call starts after this time, which is `u64::MAX` unless a session lock is declared. Set by `limit`.
     limit: AtomicU64,
-    /// Whether running calls are to be cancelled because of the limit. Set by `revoke`, cleared by `limit`.
+    /// Whether running calls are to be suspended because of the limit. Set by `revoke`, cleared by `limit`.
     revoked: AtomicBool,
     /// Both clocks at the last renewal, in microseconds. Set by `renew`.
     wall_at: AtomicU64,
@@ -149,7 +158,7 @@ impl Ownership {
         }
     }
 
-    /// Starts no further call and cancels those that run, until the next `limit`. Returns whether records were in
+    /// Starts no further call and suspends those that run, until the next `limit`. Returns whether records were in
     /// flight.
     pub(crate) fn revoke(&self) -> bool {
         self.0.lease.limit.store(0, SeqCst);
@@ -164,9 +173,13 @@ impl Ownership {
         self.0.beating_now().is_some()
     }
 
-    /// Whether calls that have started may keep running.
-    pub(crate) fn calls_may_run(&self) -> bool {
-        self.is_beating() && !self.0.lease.revoked.load(SeqCst)
+    /// What becomes of the calls that have started.
+    pub(crate) fn calls(&self) -> Calls {
+        match self.is_beating() {
+            true if self.0.lease.revoked.load(SeqCst) => Calls::Suspended,
+            true => Calls::Run,
+            false => Calls::Cancelled,
+        }
     }
 
     /// The time until the end of the lease.

@@ -27,6 +27,8 @@ struct Shared {
     listen_state: ListenState,
     targets: Targets,
     signs: Mutex<Signs>,
+    /// Whether any handler is paused, so that calls take no lock otherwise.
+    any_paused: AtomicBool,
 }
 
 #[derive(Default)]
@@ -165,7 +167,13 @@ impl Vitals {
     }
 
     pub(crate) fn set_paused(&self, paused: Vec<Name>) {
-        self.signs().paused = paused;
+        let mut signs = self.signs();
+        self.0.any_paused.store(!paused.is_empty(), Relaxed);
+        signs.paused = paused;
+    }
+
+    pub(crate) fn is_paused(&self, handler: &str) -> bool {
+        self.0.any_paused.load(Relaxed) && self.signs().paused.iter().any(|id| id.as_str() == handler)
     }
 
     pub(crate) fn paused(&self) -> Vec<Name> {

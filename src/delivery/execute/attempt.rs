@@ -9,7 +9,7 @@ use crate::{
         roll::roll,
         signals::{ERROR_LIMIT_BYTES, failed},
     },
-    handler::{Entry, Failure, HandlerError},
+    handler::{Entry, Failure, FailureKind, HandlerError},
     model::record::{Change, Record},
     rules::{
         lease,
@@ -30,6 +30,9 @@ pub(super) async fn decide(
     result: Result<(), HandlerError>,
     context: &ExecContext,
 ) -> Outcome {
+    if ran_out_suspended(&result, flight, context) {
+        return Outcome::Lost;
+    }
     let stops_lane = flight.next(lane).is_some_and(|item| item.stops_lane);
     let fault = result.as_ref().err().map(HandlerError::fault);
     let counted = fault.is_some_and(|fault| !fault.expired);
@@ -58,6 +61,9 @@ pub(super) async fn decide(
         // Boxed, because a run has the place for this call, too, and most runs never make it.
         let called = Box::pin(fall_back(fallback, record, failure, (entry, context)));
         let called = flight.wait(called).await;
+        if ran_out_suspended(&called, flight, context) {
+            return Outcome::Lost;
+        }
         let fault = called.as_ref().err().map(HandlerError::fault);
         unavailable = fault.is_some_and(|fault| fault.unavailable);
         step = lifecycle::after_fallback(fault, waited, policy, counted);
@@ -80,6 +86,12 @@ pub(super) async fn decide(
     // `Step::Fallback` has no change, and the block above has replaced it.
     let change = lifecycle::change(step, stops_lane, entry.lane_rules, &error);
     Outcome::of(change.unwrap_or(Change::Complete))
+}
+
+/// Whether a call has timed out after it lost time to a suspension, which is not its failure.
+fn ran_out_suspended(result: &Result<(), HandlerError>, flight: &Flight<'_>, context: &ExecContext) -> bool {
+    let timed_out = result.as_ref().is_err_and(|error| error.kind() == FailureKind::Timeout);
+    timed_out && context.suspension.has_met(flight.started())
 }
 
 /// How long the handler took, if its fallback may start now: the lease holds, and others that want the

@@ -13,7 +13,7 @@ use crate::{
     },
 };
 
-/// Stops a lane of the run if an open circuit forbids its next call. Returns whether it did.
+/// Stops a lane of the run if a pause or an open circuit forbids its next call. Returns whether it did.
 pub(super) fn stop_if_open(
     flight: &mut Flight<'_>,
     entry: &Entry,
@@ -22,12 +22,14 @@ pub(super) fn stop_if_open(
 ) -> bool {
     let Some(item) = flight.next(lane) else { return false };
     match context.circuits.gate(entry, item.id()) {
+        _ if context.vitals.is_paused(&entry.id) => {}
         Gate::Call => return false,
         Gate::Leave => {}
         Gate::Defer(mut error) => {
             error.truncate(error.floor_char_boundary(ERROR_LIMIT_BYTES));
             // Due at once, so that whichever instance finds the circuit closed delivers it without another write.
-            let (delay, stop) = (Duration::ZERO, entry.lane_rules.stop_on_first_failure);
+            // The lane stops even if failures would not stop it, because first attempts keep their order.
+            let (delay, stop) = (Duration::ZERO, true);
             flight.end(lane, Outcome::of(Change::Retry { delay, error, stop, counted: false }));
         }
     }

@@ -2,11 +2,12 @@
 
 use std::time::Duration;
 
+use super::suspension::Suspension;
 use crate::{
     delivery::{circuits::Circuits, config::DeliveryConfig},
     handler::{Entry, Registry, States},
     model::record::Record,
-    state::{ownership::Ownership, targets::Targets},
+    state::{ownership::Ownership, targets::Targets, vitals::Vitals},
     support::{clock::Clock, unwind::caught},
     telemetry::{
         Observers,
@@ -27,6 +28,9 @@ pub(in crate::delivery) struct ExecContext {
     pub(in crate::delivery) longest_hold: Duration,
     pub(in crate::delivery) meters: Meters,
     pub(in crate::delivery) circuits: Circuits,
+    /// For the operator's pauses.
+    pub(super) vitals: Vitals,
+    pub(super) suspension: Suspension,
 }
 
 impl ExecContext {
@@ -45,6 +49,8 @@ impl ExecContext {
             targets: ownership.vitals().targets().clone(),
             meters: ownership.vitals().meters(),
             longest_hold,
+            vitals: ownership.vitals().clone(),
+            suspension: Suspension::default(),
         }
     }
 

@@ -182,6 +182,11 @@ impl Executor {
         }));
     }
 
+    /// Suspends or resumes the runs. Those that are not suspendable are cancelled.
+    pub(in crate::delivery) fn suspend(&self, on: bool) {
+        self.context.suspension.set(on, self.context.clock.now());
+    }
+
     /// Cancels all runs. One whose call blocks its thread ends when the call returns.
     pub(in crate::delivery) fn cancel_all(&mut self) {
         self.tasks.abort_all();

@@ -10,6 +10,7 @@ mod pilot;
 mod run;
 mod runs;
 mod slot;
+mod suspension;
 mod task;
 mod tracked;
 mod tracker;

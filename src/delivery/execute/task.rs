@@ -1,6 +1,6 @@
 //! A task: takes runs one after another, and flies those that wait until they end.
 
-use std::{future::poll_fn, mem::replace, sync::Arc, task::Poll};
+use std::{future::poll_fn, mem::replace, pin::pin, sync::Arc, task::Poll};
 
 use futures::{StreamExt, future::OptionFuture, stream::FuturesUnordered};
 use tokio::time::Instant;
@@ -76,7 +76,8 @@ pub(super) async fn one(taken: Taken) -> Taken {
         let mut flight = Flight::new(&mut of, slot, &runs.done);
         let entry = flight.entry();
         // A flight that waits beside others is woken by itself.
-        unhindered(run(&mut flight, entry, &runs.context)).await;
+        let flown = pin!(unhindered(run(&mut flight, entry, &runs.context)));
+        runs.context.suspension.attend(flown, entry.suspendable).await;
     }
     taken
 }

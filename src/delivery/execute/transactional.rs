@@ -116,7 +116,10 @@ async fn run_part(
         stopping: &stopping(part),
         states: &context.states,
         timeout: entry.timeout,
-        may_start: &|| part.iter().all(|item| item.ticket.may_start() && !item.has_expired(context)),
+        may_start: &|| {
+            !context.vitals.is_paused(&entry.id)
+                && part.iter().all(|item| item.ticket.may_start() && !item.has_expired(context))
+        },
     };
     let transacted = flight.wait(slot.run(&**call, &work)).await;
     let claimed = slot.is_of_claims();

@@ -166,7 +166,12 @@ impl Lanes {
             };
             self.0.stop(lane, id, reason);
         }
+        let passes = matches!(change, Change::Retry { stop: false, .. });
         self.0.write(lane, record, change, permit);
+        // The record had stopped its lane for another reason than a failure, or under other settings.
+        if passes && self.0.stop_of(lane).is_some_and(|stop| stop.record == id) {
+            self.0.write_lane(lane, id, Change::Resume);
+        }
     }
 
     /// Untried records return to the queue, unless their lane is stopped or abandoned.
