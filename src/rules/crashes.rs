@@ -2,8 +2,8 @@
 //!
 //! A crash does not name its cause, so it counts against all work of the process. The evictor counts the
 //! crash for each partition of the instance. From the second crash on, calls in the partition are tracked,
-//! and the next crash counts against the tracked calls that had not ended. Such a record runs alone, because
-//! each further crash then counts against one record only.
+//! and the next crash counts against the tracked calls that had not ended. Only a part of these suspects runs at a
+//! time, so that each further crash counts against fewer, and the last one that is allowed against a single record.
 
 /// The number of crashes of a partition's owners from which on its calls are tracked.
 const TRACKED_FROM: u32 = 2;
@@ -16,7 +16,7 @@ pub enum Care {
     Usual,
     /// The call is tracked.
     Tracked,
-    /// The call is tracked, and no other record with this care runs in the instance meanwhile.
+    /// The call is tracked, and takes turns with the other records that have this care: see [`company`].
     Alone,
 }
 
@@ -28,6 +28,18 @@ pub fn care(partition_crashes: u32, crashes: u32, limit: u32) -> Care {
         (_, 1..) => Care::Alone,
         (TRACKED_FROM.., 0) => Care::Tracked,
         _ => Care::Usual,
+    }
+}
+
+/// The most suspects that may run at once beside each other, if one of them has met `crashes` crashes. `suspects` is how
+/// many the owner began with, and `cleared` how many of those have ended since.
+///
+/// Each crash at least halves the suspects. The first turn is for their square root, which leaves few to run alone
+/// if the culprit is among the oldest, as it usually is. Every suspect that ends makes room for two.
+pub fn company(crashes: u32, limit: u32, suspects: usize, cleared: usize) -> usize {
+    match is_spent(crashes.saturating_add(1), limit) {
+        true => 1,
+        false => (suspects.isqrt() + cleared).min(suspects / 2).max(1),
     }
 }
 
@@ -59,6 +71,13 @@ mod tests {
     fn what_a_crash_has_met_runs_alone_even_when_its_partition_is_calm() {
         assert_eq!(care(0, 1, 3), Care::Alone);
         assert_eq!(care(9, 2, 3), Care::Alone);
+    }
+
+    #[test]
+    fn suspects_run_by_at_most_halves_and_alone_before_their_last_crash() {
+        assert_eq!([0, 14, 42, 98].map(|cleared| company(1, 3, 200, cleared)), [14, 28, 56, 100]);
+        assert_eq!([1, 2, 3, 4].map(|suspects| company(1, 3, suspects, 0)), [1, 1, 1, 2]);
+        assert_eq!([2, 3, 4].map(|limit| company(2, limit, 200, 0)), [1, 1, 14]);
     }
 
     #[test]

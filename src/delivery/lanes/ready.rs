@@ -32,7 +32,7 @@ pub(super) struct Ready {
     transactional: VecDeque<LaneId>,
     /// Lanes of handlers with limits or with their share of runs, which wait apart too.
     limits: Limits,
-    /// The turns of the records that run alone.
+    /// The turns of suspects.
     turns: Turns,
     /// Lanes whose next record is unroutable. Pushed by `offer`, taken by the book.
     pub(super) unroutable: Vec<LaneId>,
@@ -93,7 +93,6 @@ impl Ready {
 
     /// The next run, if a lane is ready whose handler may begin one.
     pub(super) fn next_run(&mut self, table: &mut LaneTable, vacancy: Vacancy, now: Instant) -> Option<Run> {
-        self.pass_turn_on(table);
         let (lane, entry, items) = loop {
             let lane = match self.limits.next(&self.shares, vacancy, now, |lane| table.get(lane)?.head()) {
                 Some(lane) => lane,
@@ -192,13 +191,12 @@ impl Ready {
         }
     }
 
-    /// If no record that runs alone has its turn, the next one gets it.
-    fn pass_turn_on(&mut self, table: &mut LaneTable) {
-        let passed = self.turns.pass_on(|lane| table.get(lane).and_then(LaneState::head));
-        if let Some(lane) = passed
-            && let Some(state) = table.get_mut(lane)
-        {
-            self.offer(state, lane);
+    /// Gives their turns to as many suspects as may run. `company` is the most turns at once that a record allows.
+    pub(super) fn pass_turns_on(&mut self, table: &mut LaneTable, company: impl Fn(RecordId) -> usize) {
+        for lane in self.turns.pass_on(|lane| table.get(lane).and_then(LaneState::head), company) {
+            if let Some(state) = table.get_mut(lane) {
+                self.offer(state, lane);
+            }
         }
     }
 

@@ -108,6 +108,7 @@ impl Lanes {
 
     /// The next run of a ready lane.
     pub(in crate::delivery) fn next_run(&mut self, vacancy: Vacancy, now: Instant) -> Option<Run> {
+        self.0.ready.pass_turns_on(&mut self.0.table, |record| self.0.suspects.company(record));
         self.0.ready.next_run(&mut self.0.table, vacancy, now)
     }
 

@@ -23,11 +23,13 @@ pub(super) struct Suspects {
     records: HashMap<RecordId, (Partition, u32)>,
     /// The records to settle in tracked partitions before tracking ends. Raised by `take_list`, lowered by `settled`.
     to_track: u32,
+    /// The suspected records that have ended since the last list with any. Raised by `end`.
+    cleared: usize,
 }
 
 impl Suspects {
     pub(super) fn new(limit: u32) -> Self {
-        Self { limit, partitions: HashMap::new(), records: HashMap::new(), to_track: 0 }
+        Self { limit, partitions: HashMap::new(), records: HashMap::new(), to_track: 0, cleared: 0 }
     }
 
     /// Takes over the suspicions of these partitions. Returns the partitions whose calls are tracked from now
@@ -40,7 +42,10 @@ impl Suspects {
             }
             match record {
                 None => drop(self.partitions.insert(*partition, (*crashes, now))),
-                Some(record) => drop(self.records.insert(*record, (*partition, *crashes))),
+                Some(record) => {
+                    self.records.insert(*record, (*partition, *crashes));
+                    self.cleared = 0;
+                }
             }
         }
         of.iter().filter(|partition| self.care(*partition, None) != Care::Usual).collect()
@@ -62,7 +67,15 @@ impl Suspects {
 
     /// The outcome of a record is durable. Returns whether the record was suspected.
     pub(super) fn end(&mut self, record: RecordId) -> bool {
-        !self.records.is_empty() && self.records.remove(&record).is_some()
+        let was_suspected = !self.records.is_empty() && self.records.remove(&record).is_some();
+        self.cleared += usize::from(was_suspected);
+        was_suspected
+    }
+
+    /// The most suspects that may run at once, if this record is one of them.
+    pub(super) fn company(&self, record: RecordId) -> usize {
+        let crashes = self.records.get(&record).map_or(0, |(_, crashes)| *crashes);
+        crashes::company(crashes, self.limit, self.records.len() + self.cleared, self.cleared)
     }
 
     /// A record of this partition is settled. Returns whether that ends the tracking of partitions. It does not end
