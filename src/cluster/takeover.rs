@@ -129,7 +129,7 @@ impl EarlyTakeover {
             }
         }
         self.ownership.limit(None);
-        // The longest call fits into the handover timeout, so a database that stalls often cannot starve it.
+        // The longest call fits into the handover timeout, so frequent stalls cannot starve one that they cancel.
         Ok(if cancelled { self.config.handover_timeout } else { RELOCK_PAUSE })
     }
 
@@ -144,7 +144,7 @@ impl EarlyTakeover {
         }
     }
 
-    /// Checks until a check fails. Returns the error, and when running calls must be cancelled. Notifies `slow`
+    /// Checks until a check fails. Returns the error, and when running calls must be suspended. Notifies `slow`
     /// of a check that may not return in time.
     async fn keep_checking(
         &self,

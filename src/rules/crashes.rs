@@ -39,7 +39,7 @@ pub fn care(partition_crashes: u32, crashes: u32, limit: u32) -> Care {
 pub fn company(crashes: u32, limit: u32, suspects: usize, cleared: usize) -> usize {
     match is_spent(crashes.saturating_add(1), limit) {
         true => 1,
-        false => (suspects.isqrt() + cleared).min(suspects / 2).max(1),
+        false => (suspects.isqrt() + 1 + cleared).min(suspects / 2).max(1),
     }
 }
 
@@ -75,9 +75,9 @@ mod tests {
 
     #[test]
     fn suspects_run_by_at_most_halves_and_alone_before_their_last_crash() {
-        assert_eq!([0, 14, 42, 98].map(|cleared| company(1, 3, 200, cleared)), [14, 28, 56, 100]);
+        assert_eq!([0, 15, 45, 105].map(|cleared| company(1, 3, 200, cleared)), [15, 30, 60, 100]);
         assert_eq!([1, 2, 3, 4].map(|suspects| company(1, 3, suspects, 0)), [1, 1, 1, 2]);
-        assert_eq!([2, 3, 4].map(|limit| company(2, limit, 200, 0)), [1, 1, 14]);
+        assert_eq!([2, 3, 4].map(|limit| company(2, limit, 200, 0)), [1, 1, 15]);
     }
 
     #[test]

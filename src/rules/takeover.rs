@@ -39,7 +39,7 @@ pub fn trusted_until(confirmed_at: Duration) -> Duration {
     lease::trusted_until(confirmed_at, WINDOW)
 }
 
-/// When running calls are cancelled if the check that was `due` and is sent `now` does not succeed.
+/// When running calls are suspended or cancelled if the check that was `due` and is sent `now` does not succeed.
 ///
 /// A check that is much overdue means that the process was paused. Its calls could not be cancelled in time
 /// then, and its lock is most likely still held, so it gets the chance to find out.

@@ -60,7 +60,8 @@ pub enum Signal {
         /// The id of this process.
         instance: InstanceId,
     },
-    /// The last heartbeats got no reply in time: no call of a handler begins until one does.
+    /// The last heartbeats got no reply in time: no call of a handler begins until one does. Calls in flight are
+    /// cancelled, or suspended if only the short lease of early takeover has lapsed.
     LeaseLapsed,
     /// This instance owns further partitions.
     PartitionsGranted {

@@ -6,7 +6,7 @@ use std::{
 };
 
 use keylane::{
-    Config, Running, Signal,
+    Config, Registration, Running, Signal,
     inner::conditions::{Conditions, Passage, Written},
     memory::Fault,
 };
@@ -58,6 +58,10 @@ struct Pair {
 impl Pair {
     /// Only the first instance has this setting.
     async fn start(early_takeover: bool) -> Self {
+        Self::start_with(early_takeover, |handler| handler).await
+    }
+
+    async fn start_with(early_takeover: bool, options: impl Fn(Registration) -> Registration) -> Self {
         let (mut stage, ledger) = (Paused { config: Config::default(), ..Paused::new() }, Ledger::default());
         let slow = || {
             let ledger = ledger.clone();
@@ -71,11 +75,11 @@ impl Pair {
                 }
             })
         };
-        let (outbox, second) = stage.run([slow()]).await;
+        let (outbox, second) = stage.run([options(slow())]).await;
         stage.config.cluster.early_takeover = early_takeover;
         let next_check = Arc::new(NextCheck::default());
         stage.pool = stage.pool.under(next_check.clone());
-        let (_, first) = stage.run([slow()]).await;
+        let (_, first) = stage.run([options(slow())]).await;
         sleep(s(10)).await;
         stage.schedule(&outbox, &dealt(KEYS as u32, 1)).await;
         ledger.until(Step::Began, None, KEYS).await;
@@ -120,7 +124,7 @@ async fn a_lost_lock_is_replaced_without_disturbing_calls() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn an_instance_that_cannot_withdraw_its_lock_cancels_calls_before_it_is_evicted() {
+async fn an_instance_that_cannot_withdraw_its_lock_stops_calls_before_it_is_evicted() {
     let pair = Pair::start(true).await;
     pair.stage.pool.fail_next("declare lock", 40, Fault::NotApplied);
     assert!(pair.stage.pool.cut_session(pair.first.instance()));
@@ -141,7 +145,7 @@ async fn the_loss_of_all_sessions_evicts_nobody_and_keeps_instances_ready() {
     sleep(s(4)).await;
     assert!(pair.first.health().ready);
     pair.ledger.until_done(KEYS).await;
-    assert_eq!((pair.evictions(), pair.locks_taken()), (0, 2), "repeated calls run without the short lease");
+    assert_eq!((pair.evictions(), pair.locks_taken()), (0, 2), "calls resume without the short lease");
     sleep(s(60)).await;
     assert_eq!(pair.locks_taken(), 4);
 }
@@ -184,7 +188,7 @@ async fn an_unresponsive_lock_connection_is_replaced_without_disturbing_calls() 
 }
 
 #[tokio::test(start_paused = true)]
-async fn an_unresponsive_database_cancels_calls_within_the_window() {
+async fn an_unresponsive_database_stops_calls_within_the_window() {
     let pair = Pair::start(true).await;
     sleep(s(1)).await;
     pair.next_check.delay(s(3_600), Duration::ZERO).await;
@@ -192,6 +196,48 @@ async fn an_unresponsive_database_cancels_calls_within_the_window() {
     // The last successful check was sent 250 ms ago.
     sleep(Duration::from_millis(1_650)).await;
     assert_eq!(pair.stage.signals.count(|signal| matches!(signal, Signal::LeaseLapsed)), 1);
+}
+
+impl Pair {
+    /// The database does not respond to the first instance for about as long. Returns once its lease has lapsed.
+    async fn stall(&self, lasts: Duration) {
+        self.next_check.delay(s(3_600), Duration::ZERO).await;
+        // A withdrawal is tried eight times per second at first, and then more than twice.
+        self.stage.pool.fail_next("declare lock", 16 + 2 * lasts.as_secs() as usize, Fault::NotApplied);
+        let lapsed = |signal: &Signal| matches!(signal, Signal::LeaseLapsed).then_some(());
+        self.stage.signals.first("the lease to lapse", lapsed).await;
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_stall_suspends_calls_and_repeats_none() {
+    let pair = Pair::start(true).await;
+    sleep(s(17)).await;
+    pair.stall(s(5)).await;
+    sleep(s(3)).await;
+    let done = pair.ledger.steps(Step::Done).len();
+    assert!((1..KEYS).contains(&done), "only the calls of the other instance have ended: {done}");
+    pair.ledger.until_done(KEYS).await;
+    assert_eq!((pair.ledger.steps(Step::Began).len(), pair.evictions()), (KEYS, 0));
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_stall_cancels_the_calls_that_are_not_suspendable() {
+    let pair = Pair::start_with(true, |handler| handler.suspendable(false)).await;
+    pair.stall(s(1)).await;
+    pair.ledger.until_done(KEYS).await;
+    let began = pair.ledger.steps(Step::Began);
+    assert!(began.len() > KEYS && began.iter().all(|call| call.delivery.attempt == 1), "{}", began.len());
+}
+
+/// The call sleeps for longer than its timeout, which it reaches while it is suspended.
+#[tokio::test(start_paused = true)]
+async fn a_timeout_during_a_stall_counts_no_attempt() {
+    let pair = Pair::start_with(true, |handler| handler.timeout(s(4))).await;
+    pair.stall(s(4)).await;
+    sleep(s(10)).await;
+    let first_attempts = pair.ledger.steps(Step::Began).into_iter().filter(|call| call.delivery.attempt == 1);
+    assert!(first_attempts.count() > KEYS);
 }
 
 #[tokio::test(start_paused = true)]

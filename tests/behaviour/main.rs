@@ -40,6 +40,7 @@ mod groups;
 mod health;
 mod hooks;
 mod hostile;
+mod isolation;
 mod large;
 mod leases;
 #[macro_use]
@@ -65,6 +66,7 @@ mod silence;
 mod starting;
 mod stopping;
 mod stuck;
+mod suspects;
 mod transactional_batches;
 mod transactions;
 mod triggers;

@@ -12,6 +12,13 @@ macro_rules! workloads {
                 a_member_of_the_next_version_is_not_overtaken
                 a_renamed_handler_gets_each_event_once_and_in_order
             }
+            isolation {
+                a_hot_key_does_not_delay_its_partition
+                interleaved_hot_keys_do_not_delay_their_partitions
+                a_slow_member_delays_only_the_keys_of_its_backlog
+                the_pause_of_a_removed_handler_does_not_stop_the_group
+                a_pause_takes_effect_between_the_calls_of_a_run
+            }
             large {
                 fetches_and_inserts_are_bounded_by_bytes
                 claims_are_bounded_by_bytes

@@ -66,6 +66,11 @@ macro_rules! everywhere {
                 stops_are_read_by_key
                 records_older_than_their_stop_return
             }
+            looking_ahead {
+                pages_list_what_is_pending_or_due
+                the_first_record_that_a_pick_would_pass_is_found_per_handler
+                a_due_record_waits_for_a_handler_whose_due_records_are_left_out
+            }
             probing {
                 a_sample_is_a_record_that_could_be_called
                 a_probe_is_the_first_record_of_its_key

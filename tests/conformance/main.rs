@@ -43,6 +43,7 @@ mod from_sql;
 mod interleaving;
 mod lanes;
 mod likeness;
+mod looking_ahead;
 mod lost_reply;
 mod membership;
 mod numbers;

@@ -93,6 +93,12 @@ fn stopping(part: &[PartRecord]) -> Vec<RecordId> {
     part.iter().filter(|item| item.stops_lane).map(|item| item.record.delivery.id).collect()
 }
 
+/// The last check before the call, which may have waited for a connection.
+fn may_start(entry: &Entry, part: &[PartRecord], context: &ExecContext) -> bool {
+    !context.vitals.is_paused(&entry.id)
+        && part.iter().all(|item| item.ticket.may_start() && !item.has_expired(context))
+}
+
 /// Tries some records in one transaction. Returns whether the halves are to be tried instead.
 async fn run_part(
     flight: &mut Flight<'_>,
@@ -116,10 +122,7 @@ async fn run_part(
         stopping: &stopping(part),
         states: &context.states,
         timeout: entry.timeout,
-        may_start: &|| {
-            !context.vitals.is_paused(&entry.id)
-                && part.iter().all(|item| item.ticket.may_start() && !item.has_expired(context))
-        },
+        may_start: &|| may_start(entry, part, context),
     };
     let transacted = flight.wait(slot.run(&**call, &work)).await;
     let claimed = slot.is_of_claims();

@@ -17,8 +17,7 @@ const PART_OF_MEMORY: usize = 2;
 /// A handler with fewer records than memory divided by this number does not become hot.
 const LEAST_PART: usize = 8;
 /// A fetch that leaves handlers out reads past their rows in the table. If that takes longer than this, no
-/// handler is hot for a while. Then all handlers wait for each other, as they would without hot handlers, but
-/// none waits for that read.
+/// handler is hot for a while. Then the lookahead finds the records of the other handlers, a page at a time.
 const LONGEST_WALK: Duration = Duration::from_secs(1);
 const NOBODY_IS_HOT_FOR: Duration = Duration::from_secs(60);
 

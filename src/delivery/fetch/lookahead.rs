@@ -33,6 +33,7 @@ const LEAST_PAUSE: Duration = Duration::from_millis(1);
 /// The pause between two sweeps, in multiples of the time that the last one took.
 const PAUSE_PER_SWEEP: u32 = 20;
 const LEAST_SWEEP_PAUSE: Duration = Duration::from_secs(1);
+const LONGEST_SWEEP_PAUSE: Duration = Duration::from_secs(10);
 /// The pause between two tails, and between two looks at whether there is anything to do.
 const TICK: Duration = Duration::from_millis(100);
 /// A tail begins where the table ended this long ago, because ids become visible out of order.
@@ -218,7 +219,11 @@ impl Lookahead {
     }
 
     fn end_pass(&mut self, kind: usize, pass: &Pass, now: Instant) {
-        let pause = if kind == TAIL { TICK } else { (pass.took * PAUSE_PER_SWEEP).max(LEAST_SWEEP_PAUSE) };
+        let pause = if kind == TAIL {
+            TICK
+        } else {
+            (pass.took * PAUSE_PER_SWEEP).clamp(LEAST_SWEEP_PAUSE, LONGEST_SWEEP_PAUSE)
+        };
         self.next_pass[kind] = now + pause;
     }
 

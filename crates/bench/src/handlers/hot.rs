@@ -1,8 +1,8 @@
 //! A hot key: more records of one key than of all others, and all before them.
 //!
 //! That order is the hard one: a consumer that takes records in their order has only the hot key in memory. The bench
-//! does not wait for the last hundredth of the other records: a 256th of them share the partition of the hot key and
-//! lie behind it.
+//! does not wait for the last hundredth of the other records: a 256th of them share the partition of the hot key, and
+//! `benches/isolation.rs` measures how long those wait.
 
 use std::{sync::Arc, time::Duration};
 

@@ -1,3 +1,5 @@
+//! Sweeps and tails over a table, without a database.
+
 use super::*;
 use crate::delivery::fixtures;
 

@@ -23,6 +23,7 @@ fn every_safeguard_is_necessary() {
         (Removed::Window, Faults::LostSession, NO_OVERLAP),
         (Removed::ShortLease, Faults::LostSession, NO_OVERLAP),
         (Removed::BeatComparison, Faults::LostSession, NO_OVERLAP),
+        (Removed::Confirmation, Faults::LostSession, NO_OVERLAP),
     ] {
         let checker = Cluster { faults, removed: Some(removed) }.checker();
         let checker = checker.finish_when(HasDiscoveries::AnyOf([violated].into())).spawn_dfs().join();

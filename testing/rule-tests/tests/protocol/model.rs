@@ -37,6 +37,8 @@ pub(crate) enum Removed {
     Window,
     ShortLease,
     BeatComparison,
+    /// A suspended call resumes only once the short lease is confirmed or withdrawn.
+    Confirmation,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq)]
@@ -45,6 +47,7 @@ pub(crate) enum Action {
     Send(Request),
     Receive,
     Call,
+    Resume,
     Finish,
     Settle,
     Freeze,
@@ -68,6 +71,10 @@ pub(crate) struct Cluster {
 impl Cluster {
     fn has(&self, safeguard: Removed) -> bool {
         self.removed != Some(safeguard)
+    }
+
+    fn may_resume(&self, state: &State) -> bool {
+        self.lease_holds(state) || !self.has(Removed::Confirmation)
     }
 
     fn lease_holds(&self, State { now, owner, .. }: &State) -> bool {
@@ -99,6 +106,7 @@ impl Model for Cluster {
             (Action::Send(Request::Withdraw), !rows.evicted && rows.key == KEY),
             (Action::Receive, owner.awaits.is_some()),
             (Action::Call, owner.work == Work::Idle && !owner.draining && self.lease_holds(state)),
+            (Action::Resume, owner.work == Work::Suspended && self.may_resume(state)),
             (Action::Finish, owner.work == Work::Calling),
             (Action::Settle, owner.work == Work::Settling),
             (Action::Freeze, self.faults == Faults::Freeze && owner.work == Work::Calling),
@@ -131,7 +139,7 @@ impl Model for Cluster {
                 (Request::Check, sent_at) => owner.limit = Some(takeover::trusted_until(sent_at)),
                 (Request::Withdraw, _) => owner.limit = None,
             },
-            Action::Call => owner.work = Work::Calling,
+            Action::Call | Action::Resume => owner.work = Work::Calling,
             Action::Finish => (owner.work, owner.frozen) = (Work::Settling, false),
             Action::Settle => {
                 owner.work = Work::Idle;
@@ -163,8 +171,9 @@ impl Model for Cluster {
             }
             Action::Claim => rows.taken = true,
         }
-        if next.owner.work == Work::Calling && !next.owner.frozen && !self.lease_holds(&next) {
-            next.owner.work = Work::Idle;
+        let is_open = matches!(next.owner.work, Work::Calling | Work::Suspended) && !next.owner.frozen;
+        if is_open && action != Action::Resume && !self.lease_holds(&next) {
+            next.owner.work = if next.now < next.owner.lease { Work::Suspended } else { Work::Idle };
         }
         Some(next)
     }
@@ -177,6 +186,13 @@ impl Model for Cluster {
             Property::always(NO_STALE_WRITE, |_, state: &State| !state.stale_write),
             Property::always("a held lock prevents an early eviction", |_, State { rows, .. }: &State| {
                 !(rows.evicted && rows.lock_held)
+            }),
+            Property::sometimes("a takeover with a suspended call", |model: &Self, state: &State| {
+                model.faults != Faults::LostSession || state.rows.taken && state.owner.work == Work::Suspended
+            }),
+            Property::sometimes("a suspended call that may resume", |model: &Self, state: &State| {
+                model.faults != Faults::LostSession
+                    || state.owner.work == Work::Suspended && model.may_resume(state)
             }),
             Property::sometimes("a takeover with an outcome in flight", |_, state: &State| {
                 state.rows.taken && state.owner.work == Work::Settling

@@ -63,6 +63,8 @@ pub(crate) enum Work {
     #[default]
     Idle,
     Calling,
+    /// The call exists, but is not polled.
+    Suspended,
     /// The outcome is on its way to the database.
     Settling,
 }
