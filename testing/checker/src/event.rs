@@ -35,9 +35,15 @@ pub enum What {
         key: String,
         /// The handlers of the event; none if the producer does not know them.
         handlers: Vec<String>,
-        /// Whether the event is scheduled for later: until it is due, it has no place in the order of its
-        /// key.
+        /// Whether the event is scheduled for later: it waits for the earlier records of its key, but later ones
+        /// do not wait for it.
         delayed: bool,
+    },
+    /// The event of the call has a deadline, so its records may fail without a call. Written between the begin of the
+    /// call and its return.
+    Expiring {
+        /// The number of the call.
+        call: u64,
     },
     /// The event of the call has a dedup key. Written between the begin of the call and its return.
     Keyed {
@@ -273,6 +279,8 @@ pub enum What {
         /// The last moment that the new server knows.
         back_to: u64,
     },
+    /// All processes run the new build: see [`Expect::adopts_groups`](crate::Expect::adopts_groups).
+    RolledOut,
     /// The faults are over: from now on, work must be done within its time.
     Settling,
     /// The end: all work must be done.

@@ -29,6 +29,11 @@ pub struct Expect {
     /// The group of each handler that has one. The handlers of a group share one lane per key. The records of one event
     /// are ordered by id or, without rows, as its producer lists the handlers.
     pub groups: BTreeMap<String, String>,
+    /// Whether the groups are new. Their order then holds after [`What::RolledOut`](crate::What::RolledOut), for each key
+    /// from the first moment at which it has no records left.
+    pub adopts_groups: bool,
+    /// Handlers with a circuit breaker, whose failures need not count.
+    pub breakers: BTreeSet<String>,
     /// Handlers whose lanes go on while a record waits for its next attempt (`stop_on_first_failure = false`).
     pub passes_failures: BTreeSet<String>,
     /// Handlers whose lanes go on past a record that has failed for good.
@@ -75,6 +80,8 @@ impl Default for Expect {
             unavailable_counts: false,
             writers: true,
             groups: BTreeMap::new(),
+            adopts_groups: false,
+            breakers: BTreeSet::new(),
             passes_failures: BTreeSet::new(),
             passes_failed: BTreeSet::new(),
             all_stopped: false,

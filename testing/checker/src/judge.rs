@@ -82,6 +82,7 @@ pub struct Judge {
     passes_failed: BTreeSet<Name>,
     /// The group of each handler that has one.
     groups: HashMap<Name, Name>,
+    is_rolled_out: bool,
     ended: bool,
 }
 
@@ -125,6 +126,7 @@ impl Judge {
             passes_failures,
             passes_failed,
             groups,
+            is_rolled_out: false,
             ended: false,
             names,
             expect,
@@ -154,6 +156,7 @@ impl Judge {
             | What::Committed { .. }
             | What::CommitUnknown { .. }
             | What::RolledBack { .. }
+            | What::Expiring { .. }
             | What::Keyed { .. }
             | What::Duplicate { .. }
             | What::Cancelled { .. }
@@ -192,6 +195,10 @@ impl Judge {
             }
             What::Settling => {
                 self.settle_down(line.event.at);
+                Ok(())
+            }
+            What::RolledOut => {
+                self.is_rolled_out = true;
                 Ok(())
             }
             What::Finished => self.all_done(line),

@@ -11,10 +11,8 @@ use crate::{
     node::Process,
     panics::{Unspeakable, panicking},
     plan::{PLAIN_CALLS, TRANSACTIONAL_CALLS},
+    takeover::judge_progress,
 };
-
-/// The time in nanoseconds after a lapse of the lease within which calls are cancelled because of it.
-const LAPSE: u64 = 100_000_000;
 
 /// A call under way. If it is dropped before its end, the drop is its end.
 pub(crate) struct UnderWay<'a> {
@@ -27,6 +25,8 @@ pub(crate) struct UnderWay<'a> {
     pub(crate) ends: Vec<End>,
     records: usize,
     began: Instant,
+    /// The same on the true clock.
+    began_at: u64,
     done: bool,
     drop_panics: bool,
 }
@@ -40,14 +40,17 @@ impl<'a> UnderWay<'a> {
         deliveries: &[&Delivery],
     ) -> Self {
         let call = process.world.number();
-        let records = deliveries.iter().map(|delivery| Called {
-            id: delivery.id,
-            event: delivery.event_id,
-            handler: delivery.handler.to_string(),
-            key: delivery.key.to_string(),
-            partition: delivery.partition.index() as u16,
-            attempt: delivery.attempt,
-            generation: delivery.generation.0,
+        let records = deliveries.iter().map(|delivery| {
+            let (event, handler) = process.world.identify(delivery.id, delivery.event_id, &delivery.handler);
+            Called {
+                id: delivery.id,
+                event,
+                handler: handler.to_owned(),
+                key: delivery.key.to_string(),
+                partition: delivery.partition.index() as u16,
+                attempt: delivery.attempt,
+                generation: delivery.generation.0,
+            }
         });
         let (place, name) = if in_transactions { (1, TRANSACTIONAL_CALLS) } else { (0, PLAIN_CALLS) };
         if let Some(value) = process.calls[place].begin() {
@@ -68,6 +71,7 @@ impl<'a> UnderWay<'a> {
             ends: Vec::new(),
             records: deliveries.len(),
             began: Instant::now(),
+            began_at: process.world.time.now(),
             done: false,
             drop_panics: false,
         }
@@ -78,6 +82,7 @@ impl<'a> UnderWay<'a> {
         self.drop_panics |= fate.drop_panics;
         if !fate.takes.is_zero() {
             tokio::time::sleep(fate.takes).await;
+            judge_progress(self.process, self.began_at);
         }
         self.ends.push(fate.end);
         match fate.end {
@@ -133,8 +138,8 @@ impl Drop for UnderWay<'_> {
             // Only in a process that ends there is no clock.
             let dead = self.process.dead.load(Relaxed);
             let process = self.process;
-            let lapsed = process.lapsed_at.load(Relaxed);
-            let cancelled = lapsed > 0 && process.world.time.now() < lapsed + LAPSE;
+            // A timeout after a suspension counts no more than a cancellation.
+            let cancelled = process.lapsed_at.load(Relaxed) >= self.began_at;
             let timed_out = !dead && !cancelled && self.began.elapsed() >= self.timeout;
             let end = match (timed_out, self.drop_panics) {
                 // The end of a cancelled call's drop is not recorded.

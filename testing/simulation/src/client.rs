@@ -16,6 +16,7 @@ use keylane_checker::{Status, What};
 use tokio::time::Instant;
 
 use crate::{
+    features::first_id,
     node::{Identity, lock},
     shared::Shared,
 };
@@ -56,6 +57,23 @@ impl Client {
         self.world.recorder.note("database", What::Saw { what: what.to_owned() });
     }
 
+    /// Writes the records that a replay has stored as the events of one transaction, up to its commit. Returns the
+    /// transaction, if there are any.
+    fn note_replay(&self, written: &mut [Written]) -> Option<u64> {
+        let (note, mut replay) = (|what| self.world.recorder.note("operator", what), None);
+        for written in written {
+            let Written::Stored { id, event_id, lane, .. } = written else { continue };
+            *event_id = self.world.replayed(*id, *event_id);
+            let (tx, call) = (*replay.get_or_insert_with(|| self.world.number()), self.world.number());
+            let (key, handlers) = (lane.key.to_string(), Vec::new());
+            note(What::Scheduling { call, tx, event: *event_id, key, handlers, delayed: false });
+            note(What::Scheduled { call });
+        }
+        note(What::Committing { tx: replay? });
+        self.saw("replay");
+        replay
+    }
+
     /// Lets a conflict strike only writes of the workers, and none two times in a row: a transaction in conflict with
     /// others again and again fails as a handler that fails.
     fn conflict(&self, call: &'static str, passage: &mut Passage) {
@@ -82,6 +100,7 @@ impl Conditions for Client {
         }
         match call {
             "scan of others" => self.saw("walk back without what was seen"),
+            "read ready" => self.saw("record read ahead"),
             "fetch of one partition" => self.saw("hot partition"),
             _ => {}
         }
@@ -116,6 +135,7 @@ impl Conditions for Client {
             | Written::RecordUnclaimed { id, .. } => *id,
             Written::Claimed { .. } | Written::Member { .. } | Written::Refused { .. } => 0,
         });
+        let replay = self.is_operator.then(|| self.note_replay(&mut written)).flatten();
         for written in written {
             if let (Written::Changed { id, status, .. }, true) = (&written, self.is_operator) {
                 let id = *id;
@@ -125,6 +145,9 @@ impl Conditions for Client {
             let now = self.world.time.now();
             self.world.recorder.note("database", told(written, by.clone(), now));
         }
+        if let Some(tx) = replay {
+            self.world.recorder.note("operator", What::Committed { tx });
+        }
     }
 }
 
@@ -133,7 +156,7 @@ fn told(written: Written, by: Option<String>, now: u64) -> What {
         Written::Stored { id, event_id, lane, status } => What::Stored {
             id,
             event: event_id,
-            handler: lane.handler.to_string(),
+            handler: first_id(&lane.handler).to_owned(),
             key: lane.key.to_string(),
             partition: lane.partition.index() as u16,
             status: status_of(status),

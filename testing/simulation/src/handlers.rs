@@ -15,6 +15,7 @@ use keylane_checker::{CallKind, End, What};
 use crate::{
     call::UnderWay,
     fate::{Fate, fate},
+    features::RENAMED,
     node::{Process, Start},
     plan::{Form, Habits, HandlerPlan, Plan},
     readers,
@@ -27,11 +28,29 @@ pub(crate) fn of(process: &Arc<Process>, plan: &Plan, start: Start, pool: &Memor
     let there =
         |handler: &&HandlerPlan| start.all || if start.second { handler.builds.1 } else { handler.builds.0 };
     let all = plan.handlers.iter().filter(there);
-    let all = all.flat_map(|handler| match plan.habits.versions && (start.second || start.all) {
-        true => registrations(handler, act::<MovedAgain>((process, pool), plan, handler)),
-        false => registrations(handler, act::<Moved>((process, pool), plan, handler)),
+    let all = all.flat_map(|handler| {
+        let handler = &in_build(handler, plan, start);
+        let mut both = match plan.habits.versions && start.is_latest() {
+            true => registrations(handler, act::<MovedAgain>((process, pool), plan, handler)),
+            false => registrations(handler, act::<Moved>((process, pool), plan, handler)),
+        };
+        let one = both.remove(0).suspendable(!plan.features.cancels);
+        both.insert(0, one.aliases(handler.id.strip_suffix(RENAMED)));
+        both
     });
     all.collect()
+}
+
+/// A handler as the build of a process declares it.
+fn in_build(handler: &HandlerPlan, plan: &Plan, start: Start) -> HandlerPlan {
+    let mut declared = handler.clone();
+    if plan.features.adopts && !start.is_latest() {
+        declared.group = None;
+    }
+    if plan.features.renames && start.is_latest() && handler.id == plan.handlers[0].id {
+        declared.id += RENAMED;
+    }
+    declared
 }
 
 fn act<E>(
@@ -81,6 +100,8 @@ fn completed(plan: &HandlerPlan, (one, fallback): (Registration, Registration)) 
         Some(calls) => one.concurrency(calls),
         None => one,
     };
+    let one = plan.rate.into_iter().fold(one, Registration::rate);
+    let one = plan.breaker.clone().into_iter().fold(one, Registration::circuit_breaker);
     let one = match plan.group {
         Some(group) => one.group(group),
         None => one,
@@ -156,10 +177,15 @@ impl<E> Act<E> {
 
     fn fate(&self, delivery: &Delivery) -> Fate {
         let world = &self.process.world;
-        let (call, repaired) = world.called(delivery.event_id, &delivery.handler);
-        let seed = world.seed_of(&format!("{} {}", delivery.event_id, delivery.handler));
+        let (event, handler) = world.identify(delivery.id, delivery.event_id, &delivery.handler);
+        let (call, repaired) = world.called(event, handler);
+        let seed = world.seed_of(&format!("{event} {handler}"));
         let repaired = repaired || self.kind == CallKind::Fallback && !seed.is_multiple_of(4);
-        fate(seed, call, repaired, self.timeout, self.habits.strays, world.is_resting())
+        let fate = fate(seed, call, repaired, self.timeout, self.habits.strays, world.is_resting());
+        let is_slow = self.kind == CallKind::Single && world.is_slow();
+        let fate = if is_slow { Fate { takes: self.timeout * 3 / 4, ..fate } } else { fate };
+        let is_down = self.kind != CallKind::Fallback && world.is_down(handler);
+        if is_down { Fate { end: End::Failed, ..fate } } else { fate }
     }
 
     /// Works on all records of a call, one after another. If this build cannot read the record after them, and such
@@ -203,12 +229,14 @@ impl<E> Act<E> {
         let mut call = self.begin(deliveries);
         let (mut effects, mut strayed) = (Vec::new(), false);
         for delivery in deliveries {
-            let effect = format!("{} {}", delivery.event_id, delivery.handler);
+            let (event, handler) =
+                self.process.world.identify(delivery.id, delivery.event_id, &delivery.handler);
+            let effect = format!("{event} {handler}");
             match self.habits.savepoints {
                 true => push_within(conn, &effect, delivery.attempt).await,
                 false => conn.push_effect(effect),
             }
-            effects.push((delivery.event_id, delivery.handler.to_string()));
+            effects.push((event, handler.to_owned()));
             let fate = self.fate(delivery);
             let mut result = call.one(fate).await;
             if let (Ok(()), Some(with)) = (&result, fate.stray) {

@@ -46,8 +46,10 @@ pub(crate) struct Process {
     pub(crate) identity: Arc<Identity>,
     /// Whether the process is dead and must write nothing.
     pub(crate) dead: AtomicBool,
-    /// The time of the last lapse of the lease, at which calls were cancelled.
+    /// The time of the last lapse of the lease, at which calls were cancelled or suspended.
     pub(crate) lapsed_at: AtomicU64,
+    /// The time of its last early eviction.
+    pub(crate) evicted_at: AtomicU64,
     rate: u32,
     running: Mutex<Option<Running>>,
     /// Whether the workers have started.
@@ -92,6 +94,7 @@ pub(crate) struct Node {
     /// longer: the next one is shorter, or the clock would run ahead of its rate.
     due: Option<Instant>,
     pub(crate) frozen: bool,
+    pub(crate) is_latest: bool,
     /// The time for which the process has run since it was last frozen.
     pub(crate) awake_for: Duration,
 }
@@ -107,6 +110,13 @@ pub(crate) struct Start {
     /// Whether the process has the handlers of both builds.
     pub(crate) all: bool,
     pub(crate) writers: usize,
+}
+
+impl Start {
+    /// Whether the process has all that the second build has added.
+    pub(crate) fn is_latest(self) -> bool {
+        self.second || self.all
+    }
 }
 
 impl Process {
@@ -127,6 +137,7 @@ impl Node {
             identity: Arc::default(),
             dead: AtomicBool::new(false),
             lapsed_at: AtomicU64::new(0),
+            evicted_at: AtomicU64::new(0),
             rate: node.map_or(TRUE, |node| plan.rates[node]),
             running: Mutex::default(),
             started: AtomicBool::new(false),
@@ -137,7 +148,15 @@ impl Node {
         let runtime = runtime(world.seed_of(&process.name));
         let plan = plan.clone();
         runtime.spawn(run(Arc::clone(&process), plan, start));
-        Self { process, runtime, missed: Duration::ZERO, due: None, frozen: false, awake_for: Duration::ZERO }
+        Self {
+            process,
+            runtime,
+            missed: Duration::ZERO,
+            due: None,
+            frozen: false,
+            is_latest: start.is_latest(),
+            awake_for: Duration::ZERO,
+        }
     }
 
     /// Lets the process run for this time of the true clock.
@@ -227,7 +246,9 @@ async fn run(process: Arc<Process>, plan: Plan, start: Start) {
     let handling = world.pool.under(Client::new(world, start.node, None, dice("handles")));
     let handlers = start.node.map(|_| handlers::of(&process, &plan, start, &handling)).unwrap_or_default();
     let stale = plan.config.cluster.stale_instance_timeout;
-    let built = Outbox::builder(workers)
+    let has_one_group = plan.features.one_group && (start.is_latest() || !plan.features.adopts);
+    let builder = Outbox::builder(workers);
+    let built = if has_one_group { builder.group_handlers("group") } else { builder }
         .config(plan.config.clone())
         .handlers(handlers)
         .observer(Watch { process: Arc::clone(&process), stale, claims: plan.is_claimed() })
@@ -302,6 +323,8 @@ impl Observer for Watch {
             Signal::ShutdownForced { .. } => saw("shutdown forced"),
             Signal::RecordFailed { .. } => saw("record failed"),
             Signal::CrashesSuspected { .. } => saw("crashes suspected"),
+            Signal::CircuitClosed { .. } => saw("circuit closed"),
+            Signal::PausesChanged { .. } => saw("paused"),
             Signal::ClaimsOutlived { .. } => saw("claims outlived"),
             Signal::Quarantined { .. } | Signal::WorkersDied { .. } => {
                 process.world.recorder.object(Violation {

@@ -1,4 +1,4 @@
-//! A person who repairs failed records, and who finds out in the end whether all is done.
+//! An operator who repairs failed records, pauses, retires and replays, and who finds out in the end whether all is done.
 
 use std::{sync::Arc, time::Duration};
 
@@ -8,17 +8,25 @@ use keylane::{
     admin::{Admin, FailedRecord, Filter, Status},
     memory::Memory,
 };
+use keylane_checker::What;
 use tokio::time::sleep;
 
-use crate::node::Process;
+use crate::{node::Process, plan::Plan};
 
 /// Repairs at times; after the faults, repairs until nothing is left.
-pub(crate) async fn operate(process: Arc<Process>, outbox: Outbox<Memory>, mut dice: Rng) {
-    let admin = outbox.admin();
+pub(crate) async fn operate(process: Arc<Process>, outbox: Outbox<Memory>, plan: Plan, mut dice: Rng) {
+    let (admin, mut replays) = (outbox.admin(), if plan.features.replays { 2 } else { 0 });
     loop {
-        let pause = if process.world.is_settling() { 300..301 } else { 500..4_000 };
+        let pause = if process.world.is_settling() { 300..301 } else { 200..3_000 };
         sleep(Duration::from_millis(dice.u64(pause))).await;
-        let quiet = process.world.is_quiet();
+        let quiet = process.world.is_quiet() && resume_all(&admin, &plan).await;
+        if !process.world.is_settling() {
+            maintain(&process, &admin, &plan, &mut dice).await;
+            if replays > 0 && dice.bool() {
+                replays -= 1;
+                replay(&admin).await;
+            }
+        }
         let failed = admin.failed(&Filter::all(), 0, 100).await.unwrap_or_default();
         if !failed.is_empty() && dice.u8(..10) == 0 {
             repair_all(&process, &admin, &failed).await;
@@ -35,8 +43,50 @@ pub(crate) async fn operate(process: Arc<Process>, outbox: Outbox<Memory>, mut d
     }
 }
 
+/// Pauses, resumes and retires handlers, as far as the plan has these features.
+async fn maintain(process: &Process, admin: &Admin, plan: &Plan, dice: &mut Rng) {
+    let (first, any) = (&plan.handlers[0].id, &plan.handlers[dice.usize(..plan.handlers.len())].id);
+    if plan.features.pauses {
+        let _ = match dice.bool() {
+            true => admin.pause_handler(any).await.is_ok(),
+            false => resume_all(admin, plan).await,
+        };
+    }
+    if plan.features.renames
+        && process.world.is_rolled_out()
+        && admin.retire_handler(first).await.unwrap_or(false)
+    {
+        process.note(What::Saw { what: "alias retired".to_owned() });
+    }
+    // The first handler stays, so that every event has one.
+    if plan.features.retires && any != first && admin.retire_handler(any).await.unwrap_or(false) {
+        process.note(What::Saw { what: "handler retired".to_owned() });
+    }
+}
+
+/// Returns whether no handler is paused now.
+async fn resume_all(admin: &Admin, plan: &Plan) -> bool {
+    for handler in plan.handlers.iter().filter(|_| plan.features.pauses) {
+        if admin.resume_handler(&handler.id).await.is_err() {
+            return false;
+        }
+    }
+    true
+}
+
+async fn replay(admin: &Admin) {
+    if let Ok(mut replay) = admin.replay(&Filter::all(), Duration::from_secs(1)).await {
+        while let Ok(Some(_)) = replay.step().await {}
+    }
+}
+
+fn note_repair(process: &Process, record: &FailedRecord) {
+    let (event, handler) = process.world.identify(record.id, record.event_id, &record.lane.handler);
+    process.world.repaired(event, handler);
+}
+
 async fn repair(process: &Process, admin: &Admin, record: &FailedRecord, chance: u8) {
-    process.world.repaired(record.event_id, &record.lane.handler);
+    note_repair(process, record);
     let id = record.id;
     // The result of the call does not matter: the history has the writes of the database.
     let _ = match chance {
@@ -48,7 +98,7 @@ async fn repair(process: &Process, admin: &Admin, record: &FailedRecord, chance:
 
 async fn repair_all(process: &Process, admin: &Admin, failed: &[FailedRecord]) {
     for record in failed {
-        process.world.repaired(record.event_id, &record.lane.handler);
+        note_repair(process, record);
     }
     let _ = admin.retry_all(&Filter::all(), 0).await;
 }

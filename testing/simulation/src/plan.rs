@@ -5,13 +5,16 @@ use std::{collections::BTreeSet, time::Duration};
 
 use fastrand::Rng;
 use keylane::{
-    Completed, Config, Mode, OnFailure, OrderLevel, RetryPolicy, handler::OnUndecodable, rules::lease,
+    CircuitBreaker, Config, Mode, OnFailure, OrderLevel, RetryPolicy,
+    handler::{OnUndecodable, Rate},
 };
 use keylane_checker::{Backoff, Expect, Order, Takeover};
 
 use crate::{
     client::USUAL,
     fault::{Fault, Kind},
+    features::{Features, with_features},
+    settings::{config, ms},
     time::TRUE,
 };
 
@@ -44,6 +47,7 @@ pub struct Plan {
     /// The longest turn of a node.
     pub(crate) turn: Duration,
     pub(crate) habits: Habits,
+    pub(crate) features: Features,
     /// Whether the cluster is watched at rest after the faults.
     pub(crate) rests: bool,
 }
@@ -96,6 +100,8 @@ pub(crate) struct HandlerPlan {
     pub(crate) stop_on_first_failure: bool,
     pub(crate) on_failure: OnFailure,
     pub(crate) concurrency: Option<usize>,
+    pub(crate) rate: Option<Rate>,
+    pub(crate) breaker: Option<CircuitBreaker>,
     pub(crate) group: Option<&'static str>,
     /// The retry policy, if it is not that of the outbox.
     pub(crate) retry: Option<RetryPolicy>,
@@ -152,6 +158,7 @@ impl Plan {
             pause,
             turn,
             habits,
+            features: Features::default(),
             rests,
         };
         if dice.u8(..5) == 0 {
@@ -166,7 +173,12 @@ impl Plan {
         if !plan.is_claimed() && nodes > 1 && dice.u8(..5) < 2 {
             plan = crate::takeover::with_early_takeover(plan, &mut dice);
         }
-        plan
+        with_features(plan, &mut dice)
+    }
+
+    /// Whether either build can deliver every record.
+    pub(crate) fn has_equal_builds(&self) -> bool {
+        !self.habits.versions && self.handlers.iter().all(|handler| handler.builds == (true, true))
     }
 
     /// The same plan with two or more handlers in a group. They keep their forms, limits and fallbacks.
@@ -268,6 +280,10 @@ impl Plan {
             passes_failures: ids(&|plan| !self.is_claimed() && !plan.stop_on_first_failure),
             passes_failed: ids(&|plan| !self.is_claimed() && plan.on_failure == OnFailure::Continue),
             transactional: ids(&|plan| plan.form.is_transactional()),
+            breakers: ids(&|plan| plan.breaker.is_some()),
+            adopts_groups: self.features.adopts,
+            // A suspended call is open until its instance learns of the eviction. `judge_evictions` sees that it rests.
+            excusing: Expect::default().excusing.into_iter().chain(["cut".to_owned()]).collect(),
             all_stopped: true,
             forgets: Some(Duration::from_secs(2).as_nanos() as u64),
             ..Expect::default()
@@ -301,6 +317,8 @@ impl HandlerPlan {
             stop_on_first_failure,
             on_failure: if goes_on { OnFailure::Continue } else { OnFailure::Block },
             concurrency: (dice.u8(..5) == 0).then(|| dice.usize(1..4)),
+            rate: None,
+            breaker: None,
             group: None,
             retry: None,
             builds,
@@ -321,51 +339,6 @@ fn slow(time: Duration) -> Duration {
 
 fn nanoseconds(time: Duration) -> u64 {
     time.as_nanos() as u64
-}
-
-fn ms(dice: &mut Rng, from: u64, to: u64) -> Duration {
-    Duration::from_millis(dice.u64(from..to))
-}
-
-fn config(dice: &mut Rng) -> Config {
-    let mut config = Config::default();
-    config.schedule.route_refresh = ms(dice, 500, 5_000);
-    if dice.u8(..3) == 0 {
-        config.schedule.order = OrderLevel::Strict;
-    }
-    let delivery = &mut config.delivery;
-    delivery.poll_interval = ms(dice, 80, 1_000);
-    delivery.batch_size = dice.usize(2..60);
-    delivery.max_in_flight = delivery.batch_size + dice.usize(..150);
-    delivery.concurrency = dice.usize(1..32);
-    delivery.transactional_concurrency = dice.usize(1..5);
-    delivery.handler_timeout = ms(dice, 500, 3_000);
-    // There are many crashes here. The cluster tests cover records that fail because of crashes.
-    delivery.max_crashes = if dice.bool() { 0 } else { 3 };
-    config.database.call_timeout = ms(dice, 300, 1_500);
-    let cluster = &mut config.cluster;
-    cluster.heartbeat_interval = ms(dice, 150, 600);
-    cluster.stale_instance_timeout =
-        (cluster.heartbeat_interval * dice.u32(4..7)).max(Duration::from_secs(2));
-    cluster.rebalance_interval = ms(dice, 100, 1_000);
-    cluster.graceful_shutdown_timeout = ms(dice, 1_000, 10_000);
-    let longest = lease::longest_hold(config.delivery.handler_timeout, config.database.call_timeout, true);
-    cluster.handover_timeout = longest + ms(dice, 0, 4_000);
-    cluster.instance_name = Some("node".to_owned());
-    let retries = dice.u32(1..8);
-    config.retry = match dice.bool() {
-        true => RetryPolicy::fixed(ms(dice, 20, 500)).max_retries(retries),
-        false => {
-            let first = ms(dice, 20, 200);
-            RetryPolicy::exponential().initial_delay(first).max_delay(first * 8).max_retries(retries)
-        }
-    };
-    config.retention.completed = match dice.u8(..4) {
-        0 => Completed::Keep,
-        1 => Completed::Archive,
-        _ => Completed::Delete,
-    };
-    config
 }
 
 fn faults(dice: &mut Rng, nodes: usize, run: Duration) -> Vec<Fault> {

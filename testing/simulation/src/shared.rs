@@ -10,10 +10,12 @@ use std::{
 };
 
 use keylane::memory::MemoryPool;
+use keylane_checker::What;
 use uuid::Uuid;
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
 use crate::{
+    features::{Features, first_id},
     node::lock,
     plan::Plan,
     recorder::{Keep, Recorder},
@@ -49,6 +51,10 @@ pub(crate) struct Shared {
     calls: Mutex<BTreeMap<(Uuid, String), u32>>,
     /// Records that a person has repaired.
     repaired: Mutex<BTreeSet<(Uuid, String)>>,
+    /// The events that stand for replayed records in the history, by the id and the event of each.
+    replayed: Mutex<BTreeMap<(i64, Uuid), Uuid>>,
+    features: Features,
+    rolled_out: AtomicBool,
 }
 
 impl Shared {
@@ -73,6 +79,9 @@ impl Shared {
             done: AtomicBool::new(false),
             calls: Mutex::default(),
             repaired: Mutex::default(),
+            replayed: Mutex::default(),
+            features: plan.features.clone(),
+            rolled_out: AtomicBool::new(false),
         }
     }
 
@@ -118,6 +127,42 @@ impl Shared {
 
     pub(crate) fn repaired(&self, event: Uuid, handler: &str) {
         lock(&self.repaired).insert((event, handler.to_owned()));
+    }
+
+    /// The event and the handler by which the history knows a record. A replayed record is an event of its own there.
+    pub(crate) fn identify<'a>(&self, id: i64, event: Uuid, handler: &'a str) -> (Uuid, &'a str) {
+        (lock(&self.replayed).get(&(id, event)).copied().unwrap_or(event), first_id(handler))
+    }
+
+    /// Takes note of a replayed record. Returns its event in the history.
+    pub(crate) fn replayed(&self, id: i64, event: Uuid) -> Uuid {
+        let own = Uuid::from_u128(self.number().into());
+        lock(&self.replayed).insert((id, event), own);
+        own
+    }
+
+    /// Whether the target of a handler is unavailable now.
+    pub(crate) fn is_down(&self, handler: &str) -> bool {
+        let now = Duration::from_nanos(self.time.now());
+        !self.is_settling()
+            && self.features.outage.as_ref().is_some_and(|(of, time)| of == handler && time.contains(&now))
+    }
+
+    /// Whether single calls are slow now.
+    pub(crate) fn is_slow(&self) -> bool {
+        let now = Duration::from_nanos(self.time.now());
+        !self.is_settling() && self.features.slow.iter().any(|time| time.contains(&now))
+    }
+
+    /// No process of the first build is left.
+    pub(crate) fn roll_out(&self) {
+        if !self.rolled_out.swap(true, Relaxed) {
+            self.recorder.note("world", What::RolledOut);
+        }
+    }
+
+    pub(crate) fn is_rolled_out(&self) -> bool {
+        self.rolled_out.load(Relaxed)
     }
 
     /// Whether the faults are over.

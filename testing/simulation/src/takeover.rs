@@ -1,13 +1,13 @@
 //! Early takeover: plans in which instances lose their session locks, and what must hold then.
 
-use std::time::Duration;
+use std::{sync::atomic::Ordering::Relaxed, time::Duration};
 
 use fastrand::Rng;
-use keylane_checker::{Invariant, Violation};
+use keylane_checker::{Invariant, Violation, What};
 
 use crate::{
     fault::{Fault, Kind},
-    node::{Node, lock},
+    node::{Node, Process, lock},
     plan::Plan,
     shared::Shared,
 };
@@ -21,26 +21,43 @@ pub(crate) fn with_early_takeover(mut plan: Plan, dice: &mut Rng) -> Plan {
         let at = Duration::from_millis(dice.u64(1_500..plan.run.as_millis() as u64));
         plan.faults.push(Fault { at, lasts: Duration::ZERO, kind: Kind::Cut(node) });
         let whom = Some(node);
-        let hindrances = [Kind::Outage(whom), Kind::Hang(whom), Kind::Deaf(whom), Kind::Pause(node)];
+        let hindrances =
+            [Kind::Outage(whom), Kind::Hang(whom), Kind::Deaf(whom), Kind::Pause(node), Kind::Hang(None)];
         let lasts = Duration::from_millis(dice.u64(500..5_000));
-        plan.faults.extend(hindrances.get(dice.usize(..5)).map(|kind| Fault { at, lasts, kind: *kind }));
+        plan.faults.extend(hindrances.get(dice.usize(..6)).map(|kind| Fault { at, lasts, kind: *kind }));
     }
     plan.faults.sort_by_key(|fault| fault.at);
     plan
 }
 
-/// An instance that is evicted early has no call running, unless it was just frozen. This is stricter than the
-/// checker, which also excuses an overlap during an outage.
-pub(crate) fn judge_evictions(world: &Shared, nodes: &[Option<Node>]) {
+/// An instance that is evicted early has only suspended calls, unless it was just frozen. This is stricter than the
+/// checker, which also excuses an overlap during an outage. `cancels` is whether no handler is suspendable.
+pub(crate) fn judge_evictions(world: &Shared, nodes: &[Option<Node>], cancels: bool) {
     for instance in std::mem::take(&mut *lock(&world.evicted_early)) {
-        let overlaps = |Node { process, awake_for, .. }: &Node| {
-            process.identity.instance() == instance
-                && *awake_for > Duration::from_millis(600)
-                && process.calls.iter().any(|calls| calls.running() > 0)
+        let is_evicted = |node: &&Node| {
+            node.process.identity.instance() == instance && node.awake_for > Duration::from_millis(600)
         };
-        if nodes.iter().flatten().any(overlaps) {
-            let text = format!("{instance} was evicted early while it had calls running");
-            world.recorder.object(Violation { invariant: Invariant::Lease, text, excerpt: Vec::new() });
+        for Node { process, .. } in nodes.iter().flatten().filter(is_evicted) {
+            process.evicted_at.store(world.time.now(), Relaxed);
+            let [plain, transactional] = process.calls.each_ref().map(|calls| calls.running() > 0);
+            if transactional || plain && cancels {
+                object(world, format!("{instance} was evicted early while it had calls running"));
+            } else if plain {
+                process.note(What::Saw { what: "eviction of a suspended call".to_owned() });
+            }
         }
     }
+}
+
+/// A call that began at this time on the true clock continues after a wait.
+pub(crate) fn judge_progress(process: &Process, began_at: u64) {
+    if began_at < process.evicted_at.load(Relaxed) {
+        object(&process.world, format!("a call of {} continues after an early eviction", process.name));
+    } else if began_at < process.lapsed_at.load(Relaxed) {
+        process.note(What::Saw { what: "call resumed".to_owned() });
+    }
+}
+
+fn object(world: &Shared, text: String) {
+    world.recorder.object(Violation { invariant: Invariant::Lease, text, excerpt: Vec::new() });
 }

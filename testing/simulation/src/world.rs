@@ -1,6 +1,7 @@
 //! The world: nodes take turns, faults begin and end, and in the end all work must be done.
 
 mod calm;
+mod ending;
 
 use std::{
     collections::{BTreeMap, BTreeSet, VecDeque},
@@ -26,9 +27,6 @@ use crate::{
     recorder::{Finished, Keep},
     shared::Shared,
 };
-
-/// The longest time until the world is at rest after the faults.
-const TO_REST: Duration = Duration::from_secs(180);
 
 /// The result of one run.
 #[derive(Debug)]
@@ -108,10 +106,10 @@ impl<'a> World<'a> {
         let (world, process) = (&self.shared, Arc::clone(&self.producer.process));
         let dice = |what: &str| Rng::with_seed(world.seed_of(what));
         let pool = world.pool.under(Client::of_operator(world, dice("the operator's calls")));
-        let (dice, config) = (dice("the operator"), self.plan.config.clone());
+        let (dice, plan) = (dice("the operator"), self.plan.clone());
         self.producer.spawn(async move {
-            if let Ok(outbox) = Outbox::builder(pool).config(config).build().await {
-                operator::operate(process, outbox, dice).await;
+            if let Ok(outbox) = Outbox::builder(pool).config(plan.config.clone()).build().await {
+                operator::operate(process, outbox, plan, dice).await;
             }
         });
     }
@@ -142,7 +140,10 @@ impl<'a> World<'a> {
                 None => self.producer.turn(turn),
             }
         }
-        crate::takeover::judge_evictions(&self.shared, &self.nodes);
+        crate::takeover::judge_evictions(&self.shared, &self.nodes, self.plan.features.cancels);
+        if self.second && self.nodes.iter().flatten().all(|node| node.is_latest) {
+            self.shared.roll_out();
+        }
         self.now += turn;
         self.shared.time.pass(turn);
         if let Some(text) = panics::take() {
@@ -153,7 +154,7 @@ impl<'a> World<'a> {
     fn start(&mut self, node: usize) {
         self.starts[node] += 1;
         let writers = self.plan.writers.div_ceil(self.nodes.len());
-        let all = self.shared.is_settling();
+        let all = self.shared.is_settling() && !self.plan.has_equal_builds();
         let start = Start { node: Some(node), count: self.starts[node], second: self.second, all, writers };
         self.nodes[node] = Some(Node::start(&self.shared, self.plan, start));
     }
@@ -284,101 +285,6 @@ impl<'a> World<'a> {
             && let Some(node) = self.to_deploy.pop_front()
         {
             self.leave(node);
-        }
-    }
-
-    /// Ends the faults. All builds get all handlers, so that no record is left over.
-    fn settle(&mut self) {
-        while !self.leaving.is_empty() || !self.to_deploy.is_empty() {
-            if self.shared.recorder.has_failed() || self.now > self.plan.run + TO_REST {
-                break;
-            }
-            self.see_to_departures();
-            self.turns();
-        }
-        self.shared.settle();
-        (0..self.nodes.len()).for_each(|node| self.replace(node));
-        let until = self.now + TO_REST;
-        // A process that could not leave is evicted by then, by members of the cluster.
-        let to_evict = 2 * self.plan.config.cluster.stale_instance_timeout;
-        let mut evicted = self.now + to_evict;
-        while !self.shared.is_done() || self.now < evicted {
-            // A process that was told to leave during a fault may leave late. It must be back before the cluster is
-            // at rest, because nobody starts it again then.
-            if !self.leaving.is_empty() || !self.nodes.iter().flatten().all(Node::has_joined) {
-                evicted = self.now + to_evict;
-            }
-            if self.shared.recorder.has_failed() {
-                return;
-            }
-            if self.now > until {
-                return self.never_done("not all was done");
-            }
-            self.see_to_departures();
-            self.turns();
-        }
-        if self.plan.rests {
-            self.rest();
-            if !self.comes_to_an_end(self.now + TO_REST) {
-                return;
-            }
-        }
-        self.part(self.now + TO_REST);
-    }
-
-    /// Whether all work is done in time.
-    fn comes_to_an_end(&mut self, until: Duration) -> bool {
-        while !self.shared.is_done() {
-            if self.shared.recorder.has_failed() {
-                return false;
-            }
-            if self.now > until {
-                self.never_done("not all was done");
-                return false;
-            }
-            self.turns();
-        }
-        true
-    }
-
-    fn replace(&mut self, node: usize) {
-        match &self.nodes[node] {
-            Some(_) => self.leave(node),
-            None => self.start(node),
-        }
-    }
-
-    /// Shuts all nodes down.
-    fn part(&mut self, until: Duration) {
-        for node in self.nodes.iter().flatten() {
-            node.leave();
-        }
-        while !self.nodes.iter().flatten().all(Node::has_left) {
-            if self.shared.recorder.has_failed() {
-                return;
-            }
-            if self.now > until {
-                return self.never_done("not all instances had left");
-            }
-            self.turns();
-        }
-        self.dump_effects();
-        self.shared.recorder.note("world", What::Finished);
-    }
-
-    fn never_done(&self, what: &str) {
-        self.shared.recorder.object(Violation {
-            invariant: Invariant::NoLoss,
-            text: format!("{TO_REST:?} after the faults {what}"),
-            excerpt: Vec::new(),
-        });
-    }
-
-    fn dump_effects(&self) {
-        for effect in self.shared.pool.effects() {
-            let Some((event, handler)) = effect.split_once(' ') else { continue };
-            let (Ok(event), handler) = (event.parse(), handler.to_owned()) else { continue };
-            self.shared.recorder.note("database", What::Effect { event, handler });
         }
     }
 

@@ -87,6 +87,10 @@ impl Writer {
         let burst = (self.dice.u8(..15) == 0).then(|| self.dice.usize(..self.plan.keys));
         let count = if burst.is_some() { self.dice.usize(20..60) } else { self.dice.usize(1..5) };
         for _ in 0..count {
+            // Producers that deadlock on keys wait a long time for each, and would not finish before the end.
+            if self.process.world.is_settling() {
+                break;
+            }
             let key = burst.unwrap_or_else(|| self.dice.usize(..self.plan.keys));
             let key = format!("key-{key}");
             match self.plan.habits.savepoints && self.dice.u8(..4) == 0 {
@@ -180,6 +184,10 @@ impl Writer {
         }
         let (of, handlers) = (key.to_owned(), Vec::new());
         process.note(What::Scheduling { call, tx: number, event, key: of, handlers, delayed });
+        if self.plan.features.deadlines && !process.world.is_resting() && self.dice.u8(..6) == 0 {
+            options = options.expires_after(Duration::from_millis(self.dice.u64(1..3_000)));
+            process.note(What::Expiring { call });
+        }
         if habits.takes_back && self.dice.u8(..4) == 0 {
             let dedup_key = format!("dedup-{}", self.dice.u32(..DEDUP_KEYS));
             options = options.dedup_key(&dedup_key);

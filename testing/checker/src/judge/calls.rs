@@ -207,6 +207,9 @@ impl Judge {
         let others = self.lanes.get(lane).map(|lane| lane.calls.clone()).unwrap_or_default();
         for other in others.into_iter().filter(|other| *other != call) {
             let Some(open) = self.calls.open.get(&other) else { continue };
+            if open.called().iter().all(|other| other.handler != called.handler) && self.is_adopting(lane) {
+                continue;
+            }
             let shown = [Some(&open.line), Some(line)];
             if open.instance == instance {
                 let text = "two calls of a lane at once in one instance";

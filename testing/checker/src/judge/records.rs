@@ -59,8 +59,12 @@ pub(super) struct Record {
     pub(super) by_fallback: bool,
     /// Whether it is scheduled for later and was not called yet: it then has no place in the order.
     pub(super) delayed: bool,
-    /// Whether it was scheduled for later: once due, it comes before pending records.
+    /// Whether it was scheduled for later: newer records need not wait for it.
     pub(super) later: bool,
+    /// Whether it has a deadline.
+    pub(super) expires: bool,
+    /// Whether it has no order with the records of other handlers, because its key had not adopted the group yet.
+    pub(super) ungrouped: bool,
     /// A later record that was called after this one's last failure, which must then be its last.
     pub(super) overtaken: Option<Line>,
     /// Whether no record waits for it, because a failover has lost its end or its lane went on without it.
@@ -98,6 +102,8 @@ impl Record {
             by_fallback: false,
             delayed: status == Status::Delayed,
             later: status == Status::Delayed,
+            expires: false,
+            ungrouped: false,
             overtaken: None,
             exempt: false,
             person: None,
@@ -160,6 +166,12 @@ impl Judge {
     /// The group of a handler, or the handler itself if it is independent.
     fn group_of(&self, handler: Name) -> Name {
         self.groups.get(&handler).copied().unwrap_or(handler)
+    }
+
+    /// Whether the members of a new group may still run independently in this lane.
+    pub(super) fn is_adopting(&self, lane: Lane) -> bool {
+        let has_ungrouped = || self.records.iter().any(|record| record.lane == lane && record.ungrouped);
+        self.expect.adopts_groups && (!self.is_rolled_out || has_ungrouped())
     }
 
     /// The lane of a called record.

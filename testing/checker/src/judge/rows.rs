@@ -31,9 +31,14 @@ impl Judge {
         let mut record = Record::new(*id, *event, handler, lane, *status);
         record.partition = Some(*partition);
         record.stored = Some(Arc::clone(line));
+        record.ungrouped = self.is_adopting(lane);
+        if self.expect.adopts_groups && !record.ungrouped && self.lanes.get(lane).is_some() {
+            self.reach("order in an adopted group");
+        }
         if let Some(scheduled) = self.writers.events.get(event) {
             record.delayed |= scheduled.delayed;
             record.later |= scheduled.delayed;
+            record.expires = scheduled.expires;
             if self.lanes.is_released_since(record.lane, scheduled.line.event.at) {
                 *self.reached.entry("new record beside a release").or_default() += 1;
             }
@@ -132,8 +137,10 @@ impl Judge {
         record.exempt |= *status == Status::Failed && passes_failed.contains(&record.handler);
         (record.status, record.attempts) = (*status, *attempts);
         record.changed = Some(Arc::clone(line));
-        let lane = record.lane;
+        let (lane, is_untried) = (record.lane, record.state == State::New);
         match status {
+            Status::Failed if is_untried && record.expires => self.reach("expired"),
+            Status::Held if is_untried && record.later => self.reach("due record behind another"),
             Status::Held => self.reach("held"),
             Status::Failed => self.reach("failed"),
             _ => {}
@@ -258,7 +265,7 @@ impl Judge {
         let Some(lane) = self.lanes.get(record.lane) else { return Ok(()) };
         for id in lane.open.range(..record.id) {
             let Some(first) = self.records.get(*id) else { continue };
-            let excused = first.exempt || record.exempt || first.later || record.later;
+            let excused = first.exempt || record.exempt || first.later;
             if excused || self.is_passed(first) || !self.precedes(first, record) {
                 continue;
             }

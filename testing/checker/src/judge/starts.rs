@@ -89,9 +89,12 @@ impl Judge {
             if same_call || first.exempt || self.is_passed(first) || !self.precedes(first, record) {
                 continue;
             }
-            // A record that is due later has no place in the order, but two records never run at the same
-            // time.
-            if (first.later || record.later) && !self.is_under_way(first, generation) {
+            // Newer records need not wait for one that was due later, but two records never run at the same time.
+            if first.later && !self.is_under_way(first, generation) {
+                continue;
+            }
+            // It may have expired, which shows only once that is durable.
+            if first.expires && first.state != State::Running && self.passes_failed.contains(&first.handler) {
                 continue;
             }
             // In a group, a plain call may follow a rejected commit before that failure is durable.
@@ -193,6 +196,7 @@ impl Judge {
         let Some(ended) = record.ended.as_ref().map(|ended| ended.event.at) else { return false };
         self.has_rows()
             && counts
+            && !self.expect.breakers.contains(&called.handler)
             && same
             && record.state == State::Failed
             && self.faults.is_calm_since(ended)

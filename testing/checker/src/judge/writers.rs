@@ -52,6 +52,7 @@ pub(super) struct Scheduled {
     pub(super) key: Name,
     pub(super) handlers: Vec<Name>,
     pub(super) delayed: bool,
+    pub(super) expires: bool,
     pub(super) written: Written,
     /// The records of the event, by handler.
     pub(super) records: Vec<(Name, i64)>,
@@ -135,6 +136,9 @@ impl Writers {
 impl Judge {
     /// Whether the first record must come before the second, if its position in the lane is lower.
     pub(super) fn precedes(&self, first: &Record, second: &Record) -> bool {
+        if first.handler != second.handler && (first.ungrouped || second.ungrouped) {
+            return false;
+        }
         self.expect.order == Order::Strict && self.has_rows()
             || first.event == second.event
             || self.writers.precedes(&first.event, &second.event)
@@ -145,6 +149,10 @@ impl Judge {
         match &line.event.what {
             What::Scheduling { .. } => self.scheduling(line),
             What::Scheduled { call } => drop(self.writers.calls.remove(call)),
+            What::Expiring { call } => {
+                let event = self.writers.calls.get(call).and_then(|event| self.writers.events.get_mut(event));
+                event.into_iter().for_each(|event| event.expires = true);
+            }
             What::Cancelled { event, .. } => self.writers.cancel(*event, line),
             What::ScheduleFailed { call } | What::Duplicate { call } => {
                 self.not_written(*call, &Written::No(Arc::clone(line)))
@@ -191,6 +199,7 @@ impl Judge {
             key,
             handlers,
             delayed: *delayed,
+            expires: false,
             written: Written::Yes,
             records: Vec::new(),
             open: 0,

@@ -119,3 +119,18 @@ fn rows_go_to_their_own_member_and_are_settled_in_order() {
     assert_eq!(called().settles(2).settles(1).violates(rows()), Some(Invariant::Outcomes));
     assert_eq!(stored().succeeds(1, (1, 1, "paid")).violates(rows()), Some(Invariant::NoGhost));
 }
+
+#[test]
+fn a_due_record_waits_for_older_ones_and_newer_ones_do_not_wait_for_it() {
+    let history = |delayed: u64| {
+        let mut script = two_events();
+        for event in &mut script.0 {
+            if let What::Scheduling { tx, delayed: is_delayed, .. } = &mut event.what {
+                *is_delayed = *tx == delayed;
+            }
+        }
+        script.succeeds(1, PAID).succeeds(2, PLACED)
+    };
+    only_a_group_violates(Invariant::FirstAttempts, history(2));
+    assert_eq!(history(1).violates(grouped(processes())), None);
+}

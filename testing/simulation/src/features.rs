@@ -1,0 +1,90 @@
+//! The features that a seed switches on, so that each meets the others and the faults.
+
+use std::{ops::Range, time::Duration};
+
+use fastrand::Rng;
+use keylane::{CircuitBreaker, Completed, OrderLevel, handler::Rate};
+
+use crate::{
+    fault::{Fault, Kind},
+    plan::Plan,
+};
+
+/// What the second build appends to the id of a handler that it renames.
+pub(crate) const RENAMED: &str = ".renamed";
+
+/// The features of a plan besides those of its handlers and settings.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct Features {
+    /// Whether only the second build has the group.
+    pub(crate) adopts: bool,
+    /// Whether the builder puts all handlers into the group, also those that a build lacks.
+    pub(crate) one_group: bool,
+    /// Whether the second build gives the first handler another id, and the operator retires the former one.
+    pub(crate) renames: bool,
+    pub(crate) deadlines: bool,
+    pub(crate) pauses: bool,
+    /// Whether the operator retires handlers that still have records and workers.
+    pub(crate) retires: bool,
+    pub(crate) replays: bool,
+    /// Whether a lapse of the short lease cancels all calls instead of suspending them.
+    pub(crate) cancels: bool,
+    /// A handler whose calls all fail for a time.
+    pub(crate) outage: Option<(String, Range<Duration>)>,
+    /// When single calls take most of their timeout, so that some are in flight as the short lease lapses.
+    pub(crate) slow: Vec<Range<Duration>>,
+}
+
+/// The same plan with a random subset of the features.
+pub(crate) fn with_features(mut plan: Plan, dice: &mut Rng) -> Plan {
+    let mut one_of = |count: u8| dice.u8(..count) == 0;
+    let grouped = plan.handlers.iter().filter(|handler| handler.group.is_some()).count();
+    let is_kept = plan.config.retention.completed != Completed::Delete;
+    let cuts = plan.faults.iter().filter(|fault| matches!(fault.kind, Kind::Cut(_)));
+    plan.features = Features {
+        adopts: one_of(2) && grouped > 0,
+        one_group: one_of(2) && grouped == plan.handlers.len(),
+        renames: one_of(5),
+        deadlines: one_of(4),
+        pauses: one_of(3),
+        retires: one_of(5),
+        // A replay does not lock keys, so the ids of its records need not follow the commits of producers.
+        replays: one_of(2) && is_kept && plan.config.schedule.order != OrderLevel::Strict,
+        cancels: one_of(3),
+        outage: None,
+        slow: cuts.map(|cut| cut.at - Duration::from_secs(1)..cut.at + Duration::from_secs(2)).collect(),
+    };
+    let (has_rates, has_breakers) = (one_of(4), one_of(3));
+    for (number, handler) in plan.handlers.iter_mut().enumerate() {
+        handler.rate = (has_rates && dice.bool()).then(|| Rate::per_second(dice.u32(15..200)));
+        handler.breaker = (has_breakers && dice.u8(..4) > 0).then(|| breaker(dice));
+        if plan.features.one_group && number > 0 {
+            handler.builds = [(true, true), (true, false), (false, true)][dice.usize(..3)];
+        }
+    }
+    if has_breakers {
+        let (handler, from) = (dice.usize(..plan.handlers.len()), plan.run * dice.u32(..80) / 100);
+        let lasts = Duration::from_millis(dice.u64(200..4_000));
+        plan.features.outage = Some((plan.handlers[handler].id.clone(), from..from + lasts));
+    }
+    if plan.features.adopts || plan.features.renames {
+        // These promise nothing across a rollback, and need traffic after the rollout.
+        let at = Duration::from_millis(dice.u64(1_000..plan.run.as_millis() as u64 / 2 + 500));
+        plan.faults.retain(|fault| fault.kind != Kind::Deploy);
+        plan.faults.push(Fault { at, lasts: Duration::ZERO, kind: Kind::Deploy });
+        plan.faults.sort_by_key(|fault| fault.at);
+        plan.run += Duration::from_secs(3);
+    }
+    plan
+}
+
+fn breaker(dice: &mut Rng) -> CircuitBreaker {
+    let first = Duration::from_millis(dice.u64(10..200));
+    let breaker = CircuitBreaker::default().keys(dice.usize(2..4)).probe_interval(first);
+    breaker.max_probe_interval(first * 3).ramp_up(Duration::from_millis(dice.u64(..1_000)))
+}
+
+/// The id by which the history knows a handler in both builds.
+pub(crate) fn first_id(handler: &str) -> &str {
+    handler.strip_suffix(RENAMED).unwrap_or(handler)
+}
