@@ -27,6 +27,10 @@ pub(crate) async fn operate(process: Arc<Process>, outbox: Outbox<Memory>, plan:
                 replay(&admin).await;
             }
         }
+        // Blocked keys pile up until a group is adopted, so that it meets several blocked members.
+        if plan.features.adopts && !process.world.is_rolled_out() && !process.world.is_settling() {
+            continue;
+        }
         let failed = admin.failed(&Filter::all(), 0, 100).await.unwrap_or_default();
         if !failed.is_empty() && dice.u8(..10) == 0 {
             repair_all(&process, &admin, &failed).await;

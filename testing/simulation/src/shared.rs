@@ -104,9 +104,9 @@ impl Shared {
         self.events.fetch_add(1, Relaxed);
     }
 
-    /// Whether producers have no more to do.
+    /// Whether producers have nothing to do now. Slow calls get events of their own.
     pub(crate) fn has_enough(&self) -> bool {
-        self.is_settling() || self.events.load(Relaxed) >= MOST_EVENTS
+        self.is_settling() || self.events.load(Relaxed) >= MOST_EVENTS * if self.is_slow() { 2 } else { 1 }
     }
 
     /// The seed of an actor, which does not depend on other actors.

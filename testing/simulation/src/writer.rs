@@ -36,12 +36,14 @@ pub(crate) async fn write(
     loop {
         // Opened before the check, so that the run does not count as done while a producer is about to begin.
         let _open = writer.process.world.opens();
-        if writer.process.world.has_enough() {
+        if writer.process.world.is_settling() {
             return;
         }
         let pause = writer.plan.pause;
         writer.rest(pause).await;
-        if let Ok(tx) = pool.begin().await {
+        if !writer.process.world.has_enough()
+            && let Ok(tx) = pool.begin().await
+        {
             writer.transaction(tx).await;
         }
     }
@@ -68,6 +70,28 @@ pub(crate) async fn trickle(
         writer.schedule(&mut tx, number, &format!("key-{key}")).await;
         writer.commit(tx, number).await;
     }
+}
+
+/// Schedules two events for each key after everything has drained, and then ends the time of rest.
+pub(crate) async fn revisit(
+    process: Arc<Process>,
+    outbox: Outbox<Memory>,
+    pool: MemoryPool,
+    plan: Plan,
+    dice: Rng,
+) {
+    let start = Start { node: None, count: 0, second: true, all: true, writers: 0 };
+    let mut writer = Writer { process, outbox, plan, start, dice, delayed: Vec::new() };
+    // The operator may be about to find that all is done.
+    sleep(Duration::from_millis(500)).await;
+    if let Ok(mut tx) = pool.begin().await {
+        let (number, keys) = (writer.process.world.number(), writer.plan.keys);
+        for key in (0..keys).chain(0..keys) {
+            writer.schedule(&mut tx, number, &format!("key-{key}")).await;
+        }
+        writer.commit(tx, number).await;
+    }
+    writer.process.world.rested();
 }
 
 struct Writer {

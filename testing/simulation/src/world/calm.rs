@@ -1,21 +1,29 @@
 //! After the faults: the cluster is at rest, and one member leaves, by a shutdown or a crash, and joins
 //! again. All bounds in time are judged.
 
-use std::time::Duration;
+use std::{sync::Arc, time::Duration};
 
 use fastrand::Rng;
-use keylane::Outbox;
+use keylane::{
+    Outbox,
+    memory::{Memory, MemoryPool},
+};
 use keylane_checker::What;
 
 use super::World;
-use crate::{client::Client, node::Node, writer};
+use crate::{
+    client::Client,
+    node::{Node, Process},
+    plan::Plan,
+    writer,
+};
 
 impl World<'_> {
     /// Waits until shares are equal. Then a node leaves and comes back.
     pub(super) fn rest(&mut self) {
         self.shared.recorder.note("world", What::Settling);
         self.shared.rests();
-        self.hire_trickler();
+        self.hire_writer(writer::trickle);
         self.pass(self.plan.bounds().settled);
         if self.nodes.len() > 1 {
             let node = self.dice.usize(..self.nodes.len());
@@ -27,15 +35,27 @@ impl World<'_> {
         self.shared.rested();
     }
 
+    /// Uses every key once more, which shows whether the faults have left anything behind in the processes.
+    pub(super) fn revisit_keys(&mut self) {
+        self.shared.rests();
+        self.hire_writer(writer::revisit);
+        while self.shared.is_resting() && !self.shared.recorder.has_failed() {
+            self.turns();
+        }
+    }
+
     /// Starts a writer of few events.
-    fn hire_trickler(&self) {
-        let (world, process) = (&self.shared, std::sync::Arc::clone(&self.producer.process));
+    fn hire_writer<F>(&self, write: fn(Arc<Process>, Outbox<Memory>, MemoryPool, Plan, Rng) -> F)
+    where
+        F: Future<Output = ()> + Send + 'static,
+    {
+        let (world, process) = (&self.shared, Arc::clone(&self.producer.process));
         let dice = |what: &str| Rng::with_seed(world.seed_of(what));
         let pool = world.pool.under(Client::new(world, None, None, dice("the trickler's calls")));
         let (dice, plan) = (dice("the trickler"), self.plan.clone());
         self.producer.spawn(async move {
             if let Ok(outbox) = Outbox::builder(pool.clone()).config(plan.config.clone()).build().await {
-                writer::trickle(process, outbox, pool, plan, dice).await;
+                write(process, outbox, pool, plan, dice).await;
             }
         });
     }

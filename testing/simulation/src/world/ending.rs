@@ -41,13 +41,13 @@ impl World<'_> {
             self.see_to_departures();
             self.turns();
         }
-        if self.plan.rests {
-            self.rest();
-            if !self.comes_to_an_end(self.now + TO_REST) {
-                return;
-            }
+        match self.plan.rests {
+            true => self.rest(),
+            false => self.revisit_keys(),
         }
-        self.part(self.now + TO_REST);
+        if self.comes_to_an_end(self.now + TO_REST) {
+            self.part(self.now + TO_REST);
+        }
     }
 
     /// Whether all work is done in time.
