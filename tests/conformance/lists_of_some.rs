@@ -168,6 +168,7 @@ macro_rules! by_numbers {
             plans {
                 claims_are_found_by_their_ids
                 settles_find_their_records_by_id
+                partitions_are_read_by_their_index_beside_a_hot_key
             }
             numbers {
                 the_number_is_given_out_before_the_id

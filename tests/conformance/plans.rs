@@ -267,3 +267,27 @@ pub(crate) async fn an_open_user_transaction_holds_back_no_purge<T: Server>(outb
     let purged = promptly(outbox.store.purge(Duration::ZERO, Duration::ZERO)).await.unwrap();
     assert_eq!(purged, 5, "two archived, two kept, one dedup key");
 }
+
+/// By the statistics of a hot key, any partition's head is near the start of the primary key. For each partition
+/// without records, that plan would read the whole table.
+pub(crate) async fn partitions_are_read_by_their_index_beside_a_hot_key(outbox: &Outbox<PostgresTarget>) {
+    outbox.schedule_keys(&["hot"; 64]).await;
+    double(outbox, 8).await;
+    outbox.execute(PostgresTarget::ANALYZE).await;
+    let mut tx = outbox.begin().await;
+    let settings = "SET LOCAL enable_seqscan = off; SET LOCAL enable_bitmapscan = off; \
+                    SET LOCAL enable_sort = off; SET LOCAL plan_cache_mode = force_generic_plan";
+    PostgresTarget::execute(&mut tx, settings.to_owned()).await.unwrap();
+    let statements = outbox.store.statements();
+    for (name, values) in
+        [("fetch_by_partition", "('{1}', '{}', 9, 9)"), ("find_head", "('{1}', '{}')"), ("first_passed", "")]
+    {
+        let (_, sql) = statements.iter().find(|(of, _)| *of == name).unwrap();
+        let lists =
+            [("{handlers}", ""), ("{partitions}", "1"), ("{to}", "16000"), ("{ids}", "1"), ("{skip}", "1")];
+        let sql = lists.iter().fold(sql.to_string(), |sql, (token, value)| sql.replace(token, value));
+        PostgresTarget::execute(&mut tx, format!("PREPARE {name} AS {sql}")).await.unwrap();
+        let plan = PostgresTarget::plan(&mut tx, &format!("EXECUTE {name} {values}")).await.join("\n");
+        assert!(plan.contains("record_pending"), "{name}: {plan}");
+    }
+}
