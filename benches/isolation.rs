@@ -75,7 +75,8 @@ async fn main() -> anyhow::Result<()> {
     }
     for (mut p99s, (name, ..)) in figures.into_iter().zip(BACKLOGS) {
         p99s.sort_unstable();
-        println!("{name}: p99 {:.0?} ({:.0?}–{:.0?})", p99s[RUNS / 2], p99s[0], p99s[RUNS - 1]);
+        let [least, median, most] = [0, RUNS / 2, RUNS - 1].map(|at| p99s[at].as_millis());
+        println!("{name}: p99 {median} ms ({least}–{most})");
     }
     Ok(())
 }

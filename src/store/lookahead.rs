@@ -24,15 +24,20 @@ pub struct Listing {
     pub rows: Vec<Listed>,
     /// The id after which the next page begins.
     pub listed_to: RecordId,
-    /// Whether the table has no higher id.
-    pub is_last: bool,
+    /// The highest id in the table, or `listed_to` if there is none above it.
+    pub highest: RecordId,
 }
 
 impl Listing {
     /// The page with these rows, of at most `limit`, from ids up to `to` in a table whose ids end at `highest`.
     pub(crate) fn new(rows: Vec<Listed>, limit: usize, to: RecordId, highest: RecordId) -> Self {
         let listed_to = rows.last().filter(|_| rows.len() >= limit).map_or(to, |(id, _)| *id);
-        Self { rows, listed_to, is_last: listed_to >= highest }
+        Self { rows, listed_to, highest }
+    }
+
+    /// Whether the table has no higher id.
+    pub fn is_last(&self) -> bool {
+        self.listed_to >= self.highest
     }
 }
 

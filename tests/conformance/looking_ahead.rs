@@ -25,12 +25,15 @@ pub(crate) async fn pages_list_what_is_pending_or_due<T: Target>(outbox: &Outbox
     let own = Handlers::Except(vec!["other".into()]);
     let list = async |partitions, after| outbox.store.list_ready(partitions, &own, after, 2).await.unwrap();
     let first = list(PartitionSet::ALL, i64::MIN).await;
-    assert_eq!((ids_of(&first.rows), first.listed_to, first.is_last), (vec![ids[0], ids[2]], ids[2], false));
+    assert_eq!(
+        (ids_of(&first.rows), first.listed_to, first.is_last()),
+        (vec![ids[0], ids[2]], ids[2], false)
+    );
     assert_eq!(first.rows[1].1.key, "it's \\ pending");
     let second = list(PartitionSet::ALL, first.listed_to).await;
-    assert_eq!((ids_of(&second.rows), second.is_last), (vec![ids[3]], true));
+    assert_eq!((ids_of(&second.rows), second.is_last()), (vec![ids[3]], true));
     let none = list(PartitionSet::ALL, second.listed_to).await;
-    assert_eq!((none.rows.len(), none.listed_to, none.is_last), (0, second.listed_to, true));
+    assert_eq!((none.rows.len(), none.listed_to, none.is_last()), (0, second.listed_to, true));
     assert_eq!(ids_of(&list([Partition::of("last")].into_iter().collect(), 0).await.rows), [ids[3]]);
 
     let read = outbox.store.read_ready(&ids, usize::MAX).await.unwrap();

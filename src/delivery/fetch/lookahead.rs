@@ -38,6 +38,8 @@ const LONGEST_SWEEP_PAUSE: Duration = Duration::from_secs(10);
 const TICK: Duration = Duration::from_millis(100);
 /// A tail begins where the table ended this long ago, because ids become visible out of order.
 const TAIL_OVERLAP: Duration = Duration::from_millis(500);
+/// The ids that a tail lists while it is not known where the table ended then.
+const FIRST_TAIL: RecordId = 1_024;
 /// The time without blocked fetches after which all that is known is dropped.
 const KEPT_FOR: Duration = Duration::from_secs(5);
 
@@ -196,10 +198,15 @@ impl Lookahead {
         for (pass, page) in self.passes.iter_mut().zip(round.pages) {
             let Some(pass) = pass else { continue };
             pass.took += took;
-            if let Some(Listing { rows, listed_to, is_last }) = page.and_then(|page| page.listing) {
-                (pass.rows, pass.after, pass.is_listed) = (rows.into(), Some(listed_to), is_last);
-                self.ends.extend(is_last.then_some((now, listed_to)));
+            let Some(listing) = page.and_then(|page| page.listing) else { continue };
+            if listing.is_last() {
+                self.ends.push_back((now, listing.listed_to));
+            } else if self.ends.is_empty() {
+                // The newest records need not wait for the first sweep.
+                self.ends.push_back((now, listing.highest.saturating_sub(FIRST_TAIL)));
             }
+            (pass.after, pass.is_listed) = (Some(listing.listed_to), listing.is_last());
+            pass.rows = listing.rows.into();
         }
     }
 

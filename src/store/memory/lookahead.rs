@@ -26,7 +26,7 @@ impl LookaheadStore for MemoryStore {
         self.call("list ready", |outbox, now| {
             let later = || outbox.records.ids(after.saturating_add(1)..RecordId::MAX);
             let Some((from, highest)) = later().next().zip(later().next_back()) else {
-                return Listing { rows: Vec::new(), listed_to: after, is_last: true };
+                return Listing { rows: Vec::new(), listed_to: after, highest: after };
             };
             let to = highest.min(from.saturating_add(LISTING_REACH - 1));
             let rows = later().take_while(|id| *id <= to).filter_map(|id| {

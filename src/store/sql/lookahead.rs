@@ -32,7 +32,7 @@ impl<D: Driver> LookaheadStore for SqlStore<D> {
             let mut conn = self.poll.borrow().await?;
             let bounds = fill(&self.sql.ids_after, &[("{from}", after.to_string())]);
             let bounds = D::query_text(&mut conn, bounds, &[Kind::Int; 2]).await?;
-            let mut listing = Listing { rows: Vec::new(), listed_to: after, is_last: true };
+            let mut listing = Listing { rows: Vec::new(), listed_to: after, highest: after };
             if let Some((from, highest)) =
                 bounds.first().and_then(|row| Some((row.optional_int(0)?, row.int(1))))
             {

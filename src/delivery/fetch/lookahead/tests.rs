@@ -62,14 +62,21 @@ fn a_long_lane_gets_one_run_per_sweep_and_hides_no_other() {
 #[test]
 fn new_records_are_found_without_listing_the_backlog_and_late_ones_by_the_next_sweep() {
     let mut stage = Stage::new((10..=10_000).map(|id| row(id, "hot")), &[10]);
-    assert!(stage.play(TICK).is_empty());
+    assert!(stage.play(TAIL_OVERLAP + 2 * TICK).is_empty());
     let swept = stage.listed;
     stage.table.insert(0, row(1, "late"));
     stage.table.push(row(10_002, "new"));
-    assert_eq!(stage.play(2 * TICK), [10_002]);
+    assert_eq!(stage.play(TICK), [10_002]);
     stage.table.push(row(10_001, "slightly late"));
-    assert_eq!((stage.play(2 * TICK), stage.listed - swept), (vec![10_001], 2));
+    assert_eq!((stage.play(TICK), stage.listed - swept), (vec![10_001], 2));
     assert_eq!(stage.play(LEAST_SWEEP_PAUSE), [1]);
+}
+
+#[test]
+fn the_newest_records_do_not_wait_for_the_first_sweep() {
+    let table = (1..=100_000).map(|id| row(id, "hot")).chain([row(100_001, "quiet")]);
+    let slow = [1, 100_002 - FIRST_TAIL];
+    assert_eq!(Stage::new(table, &slow).play(3 * LEAST_PAUSE), [100_001]);
 }
 
 #[test]
