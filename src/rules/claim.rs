@@ -66,10 +66,21 @@ pub fn gather_time(outcomes: usize, batch_size: usize, running: bool) -> Duratio
 /// does not show its cause, and all records of the process lose their leases together.
 const UNSUSPECTED: u32 = 2;
 
-/// The crashes that count against a record of which so many leases have run out in a row. A suspect is claimed
-/// alone, so the crashes were its own.
+/// The crashes that count against a record of which so many leases have run out in a row. The last one that
+/// it is allowed is its own: see [`company_below`].
 pub fn crashes_of_a_suspect(run_out: u32) -> u32 {
     run_out.saturating_sub(UNSUSPECTED)
+}
+
+/// The stored count of leases below which one more crash does not fail a suspect, so that it may run beside others.
+pub fn company_below(max_crashes: u32) -> u32 {
+    // The count lacks the lease that has just run out and the one that would, which offsets the unsuspected two.
+    if max_crashes == 0 { u32::MAX } else { max_crashes }
+}
+
+/// The most suspects that an instance holds at once, after `cleared` have ended: each makes room for two.
+pub fn suspects_at_once(cleared: usize) -> usize {
+    16 + cleared
 }
 
 /// Which pending records a claim reads.

@@ -100,6 +100,8 @@ pub enum Source {
     Due,
     /// Records whose leases have run out twice in a row: their owners may have crashed because of them.
     Suspect,
+    /// Those of them whose stored count of leases is below this number. The count lacks the lease that has just run out.
+    SuspectsBelow(u32),
     /// This record, if it is pending or due: the probe of an open circuit.
     Record(RecordId),
 }

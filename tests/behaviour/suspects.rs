@@ -1,6 +1,6 @@
 //! Records that were in flight during crashes that they did not cause.
 
-use keylane::{Config, Signal, memory::Fault};
+use keylane::{Config, Mode, memory::Fault};
 use tokio::time::{Instant, sleep};
 
 use crate::{
@@ -10,8 +10,18 @@ use crate::{
 
 #[tokio::test(start_paused = true)]
 async fn innocent_suspects_do_not_run_one_at_a_time() {
+    finish_soon_after(3, Mode::Partitioned).await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn innocent_suspects_are_not_claimed_one_at_a_time() {
+    finish_soon_after(2, Mode::Claimed).await;
+}
+
+/// Each process is killed with 200 calls of two seconds in flight.
+async fn finish_soon_after(kills: usize, mode: Mode) {
     let (mut stage, ledger) = (Paused { config: Config::default(), ..Paused::new() }, Ledger::default());
-    stage.config.cluster.early_takeover = false;
+    (stage.config.mode, stage.config.cluster.early_takeover) = (mode, false);
     let slow = || {
         let ledger = ledger.clone();
         typed("slow", move |event, delivery| {
@@ -26,15 +36,18 @@ async fn innocent_suspects_do_not_run_one_at_a_time() {
     };
     stage.schedule(&stage.outbox([slow()]).await, &dealt(200, 1)).await;
     stage.pool.fail_next("leave", 1_000, Fault::NotApplied);
-    for kills in 1..=3 {
-        let (_, running) = stage.run([slow()]).await;
-        ledger.until(Step::Began, None, 200 * kills).await;
+    for killed in 1..=kills {
+        let running = stage.outbox([slow()]).await.start().await.unwrap();
+        ledger.until(Step::Began, None, 200 * killed).await;
         drop(running);
     }
-    let (_, _running) = stage.run([slow()]).await;
-    ledger.until(Step::Began, None, 601).await;
+    let _running = stage.outbox([slow()]).await.start().await.unwrap();
+    ledger.until(Step::Began, None, 200 * kills + 1).await;
     let began = Instant::now();
     ledger.until_done(200).await;
-    assert!(began.elapsed() < s(10), "{:?}", began.elapsed());
-    assert!(stage.signals.count(|signal| matches!(signal, Signal::CrashesSuspected { .. })) > 0);
+    assert!(
+        (s(4)..s(10)).contains(&began.elapsed()),
+        "neither all at once nor singly: {:?}",
+        began.elapsed()
+    );
 }

@@ -164,8 +164,12 @@ pub(crate) async fn what_ran_out_twice_is_claimed_as_a_suspect<T: Target>(outbox
     }
     for crashes in 2..5 {
         assert!(run_out(outbox, Source::Due, ALL).await.0.is_empty(), "they are suspects");
+        assert!(run_out(outbox, Source::SuspectsBelow(crashes - 1), ALL).await.0.is_empty());
         let (found, told) = run_out(outbox, Source::Suspect, ALL).await;
         assert_eq!((found.len(), told), (3, crashes));
+    }
+    for below in [5, u32::MAX] {
+        assert_eq!(run_out(outbox, Source::SuspectsBelow(below), ALL).await.0.len(), 3);
     }
 }
 

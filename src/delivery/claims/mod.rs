@@ -7,6 +7,7 @@ mod outcomes;
 mod pace;
 mod queues;
 mod station;
+mod suspects;
 mod wants;
 mod writer;
 

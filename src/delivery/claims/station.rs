@@ -7,7 +7,7 @@ use std::{collections::HashMap, time::Duration};
 
 use tokio::time::Instant;
 
-use super::{Wanted, outcomes::Outcomes, pace::Pace, queues::Queues, wants::Wants};
+use super::{Wanted, outcomes::Outcomes, pace::Pace, queues::Queues, suspects::Suspects, wants::Wants};
 use crate::{
     delivery::{
         ERROR_PAUSE,
@@ -55,11 +55,8 @@ pub(in crate::delivery) struct Claims {
     outcomes: Outcomes,
     /// What to claim next.
     wants: Wants,
-    /// The suspect among the claims. Only one is held, so that the next crash counts against it alone. Set by
-    /// `admit`, cleared when the claim ends.
-    suspect: Option<RecordId>,
-    /// The crashes at which a suspect fails. Never changes.
-    max_crashes: u32,
+    /// Added by `admit`, removed when their claims end.
+    suspects: Suspects,
     /// Signals that wait to be emitted. Pushed by `admit` and `land`, taken by `take_signals`.
     signals: Vec<Signal>,
     /// How claims and writes of outcomes alternate. Updated by `admit`.
@@ -90,8 +87,7 @@ impl Claims {
             waiting: Queues::new(shares, now),
             outcomes: Outcomes::default(),
             wants: Wants::new(me, config.poll_interval, now),
-            suspect: None,
-            max_crashes: config.max_crashes,
+            suspects: Suspects::new(config.max_crashes),
             signals: Vec::new(),
             pace: Pace::default(),
             most_records: usize::MAX,
@@ -150,11 +146,12 @@ impl Claims {
         if limit == 0 || full.len() >= entries {
             return None;
         }
-        let source = self.wants.next(self.suspect.is_some())?;
+        let source = self.wants.next(self.suspects.source())?;
         self.left_out = full.len();
         let limit = match source {
             Source::Pending(reading) => reading.limit(limit),
             Source::Due => limit,
+            Source::SuspectsBelow(_) => limit.min(self.suspects.room()),
             Source::Suspect | Source::Record(_) => 1,
         };
         let most = self.limits.max_in_flight_bytes;
@@ -185,7 +182,10 @@ impl Claims {
         }
         let ids = records.iter().map(|record| record.delivery.id);
         let last = records.iter().map(|record| record.delivery.partition).max();
-        let found = Found { ids: ids.clone().min().zip(ids.max()), last, is_full };
+        let found = Found { ids: ids.clone().min().zip(ids.clone().max()), last, is_full };
+        if self.suspects.claimed(wanted.source, ids, crashes) {
+            self.wants.want_suspect();
+        }
         self.pace.claimed(wanted.source, found.ids, claimed, now);
         self.wants.found(wanted.source, found);
         if let Some(mean) =
@@ -197,9 +197,6 @@ impl Claims {
             self.renew_at.get_or_insert(now + renew_after(self.lease));
         }
         for record in records {
-            if wanted.source == Source::Suspect {
-                self.suspect = Some(record.delivery.id);
-            }
             let entry = registry.entry(&record.delivery.handler, &record.delivery.record_type);
             self.take_in(record, entry, ownership, (began, crashes_of_a_suspect(crashes)));
         }
@@ -271,7 +268,9 @@ impl Claims {
         let held = claims.filter(|(id, token)| self.holds(*id, *token));
         let records: Vec<RecordId> = held.map(|(id, _)| id).collect();
         self.waiting.remove(&records);
-        self.suspect = self.suspect.filter(|suspect| !records.contains(suspect));
+        for id in &records {
+            self.suspects.end(*id);
+        }
         let lost = records.iter().filter_map(|id| self.held.remove(id));
         self.bytes = self.bytes.saturating_sub(lost.map(|held| held.bytes).sum());
         records.len()
@@ -282,7 +281,7 @@ impl Claims {
     pub(in crate::delivery) fn lapse(&mut self) {
         self.waiting.take_all().for_each(drop);
         self.held.clear();
-        (self.bytes, self.renew_at, self.suspect) = (0, None, None);
+        (self.bytes, self.renew_at, self.suspects) = (0, None, Suspects::new(self.suspects.max_crashes));
         self.wants.want_all();
     }
 
@@ -352,7 +351,7 @@ impl Claims {
         {
             self.bytes = self.bytes.saturating_sub(held.bytes);
             self.outcomes.end(id);
-            if self.suspect.take_if(|suspect| *suspect == id).is_some() {
+            if self.suspects.end(id) {
                 self.wants.want_suspect();
             }
         }
@@ -381,7 +380,7 @@ mod tests {
     /// The answer of a database with these pending records.
     fn answer(wanted: &Wanted, pending: &mut Vec<Record>) -> Claimed {
         let is_read = |record: &Record| match wanted.source {
-            Source::Due | Source::Suspect | Source::Record(_) => false,
+            Source::Due | Source::Suspect | Source::SuspectsBelow(_) | Source::Record(_) => false,
             Source::Pending(Reading::Index { from }) => record.delivery.partition >= from,
             Source::Pending(Reading::Ids { from }) => record.delivery.id >= from,
         };
@@ -559,7 +558,7 @@ mod tests {
         assert_eq!(claims.next_renewal(next), Some(vec![(1, token)]), "it has ended");
     }
 
-    /// One suspect is held at a time, and one that is spent is not called.
+    /// A suspect is alone before its last crash, and one that is spent is not called.
     #[tokio::test(start_paused = true)]
     async fn a_suspect_is_alone_and_is_given_up_in_time() {
         let (registry, ownership) = (fixtures::registry(|_| Ok(())), fixtures::owning_all());
@@ -576,12 +575,17 @@ mod tests {
                 let claimed = Claimed { selected: records.len(), records, is_full: false, crashes };
                 claims.admit(&wanted, claimed, (&registry, &ownership), (Duration::ZERO, now));
                 claims.wants.want_suspect();
-                if claims.suspect.is_some() {
+                if !claims.suspects.is_empty() {
                     break;
                 }
             }
             assert!(sources.contains(&Source::Suspect));
-            assert!(claims.next_claim(1, now).is_none_or(|wanted| wanted.source != Source::Suspect));
+            assert!(
+                claims.next_claim(1, now).is_none_or(|wanted| !matches!(
+                    wanted.source,
+                    Source::Suspect | Source::SuspectsBelow(_)
+                ))
+            );
             assert_eq!(claims.next_run(fixtures::PLAIN, now).is_some(), crashes == 4);
             let id = i64::from(crashes);
             match claims.next_outcomes(now) {
@@ -591,7 +595,7 @@ mod tests {
                     claims.settled(outcomes, &[], now);
                 }
             }
-            assert_eq!(claims.suspect, None);
+            assert!(claims.suspects.is_empty());
         }
     }
 

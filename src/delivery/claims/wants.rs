@@ -95,10 +95,10 @@ impl Wants {
         self.due || self.suspect || self.progress.is_some()
     }
 
-    /// What to claim next. A suspect is claimed only if none is held.
-    pub(super) fn next(&mut self, holds_suspect: bool) -> Option<Source> {
+    /// What to claim next. `suspects` is the source of further suspects, if any may be held.
+    pub(super) fn next(&mut self, suspects: Option<Source>) -> Option<Source> {
         let due = std::mem::take(&mut self.due).then_some(Source::Due);
-        let suspect = || (std::mem::take(&mut self.suspect) && !holds_suspect).then_some(Source::Suspect);
+        let suspect = || std::mem::take(&mut self.suspect).then_some(suspects).flatten();
         let source = due.or_else(suspect);
         let source = source.or_else(|| Some(Source::Pending(self.progress?.next(self.by_index))))?;
         self.by_index &= !matches!(source, Source::Pending(_));
@@ -110,7 +110,7 @@ impl Wants {
     pub(super) fn failed(&mut self, source: Source, now: Instant) {
         self.claiming = false;
         self.due |= source == Source::Due;
-        self.suspect |= source == Source::Suspect;
+        self.suspect |= matches!(source, Source::Suspect | Source::SuspectsBelow(_));
         self.timers.pause(ERROR_PAUSE, now);
     }
 
@@ -119,7 +119,7 @@ impl Wants {
         self.claiming = false;
         match source {
             Source::Due => self.due |= found.is_full,
-            Source::Suspect | Source::Record(_) => {}
+            Source::Suspect | Source::SuspectsBelow(_) | Source::Record(_) => {}
             Source::Pending(reading) => {
                 let wanted = std::mem::take(&mut self.woken).then_some(Progress::new(Partition::FIRST));
                 self.progress = self.progress.and_then(|progress| progress.after(reading, found)).or(wanted);

@@ -54,12 +54,14 @@ impl ClaimStore for MemoryStore {
                         row.filter(|_| !outbox.cancelling.contains(&id)).map(|row| row.record(id, now)),
                     )
                 }
-                Source::Due | Source::Suspect => {
+                Source::Due | Source::Suspect | Source::SuspectsBelow(_) => {
                     let due = Partition::all().flat_map(|partition| outbox.records.due(partition, now));
                     let is_free = |record: &Arc<Record>| {
-                        let suspected = outbox.records.get(record.delivery.id);
-                        let suspected = suspected.is_some_and(|row| row.lock_crashes.is_some());
-                        let wanted = suspected == (claim.source == Source::Suspect);
+                        let run_out = outbox.records.get(record.delivery.id).and_then(|row| row.lock_crashes);
+                        let wanted = match claim.source {
+                            Source::SuspectsBelow(most) => run_out.is_some_and(|count| count < most),
+                            source => run_out.is_some() == (source == Source::Suspect),
+                        };
                         wanted && !outbox.cancelling.contains(&record.delivery.id)
                     };
                     due.filter(is_wanted).filter(is_free).take(claim.limit).collect()

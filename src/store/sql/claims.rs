@@ -107,7 +107,7 @@ impl<D: Driver> ClaimStore for SqlStore<D> {
             let find = match claim.source {
                 Source::Pending(Reading::Index { .. }) => &self.sql.claimed_find_pending,
                 Source::Pending(Reading::Ids { .. }) => &self.sql.claimed_find_by_id,
-                Source::Due | Source::Suspect => &self.sql.claimed_find_due,
+                Source::Due | Source::Suspect | Source::SuspectsBelow(_) => &self.sql.claimed_find_due,
                 Source::Record(_) => &self.sql.claimed_find_one,
             };
             let mut found = ids::<D>(&mut conn, find, &bounds(&claim)).await?;
@@ -262,7 +262,12 @@ fn bounds(claim: &Claiming) -> [(&'static str, String); 7] {
     let (first, from) = match claim.source {
         Source::Pending(Reading::Index { from }) => (from, i64::from(from.number())),
         Source::Pending(Reading::Ids { from }) | Source::Record(from) => (Partition::FIRST, from),
-        Source::Due | Source::Suspect => (Partition::FIRST, 0),
+        Source::Due | Source::Suspect | Source::SuspectsBelow(_) => (Partition::FIRST, 0),
+    };
+    let suspected = match claim.source {
+        Source::Suspect => "IS NOT NULL".to_owned(),
+        Source::SuspectsBelow(count) => format!("< {count}"),
+        _ => "IS NULL".to_owned(),
     };
     let partitions = Partition::all().filter(|partition| *partition >= first);
     let partitions = partitions.map(|partition| i64::from(partition.number()));
@@ -270,7 +275,7 @@ fn bounds(claim: &Claiming) -> [(&'static str, String); 7] {
         ("{from}", from.to_string()),
         ("{to}", PARTITION_COUNT.to_string()),
         ("{partitions}", list(partitions)),
-        ("{suspected}", (if claim.source == Source::Suspect { "IS NOT NULL" } else { "IS NULL" }).to_owned()),
+        ("{suspected}", suspected),
         ("{handlers}", of_handlers(&claim.handlers)),
         ("{limit}", claim.limit.to_string()),
         ("{candidates}", (claim.limit * CANDIDATES).to_string()),

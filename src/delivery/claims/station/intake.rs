@@ -35,7 +35,7 @@ impl Claims {
             return self.end(&record, ClaimEnd::Fail { error, counted: false });
         }
         match (entry, ownership.permit(record.delivery.partition)) {
-            (Some(entry), Some(_)) if is_spent(crashes, self.max_crashes) => {
+            (Some(entry), Some(_)) if is_spent(crashes, self.suspects.max_crashes) => {
                 self.give_up(&record, crashes, entry);
             }
             (Some(entry), Some(permit)) => {
