@@ -14,6 +14,7 @@
 
 mod around;
 mod batch;
+mod call_result;
 mod calls;
 mod context;
 pub mod convert;

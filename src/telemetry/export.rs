@@ -97,6 +97,7 @@ type Series = (&'static str, Vec<(&'static str, String)>);
 
 impl Gauges {
     pub(crate) fn new(outbox: String) -> Self {
+        super::help::describe();
         // `increase()` misses the first event of a counter that did not exist before.
         COUNTERS.into_iter().for_each(|name| counter!(name, "outbox" => outbox.clone()).increment(0));
         Self { outbox, current: BTreeSet::new(), outdated: BTreeSet::new() }

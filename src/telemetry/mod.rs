@@ -12,6 +12,8 @@ pub(crate) mod alarms;
 pub(crate) mod backlog;
 #[cfg_attr(not(feature = "metrics"), path = "no_export.rs")]
 pub(crate) mod export;
+#[cfg(feature = "metrics")]
+mod help;
 mod log;
 pub(crate) mod meter;
 mod observers;

@@ -2,10 +2,16 @@
 
 use tracing::Span;
 
-use crate::model::record::Headers;
+use crate::model::record::{Headers, Record};
+
+pub(super) const KIND: Option<&str> = None;
 
 pub(super) fn set_parent(_: &Span, _: Option<&str>, _: Option<&str>) {}
 
 pub(super) fn link<'a>(_: &Span, _: impl Iterator<Item = (Option<&'a str>, Option<&'a str>)>) {}
+
+pub(super) fn describe(_: &Span, _: &[&Record]) {}
+
+pub(super) fn fail(_: &Span, _: &str) {}
 
 pub(super) fn inject(_: &mut Headers) {}

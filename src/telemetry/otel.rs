@@ -2,15 +2,22 @@
 
 use std::collections::HashMap;
 
-use opentelemetry::{Context, propagation::TextMapPropagator, trace::TraceContextExt};
+use opentelemetry::{
+    Context,
+    propagation::TextMapPropagator,
+    trace::{Status, TraceContextExt},
+};
 use opentelemetry_sdk::propagation::TraceContextPropagator;
 use tracing::Span;
 use tracing_opentelemetry::OpenTelemetrySpanExt;
 
-use crate::model::record::Headers;
+use crate::model::record::{Headers, Record};
 
 /// The default limit of the OpenTelemetry SDK.
 const LINKS: usize = 128;
+
+/// The value of a span's field `otel.kind`.
+pub(super) const KIND: Option<&str> = Some("consumer");
 
 /// Makes a span a child of the context in these W3C headers. Call it before the span is entered. A missing or
 /// invalid `traceparent` is ignored.
@@ -31,6 +38,30 @@ pub(super) fn link<'a>(span: &Span, traces: impl Iterator<Item = (Option<&'a str
     for context in traces.filter_map(|(parent, state)| extract(parent, state)).take(LINKS) {
         span.add_link(context.span().span_context().clone());
     }
+}
+
+/// Sets the attributes of the messaging conventions. Unlike fields, they do not repeat in every log line.
+pub(super) fn describe(span: &Span, records: &[&Record]) {
+    let Some(Record { delivery, .. }) = records.first().filter(|_| !span.is_disabled()) else { return };
+    span.set_attribute("messaging.system", "keylane");
+    span.set_attribute("messaging.operation.name", "handle");
+    span.set_attribute("messaging.operation.type", "process");
+    span.set_attribute("messaging.consumer.group.name", delivery.handler.to_string());
+    if records.iter().all(|record| record.delivery.record_type == delivery.record_type) {
+        span.set_attribute("messaging.destination.name", delivery.record_type.to_string());
+    }
+    if records.len() > 1 {
+        span.set_attribute("messaging.batch.message_count", records.len() as i64);
+    } else {
+        span.set_attribute("messaging.message.id", delivery.event_id.to_string());
+        span.set_attribute("messaging.destination.partition.id", delivery.partition.to_string());
+    }
+}
+
+/// The status has no description, because the text of an error may quote a payload.
+pub(super) fn fail(span: &Span, error_type: &str) {
+    span.set_attribute("error.type", error_type.to_owned());
+    span.set_status(Status::error(""));
 }
 
 /// Writes the context of the current span, if it has one.

@@ -12,8 +12,31 @@ tokio::task_local! {
     static INHERITED: Headers;
 }
 
+/// The result of a call, as its span shows it.
+pub(crate) trait CallResult {
+    /// The class or kind of its first error.
+    fn error_type(&self) -> Option<&str>;
+}
+
+/// Marks the span of a call that never returns: it has panicked, timed out or lost its lease.
+struct Unfinished(Option<Span>);
+
+impl Unfinished {
+    fn finish(mut self) -> Option<Span> {
+        self.0.take()
+    }
+}
+
+impl Drop for Unfinished {
+    fn drop(&mut self) {
+        if let Some(span) = &self.0 {
+            otel::fail(span, if std::thread::panicking() { "panic" } else { "cancelled" });
+        }
+    }
+}
+
 /// Makes a call within its span. The span of a batch has the fields of its first record.
-pub(crate) fn traced<'a, T: 'a>(
+pub(crate) fn traced<'a, T: CallResult + 'a>(
     records: &[&Record],
     call: impl FnOnce() -> BoxFuture<'a, T>,
 ) -> BoxFuture<'a, T> {
@@ -29,7 +52,16 @@ pub(crate) fn traced<'a, T: 'a>(
     }
     let headers = TRACE_HEADERS.into_iter().zip(trace).filter(|_| is_one_trace);
     let headers = headers.filter_map(|(name, value)| Some((name.to_owned(), value?.to_owned()))).collect();
-    Box::pin(INHERITED.scope(headers, span.in_scope(call).instrument(span)))
+    otel::describe(&span, records);
+    let unfinished = Unfinished(otel::KIND.map(|_| span.clone()));
+    let call = span.in_scope(call).instrument(span);
+    Box::pin(INHERITED.scope(headers, async move {
+        let result = call.await;
+        if let Some((span, error_type)) = unfinished.finish().zip(result.error_type()) {
+            otel::fail(&span, error_type);
+        }
+        result
+    }))
 }
 
 /// The trace headers to add to an event with these headers. An event that names another trace keeps it.
@@ -65,5 +97,6 @@ fn span(record: &Record, records: usize) -> Span {
         trace_id = trace_id(record),
         attempt = delivery.attempt,
         records = (records > 1).then_some(records),
+        otel.kind = otel::KIND,
     )
 }

@@ -247,6 +247,8 @@ impl Message {
             trace_id = self.trace.trace_id.as_deref(),
             traceparent = self.trace.traceparent.as_deref(),
             tracestate = self.trace.tracestate.as_deref(),
+            otel.kind = cfg!(feature = "otel").then_some("consumer"),
+            otel.status_code = tracing::field::Empty,
         )
     }
 }

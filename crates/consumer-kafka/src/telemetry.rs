@@ -3,6 +3,8 @@
 use keylane::HandlerError;
 use tokio::time::Instant;
 use tracing::Instrument;
+#[cfg(feature = "otel")]
+use tracing_opentelemetry::OpenTelemetrySpanExt;
 
 use crate::message::Message;
 
@@ -14,14 +16,15 @@ pub(crate) async fn observed(
 ) -> Result<(), HandlerError> {
     let (span, began) = (message.span(group), Instant::now());
     #[cfg(feature = "otel")]
-    keylane::telemetry::set_parent(
-        &span,
-        message.trace().traceparent.as_deref(),
-        message.trace().tracestate.as_deref(),
-    );
+    describe(&span, message, group);
     let result = work.instrument(span.clone()).await;
     let (took, outcome) = (began.elapsed(), if result.is_ok() { "ok" } else { "error" });
     tracing::debug!(target: "keylane_consumer", parent: &span, ?took, outcome, "message consumed");
+    #[cfg(feature = "otel")]
+    if let Err(error) = &result {
+        span.set_attribute("error.type", error.fault().class.unwrap_or(error.kind().as_str()).to_owned());
+        span.record("otel.status_code", "error");
+    }
     #[cfg(feature = "metrics")]
     metrics::histogram!(
         "keylane_consumer_duration_seconds",
@@ -31,6 +34,21 @@ pub(crate) async fn observed(
     result
 }
 
+/// Sets the parent of the span, and the attributes of the messaging conventions.
+#[cfg(feature = "otel")]
+fn describe(span: &tracing::Span, message: &Message, group: &str) {
+    let trace = message.trace();
+    keylane::telemetry::set_parent(span, trace.traceparent.as_deref(), trace.tracestate.as_deref());
+    span.set_attribute("messaging.system", "kafka");
+    span.set_attribute("messaging.operation.name", "consume");
+    span.set_attribute("messaging.operation.type", "process");
+    span.set_attribute("messaging.consumer.group.name", group.to_owned());
+    span.set_attribute("messaging.destination.name", message.topic().to_owned());
+    span.set_attribute("messaging.destination.partition.id", message.partition().to_string());
+    span.set_attribute("messaging.kafka.offset", message.offset());
+    span.set_attribute("messaging.message.id", message.event_id().to_owned());
+}
+
 /// Publishes the lag of the partitions of this member. That of a partition it has lost becomes NaN.
 #[cfg(feature = "metrics")]
 pub(crate) fn export_lag(
@@ -38,6 +56,14 @@ pub(crate) fn export_lag(
     before: &[crate::source::PartitionLag],
     now: &[crate::source::PartitionLag],
 ) {
+    metrics::describe_gauge!(
+        "keylane_consumer_lag_messages",
+        "Messages of a partition that are not consumed yet."
+    );
+    metrics::describe_histogram!(
+        "keylane_consumer_duration_seconds",
+        "Duration of the work for one message."
+    );
     let lost = before
         .iter()
         .filter(|old| now.iter().all(|lag| lag.partition != old.partition || lag.topic != old.topic));

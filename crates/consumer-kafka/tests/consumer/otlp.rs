@@ -17,7 +17,11 @@ use keylane_kafka::{KafkaConfig, KafkaSink, Route};
 use opentelemetry::trace::TracerProvider;
 use opentelemetry_http::{HttpClient, HttpError};
 use opentelemetry_otlp::{SpanExporter, WithExportConfig, WithHttpConfig};
-use opentelemetry_proto::tonic::{collector::trace::v1::ExportTraceServiceRequest, trace::v1::Span};
+use opentelemetry_proto::tonic::{
+    collector::trace::v1::ExportTraceServiceRequest,
+    common::v1::any_value::Value,
+    trace::v1::{Span, span::SpanKind, status::StatusCode},
+};
 use opentelemetry_sdk::trace::SdkTracerProvider;
 use prost::Message;
 use tracing::Instrument;
@@ -134,6 +138,59 @@ async fn one_trace_reaches_the_collector() {
         "request",
     ];
     assert_eq!(paths, expected);
+    let consumed = spans.iter().find(|span| span.name == "consume").unwrap();
+    assert_eq!((consumed.kind(), attribute(consumed, "messaging.system")), (SpanKind::Consumer, "kafka"));
+}
+
+fn attribute<'a>(span: &'a Span, key: &str) -> &'a str {
+    let value = span.attributes.iter().find(|pair| pair.key == key).and_then(|pair| pair.value.as_ref());
+    match value.and_then(|value| value.value.as_ref()) {
+        Some(Value::StringValue(text)) => text,
+        _ => "",
+    }
+}
+
+/// Fails in three ways before it succeeds.
+struct Unlucky;
+
+impl GenericHandler for Unlucky {
+    async fn handle(&self, record: &Record) -> Result<(), HandlerError> {
+        match record.delivery.attempt {
+            1 => Err(HandlerError::new("ada@example.com is unknown").class("address")),
+            2 => panic!("a bug"),
+            3 => std::future::pending().await,
+            _ => Ok(()),
+        }
+    }
+}
+
+#[tokio::test]
+async fn handler_spans_follow_the_messaging_conventions() {
+    let (provider, spans) = receiver().await;
+    let layer = tracing_opentelemetry::layer().with_tracer(provider.tracer("test"));
+    let _second = tracing::Dispatch::new(tracing_subscriber::registry());
+    let _guard = tracing::subscriber::set_default(tracing_subscriber::registry().with(layer));
+    let handler =
+        Registration::generic("mail", RecordTypes::all(), Unlucky).timeout(Duration::from_millis(50));
+    let outbox = outbox(handler.retry(RetryPolicy::fixed(Duration::from_millis(1)).max_retries(3))).await;
+    schedule(&outbox, ScheduleOptions::new()).await;
+    keylane::testing::run_until_idle(&outbox).await.unwrap();
+    tokio::task::spawn_blocking(move || provider.shutdown()).await.unwrap().unwrap();
+
+    let spans = Vec::from_iter(spans.try_iter().filter(|span| span.name == "handle"));
+    let is_error =
+        |span: &Span| span.status.as_ref().is_some_and(|status| status.code() == StatusCode::Error);
+    let ends = Vec::from_iter(spans.iter().map(|span| (is_error(span), attribute(span, "error.type"))));
+    assert_eq!(ends, [(true, "address"), (true, "panic"), (true, "cancelled"), (false, "")]);
+    for span in &spans {
+        let keys = ["system", "operation.type", "destination.name", "consumer.group.name"];
+        let values = keys.map(|key| attribute(span, &format!("messaging.{key}")));
+        assert_eq!(
+            (span.kind(), values),
+            (SpanKind::Consumer, ["keylane", "process", "order.placed", "mail"])
+        );
+        assert!(!format!("{span:?}").contains("ada@example.com"));
+    }
 }
 
 #[tokio::test]
