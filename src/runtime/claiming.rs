@@ -124,9 +124,9 @@ impl Worker {
     /// Keeps the list of handlers fresh and purges old rows. Never ends.
     async fn housekeeping(&self, store: &dyn Store) {
         let config = &self.0.config;
-        let mut purge_at = Instant::now() + config.retention.purge_interval;
+        let (mut purge_at, mut is_first) = (Instant::now(), true);
         loop {
-            tokio::time::sleep(config.schedule.route_refresh / 2).await;
+            tokio::time::sleep(self.0.housekeeping_pause(std::mem::take(&mut is_first))).await;
             if let Err(error) = self.0.routes.refresh(store).await {
                 self.0.report(&error);
             }

@@ -276,13 +276,13 @@ impl Worker {
 
     /// Keeps the list of handlers fresh and purges old rows. Never ends.
     async fn housekeeping(&self, store: &dyn Store, ownership: &Ownership) {
-        let mut purge_at = Instant::now() + self.parts.config.retention.purge_interval;
+        let (mut purge_at, mut is_first) = (Instant::now(), true);
         let mut changes = ownership.changes();
         let mut changed = false;
         loop {
             let (since, at) = (ownership.clock().now(), Instant::now());
             tokio::select! {
-                () = tokio::time::sleep(self.parts.config.schedule.route_refresh / 2) => {}
+                () = tokio::time::sleep(self.parts.housekeeping_pause(is_first)) => is_first = false,
                 Ok(()) = changes.changed() => changed = true,
             };
             // Polls show whether the list has changed. If there were no polls, the list is read.

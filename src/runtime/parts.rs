@@ -53,6 +53,10 @@ pub(crate) struct Parts<DB: Database> {
 /// The time after which an unused connection of the workers is closed.
 const UNUSED_FOR: Duration = Duration::from_secs(10);
 
+/// The longest pause before the first round of housekeeping, which purges. The time of the last purge is not stored, so
+/// waiting a whole interval would let frequent restarts postpone it forever.
+const FIRST_HOUSEKEEPING: Duration = Duration::from_secs(1);
+
 /// What the workers of both modes work with.
 pub(crate) struct WorkerParts {
     pub(crate) store: Arc<dyn Store>,
@@ -137,6 +141,12 @@ impl WorkerParts {
         if let Some(notifier) = &self.notifier {
             notifier.close_idle(Duration::ZERO).await;
         }
+    }
+
+    /// The pause before a round of housekeeping.
+    pub(crate) fn housekeeping_pause(&self, is_first: bool) -> Duration {
+        let pause = self.config.schedule.route_refresh / 2;
+        if is_first { pause.min(FIRST_HOUSEKEEPING) } else { pause }
     }
 
     /// Purges old rows. Returns the time of the next purge.
