@@ -15,7 +15,7 @@ use crate::{
         record::{RecordId, Status},
     },
     partition::Partition,
-    store::{FailureSummary, Filter, Mode, NO_HANDLER, RecordState, StoreError},
+    store::{EventRow, FailureSummary, Filter, Mode, NO_HANDLER, RecordState, StoreError},
 };
 
 /// How many pending and delayed records of a partition are searched for a key.
@@ -24,6 +24,8 @@ const SEARCHED: usize = 1_000;
 const LISTED: usize = 100;
 /// In claimed mode, a record can stay set aside for up to this long after the worker that did it has stopped.
 const SET_ASIDE_FOR: Duration = Duration::from_secs(60);
+
+const DELIVERED: &str = "It was delivered.";
 
 /// Why a record is where it is.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -101,13 +103,44 @@ pub struct Explanation {
     pub error: Option<String>,
     /// The reason as a sentence.
     pub message: String,
-    /// The command to run next, if waiting does not help.
+    /// The command to run next, if waiting does not help. It lacks the options that select this outbox: see
+    /// [`Admin::fingerprint`].
     pub remedy: Option<String>,
+    /// The time since its event was scheduled.
+    pub age: Option<Duration>,
+    /// The number of records that are held behind `blocked_by`.
+    pub held: u64,
+    /// The time since `blocked_by` stopped the key.
+    pub blocked_for: Option<Duration>,
+}
+
+impl Explanation {
+    pub(super) fn of_archived(EventRow { id, lane, age }: EventRow) -> Self {
+        let delivered = Self::bare(lane.key, Reason::Delivered, DELIVERED.to_owned());
+        Self { record: Some(id), handler: Some(lane.handler), age: Some(age), ..delivered }
+    }
+
+    fn bare(key: Name, reason: Reason, message: String) -> Self {
+        Self {
+            record: None,
+            key,
+            handler: None,
+            reason,
+            blocked_by: None,
+            due_in: None,
+            error: None,
+            message,
+            remedy: None,
+            age: None,
+            held: 0,
+            blocked_for: None,
+        }
+    }
 }
 
 impl Admin {
     /// Explains the failed and blocking records of a key, and the next records of its other handlers. The result is
-    /// empty if the key has no undelivered record. Dead letters are not searched. Up to eleven statements.
+    /// empty if the key has no undelivered record. Dead letters are not searched. Up to twelve statements.
     ///
     /// ```
     #[doc = include_str!("../doc/failed.txt")]
@@ -140,7 +173,7 @@ impl Admin {
         Ok(found)
     }
 
-    /// Explains a record or dead letter. `None` if there is none: it was delivered, discarded or never committed.
+    /// Explains a record or dead letter. `None` if there is none. The archive is not searched.
     ///
     /// ```
     #[doc = include_str!("../doc/failed.txt")]
@@ -155,13 +188,26 @@ impl Admin {
         if found.as_ref().is_some_and(|found| found.reason != Reason::Delivered) {
             return Ok(found);
         }
-        let letter = self.store.dead_letter_summaries(&[id]).await?.pop();
-        Ok(letter.map(|letter| describe(Reason::DeadLetter, &letter, &letter, None, &fleet)).or(found))
+        Ok(self.explain_dead_letters(&[id], &fleet).await?.pop().or(found))
     }
 
-    async fn explain(&self, ids: &[RecordId], fleet: &Fleet) -> Result<Vec<Explanation>, StoreError> {
+    pub(super) async fn explain_dead_letters(
+        &self,
+        ids: &[RecordId],
+        fleet: &Fleet,
+    ) -> Result<Vec<Explanation>, StoreError> {
+        let letters = self.store.dead_letter_summaries(ids).await?;
+        Ok(letters.iter().map(|letter| describe(Reason::DeadLetter, letter, letter, None, fleet)).collect())
+    }
+
+    pub(super) async fn explain(
+        &self,
+        ids: &[RecordId],
+        fleet: &Fleet,
+    ) -> Result<Vec<Explanation>, StoreError> {
         let records = self.store.record_states(ids).await?;
         let stoppers = Vec::from_iter(records.iter().filter_map(|record| record.stopped_by));
+        let stops = self.store.holdups(&stoppers).await?;
         let stoppers = self.store.record_states(&stoppers).await?;
         let explain = |record: &RecordState| {
             let waits =
@@ -169,7 +215,14 @@ impl Admin {
             let cause =
                 stoppers.iter().find(|stopper| waits && record.stopped_by == Some(stopper.summary.id));
             let cause = cause.unwrap_or(record);
-            describe(reason(record, cause, fleet), &record.summary, &cause.summary, cause.due_in, fleet)
+            let found =
+                describe(reason(record, cause, fleet), &record.summary, &cause.summary, cause.due_in, fleet);
+            let stop = stops.iter().find(|stop| found.blocked_by == Some(stop.record));
+            Explanation {
+                held: stop.map_or(0, |stop| stop.held),
+                blocked_for: stop.map(|stop| stop.since),
+                ..found
+            }
         };
         Ok(records.iter().map(explain).collect())
     }
@@ -232,6 +285,9 @@ fn describe(
         error: Some(cause.error.clone()).filter(|error| !error.is_empty() && error != NO_HANDLER),
         message: if is_behind { format!("It waits behind record {}. {message}", cause.id) } else { message },
         remedy: remedy.map(|words| format!("keylane {words}")),
+        age: Some(record.age),
+        held: 0,
+        blocked_for: None,
     }
 }
 
@@ -262,7 +318,7 @@ fn wording(reason: Reason, cause: &FailureSummary, due_in: Duration, mode: Mode)
             format!("A worker has claimed it. Unless renewed, the claim expires in {due_in}.")
         }
         Reason::Queued | Reason::Unknown => "Nothing blocks it: it is queued or in flight.".to_owned(),
-        Reason::Delivered => "It was delivered.".to_owned(),
+        Reason::Delivered => DELIVERED.to_owned(),
         Reason::DeadLetter => "It failed permanently and is in the dead letter table.".to_owned(),
     };
     let remedy = match reason {
@@ -304,16 +360,6 @@ fn not_found(key: &str, paused: Option<&Name>, fleet: &Fleet) -> Explanation {
         None if !fleet.is_served(partition) => (Reason::NoOwner, no_owner(partition, fleet.mode), status),
         None => (Reason::Unknown, format!("The key is not blocked. Any records of it are {behind}."), status),
     };
-    let (key, remedy) = (key.into(), remedy.map(|words| format!("keylane {words}")));
-    Explanation {
-        record: None,
-        key,
-        handler: paused.cloned(),
-        reason,
-        blocked_by: None,
-        due_in: None,
-        error: None,
-        message,
-        remedy,
-    }
+    let remedy = remedy.map(|words| format!("keylane {words}"));
+    Explanation { handler: paused.cloned(), remedy, ..Explanation::bare(key.into(), reason, message) }
 }

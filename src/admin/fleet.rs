@@ -47,7 +47,7 @@ impl Member {
             if report.stale_after_ms == 0 { stale } else { Duration::from_millis(report.stale_after_ms) };
         let live = instance.state.is_live() && instance.last_beat <= stale;
         if !live {
-            report.handlers.values_mut().for_each(|handler| handler.per_second = 0.0);
+            report.handlers.values_mut().for_each(|of| (of.per_second, of.errors_per_second) = (0.0, 0.0));
         }
         Self { instance, live, report, report_age }
     }

@@ -27,22 +27,31 @@
 mod dead_letters;
 mod explain;
 pub(crate) mod fleet;
+mod groups;
 mod held;
 mod history;
 mod liveness;
 mod overview;
+mod payloads;
 mod records;
 mod replay;
+mod routes;
+mod search;
 mod settled;
+mod setup;
 mod waiting;
 
 use std::{sync::Arc, time::Duration};
 
 pub use self::{
     explain::{Explanation, Reason},
+    groups::ErrorGroup,
     overview::{HandlerStatus, Overview, PartitionStatus, Worker},
+    payloads::{PayloadError, check_payload},
     records::{Failures, RecordDetail},
     replay::Replay,
+    routes::{PublishError, Unpublished},
+    search::Found,
     settled::SettledError,
     waiting::LaneCursor,
 };
@@ -61,11 +70,11 @@ pub use crate::{
     },
     store::{
         Counts, DeadLetter, FailedRecord, FailureSummary, Filter, Instance, PartitionOwner, Rights,
-        StoppedLane,
+        StoppedLane, Warning, WarningKind,
     },
     telemetry::{
         Alarm, AlarmKind, Stall, StallCause,
-        backlog::{Backlog, Count},
+        backlog::{Backlog, Count, Stage},
         report::Activity,
     },
 };
@@ -79,6 +88,7 @@ const STEP: usize = 100;
 #[derive(Clone)]
 pub struct Admin {
     pub(crate) store: Arc<dyn Store>,
+    pub(crate) table_prefix: String,
     pub(crate) retention: RetentionConfig,
     pub(crate) monitoring: MonitoringConfig,
     /// The stale timeout for workers that do not report their own.
@@ -225,7 +235,8 @@ impl Admin {
         self.repair(record, Repair::Discard).await
     }
 
-    /// Does as [`retry`](Self::retry), with another payload.
+    /// Does as [`retry`](Self::retry), with another payload. The old one is not kept, and the new one is stored as
+    /// it is: pass it to [`check_payload`] first.
     ///
     /// ```
     #[doc = include_str!("../doc/failed.txt")]
@@ -300,6 +311,9 @@ impl Admin {
     /// records stay, and are unroutable while no build has the handler. Returns false if the handler was not
     /// listed.
     ///
+    /// Producers fail to schedule a type that no handler takes, so retiring its last handler logs a warning.
+    /// [`publish_handler`](Self::publish_handler) undoes the change.
+    ///
     /// ```
     #[doc = include_str!("../doc/failed.txt")]
     /// assert!(admin.retire_handler("mailer").await?);
@@ -307,7 +321,17 @@ impl Admin {
     /// # }
     /// ```
     pub async fn retire_handler(&self, handler: &str) -> Result<bool, StoreError> {
-        self.store.retire_handler(handler).await
+        let record_types = self.published_types(handler).await?;
+        let retired = self.store.retire_handler(handler).await?;
+        // The handler is retired even if this read fails.
+        let orphaned = self.types_without_handler(&record_types).await.unwrap_or_default();
+        if !orphaned.is_empty() {
+            tracing::warn!(
+                target: "keylane", handler, record_types = orphaned.join(", "),
+                "no handler takes these types now, so producers fail to schedule them; Admin::publish_handler undoes this"
+            );
+        }
+        Ok(retired)
     }
 
     /// Deletes completed, archived and dedup rows older than their settings, and unlocked keys of the strict

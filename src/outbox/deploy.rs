@@ -11,7 +11,7 @@ use crate::{
 impl<DB: Database> Outbox<DB> {
     /// Creates the tables or upgrades them to this build's version. Several processes may migrate at once.
     /// Tables that a DBA has created from [`migration_script`](Self::migration_script) are accepted, whatever
-    /// their version. Tables of a newer build stay unchanged.
+    /// their version. Tables of a newer build stay unchanged. Missing partition rows are inserted.
     ///
     /// ```
     #[doc = include_str!("../doc/outbox.txt")]
@@ -36,6 +36,9 @@ impl<DB: Database> Outbox<DB> {
     /// Version 0 means no tables. No connection is opened, so a pool made with `connect_lazy` is enough. For
     /// MariaDB and MySQL, the statements are for their command-line clients: `DELIMITER` lines stand around
     /// procedures, which a driver does not know.
+    ///
+    /// Each migration checks the version of the tables, and sets its own only if all of its steps have succeeded. On
+    /// PostgreSQL and SQLite it takes effect as a whole or not at all.
     ///
     /// ```
     #[doc = include_str!("../doc/outbox.txt")]

@@ -328,6 +328,7 @@ impl<DB: Database> Outbox<DB> {
         let Parts { store, config, wake, announcer, .. } = &*self.inner;
         Admin {
             store: Arc::clone(store),
+            table_prefix: config.table_prefix.clone(),
             retention: config.retention.clone(),
             monitoring: config.monitoring.clone(),
             stale_after: config.cluster.stale_instance_timeout,

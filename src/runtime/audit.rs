@@ -6,7 +6,7 @@ use crate::{
     partition::Partition,
     runtime::parts::WorkerParts,
     state::ownership::Ownership,
-    store::{Store, StoreError},
+    store::{Store, StoreError, Warning, WarningKind},
     telemetry::Signal,
 };
 
@@ -19,6 +19,14 @@ const LONGEST: Duration = Duration::from_secs(60);
 pub(crate) async fn keep_auditing(parts: &WorkerParts, store: &dyn Store, ownership: &Ownership) {
     let interval = parts.config.delivery.poll_interval.saturating_mul(POLLS).clamp(SHORTEST, LONGEST);
     let mut reported = Vec::new();
+    match store.warnings().await {
+        Ok(warnings) => {
+            let locations = warnings.iter().filter(|warning| warning.kind == WarningKind::Location);
+            locations.for_each(|warning| tracing::warn!(target: "keylane", "{warning}"));
+            set_misconfigured(parts, ownership, hidden_rows(&warnings).collect());
+        }
+        Err(error) => parts.report(&error),
+    }
     loop {
         let missing = parts.routes.handlers().into_iter().filter(|handler| !parts.registry.knows(handler));
         let handlers = Vec::from_iter(missing);
@@ -35,12 +43,9 @@ pub(crate) async fn keep_auditing(parts: &WorkerParts, store: &dyn Store, owners
 
 async fn audit(parts: &WorkerParts, store: &dyn Store, ownership: &Ownership) -> Result<(), StoreError> {
     let vitals = ownership.vitals();
-    let problems: Vec<String> = store.findings().await?.iter().map(ToString::to_string).collect();
-    let known = vitals.misconfigured();
-    for problem in problems.iter().filter(|problem| !known.contains(problem)) {
-        parts.observers.emit(Signal::Misconfigured { problem: problem.clone() });
-    }
-    vitals.set_misconfigured(problems);
+    let mut problems: Vec<String> = store.findings().await?.iter().map(ToString::to_string).collect();
+    problems.extend(hidden_rows(&store.warnings().await?));
+    set_misconfigured(parts, ownership, problems);
 
     let mut unroutable = store.unroutable().await?;
     unroutable.retain(|(_, waited)| *waited >= parts.config.retry.unavailable_alarm);
@@ -51,4 +56,16 @@ async fn audit(parts: &WorkerParts, store: &dyn Store, ownership: &Ownership) ->
         vitals.set_released(owned);
     }
     Ok(())
+}
+
+fn hidden_rows(warnings: &[Warning]) -> impl Iterator<Item = String> {
+    warnings.iter().filter(|warning| warning.kind == WarningKind::Policies).map(ToString::to_string)
+}
+
+fn set_misconfigured(parts: &WorkerParts, ownership: &Ownership, problems: Vec<String>) {
+    let known = ownership.vitals().misconfigured();
+    for problem in problems.iter().filter(|problem| !known.contains(problem)) {
+        parts.observers.emit(Signal::Misconfigured { problem: problem.clone() });
+    }
+    ownership.vitals().set_misconfigured(problems);
 }

@@ -18,12 +18,39 @@ pub struct Finding {
     pub repair: String,
 }
 
+/// A setup that can work, but often is not what was intended. See [`Admin::warnings`](crate::admin::Admin::warnings).
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+#[error("{problem}; {remedy}")]
+#[non_exhaustive]
+pub struct Warning {
+    /// Its subject.
+    pub kind: WarningKind,
+    /// What was found, and its consequence.
+    pub problem: String,
+    /// What to do about it.
+    pub remedy: String,
+}
+
+/// The subject of a [`Warning`].
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum WarningKind {
+    /// Row-level security can hide rows from this user. It degrades the health of workers.
+    Policies,
+    /// The tables or routines that this connection finds are not all in the expected schema.
+    Location,
+}
+
 /// The checks that are repeated while the workers run.
 #[async_trait]
 #[doc(hidden)]
 pub trait AuditStore: Send + Sync + 'static {
     /// All settings that break a guarantee. Changes nothing.
     async fn findings(&self) -> Result<Vec<Finding>, StoreError>;
+    /// The warnings about the setup. Only PostgreSQL has any.
+    async fn warnings(&self) -> Result<Vec<Warning>, StoreError> {
+        Ok(Vec::new())
+    }
     /// Up to 100 handlers with unroutable lanes, each with its longest wait. Like `release_orphans`, it reads a
     /// window of the stopped lanes, which moves on from call to call.
     async fn unroutable(&self) -> Result<Vec<(Name, Duration)>, StoreError>;

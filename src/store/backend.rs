@@ -6,7 +6,7 @@ use async_trait::async_trait;
 
 use super::{
     AdminStore, AuditStore, ClaimStore, ClusterStore, DeadLetterStore, HeldStore, KeyStore, LookaheadStore,
-    MonitorStore, Notifier, RecordStore, SchemaStore, SessionLockStore, TestingStore,
+    MonitorStore, Notifier, RecordStore, SchemaStore, SearchStore, SessionLockStore, TestingStore,
 };
 use crate::rules::horizon::Server;
 
@@ -26,6 +26,7 @@ pub trait Store:
     + LookaheadStore
     + MonitorStore
     + SchemaStore
+    + SearchStore
     + TestingStore
 {
     /// Whether the heartbeat may have a thread and a runtime of its own.

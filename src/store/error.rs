@@ -100,6 +100,14 @@ impl fmt::Debug for StoreError {
     }
 }
 
+/// The cause of a refusal that the database itself does not report.
+#[derive(Debug, thiserror::Error)]
+#[error(
+    "the outcome left its record unchanged: remove the row-level security policy, trigger or rule that skips rows of \
+     the record table"
+)]
+pub(crate) struct Ignored;
+
 /// Why a store could not be opened.
 #[derive(Clone, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
@@ -180,7 +188,7 @@ pub enum SchemaError {
     },
     /// Partition rows were deleted or added by hand.
     #[error(
-        "outbox_partition has {found} rows instead of 256: insert the missing partition numbers 0 to 255 with generation 0"
+        "outbox_partition has {found} rows instead of 256: call Outbox::migrate(), which inserts the missing ones"
     )]
     Partitions {
         /// Rows found.

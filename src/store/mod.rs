@@ -10,6 +10,7 @@
 //! * [`HeldStore`]: people repair records that are held.
 //! * [`AuditStore`]: checks that are repeated while the workers run.
 //! * [`MonitorStore`]: bounded reads for monitoring, pauses and replays.
+//! * [`SearchStore`]: bounded searches for events, records and keys.
 //! * [`KeyStore`]: a service waits for the records of a key.
 //! * [`SchemaStore`]: the tables are created, upgraded and checked.
 //! * [`TestingStore`]: users' tests read records and skip back-off.
@@ -37,6 +38,7 @@ mod notifier;
 mod overview;
 mod records;
 mod schema;
+mod search;
 mod session_lock;
 mod settings;
 #[cfg(any(feature = "postgres", feature = "mysql", feature = "sqlite"))]
@@ -46,7 +48,7 @@ mod testing;
 mod transactional;
 
 pub use admin::{AdminStore, Repair};
-pub use audit::{AuditStore, Finding};
+pub use audit::{AuditStore, Finding, Warning, WarningKind};
 pub use backend::Store;
 pub use claims::{ClaimEnd, ClaimOutcome, ClaimStore, Claimed, Claiming, Mode, Source};
 pub use cluster::{ClusterStore, NewInstance};
@@ -61,6 +63,7 @@ pub use notifier::{Listener, Notifier};
 pub use overview::{Counts, FailedRecord, Filter, Instance, PartitionOwner, StoppedLane};
 pub use records::{Handlers, IdScan, Pick, RecordStore, SettleError, Settled, Suspicion};
 pub use schema::{Rights, SchemaStore};
+pub use search::{EventRow, EventTable, Holdup, SearchStore};
 pub use session_lock::{SessionLock, SessionLockStore};
 pub use settings::{Completed, DatabaseConfig, StoreSettings};
 pub use tables::{BadName, Tables};
@@ -70,8 +73,10 @@ pub use transactional::{Transacted, TransactionalRun, Work};
 pub(crate) use admin::PURGED_AT_ONCE;
 pub(crate) use allowance::Allowance;
 pub(crate) use claims::NO_HANDLER;
+pub(crate) use error::Ignored;
 pub(crate) use home::{HomeServer, OTHER_SERVER};
 pub(crate) use lookahead::LISTING_REACH;
 pub(crate) use records::{RETURNED_AT_ONCE, RETURNED_BY_A_STEP, STOPS_PER_READ, sampled_ids};
 pub(crate) use schema::SCHEMA_VERSIONS;
+pub(crate) use search::{RANKED, SEARCHED_FOR_EVENT};
 pub(crate) use transactional::{ENDED, NESTED};

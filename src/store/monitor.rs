@@ -36,6 +36,12 @@ pub struct FailureSummary {
     pub age: Duration,
 }
 
+impl From<FailedRecord> for FailureSummary {
+    fn from(FailedRecord { id, lane, record_type, attempts, last_error, age, .. }: FailedRecord) -> Self {
+        Self { id, lane, record_type, attempts, error: last_error.unwrap_or_default(), age }
+    }
+}
+
 /// What decides when a record is delivered.
 #[derive(Clone, Debug)]
 #[doc(hidden)]

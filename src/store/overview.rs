@@ -165,6 +165,13 @@ pub struct StoppedLane {
     pub since: Duration,
 }
 
+impl StoppedLane {
+    /// Whether it needs an operator, and how many records it holds.
+    pub(crate) fn urgency(&self) -> (bool, u64) {
+        (matches!(self.reason, StopReason::Blocked | StopReason::Unroutable), self.held)
+    }
+}
+
 /// A record that has failed for good.
 #[derive(Clone, PartialEq, Eq)]
 #[non_exhaustive]

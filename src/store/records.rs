@@ -155,6 +155,14 @@ pub struct Settled {
 #[derive(Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum SettleError {
+    /// The settle was written and the fence row has moved on, but the database has skipped some of its records.
+    #[error("{}", super::Ignored)]
+    Ignored {
+        /// What was written.
+        settled: Settled,
+        /// The records that are unchanged.
+        records: Vec<RecordId>,
+    },
     /// Another process has closed the fence row or moved it on: this instance has been evicted.
     #[error("fenced: the fence row of this instance is gone or closed")]
     Fenced,

@@ -44,21 +44,31 @@ pub struct Backlog {
     pub oldest_ready: Option<Duration>,
 }
 
+/// The state of an undelivered record, as a [`Backlog`] counts it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Stage {
+#[non_exhaustive]
+pub enum Stage {
+    /// It is ready for delivery.
     Pending,
+    /// It waits for another attempt.
     Retrying,
+    /// It is due at a later time.
     Scheduled,
+    /// A worker has claimed it, in claimed mode.
     Claimed,
+    /// It waits behind another record, or is unroutable or undecodable.
     Held,
+    /// It has failed permanently.
     Failed,
 }
 
 impl Stage {
-    pub(crate) const ALL: [Self; 6] =
+    /// All stages.
+    pub const ALL: [Self; 6] =
         [Self::Pending, Self::Retrying, Self::Scheduled, Self::Claimed, Self::Held, Self::Failed];
 
-    pub(crate) fn as_str(self) -> &'static str {
+    /// The name of its count in a [`Backlog`].
+    pub fn as_str(self) -> &'static str {
         match self {
             Self::Pending => "pending",
             Self::Retrying => "retrying",

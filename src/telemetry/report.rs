@@ -16,6 +16,8 @@ const BUCKET_MS: u64 = 30_000;
 pub struct Activity {
     /// Records delivered per second in the last reporting interval.
     pub per_second: f64,
+    /// Unsuccessful attempts per second in the last reporting interval.
+    pub errors_per_second: f64,
     /// Records delivered in the last five minutes.
     pub delivered: u64,
     /// Unsuccessful attempts in the last five minutes.
@@ -74,6 +76,7 @@ pub(crate) struct HandlerReport {
     pub(crate) aliases: Vec<String>,
     pub(crate) record_types: Vec<String>,
     pub(crate) per_second: f64,
+    pub(crate) errors_per_second: f64,
     /// The oldest first, each with its age in milliseconds at the time of the report.
     pub(crate) buckets: Vec<(u64, Tally)>,
 }
@@ -132,8 +135,10 @@ impl HandlerReport {
             *age += elapsed.as_millis() as u64;
             Duration::from_millis(*age) < WINDOW
         });
-        let (was_active, is_active) = (self.per_second > 0.0, tally != Tally::default());
-        self.per_second = tally.delivered as f64 / elapsed.as_secs_f64().max(0.001);
+        let (was_active, is_active) =
+            (self.per_second + self.errors_per_second > 0.0, tally != Tally::default());
+        [self.per_second, self.errors_per_second] =
+            [tally.delivered, tally.errors].map(|count| count as f64 / elapsed.as_secs_f64().max(0.001));
         match self.buckets.last_mut() {
             Some((age, last)) if *age < BUCKET_MS => last.add(&tally),
             _ if is_active => self.buckets.push((0, tally)),
@@ -146,16 +151,17 @@ impl HandlerReport {
 impl Activity {
     /// Sums reports, each with its age.
     pub(crate) fn of<'a>(reports: impl Iterator<Item = (&'a HandlerReport, Duration)>) -> Self {
-        let (mut sum, mut per_second) = (Tally::default(), 0.0);
+        let (mut sum, mut per_second, mut errors_per_second) = (Tally::default(), 0.0, 0.0);
         for (report, age) in reports {
             per_second += report.per_second;
+            errors_per_second += report.errors_per_second;
             let recent =
                 report.buckets.iter().filter(|(before, _)| Duration::from_millis(*before) + age < WINDOW);
             recent.for_each(|(_, tally)| sum.add(tally));
         }
         let average = sum.total_us.checked_div(sum.calls).map(Duration::from_micros);
         let max = average.map(|_| Duration::from_micros(sum.max_us));
-        Self { per_second, delivered: sum.delivered, errors: sum.errors, average, max }
+        Self { per_second, errors_per_second, delivered: sum.delivered, errors: sum.errors, average, max }
     }
 }
 

@@ -83,7 +83,7 @@ pub(crate) async fn another_hash_is_told<T: User + SqlTarget>(stage: &Stage<T>) 
 pub(crate) async fn missing_partition_rows_are_told<T: User + SqlTarget>(stage: &Stage<T>) {
     stage.execute("DELETE FROM {outbox}partition WHERE partition_no > 249").await;
     let error = refused(stage).await.to_string();
-    assert!(error.contains("250 rows instead of 256: insert the missing"), "{error}");
+    assert!(error.contains("250 rows instead of 256: call Outbox::migrate()"), "{error}");
 }
 
 #[tokio::test]

@@ -34,6 +34,7 @@ const SMALL: &[&str] = &[
     // Only run by `keylane::testing`, on the small tables of a test.
     "testing_skip_backoff",
     "resumed_migration",
+    "fill_partitions",
     "delete_dead_letters",
 ];
 

@@ -174,7 +174,7 @@ pub(crate) async fn tables_that_differ_are_refused_with_what_they_lack<T: SqlTar
 
 pub(crate) async fn a_migration_that_cannot_succeed_fails_at_once<T: SqlTarget>(outbox: &Outbox<T>) {
     let by_hand = made_by_hand(outbox, 2).await;
-    by_hand.execute("ALTER TABLE {outbox}partition ADD COLUMN crashes INT NOT NULL DEFAULT 0").await;
+    by_hand.execute("DROP TABLE {outbox}lane").await;
     // If it were tried again, the pauses alone would take longer than this. A busy machine does not take so long each
     // time.
     for _ in 0..3 {

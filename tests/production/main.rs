@@ -7,6 +7,7 @@ mod demoted;
 mod health;
 mod held;
 mod ids;
+mod ignored;
 mod malformed;
 mod monitoring;
 mod mysql_family;
@@ -14,6 +15,8 @@ mod postgres_server;
 #[cfg(unix)]
 mod private_mariadb;
 mod replays;
+mod retention;
+mod searches;
 mod snapshots;
 mod stalls;
 mod stored;
@@ -55,6 +58,9 @@ cases! {
         data_of_schema_5_opens_whole
         data_of_schema_6_opens_whole
     }
+    retention {
+        a_start_does_not_postpone_the_purge
+    }
     malformed {
         a_malformed_row_fails_alone_and_unchanged
         a_malformed_row_waits_for_the_records_before_it
@@ -86,6 +92,23 @@ cases! {
     }
 }
 
+// A trigger on MySQL cannot skip a row.
+cases! {
+    [postgres: PostgresTarget, sqlite: SqliteTarget]
+    ignored {
+        an_ignored_completion_is_reported_and_not_repeated
+        an_ignored_failure_is_reported_and_not_repeated
+        an_ignored_transactional_completion_is_reported
+    }
+}
+
+cases! {
+    [postgres: PostgresTarget]
+    ignored {
+        row_level_security_enabled_later_degrades_health
+    }
+}
+
 cases! {
     [mariadb: MariaDbTarget, mysql: MySqlTarget]
     mysql_family {
@@ -114,6 +137,9 @@ cases! {
         every_reason_is_explained_in_claimed_mode
         a_replay_merges_kept_and_archived_records_in_order
         an_event_scheduled_by_a_handler_inherits_its_trace
+    }
+    searches {
+        records_are_found_by_event_stage_and_held_count
     }
     replays {
         a_replay_repeats_each_kept_delivery_once_in_order

@@ -11,7 +11,7 @@ use crate::{
     },
     model::record::{Change, RecordId, Settlement},
     rules::batch_limit::BatchLimit,
-    store::{ErrorClass, FenceRow, Resolution, SPARE_ROWS, SettleError, Settled, Store, StoreError},
+    store::{ErrorClass, FenceRow, Ignored, Resolution, SPARE_ROWS, SettleError, Settled, Store, StoreError},
     telemetry::{Observers, Signal},
 };
 
@@ -39,6 +39,8 @@ pub(in crate::delivery) struct Settler {
 enum Together {
     Written(Settled),
     Refused(StoreError),
+    /// It was written, except for the records that the database has skipped.
+    Partly(Written),
     /// It has timed out and was not written. The limit is lower now.
     TooLarge,
 }
@@ -96,6 +98,7 @@ impl Settler {
             let (part, rest) = settlements.split_at(self.limit.of(settlements.len()));
             let written = match self.settle_together(part).await? {
                 Together::Written(settled) => Written { settled, refused: Vec::new() },
+                Together::Partly(written) => written,
                 Together::TooLarge => continue,
                 Together::Refused(error) => Box::pin(self.settle_apart(part, error)).await?,
             };
@@ -115,6 +118,11 @@ impl Settler {
                     self.moved();
                     self.observers.emit(Signal::Settled { records: settled.applied + settled.held });
                     return Ok(Together::Written(settled));
+                }
+                Err(SettleError::Ignored { settled, records: refused }) => {
+                    self.moved();
+                    self.observers.emit(Signal::StoreFailed { call: "settle", error: Ignored.to_string() });
+                    return Ok(Together::Partly(Written { settled, refused }));
                 }
                 Err(SettleError::Fenced) => None,
                 Err(SettleError::Store(error)) => Some(error),

@@ -25,6 +25,7 @@ mod outbox;
 mod pool;
 mod records;
 mod rows;
+mod search;
 mod session_lock;
 mod settle;
 mod state;

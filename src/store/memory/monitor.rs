@@ -221,7 +221,7 @@ fn add_undelivered(census: &mut Census, outbox: &Outbox, now: Instant) {
     }
 }
 
-fn stage(row: &Row, is_due: bool) -> Stage {
+pub(super) fn stage(row: &Row, is_due: bool) -> Stage {
     match row.status {
         Status::Failed => Stage::Failed,
         _ if is_held(row) => Stage::Held,

@@ -216,13 +216,15 @@ impl<D: Driver> SqlStore<D> {
         values: Vec<Value>,
         kinds: &'static [Kind],
     ) -> Result<Vec<Row>, StoreError> {
-        self.call(name, async {
-            let mut conn = self.control.borrow().await?;
-            let rows = query::<D>(&mut conn, sql, values, kinds).await?;
-            conn.keep();
-            Ok(rows)
-        })
-        .await
+        let read = || {
+            self.call(name, async {
+                let mut conn = self.control.borrow().await?;
+                let rows = query::<D>(&mut conn, safe(&sql.0), values.clone(), kinds).await?;
+                conn.keep();
+                Ok(rows)
+            })
+        };
+        self.control.reconnecting(read).await
     }
 }
 

@@ -18,7 +18,7 @@ use super::{
 use crate::{
     model::{name::Name, record::RecordId},
     partition::PartitionSet,
-    store::{AuditStore, Finding, StoreError},
+    store::{AuditStore, Finding, StoreError, Warning},
 };
 
 #[async_trait]
@@ -33,6 +33,10 @@ impl<D: Driver> AuditStore for SqlStore<D> {
             Ok(findings)
         })
         .await
+    }
+
+    async fn warnings(&self) -> Result<Vec<Warning>, StoreError> {
+        self.setup_warnings().await
     }
 
     async fn unroutable(&self) -> Result<Vec<(Name, Duration)>, StoreError> {
@@ -102,7 +106,7 @@ impl<D: Driver> SqlStore<D> {
     }
 
     /// An idle worker keeps its fetch connection open anyway.
-    fn audit_link(&self) -> &Link<D> {
+    pub(super) fn audit_link(&self) -> &Link<D> {
         if self.poll.is_open() { &self.poll } else { &self.control }
     }
 

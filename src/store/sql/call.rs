@@ -9,7 +9,7 @@ use super::{
     driver::{Driver, Kind, Row, Value},
     statements::{filled, together},
 };
-use crate::store::{ErrorClass, StoreError};
+use crate::store::{ErrorClass, Ignored, StoreError};
 
 /// The codes of a statement that the server has cancelled: on PostgreSQL, MariaDB, MySQL and OceanBase.
 const STATEMENT_TIMEOUTS: [&str; 4] = ["57014", "1969", "3024", "4012"];
@@ -34,6 +34,7 @@ pub(crate) async fn within<D: Driver, T>(
 pub(crate) fn store_error<D: Driver>(call: &'static str, error: sqlx::Error) -> StoreError {
     let class = match &error {
         sqlx::Error::Database(server) => D::class_of(&**server),
+        sqlx::Error::Configuration(cause) if cause.is::<Ignored>() => ErrorClass::Refused,
         sqlx::Error::Configuration(_) | sqlx::Error::Migrate(_) | sqlx::Error::Tls(_) => ErrorClass::Setup,
         // The certificate of the server is not trusted, or the server does not trust this client.
         sqlx::Error::Io(error) if error.kind() == std::io::ErrorKind::InvalidData => ErrorClass::Setup,

@@ -1,7 +1,7 @@
 //! The one-line text of an error of sqlx, without values of the user.
 
 use super::{dialect::Family, driver::Driver};
-use crate::store::{SchemaError, StoreError};
+use crate::store::{Ignored, SchemaError, StoreError};
 
 /// The text for missing tables: how to create them.
 const MIGRATE: &str = "the outbox tables are missing: call Outbox::migrate(), or have a DBA run the output \
@@ -46,7 +46,9 @@ pub(super) fn line<D: Driver>(error: &sqlx::Error) -> String {
                 (false, None) => format!("the server refused it: code {code}"),
             }
         }
-        sqlx::Error::Configuration(cause) if cause.is::<SchemaError>() => cause.to_string(),
+        sqlx::Error::Configuration(cause) if cause.is::<SchemaError>() || cause.is::<Ignored>() => {
+            cause.to_string()
+        }
         // The text may quote the value that could not be decoded.
         sqlx::Error::ColumnDecode { index, .. } => format!("column {index} could not be decoded"),
         sqlx::Error::Decode(_) => "a value could not be decoded".to_owned(),

@@ -13,6 +13,7 @@ use super::{
     SqlStore,
     call::{begin, commit, execute_each, query},
     driver::{Driver, Kind},
+    ignored,
     ranges::among,
     reused_ids::of_events,
     shrinking::in_parts,
@@ -182,6 +183,9 @@ impl<D: Driver> ClaimStore for SqlStore<D> {
                 );
             }
             let written = self.write_claims(&mut conn, owner, &sorted).await?;
+            if (written as usize) < outcomes.len() {
+                ignored::check_claims::<D>(&mut conn, &self.sql, owner, ignored::claims_of(outcomes)).await?;
+            }
             if !alone {
                 commit::<D>(&mut conn).await?;
             }

@@ -7,9 +7,16 @@ use super::{
     driver::{Driver, Kind},
     statements::{Statements, safe},
 };
+use crate::store::StoreError;
 
 /// The errors of a statement that has run before: the column or the index exists.
 const APPLIED: [&str; 2] = ["1060", "1061"];
+
+/// Whether a migration has failed on a statement that has run before.
+pub(super) fn is_applied<D: Driver>(error: &StoreError) -> bool {
+    let server = error.cause.downcast_ref().and_then(sqlx::Error::as_database_error);
+    server.is_some_and(|server| APPLIED.contains(&&*D::code_of(server)))
+}
 
 /// Completes the migrations that have begun and not ended. The caller holds the migration lock.
 pub(super) async fn resume<D: Driver>(

@@ -19,7 +19,7 @@ use super::{
 };
 use crate::{
     rules::horizon::Server,
-    store::{HomeServer, OTHER_SERVER},
+    store::{ErrorClass, HomeServer, OTHER_SERVER, StoreError},
 };
 
 /// The place of one connection.
@@ -70,6 +70,20 @@ impl<D: Driver> Link<D> {
             None => self.open(self.session).await?,
         };
         Ok(Borrowed { place, conn: Some(conn) })
+    }
+
+    /// Runs a read, and repeats it once if it has failed on a connection that was already open. The server may have
+    /// closed that one long ago, as in a restart, so its failure is no sign of an outage.
+    pub(crate) async fn reconnecting<T, F>(&self, read: impl Fn() -> F) -> Result<T, StoreError>
+    where
+        F: Future<Output = Result<T, StoreError>>,
+    {
+        let was_open = self.is_open();
+        match read().await {
+            Err(error) if was_open && error.class == ErrorClass::Reconnect && !error.timed_out => {}
+            result => return result,
+        }
+        read().await
     }
 
     /// Opens the connection for the next borrower. The server cancels its statements after `timeout`.

@@ -48,6 +48,7 @@ pub(crate) mod glue;
 mod grants;
 mod held;
 mod held_scan;
+mod ignored;
 mod insert;
 mod interrupted;
 mod keys;
@@ -63,6 +64,7 @@ mod notifier;
 #[cfg(feature = "postgres")]
 mod numbers;
 mod overview;
+mod partitions;
 mod patience;
 #[cfg(feature = "postgres")]
 mod postgres;
@@ -76,6 +78,8 @@ mod release;
 mod reused_ids;
 mod rows;
 mod schema;
+mod script;
+mod search;
 mod session_lock;
 #[cfg(feature = "postgres")]
 mod sessions;
@@ -89,6 +93,7 @@ mod stops;
 mod testing;
 mod transactional;
 mod url;
+mod warnings;
 mod window;
 mod wire;
 pub(crate) mod work;

@@ -249,19 +249,21 @@ impl<D: Driver> SqlStore<D> {
     }
 
     /// Reads on the fetch connection, whose plans use indexes whatever the statistics say.
-    async fn by_index(
+    pub(super) async fn by_index(
         &self,
         name: &'static str,
         sql: AssertSqlSafe<Arc<str>>,
         kinds: &'static [Kind],
     ) -> Result<Vec<Row>, StoreError> {
-        self.call(name, async {
-            let mut conn = self.poll.borrow().await?;
-            let rows = D::query_text(&mut conn, sql, kinds).await?;
-            conn.keep();
-            Ok(rows)
-        })
-        .await
+        let read = || {
+            self.call(name, async {
+                let mut conn = self.poll.borrow().await?;
+                let rows = D::query_text(&mut conn, safe(&sql.0), kinds).await?;
+                conn.keep();
+                Ok(rows)
+            })
+        };
+        self.poll.reconnecting(read).await
     }
 }
 

@@ -68,8 +68,9 @@ impl<D: Driver> SqlStore<D> {
         loop {
             let end =
                 if filter.partitions().len() > 1 { self.end_of_lane_window(after).await? } else { None };
+            let window = end.map(|end| format!("l.record_id <= {end}"));
             lanes.extend(
-                self.stopped_lanes_up_to(Page { filter, after, limit: limit - lanes.len() }, end).await?,
+                self.stopped_lanes_among(Page { filter, after, limit: limit - lanes.len() }, window).await?,
             );
             match end {
                 Some(end) if lanes.len() < limit => after = end,
@@ -88,10 +89,11 @@ impl<D: Driver> SqlStore<D> {
         Ok(rows.first().filter(|row| row.int(0) == LANE_WINDOW).map(|row| row.int(1)))
     }
 
-    async fn stopped_lanes_up_to(
+    /// `records` is a further condition on the stopping records.
+    pub(super) async fn stopped_lanes_among(
         &self,
         page: Page<'_>,
-        end: Option<RecordId>,
+        records: Option<String>,
     ) -> Result<Vec<StoppedLane>, StoreError> {
         const KINDS: &[Kind] = &[
             Kind::Int,
@@ -108,8 +110,8 @@ impl<D: Driver> SqlStore<D> {
         ];
         let filter = page.filter;
         let (mut matching, values) = page.conditions(&D::DIALECT, "l.", "record_id");
-        if let Some(end) = end {
-            matching = format!("l.record_id <= {end} AND {matching}");
+        if let Some(records) = records {
+            matching = format!("{records} AND {matching}");
         }
         if filter.partitions() == PartitionSet::ALL {
             // The list of all partitions would invite a scan of the whole primary key.
@@ -232,19 +234,27 @@ impl Page<'_> {
     /// The text after `… > $1 AND`, and all values. Only the conditions of the filter are in the text, so
     /// that each combination has its own plan.
     pub(super) fn conditions(self, dialect: &Dialect, table: &str, id: &str) -> (String, Vec<Value>) {
-        let mut values = vec![Value::Int(self.after)];
-        let mut text = format!("{table}partition_no IN ({{partitions}})");
-        let columns = [("record_key", &self.filter.key), ("handler", &self.filter.handler)];
-        for (column, value) in
-            columns.into_iter().filter_map(|(column, value)| Some((column, value.as_ref()?)))
-        {
-            values.push(value.as_str().into());
-            text.push_str(&format!(" AND {table}{column} = {}", dialect.parameter(values.len())));
-        }
+        let (mut text, mut values) = of_filter(self.filter, dialect, table, vec![Value::Int(self.after)]);
         values.push(Value::Int(self.limit as i64));
         text.push_str(&format!(" ORDER BY {table}{id} LIMIT {}", dialect.parameter(values.len())));
         (text, values)
     }
+}
+
+/// The conditions of a filter, and its values after those given.
+pub(super) fn of_filter(
+    filter: &Filter,
+    dialect: &Dialect,
+    table: &str,
+    mut values: Vec<Value>,
+) -> (String, Vec<Value>) {
+    let mut text = format!("{table}partition_no IN ({{partitions}})");
+    let columns = [("record_key", &filter.key), ("handler", &filter.handler)];
+    for (column, value) in columns.into_iter().filter_map(|(column, value)| Some((column, value.as_ref()?))) {
+        values.push(value.as_str().into());
+        text.push_str(&format!(" AND {table}{column} = {}", dialect.parameter(values.len())));
+    }
+    (text, values)
 }
 
 pub(super) fn lane(row: &Row, first: usize) -> Option<Lane> {

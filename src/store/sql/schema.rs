@@ -17,7 +17,8 @@ use super::{
     driver::{Driver, Kind},
     grants, interrupted,
     proof::as_schema_error,
-    statements::safe,
+    script::guarded,
+    statements::{fill, safe},
 };
 use crate::{
     partition::{PARTITION_COUNT, PARTITION_HASH},
@@ -80,6 +81,95 @@ migrations!(
 impl<D: Driver> SchemaStore for SqlStore<D> {
     async fn migrate(&self) -> Result<(), SchemaError> {
         self.prove().await?;
+        self.upgrade().await?;
+        self.fill_partitions().await?;
+        self.log_location().await;
+        Ok(())
+    }
+
+    async fn check(&self) -> Result<(), SchemaError> {
+        self.prove().await?;
+        let found = self.found().await?;
+        // This comes first, because hidden rows look like missing ones.
+        if let Err(error) = self.check_policies().await {
+            // An unsupported engine may lack the catalogs.
+            return self.check_engine().await.and(Err(error));
+        }
+        match found {
+            Found::Nothing | Found::NoVersion => {
+                return self.check_engine().await.and(Err(SchemaError::Missing));
+            }
+            Found::Version(found) if found < *SCHEMA_VERSIONS.start() => {
+                return Err(SchemaError::Older { found, needed: *SCHEMA_VERSIONS.start() });
+            }
+            Found::Version(_) => self.fits().await?,
+        }
+        self.check_partitions().await?;
+        self.check_server().await?;
+        let (problems, repairs): (Vec<_>, Vec<_>) =
+            self.findings().await?.into_iter().map(|found| (found.problem, found.repair)).unzip();
+        if !problems.is_empty() {
+            return Err(SchemaError::Misconfigured {
+                problem: problems.join("; "),
+                repair: repairs.join("; "),
+            });
+        }
+        match self.write("probe write", &self.sql.probe_write, Vec::new()).await {
+            Err(StoreError { class: ErrorClass::WrongNode, .. }) => Err(SchemaError::ReadOnly),
+            answer => answer.map(|_| ()).map_err(SchemaError::from),
+        }
+    }
+
+    async fn identity(&self) -> Result<String, StoreError> {
+        self.call("identity", async {
+            let mut conn = self.plain.borrow().await?;
+            match D::query_text(&mut conn, safe(&self.sql.identity), &[Kind::Text]).await {
+                Ok(rows) => {
+                    // It is rarely needed, and a user may have few connections.
+                    conn.keep();
+                    self.plain.close_idle(std::time::Duration::ZERO).await;
+                    Ok(rows.first().map(|row| row.text(0)).unwrap_or_default())
+                }
+                Err(error) if lacks_table::<D>(&error) => Ok("none".to_owned()),
+                Err(error) => Err(error),
+            }
+        })
+        .await
+    }
+
+    fn grants(&self, rights: Rights, to: &str) -> String {
+        grants::script(D::FAMILY, rights, &self.settings.tables, to)
+    }
+
+    fn script(&self, from: i64) -> String {
+        let tables = &self.settings.tables;
+        let mut script = String::new();
+        for (number, name, text) in migrations(D::FAMILY).into_iter().filter(|(number, ..)| *number > from) {
+            script.push_str(&format!("-- {name}\n"));
+            script.push_str(&named::<D>(&guarded(D::FAMILY, number, text, self.enter_schema()), tables));
+            script.push('\n');
+        }
+        script
+    }
+}
+
+/// The state of the tables.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Found {
+    Nothing,
+    /// The tables have no row that says their version.
+    NoVersion,
+    Version(i64),
+}
+
+impl<D: Driver> SqlStore<D> {
+    /// Tests that the address keeps the session of a connection, before a setting is made.
+    async fn prove(&self) -> Result<(), SchemaError> {
+        let proven = self.call("find pooler", self.proof.of::<D>(&self.pool)).await;
+        proven.map_err(as_schema_error)
+    }
+
+    async fn upgrade(&self) -> Result<(), SchemaError> {
         let (mut tries, began) = (0, tokio::time::Instant::now());
         loop {
             let found = self.found().await?;
@@ -118,81 +208,6 @@ impl<D: Driver> SchemaStore for SqlStore<D> {
                 Err(error) => return Err(error.into()),
             }
         }
-    }
-
-    async fn check(&self) -> Result<(), SchemaError> {
-        self.prove().await?;
-        match self.found().await? {
-            Found::Nothing | Found::NoVersion => {
-                return self.check_engine().await.and(Err(SchemaError::Missing));
-            }
-            Found::Version(found) if found < *SCHEMA_VERSIONS.start() => {
-                return Err(SchemaError::Older { found, needed: *SCHEMA_VERSIONS.start() });
-            }
-            Found::Version(_) => self.fits().await?,
-        }
-        self.check_partitions().await?;
-        self.check_server().await?;
-        let (problems, repairs): (Vec<_>, Vec<_>) =
-            self.findings().await?.into_iter().map(|found| (found.problem, found.repair)).unzip();
-        if !problems.is_empty() {
-            return Err(SchemaError::Misconfigured {
-                problem: problems.join("; "),
-                repair: repairs.join("; "),
-            });
-        }
-        match self.write("probe write", &self.sql.probe_write, Vec::new()).await {
-            Err(StoreError { class: ErrorClass::WrongNode, .. }) => Err(SchemaError::ReadOnly),
-            answer => answer.map(|_| ()).map_err(SchemaError::from),
-        }
-    }
-
-    async fn identity(&self) -> Result<String, StoreError> {
-        self.call("identity", async {
-            let mut conn = self.plain.borrow().await?;
-            match D::query_text(&mut conn, safe(&self.sql.identity), &[Kind::Text]).await {
-                Ok(rows) => {
-                    conn.keep();
-                    Ok(rows.first().map(|row| row.text(0)).unwrap_or_default())
-                }
-                Err(error) if lacks_table::<D>(&error) => Ok("none".to_owned()),
-                Err(error) => Err(error),
-            }
-        })
-        .await
-    }
-
-    fn grants(&self, rights: Rights, to: &str) -> String {
-        grants::script(D::FAMILY, rights, &self.settings.tables, to)
-    }
-
-    fn script(&self, from: i64) -> String {
-        let tables = &self.settings.tables;
-        let mut script = String::new();
-        for (_, name, text) in migrations(D::FAMILY).into_iter().filter(|(number, ..)| *number > from) {
-            script.push_str(&format!("-- {name}\n"));
-            let text = named::<D>(text, tables);
-            script.push_str(&if D::FAMILY == Family::MySql { for_mysql_client(&text) } else { text });
-            script.push('\n');
-        }
-        script
-    }
-}
-
-/// The state of the tables.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Found {
-    Nothing,
-    /// The tables have no row that says their version.
-    NoVersion,
-    Version(i64),
-}
-
-impl<D: Driver> SqlStore<D> {
-    /// Tests that the address keeps the session of a connection, before a setting is made.
-    async fn prove(&self) -> Result<(), SchemaError> {
-        let proven = self.call("find pooler", self.proof.of::<D>(&self.pool)).await;
-        proven.map_err(as_schema_error)
     }
 
     async fn check_server(&self) -> Result<(), SchemaError> {
@@ -263,31 +278,15 @@ impl<D: Driver> SqlStore<D> {
     async fn may_go_on(&self, error: &StoreError, before: Found) -> bool {
         match error.class {
             ErrorClass::Retry | ErrorClass::Reconnect | ErrorClass::Resource | ErrorClass::Duplicate => true,
+            // A printed script has failed halfway. The next try resumes the migration.
+            _ if D::FAMILY == Family::MySql && interrupted::is_applied::<D>(error) => true,
             _ => self.found().await.is_ok_and(|now| now != before),
         }
     }
 
-    async fn check_partitions(&self) -> Result<(), SchemaError> {
-        const KINDS: &[Kind] = &[Kind::Int, Kind::Int, Kind::Text];
-        let (meta, counted) = self
-            .call("meta", async {
-                let mut conn = self.control.borrow().await?;
-                let meta = query::<D>(&mut conn, safe(&self.sql.meta), Vec::new(), KINDS).await?;
-                let counted =
-                    query::<D>(&mut conn, safe(&self.sql.count_partitions), Vec::new(), &[Kind::Int]).await?;
-                conn.keep();
-                Ok((meta, counted))
-            })
-            .await?;
-        let expected = format!("{PARTITION_HASH} % {PARTITION_COUNT}");
-        let found = meta.first().map(|row| format!("{} % {}", row.text(2), row.int(1))).unwrap_or_default();
-        if found != expected {
-            return Err(SchemaError::Hash { found, expected });
-        }
-        match counted.first().map_or(0, |row| row.int(0)) {
-            256 => Ok(()),
-            found => Err(SchemaError::Partitions { found }),
-        }
+    /// The statement that makes unqualified names resolve to the schema of the tables.
+    fn enter_schema(&self) -> Option<&str> {
+        self.sql.enter_schema.as_deref().filter(|_| self.settings.tables.schema().is_none())
     }
 
     /// Runs the migrations after a version. The version comes from the tables, because tables that a DBA has
@@ -312,6 +311,9 @@ impl<D: Driver> SqlStore<D> {
             }
             if let Some(schema) = tables.schema().filter(|_| D::FAMILY == Family::Postgres) {
                 create_schema::<D>(&mut conn, schema).await?;
+            }
+            if let Some(enter) = self.enter_schema().filter(|_| from > 0) {
+                D::script(&mut conn, fill(enter, &[("{given}", "false".to_owned())])).await?;
             }
             if D::FAMILY == Family::MySql {
                 // sqlx asks for its lock with a time limit of -1, which MariaDB does not accept: sqlx then
@@ -353,12 +355,6 @@ async fn has_schema<D: Driver>(conn: &mut D::Connection, schema: &str) -> Result
     let search = AssertSqlSafe(Arc::from("SELECT count(*) FROM pg_namespace WHERE nspname = $1"));
     let found = query::<D>(conn, search, vec![schema.into()], &[Kind::Int]).await?;
     Ok(found.first().is_some_and(|row| row.int(0) > 0))
-}
-
-/// Adds delimiters for the mysql client, which would otherwise split the body of a procedure.
-fn for_mysql_client(text: &str) -> String {
-    text.replace("\nCREATE PROCEDURE", "\nDELIMITER //\nCREATE PROCEDURE")
-        .replace("\nEND;\n", "\nEND//\nDELIMITER ;\n")
 }
 
 fn named<D: Driver>(text: &str, tables: &crate::store::Tables) -> String {

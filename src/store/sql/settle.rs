@@ -12,8 +12,8 @@ use uuid::Uuid;
 use super::{
     SqlStore,
     call::{begin, commit, execute_each, rollback},
-    decode::failures_of,
     driver::{Driver, Kind, Row, Value},
+    ignored::{self, is_current},
     ranges::{AtOnce, among, ranges},
     release::{lanes_of, release_steps, resume_lanes, share_stops, takes_holds_of},
     reused_ids::{after_collision, of_events, release_orphans, renumber_archived},
@@ -130,7 +130,12 @@ impl<D: Driver> SqlStore<D> {
         batch.events = settlements.iter().map(|settlement| settlement.event).collect();
         let done = match (&self.at_once, batch.completes_alike()) {
             (Some(sql), Some((failures, ids))) => {
-                self.settle_at_once(sql, fence, ids, (failures, batch.events.as_deref())).await
+                match self.settle_at_once(sql, fence, ids, (failures, batch.events.as_deref())).await {
+                    Ok(Some(settled)) if settled.applied < ids.len() => {
+                        return self.unless_ignored(settled, settlements).await;
+                    }
+                    done => done,
+                }
             }
             _ => self.settle_in_steps(fence, batch, settlements).await,
         };
@@ -140,6 +145,24 @@ impl<D: Driver> SqlStore<D> {
                 Err(self.free_archive(error, list(settlements.iter().map(|one| one.id))).await.into())
             }
         }
+    }
+
+    /// Looks for ignored outcomes in a settle that has committed already. If the read fails, they are found when their
+    /// records come again.
+    async fn unless_ignored(
+        &self,
+        settled: Settled,
+        settlements: &[Settlement],
+    ) -> Result<Settled, SettleError> {
+        let read = self.call("settle", async {
+            let mut conn = self.settle.borrow().await?;
+            let records =
+                ignored::settlements::<D>(&mut conn, &self.sql, settlements, settled.applied).await?;
+            conn.keep();
+            Ok(records)
+        });
+        let records = read.await?;
+        if records.is_empty() { Ok(settled) } else { Err(SettleError::Ignored { settled, records }) }
     }
 
     /// Frees these ids in the archive, if they are the cause of the error.
@@ -199,6 +222,9 @@ impl<D: Driver> SqlStore<D> {
                 batch = self.without_stale(&mut conn, settlements).await?;
             }
             let mut settled = self.write_batch(&mut conn, &batch).await?;
+            let unchanged =
+                ignored::settlements::<D>(&mut conn, &self.sql, settlements, settled.applied).await?;
+            ignored::refuse_if(!unchanged.is_empty())?;
             settled.releasing = resume_lanes::<D>(&mut conn, &self.sql, &batch.resumed).await?;
             release_steps::<D>(&mut conn, &self.sql, &batch.released).await?;
             commit::<D>(&mut conn).await?;
@@ -323,14 +349,6 @@ impl<D: Driver> SqlStore<D> {
         share_stops::<D>(conn, &self.sql, &held).await?;
         Ok(written)
     }
-}
-
-/// Whether a row of `lock_records` is still the record that this outcome is about.
-fn is_current(settlement: &Settlement, row: &Row) -> bool {
-    let is_untried = matches!(settlement.change, Change::Unroutable | Change::Hold { .. });
-    (is_untried || failures_of(row.int(1)) == settlement.failures)
-        && matches!(Status::from_code(row.int(2)), Some(Status::Pending | Status::Delayed))
-        && settlement.event.is_none_or(|event| row.uuid(3) == Some(event))
 }
 
 /// Completes records per count of failures. Returns the number of records that were as expected.

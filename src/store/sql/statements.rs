@@ -91,12 +91,14 @@ statements! {
         stalled_lanes many_failed next_id reports write_report join_claimer history_end replay
         insert_rows insert_dedup_key free_dedup_key
         mode claimed_enter claimed_find_one claimed_take claimed_renew claimed_held claimed_delete claimed_keep claimed_archive claimed_release claimed_crashes
+        reread_records event_window event_records event_dead_letters stops_of_records most_held in_stage many_of_status
+        fill_partitions
         meta shape write_version identity count_change count_partitions probe_write probe_primary;
     own: publish_routes fetch_by_partition fetch_due cancel write_failures scan_by_id last_id find_head stops_by_key return_held held_of_lane track_call delete_old
         claimed_find_pending claimed_find_by_id claimed_find_due claimed_read claimed_fail read_ready census heads front history
         lock_session check_locks key_state first_passed;
     postgres: beat_and_view bystanders scan_others scan_plain settle_delete settle_archive settle_keep draw_number
-        insert_many lock_hashes id_sequence ids_ahead;
+        insert_many lock_hashes id_sequence ids_ahead policies locations enter_schema;
     mysql: ahead below below_by_partition below_of_handlers pending_below crowded held_behind_stops late unlocked_keys find_cancelled claimed_lock lock_keys
         id_settings record_definition other_engines lock_routes interrupted_migrations resumed_migration;
 }

@@ -10,6 +10,7 @@ use super::{
     claims::complete_claims,
     dialect::Family,
     driver::{Driver, Role, Session, Value},
+    ignored,
     insert::uuid_value,
     link::answering,
     release::resume_lanes_of_work,
@@ -157,6 +158,10 @@ impl<D: Driver> SqlTransactional<D> {
                 complete::<D>(conn, &self.sql, self.settings.completed, &ids, Some(&events(work))).await?
             }
         };
+        // The transaction of a user on MySQL may read an old snapshot, and its triggers cannot skip a row.
+        if completed < work.records.len() && D::FAMILY != Family::MySql {
+            ignored::check_completed::<D>(conn, &self.sql, work.records).await?;
+        }
         let sql = unchecked::<D>(conn, &self.sql, &self.unchecked).await?;
         resume_lanes_of_work::<D>(conn, sql, &work.stopping.iter().copied().collect()).await?;
         Ok(if completed == work.records.len() { Fence::Moved } else { Fence::Lost })
@@ -180,6 +185,11 @@ impl<D: Driver> SqlTransactional<D> {
         let completed =
             complete_claims::<D>(conn, sql, self.settings.completed, owner, &ids, Some(&events(work)))
                 .await?;
+        if (completed as usize) < work.records.len() && D::FAMILY != Family::MySql {
+            let deliveries = work.records.iter().map(|record| &record.delivery);
+            let claims = deliveries.map(|of| (of.id, of.generation.0, Some(of.event_id))).collect();
+            ignored::check_claims::<D>(conn, &self.sql, owner, claims).await?;
+        }
         Ok(if completed as usize == work.records.len() { Fence::Moved } else { Fence::Lost })
     }
 

@@ -4,7 +4,7 @@ GRANT SELECT, UPDATE, DELETE ON {outbox}lane TO {to};
 GRANT SELECT, DELETE ON {outbox}archive TO {to};
 GRANT SELECT, UPDATE, DELETE ON {outbox}dead_letter TO {to};
 GRANT SELECT, DELETE ON {outbox}dedup TO {to};
-GRANT SELECT, INSERT, DELETE ON {outbox}handler TO {to};
+GRANT SELECT, INSERT, UPDATE, DELETE ON {outbox}handler TO {to};
 GRANT SELECT, DELETE ON {outbox}start TO {to};
 GRANT SELECT, DELETE ON {outbox}key TO {to};
 GRANT SELECT, UPDATE ON {outbox}meta TO {to};

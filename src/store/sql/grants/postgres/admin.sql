@@ -6,4 +6,4 @@ GRANT INSERT ON {outbox}record TO {to};
 GRANT USAGE ON SEQUENCE {outbox}record_id_seq TO {to};
 GRANT DELETE ON {outbox}archive, {outbox}dedup, {outbox}handler, {outbox}start TO {to};
 GRANT UPDATE ON {outbox}meta, {outbox}instance TO {to};
-GRANT INSERT ON {outbox}handler TO {to};
+GRANT INSERT, UPDATE ON {outbox}handler TO {to};

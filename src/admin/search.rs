@@ -1,0 +1,117 @@
+//! Searches by event id, by stage and by the number of held records.
+
+use std::cmp::Reverse;
+
+use uuid::Uuid;
+
+use super::{Admin, Explanation, FailureSummary, Filter, Reason, Stage, StoppedLane};
+use crate::{
+    model::record::RecordId,
+    store::{EventTable, RANKED, SEARCHED_FOR_EVENT, StoreError},
+};
+
+/// The most results of one search, and the most ids in one statement.
+const LARGEST_PAGE: usize = 10_000;
+
+/// The result of a search that reads a bounded number of rows.
+#[derive(Clone, Debug)]
+#[non_exhaustive]
+pub struct Found<T> {
+    /// What it has found.
+    pub items: Vec<T>,
+    /// `None` if every row was searched. Otherwise a sentence that says which were.
+    pub limitation: Option<String>,
+}
+
+impl Admin {
+    /// Explains the records and dead letters of an event, whose id is also the `webhook-id` of a request. It searches all
+    /// dead letters, the newest 200,000 rows of the record table and of the archive, and the oldest 10,000 failed
+    /// records. A delivered record is found only if `retention.completed` still keeps it.
+    ///
+    /// ```
+    #[doc = include_str!("../doc/failed.txt")]
+    /// let event = admin.failed(&Filter::all(), 0, 1).await?[0].event_id;
+    /// assert_eq!(admin.explain_event(event).await?.items[0].record, Some(record));
+    /// # Ok(())
+    /// # }
+    /// ```
+    pub async fn explain_event(&self, event: Uuid) -> Result<Found<Explanation>, StoreError> {
+        // Records move on to the other tables, so in this order a search cannot miss one that is moving.
+        let (records, has_all_records) = self.store.find_event(EventTable::Records, event).await?;
+        let fleet = self.fleet_with_claims().await?;
+        let mut items = self.explain(&Vec::from_iter(records.iter().map(|row| row.id)), &fleet).await?;
+        let (archived, has_all_archived) = self.store.find_event(EventTable::Archive, event).await?;
+        items.extend(archived.into_iter().map(Explanation::of_archived));
+        let (letters, _) = self.store.find_event(EventTable::DeadLetters, event).await?;
+        // A record that has become a dead letter is stored like a delivered one.
+        let ids = Vec::from_iter(letters.iter().map(|letter| letter.id));
+        items.retain(|item| {
+            item.reason != Reason::Delivered || item.record.is_none_or(|id| !ids.contains(&id))
+        });
+        items.extend(self.explain_dead_letters(&ids, &fleet).await?);
+        items.sort_by_key(|item| item.record);
+        let limitation = (!has_all_records || !has_all_archived).then(|| {
+            format!(
+                "Only the newest {SEARCHED_FOR_EVENT} records and archived records, the oldest 10000 failed records and \
+                 the dead letters were searched. To look further, search for the key."
+            )
+        });
+        Ok(Found { items, limitation })
+    }
+
+    /// Lists up to 10,000 records of a stage with an id above `after`, in id order and without payloads. It reads at most
+    /// 50,000 records per status. A filter by key or partition applies before that limit.
+    ///
+    /// ```
+    #[doc = include_str!("../doc/failed.txt")]
+    /// let failed = admin.records(keylane::admin::Stage::Failed, &Filter::all().handler("mailer"), 0, 50).await?;
+    /// assert_eq!(failed.items[0].id, record);
+    /// # Ok(())
+    /// # }
+    /// ```
+    pub async fn records(
+        &self,
+        stage: Stage,
+        filter: &Filter,
+        after: RecordId,
+        limit: usize,
+    ) -> Result<Found<FailureSummary>, StoreError> {
+        let (ids, is_complete) = self.store.in_stage(stage, filter, after, limit.min(LARGEST_PAGE)).await?;
+        let items = self.store.record_states(&ids).await?.into_iter().map(|state| state.summary).collect();
+        let limitation = format!("Only {RANKED} records were searched. Filter by key to reach others.");
+        Ok(Found { items, limitation: (!is_complete).then_some(limitation) })
+    }
+
+    /// Lists up to 10,000 stopped lanes by the number of records that they hold: first those that need an operator, then
+    /// those that resume on their own. It ranks the oldest 50,000 lanes.
+    ///
+    /// ```
+    #[doc = include_str!("../doc/failed.txt")]
+    /// assert_eq!(admin.most_held(&Filter::all(), 10).await?.items[0].record, record);
+    /// # Ok(())
+    /// # }
+    /// ```
+    pub async fn most_held(&self, filter: &Filter, limit: usize) -> Result<Found<StoppedLane>, StoreError> {
+        let (mut items, is_complete) = self.store.most_held(filter, limit.min(LARGEST_PAGE)).await?;
+        items.sort_by_key(|lane| (Reverse(lane.urgency()), lane.record));
+        let limitation = format!("Only the oldest {RANKED} waiting keys were ranked.");
+        Ok(Found { items, limitation: (!is_complete).then_some(limitation) })
+    }
+
+    /// Counts the records that are held behind these, and that retrying or discarding them would release. One statement
+    /// per 10,000 ids.
+    ///
+    /// ```
+    #[doc = include_str!("../doc/failed.txt")]
+    /// println!("{} records wait behind it", admin.held_behind(&[record]).await?);
+    /// # Ok(())
+    /// # }
+    /// ```
+    pub async fn held_behind(&self, records: &[RecordId]) -> Result<u64, StoreError> {
+        let mut held = 0;
+        for records in records.chunks(LARGEST_PAGE) {
+            held += self.store.holdups(records).await?.iter().map(|stop| stop.held).sum::<u64>();
+        }
+        Ok(held)
+    }
+}

@@ -1,0 +1,76 @@
+//! Searches for events, records and keys. In memory they read every row.
+
+use std::cmp::Reverse;
+
+use async_trait::async_trait;
+use uuid::Uuid;
+
+use super::{monitor::stage, rows::Row, store::MemoryStore};
+use crate::{
+    model::record::{RecordId, Status, StopReason},
+    store::{AdminStore, EventRow, EventTable, Filter, Holdup, SearchStore, StoppedLane, StoreError},
+    telemetry::backlog::Stage,
+};
+
+#[async_trait]
+impl SearchStore for MemoryStore {
+    async fn find_event(&self, table: EventTable, event: Uuid) -> Result<(Vec<EventRow>, bool), StoreError> {
+        self.call("find event", |outbox, now| {
+            let rows: Vec<(RecordId, &Row)> = match table {
+                EventTable::Records => outbox.records.all().collect(),
+                EventTable::Archive => outbox.archive.iter().map(|(id, (row, _))| (*id, row)).collect(),
+                EventTable::DeadLetters => {
+                    outbox.dead_letters.iter().map(|(id, of)| (*id, &of.row)).collect()
+                }
+            };
+            let rows = rows.into_iter().filter(|(_, row)| row.new.event_id == event).take(100);
+            let rows = rows.map(|(id, row)| EventRow {
+                id,
+                lane: row.lane(),
+                age: now.saturating_duration_since(row.created),
+            });
+            (rows.collect(), true)
+        })
+        .await
+    }
+
+    async fn holdups(&self, records: &[RecordId]) -> Result<Vec<Holdup>, StoreError> {
+        self.call("stops", |outbox, now| {
+            let of = |record: &RecordId| {
+                let stop = outbox.lanes.get(record).filter(|stop| stop.reason != StopReason::Releasing)?;
+                Some(Holdup {
+                    record: *record,
+                    held: stop.held,
+                    since: now.saturating_duration_since(stop.since),
+                })
+            };
+            records.iter().filter_map(of).collect()
+        })
+        .await
+    }
+
+    async fn most_held(&self, filter: &Filter, limit: usize) -> Result<(Vec<StoppedLane>, bool), StoreError> {
+        let mut lanes = self.stopped_lanes(filter, 0, usize::MAX).await?;
+        lanes.sort_by_key(|lane| Reverse(lane.urgency()));
+        lanes.truncate(limit);
+        Ok((lanes, true))
+    }
+
+    async fn in_stage(
+        &self,
+        wanted: Stage,
+        filter: &Filter,
+        after: RecordId,
+        limit: usize,
+    ) -> Result<(Vec<RecordId>, bool), StoreError> {
+        self.call("records", |outbox, now| {
+            let open =
+                outbox.records.all().filter(|(id, row)| *id > after && row.status != Status::Completed);
+            let matching = open.filter(|(_, row)| {
+                stage(row, row.next_attempt.is_some_and(|at| at <= now)) == wanted && filter.fits(&row.lane())
+            });
+            (matching.take(limit).map(|(id, _)| id).collect(), true)
+        })
+        .await
+    }
+}

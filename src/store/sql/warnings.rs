@@ -1,0 +1,119 @@
+//! Setups of PostgreSQL in which no statement fails, but rows are hidden or another outbox is used.
+
+use std::{collections::BTreeMap, sync::Arc};
+
+use super::{
+    SqlStore,
+    driver::{Driver, Kind, Row},
+    statements::safe,
+};
+use crate::store::{Completed, SchemaError, StoreError, Tables, Warning, WarningKind};
+
+impl<D: Driver> SqlStore<D> {
+    pub(super) async fn setup_warnings(&self) -> Result<Vec<Warning>, StoreError> {
+        let mut warnings = self.location_warnings().await?;
+        warnings.extend(self.policies().await?.iter().map(|row| Warning {
+            kind: WarningKind::Policies,
+            problem: restriction(row),
+            remedy: format!("run `{}`", permit_all(row)),
+        }));
+        Ok(warnings)
+    }
+
+    /// Rejects policies under which nothing can be delivered. Others may be deliberate, and are only warnings.
+    pub(super) async fn check_policies(&self) -> Result<(), SchemaError> {
+        let completes_by = if self.settings.completed == Completed::Keep { "UPDATE" } else { "DELETE" };
+        let stops_delivery = |row: &&Row| match (&*row.text(0), row.text(3)) {
+            ("record", denied) => denied.contains("SELECT") || denied.contains(completes_by),
+            ("meta" | "partition", denied) => denied.contains("SELECT"),
+            _ => false,
+        };
+        let rows = self.policies().await?;
+        let (problems, repairs): (Vec<_>, Vec<_>) =
+            rows.iter().filter(stops_delivery).map(|row| (restriction(row), permit_all(row))).unzip();
+        match problems.is_empty() {
+            true => Ok(()),
+            false => {
+                Err(SchemaError::Misconfigured { problem: problems.join("; "), repair: repairs.join("; ") })
+            }
+        }
+    }
+
+    /// A migration has succeeded even if this read fails.
+    pub(super) async fn log_location(&self) {
+        for warning in self.location_warnings().await.unwrap_or_default() {
+            tracing::warn!(target: "keylane", "{warning}");
+        }
+    }
+
+    async fn policies(&self) -> Result<Vec<Row>, StoreError> {
+        self.read_catalog(&self.sql.policies, &[Kind::Text; 4]).await
+    }
+
+    async fn location_warnings(&self) -> Result<Vec<Warning>, StoreError> {
+        let rows = self.read_catalog(&self.sql.locations, &[Kind::Text; 2]).await?;
+        Ok(misplaced(rows.iter().map(|row| (row.text(0), row.text(1))).collect(), &self.settings.tables))
+    }
+
+    async fn read_catalog(
+        &self,
+        sql: &Option<Arc<str>>,
+        kinds: &'static [Kind],
+    ) -> Result<Vec<Row>, StoreError> {
+        let Some(sql) = sql else { return Ok(Vec::new()) };
+        self.call("audit", async {
+            let mut conn = self.audit_link().borrow().await?;
+            let rows = D::query_text(&mut conn, safe(sql), kinds).await?;
+            conn.keep();
+            Ok(rows)
+        })
+        .await
+    }
+}
+
+fn restriction(row: &Row) -> String {
+    let (table, user, denied) = (row.text(1), row.text(2), row.text(3));
+    match denied.is_empty() {
+        true => format!(
+            "row-level security on {table} can hide rows from {user}, and hidden records are not delivered"
+        ),
+        false => format!("row-level security on {table} has no policy that permits {denied} for {user}"),
+    }
+}
+
+fn permit_all(row: &Row) -> String {
+    format!("ALTER TABLE {} DISABLE ROW LEVEL SECURITY", row.text(1))
+}
+
+/// `schemas` are the rows of the statement `locations`.
+fn misplaced(mut schemas: BTreeMap<String, String>, tables: &Tables) -> Vec<Warning> {
+    let [path, routine, target] = ["path", "routine", "target"].map(|part| schemas.remove(part));
+    let (Some(home), prefix) = (schemas.get("record"), tables.prefix()) else { return Vec::new() };
+    let mut found = Vec::new();
+    if let Some(path) = path.filter(|path| path != home && tables.schema().is_none()) {
+        found.push((
+            format!("this connection uses the outbox tables in schema {home}, although its search_path begins with {path}"),
+            format!("set schema = \"{path}\" and migrate for a separate outbox, or schema = \"{home}\" to share this one"),
+        ));
+    }
+    for (table, schema) in schemas.iter().filter(|(_, schema)| *schema != home) {
+        found.push((
+            format!("{prefix}{table} is in schema {schema}, but {prefix}record is in schema {home}"),
+            "move the tables of the outbox into one schema, and set `schema` to it".to_owned(),
+        ));
+    }
+    // A function without a stated target writes to its own schema.
+    let target = target.filter(|target| !target.is_empty()).or(routine);
+    if let Some(target) = target.filter(|target| target != home) {
+        found.push((
+            format!("{prefix}schedule writes to schema {target}, but workers and commands use schema {home}"),
+            format!(
+                "run `keylane migrate`, and keep the functions and the domain {prefix}text in schema {home}"
+            ),
+        ));
+    }
+    found
+        .into_iter()
+        .map(|(problem, remedy)| Warning { kind: WarningKind::Location, problem, remedy })
+        .collect()
+}
