@@ -18,6 +18,7 @@ mod actions;
 mod chart;
 mod format;
 mod monitor;
+mod mount;
 mod page;
 mod pages;
 mod payload;
@@ -27,7 +28,7 @@ mod selection;
 mod templates;
 mod views;
 
-use std::{io, net::SocketAddr, sync::Arc};
+use std::{collections::BTreeMap, io, net::SocketAddr, sync::Arc};
 
 use axum::{Router, http::request::Parts};
 use keylane::admin::Admin;
@@ -44,19 +45,43 @@ struct Manual;
 #[must_use]
 pub struct Dashboard {
     admin: Admin,
+    shards: BTreeMap<String, Admin>,
     title: String,
+    cli_options: String,
+    base_path: String,
     access: Access,
 }
 
 impl Dashboard {
     /// Creates a read-only dashboard for loopback clients. The outbox needs no handlers or running workers.
     pub fn new(admin: Admin) -> Self {
-        Self { admin, title: String::new(), access: Access::default() }
+        let [title, cli_options, base_path] = Default::default();
+        Self { admin, shards: BTreeMap::new(), title, cli_options, base_path, access: Access::default() }
     }
 
     /// Names the outbox in the header of every page, such as `orders, production`.
     pub fn title(mut self, title: impl Into<String>) -> Self {
         self.title = title.into();
+        self
+    }
+
+    /// Adds a shard, whose name is shown on its pages. Shards take the place of the outbox given to [`new`](Self::new).
+    /// If there are several, each is served under `shard-NAME/`, and the header links to the others.
+    pub fn shard(mut self, name: impl Into<String>, admin: Admin) -> Self {
+        self.shards.insert(name.into(), admin);
+        self
+    }
+
+    /// Appends these options to the commands that pages suggest, such as `--config /etc/keylane/orders.toml`. Every
+    /// user sees them. The dashboard adds the shard, and the fingerprint that makes a command fail on another outbox.
+    pub fn cli_options(mut self, options: impl Into<String>) -> Self {
+        self.cli_options = options.into();
+        self
+    }
+
+    /// Makes [`serve`](Self::serve) answer under this path, for a proxy that forwards its prefix.
+    pub fn base_path(mut self, path: impl Into<String>) -> Self {
+        self.base_path = path.into();
         self
     }
 
@@ -93,8 +118,22 @@ impl Dashboard {
     /// Without authentication it must see the client's address, or it rejects every request: serve the application
     /// with [`into_make_service_with_connect_info::<SocketAddr>`](Router::into_make_service_with_connect_info).
     pub fn router(self) -> Router {
-        let Self { admin, title, access } = self;
-        routes::router(Arc::new(App { admin, title, access, monitor: Monitor::default() }))
+        let Self { admin, shards, title, cli_options, access, .. } = self;
+        let (access, names) = (Arc::new(access), Vec::from_iter(shards.keys().cloned()));
+        let app = |shard, admin| App {
+            admin,
+            shard,
+            shards: names.clone(),
+            title: title.clone(),
+            cli_options: cli_options.clone(),
+            access: Arc::clone(&access),
+            monitor: Monitor::default(),
+        };
+        let mut apps = Vec::from_iter(shards.into_iter().map(|(name, admin)| app(Some(name), admin)));
+        match apps.len() {
+            0 | 1 => routes::router(Arc::new(apps.pop().unwrap_or_else(|| app(None, admin)))),
+            _ => mount::shards(apps, Arc::clone(&access)),
+        }
     }
 
     /// Serves the dashboard until `shutdown` completes, then waits for the requests in flight.
@@ -112,7 +151,9 @@ impl Dashboard {
                 format!("{address} is not a loopback address; configure authentication to serve on it");
             return Err(io::Error::new(io::ErrorKind::InvalidInput, message));
         }
-        let service = self.router().into_make_service_with_connect_info::<SocketAddr>();
+        let base_path = self.base_path.clone();
+        let service =
+            mount::under(&base_path, self.router()).into_make_service_with_connect_info::<SocketAddr>();
         axum::serve(listener, service).with_graceful_shutdown(shutdown).await
     }
 }

@@ -7,7 +7,7 @@ use std::{
 };
 
 use keylane::{
-    admin::{Admin, Filter, InstanceId, Overview, StopReason, StoppedLane},
+    admin::{Admin, Count, Filter, InstanceId, Overview, StopReason, StoppedLane},
     partition::PartitionSet,
 };
 use tokio::{sync::Mutex, time::Instant};
@@ -17,12 +17,14 @@ use crate::{chart::WINDOW, problem::Problem};
 const MAX_AGE: Duration = Duration::from_secs(1);
 /// Shorter than the timeout of `live.js`, so that a silent database is not mistaken for a silent dashboard.
 const TIMEOUT: Duration = Duration::from_secs(10);
-const MARKED_KEYS: usize = 500;
+/// More marks would cover the map and single out nothing.
+pub(crate) const MARKED_KEYS: usize = 24;
 
 #[derive(Clone, Copy)]
 pub(crate) struct Point {
     pub(crate) at: Instant,
     pub(crate) per_second: f64,
+    pub(crate) errors_per_second: f64,
     pub(crate) pending: u64,
     pub(crate) held: u64,
 }
@@ -30,7 +32,7 @@ pub(crate) struct Point {
 pub(crate) struct Sample {
     pub(crate) at: Instant,
     pub(crate) overview: Overview,
-    /// Partitions with a key that needs an operator.
+    /// The partitions of the blocked keys that hold the most records.
     pub(crate) blocked: PartitionSet,
     pub(crate) history: VecDeque<Point>,
     /// Selects a worker's letter and colour, which it keeps while others come and go.
@@ -72,7 +74,10 @@ impl Monitor {
 impl State {
     async fn refresh(&mut self, admin: &Admin) -> Result<Arc<Sample>, Problem> {
         let overview = admin.overview().await?;
-        let stopped = admin.stopped_lanes(&Filter::all(), 0, MARKED_KEYS).await?;
+        let stopped = match overview.blocked_keys {
+            Count { value: 0, capped: false, .. } => Vec::new(),
+            _ => admin.most_held(&Filter::all(), MARKED_KEYS).await?.items,
+        };
         let blocked =
             stopped.iter().filter(|lane| needs_operator(lane)).map(|it| it.lane.partition).collect();
 
@@ -81,6 +86,7 @@ impl State {
         self.history.push_back(Point {
             at,
             per_second: overview.activity.per_second,
+            errors_per_second: overview.activity.errors_per_second,
             pending: overview.backlog.pending.value,
             held: overview.backlog.held.value,
         });

@@ -15,6 +15,7 @@ use crate::{
     access::{Access, User},
     format,
     monitor::{Monitor, Sample},
+    mount,
     problem::Problem,
     templates,
 };
@@ -23,8 +24,12 @@ pub(crate) type Rendered = Result<Html<String>, Problem>;
 
 pub(crate) struct App {
     pub(crate) admin: Admin,
+    pub(crate) shard: Option<String>,
+    /// The names of all shards, this one included.
+    pub(crate) shards: Vec<String>,
     pub(crate) title: String,
-    pub(crate) access: Access,
+    pub(crate) cli_options: String,
+    pub(crate) access: Arc<Access>,
     pub(crate) monitor: Monitor,
 }
 
@@ -58,6 +63,28 @@ impl Page {
         self.app.monitor.sample(self.admin()).await
     }
 
+    /// The options that make a suggested command act on this outbox, and fail on any other.
+    pub(crate) async fn pinned_options(&self) -> Result<String, Problem> {
+        let pin =
+            self.admin().fingerprint().await?.map(|fingerprint| format!(" --expect-outbox {fingerprint}"));
+        Ok(self.options() + &pin.unwrap_or_default())
+    }
+
+    fn options(&self) -> String {
+        let shard = self.app.shard.as_deref().map(|name| format!("--shard {}", format::shell_word(name)));
+        let options = [self.app.cli_options.trim(), shard.as_deref().unwrap_or_default()];
+        options.iter().filter(|option| !option.is_empty()).flat_map(|option| [" ", option]).collect()
+    }
+
+    /// The handler of a filter, if it is neither published, nor has records, nor runs on a worker.
+    pub(crate) async fn unknown<'a>(&self, handler: &'a str) -> Result<Option<&'a str>, Problem> {
+        let overview = &self.sample().await?.overview;
+        let running = overview.workers.iter().flat_map(|worker| &worker.handlers);
+        let is_known =
+            overview.handlers.iter().map(|status| &status.id).chain(running).any(|id| id.as_str() == handler);
+        Ok((!is_known && !handler.is_empty()).then_some(handler))
+    }
+
     /// Renders a template with the fields of the object `view`.
     pub(crate) async fn render(&self, template: &str, mut view: Value) -> Rendered {
         let overview = &self.sample().await?.overview;
@@ -76,6 +103,7 @@ impl Page {
             "detail": problem.detail,
             "outage": problem.status == StatusCode::SERVICE_UNAVAILABLE,
             "is_action": self.is_action,
+            "options": self.options(),
         });
         (problem.status, templates::render("problem.html", &view)).into_response()
     }
@@ -83,6 +111,8 @@ impl Page {
     fn frame(&self, counts: Value) -> Value {
         json!({
             "title": self.app.title,
+            "shard": self.app.shard,
+            "shards": self.app.shards.iter().map(|name| json!([name, mount::segment(name)])).collect::<Value>(),
             "version": env!("CARGO_PKG_VERSION"),
             "user": self.app.access.authenticates().then_some(&self.user.name),
             "actions": self.user.permissions.actions,

@@ -1,6 +1,7 @@
 //! Shows payloads and reads edited ones, without changing bytes that the operator did not touch.
 
 use base64::{Engine, prelude::BASE64_STANDARD};
+use keylane::admin::check_payload;
 use serde::{Deserialize, Serialize, de::IgnoredAny};
 
 use crate::format;
@@ -15,23 +16,32 @@ const MAX_INDENT: usize = 16;
 pub(crate) struct Draft {
     text: String,
     base64: bool,
+    /// Whether to store it even if it does not fit its content type.
+    #[serde(default)]
+    force: bool,
 }
 
 impl Draft {
     /// Uses Base64 for anything that a browser would alter, such as a carriage return.
     pub(crate) fn for_editing(payload: &[u8]) -> Self {
         match str::from_utf8(payload) {
-            Ok(text) if format::visible(text) == text => Self { text: text.to_owned(), base64: false },
-            _ => Self { text: BASE64_STANDARD.encode(payload), base64: true },
+            Ok(text) if format::visible(text) == text => {
+                Self { text: text.to_owned(), base64: false, force: false }
+            }
+            _ => Self { text: BASE64_STANDARD.encode(payload), base64: true, force: false },
         }
     }
 
     pub(crate) fn for_reading(payload: &[u8]) -> Self {
         match str::from_utf8(payload) {
             Ok(text) if text.len() <= MAX_BYTES && serde_json::from_str::<IgnoredAny>(text).is_ok() => {
-                Self { text: indent(text), base64: false }
+                Self { text: indent(text), base64: false, force: false }
             }
-            Ok(text) => Self { text: text[..text.floor_char_boundary(MAX_BYTES)].to_owned(), base64: false },
+            Ok(text) => Self {
+                text: text[..text.floor_char_boundary(MAX_BYTES)].to_owned(),
+                base64: false,
+                force: false,
+            },
             Err(_) => Self::for_editing(payload.get(..MAX_BYTES).unwrap_or(payload)),
         }
     }
@@ -51,10 +61,8 @@ impl Draft {
             self.text.clone().into_bytes()
         };
         check_size(&bytes)?;
-        let media_type = content_type.split(';').next().unwrap_or_default().trim();
-        if media_type.ends_with("/json") || media_type.ends_with("+json") {
-            serde_json::from_slice::<IgnoredAny>(&bytes)
-                .map_err(|error| format!("The payload is not valid JSON: {error}."))?;
+        if !self.force {
+            check_payload(content_type, &bytes).map_err(|error| error.to_string())?;
         }
         Ok(bytes)
     }
@@ -110,7 +118,8 @@ mod tests {
     fn an_unedited_payload_survives_the_browser() {
         for payload in [&b"\none\ntwo"[..], b"one\r\ntwo", b"\xff\x00", b"\x1b[0m", b""] {
             let draft = Draft::for_editing(payload);
-            let submitted = Draft { text: format::visible(&draft.text).replace('\n', "\r\n"), ..draft };
+            let submitted =
+                Draft { text: format::visible(&draft.text).replace('\n', "\r\n"), force: true, ..draft };
             assert_eq!(submitted.with_line_feeds().to_bytes("text/plain").unwrap(), payload);
         }
     }

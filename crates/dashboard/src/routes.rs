@@ -7,7 +7,7 @@ use std::sync::Arc;
 use axum::{
     Router,
     extract::{DefaultBodyLimit, OriginalUri, Request, State},
-    http::HeaderValue,
+    http::{HeaderValue, Uri},
     middleware::{self, Next},
     response::{Redirect, Response},
     routing::{MethodRouter, get},
@@ -16,7 +16,7 @@ use axum::{
 use crate::{
     actions::{bulk, cluster, repair, replace},
     page::{App, Page},
-    pages::{failures, keys, record, status},
+    pages::{failures, keys, record, records, status},
     problem::Problem,
 };
 
@@ -44,6 +44,8 @@ pub(crate) fn router(app: Arc<App>) -> Router {
         .route("/handlers", get(status::handlers))
         .route("/keys", get(keys::blocked))
         .route("/key", get(keys::explain))
+        .route("/event", get(keys::event))
+        .route("/records", get(records::list))
         .route("/search", get(keys::search))
         .route("/failures", get(failures::list))
         .route("/record", get(record::show))
@@ -65,11 +67,15 @@ fn asset(content_type: &'static str, content: &'static str) -> MethodRouter {
     get(move || async move { ([("content-type", content_type)], content) })
 }
 
-/// A relative link from `/prefix` must repeat the last segment; from `/prefix/` that segment is empty.
 async fn index(OriginalUri(uri): OriginalUri) -> Redirect {
+    redirect_below(&uri, "overview")
+}
+
+/// A relative link from `/prefix` must repeat the last segment; from `/prefix/` that segment is empty.
+pub(crate) fn redirect_below(uri: &Uri, page: &str) -> Redirect {
     match uri.path().rsplit('/').next().unwrap_or_default() {
-        "" => Redirect::to("overview"),
-        last => Redirect::to(&format!("./{last}/overview")),
+        "" => Redirect::to(page),
+        last => Redirect::to(&format!("./{last}/{page}")),
     }
 }
 

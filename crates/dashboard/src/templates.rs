@@ -24,6 +24,7 @@ static ENVIRONMENT: LazyLock<Result<Environment<'static>, Error>> = LazyLock::ne
     let sources = embed![
         "bulk.html",
         "drain.html",
+        "event.html",
         "failures.html",
         "handlers.html",
         "instances.html",
@@ -35,6 +36,7 @@ static ENVIRONMENT: LazyLock<Result<Environment<'static>, Error>> = LazyLock::ne
         "pause.html",
         "problem.html",
         "record.html",
+        "records.html",
         "repair.html",
         "replace.html",
         "ui.html"

@@ -1,9 +1,11 @@
 //! The template data of the types that several pages show.
 
-use keylane::admin::{Activity, Backlog, DeadLetter, Explanation, Reason, RecordDetail, Status};
+use keylane::admin::{
+    Activity, Backlog, DeadLetter, ErrorGroup, Explanation, FailureSummary, Reason, RecordDetail, Status,
+};
 use serde_json::{Value, json};
 
-use crate::{format, selection::Group};
+use crate::format;
 
 pub(crate) fn backlog(backlog: &Backlog) -> Value {
     json!({
@@ -20,6 +22,7 @@ pub(crate) fn backlog(backlog: &Backlog) -> Value {
 pub(crate) fn activity(activity: &Activity) -> Value {
     json!({
         "per_second": format::rate(activity.per_second),
+        "errors_per_second": format::rate(activity.errors_per_second),
         "delivered": format::number(activity.delivered),
         "errors": format::number(activity.errors),
         "average": activity.average.map(format::duration),
@@ -27,7 +30,8 @@ pub(crate) fn activity(activity: &Activity) -> Value {
     })
 }
 
-pub(crate) fn explanation(explanation: &Explanation) -> Value {
+/// `options` complete its command.
+pub(crate) fn explanation(explanation: &Explanation, options: &str) -> Value {
     let reason = explanation.reason;
     let repairable = matches!(reason, Reason::Failed | Reason::Unroutable | Reason::Undecodable);
     json!({
@@ -45,18 +49,40 @@ pub(crate) fn explanation(explanation: &Explanation) -> Value {
         "blocked_by": explanation.blocked_by,
         "error": explanation.error,
         "message": explanation.message,
-        "remedy": explanation.remedy,
+        "remedy": explanation.remedy.as_ref().map(|remedy| format!("{remedy}{options}")),
+        "key": &*explanation.key,
+        "held": explanation.held,
+        "scheduled_at": explanation.age.map(format::time_ago),
+        "blocked_since": explanation.blocked_for.map(format::time_ago),
+        "link": match reason {
+            // An archived record has no page.
+            Reason::Delivered => None,
+            _ => explanation.record.map(|id| format!("record?id={id}&dead={}", reason == Reason::DeadLetter)),
+        },
     })
 }
 
-pub(crate) fn group(group: &Group<'_>) -> Value {
+pub(crate) fn group(group: &ErrorGroup) -> Value {
     json!({
         "id": group.id,
-        "error": group.first.error,
+        "error": group.label,
+        "example": (group.label != group.first.error).then_some(&group.first.error),
         "handler": &*group.first.lane.handler,
         "age": format::duration(group.first.age),
-        "count": group.count,
-        "varies": group.varies,
+        "count": group.records.len(),
+    })
+}
+
+pub(crate) fn summary(record: &FailureSummary) -> Value {
+    json!({
+        "id": record.id,
+        "key": &*record.lane.key,
+        "handler": &*record.lane.handler,
+        "type": record.record_type,
+        "attempts": record.attempts,
+        "error": record.error,
+        "age": format::duration(record.age),
+        "created": format::time_ago(record.age),
     })
 }
 
@@ -76,6 +102,7 @@ pub(crate) fn record(RecordDetail { record, status, .. }: &RecordDetail) -> Valu
         "attempts": record.attempts,
         "error": record.last_error,
         "age": format::duration(record.age),
+        "created": format::time_ago(record.age),
     })
 }
 
@@ -95,6 +122,8 @@ pub(crate) fn dead_letter(letter: &DeadLetter) -> Value {
         "attempts": letter.attempts,
         "error": letter.error,
         "age": format::duration(letter.age),
+        "created": format::time_ago(letter.age),
+        "failed_at": format::time_ago(letter.since),
         "target": letter.target,
     })
 }

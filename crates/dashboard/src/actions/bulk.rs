@@ -1,9 +1,10 @@
 //! Retries or discards a filtered set of failures.
 //!
-//! The confirmation form carries the ids that it counted, so a record that fails later is never included.
+//! The confirmation form carries the ids that it counted, so a record that fails later is never included. Neither is one
+//! that has stopped matching the filter.
 
 use axum::{Form, extract::Query, response::Redirect};
-use keylane::RecordId;
+use keylane::{RecordId, admin::ErrorGroup};
 use serde::Deserialize;
 use serde_json::{Value, json};
 
@@ -14,7 +15,7 @@ use super::{
 use crate::{
     page::Rendered,
     problem::Problem,
-    selection::{self, MAX_FAILURES, Selection},
+    selection::{MAX_FAILURES, Selection},
     views,
 };
 
@@ -34,15 +35,17 @@ pub(crate) async fn confirm(
     if failures.is_empty() {
         return Err(Problem::not_found("No record matches this filter any more."));
     }
-    let groups = selection::groups(&failures);
+    let (groups, ids) =
+        (ErrorGroup::of(&failures), Vec::from_iter(failures.iter().map(|failure| failure.id)));
     let view = json!({
         "verb": verb.as_str(),
         "selection": selection,
         "query": selection.query(),
-        "ids": failures.iter().map(|failure| failure.id).collect::<Value>(),
+        "held": selection.held_behind(page.admin(), &ids).await?,
+        "ids": ids,
         "cap": capped.then_some(MAX_FAILURES),
         "groups": groups.iter().take(GROUPS).map(views::group).collect::<Value>(),
-        "others": groups.iter().skip(GROUPS).map(|group| group.count).sum::<usize>(),
+        "others": groups.iter().skip(GROUPS).map(|group| group.records.len()).sum::<usize>(),
     });
     page.render("bulk.html", view).await
 }
@@ -54,15 +57,17 @@ pub(crate) async fn apply(
     Form(confirmed): Form<Confirmed>,
 ) -> Result<Redirect, Problem> {
     let ids: Option<Vec<RecordId>> = confirmed.ids.split(',').map(|id| id.parse().ok()).collect();
-    let ids = ids.filter(|ids| ids.len() <= MAX_FAILURES).ok_or_else(|| {
+    let mut ids = ids.filter(|ids| ids.len() <= MAX_FAILURES).ok_or_else(|| {
         Problem::invalid(format!(
             "The form must list 1 to {MAX_FAILURES} record ids. Reload it and try again."
         ))
     })?;
+    let (requested, (matching, _)) = (ids.len(), selection.failures(operator.0.admin()).await?);
+    ids.retain(|id| matching.binary_search_by_key(id, |failure| failure.id).is_ok());
     let action = Action {
         name: verb.as_str(),
         subject: format!("{} {ids:?}", if selection.dead { "dead letters" } else { "records" }),
-        requested: ids.len(),
+        requested,
         next: format!("failures?{}", selection.query()),
     };
     operator

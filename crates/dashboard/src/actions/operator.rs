@@ -35,13 +35,13 @@ impl Operator {
         // In its own task, so that closing the tab neither interrupts the action nor skips the log.
         let task = tokio::spawn(async move {
             let result = change.await;
-            let user = &page.user.name;
+            let (user, shard) = (&page.user.name, page.app.shard.as_deref());
             match &result {
                 Ok(changed) => {
-                    tracing::info!(target: AUDIT, user, action, subject, requested, changed, "action completed");
+                    tracing::info!(target: AUDIT, user, action, subject, requested, changed, shard, "action completed");
                 }
                 Err(error) => {
-                    tracing::warn!(target: AUDIT, user, action, subject, requested, %error, "action failed");
+                    tracing::warn!(target: AUDIT, user, action, subject, requested, shard, %error, "action failed");
                 }
             }
             page.app.monitor.invalidate().await;

@@ -33,7 +33,8 @@ pub(crate) async fn confirm(
     } else {
         views::record(&target.record(page.admin()).await?)
     };
-    page.render("repair.html", json!({ "verb": verb.as_str(), "record": record })).await
+    let held = if target.dead { 0 } else { page.admin().held_behind(&[target.id]).await? };
+    page.render("repair.html", json!({ "verb": verb.as_str(), "record": record, "held": held })).await
 }
 
 pub(crate) async fn apply(

@@ -1,13 +1,12 @@
 //! Failed records or dead letters, grouped by error.
 
 use axum::extract::Query;
-use keylane::admin::FailureSummary;
+use keylane::admin::ErrorGroup;
 use serde_json::{Value, json};
 
 use crate::{
-    format,
     page::{Page, Rendered},
-    selection::{self, Cursor, MAX_FAILURES, PAGE_SIZE, Selection},
+    selection::{Cursor, MAX_FAILURES, PAGE_SIZE, Selection},
     views,
 };
 
@@ -19,30 +18,24 @@ pub(crate) async fn list(
     Query(Cursor { after }): Query<Cursor>,
 ) -> Rendered {
     let (failures, capped) = selection.failures(page.admin()).await?;
-    let groups = selection::groups(&failures);
+    let (groups, mut shown) = (ErrorGroup::of(&failures), Vec::new());
+    for group in groups.iter().take(GROUPS) {
+        let mut row = views::group(group);
+        row["held"] = selection.held_behind(page.admin(), &group.records).await?.into();
+        shown.push(row);
+    }
     let remaining = &failures[failures.partition_point(|failure| failure.id <= after)..];
     let view = json!({
         "selection": selection,
         "query": selection.query(),
         "total": failures.len(),
         "cap": capped.then_some(MAX_FAILURES),
-        "groups": groups.iter().take(GROUPS).map(views::group).collect::<Value>(),
+        "groups": shown,
+        "unknown": page.unknown(&selection.handler).await?.filter(|_| failures.is_empty()),
         "other_groups": groups.len().saturating_sub(GROUPS),
-        "records": remaining.iter().take(PAGE_SIZE).map(row).collect::<Value>(),
+        "records": remaining.iter().take(PAGE_SIZE).map(views::summary).collect::<Value>(),
         "after": after,
         "more": remaining.len() > PAGE_SIZE,
     });
     page.render("failures.html", view).await
-}
-
-fn row(failure: &FailureSummary) -> Value {
-    json!({
-        "id": failure.id,
-        "key": &*failure.lane.key,
-        "handler": &*failure.lane.handler,
-        "type": failure.record_type,
-        "attempts": failure.attempts,
-        "error": failure.error,
-        "age": format::duration(failure.age),
-    })
 }

@@ -2,11 +2,12 @@
 
 use axum::{extract::Query, response::Redirect};
 use keylane::{
-    admin::{Filter, LaneCursor, StoppedLane},
+    admin::{Explanation, LaneCursor, StoppedLane},
     partition::Partition,
 };
 use serde::Deserialize;
 use serde_json::{Value, json};
+use uuid::Uuid;
 
 use crate::{
     format,
@@ -24,7 +25,13 @@ pub(crate) struct InPartition {
 
 #[derive(Deserialize)]
 pub(crate) struct Position {
+    /// Present in the list by age. Without it, the keys that hold the most records are shown.
     after: Option<String>,
+}
+
+#[derive(Deserialize)]
+pub(crate) struct Event {
+    id: String,
 }
 
 #[derive(Deserialize)]
@@ -46,9 +53,19 @@ pub(crate) async fn blocked(
     let cursor = after.as_deref().map_or(Ok(LaneCursor::default()), str::parse);
     let cursor =
         cursor.map_err(|_| Problem::invalid("This is not a position in the list. Go to its first page."))?;
-    let (lanes, next) = page.admin().waiting_lanes(&filter, cursor, PAGE_SIZE).await?;
+    let (lanes, next, limitation) = if after.is_some() {
+        let (lanes, next) = page.admin().waiting_lanes(&filter, cursor, PAGE_SIZE).await?;
+        (lanes, next, None)
+    } else {
+        let found = page.admin().most_held(&filter, PAGE_SIZE + 1).await?;
+        (found.items, None, found.limitation)
+    };
     let view = json!({
-        "lanes": lanes.iter().map(lane).collect::<Value>(),
+        "lanes": lanes.iter().take(PAGE_SIZE).map(lane).collect::<Value>(),
+        "by_age": after.is_some(),
+        "more": lanes.len() > PAGE_SIZE,
+        "limitation": limitation,
+        "unknown": page.unknown(&selection.handler).await?.filter(|_| lanes.is_empty()),
         "selection": selection,
         "partition": partition,
         "query": query,
@@ -59,18 +76,33 @@ pub(crate) async fn blocked(
 }
 
 pub(crate) async fn explain(page: Page, Query(Key { key }): Query<Key>) -> Rendered {
-    let explanations: Value = page.admin().explain_key(&key).await?.iter().map(views::explanation).collect();
-    let lanes = page.admin().stopped_lanes(&Filter::all().key(key.as_str()), 0, PAGE_SIZE).await?;
+    let explanations = explained(&page, &page.admin().explain_key(&key).await?).await?;
     let view = json!({
         "key": key,
         "partition": Partition::of(&key).number(),
         "explanations": explanations,
-        "lanes": lanes.iter().map(lane).collect::<Value>(),
     });
     page.render("key.html", view).await
 }
 
-/// A number may be a key or a record id. A key with undelivered records takes precedence.
+pub(crate) async fn event(page: Page, Query(Event { id }): Query<Event>) -> Rendered {
+    let id: Uuid = id.parse().map_err(|_| Problem::invalid("An event id is a UUID."))?;
+    let found = page.admin().explain_event(id).await?;
+    let explanations = explained(&page, &found.items).await?;
+    page.render(
+        "event.html",
+        json!({ "id": id, "explanations": explanations, "limitation": found.limitation }),
+    )
+    .await
+}
+
+async fn explained(page: &Page, explanations: &[Explanation]) -> Result<Value, Problem> {
+    let has_command = explanations.iter().any(|explanation| explanation.remedy.is_some());
+    let options = if has_command { page.pinned_options().await? } else { String::new() };
+    Ok(explanations.iter().map(|explanation| views::explanation(explanation, &options)).collect())
+}
+
+/// A number may be a key or a record id, and a UUID a key or an event id. A key with undelivered records takes precedence.
 pub(crate) async fn search(page: Page, Query(Key { key }): Query<Key>) -> Result<Redirect, Problem> {
     let admin = page.admin();
     if let Ok(id) = key.trim().trim_start_matches('#').parse()
@@ -79,6 +111,11 @@ pub(crate) async fn search(page: Page, Query(Key { key }): Query<Key>) -> Result
             || Target { id, dead: true }.dead_letter(admin).await?.is_some())
     {
         return Ok(Redirect::to(&format!("record?id={id}")));
+    }
+    if let Ok(id) = key.trim().parse::<Uuid>()
+        && admin.explain_key(&key).await?.iter().all(|explanation| explanation.record.is_none())
+    {
+        return Ok(Redirect::to(&format!("event?id={id}")));
     }
     Ok(Redirect::to(&format!("key?key={}", format::query_value(&key))))
 }
@@ -93,5 +130,6 @@ fn lane(stopped: &StoppedLane) -> Value {
         "error": stopped.last_error,
         "held": stopped.held,
         "since": format::duration(stopped.since),
+        "since_at": format::time_ago(stopped.since),
     })
 }

@@ -8,7 +8,10 @@ use keylane::{
 };
 use serde_json::{Value, json};
 
-use crate::{format, monitor::Sample};
+use crate::{
+    format,
+    monitor::{MARKED_KEYS, Sample},
+};
 
 /// The number of `owner-N` classes in the stylesheet.
 const COLOURS: usize = 8;
@@ -29,6 +32,8 @@ pub(super) fn view(sample: &Sample) -> Value {
         "unowned": overview.partitions.iter().filter(|partition| partition.owner.is_none()).count(),
         "lagging": overview.partitions.iter().any(is_lagging).then_some(LAGGING.as_secs()),
         "blocked": !sample.blocked.is_empty(),
+        "crowd": (overview.blocked_keys.value > MARKED_KEYS as u64)
+            .then(|| json!({ "marked": MARKED_KEYS, "keys": format::count(overview.blocked_keys) })),
     })
 }
 

@@ -4,4 +4,5 @@ pub(crate) mod failures;
 pub(crate) mod keys;
 mod map;
 pub(crate) mod record;
+pub(crate) mod records;
 pub(crate) mod status;

@@ -29,7 +29,8 @@ pub(crate) async fn show(page: Page, Query(target): Query<Target>) -> Rendered {
             "headers": Vec::from_iter(headers),
         })
     });
-    let explanation = explanation.as_ref().map(views::explanation);
+    let options = page.pinned_options().await?;
+    let explanation = explanation.map(|explanation| views::explanation(&explanation, &options));
     page.render("record.html", json!({ "record": record, "explanation": explanation, "content": content }))
         .await
 }

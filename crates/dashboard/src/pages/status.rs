@@ -2,7 +2,7 @@
 
 use std::cmp::Reverse;
 
-use keylane::admin::{Alarm, Instance, Overview, Stall};
+use keylane::admin::{Alarm, Instance, Overview, Stall, Unpublished};
 use serde_json::{Value, json};
 
 use super::map;
@@ -30,6 +30,7 @@ pub(crate) async fn overview(page: Page) -> Rendered {
         "workers": overview.workers.iter().filter(|worker| worker.live).count(),
         "handlers": handler_rows(overview),
         "throughput_chart": chart::plot(&[series(&sample, |point| point.per_second)]),
+        "error_chart": chart::plot(&[series(&sample, |point| point.errors_per_second)]),
         "backlog_chart": chart::plot(&backlog),
         "map": map::view(&sample),
     });
@@ -59,7 +60,19 @@ pub(crate) async fn instances(page: Page) -> Rendered {
 
 pub(crate) async fn handlers(page: Page) -> Rendered {
     let handlers = handler_rows(&page.sample().await?.overview);
-    page.render("handlers.html", json!({ "handlers": handlers })).await
+    let unpublished = page.admin().unpublished().await?;
+    let options = if unpublished.is_empty() { String::new() } else { page.pinned_options().await? };
+    let unpublished = unpublished.iter().map(|Unpublished { handler, record_types, .. }| {
+        let types: String =
+            record_types.iter().map(|name| format!(" --type {}", format::shell_word(name))).collect();
+        let remedy = format!("keylane handlers publish {}{types}{options}", format::shell_word(handler));
+        json!({ "handler": &**handler, "types": record_types.join(", "), "remedy": remedy })
+    });
+    page.render(
+        "handlers.html",
+        json!({ "handlers": handlers, "unpublished": unpublished.collect::<Value>() }),
+    )
+    .await
 }
 
 fn series(sample: &Sample, value: fn(&Point) -> f64) -> Series {

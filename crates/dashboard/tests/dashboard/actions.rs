@@ -140,3 +140,31 @@ async fn an_undecodable_record_is_repaired_from_its_page() {
         client.submit(&page.link("verb=discard"), "").await.shows(200, "Discarded 1 record.");
     }
 }
+
+#[tokio::test]
+async fn a_bulk_action_is_labelled_with_what_it_touches() {
+    let shop = Shop::open().await;
+    let first = shop.fail("order-1", "teapot", "depot-1 is closed on day 6").await;
+    let second = shop.fail("order-2", "cup", "depot-2 is closed on day 6").await;
+    shop.order("order-1", "saucer", None).await;
+    let client = shop.operator().await;
+    let discard = client.get("failures").await.link("verb=discard");
+    let confirmation = async || client.get(&discard).await;
+    confirmation().await.shows(200, "* is closed on day 6");
+    until("the hold", async || confirmation().await.body.contains("1 record waits behind")).await;
+
+    // The second record fails differently after the confirmation was shown.
+    let again = format!("UPDATE outbox_record SET last_error = 'fraud' WHERE id = {second}");
+    keylane::sqlx::query(keylane::sqlx::AssertSqlSafe(again)).execute(&shop.pool).await.unwrap();
+    client.submit(&discard, &format!("ids={first},{second}")).await.shows(200, "Discarded 1 record.");
+    assert_eq!(shop.failed().await, [second]);
+}
+
+#[tokio::test]
+async fn an_invalid_payload_can_be_forced() {
+    let shop = Shop::open().await;
+    let id = shop.fail("order-1", "teapot", "out of stock").await;
+    let (client, path) = (shop.operator().await, format!("replace?id={id}"));
+    client.post(&path, "base64=false&text=").await.shows(422, "name=\"force\"");
+    client.submit(&path, "base64=false&text=&force=true").await.shows(200, "Payload replaced.");
+}

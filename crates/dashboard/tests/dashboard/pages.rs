@@ -11,8 +11,8 @@ use crate::{
     shop::{AWKWARD, Shop},
 };
 
-pub(crate) const TABS: [&str; 7] =
-    ["overview", "partitions", "instances", "handlers", "keys", "failures", "failures?dead=true"];
+pub(crate) const TABS: [&str; 8] =
+    ["overview", "partitions", "instances", "handlers", "records", "keys", "failures", "failures?dead=true"];
 
 /// Follows every link. Each must be relative and lead to a page.
 pub(crate) async fn crawl(client: &Client) -> BTreeMap<String, Reply> {
@@ -103,9 +103,9 @@ async fn long_lists_are_paged() {
     }
     until("the failures", async || shop.failed().await.len() == 53).await;
     let client = shop.operator().await;
-    for path in ["keys", "failures"] {
+    for path in ["keys?after=0", "failures", "records?state=failed"] {
         let first = client.get(path).await;
-        let second = client.get(&first.link("after=")).await;
+        let second = client.get(&first.link("&after=")).await;
         assert_eq!([&first, &second].map(|page| page.body.matches("<bdi>order-").count()), [50, 3]);
         assert!(!second.body.contains("Next page"));
     }
@@ -151,7 +151,8 @@ async fn blocked_keys_come_before_retrying_ones() {
                  INSERT INTO outbox_lane (partition_no, record_key, handler, reason, record_id) \
                  SELECT 0, 'order-' || id, 'shipping', iif(id = 60, 'blocked', 'retrying'), id FROM n";
     keylane::sqlx::raw_sql(lanes).execute(&pool).await.unwrap();
-    let first = client.get("keys").await;
+    assert!(client.get("keys").await.link("key?key=").ends_with("order-60"));
+    let first = client.get("keys?after=0").await;
     assert!(first.link("key?key=").ends_with("order-60"));
-    assert!(client.get(&first.link("after=")).await.link("key?key=").ends_with("order-50"));
+    assert!(client.get(&first.link("&after=")).await.link("key?key=").ends_with("order-50"));
 }

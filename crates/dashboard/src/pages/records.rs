@@ -1,0 +1,48 @@
+//! Undelivered records by state, handler and key.
+
+use axum::extract::Query;
+use keylane::{Mode, admin::Stage};
+use serde::Deserialize;
+use serde_json::{Value, json};
+
+use crate::{
+    page::{Page, Rendered},
+    problem::Problem,
+    selection::{Cursor, PAGE_SIZE, Selection},
+    views,
+};
+
+#[derive(Deserialize)]
+pub(crate) struct InState {
+    state: Option<String>,
+}
+
+pub(crate) async fn list(
+    page: Page,
+    Query(InState { state }): Query<InState>,
+    Query(selection): Query<Selection>,
+    Query(Cursor { after }): Query<Cursor>,
+) -> Rendered {
+    let state = state.as_deref().unwrap_or(Stage::Pending.as_str());
+    let Some(stage) = Stage::ALL.into_iter().find(|stage| stage.as_str() == state) else {
+        return Err(Problem::invalid(format!(
+            "The state must be one of {}.",
+            Stage::ALL.map(Stage::as_str).join(", ")
+        )));
+    };
+    let found = page.admin().records(stage, &selection.filter(), after, PAGE_SIZE + 1).await?;
+    let is_claimed = page.sample().await?.overview.mode == Mode::Claimed;
+    let states = Stage::ALL.into_iter().filter(|stage| is_claimed || *stage != Stage::Claimed);
+    let view = json!({
+        "state": state,
+        "states": states.map(Stage::as_str).collect::<Value>(),
+        "selection": selection,
+        "query": selection.query(),
+        "unknown": page.unknown(&selection.handler).await?.filter(|_| found.items.is_empty()),
+        "records": found.items.iter().take(PAGE_SIZE).map(views::summary).collect::<Value>(),
+        "limitation": found.limitation,
+        "after": after,
+        "more": found.items.len() > PAGE_SIZE,
+    });
+    page.render("records.html", view).await
+}

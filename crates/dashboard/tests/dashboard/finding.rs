@@ -1,0 +1,73 @@
+//! Finding records, events and the keys that matter most.
+
+use std::time::Duration;
+
+use keylane::{RawEvent, ScheduleOptions, sqlx};
+
+use crate::{client::until, shop::Shop};
+
+#[tokio::test]
+async fn search_finds_an_event_id() {
+    let shop = Shop::open().await;
+    let id = shop.fail("order-1", "teapot", "out of stock").await;
+    let event = shop.outbox.admin().record(id).await.unwrap().unwrap().record.event_id;
+    let client = shop.operator().await;
+    let search = async |text: String| {
+        client
+            .get(client.get(&format!("search?key={text}")).await.headers["location"].to_str().unwrap())
+            .await
+    };
+    let page = search(event.to_string()).await;
+    page.shows(200, "out of stock");
+    page.shows(200, "--expect-outbox");
+    search(uuid::Uuid::nil().to_string()).await.shows(200, "No record of this event");
+    client.get(&format!("record?id={id}")).await.shows(200, " UTC");
+}
+
+#[tokio::test]
+async fn records_are_listed_by_state_and_handler() {
+    let shop = Shop::open().await;
+    shop.fail("blocked", "teapot", "out of stock").await;
+    shop.order("blocked", "cup", None).await;
+    shop.stall("no route").await;
+    let client = shop.operator().await;
+    until("the hold", async || client.get("keys").await.body.contains("Held\">1<")).await;
+    shop.running.shutdown().await;
+    for (key, delay) in [("ready", 0), ("later", 3_600)] {
+        let options = ScheduleOptions::new();
+        let options = if delay > 0 { options.after(Duration::from_secs(delay)) } else { options };
+        let event = RawEvent::new("order.placed", key, "{}");
+        shop.outbox.transaction(async |tx| shop.outbox.schedule_raw(tx, event, options).await).await.unwrap();
+    }
+    for (state, id) in [("failed", 1), ("held", 2), ("retrying", 3), ("pending", 4), ("scheduled", 5)] {
+        let page = client.get(&format!("records?state={state}&handler=shipping")).await;
+        assert_eq!(page.values("href=\"record?id="), [id.to_string()], "{state}");
+    }
+    client.get("records?state=failed&handler=shiping").await.shows(200, "No handler shiping is");
+    client.get("records?state=lost").await.shows(400, "pending");
+}
+
+#[tokio::test]
+async fn many_blocked_keys_are_ranked_and_leave_the_map_readable() {
+    let shop = Shop::open().await;
+    let (client, pool) = (shop.operator().await, shop.pool.clone());
+    shop.running.shutdown().await;
+    let lanes = "WITH RECURSIVE n(id) AS (SELECT 1 UNION ALL SELECT id + 1 FROM n WHERE id < 600) \
+                 INSERT INTO outbox_lane (partition_no, record_key, handler, reason, record_id, held) \
+                 SELECT id % 256, 'order-' || id, 'shipping', 'blocked', id, id FROM n";
+    sqlx::raw_sql(lanes).execute(&pool).await.unwrap();
+    assert_eq!(client.get("keys").await.link("key?key="), "key?key=order-600");
+    let map = client.get("partitions").await;
+    let marked = map.values("href=\"keys?partition=");
+    assert!(marked.len() <= 24 && marked.contains(&(600 % 256).to_string()), "{marked:?}");
+    map.shows(200, "600 blocked keys");
+}
+
+#[tokio::test]
+async fn the_overview_charts_errors() {
+    let shop = Shop::open().await;
+    shop.stall("no route").await;
+    let client = shop.operator().await;
+    client.get("overview").await.shows(200, "errors&#x2f;s");
+    until("a rate", async || !client.get("overview").await.body.contains(">0</strong> errors&#x2f;s")).await;
+}
