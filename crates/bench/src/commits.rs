@@ -40,7 +40,7 @@ pub(super) async fn run<E: Engine>(stage: &Stage<E>, options: Options) -> Result
         let at = clock.saturating_sub(now.saturating_duration_since(committed));
         writeln!(lines, "{number} {}", at.as_micros())?;
     }
-    stage.bar.suspend(|| print!("{lines}"));
+    stage.bar.suspend(|| crate::print::text(lines))?;
     Ok(())
 }
 

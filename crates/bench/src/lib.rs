@@ -7,8 +7,6 @@
 //! The names of the tables begin with `keylane_bench_`; they are made at the start and dropped at the end, also
 //! after an error or Ctrl-C.
 
-#![allow(clippy::print_stdout, reason = "a command prints what it has measured")]
-
 mod arrivals;
 mod backlog;
 mod claimed;
@@ -32,6 +30,7 @@ mod meter;
 mod options;
 mod pile;
 mod plot;
+mod print;
 mod processor;
 mod quantile;
 mod report;

@@ -135,6 +135,6 @@ pub(super) async fn instance<E: Engine>(stage: &Stage<E>, options: &Instance) ->
     let before = resident::now();
     trial::measured(&stage, outbox, &tally, tally.all_settled()).await?;
     tally.check()?;
-    println!("{}", serde_json::to_string(&Resident { before, peak: resident::peak() })?);
+    crate::print::line(serde_json::to_string(&Resident { before, peak: resident::peak() })?)?;
     Ok(())
 }

@@ -107,8 +107,8 @@ impl Report {
     /// Prints the figures and draws the curves.
     pub(super) fn show(&self, show: &Show) -> Result<()> {
         match show.format {
-            Format::Table => print!("{}", self.table()?),
-            Format::Json => print!("{}", self.json_lines()?),
+            Format::Table => crate::print::text(self.table()?)?,
+            Format::Json => crate::print::text(self.json_lines()?)?,
         }
         let Some(file) = &show.plot else { return Ok(()) };
         let title = format!("{} on {}", self.bench, self.database);

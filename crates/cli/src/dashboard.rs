@@ -1,12 +1,13 @@
 //! `keylane dashboard`: serves the web dashboard.
 
-use std::{env, error::Error, io, net::SocketAddr};
+use std::{env, error::Error, io, net::SocketAddr, time::Duration};
 
-use keylane::admin::Admin;
 use keylane_dashboard::{Dashboard, Permissions};
 use tokio::net::TcpListener;
 
-use crate::signals::Signals;
+use crate::{
+    database::Opened, output::warn_of_location, settings::Shard, signals::Signals, suggestions::Origin,
+};
 
 /// Not a flag, because other users can read the arguments of a process.
 const USERS: &str = "KEYLANE_DASHBOARD_USERS";
@@ -33,31 +34,73 @@ pub(crate) struct Command {
     /// A name for this outbox, shown on every page.
     #[arg(long)]
     title: Option<String>,
+    /// Serves the pages under this path, for a proxy that forwards its prefix.
+    #[arg(long, value_name = "PATH")]
+    base_path: Option<String>,
 }
 
-pub(crate) async fn run(admin: Admin, command: Command) -> Result<(), Box<dyn Error + Send + Sync>> {
+/// A dashboard on all shards. One that has no primary now must not keep the others from being shown.
+async fn open(
+    shards: &[Shard],
+    origin: &Origin,
+) -> Result<(Dashboard, Vec<Opened>), Box<dyn Error + Send + Sync>> {
+    let [first, others @ ..] = shards else { return Err("no database is selected".into()) };
+    let mut databases = Vec::new();
+    for shard in shards {
+        let opened = Opened::new(shard, Vec::new()).await?;
+        let outbox = opened.outbox.clone();
+        if others.is_empty() {
+            outbox.follow().await?;
+            warn_of_location(&outbox.admin(), shard).await;
+        } else {
+            tokio::spawn(async move {
+                while outbox.follow().await.is_err() {
+                    tokio::time::sleep(Duration::from_secs(2)).await;
+                }
+            });
+        }
+        databases.push(opened);
+    }
+    let named = databases.iter().filter_map(|opened| Some((opened.shard.clone()?, opened.outbox.admin())));
+    let dashboard =
+        named.fold(Dashboard::new(databases[0].outbox.admin()), |all, (name, admin)| all.shard(name, admin));
+    Ok((dashboard.cli_options(origin.shared(first).options), databases))
+}
+
+pub(crate) async fn run(
+    shards: &[Shard],
+    origin: &Origin,
+    command: Command,
+) -> Result<(), Box<dyn Error + Send + Sync>> {
     let users = env::var_os(USERS).map(|users| users.into_string()).transpose();
     let users = users.map_err(|_| format!("{USERS} is not valid UTF-8"))?;
     let permissions = Permissions::default().actions(command.allow_actions).payloads(command.show_payloads);
-    let mut dashboard = Dashboard::new(admin).local_permissions(permissions);
+    // The pools follow their primaries until they are dropped.
+    let (dashboard, _databases) = open(shards, origin).await?;
+    let mut dashboard = dashboard.local_permissions(permissions);
     for (name, password) in command.accounts(users.as_deref())? {
         dashboard = dashboard.basic_auth(name, password, permissions);
     }
-    let Command { listen, allow_host, title, .. } = command;
-    let dashboard =
-        allow_host.into_iter().fold(dashboard, Dashboard::allow_host).title(title.unwrap_or_default());
+    let Command { listen, allow_host, title, base_path, .. } = command;
+    let base_path = base_path.unwrap_or_default();
+    let dashboard = allow_host
+        .into_iter()
+        .fold(dashboard, Dashboard::allow_host)
+        .title(title.unwrap_or_default())
+        .base_path(&base_path);
 
     // Ignores RUST_LOG, which must not turn the audit log off.
     tracing_subscriber::fmt()
         .with_env_filter("warn,keylane_dashboard=info")
         .with_writer(io::stderr)
         .with_ansi(false)
+        .log_internal_errors(false)
         .init();
     let mut signals = Signals::listen()?;
     let listener = TcpListener::bind(listen).await.map_err(|error| {
         format!("cannot listen on {listen}: {error}; choose another address with --listen")
     })?;
-    println!("dashboard listening on http://{}/", listener.local_addr()?);
+    println!("dashboard listening on http://{}/{}", listener.local_addr()?, base_path.trim_matches('/'));
     // Includes SIGHUP: there is nothing to reload, and the dashboard must not outlive its terminal.
     let shutdown = async move {
         signals.next().await;
@@ -105,6 +148,7 @@ mod tests {
                 show_payloads: false,
                 allow_host: Vec::new(),
                 title: None,
+                base_path: None,
             };
             assert_eq!(command.accounts(None).is_ok(), is_local, "{address}");
             assert_eq!(command.accounts(Some("ada:correct:horse")), Ok(vec![("ada", "correct:horse")]));

@@ -14,7 +14,7 @@ use keylane::{
     tokio_util::sync::CancellationToken,
 };
 use keylane_inbox::{GroupOverview, Inbox, InboxError};
-use tokio::sync::OnceCell;
+use tokio::sync::{Mutex, OnceCell};
 
 use crate::settings::Shard;
 
@@ -86,6 +86,8 @@ pub(crate) struct Opened {
 
 struct On<DB: Database> {
     pool: DB::Pool,
+    /// The connection of the checks. A pool would open several, and wait half a minute if the server has none left.
+    direct: Mutex<Option<DB::Connection>>,
     outbox: Outbox<DB>,
     primary: Option<Box<dyn Follow>>,
 }
@@ -156,11 +158,30 @@ where
     P::Database: Database<Pool = P>,
 {
     let builder = Outbox::builder(pool.clone()).config(config.clone()).handlers(registrations);
-    Ok(On { pool, outbox: builder.shutdown_on(token.clone()).build().await?, primary })
+    Ok(On {
+        pool,
+        direct: Mutex::default(),
+        outbox: builder.shutdown_on(token.clone()).build().await?,
+        primary,
+    })
 }
 
 macro_rules! on_each {
     ($($database:ident),*) => {$(
+        impl On<$database> {
+            async fn rows(&self, sql: String) -> Result<Vec<<$database as sqlx::Database>::Row>, sqlx::Error> {
+                let mut direct = self.direct.lock().await;
+                let mut conn = match direct.take() {
+                    Some(conn) => conn,
+                    None => <$database as sqlx::Database>::Connection::connect_with(&self.pool.connect_options()).await?,
+                };
+                let rows = sqlx::query(AssertSqlSafe(sql)).persistent(false).fetch_all(&mut conn).await;
+                // It is dropped after a cancellation or an I/O error.
+                *direct = matches!(rows, Ok(_) | Err(sqlx::Error::Database(_))).then_some(conn);
+                rows
+            }
+        }
+
         #[async_trait]
         impl AnyOutbox for On<$database> {
             fn family(&self) -> Family {
@@ -217,11 +238,11 @@ macro_rules! on_each {
             }
 
             async fn try_statement(&self, sql: String) -> Result<(), sqlx::Error> {
-                sqlx::query(AssertSqlSafe(sql)).execute(&self.pool).await.map(|_| ())
+                self.rows(sql).await.map(drop)
             }
 
             async fn texts(&self, sql: String) -> Result<Vec<String>, sqlx::Error> {
-                let rows = sqlx::query(AssertSqlSafe(sql)).fetch_all(&self.pool).await?;
+                let rows = self.rows(sql).await?;
                 rows.iter().map(|row| row.try_get(row.len().saturating_sub(1))).collect()
             }
         }

@@ -2,13 +2,16 @@
 //!
 //! It is a library beside its binary, so that the fuzzer reads files of settings as the command does.
 
-#![allow(clippy::print_stdout, reason = "a command prints its answers")]
+#[macro_use]
+mod streams;
 
 mod certify;
+mod connections;
 #[cfg(feature = "dashboard")]
 mod dashboard;
 mod database;
 mod doctor;
+mod handler_names;
 #[cfg(any(feature = "kafka", feature = "bench"))]
 mod metrics;
 mod migrate;
@@ -20,10 +23,11 @@ mod repair;
 mod rights;
 mod settings;
 mod signals;
+mod suggestions;
 
 use std::{
     error::Error,
-    io::{self, Write},
+    io::{self, ErrorKind},
     path::{Path, PathBuf},
     process::ExitCode,
 };
@@ -34,18 +38,21 @@ use keylane::{Config, admin::Rights};
 use crate::{
     database::Opened,
     settings::{Choice, Settings, Shard},
+    suggestions::Origin,
 };
 
 /// Runs the command with the arguments of the process.
 #[tokio::main]
 pub async fn main() -> ExitCode {
-    match dispatch(Arguments::parse()).await {
-        Ok(code) => code,
-        Err(error) => {
-            eprintln!("keylane: {}", output::chain(&*error));
-            ExitCode::FAILURE
-        }
+    let is_closed = |error: &io::Error| error.kind() == ErrorKind::BrokenPipe;
+    match (dispatch(Arguments::parse()).await, streams::failure()) {
+        (Ok(code), None) => return code,
+        (Ok(_), Some(error)) => eprintln!("keylane: the output cannot be written: {error}"),
+        // Only commands that would not end by themselves stop for this.
+        (Err(error), _) if error.downcast_ref().is_some_and(is_closed) => {}
+        (Err(error), _) => eprintln!("keylane: {}", output::chain(&*error)),
     }
+    ExitCode::FAILURE
 }
 
 /// Reads the text of a file of settings as every command does, and with a table `[relay]` as the relay does.
@@ -76,6 +83,9 @@ struct Arguments {
     /// A TOML file with outbox and relay settings. Without it, the defaults apply.
     #[arg(long, global = true)]
     config: Option<PathBuf>,
+    /// Does nothing unless the outbox has this fingerprint. Suggested commands carry it.
+    #[arg(long, global = true, value_name = "FINGERPRINT")]
+    expect_outbox: Option<String>,
     #[command(subcommand)]
     command: Command,
 }
@@ -111,7 +121,7 @@ enum Command {
     /// Shows alarms, backlog, handlers and instances.
     Status(operate::Status),
     #[command(flatten)]
-    Operate(operate::Command),
+    OnOutbox(OnOutbox),
     /// Checks the database and the cluster without changing anything, and prints remedies.
     Doctor(doctor::Command),
     /// Tests on scratch tables which guarantees hold on this server. Exits with 1 unless all do.
@@ -121,15 +131,6 @@ enum Command {
     Dashboard(dashboard::Command),
     /// Prints completions for a shell.
     Completions { shell: clap_complete::Shell },
-    /// Lists, retries, corrects and deletes permanently failed records.
-    #[command(subcommand)]
-    Failed(repair::Failed),
-    /// Lists, corrects and deletes unroutable and undecodable records, and those waiting behind another record.
-    #[command(subcommand)]
-    Held(repair::Held),
-    /// Lists, reschedules and deletes the dead letters in outbox_dead_letter.
-    #[command(subcommand)]
-    DeadLetters(repair::DeadLetters),
     /// Joins the cluster and relays records to brokers and webhooks, using the routes in the settings file.
     #[cfg(feature = "kafka")]
     Relay(relay::Command),
@@ -142,6 +143,22 @@ enum Command {
         #[command(flatten)]
         bench: keylane_bench::Command,
     },
+}
+
+/// The commands that inspect or change the records and workers of one outbox.
+#[derive(Debug, Subcommand)]
+enum OnOutbox {
+    #[command(flatten)]
+    Operate(operate::Command),
+    /// Lists, retries, corrects and deletes permanently failed records.
+    #[command(subcommand)]
+    Failed(repair::Failed),
+    /// Lists, corrects and deletes unroutable and undecodable records, and those waiting behind another record.
+    #[command(subcommand)]
+    Held(repair::Held),
+    /// Lists, reschedules and deletes the dead letters in outbox_dead_letter.
+    #[command(subcommand)]
+    DeadLetters(repair::DeadLetters),
 }
 
 /// The databases of a command: at least one.
@@ -162,11 +179,47 @@ fn only(shards: Vec<Shard>) -> Result<Shard, String> {
     Ok(shard)
 }
 
+/// Fails unless the command has reached the outbox with this fingerprint.
+async fn expect(fingerprint: &str, shard: &Shard) -> Result<(), Box<dyn Error + Send + Sync>> {
+    match Opened::on_primary(shard).await?.outbox.admin().fingerprint().await? {
+        Some(found) if found == fingerprint => Ok(()),
+        found => Err(format!(
+            "this command was suggested for another outbox ({}; this is {}), so nothing was done: use the \
+             DATABASE_URL and settings of the command that suggested it",
+            output::plain(fingerprint),
+            found.as_deref().unwrap_or("a database without its tables")
+        )
+        .into()),
+    }
+}
+
+/// Runs a command on the primary, and completes the commands that it suggests.
+async fn on_outbox(
+    command: OnOutbox,
+    shard: &Shard,
+    origin: &Origin,
+) -> Result<ExitCode, Box<dyn Error + Send + Sync>> {
+    let outbox = &*Opened::on_primary(shard).await?.outbox;
+    let (admin, suggestions) = (&outbox.admin(), origin.options(shard));
+    output::warn_of_location(admin, shard).await;
+    let done = match command {
+        OnOutbox::Operate(command) => command.run(outbox, &suggestions).await,
+        OnOutbox::Failed(command) => repair::failed(admin, command).await.map(|()| ExitCode::SUCCESS),
+        OnOutbox::Held(command) => repair::held(admin, command).await.map(|()| ExitCode::SUCCESS),
+        OnOutbox::DeadLetters(command) => {
+            repair::dead_letters(admin, command).await.map(|()| ExitCode::SUCCESS)
+        }
+    };
+    done.map_err(|error| suggestions.apply(&output::chain(&*error)).into())
+}
+
 async fn dispatch(arguments: Arguments) -> Result<ExitCode, Box<dyn Error + Send + Sync>> {
-    let Arguments { choice, config: file, command } = arguments;
-    let settings = || Settings::read(file.as_deref());
+    let Arguments { choice, config: file, expect_outbox, command } = arguments;
+    let (settings, origin) = (|| Settings::read(file.as_deref()), Origin::new(file.as_deref(), &choice));
     let one = || Ok::<_, Box<dyn Error + Send + Sync>>(only(shards(&settings()?, &choice)?)?);
-    let primary = async || Opened::on_primary(&one()?).await;
+    if let Some(fingerprint) = expect_outbox {
+        expect(&fingerprint, &one()?).await?;
+    }
     // Printing needs no address, but a pool has one, even if it is never used.
     let offline = async |database: Option<String>| {
         let shard = match database.map(|database| format!("{database}://localhost/x")) {
@@ -181,7 +234,7 @@ async fn dispatch(arguments: Arguments) -> Result<ExitCode, Box<dyn Error + Send
         Command::Completions { shell } => {
             let mut script = Vec::new();
             clap_complete::generate(shell, &mut Arguments::command(), "keylane", &mut script);
-            io::stdout().write_all(&script)?;
+            print!("{}", String::from_utf8_lossy(&script));
         }
         #[cfg(feature = "bench")]
         Command::Bench { metrics, bench } => {
@@ -208,23 +261,19 @@ async fn dispatch(arguments: Arguments) -> Result<ExitCode, Box<dyn Error + Send
             let mut shards = shards(&settings()?, &choice)?;
             // A chosen shard is shown like any single database.
             shards.iter_mut().filter(|_| choice.shard.is_some()).for_each(|shard| shard.name = None);
-            return status.run(&shards).await;
+            return status.run(&shards, &origin).await;
         }
-        Command::Operate(command) => return command.run(&*primary().await?.outbox).await,
+        Command::OnOutbox(command) => return on_outbox(command, &one()?, &origin).await,
         Command::Doctor(command) => {
-            let outbox = offline(None).await?.outbox;
-            return Ok(command.run(&*outbox, outbox.config()).await?);
+            let shard = one()?;
+            return Ok(command
+                .run(&*Opened::new(&shard, Vec::new()).await?.outbox, origin.options(&shard))
+                .await);
         }
         Command::Certify(format) => return certify::run(&one()?, format).await,
         #[cfg(feature = "dashboard")]
         Command::Dashboard(command) => {
-            let opened = primary().await?;
-            dashboard::run(opened.outbox.admin(), command).await?;
-        }
-        Command::Failed(command) => repair::failed(&primary().await?.outbox.admin(), command).await?,
-        Command::Held(command) => repair::held(&primary().await?.outbox.admin(), command).await?,
-        Command::DeadLetters(command) => {
-            repair::dead_letters(&primary().await?.outbox.admin(), command).await?
+            dashboard::run(&shards(&settings()?, &choice)?, &origin, command).await?
         }
     }
     Ok(ExitCode::SUCCESS)

@@ -21,7 +21,10 @@ pub(crate) async fn run(settings: &Settings, shards: &[Shard]) -> ExitCode {
 
 #[cfg_attr(not(feature = "kafka"), expect(unused_variables, reason = "only the relay has routes"))]
 async fn migrate(settings: &Settings, shard: &Shard) -> Result<(), Box<dyn Error + Send + Sync>> {
-    Opened::on_primary(shard).await?.outbox.migrate().await?;
+    let outbox = Opened::on_primary(shard).await?.outbox;
+    outbox.migrate().await?;
+    crate::output::warn_of_location(&outbox.admin(), shard).await;
+    drop(outbox);
     println!("{}", shard.says("the outbox schema is up to date"));
     #[cfg(feature = "kafka")]
     if settings.relay.is_some() {

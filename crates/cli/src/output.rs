@@ -1,13 +1,13 @@
 //! Tables for people and JSON for scripts, from the same rows.
 
-use std::{
-    io::{self, Write},
-    time::Duration,
-};
+use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use comfy_table::{Table, presets::NOTHING};
 use indicatif::{ProgressBar, ProgressStyle};
+use keylane::admin::{Admin, WarningKind};
 use serde_json::Value;
+
+use crate::settings::Shard;
 
 #[derive(Clone, Copy, Debug, clap::Args)]
 pub(crate) struct Format {
@@ -18,11 +18,10 @@ pub(crate) struct Format {
 
 impl Format {
     /// Prints whole rows as JSON, or these space-separated columns as a table.
-    pub(crate) fn print(self, rows: &[Value], columns: &str) -> io::Result<()> {
-        let mut out = io::stdout().lock();
+    pub(crate) fn print(self, rows: &[Value], columns: &str) {
         match self.json {
-            true => rows.iter().try_for_each(|row| writeln!(out, "{row}")),
-            false => writeln!(out, "{}", table(rows, columns)),
+            true => rows.iter().for_each(|row| println!("{row}")),
+            false => println!("{}", table(rows, columns)),
         }
     }
 }
@@ -68,6 +67,20 @@ fn short(seconds: f64) -> String {
 
 pub(crate) fn seconds(duration: impl Into<Option<Duration>>) -> Option<f64> {
     duration.into().map(|duration| duration.as_secs_f64())
+}
+
+/// The UTC time that was this long ago.
+pub(crate) fn time_ago(age: Duration) -> String {
+    let time = SystemTime::now().checked_sub(age).map_or(UNIX_EPOCH, |time| time.max(UNIX_EPOCH));
+    humantime::format_rfc3339_seconds(time).to_string()
+}
+
+/// Warns if the search path leads to an outbox that may not be the intended one. The command itself reports errors.
+pub(crate) async fn warn_of_location(admin: &Admin, shard: &Shard) {
+    let warnings = admin.warnings().await.unwrap_or_default().into_iter();
+    for warning in warnings.filter(|warning| warning.kind == WarningKind::Location) {
+        eprintln!("keylane: warning: {}", plain(&shard.says(warning)));
+    }
 }
 
 /// The text with its control characters escaped.

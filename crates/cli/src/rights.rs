@@ -1,14 +1,14 @@
 //! Checks the tables of an outbox: whether the user has the rights of workers, by statements that change nothing, and
 //! which handlers are listed.
 
-use keylane::Config;
+use keylane::{Config, sqlx};
 #[cfg(feature = "kafka")]
 use keylane_message::Route;
 
 use super::database::{AnyOutbox, Family};
 
 /// The tables that workers read and write, each with a column.
-const TABLES: &[(&str, &str)] = &[
+pub(crate) const TABLES: &[(&str, &str)] = &[
     ("record", "handler"),
     ("archive", "handler"),
     ("dead_letter", "handler"),
@@ -33,7 +33,10 @@ const HASH_FUNCTIONS: &[&str] = &[
 ];
 
 /// The first missing right, with the text of the server.
-pub(crate) async fn missing(outbox: &dyn AnyOutbox, config: &Config) -> Option<String> {
+///
+/// # Errors
+/// A statement has failed for another reason, which granting would not fix.
+pub(crate) async fn missing(outbox: &dyn AnyOutbox, config: &Config) -> Result<Option<String>, sqlx::Error> {
     for (table, column) in TABLES {
         let table = name(outbox, config, table);
         let statements = [
@@ -44,12 +47,21 @@ pub(crate) async fn missing(outbox: &dyn AnyOutbox, config: &Config) -> Option<S
         ];
         for statement in statements {
             let verb: String = statement.chars().take_while(|c| *c != ' ').collect();
-            if let Err(error) = outbox.try_statement(statement).await {
-                return Some(format!("{verb} on {table}: {error}"));
+            match outbox.try_statement(statement).await {
+                Err(error) if is_denied(&error) => return Ok(Some(format!("{verb} on {table}: {error}"))),
+                tried => tried?,
             }
         }
     }
-    None
+    Ok(None)
+}
+
+fn is_denied(error: &sqlx::Error) -> bool {
+    let Some(error) = error.as_database_error() else { return false };
+    match error.try_downcast_ref::<sqlx::mysql::MySqlDatabaseError>() {
+        Some(error) => matches!(error.number(), 1044 | 1142 | 1143),
+        None => error.code().as_deref() == Some("42501"),
+    }
 }
 
 /// Handlers that are listed in the relay's outbox and are not of the relay.

@@ -84,7 +84,7 @@ pub(crate) async fn run<E: Engine>(stage: &Stage<E>, options: Options) -> Result
     let batch = settings.delivery.batch_size;
     let handler = Registration::typed(HANDLER, Count(Arc::clone(&tally)));
     let outbox = stage.outbox(settings, [handler], &tally).await?;
-    println!("{READY}");
+    crate::print::line(READY)?;
     let (begin, end) = commands();
     begin.await?;
     let before = processor::own().ok_or("the processor time of a process cannot be read here")?;
@@ -106,7 +106,7 @@ pub(crate) async fn run<E: Engine>(stage: &Stage<E>, options: Options) -> Result
         processor
     };
     let (seen, wrong) = tally.seen();
-    println!("{}", serde_json::to_string(&Share { processor, seen, wrong })?);
+    crate::print::line(serde_json::to_string(&Share { processor, seen, wrong })?)?;
     Ok(())
 }
 
@@ -134,8 +134,7 @@ async fn tell(tally: &Tally) {
     loop {
         ticks.tick().await;
         let settled = tally.settled();
-        if settled != told {
-            println!("{settled}");
+        if settled != told && crate::print::line(settled).is_ok() {
             told = settled;
         }
     }

@@ -127,7 +127,7 @@ async fn measure<E: Engine>(
 
 fn print<E: Engine>(stage: &Stage<E>, line: &Line<'_>) -> Result<()> {
     let line = serde_json::to_string(line)?;
-    stage.bar.suspend(|| println!("{line}"));
+    stage.bar.suspend(|| crate::print::line(line))?;
     Ok(())
 }
 

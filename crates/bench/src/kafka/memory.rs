@@ -141,6 +141,6 @@ pub(crate) async fn queue(queue: &Queue) -> Result<()> {
     // The queue is what comes on top of the client itself.
     let before = resident::now();
     raw::fill(&client, IN_FLIGHT, queue.load).await?;
-    println!("{}", serde_json::to_string(&Resident { before, peak: resident::peak() })?);
+    crate::print::line(serde_json::to_string(&Resident { before, peak: resident::peak() })?)?;
     Ok(())
 }

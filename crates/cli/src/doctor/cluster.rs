@@ -10,6 +10,7 @@ use keylane::{
 use tokio::time::{Instant, sleep};
 
 use super::finding::{Finding, Level, bad, ok, warn};
+use crate::suggestions::quoted;
 
 const START: &str = "start the service or the relay, and read its log";
 
@@ -96,13 +97,17 @@ fn handlers(overview: &Overview, rollout: Duration) -> Finding {
         let lacking = live().filter(|worker| !worker.handlers.is_empty() && !worker.handlers.contains(id));
         let lacking = Vec::from_iter(lacking.map(|worker| worker.instance.name.as_str()));
         if lacking.len() == live().count() {
-            let remedy = format!("deploy it, or run `keylane handlers retire {id}`");
+            let remedy = format!("deploy it, or run `keylane handlers retire {}`", quoted(id));
             return bad("handlers", format!("{id} is published, but no live worker has it"), remedy);
         } else if !lacking.is_empty() && !is_rollout {
             let remedy = "finish the rollout, or give each service its own outbox (table_prefix)";
             finding = warn("handlers", format!("{id} is missing on {}", lacking.join(", ")), remedy);
         } else if handler.paused && finding.level == Level::Ok {
-            finding = warn("handlers", format!("{id} is paused"), format!("keylane handlers resume {id}"));
+            finding = warn(
+                "handlers",
+                format!("{id} is paused"),
+                format!("keylane handlers resume {}", quoted(id)),
+            );
         }
     }
     finding

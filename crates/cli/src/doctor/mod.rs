@@ -2,20 +2,24 @@
 
 mod cluster;
 mod delivery;
+mod exposure;
 mod finding;
 mod innodb;
+mod routes;
 mod server;
 mod setup;
+mod space;
 
-use std::{io, process::ExitCode, time::Duration};
+use std::{process::ExitCode, time::Duration};
 
 use keylane::Config;
 use serde_json::json;
 
 use self::finding::{Finding, Level, limited};
 use crate::{
-    database::AnyOutbox,
+    database::{AnyOutbox, Family},
     output::{Format, plain},
+    suggestions::Suggestions,
 };
 
 #[derive(Debug, clap::Args)]
@@ -37,46 +41,59 @@ pub(crate) struct Command {
 }
 
 impl Command {
-    pub(crate) async fn run(self, outbox: &dyn AnyOutbox, config: &Config) -> io::Result<ExitCode> {
-        let findings = self.examine(outbox, config).await;
+    pub(crate) async fn run(self, outbox: &dyn AnyOutbox, mut suggestions: Suggestions) -> ExitCode {
+        let findings = self.examine(outbox, outbox.config()).await;
+        if !findings.iter().any(|found| found.check == "database" && found.level == Level::Bad) {
+            suggestions = suggestions.pinned(&outbox.admin()).await;
+        }
         for Finding { check, level, message, remedy } in &findings {
+            let remedy = remedy.as_deref().map(|remedy| suggestions.apply(remedy));
             if self.format.json {
                 let level = level.as_str().to_lowercase();
-                self.format.print(
-                    &[json!({ "check": check, "level": level, "message": message, "remedy": remedy })],
-                    "",
-                )?;
+                println!(
+                    "{}",
+                    json!({ "check": check, "level": level, "message": message, "remedy": remedy })
+                );
                 continue;
             }
             println!("{:<5} {check:<13} {}", level.as_str(), plain(message));
             remedy.iter().for_each(|remedy| println!("{:<19} fix: {}", "", plain(remedy)));
         }
         let failing = if self.strict { Level::Warn } else { Level::Bad };
-        Ok(if findings.iter().any(|found| found.level >= failing) {
+        if findings.iter().any(|found| found.level >= failing) {
             ExitCode::FAILURE
         } else {
             ExitCode::SUCCESS
-        })
+        }
     }
 
     async fn examine(&self, outbox: &dyn AnyOutbox, config: &Config) -> Vec<Finding> {
         let mut findings = setup::startup(outbox).await;
-        let is_fundamental =
-            |found: &Finding| ["database", "pooler", "schema", "privileges"].contains(&found.check);
+        let is_fundamental = |found: &Finding| {
+            ["database", "pooler", "schema", "privileges", "policies"].contains(&found.check)
+        };
         if findings.iter().any(|found| found.level == Level::Bad && is_fundamental(found)) {
             return findings;
         }
+        findings.extend(setup::warnings(&outbox.admin()).await);
         findings.extend([
             limited("indexes", setup::indexes(outbox, config)).await,
             limited("routines", setup::routines(outbox, config)).await,
             limited("privileges", setup::privileges(outbox, config)).await,
             limited("durability", server::durability(outbox)).await,
             limited("transactions", server::transactions(outbox, self.max_transaction)).await,
-            limited("bloat", server::bloat(outbox, config, self.max_bloat)).await,
+            limited("bloat", space::bloat(outbox, config, self.max_bloat)).await,
+            limited("retention", space::retention(outbox, config)).await,
         ]);
+        if outbox.family() == Family::Postgres {
+            let exposure = limited("exposure", exposure::check(outbox, config)).await;
+            let standbys = limited("standbys", space::standbys(outbox, self.max_transaction)).await;
+            findings.extend([exposure, standbys].into_iter().filter(|found| found.level > Level::Ok));
+        }
         findings.extend(server::citus(outbox).await);
         findings.extend(cluster::mode(&outbox.admin(), config).await);
         findings.extend(cluster::check(&outbox.admin(), config, self.max_rollout).await);
+        findings.extend(routes::check(&outbox.admin()).await);
         findings.extend(delivery::check(&outbox.admin()).await);
         findings
     }

@@ -2,18 +2,13 @@
 
 use std::time::Duration;
 
-use keylane::Config;
 use tokio::time::timeout;
 
 use super::{
     finding::{Checked, Finding, LIMIT, ok, warn},
     innodb,
-    setup::is_record_table,
 };
-use crate::{
-    database::{AnyOutbox, Family},
-    rights,
-};
+use crate::database::{AnyOutbox, Family};
 
 pub(super) async fn durability(outbox: &dyn AnyOutbox) -> Checked {
     let (sql, remedy) = match outbox.family() {
@@ -84,39 +79,6 @@ pub(super) async fn transactions(outbox: &dyn AnyOutbox, longest: Duration) -> C
     Ok(judge("transactions", &problems, &fine, remedy))
 }
 
-pub(super) async fn bloat(outbox: &dyn AnyOutbox, config: &Config, mebibytes: u32) -> Checked {
-    let (table, bytes) = (rights::name(outbox, config, "record"), u64::from(mebibytes) << 20);
-    let (sql, remedy) = match outbox.family() {
-        Family::Postgres => (
-            format!(
-                "SELECT format('dead rows take about %s', pg_size_pretty(round(dead))) FROM ( \
-                     SELECT pg_total_relation_size(relid)::numeric * n_dead_tup / (n_live_tup + n_dead_tup + 1) AS dead \
-                     FROM pg_stat_all_tables WHERE relid = '{table}'::regclass \
-                 ) t WHERE dead > {bytes} \
-                 UNION ALL SELECT 'autovacuum is off' FROM pg_class WHERE oid = '{table}'::regclass \
-                   AND (current_setting('autovacuum') = 'off' OR reloptions::text ~* 'autovacuum_enabled=(f|of|n|0)')"
-            ),
-            format!("enable autovacuum, end long transactions, and run VACUUM {table}"),
-        ),
-        Family::MySql => (
-            format!(
-                "SELECT CONCAT(data_free >> 20, ' MiB are unused') FROM information_schema.tables \
-                 WHERE {} AND data_free > {bytes}",
-                is_record_table(config)
-            ),
-            format!("OPTIMIZE TABLE {table}"),
-        ),
-        Family::Sqlite => (
-            format!(
-                "SELECT (freelist_count * page_size >> 20) || ' MiB of the file are unused' \
-                 FROM pragma_freelist_count, pragma_page_size WHERE freelist_count * page_size > {bytes}"
-            ),
-            "run VACUUM while no worker is running".to_owned(),
-        ),
-    };
-    Ok(judge("bloat", &outbox.texts(sql).await?, &format!("at most {mebibytes} MiB"), &remedy))
-}
-
-fn judge(check: &'static str, problems: &[String], fine: &str, remedy: &str) -> Finding {
+pub(super) fn judge(check: &'static str, problems: &[String], fine: &str, remedy: &str) -> Finding {
     if problems.is_empty() { ok(check, fine) } else { warn(check, problems.join("; "), remedy) }
 }

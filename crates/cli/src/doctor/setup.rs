@@ -1,10 +1,15 @@
 //! What workers and producers need in order to start.
 
-use keylane::{Config, SchemaError, database::ErrorClass};
+use keylane::{
+    Config, SchemaError,
+    admin::{Admin, WarningKind},
+    database::ErrorClass,
+};
 use tokio::time::timeout;
 
 use super::finding::{Checked, Finding, LIMIT, bad, ok, warn};
 use crate::{
+    connections,
     database::{AnyOutbox, Family},
     rights,
 };
@@ -20,16 +25,39 @@ pub(super) async fn startup(outbox: &dyn AnyOutbox) -> Vec<Finding> {
         Ok(Err(error)) => return unavailable(error.to_string()),
         Err(_) => return unavailable(format!("no response within {LIMIT:?}")),
     }
-    let connected = ok("database", "connected");
+    let mut findings = vec![ok("database", "connected")];
+    if let Ok(Ok(Some(problem))) = timeout(LIMIT, connections::shortage(outbox)).await {
+        findings.push(warn("connections", problem, connections::REMEDY));
+    }
     match outbox.check().await {
-        Err(error) => vec![connected, refusal(&error)],
-        Ok(()) => vec![
-            connected,
+        Err(error) => findings.push(refusal(&error)),
+        Ok(()) => findings.extend([
             ok("pooler", "connections keep their sessions"),
-            ok("schema", "the tables fit this version"),
+            ok("schema", format!("the tables{} fit this version", place(outbox).await.unwrap_or_default())),
             ok("server", "supported and writable"),
             ok("sequence", "ids follow the order of inserts"),
-        ],
+        ]),
+    }
+    findings
+}
+
+/// On PostgreSQL, the search path decides which tables a name stands for.
+async fn place(outbox: &dyn AnyOutbox) -> Option<String> {
+    let table = rights::name(outbox, outbox.config(), "record");
+    let sql = format!(
+        "SELECT ' in schema ' || relnamespace::regnamespace FROM pg_class WHERE oid = '{table}'::regclass"
+    );
+    (outbox.family() == Family::Postgres).then_some(())?;
+    timeout(LIMIT, outbox.texts(sql)).await.ok()?.ok()?.pop()
+}
+
+pub(super) async fn warnings(admin: &Admin) -> Vec<Finding> {
+    let check = |kind| if kind == WarningKind::Policies { "policies" } else { "location" };
+    match admin.warnings().await {
+        Ok(all) => {
+            all.into_iter().map(|found| warn(check(found.kind), found.problem, found.remedy)).collect()
+        }
+        Err(error) => vec![warn("policies", format!("not checked: {error}"), "run doctor again")],
     }
 }
 
@@ -43,11 +71,28 @@ fn refusal(error: &SchemaError) -> Finding {
                 "keylane migrate",
             );
         }
+        SchemaError::Partitions { found } => {
+            return bad(
+                "schema",
+                format!("the partition table has {found} rows instead of 256"),
+                "keylane migrate",
+            );
+        }
+        SchemaError::Misconfigured { problem, repair } if repair.contains("ROW LEVEL SECURITY") => {
+            return bad("policies", problem, repair);
+        }
         SchemaError::Misconfigured { problem, repair } => {
             return bad(if repair.contains("ENGINE") { "server" } else { "sequence" }, problem, repair);
         }
         SchemaError::Store(cause) if cause.class == ErrorClass::Setup => {
             return bad("privileges", error, GRANT);
+        }
+        SchemaError::Store(cause) if cause.class == ErrorClass::Resource => {
+            return bad(
+                "database",
+                error,
+                "free connections, memory or disk space on the server, or raise the limit",
+            );
         }
         SchemaError::Store(_) => "database",
         SchemaError::Pooler { .. } => "pooler",
@@ -108,7 +153,7 @@ pub(super) async fn routines(outbox: &dyn AnyOutbox, config: &Config) -> Checked
 }
 
 pub(super) async fn privileges(outbox: &dyn AnyOutbox, config: &Config) -> Checked {
-    Ok(match rights::missing(outbox, config).await {
+    Ok(match rights::missing(outbox, config).await? {
         None => ok("privileges", "this user can run workers"),
         Some(missing) => warn("privileges", format!("this user cannot run workers: {missing}"), GRANT),
     })

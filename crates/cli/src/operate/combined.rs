@@ -52,9 +52,11 @@ pub(super) fn as_tables(all: &Value) -> String {
     if notices.is_empty() {
         notices.push("No alarms.".to_owned());
     }
-    notices.extend(list("handlers").iter().filter(|row| row["state"] == "paused").filter_map(|row| {
-        Some(format!("[PAUSED] shard {}: {}", row["shard"].as_str()?, rows::pause(row["handler"].as_str()?)))
-    }));
+    notices.extend(
+        list("handlers").iter().filter(|row| row["state"] == "paused").filter_map(|row| {
+            Some(format!("[PAUSED] shard {}: {}", row["shard"].as_str()?, rows::pause(row)?))
+        }),
+    );
     let mut total = all.clone();
     total["shard"] = "(total)".into();
     let shards = [list("shards"), vec![total]].concat();

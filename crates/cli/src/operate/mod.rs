@@ -2,7 +2,9 @@
 
 mod combined;
 mod explain;
+mod instances;
 mod keys;
+mod publish;
 mod replay;
 mod retire;
 mod rows;
@@ -11,32 +13,27 @@ mod status;
 use std::{error::Error, process::ExitCode};
 
 use clap::Subcommand;
-use keylane::admin::InstanceId;
 
-pub(crate) use self::status::Status;
+pub(crate) use self::{publish::publish_command, status::Status};
 use crate::{
     database::AnyOutbox,
     output::{Format, plain},
+    suggestions::Suggestions,
 };
 
 type Outcome<T = ()> = Result<T, Box<dyn Error + Send + Sync>>;
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum Command {
-    /// Explains why a key or record has not been delivered, and which command fixes it.
+    /// Explains why a key, record or event has not been delivered, and which command fixes it.
     Explain(explain::Explain),
     /// Lists keys that are waiting, blocked ones first.
     Keys(keys::Keys),
     /// Lists partitions with their owners and lag.
     Partitions(Format),
     /// Lists and drains workers.
-    Instances {
-        #[command(subcommand)]
-        action: Option<Instances>,
-        #[command(flatten)]
-        format: Format,
-    },
-    /// Lists, pauses, resumes and retires handlers.
+    Instances(instances::Instances),
+    /// Lists, pauses, resumes, retires and publishes handlers.
     Handlers {
         #[command(subcommand)]
         action: Option<Handlers>,
@@ -45,14 +42,6 @@ pub(crate) enum Command {
     },
     /// Delivers archived or kept records again, in order per key.
     Replay(replay::Replay),
-}
-
-#[derive(Debug, Subcommand)]
-pub(crate) enum Instances {
-    /// Lists workers that have neither left nor been evicted (the default).
-    List,
-    /// Asks a worker to finish its calls, hand over its partitions and stop.
-    Drain { id: InstanceId },
 }
 
 #[derive(Debug, Subcommand)]
@@ -70,23 +59,30 @@ pub(crate) enum Handlers {
         #[arg(long)]
         discard: bool,
     },
+    /// Schedules events for a handler again. This undoes `retire`.
+    Publish {
+        id: String,
+        /// A record type, in which * stands for any text. Repeatable.
+        #[arg(long = "type", value_name = "TYPE", required = true)]
+        record_types: Vec<String>,
+    },
 }
 
 impl Command {
-    pub(crate) async fn run(self, outbox: &dyn AnyOutbox) -> Outcome<ExitCode> {
+    pub(crate) async fn run(self, outbox: &dyn AnyOutbox, suggestions: &Suggestions) -> Outcome<ExitCode> {
         let admin = &outbox.admin();
         match self {
-            Self::Explain(explain) => explain.run(admin).await?,
+            Self::Explain(explain) => explain.run(admin, suggestions).await?,
             Self::Keys(keys) => keys.run(admin).await?,
             Self::Replay(replay) => replay.run(admin).await?,
-            Self::Partitions(format) => format.print(&rows::partitions(&admin.overview().await?), rows::PARTITIONS)?,
-            Self::Instances { action: Some(Instances::Drain { id }), format } => match admin.drain(id).await? {
-                true => confirm(format, &id.to_string(), "draining"),
-                false => return Err(format!(
-                    "{id} is not an active member: see `keylane instances`; in claimed mode, stop its process instead"
-                ).into()),
-            },
-            Self::Instances { format, .. } => format.print(&rows::instances(&admin.overview().await?), rows::INSTANCES)?,
+            Self::Partitions(format) => {
+                format.print(&rows::partitions(&admin.overview().await?), rows::PARTITIONS)
+            }
+            Self::Instances(instances) => instances.run(admin).await?,
+            Self::Handlers { action: Some(Handlers::Retire { id, discard }), format } => {
+                let retire = Handlers::Retire { id: id.clone(), discard }.run(outbox, format);
+                publish::with_undo(admin, &id, suggestions, retire).await?;
+            }
             Self::Handlers { action, format } => action.unwrap_or(Handlers::List).run(outbox, format).await?,
         }
         Ok(ExitCode::SUCCESS)
@@ -99,10 +95,15 @@ impl Handlers {
         let (done, id, needs, state) = match self {
             Self::List => {
                 let columns = format!("handler state {} {} record_types", rows::BACKLOG, rows::ACTIVITY);
-                return Ok(format.print(&rows::handlers(&admin.overview().await?), &columns)?);
+                format.print(&rows::handlers(&admin.overview().await?), &columns);
+                return Ok(());
             }
             Self::Pause { id } => (admin.pause_handler(&id).await?, id, "published", "paused"),
             Self::Resume { id } => (admin.resume_handler(&id).await?, id, "paused", "resumed"),
+            Self::Publish { id, record_types } => {
+                admin.publish_handler(&id, &record_types).await?;
+                (true, id, "", "published")
+            }
             Self::Retire { id, discard: true } => {
                 return retire::with_records(admin, &id, outbox.config().schedule.route_refresh, format)
                     .await;

@@ -1,9 +1,9 @@
 //! An overview as JSON rows, and the columns that tables show of them.
 
-use keylane::admin::{Activity, Backlog, Overview};
+use keylane::admin::{Activity, Backlog, Instance, Overview};
 use serde_json::{Value, json};
 
-use crate::output::{plain, seconds};
+use crate::output::{plain, seconds, time_ago};
 
 pub(super) const BACKLOG: &str = "pending retrying scheduled held failed oldest_ready_seconds";
 pub(super) const ACTIVITY: &str = "per_second errors avg_cost_seconds max_cost_seconds";
@@ -48,27 +48,35 @@ pub(super) fn stalls(overview: &Overview) -> Vec<Value> {
     rows.collect()
 }
 
-/// The notice about a paused handler.
-pub(super) fn pause(handler: &str) -> String {
-    format!("handler {0}: its records wait for `keylane handlers resume {0}`", plain(handler))
+/// The notice about a paused handler, from its row.
+pub(super) fn pause(handler: &Value) -> Option<String> {
+    let (id, remedy) = (handler["handler"].as_str()?, handler["remedy"].as_str()?);
+    Some(plain(&format!("handler {id}: its records wait for `{remedy}`")))
 }
 
 pub(super) fn instances(overview: &Overview) -> Vec<Value> {
     let rows = overview.workers.iter().map(|worker| {
-        let instance = &worker.instance;
-        let row = json!({
-            "instance": instance.id.to_string(),
-            "name": instance.name,
-            "state": if worker.live { instance.state.as_str().to_lowercase() } else { "stale".to_owned() },
-            "version": instance.version,
-            "partitions": instance.partitions,
-            "heartbeat_seconds": seconds(instance.last_beat),
-            "uptime_seconds": seconds(instance.started),
-            "handlers": Vec::from_iter(worker.handlers.iter().map(|id| id.as_str())),
-        });
+        let mut row = instance(&worker.instance);
+        if !worker.live {
+            row["state"] = "stale".into();
+        }
+        row["handlers"] = worker.handlers.iter().map(|id| id.as_str()).collect();
         with_activity(row, worker.activity)
     });
     rows.collect()
+}
+
+pub(super) fn instance(instance: &Instance) -> Value {
+    json!({
+        "instance": instance.id.to_string(),
+        "name": instance.name,
+        "state": instance.state.as_str().to_lowercase(),
+        "version": instance.version,
+        "partitions": instance.partitions,
+        "heartbeat_seconds": seconds(instance.last_beat),
+        "heartbeat_at": time_ago(instance.last_beat),
+        "uptime_seconds": seconds(instance.started),
+    })
 }
 
 pub(super) fn partitions(overview: &Overview) -> Vec<Value> {

@@ -12,9 +12,10 @@ use serde_json::{Value, json};
 
 use super::{Outcome, combined, rows};
 use crate::{
-    database::{AnyOutbox, Opened},
-    output::{chain, plain, seconds, table},
+    database::Opened,
+    output::{chain, plain, seconds, table, warn_of_location},
     settings::Shard,
+    suggestions::{Origin, Suggestions, quoted},
 };
 
 /// 1 is an error, and 2 a wrong command line.
@@ -45,24 +46,23 @@ pub(crate) struct Status {
 }
 
 impl Status {
-    pub(crate) async fn run(self, shards: &[Shard]) -> Outcome<ExitCode> {
-        let has_option = self.table || self.json || self.watch || self.check || self.inbox.is_some();
-        if !has_option {
+    pub(crate) async fn run(self, shards: &[Shard], origin: &Origin) -> Outcome<ExitCode> {
+        if !self.has_option() {
             // Scripts run on terminals too, as under `ssh -t`, so the counts come first and decide the exit code.
             let with_tables = !self.counts && stdout().is_terminal();
-            let code = counts(shards, !with_tables).await;
+            let code = counts(shards, origin, !with_tables).await;
             if with_tables
-                && let Ok(databases) = open(shards).await
+                && let Ok(databases) = open(shards, origin).await
                 && let Ok((text, _)) = self.render(&databases).await
             {
-                writeln!(stdout(), "\n{text}")?;
+                println!("\n{text}");
             }
             return Ok(code);
         }
-        let databases = open(shards).await?;
+        let databases = open(shards, origin).await?;
         if !self.watch {
             let (text, code) = self.render(&databases).await?;
-            writeln!(stdout(), "{text}")?;
+            println!("{text}");
             return Ok(code);
         }
         let clear = if stdout().is_terminal() && !self.json { CLEAR_SCREEN } else { "" };
@@ -78,23 +78,19 @@ impl Status {
     }
 
     /// The output and the exit code.
-    async fn render(&self, databases: &[Opened]) -> Outcome<(String, ExitCode)> {
+    async fn render(&self, databases: &[Source<'_>]) -> Outcome<(String, ExitCode)> {
         let code = |alarmed| if alarmed && self.check { ALARMED.into() } else { ExitCode::SUCCESS };
-        if let [Opened { shard: None, outbox, .. }] = databases {
-            let (overview, consumers) = self.read(&**outbox).await?;
-            let text = if self.json {
-                as_json(&overview, consumers).to_string()
-            } else {
-                as_tables(&overview, &consumers)
-            };
+        if let [source @ Source { opened: Opened { shard: None, .. }, .. }] = databases {
+            let (overview, status) = self.read(source).await?;
+            let text = if self.json { status.to_string() } else { as_tables(&overview, &status) };
             return Ok((text, code(!overview.alarms.is_empty())));
         }
-        let read = async |opened: &Opened| {
-            let mut status = match self.read(&*opened.outbox).await {
-                Ok((overview, consumers)) => as_json(&overview, consumers),
+        let read = async |source: &Source<'_>| {
+            let mut status = match self.read(source).await {
+                Ok((_, status)) => status,
                 Err(error) => json!({ "error": error.to_string() }),
             };
-            status["shard"] = json!(opened.shard);
+            status["shard"] = json!(source.opened.shard);
             status
         };
         let shards = join_all(databases.iter().map(read)).await;
@@ -104,10 +100,15 @@ impl Status {
         Ok((text, if is_partial { ExitCode::FAILURE } else { code(all["alarms"] != json!([])) }))
     }
 
-    /// The overview and the consumer groups.
-    async fn read(&self, outbox: &dyn AnyOutbox) -> Outcome<(Overview, Vec<Value>)> {
+    /// The overview, and the whole status as JSON.
+    async fn read(&self, Source { opened, shard, suggestions }: &Source<'_>) -> Outcome<(Overview, Value)> {
+        let (outbox, admin) = (&opened.outbox, opened.outbox.admin());
         outbox.follow().await?;
-        let overview = outbox.admin().overview().await?;
+        let overview = admin.overview().await?;
+        // The counts have warned already, and a watch would repeat it.
+        if !self.watch && self.has_option() {
+            warn_of_location(&admin, shard).await;
+        }
         let groups = match &self.inbox {
             Some(prefix) => outbox.consumers(prefix).await?,
             None => Vec::new(),
@@ -117,23 +118,43 @@ impl Status {
             "consumed": group.recent,
             "avg_cost_seconds": seconds(group.recent_average), "max_cost_seconds": seconds(group.recent_longest),
         })));
-        Ok((overview, consumers))
+        let mut status = as_json(&overview, consumers);
+        if overview.handlers.iter().any(|handler| handler.paused) {
+            let suggestions = suggestions.clone().pinned(&admin).await;
+            for (at, handler) in overview.handlers.iter().enumerate().filter(|(_, handler)| handler.paused) {
+                let resume = format!("keylane handlers resume {}", quoted(&handler.id));
+                status["handlers"][at]["remedy"] = suggestions.apply(&resume).into();
+            }
+        }
+        Ok((overview, status))
+    }
+
+    fn has_option(&self) -> bool {
+        self.table || self.json || self.watch || self.check || self.inbox.is_some()
     }
 }
 
-async fn open(shards: &[Shard]) -> Outcome<Vec<Opened>> {
+/// A database whose status is read.
+struct Source<'a> {
+    opened: Opened,
+    shard: &'a Shard,
+    suggestions: Suggestions,
+}
+
+async fn open<'a>(shards: &'a [Shard], origin: &Origin) -> Outcome<Vec<Source<'a>>> {
     let mut databases = Vec::new();
     for shard in shards {
-        databases.push(Opened::new(shard, Vec::new()).await.map_err(|error| shard.says(chain(&*error)))?);
+        let opened = Opened::new(shard, Vec::new()).await.map_err(|error| shard.says(chain(&*error)))?;
+        databases.push(Source { opened, shard, suggestions: origin.options(shard) });
     }
     Ok(databases)
 }
 
 /// Scripts parse these lines, so alarms and errors go to stderr.
-async fn counts(shards: &[Shard], with_alarms: bool) -> ExitCode {
+async fn counts(shards: &[Shard], origin: &Origin, with_alarms: bool) -> ExitCode {
     let (mut totals, mut code) = (Vec::<(String, u64)>::new(), ExitCode::SUCCESS);
     for (shard, counts) in
-        shards.iter().zip(join_all(shards.iter().map(|shard| counts_of(shard, with_alarms))).await)
+        shards.iter().zip(join_all(shards.iter().map(|shard| counts_of(shard, origin, with_alarms))).await)
     {
         if let Err(error) = &counts {
             eprintln!("keylane: {}", shard.says(chain(&**error)));
@@ -150,14 +171,19 @@ async fn counts(shards: &[Shard], with_alarms: bool) -> ExitCode {
     code
 }
 
-async fn counts_of(shard: &Shard, with_alarms: bool) -> Outcome<Vec<(String, u64)>> {
+async fn counts_of(shard: &Shard, origin: &Origin, with_alarms: bool) -> Outcome<Vec<(String, u64)>> {
     let opened = Opened::on_primary(shard).await?;
     let admin = opened.outbox.admin();
     let counts = admin.counts().await?;
+    warn_of_location(&admin, shard).await;
     // The counts also work on an older schema and on a standby, where there is no overview.
     if with_alarms && let Ok(overview) = admin.overview().await {
         for alarm in overview.alarms {
-            eprintln!("[ALERT] {}; see `keylane status --table`", shard.says(alarm));
+            eprintln!(
+                "[ALERT] {}; {}",
+                shard.says(alarm),
+                origin.options(shard).apply("see `keylane status --table`")
+            );
         }
         for stall in overview.stalls {
             eprintln!("[ALERT] {}", shard.says(stall));
@@ -181,18 +207,19 @@ fn as_json(overview: &Overview, consumers: Vec<Value>) -> Value {
     all
 }
 
-fn as_tables(overview: &Overview, consumers: &[Value]) -> String {
+fn as_tables(overview: &Overview, status: &Value) -> String {
+    let [handlers, consumers] =
+        ["handlers", "consumers"].map(|list| status[list].as_array().map_or(&[][..], Vec::as_slice));
     let alarms = Vec::from_iter(overview.alarms.iter().map(|alarm| format!("[ALERT] {alarm}")));
     let stalls = overview.stalls.iter().map(|stall| format!("[ALERT] {stall}"));
-    let paused = overview.handlers.iter().filter(|handler| handler.paused);
-    let paused = paused.map(|handler| format!("[PAUSED] {}", rows::pause(&handler.id)));
+    let paused = handlers.iter().filter_map(rows::pause).map(|notice| format!("[PAUSED] {notice}"));
     let none = alarms.is_empty().then(|| "No alarms.".to_owned());
     let notices = Vec::from_iter(none.into_iter().chain(alarms).chain(stalls).chain(paused));
     let of_mode = if overview.mode == Mode::Claimed { "claimed" } else { "blocked_keys" };
     let mut parts = vec![
         notices.join("\n"),
         table(&[rows::total(overview)], &format!("{} {of_mode} dead_letters", rows::BACKLOG)),
-        table(&rows::handlers(overview), &format!("handler state {} {}", rows::BACKLOG, rows::ACTIVITY)),
+        table(handlers, &format!("handler state {} {}", rows::BACKLOG, rows::ACTIVITY)),
         match overview.workers.is_empty() {
             true => "No workers.".to_owned(),
             false => table(&rows::instances(overview), rows::INSTANCES),

@@ -7,6 +7,10 @@ use keylane_message::Route;
 use tokio::time::timeout;
 
 use super::{Plan, Source, brokers::BROKERS, config::Routes, database::Opened, rights};
+use crate::{
+    connections,
+    suggestions::{Origin, Suggestions},
+};
 
 /// How long a server may take to answer.
 const PATIENCE: Duration = Duration::from_secs(20);
@@ -42,13 +46,13 @@ impl Report {
 pub(crate) async fn run(source: &Source) -> ExitCode {
     let mut report = Report { bad: false, shard: None };
     match Plan::read(source) {
-        Ok(plan) => all(&plan, &mut report).await,
+        Ok(plan) => all(&plan, &Origin::new(Some(&source.file), &source.choice), &mut report).await,
         Err(error) => report.bad("settings", &error.to_string()),
     }
     if report.bad { ExitCode::FAILURE } else { ExitCode::SUCCESS }
 }
 
-async fn all(plan: &Plan, report: &mut Report) {
+async fn all(plan: &Plan, origin: &Origin, report: &mut Report) {
     report.good("settings", "every key is known and in its range");
     plan.warnings().for_each(|warning| report.warning("settings", &warning));
     match plan.open().await {
@@ -64,9 +68,9 @@ async fn all(plan: &Plan, report: &mut Report) {
                     &format!("{} to topics, {} to endpoints{others}", topics.len(), endpoints.len()),
                 );
             }
-            for opened in databases {
+            for (opened, shard) in databases.iter().zip(&plan.shards) {
                 report.shard.clone_from(&opened.shard);
-                database(plan, &opened, report).await;
+                database(plan, opened, &origin.options(shard), report).await;
             }
             report.shard = None;
         }
@@ -76,7 +80,7 @@ async fn all(plan: &Plan, report: &mut Report) {
     brokers(plan, report).await;
 }
 
-async fn database(plan: &Plan, opened: &Opened, report: &mut Report) {
+async fn database(plan: &Plan, opened: &Opened, suggestions: &Suggestions, report: &mut Report) {
     let outbox = &*opened.outbox;
     let redact = |error: &dyn std::error::Error| plan.secrets.redact(&error.to_string());
     match timeout(PATIENCE, outbox.connect()).await {
@@ -84,22 +88,31 @@ async fn database(plan: &Plan, opened: &Opened, report: &mut Report) {
         Ok(Err(error)) => return report.bad("database", &redact(&error)),
         Err(_) => return report.bad("database", &format!("no response within {PATIENCE:?}")),
     }
+    if let Ok(Ok(Some(problem))) = timeout(PATIENCE, connections::shortage(outbox)).await {
+        report.warning("database", &format!("{problem}; {}", connections::REMEDY));
+    }
     match timeout(PATIENCE, outbox.check()).await {
         Ok(Ok(())) => report.good("schema", "the schema is compatible"),
-        Ok(Err(error @ (SchemaError::Missing | SchemaError::Older { .. }))) => {
+        Ok(Err(
+            error @ (SchemaError::Missing | SchemaError::Older { .. } | SchemaError::Partitions { .. }),
+        )) => {
             let text = error.to_string().replace("call Outbox::migrate()", "run `keylane migrate`");
-            return report.bad("schema", &text);
+            return report.bad("schema", &suggestions.apply(&text));
         }
         Ok(Err(error)) => return report.bad("schema", &redact(&error)),
         Err(_) => return report.bad("schema", &format!("no response within {PATIENCE:?}")),
     }
+    for warning in outbox.admin().warnings().await.unwrap_or_default() {
+        report.warning("schema", &redact(&warning));
+    }
     match rights::missing(outbox, &plan.config).await {
-        None => {
+        Err(error) => return report.bad("rights", &format!("not checked: {}", redact(&error))),
+        Ok(None) => {
             report.good("rights", "the user may do what workers do");
-            routines(plan, opened, report).await;
+            routines(plan, opened, suggestions, report).await;
         }
-        Some(missing) => {
-            let fix = "run what `keylane grants worker --to USER` prints";
+        Ok(Some(missing)) => {
+            let fix = suggestions.apply("run what `keylane grants worker --to USER` prints");
             report.bad("rights", &format!("{}; {fix}", plan.secrets.redact(&missing)));
         }
     }
@@ -122,12 +135,12 @@ async fn database(plan: &Plan, opened: &Opened, report: &mut Report) {
     }
 }
 
-async fn routines(plan: &Plan, opened: &Opened, report: &mut Report) {
+async fn routines(plan: &Plan, opened: &Opened, suggestions: &Suggestions, report: &mut Report) {
     match timeout(PATIENCE, rights::routines(&*opened.outbox, &plan.config)).await {
         Ok(Ok(())) => report.good("routines", "SQL producers have what they need"),
         Ok(Err(problem)) => {
             let fix = "restore the routines from `keylane migrate --print`, and their privileges from `keylane grants`";
-            report.bad("routines", &format!("{}; {fix}", plan.secrets.redact(&problem)));
+            report.bad("routines", &format!("{}; {}", plan.secrets.redact(&problem), suggestions.apply(fix)));
         }
         Err(_) => report.bad("routines", &format!("no response within {PATIENCE:?}")),
     }

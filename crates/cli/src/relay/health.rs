@@ -155,7 +155,8 @@ fn readiness(shards: &[ShardHealth]) -> String {
         let ((_, label), ready) = (shard.names.as_ref()?, u8::from(of_shard(shard)["ready"] == true));
         Some(format!("keylane_shard_ready{{outbox=\"{label}\"}} {ready}\n"))
     }));
-    if lines.is_empty() { lines } else { format!("# TYPE keylane_shard_ready gauge\n{lines}") }
+    let help = "# HELP keylane_shard_ready 1 while this relay delivers the records of a shard.";
+    if lines.is_empty() { lines } else { format!("{help}\n# TYPE keylane_shard_ready gauge\n{lines}") }
 }
 
 /// The state as one word, and the reasons.

@@ -13,6 +13,8 @@ const LEVELS: &str = "info,sqlx=warn";
 pub(crate) fn begin(form: LogForm) {
     let levels = EnvFilter::try_from_default_env().unwrap_or_else(|_| EnvFilter::new(LEVELS));
     let log = tracing_subscriber::fmt().with_env_filter(levels).with_writer(stderr).with_ansi(false);
+    // Reporting a failed write would panic if stderr is closed, and the relay would exit without a handover.
+    let log = log.log_internal_errors(false);
     match form {
         LogForm::Text => log.init(),
         LogForm::Json => log.json().flatten_event(true).init(),

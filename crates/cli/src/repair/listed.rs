@@ -9,7 +9,7 @@ use keylane::{
 };
 use serde::Serialize;
 
-use crate::output::plain;
+use crate::output::{plain, time_ago};
 
 /// The listed fields, in the order of the JSON.
 #[derive(Debug, Serialize)]
@@ -30,8 +30,11 @@ pub(super) struct Listed {
     #[serde(skip_serializing_if = "Option::is_none")]
     error_kind: Option<String>,
     scheduled_seconds_ago: f64,
+    scheduled_at: String,
     #[serde(skip_serializing_if = "Option::is_none")]
     failed_seconds_ago: Option<f64>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    failed_at: Option<String>,
     content_type: String,
     payload_bytes: usize,
     #[serde(flatten)]
@@ -83,7 +86,9 @@ impl From<FailedRecord> for Listed {
             error_class: None,
             error_kind: None,
             scheduled_seconds_ago: record.age.as_secs_f64(),
+            scheduled_at: time_ago(record.age),
             failed_seconds_ago: None,
+            failed_at: None,
             content_type: record.content_type,
             payload_bytes: record.payload.len(),
             content: Some(Content { headers: record.headers, payload: Payload::of(record.payload) }),
@@ -106,7 +111,9 @@ impl From<DeadLetter> for Listed {
             error_class: letter.error_class,
             error_kind: Some(letter.error_kind),
             scheduled_seconds_ago: letter.age.as_secs_f64(),
+            scheduled_at: time_ago(letter.age),
             failed_seconds_ago: Some(letter.since.as_secs_f64()),
+            failed_at: Some(time_ago(letter.since)),
             content_type: letter.content_type,
             payload_bytes: letter.payload.len(),
             content: Some(Content { headers: letter.headers, payload: Payload::of(letter.payload) }),
@@ -121,9 +128,11 @@ impl fmt::Display for Listed {
         let Self { id, handler, record_type, key, partition, attempts, .. } = self;
         write!(f, "{id}  {}  {}", plain(record_type), plain(handler))?;
         write!(f, "  key {key:?}  partition {partition}  attempts {attempts}")?;
-        writeln!(f, "  scheduled {} ago", ago(self.scheduled_seconds_ago))?;
-        if let (Some(target), Some(since)) = (&self.target, self.failed_seconds_ago) {
-            writeln!(f, "    target   {target:?}, failed {} ago", ago(since))?;
+        writeln!(f, "  scheduled {} ago, at {}", ago(self.scheduled_seconds_ago), self.scheduled_at)?;
+        if let (Some(target), Some(since), Some(at)) =
+            (&self.target, self.failed_seconds_ago, &self.failed_at)
+        {
+            writeln!(f, "    target   {target:?}, failed {} ago, at {at}", ago(since))?;
         }
         if let Some(error) = &self.error {
             writeln!(f, "    error    {error:?}")?;

@@ -1,21 +1,20 @@
 //! `keylane failed`, `keylane held` and `keylane dead-letters`: list such records, deliver them
 //! again, correct and delete them.
 
+mod filters;
+mod groups;
 mod listed;
 mod page;
+mod replace;
 mod selection;
 mod target;
 
-use std::{
-    error::Error,
-    io::{self, Read},
-    path::{Path, PathBuf},
-};
+use std::error::Error;
 
 use clap::Subcommand;
-use keylane::{RecordId, admin::Admin};
+use keylane::admin::Admin;
 
-use self::{page::Page, selection::Selection, target::Target};
+use self::{groups::Groups, page::Page, replace::Replace, selection::Selection, target::Target};
 
 type Answer = Result<(), Box<dyn Error + Send + Sync>>;
 
@@ -24,17 +23,12 @@ type Answer = Result<(), Box<dyn Error + Send + Sync>>;
 pub(crate) enum Failed {
     /// Lists failed records by their ids.
     List(Page),
+    /// Groups failed records by handler and error, the largest group first.
+    Groups(Groups),
     /// Delivers failed records again, from attempt 1. A lane that such a record blocks resumes after it.
     Retry(Selection),
     /// Gives one failed record another payload and delivers it again.
-    Replace {
-        /// The record.
-        #[arg(value_parser = selection::id)]
-        id: RecordId,
-        /// A file with the payload, in the media type of the record; - for the standard input.
-        #[arg(long)]
-        payload: PathBuf,
-    },
+    Replace(Replace),
     /// Deletes failed records. A lane that such a record blocks resumes without it.
     Discard {
         #[command(flatten)]
@@ -51,14 +45,7 @@ pub(crate) enum Held {
     /// Lists held records by their ids.
     List(Page),
     /// Gives one held record another payload. It keeps its place in its lane.
-    Replace {
-        /// The record.
-        #[arg(value_parser = selection::id)]
-        id: RecordId,
-        /// A file with the payload, in the media type of the record; - for the standard input.
-        #[arg(long)]
-        payload: PathBuf,
-    },
+    Replace(Replace),
     /// Deletes held records. A lane that such a record has stopped continues without it.
     Discard {
         #[command(flatten)]
@@ -74,6 +61,8 @@ pub(crate) enum Held {
 pub(crate) enum DeadLetters {
     /// Lists dead letters by the ids of their records.
     List(Page),
+    /// Groups dead letters by handler and error, the largest group first.
+    Groups(Groups),
     /// Schedules dead letters again: as new records of the same events, behind the pending records of their keys.
     Retry(Selection),
     /// Deletes dead letters.
@@ -94,15 +83,10 @@ pub(crate) async fn failed(admin: &Admin, command: Failed) -> Answer {
     let target = Target::Failed;
     match command {
         Failed::List(page) => page.print(admin, target).await,
+        Failed::Groups(groups) => groups.print(admin, target).await,
         Failed::Retry(selection) => selection.retry(admin, target).await,
         Failed::Discard { selection, yes } => selection.discard(admin, target, yes).await,
-        Failed::Replace { id, payload } => {
-            if !admin.replace_payload(id, read(&payload)?).await? {
-                return Err(target.none_with(&[id], 1).into());
-            }
-            println!("the record has its new payload and is delivered again");
-            Ok(())
-        }
+        Failed::Replace(replace) => replace.run(admin, target).await,
     }
 }
 
@@ -114,6 +98,7 @@ pub(crate) async fn dead_letters(admin: &Admin, command: DeadLetters) -> Answer 
     let target = Target::DeadLetters;
     match command {
         DeadLetters::List(page) => page.print(admin, target).await,
+        DeadLetters::Groups(groups) => groups.print(admin, target).await,
         DeadLetters::Retry(selection) => selection.retry(admin, target).await,
         DeadLetters::Discard { selection, yes } => selection.discard(admin, target, yes).await,
     }
@@ -128,27 +113,6 @@ pub(crate) async fn held(admin: &Admin, command: Held) -> Answer {
     match command {
         Held::List(page) => page.print(admin, target).await,
         Held::Discard { selection, yes } => selection.discard(admin, target, yes).await,
-        Held::Replace { id, payload } => {
-            if !admin.replace_held_payload(id, read(&payload)?).await? {
-                return Err(target.none_with(&[id], 1).into());
-            }
-            println!("the record has its new payload");
-            Ok(())
-        }
+        Held::Replace(replace) => replace.run(admin, target).await,
     }
-}
-
-/// The largest payload that is read, in bytes. No database takes so many in one statement.
-const LARGEST_PAYLOAD: u64 = 1 << 30;
-
-fn read(path: &Path) -> Result<Vec<u8>, String> {
-    let mut payload = Vec::new();
-    let read = match path.as_os_str() == "-" {
-        true => io::stdin().lock().take(LARGEST_PAYLOAD).read_to_end(&mut payload),
-        false => {
-            std::fs::File::open(path).and_then(|file| file.take(LARGEST_PAYLOAD).read_to_end(&mut payload))
-        }
-    };
-    read.map_err(|error| format!("the payload {} cannot be read: {error}", path.display()))?;
-    Ok(payload)
 }

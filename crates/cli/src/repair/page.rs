@@ -1,14 +1,8 @@
 //! `list`: one page of failed records or dead letters, for people or as JSON.
 
-use std::io::{self, Write};
+use keylane::{RecordId, StoreError, admin::Admin};
 
-use keylane::{RecordId, admin::Admin};
-
-use super::{
-    Answer,
-    selection::{Filters, id},
-    target::Target,
-};
+use super::{Answer, filters::Filters, listed::Listed, selection::id, target::Target};
 
 /// The size of the largest page. A page is held in memory, with its payloads.
 const LARGEST: usize = 1_000;
@@ -35,20 +29,39 @@ pub(crate) struct Page {
 impl Page {
     /// Prints the page, and for people the beginning of the next one.
     pub(super) async fn print(self, admin: &Admin, target: Target) -> Answer {
-        let page = target.page(admin, &self.filters.filter(), self.after, self.limit).await?;
+        let page = self.read(admin, target).await?;
         let next = page.last().filter(|_| page.len() == self.limit).map(|last| last.id);
-        let mut out = io::stdout().lock();
         for listed in page {
             let listed = if self.payload { listed } else { listed.without_content() };
             match self.json {
-                true => writeln!(out, "{}", serde_json::to_string(&listed)?)?,
-                false => write!(out, "{listed}")?,
+                true => println!("{}", serde_json::to_string(&listed)?),
+                false => print!("{listed}"),
             }
         }
         if let Some(id) = next.filter(|_| !self.json) {
-            writeln!(out, "there may be more: --after {id}")?;
+            println!("there may be more: --after {id}");
         }
         Ok(())
+    }
+
+    async fn read(&self, admin: &Admin, target: Target) -> Result<Vec<Listed>, StoreError> {
+        let filter = self.filters.filter();
+        if !self.filters.is_by_error() {
+            let page = target.page(admin, &filter, self.after, self.limit).await?;
+            self.filters.explain_if(page.is_empty(), admin).await;
+            return Ok(page);
+        }
+        // Errors are compared without reading payloads. Each page then starts at the next match.
+        let ids =
+            self.filters.matching((admin, target), self.after, self.limit, |failure| failure.id).await?;
+        let (mut rest, mut found) = (&ids[..], Vec::new());
+        while let Some(first) = rest.first() {
+            let page = target.page(admin, &filter, first - 1, rest.len().min(100)).await?;
+            let Some(last) = page.last().map(|listed| listed.id) else { break };
+            found.extend(page.into_iter().filter(|listed| rest.contains(&listed.id)));
+            rest = &rest[rest.partition_point(|id| *id <= last)..];
+        }
+        Ok(found)
     }
 }
 

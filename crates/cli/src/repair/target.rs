@@ -1,17 +1,13 @@
 //! Failed records, held records and dead letters, with the same calls for all.
 
-use std::{fmt, time::Duration};
+use std::fmt;
 
 use keylane::{
     RecordId, StoreError,
-    admin::{Admin, Filter},
+    admin::{Admin, FailureSummary, Failures, Filter},
 };
-use tokio::time::Instant;
 
 use super::listed::Listed;
-
-/// More than the precision of the times of any database.
-const RESOLUTION: Duration = Duration::from_millis(5);
 
 /// The table of a command.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -62,42 +58,56 @@ impl Target {
         }
     }
 
-    /// Changes the next hundred above `after`, or all held records, and tells `progress` how many. Returns where the
-    /// next step begins.
-    ///
-    /// A dead letter that is scheduled again while its target is still away is soon a dead letter again, with a higher
-    /// id. Records that have failed since the command has `begun` are left out, because the command would never end.
-    pub(super) async fn step(
+    /// Changes those of them that still exist, and returns their number.
+    pub(super) async fn several(
+        self,
+        admin: &Admin,
+        ids: &[RecordId],
+        repair: Repair,
+    ) -> Result<usize, StoreError> {
+        match (self.table(), repair) {
+            (Some(table), Repair::Retry) => admin.retry_records(table, ids).await,
+            (Some(table), Repair::Discard) => admin.discard_records(table, ids).await,
+            (None, _) => {
+                let mut changed = 0;
+                for id in ids {
+                    changed += usize::from(self.one(admin, *id, repair).await?);
+                }
+                Ok(changed)
+            }
+        }
+    }
+
+    /// A page without payloads.
+    pub(super) async fn summaries(
         self,
         admin: &Admin,
         filter: &Filter,
         after: RecordId,
-        repair: Repair,
-        begun: Instant,
-        mut progress: impl FnMut(usize),
-    ) -> Result<Option<RecordId>, StoreError> {
-        let step = match (self, repair) {
-            (Self::Failed, Repair::Retry) => admin.retry_all(filter, after).await?,
-            (Self::Failed, Repair::Discard) => admin.discard_all(filter, after).await?,
-            (Self::Held, Repair::Retry) => return Ok(None),
-            (Self::Held, Repair::Discard) => {
-                return admin.discard_all_held_with(filter, progress).await.map(|()| None);
-            }
-            (Self::DeadLetters, _) => {
-                // Before the question: the database answers for a later moment, so nothing older is left.
-                let elapsed = begun.elapsed();
-                let first = admin.dead_letters(filter, after, 1).await?;
-                if first.first().is_none_or(|letter| letter.since + RESOLUTION < elapsed) {
-                    return Ok(None);
-                }
-                match repair {
-                    Repair::Retry => admin.retry_dead_letters(filter, after).await?,
-                    Repair::Discard => admin.discard_dead_letters(filter, after).await?,
-                }
-            }
-        };
-        progress(step.changed);
-        Ok(step.next)
+        limit: usize,
+    ) -> Result<Vec<FailureSummary>, StoreError> {
+        match self.table() {
+            Some(table) => admin.failures(table, filter, after, limit).await,
+            None => Ok(admin
+                .held(filter, after, limit.min(100))
+                .await?
+                .into_iter()
+                .map(FailureSummary::from)
+                .collect()),
+        }
+    }
+
+    /// The records that wait behind these. A dead letter holds none, and held records may be among the selected ones.
+    pub(super) async fn held_behind(self, admin: &Admin, ids: &[RecordId]) -> Result<u64, StoreError> {
+        if self == Self::Failed { admin.held_behind(ids).await } else { Ok(0) }
+    }
+
+    fn table(self) -> Option<Failures> {
+        match self {
+            Self::Failed => Some(Failures::Records),
+            Self::DeadLetters => Some(Failures::DeadLetters),
+            Self::Held => None,
+        }
     }
 
     /// A count of them, in words.

@@ -16,6 +16,7 @@ use tokio::{
 use crate::{
     keylane::{File, on_mariadb, on_mysql, on_postgres},
     repair::seven_fail,
+    scene::{deliver, sql},
 };
 
 const ADA: &str = "ada:correct-horse";
@@ -28,7 +29,9 @@ struct Server {
 impl Server {
     async fn start(url: &str, flags: &[&str], users: Option<&str>) -> Self {
         let mut process = Command::new(env!("CARGO_BIN_EXE_keylane"))
-            .args(["--database-url", url, "dashboard", "--listen", "127.0.0.1:0"])
+            .args(["dashboard", "--listen", "127.0.0.1:0"])
+            .env_remove("DATABASE_URL")
+            .envs((!url.is_empty()).then_some(("DATABASE_URL", url)))
             .args(flags)
             .envs(users.map(|users| ("KEYLANE_DASHBOARD_USERS", users)))
             .stdout(Stdio::piped())
@@ -62,6 +65,8 @@ async fn shows_and_repairs(url: &str, admin: Admin) {
         ("GET /instances", "Stopped"),
         ("GET /handlers", "bookkeeper"),
         ("GET /keys", "order-6"),
+        ("GET /records?state=failed&handler=mailer", "order-6"),
+        ("GET /records?state=held", "No records"),
         ("GET /key?key=order-1", "no such address"),
         ("GET /failures", "7 records"),
         ("GET /failures?dead=true", "7 records"),
@@ -105,4 +110,55 @@ async fn mariadb_and_mysql() {
     };
     on_mariadb("dashboard", test).await;
     on_mysql("dashboard", test).await;
+}
+
+#[tokio::test]
+async fn every_shard_has_its_pages() {
+    let files = ["eu", "us"].map(File::new);
+    deliver(&files[0].url(), "outbox_", &[("order-1", "lost in Lyon")]).await;
+    deliver(&files[1].url(), "outbox_", &[("order-1", "lost in Reno")]).await;
+    let config = files[0].0.join("shards.toml");
+    std::fs::write(&config, format!("[relay.shards]\neu = '{}'\nus = '{}'", files[0].url(), files[1].url()))
+        .unwrap();
+    let config = config.to_str().unwrap();
+    let server = Server::start("", &["--config", config, "--allow-actions"], None).await;
+    for (request, expected) in [
+        ("GET /", "location: shard-eu/overview"),
+        ("GET /shard-eu/failures", "lost in Lyon"),
+        ("GET /shard-eu/overview", "shard-us"),
+        ("GET /shard-us/key?key=order-1", "--shard us --expect-outbox"),
+        ("POST /shard-us/repair?verb=discard&id=1", "changed=1"),
+        ("GET /shard-us/failures", "No failures"),
+        ("GET /shard-eu/failures", "lost in Lyon"),
+    ] {
+        server.responds("", request, expected).await;
+    }
+    let server = Server::start("", &["--config", config, "--shard", "us"], None).await;
+    server.responds("", "GET /overview", "Shard us").await;
+}
+
+#[tokio::test]
+async fn a_proxy_may_keep_its_prefix() {
+    let file = File::new("prefix");
+    deliver(&file.url(), "outbox_", &[]).await;
+    Server::start(&file.url(), &[], None).await.responds("", "GET /ops/outbox/overview", "--base-path").await;
+    let server = Server::start(&file.url(), &["--base-path", "/ops/outbox/"], None).await;
+    server.responds("", "GET /ops/outbox", "location: ./outbox/overview").await;
+    server.responds("", "GET /ops/outbox/", "location: overview").await;
+    server.responds("", "GET /ops/outbox/overview", "No alarms").await;
+}
+
+#[tokio::test]
+#[cfg_attr(not(feature = "server-tests"), ignore = "needs a server")]
+async fn connections_that_a_restart_has_closed_are_no_outage() {
+    on_postgres("restart", async |url| {
+        deliver(url, "outbox_", &[("order-1", "no such address")]).await;
+        let server = Server::start(url, &[], None).await;
+        server.responds("", "GET /key?key=order-1", "200 OK").await;
+        let close = "SELECT pg_terminate_backend(pid, 60000) FROM pg_stat_activity \
+                     WHERE datname = current_database() AND pid <> pg_backend_pid()";
+        sql(url, close).await;
+        server.responds("", "GET /key?key=order-1", "200 OK").await;
+    })
+    .await;
 }

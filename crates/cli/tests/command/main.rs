@@ -3,12 +3,14 @@
 #![allow(clippy::unwrap_used, clippy::expect_used, clippy::panic, missing_docs)]
 
 mod bench;
+mod careful;
 mod certify;
 mod conditions;
 #[cfg(feature = "dashboard")]
 mod dashboard;
 mod deploy;
 mod doctor;
+mod finding;
 mod goals;
 mod hosts;
 mod instances;
@@ -17,9 +19,14 @@ mod measurements;
 mod operate;
 mod relay;
 mod repair;
+mod scene;
 mod schema;
+mod scripts;
 mod server;
 mod settings;
+mod setups;
+mod streams;
+mod suggestions;
 #[cfg(feature = "tls")]
 mod tls;
 mod waiting;

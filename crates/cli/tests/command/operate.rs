@@ -113,7 +113,9 @@ async fn an_operator_finds_a_blocked_key_repairs_it_and_replays() {
         let (_, text) = run(url, words).await;
         assert!(text.contains("[2J") && !text.contains('\u{1b}'), "{text}");
     }
-    assert_eq!(json(url, "explain 3").await[0]["remedy"], "keylane failed retry 1");
+    assert!(
+        json(url, "explain 3").await[0]["remedy"].as_str().unwrap().starts_with("keylane failed retry 1 --")
+    );
     assert_eq!(run(url, "failed discard 1").await.0, 0);
     let delivered = async |count: u64| {
         let is_done = |status: &Value| status["delivered"] == count && status["pending"]["value"] == 0;

@@ -141,7 +141,8 @@ fn lists_are_filtered_and_read_page_by_page(url: &str) {
         assert!(one[0].get("payload").is_none() && one[0].get("headers").is_none(), "{one:?}");
         let of = |words: &[&str]| lines(url, &[&[list, "list"], words].concat()).len();
         assert_eq!(of(&["--key", "order-2", "--partition", &partition]), 1);
-        assert_eq!((of(&["--handler", "nobody"]), of(&["--partition", &partition]) >= 1), (0, true));
+        let other = if list == "failed" { "bookkeeper" } else { "mailer" };
+        assert_eq!((of(&["--handler", other]), of(&["--partition", &partition]) >= 1), (0, true));
         let shown = lines(url, &[list, "list", "--payload"]);
         assert_eq!(
             (&shown[0]["payload"], &shown[0]["headers"]["tenant"]),
@@ -292,7 +293,7 @@ async fn held_records_are_listed_corrected_and_discarded() {
     }
     deliver(&other, 0, 0).await;
     assert_eq!(ids(&lines(url, &["held", "list", "--key", "b"])), ["3", "4"]);
-    with_input(url, &["held", "replace", "2", "--payload", "-"], b"corrected");
+    with_input(url, &["held", "replace", "2", "--payload", "-"], b"\"corrected\"");
     assert!(printed(url, &["held", "list", "--payload"]).contains("corrected"));
     assert!(refused(url, &["held", "discard", "--all"]).1.contains("6 held records"));
     for selection in [&["1", "2"][..], &["--all", "--limit", "2"], &["--handler", "mailer"]] {

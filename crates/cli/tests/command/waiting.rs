@@ -50,7 +50,7 @@ async fn explain_never_advises_discarding_a_record_of_a_rollout() {
         let found = eventually("a worker", async || {
             Some(explained().await).filter(|found| found["reason"] == "unroutable")
         });
-        assert_eq!(found.await["remedy"], "keylane doctor");
+        assert!(found.await["remedy"].as_str().unwrap().starts_with("keylane doctor --"));
 
         // The row of a new worker that has not taken the record yet. The old one must not count it as a member.
         let new = r#"INSERT INTO outbox_instance (instance_id, name, version, state, report, reported_at)
@@ -94,7 +94,12 @@ async fn explain_names_a_pause_beyond_its_search() {
     schedule(pool, &keys.find(|key| Partition::of(key) == Partition::of("a")).unwrap(), 1_000).await;
     schedule(pool, "a", 1).await;
     let owned = async || json(url, "explain a").await.pop().filter(|found| found["reason"] != "no_owner");
-    assert_eq!(eventually("an owner", owned).await["remedy"], "keylane handlers resume mail");
+    assert!(
+        eventually("an owner", owned).await["remedy"]
+            .as_str()
+            .unwrap()
+            .starts_with("keylane handlers resume mail --")
+    );
 }
 
 #[tokio::test]

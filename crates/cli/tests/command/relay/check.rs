@@ -72,7 +72,7 @@ async fn what_is_missing_has_a_line_each() {
         let (there, missing) = (topic().await, unused_topic());
         let good = settings(url, &[("a", &there)]);
         let (code, said) = check("tables", &good).await;
-        assert!(code == Some(1) && bad(&said).contains("run `keylane migrate`"), "{said}");
+        assert!(code == Some(1) && bad(&said).contains("run `keylane migrate --config "), "{said}");
         Settings::new("tables", &good).printed(&["migrate"]).await;
 
         let (code, said) = check("topic", &settings(url, &[("a", &missing), ("b", &there)])).await;

@@ -14,7 +14,7 @@ use crate::keylane::{File, on_mariadb};
 /// Without tables one line is bad; with them none is.
 async fn tables(name: &str, text: &str) {
     let (code, said) = check(name, text).await;
-    assert!(code == Some(1) && bad(&said).contains("run `keylane migrate`"), "{said}");
+    assert!(code == Some(1) && bad(&said).contains("run `keylane migrate --config "), "{said}");
     Settings::new(name, text).printed(&["migrate"]).await;
     let (code, said) = check(name, text).await;
     assert!(code == Some(0) && said.contains("ok    rights "), "{said}");

@@ -1,0 +1,66 @@
+//! `replace`: gives one record another payload. The old one is not kept.
+
+use std::{
+    io::{self, Read},
+    path::{Path, PathBuf},
+};
+
+use keylane::{
+    RecordId,
+    admin::{Admin, check_payload},
+};
+
+use super::{Answer, selection, target::Target};
+use crate::output::plain;
+
+/// The largest payload that is read, in bytes. No database takes so many in one statement.
+const LARGEST_PAYLOAD: u64 = 1 << 30;
+
+#[derive(Debug, clap::Args)]
+pub(crate) struct Replace {
+    /// The record.
+    #[arg(value_parser = selection::id)]
+    id: RecordId,
+    /// A file with the payload, in the media type of the record; - for the standard input.
+    #[arg(long)]
+    payload: PathBuf,
+    /// Stores the payload even if it is empty or does not fit the media type.
+    #[arg(long)]
+    force: bool,
+}
+
+impl Replace {
+    pub(super) async fn run(self, admin: &Admin, target: Target) -> Answer {
+        let (id, payload) = (self.id, read(&self.payload)?);
+        let content_type =
+            admin.record(id).await?.ok_or_else(|| target.none_with(&[id], 1))?.record.content_type;
+        if let (Err(error), false) = (check_payload(&content_type, &payload), self.force) {
+            let remedy = "correct it, or add --force to store it as it is";
+            return Err(
+                format!("{error}, so record {id} ({}) is unchanged: {remedy}", plain(&content_type)).into()
+            );
+        }
+        let (is_replaced, effect) = match target {
+            Target::Held => (admin.replace_held_payload(id, payload).await?, ""),
+            _ => (admin.replace_payload(id, payload).await?, " and is delivered again"),
+        };
+        if !is_replaced {
+            return Err(target.none_with(&[id], 1).into());
+        }
+        println!("the record has its new payload{effect}");
+        Ok(())
+    }
+}
+
+fn read(path: &Path) -> Result<Vec<u8>, String> {
+    let mut payload = Vec::new();
+    let read = match path.as_os_str() == "-" {
+        true => io::stdin().lock().take(LARGEST_PAYLOAD + 1).read_to_end(&mut payload),
+        false => std::fs::File::open(path)
+            .and_then(|file| file.take(LARGEST_PAYLOAD + 1).read_to_end(&mut payload)),
+    };
+    match read.map_err(|error| format!("the payload {} cannot be read: {error}", path.display()))? as u64 {
+        ..=LARGEST_PAYLOAD => Ok(payload),
+        _ => Err(format!("the payload {} exceeds the limit of {LARGEST_PAYLOAD} bytes", path.display())),
+    }
+}

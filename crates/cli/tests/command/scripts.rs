@@ -1,0 +1,114 @@
+//! A printed migration that fails, in a client that continues after errors, leaves a schema that can be migrated.
+
+use keylane::{Outbox, sqlx::Postgres};
+use sqlx::{Connection, PgConnection, raw_sql};
+
+use crate::{
+    keylane::on_postgres,
+    scene::{Shell, on_every_database, sql},
+};
+
+on_every_database! {
+    #[cfg_attr(not(feature = "server-tests"), ignore = "needs the sqlite3 shell")]
+    a_failed_step_leaves_the_version
+    #[cfg_attr(not(feature = "server-tests"), ignore = "needs the sqlite3 shell")]
+    a_script_checks_the_version
+    migrate_restores_the_partitions
+}
+
+const VERSION: &str = "SELECT schema_version FROM outbox_meta";
+
+/// The command line of the database's own client, set to continue after an error.
+fn client(url: &str) -> String {
+    match url.split_once("://").unwrap() {
+        ("postgres", _) => format!("psql -Xq -v ON_ERROR_ROLLBACK=on '{url}'"),
+        ("sqlite", rest) => format!("sqlite3 '{}'", rest.split('?').next().unwrap()),
+        (_, rest) => {
+            let [user, password, host, port, database] = Vec::from_iter(rest.split([':', '@', '/']))[..]
+            else {
+                panic!("{url}")
+            };
+            format!(
+                "mariadb --no-defaults --force -h {host} -P {port} -u {user} --password={password} {database}"
+            )
+        }
+    }
+}
+
+/// Creates the tables of this version.
+async fn create(shell: &Shell, url: &str, version: i64) {
+    let whole = shell.run("keylane migrate --print").await.out;
+    let rest = shell.run(&format!("keylane migrate --print --from {version}")).await.out;
+    let script = whole.strip_suffix(&rest).unwrap();
+    // The system's sqlite3 may be too old for the defaults in the first version.
+    if url.starts_with("sqlite") {
+        sql(url, script).await;
+    } else {
+        shell.write("old.sql", script);
+        shell.run(&format!("{} < old.sql", client(url))).await.has(0, "").lacks("ERROR");
+    }
+    assert_eq!(sql(url, VERSION).await, [version.to_string()]);
+}
+
+async fn a_failed_step_leaves_the_version(url: &str) {
+    let shell = Shell::new(url);
+    create(&shell, url, 5).await;
+    let upgrade = format!("keylane migrate --print --from 5 | {}", client(url));
+    sql(url, "ALTER TABLE outbox_start RENAME TO moved").await;
+    shell.run(&upgrade).await;
+    assert_eq!(sql(url, VERSION).await, ["5"]);
+    sql(url, "ALTER TABLE moved RENAME TO outbox_start").await;
+    if url.starts_with("mysql") {
+        shell.run("keylane migrate").await.has(0, "up to date");
+    } else {
+        // Nothing is left of the first attempt, or a column would exist already.
+        assert_eq!(shell.run(&upgrade).await.err.to_lowercase().matches("error").count(), 0);
+    }
+    assert_eq!(sql(url, VERSION).await, [(Outbox::<Postgres>::SCHEMA_VERSIONS.end() - 1).to_string()]);
+    shell.run("keylane status --table").await.has(0, "No alarms");
+}
+
+async fn a_script_checks_the_version(url: &str) {
+    let shell = Shell::new(url);
+    create(&shell, url, 4).await;
+    let said = shell.run(&format!("keylane migrate --print --from 5 | {}", client(url))).await;
+    assert!(said.err.contains("needs version 5"), "{said:#?}");
+    assert_eq!(sql(url, VERSION).await, ["4"]);
+    shell.run("keylane migrate").await.has(0, "up to date");
+}
+
+#[tokio::test]
+#[cfg_attr(not(feature = "server-tests"), ignore = "needs a server")]
+async fn a_lock_timeout_leaves_the_version() {
+    on_postgres("lock_timeout", async |url| {
+        let shell = Shell::new(url);
+        create(&shell, url, 5).await;
+        let mut producer = PgConnection::connect(url).await.unwrap();
+        let schedule = "INSERT INTO outbox_handler VALUES ('t', 'h'); SELECT outbox_schedule('t', 'k', '1')";
+        let mut open = producer.begin().await.unwrap();
+        raw_sql(schedule).execute(&mut *open).await.unwrap();
+        let upgrade =
+            format!("keylane migrate --print --from 5 | PGOPTIONS='-c lock_timeout=50' psql -X '{url}'");
+        shell.run(&upgrade).await.has(0, "lock timeout");
+        open.commit().await.unwrap();
+        assert_eq!(sql(url, VERSION).await, ["5"]);
+        shell.run("keylane migrate").await.has(0, "up to date");
+    })
+    .await;
+}
+
+/// As after loading a dump of the schema without its data.
+async fn migrate_restores_the_partitions(url: &str) {
+    let shell = Shell::new(url);
+    shell.run("keylane migrate").await.has(0, "up to date");
+    for damage in [
+        "DELETE FROM outbox_partition; DELETE FROM outbox_meta; DELETE FROM outbox_migration",
+        "UPDATE outbox_partition SET generation = 7; DELETE FROM outbox_partition WHERE partition_no > 9",
+    ] {
+        sql(url, damage).await;
+        shell.run("keylane doctor").await.has(1, "keylane migrate");
+        shell.run("keylane migrate").await.has(0, "up to date");
+        assert_eq!(sql(url, "SELECT count(*) FROM outbox_partition").await, ["256"]);
+    }
+    assert_eq!(sql(url, "SELECT count(*) FROM outbox_partition WHERE generation = 7").await, ["10"]);
+}
