@@ -1,4 +1,7 @@
-# Two replicas of the relay. Run `keylane migrate` with the same file first, and after each route change.
+# Two replicas of the relay, and a Job that migrates and publishes its routes each time this file is applied.
+# The Secret is not part of it, so that applying it never replaces your credentials. Create that once:
+#
+#   kubectl create secret generic keylane-relay --from-env-file=relay.env    # with a line RELAY_DATABASE_URL=postgres://...
 apiVersion: v1
 kind: ConfigMap
 metadata:
@@ -18,27 +21,25 @@ data:
     events = ["order.placed", "order.paid"]
     to = "orders"
 ---
-# A placeholder: supply real values from your secret store.
-apiVersion: v1
-kind: Secret
-metadata:
-  name: keylane-relay
-type: Opaque
-stringData:
-  RELAY_DATABASE_URL: postgres://relay:change-me@postgres:5432/shop
----
 apiVersion: batch/v1
 kind: Job
 metadata:
   name: keylane-relay-migrate
 spec:
   backoffLimit: 5
+  # The template of a Job is immutable, and a finished Job does not run again. Deleting it lets the next apply do both.
+  ttlSecondsAfterFinished: 60
   template:
     metadata:
       labels:
         app.kubernetes.io/name: keylane-relay-migrate
     spec:
       restartPolicy: Never
+      securityContext:
+        runAsNonRoot: true
+        runAsUser: 65532
+        seccompProfile:
+          type: RuntimeDefault
       containers:
         - name: migrate
           image: keylane:0.1.1
@@ -47,6 +48,11 @@ spec:
           envFrom:
             - secretRef:
                 name: keylane-relay
+          securityContext:
+            allowPrivilegeEscalation: false
+            readOnlyRootFilesystem: true
+            capabilities:
+              drop: ["ALL"]
           volumeMounts:
             - name: config
               mountPath: /etc/keylane
@@ -77,6 +83,11 @@ spec:
     metadata:
       labels:
         app.kubernetes.io/name: keylane-relay
+      # For a Prometheus that discovers pods by annotation. The Prometheus Operator needs ../prometheus/pod-monitor.yaml.
+      annotations:
+        prometheus.io/scrape: "true"
+        prometheus.io/port: "9090"
+        prometheus.io/path: /metrics
     spec:
       # Covers cluster.graceful_shutdown_timeout (15 s), twice database.call_timeout (5 s) if the database is
       # unavailable, and a margin. A pod that is killed sooner loses nothing, but its partitions wait until it is

@@ -13,7 +13,10 @@ tests:
         eval_time: 100m
         exp_alerts:
           - exp_labels: { job: shop, outbox: outbox, severity: critical }
-            exp_annotations: { summary: No worker samples the backlog. }
+            exp_annotations:
+              summary: No worker samples the backlog.
+              description: "No worker of outbox in job shop reports its backlog."
+              runbook_url: docs/runbook.md#keylanenosamples
   - interval: 1m
     input_series:
       - { series: 'keylane_unowned_partitions{job="shop",outbox="outbox"}', values: 0x5 1 0x23 1x90 }
@@ -24,10 +27,14 @@ tests:
         eval_time: 100m
         exp_alerts:
           - exp_labels: { job: shop, outbox: outbox, severity: critical }
-            exp_annotations: { summary: Partitions have no live owner. }
+            exp_annotations:
+              summary: Partitions have no live owner.
+              description: "Partitions of outbox without an owner: 1."
+              runbook_url: docs/runbook.md#keylaneunownedpartitions
   - interval: 1m
     input_series:
       - { series: 'keylane_alarm_active{job="shop",outbox="outbox",alarm="oldest_ready"}', values: 0x5 1 0x23 1x90 }
+      - { series: 'keylane_oldest_ready_age_seconds{job="shop",outbox="outbox"}', values: 150x120 }
     alert_rule_test:
       - { alertname: KeylaneOldestReady, eval_time: 6m }
       - { alertname: KeylaneOldestReady, eval_time: 29m }
@@ -35,10 +42,15 @@ tests:
         eval_time: 100m
         exp_alerts:
           - exp_labels: { job: shop, outbox: outbox, severity: critical }
-            exp_annotations: { summary: A ready record has waited too long. }
+            exp_annotations:
+              summary: A ready record has waited too long.
+              description: "A record of outbox has been ready for 2m 30s."
+              runbook_url: docs/runbook.md#keylaneoldestready
   - interval: 1m
     input_series:
       - { series: 'keylane_alarm_active{job="shop",outbox="outbox",alarm="failed"}', values: 0x5 1 0x23 1x90 }
+      - { series: 'keylane_backlog_records{job="shop",outbox="outbox",status="failed"}', values: 3x120 }
+      - { series: 'keylane_dead_letters{job="shop",outbox="outbox"}', values: 4x120 }
     alert_rule_test:
       - { alertname: KeylaneFailed, eval_time: 6m }
       - { alertname: KeylaneFailed, eval_time: 29m }
@@ -46,10 +58,14 @@ tests:
         eval_time: 100m
         exp_alerts:
           - exp_labels: { job: shop, outbox: outbox, severity: warning }
-            exp_annotations: { summary: Records have failed permanently. }
+            exp_annotations:
+              summary: Records have failed permanently.
+              description: "Failed records and dead letters in outbox: 7."
+              runbook_url: docs/runbook.md#keylanefailed
   - interval: 1m
     input_series:
       - { series: 'keylane_alarm_active{job="shop",outbox="outbox",alarm="pending"}', values: 0x5 1 0x23 1x90 }
+      - { series: 'keylane_backlog_records{job="shop",outbox="outbox",status="pending"}', values: 1500x120 }
     alert_rule_test:
       - { alertname: KeylanePending, eval_time: 6m }
       - { alertname: KeylanePending, eval_time: 29m }
@@ -57,10 +73,14 @@ tests:
         eval_time: 100m
         exp_alerts:
           - exp_labels: { job: shop, outbox: outbox, severity: warning }
-            exp_annotations: { summary: Too many records are pending. }
+            exp_annotations:
+              summary: Too many records are pending.
+              description: "Pending records in outbox: 1500."
+              runbook_url: docs/runbook.md#keylanepending
   - interval: 1m
     input_series:
       - { series: 'keylane_alarm_active{job="shop",outbox="outbox",alarm="retrying"}', values: 0x5 1 0x23 1x90 }
+      - { series: 'keylane_backlog_records{job="shop",outbox="outbox",status="retrying"}', values: 150x120 }
     alert_rule_test:
       - { alertname: KeylaneRetrying, eval_time: 6m }
       - { alertname: KeylaneRetrying, eval_time: 29m }
@@ -68,10 +88,14 @@ tests:
         eval_time: 100m
         exp_alerts:
           - exp_labels: { job: shop, outbox: outbox, severity: warning }
-            exp_annotations: { summary: Too many records are being retried. }
+            exp_annotations:
+              summary: Too many records are being retried.
+              description: "Retrying records in outbox: 150."
+              runbook_url: docs/runbook.md#keylaneretrying
   - interval: 1m
     input_series:
       - { series: 'keylane_alarm_active{job="shop",outbox="outbox",alarm="unroutable"}', values: 0x5 1 0x23 1x90 }
+      - { series: 'keylane_backlog_records{job="shop",outbox="outbox",status="held"}', values: 12x120 }
     alert_rule_test:
       - { alertname: KeylaneUnroutable, eval_time: 6m }
       - { alertname: KeylaneUnroutable, eval_time: 29m }
@@ -79,7 +103,10 @@ tests:
         eval_time: 100m
         exp_alerts:
           - exp_labels: { job: shop, outbox: outbox, severity: warning }
-            exp_annotations: { summary: Records stay unroutable or undecodable. }
+            exp_annotations:
+              summary: Records stay unroutable or undecodable.
+              description: "Held records in outbox, unroutable ones included: 12."
+              runbook_url: docs/runbook.md#keylaneunroutable
   - interval: 1m
     input_series:
       - { series: 'keylane_blocked_keys{job="shop",outbox="outbox"}', values: 0x5 1 0x23 1x90 }
@@ -90,7 +117,10 @@ tests:
         eval_time: 100m
         exp_alerts:
           - exp_labels: { job: shop, outbox: outbox, severity: warning }
-            exp_annotations: { summary: Keys are blocked. }
+            exp_annotations:
+              summary: Keys are blocked.
+              description: "Blocked keys in outbox: 1."
+              runbook_url: docs/runbook.md#keylaneblockedkeys
   - interval: 1m
     input_series:
       - { series: 'keylane_handler_paused{job="shop",outbox="outbox"}', values: 0x5 1 0x23 1x90 }
@@ -101,7 +131,10 @@ tests:
         eval_time: 100m
         exp_alerts:
           - exp_labels: { job: shop, outbox: outbox, severity: warning }
-            exp_annotations: { summary: A handler is still paused. }
+            exp_annotations:
+              summary: A handler is still paused.
+              description: "Paused handlers in outbox: 1."
+              runbook_url: docs/runbook.md#keylanepaused
   - interval: 1m
     input_series:
       - { series: 'keylane_evictions_total{job="shop",outbox="outbox"}', values: 0x95 1x20 }
@@ -112,7 +145,10 @@ tests:
         eval_time: 100m
         exp_alerts:
           - exp_labels: { job: shop, outbox: outbox, severity: warning }
-            exp_annotations: { summary: A worker was evicted. }
+            exp_annotations:
+              summary: A worker was evicted.
+              description: "Evictions in outbox within 15 minutes: 1."
+              runbook_url: docs/runbook.md#keylaneevictions
   - interval: 1m
     input_series:
       - { series: 'keylane_database_errors_total{job="shop",outbox="outbox"}', values: 0x5 3x24 3+60x90 }
@@ -123,7 +159,10 @@ tests:
         eval_time: 100m
         exp_alerts:
           - exp_labels: { job: shop, outbox: outbox, severity: warning }
-            exp_annotations: { summary: Database calls keep failing. }
+            exp_annotations:
+              summary: Database calls keep failing.
+              description: "Failed calls per second in outbox: 1."
+              runbook_url: docs/runbook.md#keylanedatabaseerrors
   - interval: 1m
     input_series:
       - { series: 'keylane_shard_ready{job="shop",outbox="eu",instance="a"}', values: 0x100 }
@@ -135,7 +174,10 @@ tests:
         eval_time: 100m
         exp_alerts:
           - exp_labels: { job: shop, outbox: eu, severity: critical }
-            exp_annotations: { summary: No relay serves this shard. }
+            exp_annotations:
+              summary: No relay serves this shard.
+              description: "No relay in job shop is ready for eu."
+              runbook_url: docs/runbook.md#keylanesharddown
   - interval: 1m
     input_series:
       - { series: 'keylane_stalled_since_seconds{job="shop",outbox="outbox",handler="mail",cause="circuit_open"}', values: _x5 60 stale _x23 1500x90 }
@@ -153,6 +195,7 @@ tests:
             exp_annotations:
               summary: The target of a handler is down.
               description: mail, since 1970-01-01 00:25:00 +0000 UTC. `keylane status --table` shows the last error.
+              runbook_url: docs/runbook.md#keylaneoutage
       - { alertname: KeylaneNothingDelivered, eval_time: 6m }
       - { alertname: KeylaneNothingDelivered, eval_time: 29m }
       - alertname: KeylaneNothingDelivered
@@ -162,6 +205,7 @@ tests:
             exp_annotations:
               summary: A handler keeps failing and delivers nothing.
               description: hooks, since 1970-01-01 00:25:00 +0000 UTC. `keylane status --table` shows the last error.
+              runbook_url: docs/runbook.md#keylanenothingdelivered
       - { alertname: KeylaneUndelivered, eval_time: 6m }
       - { alertname: KeylaneUndelivered, eval_time: 29m }
       - alertname: KeylaneUndelivered
@@ -171,10 +215,12 @@ tests:
             exp_annotations:
               summary: A retrying or held record has waited too long.
               description: hooks, since 1970-01-01 00:25:00 +0000 UTC. `keylane status --table` shows the last error.
+              runbook_url: docs/runbook.md#keylaneundelivered
           - exp_labels: { job: shop, outbox: outbox, handler: books, severity: warning }
             exp_annotations:
               summary: A retrying or held record has waited too long.
               description: books, since 1970-01-01 00:25:00 +0000 UTC. `keylane status --table` shows the last error.
+              runbook_url: docs/runbook.md#keylaneundelivered
   - interval: 1m
     input_series:
       - { series: 'keylane_stalled_since_seconds{job="shop",outbox="outbox",handler="audit",cause="missing"}', values: _x5 60 stale _x23 1500x90 }
@@ -187,4 +233,21 @@ tests:
           - exp_labels: { job: shop, outbox: outbox, handler: audit, severity: critical }
             exp_annotations:
               summary: A handler that no worker has blocks keys.
-              description: Deploy it, or run `keylane handlers retire audit --discard`.
+              description: audit, since 1970-01-01 00:25:00 +0000 UTC. Deploy it, or retire it in outbox.
+              runbook_url: docs/runbook.md#keylanemissinghandler
+  # The alert lasts until samples return, here after 27 hours.
+  - interval: 1m
+    external_labels: { outbox_docs: https://docs.example.com }
+    input_series:
+      - { series: 'keylane_backlog_records{job="shop",outbox="outbox"}', values: 0x5 stale _x1600 0x20 }
+      - { series: 'keylane_heartbeats_total{job="shop",outbox="outbox"}', values: 0+12x5 stale }
+    alert_rule_test:
+      - alertname: KeylaneNoSamples
+        eval_time: 26h
+        exp_alerts:
+          - exp_labels: { job: shop, outbox: outbox, severity: critical }
+            exp_annotations:
+              summary: No worker samples the backlog.
+              description: No worker of outbox in job shop reports its backlog.
+              runbook_url: https://docs.example.com/runbook.md#keylanenosamples
+      - { alertname: KeylaneNoSamples, eval_time: 27h }

@@ -112,7 +112,7 @@ fn the_manifests_belong_together() {
     for manifest in [deployment, &manifests["Job"]] {
         let (container, volumes) = (container(manifest), &manifest["spec"]["template"]["spec"]["volumes"]);
         assert_eq!(volumes[0]["configMap"]["name"], config["metadata"]["name"]);
-        assert_eq!(container["envFrom"][0]["secretRef"]["name"], manifests["Secret"]["metadata"]["name"]);
+        assert_eq!(container["envFrom"][0]["secretRef"]["name"], config["metadata"]["name"]);
         let mounted = container["volumeMounts"][0]["mountPath"].as_str().unwrap();
         assert_eq!(container["args"][2].as_str(), Some(&*format!("{mounted}/keylane.toml")));
     }
@@ -141,4 +141,39 @@ fn systemd_takes_the_unit() {
     let said = String::from_utf8_lossy(&verified.stderr).into_owned();
     let ours: Vec<&str> = said.lines().filter(|line| line.contains("keylane-relay")).collect();
     assert!(verified.status.success() && ours.is_empty(), "{said}");
+}
+
+#[test]
+fn the_manifests_can_be_applied_again() {
+    let manifests = manifests();
+    assert!(!manifests.contains_key("Secret"), "it would overwrite the real one");
+    let (job, deployment) = (&manifests["Job"], &manifests["Deployment"]);
+    assert!(job["spec"]["ttlSecondsAfterFinished"].as_i64().is_some(), "the template of a Job is immutable");
+    let pod = |manifest: &Yaml| manifest["spec"]["template"]["spec"]["securityContext"].clone();
+    assert_eq!(pod(job), pod(deployment));
+    assert_eq!(container(job)["securityContext"], container(deployment)["securityContext"]);
+}
+
+#[test]
+fn the_relay_is_scraped() {
+    let deployment = &manifests()["Deployment"];
+    let (pod, port) = (&deployment["spec"]["template"]["metadata"], &container(deployment)["ports"][0]);
+    let number = port["containerPort"].as_i64().unwrap().to_string();
+    assert_eq!(pod["annotations"]["prometheus.io/port"].as_str(), Some(&*number));
+    let monitor = &YamlLoader::load_from_str(&text("prometheus/pod-monitor.yaml")).unwrap()[0]["spec"];
+    assert_eq!(monitor["selector"]["matchLabels"], pod["labels"]);
+    assert_eq!(monitor["podMetricsEndpoints"][0]["port"], port["name"]);
+}
+
+#[test]
+fn every_alert_has_a_description_and_a_section_of_the_runbook() {
+    let (rules, runbook) =
+        (YamlLoader::load_from_str(&text("prometheus/alerts.yml")).unwrap(), text("../docs/runbook.md"));
+    for rule in rules[0]["groups"][0]["rules"].as_vec().unwrap() {
+        let (name, notes) = (rule["alert"].as_str().unwrap(), &rule["annotations"]);
+        assert!(notes["description"].as_str().is_some_and(|text| text.contains("{{")), "{name}");
+        let link = notes["runbook_url"].as_str().unwrap_or_default();
+        assert!(link.ends_with(&format!("/runbook.md#{}", name.to_lowercase())), "{name}");
+        assert!(runbook.contains(&format!("\n### {name}\n")), "{name}");
+    }
 }
