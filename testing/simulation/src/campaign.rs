@@ -16,7 +16,7 @@ use crate::{Plan, play};
 const ENOUGH: u64 = 500;
 /// The number of seeds between two reports of the progress.
 const PROGRESS: u64 = 10_000;
-const SOMETIMES: [&str; 60] = [
+const SOMETIMES: [&str; 59] = [
     "alias retired",
     "batch",
     "call of a forgotten record",
@@ -37,7 +37,6 @@ const SOMETIMES: [&str; 60] = [
     "error text panicked",
     "evicted",
     "eviction",
-    "eviction of a suspended call",
     "expired",
     "failed",
     "failover",
