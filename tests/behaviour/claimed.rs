@@ -72,7 +72,10 @@ pub(crate) async fn two_processes_share_records_and_call_each_once<T: User>(stag
     let (first, second) = (one.start().await.unwrap(), other.start().await.unwrap());
     stage.schedule(&one, &dealt(100, 3)).await;
     other.wake();
-    bounded("all records", ledger.until_done(300)).await;
+    // On a busy machine the whole takes longer than one wait may.
+    for done in [100, 200, 300] {
+        ledger.until_done(done).await;
+    }
     until_empty(&one).await;
     let (keys, calls) = done(&ledger);
     assert_eq!((keys.len(), calls), (300, 300));

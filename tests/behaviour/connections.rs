@@ -144,6 +144,8 @@ pub(crate) async fn an_idle_process_holds_few_connections<T: Doorman>(stage: &St
     let mut config = stage.config.clone();
     // As by default, the replies to heartbeats come often enough to be the only views of the cluster.
     config.cluster.rebalance_interval = Duration::from_secs(2);
+    // Pauses are read over another connection whenever a poll is late, which a short interval makes usual under load.
+    config.delivery.poll_interval = Duration::from_secs(2);
     let builder = Outbox::builder(pool).config(config).observer(stage.signals.clone());
     let outbox = builder.handler(ledger.keeper("bookkeeper")).build().await.unwrap();
     let running = outbox.start().await.unwrap();

@@ -37,6 +37,10 @@ async fn deliver<T: User>(stage: &Stage<T>, mode: Mode) -> Ledger {
     }
     T::commit(work).await;
     let running = outbox.start().await.unwrap();
+    // On a busy machine the whole takes longer than one wait may.
+    for done in (0..148).step_by(20) {
+        ledger.until_done(done).await;
+    }
     until_empty(&outbox).await;
     running.shutdown().await;
     let fetched = stage.signals.picked(|signal| match signal {

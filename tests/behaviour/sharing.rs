@@ -12,6 +12,7 @@ use std::{
 use keylane::{
     Delivery, HandlerError, Registration, Signal, TransactionalHandler,
     handler::Rate,
+    inner::conditions::{Conditions, Passage, Written},
     memory::{Memory, MemoryConnection},
 };
 use tokio::{
@@ -126,6 +127,39 @@ async fn a_transactional_backlog_leaves_memory_to_the_others() {
     until_empty(&outbox).await;
     running.shutdown().await;
     assert_eq!(ledger.assert_in_order(), 900);
+}
+
+/// Every read in id order takes over a second, as on an overloaded server.
+#[derive(Debug)]
+struct SlowScans;
+
+impl Conditions for SlowScans {
+    fn meet(&self, call: &'static str) -> Passage {
+        let before = if call == "scan by id" { Duration::from_millis(1_100) } else { Duration::ZERO };
+        Passage { before, ..Passage::default() }
+    }
+
+    fn now(&self) -> Instant {
+        Instant::now()
+    }
+
+    fn wrote(&self, _: Vec<Written>) {}
+}
+
+/// After such a read, no handler is fetched by itself for a minute.
+#[tokio::test(start_paused = true)]
+async fn a_backlog_leaves_memory_to_the_others_on_a_slow_server() {
+    let mut stage = Paused::new();
+    stage.pool = stage.pool.under(Arc::new(SlowScans));
+    (stage.config.delivery.batch_size, stage.config.delivery.max_in_flight) = (50, 200);
+    let (ledger, go_on) = (Ledger::default(), Arc::new(Semaphore::new(0)));
+    let waiting = Registration::transactional("books", Waiting(go_on));
+    let (outbox, _running) = stage.run([waiting, ledger.keeper("bookkeeper")]).await;
+    let backlog = Vec::from_iter((0..1_000).map(|key| Cancelled { key: format!("key-{key}") }));
+    outbox.transaction(async |tx| outbox.schedule_all(tx, &backlog).await).await.unwrap();
+    sleep(s(15)).await;
+    stage.schedule(&outbox, &many(300)).await;
+    tokio::time::timeout(s(10), ledger.until_done(300)).await.unwrap();
 }
 
 fn many(keys: usize) -> Vec<Placed> {
