@@ -121,7 +121,8 @@ place!(
     "$1, $2, $3, $4, $5",
     connect_postgres,
     "SELECT 'DROP TABLE ' || oid::regclass FROM pg_class WHERE relkind = 'r' AND starts_with(relname, $1) \
-     UNION ALL SELECT 'DROP ROUTINE ' || oid::regprocedure FROM pg_proc WHERE starts_with(proname, $1) \
+     UNION ALL SELECT 'DROP ROUTINE IF EXISTS ' || oid::regprocedure || ' CASCADE' FROM pg_proc \
+     WHERE starts_with(proname, $1) \
      UNION ALL SELECT 'DROP DOMAIN ' || oid::regtype FROM pg_type WHERE typtype = 'd' AND starts_with(typname, $1)"
 );
 place!(

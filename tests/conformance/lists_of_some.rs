@@ -158,6 +158,23 @@ macro_rules! from_sql {
                 a_type_that_nobody_takes_is_refused_in_sql
                 what_workers_could_not_read_is_refused_in_sql
             }
+            raw_events {
+                the_documented_trigger_feeds_the_outbox_from_a_debezium_table
+                a_failed_call_keeps_no_dedup_key
+            }
+        }
+    };
+}
+
+macro_rules! raw_events {
+    ($target:ident) => {
+        stamp! { $target;
+            raw_events {
+                a_raw_event_keeps_its_bytes_media_type_and_deadline
+                a_raw_event_is_delayed_and_deduplicated
+                an_invalid_raw_event_is_rejected_with_its_limit
+                workers_start_on_schema_6
+            }
         }
     };
 }

@@ -57,6 +57,7 @@ mod patience;
 mod plans;
 mod probing;
 mod purging;
+mod raw_events;
 mod releasing;
 mod repairing;
 mod routes;
@@ -81,6 +82,7 @@ mod postgres {
     likeness!(PostgresTarget);
     on_servers!(PostgresTarget);
     from_sql!(PostgresTarget);
+    raw_events!(PostgresTarget);
     by_numbers!(PostgresTarget);
     stamp! { PostgresTarget;
         sql_postgres {
@@ -90,6 +92,11 @@ mod postgres {
             the_hash_ignores_how_a_session_reads_backslashes
             the_order_of_handlers_ignores_the_collation
             a_wake_up_from_sql_reaches_the_workers
+            a_json_payload_may_have_an_escaped_nul
+            routines_follow_their_schema_when_it_is_renamed
+            routines_follow_their_schema_through_a_dump
+            an_upgrade_stays_in_the_schema_of_the_tables
+            an_upgrade_keeps_grants_and_a_security_definer
         }
     }
 }
@@ -101,7 +108,14 @@ mod mariadb {
     likeness!(MariaDbTarget);
     on_servers!(MariaDbTarget);
     from_sql!(MariaDbTarget);
+    raw_events!(MariaDbTarget);
     late_below!(MariaDbTarget);
+    stamp! { MariaDbTarget;
+        raw_events {
+            the_limit_on_nesting_is_named
+            no_procedure_names_its_database
+        }
+    }
 }
 
 mod mysql {
@@ -111,6 +125,7 @@ mod mysql {
     likeness!(MySqlTarget);
     on_servers!(MySqlTarget);
     from_sql!(MySqlTarget);
+    raw_events!(MySqlTarget);
     late_below!(MySqlTarget);
 }
 
@@ -119,6 +134,7 @@ mod sqlite {
     by_sql!(SqliteTarget);
     likeness!(SqliteTarget);
     on_a_file!(SqliteTarget);
+    raw_events!(SqliteTarget);
     stamp! { SqliteTarget;
         sql_sqlite {
             the_documented_insert_works_from_python

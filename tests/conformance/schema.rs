@@ -122,7 +122,7 @@ fn without_delimiters(script: &str) -> String {
 }
 
 /// Tables made by a DBA with the script of this version, beside those of the case.
-async fn made_by_hand<T: SqlTarget>(outbox: &Outbox<T>, version: i64) -> Outbox<T> {
+pub(crate) async fn made_by_hand<T: SqlTarget>(outbox: &Outbox<T>, version: i64) -> Outbox<T> {
     let by_hand = outbox.beside();
     if let Some(schema) = by_hand.tables.schema() {
         outbox.execute(&format!("CREATE SCHEMA {schema}")).await;
@@ -150,7 +150,7 @@ pub(crate) async fn a_dba_brings_tables_up_by_the_script_from_their_version<T: S
     by_hand.execute(&without_delimiters(&by_hand.store.script(2))).await;
     by_hand.store.check().await.unwrap();
     by_hand.store.migrate().await.unwrap();
-    assert_eq!(by_hand.store.script(6), "");
+    assert_eq!(by_hand.store.script(7), "");
 }
 
 pub(crate) async fn tables_without_a_version_are_taken_over<T: SqlTarget>(outbox: &Outbox<T>) {
@@ -163,11 +163,11 @@ pub(crate) async fn tables_without_a_version_are_taken_over<T: SqlTarget>(outbox
 }
 
 pub(crate) async fn tables_that_differ_are_refused_with_what_they_lack<T: SqlTarget>(outbox: &Outbox<T>) {
-    let by_hand = made_by_hand(outbox, 6).await;
+    let by_hand = made_by_hand(outbox, 7).await;
     by_hand.execute("ALTER TABLE {outbox}partition RENAME COLUMN crashes TO crushes").await;
     for refused in [by_hand.store.check().await, by_hand.store.migrate().await] {
         let refused = refused.unwrap_err();
-        assert!(matches!(refused, SchemaError::Differs { expected: 6, .. }), "{refused:?}");
+        assert!(matches!(refused, SchemaError::Differs { expected: 7, .. }), "{refused:?}");
         assert!(refused.to_string().contains("crashes"), "{refused}");
     }
 }
@@ -193,11 +193,11 @@ pub(crate) async fn a_migration_that_cannot_succeed_fails_at_once<T: SqlTarget>(
 pub(crate) async fn a_schema_one_version_ahead_is_accepted<T: SqlTarget>(outbox: &Outbox<T>) {
     let mut worker = outbox.join().await;
     outbox.execute("ALTER TABLE {outbox}record ADD COLUMN more INT").await;
-    outbox.execute("UPDATE {outbox}meta SET schema_version = 7").await;
+    outbox.execute("UPDATE {outbox}meta SET schema_version = 8").await;
     outbox.store.check().await.unwrap();
     outbox.store.migrate().await.unwrap();
     let id = outbox.schedule_keys(&["order-1"]).await[0];
     worker.settle([(id, 0, keylane::inner::Change::Complete)]).await;
     assert!(outbox.pending().await.is_empty());
-    assert_eq!(outbox.number("SELECT schema_version FROM {outbox}meta").await, 7);
+    assert_eq!(outbox.number("SELECT schema_version FROM {outbox}meta").await, 8);
 }

@@ -8,6 +8,7 @@ use sqlx::{AssertSqlSafe, Row};
 use crate::{
     from_sql::list_handlers,
     outbox::Outbox,
+    schema::made_by_hand,
     target::{PostgresTarget as Pg, SqlTarget},
 };
 
@@ -90,4 +91,97 @@ pub(crate) async fn a_wake_up_from_sql_reaches_the_workers(outbox: &Outbox<Pg>) 
     let mut listener = notifier.listen().await.unwrap();
     outbox.execute("SELECT {outbox}wake()").await;
     tokio::time::timeout(Duration::from_secs(30), listener.recv()).await.expect("a notification").unwrap();
+}
+
+pub(crate) async fn a_json_payload_may_have_an_escaped_nul(outbox: &Outbox<Pg>) {
+    const PAYLOAD: &str = r#"["a\u0000b"]"#;
+    list_handlers(outbox).await;
+    for headers in ["", ", '{}'::json", ", '{}'::jsonb"] {
+        outbox.execute(&format!("SELECT {{outbox}}schedule('t', 'k', '{PAYLOAD}'::json{headers})")).await;
+    }
+    let records = outbox.pending().await;
+    assert_eq!(Vec::from_iter(records.iter().map(|record| &*record.payload)), [PAYLOAD.as_bytes(); 3]);
+}
+
+/// Calls every routine of this schema, which writes three records.
+fn calls(schema: &str) -> String {
+    let key = "k".repeat(40);
+    format!(
+        "SELECT {schema}.outbox_schedule('t', '{key}', '1'), {schema}.outbox_schedule('t', 'k', '1'::json), \
+         {schema}.outbox_schedule_raw('t', 'k', '1', 'text/plain'), {schema}.outbox_partition_of('{key}')"
+    )
+}
+
+fn count(schema: &str) -> String {
+    format!("SELECT count(*) FROM {schema}.outbox_record")
+}
+
+/// Another outbox takes the old name, and the session has already called the routines.
+pub(crate) async fn routines_follow_their_schema_when_it_is_renamed(outbox: &Outbox<Pg>) {
+    list_handlers(outbox).await;
+    let other = outbox.beside();
+    let (old, new) = (outbox.tables.schema().unwrap(), other.tables.schema().unwrap());
+    let mut conn = Pg::connection(&outbox.pool).await;
+    Pg::execute(&mut conn, format!("SET search_path = {old}; {}", calls(old))).await.unwrap();
+    Pg::execute(&mut conn, format!("ALTER SCHEMA {old} RENAME TO {new}")).await.unwrap();
+    Pg::execute(&mut conn, calls(new)).await.unwrap();
+    outbox.store.migrate().await.unwrap();
+    list_handlers(outbox).await;
+    Pg::execute(&mut conn, calls(new)).await.unwrap();
+    assert_eq!((Pg::number(&mut conn, count(new)).await, Pg::number(&mut conn, count(old)).await), (9, 0));
+    let is_kept = format!("SELECT (current_setting('search_path') = '{old}')::int::int8");
+    assert_eq!(Pg::number(&mut conn, is_kept).await, 1);
+    a_wake_up_from_sql_reaches_the_workers(&other).await;
+}
+
+/// The usual way to copy a schema: rename it, dump it, rename it back and restore.
+pub(crate) async fn routines_follow_their_schema_through_a_dump(outbox: &Outbox<Pg>) {
+    list_handlers(outbox).await;
+    let other = outbox.beside();
+    let (original, copy) = (outbox.tables.schema().unwrap(), other.tables.schema().unwrap());
+    let script = format!(
+        r#"psql -qc 'ALTER SCHEMA {original} RENAME TO {copy}' "$0" && dump=$(pg_dump -n {copy} "$0") &&
+           psql -qc 'ALTER SCHEMA {copy} RENAME TO {original}' "$0" && printf '%s\n' "$dump" | psql -qv ON_ERROR_STOP=1 "$0""#
+    );
+    let url = keylane_testkit::url("KEYLANE_TEST_POSTGRES_URL");
+    let done = tokio::process::Command::new("sh").args(["-c", &script, &url]).output().await.unwrap();
+    assert!(done.status.success(), "{}", String::from_utf8_lossy(&done.stderr));
+    outbox.execute(&calls(copy)).await;
+    assert_eq!((outbox.number(&count(copy)).await, outbox.number(&count(original)).await), (3, 0));
+}
+
+/// No schema is configured, and the tables are in the second schema of the path.
+pub(crate) async fn an_upgrade_stays_in_the_schema_of_the_tables(outbox: &Outbox<Pg>) {
+    let older = made_by_hand(outbox, 6).await;
+    let schema = older.tables.schema().unwrap();
+    let mut settings = outbox.settings(keylane::Completed::Delete);
+    settings.tables = Tables::default();
+    let mut conn = Pg::connection(&outbox.pool).await;
+    for sql in [
+        format!("CREATE SCHEMA {schema}_first; SET search_path = {schema}_first, {schema}"),
+        outbox.store_with(settings).script(6),
+        // This fails if anything was created in it.
+        format!("DROP SCHEMA {schema}_first; INSERT INTO outbox_handler VALUES ('t', 'mail')"),
+        calls(schema),
+    ] {
+        Pg::execute(&mut conn, sql).await.unwrap();
+    }
+    assert_eq!(Pg::number(&mut conn, count(schema)).await, 3);
+}
+
+/// The producer may call one function, and nothing else.
+pub(crate) async fn an_upgrade_keeps_grants_and_a_security_definer(outbox: &Outbox<Pg>) {
+    let older = made_by_hand(outbox, 6).await;
+    let (app, function) =
+        (older.tables.schema().unwrap(), "{outbox}schedule(text, text, jsonb, jsonb, uuid)");
+    let prepare = format!(
+        "INSERT INTO {{outbox}}handler VALUES ('t', 'mail'); CREATE ROLE {app}; GRANT USAGE ON SCHEMA {app} TO {app}; \
+         REVOKE EXECUTE ON ALL FUNCTIONS IN SCHEMA {app} FROM PUBLIC; \
+         ALTER FUNCTION {function} SECURITY DEFINER; GRANT EXECUTE ON FUNCTION {function} TO {app}"
+    );
+    older.execute(&prepare).await;
+    older.store.migrate().await.unwrap();
+    let call = format!("SET ROLE {app}; SELECT {{outbox}}schedule('t', 'k', '1'); RESET ROLE");
+    older.execute(&format!("{call}; DROP OWNED BY {app}; DROP ROLE {app}")).await;
+    assert_eq!(older.pending().await.len(), 1);
 }

@@ -26,7 +26,7 @@ use crate::{
 };
 
 /// The schema version that this build makes: the number of its last migration.
-pub(crate) const SCHEMA_VERSION: i64 = 6;
+pub(crate) const SCHEMA_VERSION: i64 = 7;
 
 /// The longest time of a migration, which may take long on a busy server.
 const MIGRATION_LIMIT: std::time::Duration = std::time::Duration::from_secs(300);
@@ -75,6 +75,7 @@ migrations!(
     4 "0004_calls_and_dead_letters",
     5 "0005_claimed_mode",
     6 "0006_production",
+    7 "0007_raw_events",
 );
 
 #[async_trait]

@@ -11,7 +11,7 @@ use super::{
 
 /// Queries for the statements that drop what has the prefix `@`, dependents first.
 const POSTGRES: &[&str] = &[
-    "SELECT 'DROP FUNCTION ' || oid::regprocedure FROM pg_proc WHERE proname LIKE '@%'",
+    "SELECT 'DROP FUNCTION IF EXISTS ' || oid::regprocedure || ' CASCADE' FROM pg_proc WHERE proname LIKE '@%'",
     "SELECT 'DROP TABLE ' || oid::regclass FROM pg_class WHERE relkind = 'r' AND relname LIKE '@%'",
     "SELECT 'DROP SEQUENCE ' || oid::regclass FROM pg_class WHERE relkind = 'S' AND relname LIKE '@%'",
     "SELECT 'DROP DOMAIN ' || oid::regtype FROM pg_type WHERE typtype = 'd' AND typname LIKE '@%'",

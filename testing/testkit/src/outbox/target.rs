@@ -178,11 +178,13 @@ macro_rules! mysql_target {
                             WHERE table_schema = database() AND table_name LIKE ?";
                 let tables: Vec<String> =
                     sqlx::query_scalar(find).bind(format!("{unique}%")).fetch_all(pool).await.unwrap();
-                let mut drop: Vec<String> = tables.iter().map(|table| format!("DROP TABLE {table}")).collect();
+                let mut drop: Vec<String> =
+                    tables.iter().map(|table| format!("DROP TABLE {table}")).collect();
                 // The tables of the case, and those of an outbox beside it.
                 let outboxes = tables.iter().filter_map(|table| table.strip_suffix("_meta"));
-                drop.extend(outboxes.map(|outbox| {
-                    format!("DROP PROCEDURE IF EXISTS {outbox}_schedule; DROP PROCEDURE IF EXISTS {outbox}_partition_of")
+                drop.extend(outboxes.flat_map(|outbox| {
+                    ["schedule", "schedule_raw", "partition_of"]
+                        .map(|name| format!("DROP PROCEDURE IF EXISTS {outbox}_{name}"))
                 }));
                 if !drop.is_empty() {
                     pool.execute(sqlx::raw_sql(AssertSqlSafe(drop.join("; ")))).await.unwrap();

@@ -5,3 +5,4 @@ GRANT SELECT ON {outbox}handler TO {to};
 GRANT SELECT, INSERT, UPDATE ON {outbox}key TO {to};
 GRANT EXECUTE ON PROCEDURE {outbox}partition_of TO {to};
 GRANT EXECUTE ON PROCEDURE {outbox}schedule TO {to};
+GRANT EXECUTE ON PROCEDURE {outbox}schedule_raw TO {to};
