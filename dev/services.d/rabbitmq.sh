@@ -1,9 +1,10 @@
 # RabbitMQ, from the distribution. The scripts on PATH switch users and drop the environment, so they are not used.
 
-RABBITMQ_SCRIPTS=/usr/lib/rabbitmq/bin
+# KEYLANE_RABBITMQ_SCRIPTS selects another installation, whose Erlang must be on PATH.
+RABBITMQ_SCRIPTS=${KEYLANE_RABBITMQ_SCRIPTS:-/usr/lib/rabbitmq/bin}
 
 rabbitmq_packages() {
-  [ -x $RABBITMQ_SCRIPTS/rabbitmq-server ] || echo rabbitmq-server
+  [ -x "$RABBITMQ_SCRIPTS/rabbitmq-server" ] || echo rabbitmq-server
   command -v openssl >/dev/null || echo openssl
 }
 
@@ -45,7 +46,7 @@ rabbitmq_start() {
   echo '[].' >"$D/plugins"
   rabbitmq_settings "$D" >"$D/rabbitmq.conf"
   rabbitmq_variables "$D" >"$D/variables"
-  printf '#!/bin/sh\n. "%s"\nexec %s "$@"\n' "$D/variables" $RABBITMQ_SCRIPTS/rabbitmqctl >"$S/rabbitmq/ctl"
+  printf '#!/bin/sh\n. "%s"\nexec %s "$@"\n' "$D/variables" "$RABBITMQ_SCRIPTS/rabbitmqctl" >"$S/rabbitmq/ctl"
   chmod +x "$S/rabbitmq/ctl"
   launch rabbitmq sh -c ". '$D/variables'; setpriv --pdeathsig KILL epmd &
     RABBITMQ_ALLOW_INPUT=1 exec $RABBITMQ_SCRIPTS/rabbitmq-server -noinput"
@@ -61,5 +62,6 @@ rabbitmq_env() {
   echo "export KEYLANE_TEST_RABBITMQ_URL='amqp://keylane:keylane@127.0.0.1:$(<"$S/rabbitmq/port")/%2f'"
   echo "export KEYLANE_TEST_RABBITMQ_TLS_URL='amqps://keylane:keylane@127.0.0.1:$(<"$S/rabbitmq/tls-port")/%2f'"
   echo "export KEYLANE_TEST_RABBITMQ_CA='$S/data/rabbitmq/certificate.pem'"
+  echo "export KEYLANE_TEST_RABBITMQ_SERVER='$RABBITMQ_SCRIPTS/rabbitmq-server'"
   echo "export KEYLANE_TEST_RABBITMQ_CTL='$S/rabbitmq/ctl'"
 }

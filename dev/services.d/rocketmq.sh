@@ -1,5 +1,5 @@
 # Apache RocketMQ, from Maven's registry: a proxy with an embedded broker, and a name server as its child process.
-# The proxy accepts TLS and plain connections on one port, and requires credentials.
+# The proxy accepts TLS and plain connections on one port, and requires credentials and ACLs.
 
 ROCKETMQ_VERSION=5.5.0
 # Of all its jars together.
@@ -44,6 +44,7 @@ maxIndexNum=500000
 maxHashSlotNum=10000
 diskMaxUsedSpaceRatio=95
 authenticationMetadataProvider=org.apache.rocketmq.auth.authentication.provider.LocalAuthenticationMetadataProvider
+authorizationMetadataProvider=org.apache.rocketmq.auth.authorization.provider.LocalAuthorizationMetadataProvider
 initAuthenticationUser={"username":"keylane","password":"keylane"}
 CONF
 }
@@ -61,6 +62,8 @@ rocketmq_proxy_settings() {
   "tlsKeyPath": "$1/key.pem",
   "tlsCertPath": "$1/certificate.pem",
   "authenticationEnabled": true,
+  "authorizationEnabled": true,
+  "authorizationMetadataProvider": "org.apache.rocketmq.proxy.auth.ProxyAuthorizationMetadataProvider",
   "authenticationMetadataProvider": "org.apache.rocketmq.proxy.auth.ProxyAuthenticationMetadataProvider"
 }
 JSON

@@ -77,10 +77,28 @@ pub(crate) enum DeclaredForm {
     },
 }
 
+/// The setting of a sink from which its timeout follows.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct TimeoutOrigin {
+    pub(crate) setting: &'static str,
+    pub(crate) value: Duration,
+    waits: u32,
+}
+
+impl TimeoutOrigin {
+    const MARGIN: Duration = Duration::from_secs(10);
+
+    /// The largest value of the setting that gives at most this timeout.
+    pub(crate) fn within(&self, timeout: Duration) -> Option<Duration> {
+        timeout.checked_sub(Self::MARGIN)?.checked_div(self.waits).filter(|value| !value.is_zero())
+    }
+}
+
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Options {
     pub(crate) retry: Option<RetryPolicy>,
     pub(crate) timeout: Option<Duration>,
+    pub(crate) timeout_origin: Option<TimeoutOrigin>,
     pub(crate) concurrency: Option<usize>,
     pub(crate) rate: Option<Rate>,
     /// `Some(None)` opts out of the outbox's breaker.
@@ -301,7 +319,15 @@ impl Registration {
 
     /// Sets the longest time of one call. Default: the setting of the outbox.
     pub fn timeout(mut self, timeout: Duration) -> Self {
-        self.options.timeout = Some(timeout);
+        (self.options.timeout, self.options.timeout_origin) = (Some(timeout), None);
+        self
+    }
+
+    /// Sets the timeout of a sink that waits at most `waits` times for the `value` of its own `setting` in one call,
+    /// with a margin of 10 s. If that is too long for the cluster, the error of `build` names the setting.
+    pub fn timeout_from_setting(mut self, setting: &'static str, value: Duration, waits: u32) -> Self {
+        self = self.timeout(value.saturating_mul(waits).saturating_add(TimeoutOrigin::MARGIN));
+        self.options.timeout_origin = Some(TimeoutOrigin { setting, value, waits });
         self
     }
 

@@ -80,6 +80,7 @@ pub(crate) struct Entry {
     pub(crate) form: Form,
     pub(crate) retry: RetryPolicy,
     pub(crate) timeout: Duration,
+    pub(crate) timeout_origin: Option<super::registration::TimeoutOrigin>,
     /// The most runs of the handler at once.
     pub(crate) concurrency: Option<usize>,
     pub(crate) rate: Option<Rate>,
@@ -227,6 +228,7 @@ fn entry(id: String, takes: RecordTypes, form: Form, options: Options, defaults:
         form,
         retry: options.retry.unwrap_or_else(|| defaults.retry.clone()),
         timeout: options.timeout.unwrap_or(defaults.timeout),
+        timeout_origin: options.timeout_origin,
         concurrency: options.concurrency,
         rate: options.rate,
         circuit_breaker: options.circuit_breaker.unwrap_or_else(|| defaults.circuit_breaker.clone()),

@@ -10,6 +10,7 @@ const LIMIT: u64 = 2_500_000;
 /// Each published crate and its folder.
 const CRATES: &[(&str, &str)] = &[
     ("keylane", ""),
+    ("keylane-aws", "crates/sink-aws"),
     ("keylane-bench", "crates/bench"),
     ("keylane-cli", "crates/cli"),
     ("keylane-macros", "crates/macros"),

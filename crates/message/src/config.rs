@@ -40,6 +40,13 @@ pub struct RouteConfig {
     /// The record types of the route, with `*` for any text. None: all types.
     #[serde(default)]
     pub events: Vec<String>,
+    /// Headers that a record must have, with exactly these values: see [`Route::when_header`].
+    #[serde(
+        default,
+        deserialize_with = "crate::secret::secret_table",
+        skip_serializing_if = "BTreeMap::is_empty"
+    )]
+    pub when: BTreeMap<String, String>,
     /// The target: a topic, or the URL of an endpoint.
     pub to: String,
     /// The key of the messages. Default: the record key. Records of one key must get one key, or their order ends.
@@ -145,6 +152,7 @@ impl RouteConfig {
     pub fn new(to: impl Into<String>) -> Self {
         Self {
             events: Vec::new(),
+            when: BTreeMap::new(),
             to: to.into(),
             key: None,
             headers: BTreeMap::new(),
@@ -173,6 +181,7 @@ impl RouteConfig {
         if !self.events.is_empty() {
             route = route.events(self.events.iter().cloned());
         }
+        route = self.when.iter().fold(route, |route, (name, value)| route.when_header(name, value));
         if let Some(key) = &self.key {
             route = route.key_template(template("key", key)?);
         }

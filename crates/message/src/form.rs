@@ -64,4 +64,6 @@ pub enum Binding {
     Amqp,
     /// Attributes as in Kafka. A target is `topic` or `topic:tag`.
     RocketMq,
+    /// SQS and SNS. They allow too few attributes for binary mode, so a CloudEvent is always structured.
+    Aws,
 }

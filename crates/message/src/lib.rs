@@ -22,6 +22,9 @@
 mod breaker;
 mod cause;
 mod config;
+mod dead_letters;
+mod duration;
+mod escape;
 mod event;
 mod form;
 mod read;
@@ -37,14 +40,22 @@ mod write;
 
 pub use cause::Cause;
 pub use config::{RouteConfig, RouteError, RouteProblem};
+pub use dead_letters::RoutedSink;
+#[doc(hidden)]
+pub use duration::{duration, optional_duration};
 pub use event::Event;
 pub use form::{Binding, Form};
-pub use read::{ReadError, Received, TraceContext};
+pub use read::{PACKED_HEADERS, ReadError, Received, TraceContext};
 pub use route::{Message, Route};
-pub use routes::Routes;
+pub use routes::{NoMessage, Routes, Selected};
 #[doc(hidden)]
 pub use secret::secret_table;
 pub use sink::{Routed, Routing, Sink, route};
 pub use template::{Template, TemplateError};
 pub use topic::is_topic_name;
 pub use write::MessageHeaders;
+
+/// Compiles the code in the manual.
+#[cfg(doctest)]
+#[doc = include_str!("../../../docs/messages.md")]
+pub struct Page;

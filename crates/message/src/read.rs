@@ -13,6 +13,9 @@ use crate::{
     write::{CLOUD_EVENTS_JSON, CONTENT_TYPE, PAYLOAD_TYPE, SEQUENCE, TYPE, is_json},
 };
 
+/// The header that holds, as a JSON object, the headers for which a message had no room. [`Received`] unpacks it.
+pub const PACKED_HEADERS: &str = "keylane-headers";
+
 /// The facts of an event as its message has them. A fact without a place in the form is `None`.
 ///
 /// ```
@@ -141,7 +144,13 @@ impl Headers {
     fn of<'h>(headers: impl IntoIterator<Item = (&'h str, &'h [u8])>) -> Self {
         let text =
             |(name, value): (&str, &[u8])| Some((name.to_owned(), String::from_utf8(value.to_vec()).ok()?));
-        Self(headers.into_iter().filter_map(text).collect())
+        let mut headers: BTreeMap<String, String> = headers.into_iter().filter_map(text).collect();
+        if let Some(mut packed) = headers.get(PACKED_HEADERS).and_then(|json| unpack(json)) {
+            headers.remove(PACKED_HEADERS);
+            packed.append(&mut headers);
+            return Self(packed);
+        }
+        Self(headers)
     }
 
     fn name(&self, wanted: &str) -> Option<&String> {
@@ -273,6 +282,10 @@ impl Headers {
         received.headers = all.unwrap_or(self.0);
         Ok(())
     }
+}
+
+fn unpack(json: &str) -> Option<BTreeMap<String, String>> {
+    serde_json::from_str(json).ok()
 }
 
 fn is_uuid(text: &str) -> bool {

@@ -1,15 +1,18 @@
 //! Routes: the target and the form of each record's message. Pure functions of the record.
 
 mod check;
+mod content;
 mod failures;
 
 use std::{borrow::Cow, collections::BTreeMap, fmt, sync::Arc};
 
 use keylane::{Failure, HandlerError, Record, RecordTypes, RetryPolicy};
 
+use self::content::{Body, Condition};
 use crate::{
     breaker::Choice,
     cause::Cause,
+    escape,
     event::Event,
     form::{Binding, Form},
     template::Template,
@@ -58,6 +61,8 @@ pub struct Route {
     statuses: BTreeMap<u16, bool>,
     pub(crate) circuit_breaker: Choice,
     tombstone: bool,
+    conditions: Vec<Condition>,
+    body: Option<Body>,
 }
 
 /// The target of dead letters.
@@ -122,6 +127,8 @@ impl fmt::Debug for Route {
             .field("statuses", &self.statuses)
             .field("circuit_breaker", &self.circuit_breaker)
             .field("tombstone", &self.tombstone)
+            .field("conditions", &self.conditions.len())
+            .field("maps_body", &self.body.is_some())
             .finish()
     }
 }
@@ -154,6 +161,8 @@ impl Route {
             statuses: BTreeMap::new(),
             circuit_breaker: None,
             tombstone: false,
+            conditions: Vec::new(),
+            body: None,
         }
     }
 
@@ -259,9 +268,14 @@ impl Route {
     }
 
     /// The message of a record. `source` is the source of its CloudEvent.
+    ///
+    /// If the function of [`Route::body`] fails, the payload is empty. Sinks should use
+    /// [`Routes::select`](crate::Routes::select), which returns that error.
     pub fn message<'a>(&'a self, record: &'a Record, source: &'a str, binding: Binding) -> Message<'a> {
-        let event = Event::of(record, source);
-        self.build(record, &event, binding, &self.target, None)
+        match self.mapped(record).unwrap_or_else(|_| Some(Vec::new())) {
+            Some(payload) => self.message_with(record, Some(&payload), source, binding).into_owned(),
+            None => self.message_with(record, None, source, binding),
+        }
     }
 
     /// The dead letter of a record that has failed for good: its message with the headers of a [`Cause`], for
@@ -307,11 +321,15 @@ impl Route {
             true => (event.write_form(self.form.without_envelope(), binding).0, Cow::default()),
             false => event.write_form(self.form, binding),
         };
-        headers.extend(cause.into_iter().flat_map(Cause::headers));
+        let causes = cause.into_iter().flat_map(Cause::headers);
+        headers.extend(causes.map(|(name, value)| (name, escape::value(value, binding))));
         for (name, value) in &self.headers {
-            write::add(&mut headers, Cow::Borrowed(name), value.of(record, event));
+            // A fixed value that cannot be sent is a mistake in the route, which the sink reports.
+            let value =
+                value.fixed().map_or_else(|| escape::value(value.of(record, event), binding), Cow::from);
+            write::add(&mut headers, Cow::Borrowed(name), value);
         }
-        event.add_own(&mut headers);
+        event.add_own(&mut headers, binding);
         let key = self.key.as_ref().map_or(Cow::Borrowed(event.key), |key| key.of(record, event));
         Message { target: target.target(record, event, binding), key, headers, body, tombstone }
     }

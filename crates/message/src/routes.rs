@@ -10,7 +10,7 @@ use crate::{
     route::{Message, Route},
 };
 
-/// The routes of a sink, in order. A record takes the first route that accepts its type.
+/// The routes of a sink, in order. A record takes the first route that [accepts](Route::accepts) it.
 ///
 /// ```
 /// use keylane_message::{Route, Routes};
@@ -21,17 +21,81 @@ use crate::{
 /// assert!(routes.has_dead_letters());
 /// ```
 #[derive(Debug, Default)]
-pub struct Routes(Vec<Route>);
+pub struct Routes {
+    routes: Vec<Route>,
+    skip_unrouted: bool,
+    has_many_destinations: bool,
+}
+
+/// Why a record has no message. It should fail permanently.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+#[non_exhaustive]
+pub enum NoMessage {
+    /// No route takes this record type.
+    #[error("no route takes the type {0}: add one, or skip unrouted records")]
+    Unrouted(String),
+    /// The function of [`Route::body`] has failed with this error.
+    #[error("the route cannot map the payload: {0}")]
+    Body(String),
+}
+
+/// A record with its route and its mapped payload.
+pub struct Selected<'a> {
+    /// The route.
+    pub route: &'a Route,
+    /// The position of the route in its sink, from 0.
+    pub position: usize,
+    record: &'a Record,
+    mapped: Option<Vec<u8>>,
+}
+
+impl Selected<'_> {
+    /// The message. `source` is the source of its CloudEvent.
+    pub fn message<'a>(&'a self, source: &'a str, binding: Binding) -> Message<'a> {
+        self.route.message_with(self.record, self.mapped.as_deref(), source, binding)
+    }
+}
 
 impl Routes {
     /// Adds a route after the others.
     pub fn add(&mut self, route: Route) {
-        self.0.push(route);
+        self.routes.push(route);
     }
 
-    /// The route of a record. `None` if no route accepts its type.
+    /// Takes records of all types, and skips those without a route.
+    pub fn skip_unrouted(&mut self) {
+        self.skip_unrouted = true;
+    }
+
+    /// Declares that the destination varies by record even where a target is fixed, which turns the default circuit
+    /// breaker off.
+    pub fn many_destinations(&mut self) {
+        self.has_many_destinations = true;
+    }
+
+    /// Chooses the route of a record and maps its payload. `None` if the record should complete without being sent.
+    ///
+    /// # Errors
+    /// No route takes the record's type, or the mapping has failed.
+    pub fn select<'a>(&'a self, record: &'a Record) -> Result<Option<Selected<'a>>, NoMessage> {
+        match self.routes.iter().enumerate().find(|(_, route)| route.accepts(record)) {
+            Some((position, route)) => {
+                let mapped = route.mapped(record).map_err(NoMessage::Body)?;
+                Ok(Some(Selected { route, position, record, mapped }))
+            }
+            None if self.is_meant_for(record) => Ok(None),
+            None => Err(NoMessage::Unrouted(record.delivery.record_type.to_string())),
+        }
+    }
+
+    /// Whether the sink has asked for records of this type, so that one without a route was filtered out.
+    pub(crate) fn is_meant_for(&self, record: &Record) -> bool {
+        self.skip_unrouted || self.routes.iter().any(|route| route.takes(&record.delivery.record_type))
+    }
+
+    /// The route of a record. `None` if no route accepts it.
     pub fn of(&self, record: &Record) -> Option<&Route> {
-        self.0.iter().find(|route| route.takes(&record.delivery.record_type))
+        self.routes.iter().find(|route| route.accepts(record))
     }
 
     /// Attaches the retry policy of a record's route, if it has one, to the record's failure.
@@ -43,10 +107,10 @@ impl Routes {
     }
 
     /// The record types for which to register a sink: the types of its routes, or all types if a route names
-    /// none.
+    /// none or unrouted records are skipped.
     pub fn record_types(&self) -> RecordTypes {
-        let types = self.0.iter().map(|route| route.record_types().clone());
-        types.reduce(RecordTypes::or).unwrap_or_else(RecordTypes::all)
+        let types = self.routes.iter().map(|route| route.record_types().clone());
+        types.reduce(RecordTypes::or).filter(|_| !self.skip_unrouted).unwrap_or_else(RecordTypes::all)
     }
 
     /// Gives the registration of a sink its circuit breaker: the one that a route chooses, or else the default if all
@@ -60,15 +124,16 @@ impl Routes {
     }
 
     fn circuit_breaker(&self, binding: Binding) -> Option<CircuitBreaker> {
-        let chosen = self.0.iter().find_map(|route| route.circuit_breaker.clone());
-        let url = self.0.first().and_then(Route::service_url);
-        let is_one_url = url.is_some() && self.0.iter().all(|route| route.service_url() == url);
-        chosen.unwrap_or_else(|| (binding != Binding::Http || is_one_url).then(CircuitBreaker::default))
+        let chosen = self.routes.iter().find_map(|route| route.circuit_breaker.clone());
+        let url = self.routes.first().and_then(Route::service_url);
+        let is_one_url = url.is_some() && self.routes.iter().all(|route| route.service_url() == url);
+        let is_one = !self.has_many_destinations && (binding != Binding::Http || is_one_url);
+        chosen.unwrap_or_else(|| is_one.then(CircuitBreaker::default))
     }
 
     /// Whether a route has dead letters. The sink then needs a fallback.
     pub fn has_dead_letters(&self) -> bool {
-        self.0.iter().any(Route::has_dead_letters)
+        self.routes.iter().any(Route::has_dead_letters)
     }
 
     /// Writes a record that has failed for good into the table of dead letters. `None` if its route does not
@@ -102,7 +167,7 @@ impl Routes {
 
     /// The number of routes.
     pub fn count(&self) -> usize {
-        self.0.len()
+        self.routes.len()
     }
 }
 
@@ -114,7 +179,9 @@ mod tests {
     /// The `keys` of the breaker of a sink with these routes.
     fn keys(binding: Binding, routes: &[&str]) -> Option<usize> {
         let route = |text: &&str| toml::from_str::<RouteConfig>(text).unwrap().route().unwrap();
-        Routes(routes.iter().map(route).collect()).circuit_breaker(binding).map(|breaker| breaker.keys)
+        Routes { routes: routes.iter().map(route).collect(), ..Routes::default() }
+            .circuit_breaker(binding)
+            .map(|breaker| breaker.keys)
     }
 
     #[test]

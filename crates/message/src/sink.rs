@@ -1,5 +1,7 @@
 //! A sink and its routes in one expression.
 
+use std::error::Error;
+
 use keylane::{CircuitBreaker, Record, Registration, RetryPolicy};
 
 use crate::{form::Form, route::Route};
@@ -103,6 +105,25 @@ impl<S: Sink> Routed<S> {
         value: impl Fn(&Record) -> String + Send + Sync + 'static,
     ) -> Self {
         self.with(|route| route.header_by(name, value))
+    }
+
+    /// Like [`Route::when`].
+    pub fn when(self, condition: impl Fn(&Record) -> bool + Send + Sync + 'static) -> Self {
+        self.with(|route| route.when(condition))
+    }
+
+    /// Like [`Route::when_header`].
+    pub fn when_header(self, name: impl Into<String>, value: impl Into<String>) -> Self {
+        self.with(|route| route.when_header(name, value))
+    }
+
+    /// Like [`Route::body`].
+    pub fn body(
+        self,
+        content_type: impl Into<String>,
+        map: impl Fn(&Record) -> Result<Vec<u8>, Box<dyn Error + Send + Sync>> + Send + Sync + 'static,
+    ) -> Self {
+        self.with(|route| route.body(content_type, map))
     }
 
     /// Like [`Route::form`].

@@ -8,6 +8,7 @@ use serde::Serialize;
 use serde_json::value::RawValue;
 
 use crate::{
+    escape,
     event::Event,
     form::{Binding, Form},
 };
@@ -32,35 +33,40 @@ impl<'a> Event<'a> {
     /// form. A header of the event that the form has, too, is left out.
     pub fn write(&self, form: Form, binding: Binding) -> (MessageHeaders<'a>, Cow<'a, [u8]>) {
         let (mut headers, body) = self.write_form(form, binding);
-        self.add_own(&mut headers);
+        self.add_own(&mut headers, binding);
         (headers, body)
     }
 
     /// Like [`Event::write`], without the headers of the event.
     pub(crate) fn write_form(&self, form: Form, binding: Binding) -> (MessageHeaders<'a>, Cow<'a, [u8]>) {
         let payload = Cow::Borrowed(self.payload);
-        match form {
+        let (mut headers, body) = match form {
+            Form::CloudEvents if binding == Binding::Aws => self.structured(),
             Form::CloudEvents => (self.attributes(binding), payload),
             Form::CloudEventsJson => self.structured(),
             Form::BaseEvent => self.envelope(),
             Form::Debezium => (self.debezium(), payload),
             Form::Plain => (Vec::new(), payload),
+        };
+        for (_, value) in &mut headers {
+            *value = escape::value(std::mem::take(value), binding);
         }
+        (headers, body)
     }
 
     /// Adds the headers of the event.
-    pub(crate) fn add_own(&self, headers: &mut MessageHeaders<'a>) {
+    pub(crate) fn add_own(&self, headers: &mut MessageHeaders<'a>, binding: Binding) {
         let of_form = headers.len();
         for (name, value) in self.headers {
             if !has(&headers[..of_form], name) {
-                headers.push((Cow::Borrowed(name), Cow::Borrowed(value)));
+                headers.push((escape::name(name.into(), binding), escape::value(value.into(), binding)));
             }
         }
     }
 
     fn attributes(&self, binding: Binding) -> MessageHeaders<'a> {
         let (names, encoded) = match binding {
-            Binding::Kafka | Binding::RocketMq => (&KAFKA, false),
+            Binding::Kafka | Binding::RocketMq | Binding::Aws => (&KAFKA, false),
             Binding::Http | Binding::Nats => (&HTTP, true),
             Binding::Amqp => (&AMQP, false),
         };
@@ -78,7 +84,7 @@ impl<'a> Event<'a> {
         headers.push((names.id.into(), id));
         headers.push((names.source.into(), text(self.source)));
         headers.push((names.r#type.into(), text(self.record_type)));
-        if binding == Binding::RocketMq && self.key.contains(|c: char| c.is_ascii_control()) {
+        if binding == Binding::RocketMq && self.key.contains(char::is_control) {
             // RocketMQ rejects control characters in a property. Readers decode an attribute with the prefix of HTTP.
             headers.push((HTTP.partitionkey.into(), utf8_percent_encode(self.key, ENCODED).into()));
         } else {

@@ -163,12 +163,15 @@ impl<'a, R: Keyed, W: Fn(&'a R) -> Option<Outgoing<'a>>> Call<'a, R, W> {
         let deadline = self.began + self.producers.config.patience;
         let mut retire = Retire(Some(&session));
         let answers = Answers::of(indices.len());
-        let sent = timeout_at(deadline, self.send(&session, indices, &answers)).await;
+        let mut topics = Vec::new();
+        let sent = timeout_at(deadline, self.send(&session, indices, &answers, &mut topics)).await;
         let complete = sent.is_ok() && timeout_at(deadline, answers.complete()).await.is_ok();
         if complete && session.fatal().is_none() {
             retire.0 = None;
         }
         let mut answers = answers.known();
+        topics.retain(|(place, _)| answers.get(*place) == Some(&Answer::Acknowledged));
+        self.producers.note_working(topics.into_iter().map(|(_, topic)| topic));
         // This comes before the end of the session, so that other calls do not send its dropped messages
         // again.
         if answers.contains(&Answer::Acknowledged) {
@@ -216,7 +219,14 @@ impl<'a, R: Keyed, W: Fn(&'a R) -> Option<Outgoing<'a>>> Call<'a, R, W> {
         false
     }
 
-    async fn send(&self, session: &Session, indices: &[usize], answers: &Arc<Answers>) {
+    /// `topics` receives the places at which the topic changes.
+    async fn send(
+        &self,
+        session: &Session,
+        indices: &[usize],
+        answers: &Arc<Answers>,
+        topics: &mut Vec<(usize, String)>,
+    ) {
         let mut closed: Option<&str> = None;
         let mut previous = None;
         // The indices of a key are adjacent.
@@ -231,6 +241,9 @@ impl<'a, R: Keyed, W: Fn(&'a R) -> Option<Outgoing<'a>>> Call<'a, R, W> {
                 continue;
             }
             let Some(room) = self.producers.room(size(&message)).await else { return };
+            if topics.last().is_none_or(|(_, topic)| *topic != message.topic) {
+                topics.push((place, message.topic.to_string()));
+            }
             if !session.send(&message, Ticket::new(answers, place, room)) {
                 closed = Some(key);
             }

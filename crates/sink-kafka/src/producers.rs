@@ -1,6 +1,9 @@
 //! The sessions of a sink and their limits.
 
-use std::sync::{Arc, Mutex, PoisonError};
+use std::{
+    collections::HashSet,
+    sync::{Arc, Mutex, PoisonError},
+};
 
 use rdkafka::error::KafkaError;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
@@ -9,6 +12,9 @@ use crate::{
     config::{ConfigError, KafkaConfig},
     session::Session,
 };
+
+/// The most topics that are remembered as having worked.
+const TOPICS: usize = 16_384;
 
 /// The producers of a sink or of a [`KafkaProducer`](crate::KafkaProducer), and the state that its calls share.
 #[derive(Debug)]
@@ -24,6 +30,8 @@ pub(crate) struct Producers {
     outage: Mutex<Option<String>>,
     /// The permit of the one call that tries whether the brokers are back.
     probe: Semaphore,
+    /// The topics that have acknowledged a message.
+    working: Mutex<HashSet<String>>,
 }
 
 impl Producers {
@@ -35,7 +43,15 @@ impl Producers {
         }
         let room = Arc::new(Semaphore::new(config.queue_bytes / 1024));
         let (many, alone) = (Mutex::new(None), Mutex::new(None));
-        Ok(Self { config, many, alone, room, outage: Mutex::default(), probe: Semaphore::new(1) })
+        Ok(Self {
+            config,
+            many,
+            alone,
+            room,
+            outage: Mutex::default(),
+            probe: Semaphore::new(1),
+            working: Mutex::default(),
+        })
     }
 
     /// The session in use, or a new one.
@@ -68,6 +84,16 @@ impl Producers {
 
     pub(crate) fn outage(&self) -> Option<String> {
         self.outage.lock().unwrap_or_else(PoisonError::into_inner).clone()
+    }
+
+    pub(crate) fn note_working(&self, topics: impl Iterator<Item = String>) {
+        let mut working = self.working.lock().unwrap_or_else(PoisonError::into_inner);
+        let room = TOPICS.saturating_sub(working.len());
+        working.extend(topics.take(room));
+    }
+
+    pub(crate) fn has_worked(&self, topic: &str) -> bool {
+        self.working.lock().unwrap_or_else(PoisonError::into_inner).contains(topic)
     }
 
     pub(crate) fn is_away(&self) -> bool {

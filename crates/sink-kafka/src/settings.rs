@@ -12,11 +12,11 @@ struct Table {
     brokers: String,
     client_id: Option<String>,
     source: Option<String>,
-    #[serde(default, with = "humantime_serde")]
+    #[serde(default, deserialize_with = "keylane_message::optional_duration")]
     linger: Option<Duration>,
-    #[serde(default, with = "humantime_serde")]
+    #[serde(default, deserialize_with = "keylane_message::optional_duration")]
     patience: Option<Duration>,
-    #[serde(default, with = "humantime_serde")]
+    #[serde(default, deserialize_with = "keylane_message::optional_duration")]
     retry_after: Option<Duration>,
     queue_bytes: Option<usize>,
     batch_size: Option<usize>,

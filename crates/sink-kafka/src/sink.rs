@@ -1,19 +1,16 @@
 //! The sink: a handler of batches of raw records.
 
-use std::{sync::Arc, time::Duration};
+use std::sync::Arc;
 
-use keylane::{
-    BatchResults, Failure, HandlerError, Record, RecordTypes, Registration,
-    handler::{BoxFuture, Context, FallbackCall, GenericBatchHandler},
-};
-use keylane_message::{Binding, Route, Routes, Sink};
+use keylane::{BatchResults, HandlerError, Record, Registration, handler::GenericBatchHandler};
+use keylane_message::{Binding, Message, NoMessage, Route, RoutedSink, Routes, Selected, Sink};
 
 use crate::{
-    call::Call,
+    call::{Call, Keyed},
     config::{ConfigError, KafkaConfig},
     producers::Producers,
     session::Outgoing,
-    verdict::SendError,
+    verdict::{NotSent, SendError, Verdict},
 };
 
 /// Sends records to Kafka. See the [crate] for an example.
@@ -21,7 +18,6 @@ use crate::{
 #[derive(Debug)]
 pub struct KafkaSink {
     routes: Routes,
-    skip_unrouted: bool,
     pub(crate) producers: Producers,
 }
 
@@ -31,10 +27,10 @@ impl KafkaSink {
     /// # Errors
     /// [`ConfigError`]: a setting is not valid.
     pub fn new(config: KafkaConfig) -> Result<Self, ConfigError> {
-        Ok(Self { routes: Routes::default(), skip_unrouted: false, producers: Producers::new(config)? })
+        Ok(Self { routes: Routes::default(), producers: Producers::new(config)? })
     }
 
-    /// Adds a route. A record takes the first route that accepts its type.
+    /// Adds a route. A record takes the first route that accepts it.
     pub fn route(mut self, route: Route) -> Self {
         if let Err(error) = self.producers.config.check_route(&route) {
             tracing::warn!(target: "keylane_kafka", route = self.routes.count() + 1, %error, "invalid route");
@@ -46,7 +42,7 @@ impl KafkaSink {
     /// Takes records of all types, and completes records without a route unsent. By default the outbox writes
     /// records for the sink only for the types of its routes, and a record without a route fails.
     pub fn skip_unrouted(mut self) -> Self {
-        self.skip_unrouted = true;
+        self.routes.skip_unrouted();
         self
     }
 
@@ -54,31 +50,45 @@ impl KafkaSink {
     /// takes all types if a route names none, or after [`skip_unrouted`](Self::skip_unrouted). If a route has
     /// dead letters, they are the handler's fallback.
     pub fn registration(self, id: impl Into<String>) -> Registration {
-        let types = if self.skip_unrouted { RecordTypes::all() } else { self.routes.record_types() };
-        let config = &self.producers.config;
-        let (size, concurrency) = (config.batch_size, config.concurrency);
-        // The sink gives up before this limit, which only guards against a defect.
-        let timeout = config.patience * 2 + Duration::from_secs(10);
-        let has_dead_letters = self.routes.has_dead_letters();
-        let sink = Arc::new(self);
-        let registration = Registration::generic_batch(id, types, size, Relay(Arc::clone(&sink)));
-        let registration = registration.timeout(timeout).concurrency(concurrency);
-        let registration = sink.routes.with_circuit_breaker(registration, Binding::Kafka);
-        if has_dead_letters { registration.with_fallback_call(DeadLetters(sink)) } else { registration }
+        let KafkaConfig { batch_size, concurrency, patience, .. } = self.producers.config;
+        let (types, sink) = (self.routes.record_types(), Arc::new(self));
+        let registration = Registration::generic_batch(id, types, batch_size, Relay(Arc::clone(&sink)));
+        Relay(sink)
+            .complete(registration.timeout_from_setting("patience", patience, 2).concurrency(concurrency))
     }
 
-    /// Whether to send a record. `None`: skip it.
-    fn fate(&self, record: &Record) -> Option<Result<(), SendError>> {
-        match self.routes.of(record) {
-            Some(_) => Some(Ok(())),
-            None if self.skip_unrouted => None,
-            None => Some(Err(SendError::Unrouted { record_type: record.delivery.record_type.to_string() })),
+    /// A topic that has worked and is now unknown or forbidden would fail every record, which is an outage.
+    fn failure(&self, mut error: NotSent) -> HandlerError {
+        if let (Verdict::TopicRejected, SendError::Refused { topic, .. }) = (error.verdict, &error.error)
+            && self.producers.has_worked(topic)
+        {
+            error.verdict = Verdict::Away;
         }
+        error.told(self.producers.config.retry_after)
+    }
+}
+
+/// A record, and what its routes make of it.
+struct Planned<'a>(&'a Record, Result<Option<Selected<'a>>, NoMessage>);
+
+impl Planned<'_> {
+    /// Whether to send the record. `None`: skip it.
+    fn fate(&self) -> Option<Result<(), SendError>> {
+        self.1
+            .as_ref()
+            .map(|selected| selected.as_ref().map(drop))
+            .map_err(|error| error.clone().into())
+            .transpose()
     }
 
-    fn message<'a>(&'a self, record: &'a Record) -> Option<Outgoing<'a>> {
-        let route = self.routes.of(record)?;
-        Some(route.message(record, &self.producers.config.source, Binding::Kafka).into())
+    fn message<'a>(&'a self, source: &'a str) -> Option<Outgoing<'a>> {
+        Some(self.1.as_ref().ok()?.as_ref()?.message(source, Binding::Kafka).into())
+    }
+}
+
+impl Keyed for Planned<'_> {
+    fn key(&self) -> &str {
+        self.0.key()
     }
 }
 
@@ -94,12 +104,12 @@ impl Sink for KafkaSink {
 
 impl GenericBatchHandler for KafkaSink {
     async fn handle(&self, records: &[&Record]) -> BatchResults {
-        let call =
-            Call::new(&self.producers, records, |record| self.fate(record), |record| self.message(record));
-        let sent = call.run().await;
-        let retry_after = self.producers.config.retry_after;
+        let planned =
+            Vec::from_iter(records.iter().map(|record| Planned(record, self.routes.select(record))));
+        let (planned, source) = (Vec::from_iter(&planned), &self.producers.config.source);
+        let sent = Call::new(&self.producers, &planned, Planned::fate, |one| one.message(source)).run().await;
         let sent = sent.into_iter().zip(records);
-        sent.map(|(sent, record)| sent.map_err(|error| self.routes.failure(record, error.told(retry_after))))
+        sent.map(|(sent, record)| sent.map_err(|error| self.routes.failure(record, self.failure(error))))
             .collect()
     }
 }
@@ -113,33 +123,24 @@ impl GenericBatchHandler for Relay {
     }
 }
 
-/// The sink as a fallback handler: a record that fails for good goes to the dead letters of its route.
-struct DeadLetters(Arc<KafkaSink>);
+impl RoutedSink for Relay {
+    const BINDING: Binding = Binding::Kafka;
 
-impl FallbackCall for DeadLetters {
-    fn call<'a>(
-        &'a self,
-        context: Context<'a>,
-        failure: &'a Failure,
-    ) -> BoxFuture<'a, Result<(), HandlerError>> {
-        Box::pin(self.take(context, failure))
+    fn routes(&self) -> &Routes {
+        &self.0.routes
     }
-}
 
-impl DeadLetters {
-    async fn take(&self, context: Context<'_>, failure: &Failure) -> Result<(), HandlerError> {
-        let (sink, records) = (&*self.0, [context.record()]);
-        let source = &sink.producers.config.source;
-        if let Some(kept) = sink.routes.keep_dead_letter(context, failure, source, Binding::Kafka).await {
-            return kept;
-        }
-        let message =
-            |record| sink.routes.dead_letter(record, failure, source, Binding::Kafka).map(Outgoing::from);
-        if message(context.record()).is_none() {
-            return Err(HandlerError::permanent("the record's route has no dead letters"));
-        }
-        let sent = Call::new(&sink.producers, &records, |_| Some(Ok(())), message).run().await;
-        let retry_after = sink.producers.config.retry_after;
-        sent.into_iter().next().unwrap_or(Ok(())).map_err(|error| error.told(retry_after))
+    fn source(&self) -> &str {
+        &self.0.producers.config.source
+    }
+
+    async fn send_dead_letter<'a>(
+        &'a self,
+        record: &'a Record,
+        letter: Message<'a>,
+    ) -> Result<(), HandlerError> {
+        let (records, message) = ([record], |_| Some(Outgoing::from(letter.clone())));
+        let sent = Call::new(&self.0.producers, &records, |_| Some(Ok(())), message).run().await;
+        sent.into_iter().next().unwrap_or(Ok(())).map_err(|error| self.0.failure(error))
     }
 }

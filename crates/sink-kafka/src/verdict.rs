@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use keylane::HandlerError;
+use keylane_message::NoMessage;
 use rdkafka::error::RDKafkaErrorCode as Code;
 
 /// The consequence of an error.
@@ -93,6 +94,9 @@ pub enum SendError {
         /// The type of the record.
         record_type: String,
     },
+    /// The function of [`Route::body`](crate::Route::body) has failed.
+    #[error(transparent)]
+    NoMessage(NoMessage),
     /// Kafka refused the message.
     #[error("kafka did not take {bytes} bytes for topic {topic}: {code}")]
     Refused {
@@ -129,6 +133,15 @@ pub enum SendError {
         /// The value of the property.
         limit: usize,
     },
+}
+
+impl From<NoMessage> for SendError {
+    fn from(error: NoMessage) -> Self {
+        match error {
+            NoMessage::Unrouted(record_type) => Self::Unrouted { record_type },
+            other => Self::NoMessage(other),
+        }
+    }
 }
 
 /// A message without an acknowledgement. It may have reached the topic all the same.

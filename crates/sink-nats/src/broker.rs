@@ -18,6 +18,8 @@ pub struct Nats {
     servers: Vec<ServerAddr>,
     credentials: Option<Credentials>,
     tls: Option<Tls>,
+    handshake_first: bool,
+    domain: Option<String>,
 }
 
 #[derive(Clone)]
@@ -52,7 +54,7 @@ impl Nats {
         let servers =
             servers.map_err(|_| ConfigError::new("url", "expected nats://host:port or tls://host:port"))?;
         let tls = servers.iter().any(ServerAddr::tls_required).then(Tls::default);
-        Ok(Self { servers, credentials: None, tls })
+        Ok(Self { servers, credentials: None, tls, handshake_first: false, domain: None })
     }
 
     /// Authenticates with a password.
@@ -73,6 +75,23 @@ impl Nats {
     /// Requires TLS, with these certificates.
     pub fn tls(self, tls: Tls) -> Self {
         Self { tls: Some(tls), ..self }
+    }
+
+    /// Starts TLS before the server's greeting, for a server with the option `handshake_first`. This requires TLS.
+    pub fn handshake_first(self) -> Self {
+        Self { handshake_first: true, tls: Some(self.tls.unwrap_or_default()), ..self }
+    }
+
+    /// Looks streams up in this JetStream domain, such as that of the hub behind a leaf node.
+    ///
+    /// # Errors
+    /// The name is not one token of a subject.
+    pub fn domain(self, domain: impl Into<String>) -> Result<Self, ConfigError> {
+        let domain = domain.into();
+        if domain.contains('.') || Self::check_target(&domain).is_err() {
+            return Err(ConfigError::new("domain", "expected a name without dots, wildcards or whitespace"));
+        }
+        Ok(Self { domain: Some(domain), ..self })
     }
 }
 
@@ -97,7 +116,10 @@ impl Broker for Nats {
                 .require_tls(true)
                 .tls_client_config(tls.client_config().map_err(SendError::unavailable)?);
         }
-        NatsConnection::open(options, self.servers.clone()).await
+        if self.handshake_first {
+            options = options.tls_first();
+        }
+        NatsConnection::open(options, self.servers.clone(), self.domain.as_deref()).await
     }
 
     fn check_target(subject: &str) -> Result<(), String> {

@@ -15,6 +15,8 @@ use tokio::{sync::watch, time::Instant};
 pub struct NatsConnection {
     client: Client,
     notices: watch::Sender<Notices>,
+    /// The prefix of JetStream's API.
+    api: String,
 }
 
 /// Failures that the client reports as events, while the requests that they affect keep waiting.
@@ -29,6 +31,7 @@ struct Notices {
 #[derive(Deserialize)]
 struct Response {
     error: Option<ApiError>,
+    stream: Option<String>,
     seq: Option<u64>,
     streams: Option<Vec<String>>,
 }
@@ -36,6 +39,8 @@ struct Response {
 #[derive(Deserialize)]
 struct ApiError {
     code: u16,
+    #[serde(default)]
+    err_code: u32,
     #[serde(default)]
     description: String,
 }
@@ -60,7 +65,11 @@ impl Notices {
 }
 
 impl NatsConnection {
-    pub(crate) async fn open(options: ConnectOptions, servers: Vec<ServerAddr>) -> Result<Self, SendError> {
+    pub(crate) async fn open(
+        options: ConnectOptions,
+        servers: Vec<ServerAddr>,
+        domain: Option<&str>,
+    ) -> Result<Self, SendError> {
         let notices = watch::Sender::new(Notices::default());
         let sender = notices.clone();
         // The sink replaces a lost connection. Without a limit, a dropped client would keep reconnecting.
@@ -69,7 +78,8 @@ impl NatsConnection {
             sender.send_modify(|notices| notices.add(event));
             std::future::ready(())
         });
-        Ok(Self { client: options.connect(servers).await.map_err(SendError::unavailable)?, notices })
+        let api = domain.map_or_else(|| "$JS.API".to_owned(), |domain| format!("$JS.{domain}.API"));
+        Ok(Self { client: options.connect(servers).await.map_err(SendError::unavailable)?, notices, api })
     }
 
     /// `None` if nothing listens on the subject.
@@ -110,7 +120,7 @@ impl NatsConnection {
     async fn send(&self, outgoing: &Outgoing<'_>) -> Result<(), SendError> {
         let subject = &*outgoing.message.target;
         match self.request(subject, headers(outgoing)?, outgoing.message.body.to_vec()).await? {
-            Some(response) => response.seq.map(drop).ok_or_else(not_jetstream),
+            Some(response) => stored(&response),
             // A stream without a leader does not respond either, and that is an outage.
             None => Err(match Box::pin(self.stream_of(subject)).await {
                 Ok(None) => no_stream(subject),
@@ -121,8 +131,12 @@ impl NatsConnection {
 
     async fn stream_of(&self, subject: &str) -> Result<Option<String>, SendError> {
         let filter = serde_json::json!({ "subject": subject }).to_string();
-        let response = self.request("$JS.API.STREAM.NAMES", HeaderMap::new(), filter.into_bytes()).await?;
-        let response = response.ok_or_else(|| SendError::unavailable("JetStream is not enabled"))?;
+        let response = self
+            .request(&format!("{}.STREAM.NAMES", self.api), HeaderMap::new(), filter.into_bytes())
+            .await?;
+        let response = response.ok_or_else(|| {
+            SendError::unavailable("JetStream is not enabled, or its domain is unreachable")
+        })?;
         Ok(response.streams.unwrap_or_default().pop())
     }
 }
@@ -161,20 +175,44 @@ fn headers(Outgoing { record, message, .. }: &Outgoing<'_>) -> Result<HeaderMap,
 }
 
 fn parse(response: &[u8]) -> Result<Response, SendError> {
-    let response: Response = serde_json::from_slice(response).map_err(|_| not_jetstream())?;
-    match response.error {
-        None => Ok(response),
-        Some(ApiError { code: 429 | 500.., description }) => Err(SendError::Unavailable(description)),
-        // An account that is out of storage is reported as a bad request.
-        Some(error) if error.description.contains("resource limits") => {
-            Err(SendError::Unavailable(error.description))
+    let mut response: Response = serde_json::from_slice(response).map_err(|_| not_jetstream())?;
+    response.error.take().map_or(Ok(response), |error| Err(classify(error)))
+}
+
+fn classify(ApiError { code, err_code, description }: ApiError) -> SendError {
+    const MESSAGE_TOO_LARGE: u32 = 10054;
+    const HEADERS_TOO_LARGE: u32 = 10097;
+    const DUPLICATE_IN_PROCESS: u32 = 10158;
+    match (code, err_code) {
+        (_, MESSAGE_TOO_LARGE | HEADERS_TOO_LARGE) => SendError::Rejected(description),
+        // The store's own limit is reported like a full stream, and with this spelling.
+        _ if description.contains("message to large") || description.contains("message too large") => {
+            SendError::Rejected(description)
         }
-        Some(error) => Err(SendError::Rejected(error.description)),
+        (408 | 429 | 500.., _) | (_, DUPLICATE_IN_PROCESS) => SendError::Unavailable(description),
+        // An account that is out of storage is reported as a bad request.
+        _ if description.contains("resource limits") => SendError::Unavailable(description),
+        // Such as a sealed stream. These concern every message, so none may fail permanently.
+        _ => SendError::Failed(description),
+    }
+}
+
+/// Only a sequence number proves that a message is stored. A replicated stream notes the id before that, and can keep
+/// it after it has discarded the message.
+fn stored(response: &Response) -> Result<(), SendError> {
+    match (&response.stream, response.seq) {
+        (Some(_), Some(1..)) => Ok(()),
+        (Some(_), Some(0)) => Err(SendError::unavailable(
+            "the stream knows the message's id but has not stored it; waiting for a quorum or the duplicate window",
+        )),
+        _ => Err(not_jetstream()),
     }
 }
 
 fn no_stream(subject: &str) -> SendError {
-    SendError::Failed(format!("no stream stores the subject {subject}: add it to a stream"))
+    SendError::Failed(format!(
+        "no stream stores the subject {subject}: add it to a stream, or set the JetStream domain of its stream"
+    ))
 }
 
 fn not_jetstream() -> SendError {

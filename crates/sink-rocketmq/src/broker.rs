@@ -1,6 +1,6 @@
 //! The proxy's address, credentials, and the syntax of topics and tags.
 
-use std::{fmt, time::SystemTime};
+use std::{fmt, sync::Arc, time::SystemTime};
 
 use hmac::{Hmac, KeyInit, Mac};
 use http::{HeaderMap, HeaderValue, Uri};
@@ -8,7 +8,7 @@ use keylane_message::Binding;
 use keylane_sink::{Broker, ConfigError, SendError, Tls};
 use sha1::Sha1;
 
-use crate::{connection::RocketMqConnection, grpc::Channel};
+use crate::{connection::RocketMqConnection, grpc::Channel, queues::Queues};
 
 /// How to connect to a RocketMQ proxy.
 #[derive(Clone)]
@@ -17,6 +17,7 @@ pub struct RocketMq {
     pub(crate) host: String,
     pub(crate) port: u16,
     pub(crate) fifo: bool,
+    pub(crate) queues: Arc<Queues>,
     credentials: Option<(String, String)>,
     tls: Option<Tls>,
 }
@@ -42,7 +43,14 @@ impl RocketMq {
         match (uri.scheme_str(), uri.host(), uri.port_u16()) {
             (Some(scheme @ ("http" | "https")), Some(host), Some(port)) if !url.contains('@') => {
                 let tls = (scheme == "https").then(Tls::default);
-                Ok(Self { host: host.to_owned(), port, fifo: true, credentials: None, tls })
+                Ok(Self {
+                    host: host.to_owned(),
+                    port,
+                    fifo: true,
+                    queues: Arc::default(),
+                    credentials: None,
+                    tls,
+                })
             }
             _ => Err(invalid()),
         }
@@ -111,7 +119,7 @@ impl Broker for RocketMq {
     }
 
     fn check_header(name: &str, value: &str) -> Result<(), String> {
-        if name.bytes().chain(value.bytes()).any(|byte| byte.is_ascii_control()) {
+        if name.chars().chain(value.chars()).any(char::is_control) {
             return Err(format!("the header {name:?} must not contain control characters"));
         }
         Ok(())

@@ -1,7 +1,10 @@
 //! Sending messages, and the meaning of the proxy's status codes.
 
+use std::{collections::BTreeSet, time::UNIX_EPOCH};
+
 use http::{HeaderMap, HeaderValue};
 use keylane_sink::{Connection, Outgoing, SendError, join_until};
+use percent_encoding::{AsciiSet, CONTROLS, utf8_percent_encode};
 use tokio::time::Instant;
 use xxhash_rust::xxh3::xxh3_128;
 
@@ -11,11 +14,17 @@ use crate::{
     protocol::{
         Address, DOMAIN_NAME, Endpoints, FIFO, IDENTITY, Message, NORMAL, QueryRouteRequest,
         QueryRouteResponse, Resource, SendMessageRequest, SendMessageResponse, Status, SystemProperties,
+        Timestamp,
     },
+    queues::Queues,
 };
 
 /// The longest message group that a proxy accepts by default.
 const GROUP_BYTES: usize = 63;
+
+/// The broker separates the keys of a message by spaces.
+const KEY: &AsciiSet = &CONTROLS.add(b' ').add(b'%');
+const UNAUTHORIZED: i32 = 40100;
 
 /// A connection of a [`RocketMqSink`](crate::RocketMqSink).
 #[derive(Debug)]
@@ -41,6 +50,12 @@ impl RocketMqConnection {
         };
         self.channel.call("QueryRoute", self.broker.metadata()?, request).await
     }
+
+    async fn check_queues(&self, topic: &str) -> Result<usize, SendError> {
+        let route = self.route(topic).await?;
+        check(route.status)?;
+        self.broker.queues.check(topic, &route.message_queues)
+    }
 }
 
 impl Connection for RocketMqConnection {
@@ -57,48 +72,80 @@ impl Connection for RocketMqConnection {
         if let Ok(left) = HeaderValue::try_from(format!("{}m", left.as_millis())) {
             metadata.insert("grpc-timeout", left);
         }
-        let requests = messages.iter().map(|message| self.send(message, metadata.clone())).collect();
+        let topics = messages.iter().filter(|_| self.broker.fifo).map(topic_of);
+        let topics = Vec::from_iter(BTreeSet::from_iter(topics));
+        let states =
+            join_until(deadline, topics.iter().map(|topic| self.check_queues(topic)).collect()).await;
+        let (this, topics, states, metadata) = (&*self, &topics, &states, &metadata);
+        let requests = messages.iter().map(|message| async move {
+            if let Ok(at) = topics.binary_search(&topic_of(message)) {
+                states[at].clone()?;
+            }
+            this.send(message, metadata.clone()).await
+        });
+        let requests = requests.collect();
         join_until(deadline, requests).await
     }
 
     async fn check_credentials(&mut self) -> Result<(), SendError> {
-        const UNAUTHORIZED: i32 = 40100;
         // Authentication comes first, so the topic need be neither present nor permitted.
         match self.route("keylane-check").await?.status {
-            Some(status) if status.code != UNAUTHORIZED => Ok(()),
+            Some(status) if status.code != UNAUTHORIZED || is_denial(&status.message) => Ok(()),
             status => check(status),
         }
     }
 
     async fn probe(&mut self, target: &str) -> Result<String, SendError> {
-        let route = self.route(topic_and_tag(target).0).await?;
+        let (topic, _) = topic_and_tag(target);
+        let route = self.route(topic).await?;
         check(route.status)?;
         let (kind, name) = if self.broker.fifo { (FIFO, "FIFO") } else { (NORMAL, "NORMAL") };
         match route.message_queues.iter().filter(|queue| queue.accept_message_types.contains(&kind)).count() {
             0 => Err(SendError::Failed(format!("the topic needs the attribute message.type={name}"))),
-            queues => Ok(format!("{queues} {name} queues")),
+            queues if !self.broker.fifo => Ok(format!("{queues} {name} queues")),
+            _ => Ok(format!("{} {name} queues", Queues::default().check(topic, &route.message_queues)?)),
         }
     }
+}
+
+fn topic_of<'a>(outgoing: &'a Outgoing<'_>) -> &'a str {
+    topic_and_tag(&outgoing.message.target).0
 }
 
 fn message(Outgoing { record, message, .. }: &Outgoing<'_>, fifo: bool) -> Message {
     let delivery = &record.delivery;
     let (topic, tag) = topic_and_tag(&message.target);
-    let trace_id = delivery.trace_id().map(|id| ("traceId".to_owned(), id.to_owned()));
+    let trace_id = delivery.trace_id().map(|id| ("traceId".to_owned(), id.replace(char::is_control, " ")));
+    let now = UNIX_EPOCH.elapsed().unwrap_or_default();
     let headers = message.headers.iter().map(|(name, value)| (name.to_string(), value.to_string()));
     Message {
         topic: Some(Resource { name: topic.to_owned() }),
         user_properties: trace_id.into_iter().chain(headers).collect(),
         system_properties: Some(SystemProperties {
             tag: tag.unwrap_or(&delivery.record_type).to_owned(),
-            keys: vec![delivery.event_id.to_string()],
+            keys: vec![delivery.event_id.to_string(), searchable(&delivery.key)],
             message_id: format!("{:X}", delivery.event_id.simple()),
             body_encoding: IDENTITY,
             message_type: if fifo { FIFO } else { NORMAL },
+            born_timestamp: Some(Timestamp {
+                seconds: now.as_secs().cast_signed(),
+                nanos: now.subsec_nanos().cast_signed(),
+            }),
             message_group: fifo.then(|| group(&message.key)),
         }),
         body: message.body.to_vec(),
     }
+}
+
+/// The record key as one key of the message.
+fn searchable(key: &str) -> String {
+    let is_plain = !key.contains(|c: char| c.is_whitespace() || c.is_control());
+    if is_plain { key.to_owned() } else { utf8_percent_encode(key, KEY).to_string() }
+}
+
+/// The proxy has one code for wrong credentials and for a missing permission.
+fn is_denial(message: &str) -> bool {
+    message.contains("has no permission")
 }
 
 /// A key that is not a valid message group is replaced by its hash. Changing this would reorder such keys.
@@ -120,7 +167,10 @@ fn check(status: Option<Status>) -> Result<(), SendError> {
         400 if code == WRONG_TOPIC_TYPE && message.contains("type is UNSPECIFIED,") => SendError::Unavailable,
         403 if message.contains("no writable queue") => SendError::Unavailable,
         400 if code == WRONG_TOPIC_TYPE => SendError::Failed,
+        // A bad request without details, or one about the endpoint or the client, is not the fault of one message.
+        400 if matches!(code % 100, 0 | 1 | 15 | 17) => SendError::Failed,
         400 | 413 | 431 => SendError::Rejected,
+        401 if is_denial(&message) => SendError::Failed,
         403 => SendError::Failed,
         // Including 404: the name server forgets a topic while its brokers are down.
         _ => SendError::Unavailable,

@@ -18,6 +18,7 @@ mod broker;
 mod connection;
 mod grpc;
 mod protocol;
+mod queues;
 
 pub use broker::RocketMq;
 pub use connection::RocketMqConnection;

@@ -6,6 +6,8 @@ use std::collections::BTreeMap;
 pub(crate) const NORMAL: i32 = 1;
 /// A value of `MessageType`.
 pub(crate) const FIFO: i32 = 2;
+/// The values of `Permission` that allow writes.
+pub(crate) const WRITABLE: [i32; 2] = [3, 4];
 /// A value of `Encoding`.
 pub(crate) const IDENTITY: i32 = 1;
 /// A value of `AddressScheme`.
@@ -58,7 +60,28 @@ pub(crate) struct QueryRouteResponse {
 }
 
 #[derive(prost::Message)]
+pub(crate) struct Broker {
+    #[prost(string, tag = "1")]
+    pub(crate) name: String,
+    /// 0 for a master.
+    #[prost(int32, tag = "2")]
+    pub(crate) id: i32,
+}
+
+#[derive(prost::Message)]
+pub(crate) struct Timestamp {
+    #[prost(int64, tag = "1")]
+    pub(crate) seconds: i64,
+    #[prost(int32, tag = "2")]
+    pub(crate) nanos: i32,
+}
+
+#[derive(prost::Message)]
 pub(crate) struct MessageQueue {
+    #[prost(int32, tag = "3")]
+    pub(crate) permission: i32,
+    #[prost(message, optional, tag = "4")]
+    pub(crate) broker: Option<Broker>,
     #[prost(int32, repeated, tag = "5")]
     pub(crate) accept_message_types: Vec<i32>,
 }
@@ -75,6 +98,8 @@ pub(crate) struct SystemProperties {
     pub(crate) body_encoding: i32,
     #[prost(int32, tag = "6")]
     pub(crate) message_type: i32,
+    #[prost(message, optional, tag = "7")]
+    pub(crate) born_timestamp: Option<Timestamp>,
     #[prost(string, optional, tag = "17")]
     pub(crate) message_group: Option<String>,
 }

@@ -180,7 +180,16 @@ impl WebhookConfig {
     /// # Errors
     /// [`ConfigError::Route`] if the route can never deliver with these settings.
     pub fn check_route(&self, route: &Route) -> Result<(), ConfigError> {
-        let url = |url: &str| crate::request::check_url(url, self).map_err(|error| error.to_string());
+        self.check_route_to(route, |url| {
+            crate::request::check_url(url, self).map_err(|error| error.to_string())
+        })
+    }
+
+    pub(crate) fn check_route_to(
+        &self,
+        route: &Route,
+        url: impl Fn(&str) -> Result<(), String>,
+    ) -> Result<(), ConfigError> {
         let header = |name: &str, value: &str| {
             crate::request::message_header(name, value).map(drop).map_err(|error| error.to_string())
         };
@@ -188,9 +197,14 @@ impl WebhookConfig {
     }
 
     pub(crate) fn check(&self) -> Result<(), ConfigError> {
-        if self.secrets.is_empty() && !self.unsigned {
-            return Err(ConfigError::NoSecret);
-        }
+        self.check_secret().and_then(|()| self.check_limits())
+    }
+
+    pub(crate) fn check_secret(&self) -> Result<(), ConfigError> {
+        if self.secrets.is_empty() && !self.unsigned { Err(ConfigError::NoSecret) } else { Ok(()) }
+    }
+
+    pub(crate) fn check_limits(&self) -> Result<(), ConfigError> {
         let second = Duration::from_secs(1);
         let durations = [
             ("timeout", self.timeout, second..=300 * second, "from 1 s to 300 s"),

@@ -11,7 +11,7 @@ use http_body_util::Full;
 use keylane::Record;
 use keylane_message::Message;
 
-use crate::{config::WebhookConfig, connect::refusal, verdict::SendError};
+use crate::{config::WebhookConfig, connect::refusal, sign::Secret, verdict::SendError};
 
 /// Headers that belong to the sink or to the connection. Such a header of a record or a route is left out.
 const OWN: &[&str] = &[
@@ -102,14 +102,15 @@ pub(crate) fn request(
     uri: Uri,
     message: Message<'_>,
     record: &Record,
-    config: &WebhookConfig,
+    secrets: &[Secret],
+    own: &[(String, String)],
 ) -> Result<Request<Full<Bytes>>, SendError> {
     let body = Bytes::from(message.body.into_owned());
     let mut request = Request::new(Full::new(body.clone()));
     (*request.method_mut(), *request.uri_mut()) = (Method::POST, uri);
     let id = record.delivery.event_id.to_string();
     let headers = request.headers_mut();
-    let own = config.headers.iter().map(|(name, value)| (name.as_str(), value.as_str()));
+    let own = own.iter().map(|(name, value)| (name.as_str(), value.as_str()));
     for (name, value) in own.chain(message.headers.iter().map(|(name, value)| (&**name, &**value))) {
         if let Some((field, value)) = message_header(name, value)? {
             headers.entry(field).or_insert(value);
@@ -127,8 +128,7 @@ pub(crate) fn request(
     insert(headers, "idempotency-key", &id);
     insert(headers, "webhook-id", &id);
     insert(headers, "webhook-timestamp", &seconds.to_string());
-    let signatures: Vec<String> =
-        config.secrets.iter().map(|secret| secret.sign(&id, seconds, &body)).collect();
+    let signatures: Vec<String> = secrets.iter().map(|secret| secret.sign(&id, seconds, &body)).collect();
     if !signatures.is_empty() {
         insert(headers, "webhook-signature", &signatures.join(" "));
     }

@@ -11,13 +11,13 @@ use crate::{config::WebhookConfig, sign::Secret};
 struct Table {
     source: Option<String>,
     unsigned: Option<bool>,
-    #[serde(default, with = "humantime_serde")]
+    #[serde(default, deserialize_with = "keylane_message::optional_duration")]
     timeout: Option<Duration>,
-    #[serde(default, with = "humantime_serde")]
+    #[serde(default, deserialize_with = "keylane_message::optional_duration")]
     connect_timeout: Option<Duration>,
-    #[serde(default, with = "humantime_serde")]
+    #[serde(default, deserialize_with = "keylane_message::optional_duration")]
     retry_after: Option<Duration>,
-    #[serde(default, with = "humantime_serde")]
+    #[serde(default, deserialize_with = "keylane_message::optional_duration")]
     max_retry_after: Option<Duration>,
     concurrency: Option<usize>,
     #[serde(default, deserialize_with = "secrets")]
@@ -33,7 +33,7 @@ struct Table {
 /// One secret or a list. The error of an untagged enum does not quote the value.
 fn secrets<'de, D: Deserializer<'de>>(from: D) -> Result<Vec<String>, D::Error> {
     #[derive(Deserialize)]
-    #[serde(untagged, expecting = "secrets: expected a string or a list of strings")]
+    #[serde(untagged, expecting = "secrets: each secret must be a text, alone or in a list")]
     enum Secrets {
         One(String),
         Many(Vec<String>),

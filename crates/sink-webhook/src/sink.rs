@@ -2,17 +2,15 @@
 
 use std::{sync::Arc, time::Duration};
 
-use keylane::{
-    Failure, GenericHandler, HandlerError, Record, RecordTypes, Registration,
-    handler::{BoxFuture, Context, FallbackCall},
-};
-use keylane_message::{Binding, Message, Route, Routes, Sink};
+use keylane::{GenericHandler, HandlerError, Record, Registration};
+use keylane_message::{Binding, Message, Route, RoutedSink, Routes, Selected, Sink};
 use tokio::time::timeout;
 
 use crate::{
     backoff::{Backoff, Paused, Ticket, Trouble},
     client::{Answer, Client},
     config::{ConfigError, WebhookConfig},
+    lookup::{AnyLookup, Endpoint, Lookup},
     request::{endpoint, request},
     verdict::{SendError, Verdict, is_gone, verdict, verdict_on},
 };
@@ -24,7 +22,7 @@ const LEAST_PAUSE: Duration = Duration::from_millis(100);
 #[must_use = "register it with WebhookSink::registration"]
 pub struct WebhookSink {
     routes: Routes,
-    skip_unrouted: bool,
+    lookup: Option<Box<dyn AnyLookup>>,
     sender: Sender,
 }
 
@@ -46,13 +44,36 @@ impl WebhookSink {
     /// [`ConfigError`]: a setting is not valid.
     pub fn new(config: WebhookConfig) -> Result<Self, ConfigError> {
         config.check()?;
-        let sender = Sender { client: Client::new(&config)?, config, backoff: Backoff::default() };
-        Ok(Self { routes: Routes::default(), skip_unrouted: false, sender })
+        Self::checked(config)
     }
 
-    /// Adds a route, whose target is a URL. A record takes the first route that accepts its type.
+    /// Creates a sink that asks `lookup` for the URL, secrets and headers of each record.
+    ///
+    /// The target of a route is then only a name. The [address guard](WebhookConfig::allow_network) applies to every
+    /// URL. The secrets and headers of `config` are used only for dead letters, so they never reach a customer.
+    ///
+    /// # Errors
+    /// [`ConfigError`]: a setting is not valid.
+    pub fn with_lookup(config: WebhookConfig, lookup: impl Lookup) -> Result<Self, ConfigError> {
+        config.check_limits()?;
+        let mut sink = Self { lookup: Some(Box::new(lookup)), ..Self::checked(config)? };
+        sink.routes.many_destinations();
+        Ok(sink)
+    }
+
+    fn checked(config: WebhookConfig) -> Result<Self, ConfigError> {
+        let sender = Sender { client: Client::new(&config)?, config, backoff: Backoff::default() };
+        Ok(Self { routes: Routes::default(), lookup: None, sender })
+    }
+
+    /// Adds a route, whose target is a URL. A record takes the first route that accepts it.
     pub fn route(mut self, route: Route) -> Self {
-        if let Err(error) = self.sender.config.check_route(&route) {
+        let config = &self.sender.config;
+        let checked = match self.lookup {
+            Some(_) => config.check_route_to(&route, |_| Ok(())),
+            None => config.check_route(&route),
+        };
+        if let Err(error) = checked {
             tracing::warn!(target: "keylane_webhook", route = self.routes.count() + 1, %error, "invalid route");
         }
         self.routes.add(route);
@@ -62,7 +83,7 @@ impl WebhookSink {
     /// Takes records of all types, and completes records without a route unsent. By default the outbox writes
     /// records for the sink only for the types of its routes, and a record without a route fails.
     pub fn skip_unrouted(mut self) -> Self {
-        self.skip_unrouted = true;
+        self.routes.skip_unrouted();
         self
     }
 
@@ -70,16 +91,26 @@ impl WebhookSink {
     /// takes all types if a route names none, or after [`skip_unrouted`](Self::skip_unrouted). If a route has
     /// dead letters, they are the handler's fallback.
     pub fn registration(self, id: impl Into<String>) -> Registration {
-        let types = if self.skip_unrouted { RecordTypes::all() } else { self.routes.record_types() };
-        let config = &self.sender.config;
-        // The sink gives up before this limit, which only guards against a defect.
-        let (timeout, concurrency) = (config.timeout * 2 + Duration::from_secs(10), config.concurrency);
-        let has_dead_letters = self.routes.has_dead_letters();
-        let sink = Arc::new(self);
+        let WebhookConfig { timeout, concurrency, .. } = self.sender.config;
+        let (types, sink) = (self.routes.record_types(), Arc::new(self));
         let registration = Registration::generic(id, types, Relay(Arc::clone(&sink)));
-        let registration = registration.timeout(timeout).concurrency(concurrency);
-        let registration = sink.routes.with_circuit_breaker(registration, Binding::Http);
-        if has_dead_letters { registration.with_fallback_call(DeadLetters(sink)) } else { registration }
+        // One timeout for the lookup, and one for the request.
+        Relay(sink)
+            .complete(registration.timeout_from_setting("timeout", timeout, 2).concurrency(concurrency))
+    }
+
+    async fn send(&self, record: &Record, selected: &Selected<'_>) -> Result<(), HandlerError> {
+        let WebhookConfig { source, timeout: limit, retry_after, .. } = &self.sender.config;
+        let mut found = None;
+        if let Some(lookup) = &self.lookup {
+            let late = |_| SendError::LookupTimedOut { limit: *limit }.told(*retry_after);
+            let Some(endpoint) = timeout(*limit, lookup.find(record)).await.map_err(late)?? else {
+                return Ok(());
+            };
+            found = Some(endpoint);
+        }
+        let message = selected.message(source, Binding::Http);
+        self.sender.deliver(record, message, Some(selected.route), found.as_ref()).await
     }
 }
 
@@ -95,16 +126,12 @@ impl Sink for WebhookSink {
 
 impl GenericHandler for WebhookSink {
     async fn handle(&self, record: &Record) -> Result<(), HandlerError> {
-        match self.routes.of(record) {
-            Some(route) => {
-                let message = route.message(record, &self.sender.config.source, Binding::Http);
-                self.sender.deliver(record, message, Some(route)).await.map_err(|error| route.failure(error))
+        match self.routes.select(record) {
+            Ok(Some(selected)) => {
+                self.send(record, &selected).await.map_err(|error| selected.route.failure(error))
             }
-            None if self.skip_unrouted => Ok(()),
-            None => {
-                let record_type = record.delivery.record_type.to_string();
-                Err(SendError::Unrouted { record_type }.told(Duration::ZERO))
-            }
+            Ok(None) => Ok(()),
+            Err(error) => Err(SendError::from(error).told(Duration::ZERO)),
         }
     }
 }
@@ -118,30 +145,25 @@ impl GenericHandler for Relay {
     }
 }
 
-/// The sink as a fallback handler: a record that fails for good goes to the dead letters of its route.
-struct DeadLetters(Arc<WebhookSink>);
+impl RoutedSink for Relay {
+    const BINDING: Binding = Binding::Http;
 
-impl FallbackCall for DeadLetters {
-    fn call<'a>(
-        &'a self,
-        context: Context<'a>,
-        failure: &'a Failure,
-    ) -> BoxFuture<'a, Result<(), HandlerError>> {
-        Box::pin(self.take(context, failure))
+    fn routes(&self) -> &Routes {
+        &self.0.routes
     }
-}
 
-impl DeadLetters {
-    async fn take(&self, context: Context<'_>, failure: &Failure) -> Result<(), HandlerError> {
-        let WebhookSink { routes, sender, .. } = &*self.0;
-        let (record, source) = (context.record(), &sender.config.source);
-        if let Some(kept) = routes.keep_dead_letter(context, failure, source, Binding::Http).await {
-            return kept;
-        }
-        let letter = routes.dead_letter(record, failure, source, Binding::Http);
-        let letter =
-            letter.ok_or_else(|| HandlerError::permanent("the record's route has no dead letters"))?;
-        sender.deliver(record, letter, None).await
+    fn source(&self) -> &str {
+        &self.0.sender.config.source
+    }
+
+    async fn send_dead_letter<'a>(
+        &'a self,
+        record: &'a Record,
+        letter: Message<'a>,
+    ) -> Result<(), HandlerError> {
+        // A sink with a lookup may have been created without a secret.
+        self.0.sender.config.check_secret().map_err(HandlerError::permanent)?;
+        self.0.sender.deliver(record, letter, None, None).await
     }
 }
 
@@ -159,12 +181,17 @@ impl Sender {
         record: &Record,
         message: Message<'_>,
         route: Option<&Route>,
+        found: Option<&Endpoint>,
     ) -> Result<(), HandlerError> {
         let WebhookConfig { retry_after, timeout: limit, .. } = self.config;
         let rejected = |error: SendError| error.told(Duration::ZERO);
-        let (uri, endpoint) = endpoint(&message.target, &self.config).map_err(rejected)?;
-        let ticket = self.backoff.admit(record.delivery.id, &endpoint, &message.target, retry_after);
-        let request = request(uri, message, record, &self.config).map_err(rejected)?;
+        let (url, secrets, headers) = match found {
+            Some(Endpoint { url, secrets, headers }) => (url.as_str(), secrets, headers),
+            None => (&*message.target, &self.config.secrets, &self.config.headers),
+        };
+        let (uri, endpoint) = endpoint(url, &self.config).map_err(rejected)?;
+        let ticket = self.backoff.admit(record.delivery.id, &endpoint, url, retry_after);
+        let request = request(uri, message, record, secrets, headers).map_err(rejected)?;
         let ticket = ticket.map_err(|Paused { wait, cause }| SendError::Paused { cause }.told(wait))?;
         let (error, trouble) = match timeout(limit, self.client.send(&endpoint, request)).await {
             Ok(Ok(answer)) => return self.judge(ticket, endpoint, answer, route),

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use keylane::{HandlerError, RetryPolicy};
-use keylane_message::Route;
+use keylane_message::{NoMessage, Route};
 
 const GONE: u16 = 410;
 
@@ -66,6 +66,16 @@ pub enum SendError {
     Unrouted {
         /// The type of the record.
         record_type: String,
+    },
+    /// The function of [`Route::body`] has failed.
+    #[error(transparent)]
+    NoMessage(NoMessage),
+    /// The [`Lookup`](crate::Lookup) has not returned in time.
+    #[error("the lookup of the endpoint did not finish within {limit:?}")]
+    #[non_exhaustive]
+    LookupTimedOut {
+        /// The time limit.
+        limit: Duration,
     },
     /// The route yields no valid URL for the record.
     #[error("the route's target is {problem}")]
@@ -130,17 +140,30 @@ pub enum SendError {
     },
 }
 
+impl From<NoMessage> for SendError {
+    fn from(error: NoMessage) -> Self {
+        match error {
+            NoMessage::Unrouted(record_type) => Self::Unrouted { record_type },
+            other => Self::NoMessage(other),
+        }
+    }
+}
+
 impl SendError {
     /// The usual consequence for the record. Its route can choose another, and repeated timeouts can count.
     pub fn verdict(&self) -> Verdict {
         match self {
-            Self::Unrouted { .. } | Self::Url { .. } | Self::Header { .. } | Self::NotPublic { .. } => {
-                Verdict::Rejected
-            }
+            Self::Unrouted { .. }
+            | Self::NoMessage(_)
+            | Self::Url { .. }
+            | Self::Header { .. }
+            | Self::NotPublic { .. } => Verdict::Rejected,
             Self::Status { status, .. } => verdict(*status),
-            Self::Unreachable { .. } | Self::TimedOut { .. } | Self::Away { .. } | Self::Paused { .. } => {
-                Verdict::Away
-            }
+            Self::Unreachable { .. }
+            | Self::LookupTimedOut { .. }
+            | Self::TimedOut { .. }
+            | Self::Away { .. }
+            | Self::Paused { .. } => Verdict::Away,
         }
     }
 

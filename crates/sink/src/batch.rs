@@ -16,6 +16,8 @@ pub(crate) struct Batch {
     ready: VecDeque<usize>,
     /// Records that get a round of their own.
     suspects: VecDeque<usize>,
+    /// Records that have broken a connection before. They go last and alone.
+    isolated: VecDeque<usize>,
     pub(crate) results: Vec<Result<(), SendError>>,
 }
 
@@ -47,7 +49,19 @@ impl Batch {
             bytes += self.sizes[index];
             round.push(index);
         }
-        (!round.is_empty()).then_some(round)
+        if round.is_empty() { self.isolated.pop_front().map(|index| vec![index]) } else { Some(round) }
+    }
+
+    /// Takes a record out of its round.
+    pub(crate) fn isolate(&mut self, index: usize) {
+        self.isolated.push_back(index);
+    }
+
+    /// Ends the batch. The next record of each key gets this error.
+    pub(crate) fn abandon(&mut self, error: &SendError) {
+        for index in self.suspects.drain(..).chain(self.ready.drain(..)).chain(self.isolated.drain(..)) {
+            self.results[index] = Err(error.clone());
+        }
     }
 
     /// Only a success releases the next record of the key. `alone`: the round had no other record.

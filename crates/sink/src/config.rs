@@ -10,9 +10,9 @@ use crate::error::ConfigError;
 #[must_use]
 pub struct SinkConfig {
     pub(crate) source: String,
-    #[serde(with = "humantime_serde")]
+    #[serde(deserialize_with = "keylane_message::duration")]
     pub(crate) timeout: Duration,
-    #[serde(with = "humantime_serde")]
+    #[serde(deserialize_with = "keylane_message::duration")]
     pub(crate) retry_after: Duration,
     pub(crate) batch_size: usize,
     pub(crate) concurrency: usize,

@@ -35,7 +35,8 @@ pub enum SendError {
     /// The message can never be accepted. The record fails without a retry.
     #[error("rejected: {0}")]
     Rejected(String),
-    /// The target is missing or forbidden. The retry policy decides.
+    /// The target is missing or forbidden. The retry policy decides, unless the target has worked and now takes
+    /// nothing, which the sink treats as an outage.
     #[error("{0}")]
     Failed(String),
     /// The broker reported an error without naming the message. The sink sends the message again by itself.

@@ -1,4 +1,4 @@
-//! The common part of Keylane's sinks for NATS, RabbitMQ and RocketMQ.
+//! The common part of Keylane's sinks for NATS, RabbitMQ, RocketMQ, SQS and SNS.
 //!
 //! Implement [`Broker`] and [`Connection`] for a client, and [`BrokerSink`] adds routes, per-key order, reconnects and
 //! dead letters. Each key has at most one message in flight, so a rejected message is never overtaken and a late one
@@ -8,7 +8,9 @@ mod batch;
 mod broker;
 mod config;
 mod error;
+mod history;
 mod pool;
+mod sender;
 mod sink;
 mod tls;
 

@@ -1,29 +1,23 @@
 //! The sink: a batch handler, and a fallback for dead letters.
 
-use std::{fmt, sync::Arc, time::Duration};
+use std::{fmt, sync::Arc};
 
-use keylane::{
-    BatchResults, Failure, HandlerError, Record, RecordTypes, Registration,
-    handler::{BoxFuture, Context, FallbackCall, GenericBatchHandler},
-};
-use keylane_message::{Message, Route, Routes, Sink};
-use tokio::time::{Instant, timeout};
+use keylane::{BatchResults, HandlerError, Record, Registration, handler::GenericBatchHandler};
+use keylane_message::{Binding, Message, Route, RoutedSink, Routes, Sink};
+use tokio::time::timeout;
 
 use crate::{
-    batch::Batch,
-    broker::{Broker, Connection, Outgoing},
+    broker::{Broker, Connection},
     config::SinkConfig,
     error::{ConfigError, SendError},
-    pool::Pool,
+    sender::Sender,
 };
 
 /// Publishes records to a broker, at least once and in order per key.
 #[must_use = "register it with `registration`"]
 pub struct BrokerSink<B: Broker> {
     routes: Routes,
-    skip_unrouted: bool,
-    config: SinkConfig,
-    pool: Pool<B>,
+    sender: Sender<B>,
 }
 
 impl<B: Broker> fmt::Debug for BrokerSink<B> {
@@ -31,7 +25,7 @@ impl<B: Broker> fmt::Debug for BrokerSink<B> {
         f.debug_struct("BrokerSink")
             .field("broker", &B::NAME)
             .field("routes", &self.routes)
-            .field("config", &self.config)
+            .field("config", &self.sender.config)
             .finish_non_exhaustive()
     }
 }
@@ -43,10 +37,10 @@ impl<B: Broker> BrokerSink<B> {
     /// A setting is out of range.
     pub fn new(broker: B, config: SinkConfig) -> Result<Self, ConfigError> {
         config.check()?;
-        Ok(Self { routes: Routes::default(), skip_unrouted: false, config, pool: Pool::new(broker) })
+        Ok(Self { routes: Routes::default(), sender: Sender::new(broker, config) })
     }
 
-    /// Adds a route. A record takes the first route that accepts its type.
+    /// Adds a route. A record takes the first route that accepts it.
     pub fn route(mut self, route: Route) -> Self {
         if let Err(error) = Self::check_route(&route) {
             tracing::warn!(target: "keylane_sink", broker = B::NAME, route = self.routes.count() + 1, %error, "invalid route");
@@ -66,8 +60,9 @@ impl<B: Broker> BrokerSink<B> {
     }
 
     /// Takes records of all types, and completes those without a route unsent.
-    pub fn skip_unrouted(self) -> Self {
-        Self { skip_unrouted: true, ..self }
+    pub fn skip_unrouted(mut self) -> Self {
+        self.routes.skip_unrouted();
+        self
     }
 
     /// Connects and describes each target, without publishing.
@@ -75,14 +70,14 @@ impl<B: Broker> BrokerSink<B> {
     /// # Errors
     /// No connection could be opened, or the credentials were rejected.
     pub async fn probe(&self, targets: &[&str]) -> Result<Vec<Result<String, SendError>>, SendError> {
-        let mut connection = self.pool.take(&self.config).await?;
-        timeout(self.config.timeout, connection.check_credentials())
+        let mut connection = self.sender.pool.take(&self.sender.config).await?;
+        timeout(self.sender.config.timeout, connection.check_credentials())
             .await
             .map_err(|_| SendError::TimedOut)??;
         let mut found = Vec::new();
         for target in targets {
             found.push(match B::check_target(target) {
-                Ok(()) => timeout(self.config.timeout, connection.probe(target))
+                Ok(()) => timeout(self.sender.config.timeout, connection.probe(target))
                     .await
                     .unwrap_or(Err(SendError::TimedOut)),
                 Err(problem) => Err(SendError::Rejected(problem)),
@@ -93,91 +88,16 @@ impl<B: Broker> BrokerSink<B> {
 
     /// The sink as a handler of the types that its routes name. Dead letters are the handler's fallback.
     pub fn registration(self, id: impl Into<String>) -> Registration {
-        let types = if self.skip_unrouted { RecordTypes::all() } else { self.routes.record_types() };
-        let sink = Arc::new(self);
-        let registration =
-            Registration::generic_batch(id, types, sink.config.batch_size, Shared(Arc::clone(&sink)))
-                // Connecting and sending take at most two timeouts each; reaching this limit would count an attempt.
-                .timeout(sink.config.timeout * 4 + Duration::from_secs(10))
-                .concurrency(sink.config.concurrency);
-        let registration = sink.routes.with_circuit_breaker(registration, B::BINDING);
-        if sink.routes.has_dead_letters() {
-            registration.with_fallback_call(Shared(sink))
-        } else {
-            registration
-        }
-    }
-
-    async fn send<'a>(
-        &self,
-        records: &[&'a Record],
-        message: impl Fn(&'a Record) -> Option<Message<'a>>,
-    ) -> Vec<Result<(), SendError>> {
-        let mut connection = match self.pool.take(&self.config).await {
-            Ok(connection) => connection,
-            Err(error) => return vec![Err(error); records.len()],
-        };
-        let mut batch =
-            Batch::new(records.iter().map(|record| (record.delivery.key.as_str(), record.payload.len())));
-        let started = Instant::now();
-        while started.elapsed() < self.config.timeout
-            && let Some(round) = batch.next_round()
-        {
-            let alone = round.len() == 1;
-            let (mut indexes, mut messages) = (Vec::new(), Vec::new());
-            for index in round {
-                let record = records[index];
-                match message(record).map(checked::<B>) {
-                    Some(Ok(message)) => {
-                        indexes.push(index);
-                        messages.push(Outgoing::new(record, message));
-                    }
-                    Some(Err(problem)) => batch.settle(index, Err(SendError::Rejected(problem)), alone),
-                    None => batch.settle(index, self.unrouted(record), alone),
-                }
-            }
-            let results = connection.publish(&messages, Instant::now() + self.config.timeout).await;
-            let is_broken = !connection.is_open() || results.contains(&Err(SendError::TimedOut));
-            indexes.into_iter().zip(results).for_each(|(index, result)| batch.settle(index, result, alone));
-            if is_broken {
-                return batch.results;
-            }
-        }
-        self.pool.put(connection);
-        batch.results
-    }
-
-    fn unrouted(&self, record: &Record) -> Result<(), SendError> {
-        if self.skip_unrouted {
-            return Ok(());
-        }
-        let record_type = &record.delivery.record_type;
-        Err(SendError::Rejected(format!(
-            "no route takes the type {record_type}: add one, or skip unrouted records"
-        )))
-    }
-
-    async fn dead_letter(&self, context: Context<'_>, failure: &Failure) -> Result<(), HandlerError> {
-        let (record, source) = (context.record(), &self.config.source);
-        if let Some(kept) = self.routes.keep_dead_letter(context, failure, source, B::BINDING).await {
-            return kept;
-        }
-        let letter = self.routes.dead_letter(record, failure, source, B::BINDING);
-        let letter =
-            letter.ok_or_else(|| HandlerError::permanent("the record's route has no dead letters"))?;
-        let sent = self.send(&[record], |_| Some(letter.clone())).await;
-        sent.into_iter().collect::<Result<(), _>>().map_err(|error| self.failure(error))
+        let SinkConfig { batch_size, concurrency, timeout, .. } = self.sender.config;
+        let (types, sink) = (self.routes.record_types(), Arc::new(self));
+        let registration = Registration::generic_batch(id, types, batch_size, Shared(Arc::clone(&sink)));
+        Shared(sink)
+            .complete(registration.timeout_from_setting("timeout", timeout, 4).concurrency(concurrency))
     }
 
     fn failure(&self, error: SendError) -> HandlerError {
-        error.into_handler_error(B::NAME, self.config.retry_after)
+        error.into_handler_error(B::NAME, self.sender.config.retry_after)
     }
-}
-
-fn checked<B: Broker>(message: Message<'_>) -> Result<Message<'_>, String> {
-    B::check_target(&message.target)?;
-    message.headers.iter().try_for_each(|(name, value)| B::check_header(name, value))?;
-    Ok(message)
 }
 
 impl<B: Broker> Sink for BrokerSink<B> {
@@ -192,10 +112,15 @@ impl<B: Broker> Sink for BrokerSink<B> {
 
 impl<B: Broker> GenericBatchHandler for BrokerSink<B> {
     async fn handle(&self, records: &[&Record]) -> BatchResults {
-        let source = &self.config.source;
-        let sent = self
-            .send(records, |record| Some(self.routes.of(record)?.message(record, source, B::BINDING)))
-            .await;
+        let source = &self.sender.config.source;
+        let selected = Vec::from_iter(records.iter().map(|record| self.routes.select(record)));
+        let write = |index: usize| match &selected[index] {
+            Ok(found) => {
+                Ok(found.as_ref().map(|found| (found.message(source, B::BINDING), Some(found.position))))
+            }
+            Err(error) => Err(SendError::Rejected(error.to_string())),
+        };
+        let sent = self.sender.send(records, write).await;
         let sent = sent.into_iter().zip(records);
         sent.map(|(sent, record)| sent.map_err(|error| self.routes.failure(record, self.failure(error))))
             .collect()
@@ -211,12 +136,23 @@ impl<B: Broker> GenericBatchHandler for Shared<B> {
     }
 }
 
-impl<B: Broker> FallbackCall for Shared<B> {
-    fn call<'a>(
+impl<B: Broker> RoutedSink for Shared<B> {
+    const BINDING: Binding = B::BINDING;
+
+    fn routes(&self) -> &Routes {
+        &self.0.routes
+    }
+
+    fn source(&self) -> &str {
+        &self.0.sender.config.source
+    }
+
+    async fn send_dead_letter<'a>(
         &'a self,
-        context: Context<'a>,
-        failure: &'a Failure,
-    ) -> BoxFuture<'a, Result<(), HandlerError>> {
-        Box::pin(self.0.dead_letter(context, failure))
+        record: &'a Record,
+        letter: Message<'a>,
+    ) -> Result<(), HandlerError> {
+        let sent = self.0.sender.send(&[record], |_| Ok(Some((letter.clone(), None)))).await;
+        sent.into_iter().collect::<Result<(), _>>().map_err(|error| self.0.failure(error))
     }
 }

@@ -25,6 +25,18 @@ pub(super) fn check_timeouts(config: &Config, registry: &Registry) -> Result<(),
     let hold = |entry: &Arc<Entry>| lease::longest_hold(entry.timeout, call, entry.form.is_transactional());
     let too_long = registry.entries().filter(|entry| hold(entry) > handover).map(|entry| {
         let limit = handover.saturating_sub(hold(entry).saturating_sub(entry.timeout));
+        if let Some(origin) = entry.timeout_origin {
+            let lower = origin.within(limit).map(|most| format!(", or lower {} to {most:?}", origin.setting));
+            return format!(
+                "the sink {:?} has a {} of {:?}, so it can delay a handover by {needed:?}, but cluster.handover_timeout \
+                 is {handover:?}: raise that to {needed:?}{}",
+                entry.id,
+                origin.setting,
+                origin.value,
+                lower.unwrap_or_default(),
+                needed = hold(entry),
+            );
+        }
         format!(
             "handler {:?} has a timeout of {:?}, but cluster.handover_timeout less the database.call_timeout of \
              its writes is {limit:?}: raise handover_timeout or lower the handler's timeout",

@@ -21,6 +21,8 @@ pub trait Destination: Sized {
     const SERVER: &'static str;
     /// Part of the broker's reason for rejecting an oversized message.
     const TOO_LARGE: &'static str;
+    /// Whether CloudEvents are sent in binary mode if a route asks for that.
+    const HAS_BINARY_EVENTS: bool = true;
 
     async fn create() -> Self;
 
@@ -33,6 +35,12 @@ pub trait Destination: Sized {
 
     /// All messages, in the broker's order within a key. Call it once.
     async fn read(&self) -> Vec<Stored>;
+
+    /// Makes a server that stays up fail every message, as it does while the node of this destination is down. The
+    /// stored messages may be lost.
+    async fn detach(&self);
+
+    async fn attach(&self);
 
     /// Frees the broker's memory of unread messages.
     async fn discard(self) {}
@@ -51,6 +59,12 @@ pub trait Destination: Sized {
     async fn freeze(&self, seconds: u64) {
         run("KEYLANE_SERVICES_COMMAND", &format!("pause {} {seconds}", Self::SERVER)).await;
     }
+}
+
+/// A destination whose client connects to only the address that it is given.
+pub trait Gated: Destination {
+    /// A sink and a target that reach the destination through a new [`Gate`](crate::Gate).
+    fn gated(&self) -> (impl Sink, String);
 }
 
 pub fn handler(sink: impl Sink, routes: impl IntoIterator<Item = Route>) -> Registration {

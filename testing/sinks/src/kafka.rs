@@ -55,12 +55,21 @@ impl Destination for Topic {
     const TOO_LARGE: &'static str = "too large";
 
     async fn create() -> Self {
-        let (admin, name): (AdminClient<DefaultClientContext>, _) =
-            (client().create().unwrap(), unique_name());
-        let topic = NewTopic::new(&name, 1, TopicReplication::Fixed(1)).set("max.message.bytes", "262144");
+        let topic = Self(unique_name());
+        topic.attach().await;
+        topic
+    }
+
+    async fn detach(&self) {
+        let admin: AdminClient<DefaultClientContext> = client().create().unwrap();
+        admin.delete_topics(&[&self.0], &AdminOptions::new()).await.unwrap().remove(0).unwrap();
+    }
+
+    async fn attach(&self) {
+        let admin: AdminClient<DefaultClientContext> = client().create().unwrap();
+        let topic = NewTopic::new(&self.0, 1, TopicReplication::Fixed(1)).set("max.message.bytes", "262144");
         let created = admin.create_topics([&topic], &AdminOptions::new()).await.unwrap().remove(0).unwrap();
         spawn_blocking(move || drop(open(&created))).await.unwrap();
-        Self(name)
     }
 
     fn target(&self) -> String {

@@ -2,7 +2,9 @@
 
 #![allow(clippy::unwrap_used, clippy::expect_used, clippy::panic, missing_docs, async_fn_in_trait)]
 
+pub mod aws;
 mod destination;
+mod gate;
 pub mod kafka;
 pub mod nats;
 pub mod rabbitmq;
@@ -11,6 +13,7 @@ mod server;
 pub mod webhook;
 mod worker;
 
-pub use destination::{Destination, Stored, TIMEOUT, assert_complete, first_occurrences, handler};
+pub use destination::{Destination, Gated, Stored, TIMEOUT, assert_complete, first_occurrences, handler};
+pub use gate::{Gate, POISON};
 pub use server::{exclusive, shared, variable};
 pub use worker::{TRACE_ID, Worker, numbered};

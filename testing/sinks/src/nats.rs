@@ -8,7 +8,7 @@ use keylane_message::Sink;
 use keylane_nats::Nats;
 use serde_json::{Value, json};
 
-use crate::{Destination, Stored, destination::broker_sink, server::unique_name, variable};
+use crate::{Destination, Gate, Gated, Stored, destination::broker_sink, server::unique_name, variable};
 
 /// It stores the subjects that start with its name.
 pub struct Stream(pub String);
@@ -31,16 +31,23 @@ impl Stream {
         response
     }
 
-    async fn configure(&self, call: &str, max_messages: i64) {
+    async fn configure(&self, call: &str, subjects: &str, max_messages: i64) {
         let config = json!({
-            "name": self.0, "subjects": [format!("{}.>", self.0)], "storage": "file",
+            "name": self.0, "subjects": [format!("{}.{subjects}", self.0)], "storage": "file",
             "max_msg_size": 256 << 10, "max_msgs": max_messages, "discard": "new",
         });
         self.api(&client().await, call, config).await;
     }
 
     pub async fn limit(&self, max_messages: i64) {
-        self.configure("STREAM.UPDATE", max_messages).await;
+        self.configure("STREAM.UPDATE", ">", max_messages).await;
+    }
+}
+
+impl Gated for Stream {
+    fn gated(&self) -> (impl Sink, String) {
+        let broker = Nats::new(&Gate::to(variable("KEYLANE_TEST_NATS")).address.to_string()).unwrap();
+        (broker_sink(broker.credentials("keylane", "keylane"), crate::TIMEOUT), self.target())
     }
 }
 
@@ -50,7 +57,7 @@ impl Destination for Stream {
 
     async fn create() -> Self {
         let stream = Self(unique_name());
-        stream.configure("STREAM.CREATE", -1).await;
+        stream.configure("STREAM.CREATE", ">", -1).await;
         stream
     }
 
@@ -64,6 +71,14 @@ impl Destination for Stream {
 
     fn sink(timeout: Duration) -> impl Sink {
         broker_sink(broker(), timeout)
+    }
+
+    async fn detach(&self) {
+        self.configure("STREAM.UPDATE", "elsewhere", -1).await;
+    }
+
+    async fn attach(&self) {
+        self.limit(-1).await;
     }
 
     async fn discard(self) {

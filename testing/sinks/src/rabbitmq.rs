@@ -13,11 +13,14 @@ use lapin::{
 };
 
 use crate::{
-    Destination, Stored,
+    Destination, Gate, Gated, Stored,
     destination::broker_sink,
     server::{run, unique_name},
     variable,
 };
+
+/// The frame `connection.close` with the code 541, in response to `basic.publish`.
+const INTERNAL_ERROR: &[u8] = b"\x01\0\0\0\0\0\x19\0\x0a\0\x32\x02\x1d\x0eINTERNAL_ERROR\0\x3c\0\x28\xce";
 
 /// It receives the routing keys that have no dot.
 pub struct Queue(pub String);
@@ -34,6 +37,16 @@ pub async fn channel() -> Channel {
 /// Runs `rabbitmqctl`.
 pub async fn control(arguments: &str) -> String {
     run("KEYLANE_TEST_RABBITMQ_CTL", arguments).await
+}
+
+impl Gated for Queue {
+    fn gated(&self) -> (impl Sink, String) {
+        let url = variable("KEYLANE_TEST_RABBITMQ_URL");
+        let server = url.rsplit('@').next().and_then(|rest| rest.split('/').next()).unwrap();
+        let gate = Gate::with_farewell(server.to_owned(), INTERNAL_ERROR);
+        let broker = RabbitMq::new(&url.replace(server, &gate.address.to_string()));
+        (broker_sink(broker.unwrap(), crate::TIMEOUT), self.target())
+    }
 }
 
 impl Destination for Queue {
@@ -70,6 +83,16 @@ impl Destination for Queue {
     /// A single node that is killed just after a quorum queue was declared can restart without a leader for it.
     async fn until_durable(&self) {
         tokio::time::sleep(Duration::from_secs(6)).await;
+    }
+
+    async fn detach(&self) {
+        let name = || self.0.as_str().into();
+        channel().await.queue_unbind(name(), name(), "*".into(), Default::default()).await.unwrap();
+    }
+
+    async fn attach(&self) {
+        let (channel, name) = (channel().await, || self.0.as_str().into());
+        channel.queue_bind(name(), name(), "*".into(), Default::default(), Default::default()).await.unwrap();
     }
 
     async fn discard(self) {

@@ -11,13 +11,14 @@ pub(crate) fn unique_name() -> String {
 
 /// Runs the program that a variable names, and returns its output.
 pub(crate) async fn run(program: &str, arguments: &str) -> String {
-    let output = Command::new(variable(program))
-        .args(arguments.split(' '))
-        .stdin(Stdio::null())
-        .output()
-        .await
-        .unwrap();
-    assert!(output.status.success(), "{arguments}: {}", String::from_utf8_lossy(&output.stderr));
+    run_with(program, arguments.split(' ')).await
+}
+
+pub(crate) async fn run_with(program: &str, arguments: impl IntoIterator<Item = &str>) -> String {
+    let arguments = Vec::from_iter(arguments);
+    let output =
+        Command::new(variable(program)).args(&arguments).stdin(Stdio::null()).output().await.unwrap();
+    assert!(output.status.success(), "{arguments:?}: {}", String::from_utf8_lossy(&output.stderr));
     String::from_utf8_lossy(&output.stdout).into_owned()
 }
 

@@ -13,7 +13,7 @@ use keylane_message::Sink;
 use keylane_webhook::{WebhookConfig, WebhookSink};
 use tokio::{net::TcpListener, sync::Mutex};
 
-use crate::{Destination, Stored, destination::RETRY_AFTER};
+use crate::{Destination, Gate, Gated, Stored, destination::RETRY_AFTER};
 
 pub struct Endpoint {
     address: SocketAddr,
@@ -36,6 +36,12 @@ async fn accept(State(service): State<Arc<Mutex<Service>>>, headers: HeaderMap, 
         .map(|(name, value)| (name.to_string(), String::from_utf8_lossy(value.as_bytes()).into()));
     service.stored.push(Stored { headers: headers.collect(), body: body.to_vec() });
     StatusCode::NO_CONTENT
+}
+
+impl Gated for Endpoint {
+    fn gated(&self) -> (impl Sink, String) {
+        (Self::sink(crate::TIMEOUT), format!("http://{}/events", Gate::to(self.address.to_string()).address))
+    }
 }
 
 impl Destination for Endpoint {
@@ -65,6 +71,14 @@ impl Destination for Endpoint {
 
     async fn read(&self) -> Vec<Stored> {
         self.service.lock().await.stored.clone()
+    }
+
+    async fn detach(&self) {
+        self.kill().await;
+    }
+
+    async fn attach(&self) {
+        self.restart().await;
     }
 
     async fn kill(&self) {

@@ -54,10 +54,18 @@ impl Worker {
 
     /// Schedules the events in one transaction and returns their ids.
     pub async fn schedule(&self, events: impl IntoIterator<Item = RawEvent>) -> Vec<String> {
+        self.schedule_with(events, ScheduleOptions::new()).await
+    }
+
+    pub async fn schedule_with(
+        &self,
+        events: impl IntoIterator<Item = RawEvent>,
+        options: ScheduleOptions,
+    ) -> Vec<String> {
         let scheduled = self.outbox.transaction(async |tx| {
             let mut ids = Vec::new();
             for event in events {
-                let options = ScheduleOptions::new().trace_id(TRACE_ID);
+                let options = options.clone().trace_id(TRACE_ID);
                 ids.push(self.outbox.schedule_raw(tx, event, options).await?.event_id.to_string());
             }
             Ok::<_, ScheduleError>(ids)
@@ -89,6 +97,25 @@ impl Worker {
         let (before, mut tally) = (self.outages(), self.tally.subscribe());
         let reported = tally.wait_for(|tally| tally.outages > before || !tally.failures.is_empty());
         timeout(LIMIT, reported).await.expect("no outage was reported").unwrap();
+    }
+
+    /// Keeps sending records of the key `steady` until this many others have failed. A sink needs them to tell bad
+    /// records from an outage.
+    pub async fn until_failed_beside_traffic(&self, failures: usize) {
+        let traffic = async {
+            for number in 0.. {
+                if self.tally.borrow().failures.len() >= failures {
+                    break;
+                }
+                self.schedule([RawEvent::new("order.placed", "steady", number.to_string())]).await;
+                sleep(Duration::from_millis(200)).await;
+            }
+        };
+        timeout(LIMIT, traffic).await.expect("too few records have failed");
+    }
+
+    pub fn failures(&self) -> Vec<String> {
+        self.tally.borrow().failures.clone()
     }
 
     /// Waits until only `held` records are left, and returns the errors of the failed ones.

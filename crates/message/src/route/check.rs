@@ -50,10 +50,12 @@ impl Route {
         checked.map_err(|problem| format!("headers: {problem}"))
     }
 
-    /// Whether these earlier routes take every type that this one takes, so that it is never used.
+    /// Whether these earlier routes take every record that this one takes, so that it is never used.
     pub fn is_shadowed_by(&self, earlier: &[Self]) -> bool {
         // Only a `*` matches a `*`, so a route that takes a pattern as a type takes all types of the pattern.
-        let is_taken = |pattern: &str| earlier.iter().any(|route| route.takes(pattern));
+        let is_taken = |pattern: &str| {
+            earlier.iter().any(|route| route.takes(pattern) && route.is_no_stricter_than(self))
+        };
         match self.record_types.patterns() {
             Some(patterns) => patterns.iter().all(|pattern| is_taken(pattern)),
             None => is_taken("*"),

@@ -12,6 +12,8 @@ const TOKENS: &AsciiSet = &CONTROLS.add(b' ').add(b'%').add(b'*').add(b'>').add(
 const TOKEN: &AsciiSet = &TOKENS.add(b'.');
 /// The separator of the tag, and the prefix of retry and dead-letter topics.
 const TOPIC: &AsciiSet = &AsciiSet::EMPTY.add(b':').add(b'%');
+/// The separators in ARNs and queue URLs.
+const NAME: &AsciiSet = &TOPIC.add(b'/').add(b'?').add(b'#');
 
 impl Template {
     /// The text for an event, as a target of this protocol.
@@ -20,6 +22,7 @@ impl Template {
             Binding::Http => self.url(event),
             Binding::Nats if self.fixed().is_none() => self.subject(event).into(),
             Binding::RocketMq if self.fixed().is_none() => self.topic_and_tag(event).into(),
+            Binding::Aws if self.fixed().is_none() => self.resource(event).into(),
             _ => self.text(event),
         }
     }
@@ -35,6 +38,17 @@ impl Template {
             }
         }
         subject
+    }
+
+    fn resource(&self, event: &Event<'_>) -> String {
+        let mut resource = String::new();
+        for piece in &self.0 {
+            match piece {
+                Piece::Text(text) => resource.push_str(text),
+                _ => resource.extend(utf8_percent_encode(&piece.text(event), NAME)),
+            }
+        }
+        resource
     }
 
     fn topic_and_tag(&self, event: &Event<'_>) -> String {

@@ -17,3 +17,11 @@ fn data_selects_neither_a_tag_nor_a_retry_topic() {
         assert_eq!(route.message(&record, "/shop", Binding::RocketMq).target, expected);
     }
 }
+
+#[test]
+fn data_selects_no_other_account() {
+    let mut record = Record { delivery: delivery(), payload: Vec::new() };
+    record.delivery.key = "https://a/2/b".into();
+    let route = Route::to_template(Template::parse("{key}").unwrap());
+    assert_eq!(route.message(&record, "/shop", Binding::Aws).target, "https%3A%2F%2Fa%2F2%2Fb");
+}

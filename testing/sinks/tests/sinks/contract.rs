@@ -2,11 +2,11 @@
 
 use std::time::Duration;
 
-use keylane::RawEvent;
+use keylane::{RawEvent, ScheduleOptions};
 use keylane_message::{Form, Route};
 use keylane_sink_tests::{
-    Destination, TIMEOUT, TRACE_ID, Worker, assert_complete, exclusive, first_occurrences, handler, numbered,
-    shared,
+    Destination, Gated, POISON, TIMEOUT, TRACE_ID, Worker, assert_complete, exclusive, first_occurrences,
+    handler, numbered, shared,
 };
 
 pub(crate) async fn worker<D: Destination>(routes: impl IntoIterator<Item = Route>) -> Worker {
@@ -18,12 +18,14 @@ pub(crate) async fn every_format_keeps_event_id_and_trace<D: Destination>() {
     let worker =
         worker::<D>(Form::ALL.map(|form| Route::to(to.target()).events([form.as_str()]).form(form))).await;
     let key = format!("Zoë 100% {}", "k".repeat(100));
-    let ids = worker.schedule(Form::ALL.map(|form| RawEvent::new(form.as_str(), key.clone(), "[1]"))).await;
+    let forms = Form::ALL.into_iter().filter(|form| D::HAS_BINARY_EVENTS || *form != Form::CloudEvents);
+    let ids =
+        worker.schedule(forms.clone().map(|form| RawEvent::new(form.as_str(), key.clone(), "[1]"))).await;
     worker.drain().await;
     let mut messages = to.read().await;
     messages.dedup_by_key(|message| message.received().form);
     assert_eq!(messages.len(), ids.len());
-    for ((message, form), id) in messages.iter().zip(Form::ALL).zip(ids) {
+    for ((message, form), id) in messages.iter().zip(forms).zip(ids) {
         let received = message.received();
         assert_eq!((received.form, &*received.payload), (form, &b"[1]"[..]));
         assert_eq!(received.event_id, (form != Form::Plain).then_some(id));
@@ -79,6 +81,74 @@ pub(crate) async fn an_outage_completes_nothing_and_costs_no_attempt<D: Destinat
     assert_eq!(backlog, 20 * 20);
     worker.drain().await;
     assert_complete(&to.read().await, 20, 40);
+}
+
+/// There are too few keys to open the circuit, and half of them are new.
+pub(crate) async fn a_destination_that_stops_working_behind_a_live_server_is_an_outage<D: Destination>() {
+    let (_lock, to) = (shared(D::SERVER).await, D::create().await);
+    let worker = Worker::start(handler(D::sink(Duration::from_secs(3)), [Route::to(to.target())])).await;
+    worker.schedule(numbered(2, 0..1)).await;
+    worker.until_backlog(0).await;
+    to.detach().await;
+    worker.schedule(numbered(4, 1..4)).await;
+    for _ in 0..3 {
+        worker.until_unavailable().await;
+    }
+    assert_eq!((worker.failures().first(), worker.backlog().await), (None, 4 * 3));
+    to.attach().await;
+    worker.drain().await;
+    let found = first_occurrences(&to.read().await);
+    assert!(found.len() == 4 && found.values().all(|numbers| numbers.ends_with(&[1, 2, 3])), "{found:?}");
+}
+
+pub(crate) async fn a_message_that_closes_the_connection_fails_alone<D: Gated>() {
+    let (_lock, to) = (shared(D::SERVER).await, D::create().await);
+    let (sink, target) = to.gated();
+    let worker = Worker::start(handler(sink, [Route::to(target)])).await;
+    let poison =
+        [format!("{POISON:?}"), "1".to_owned()].map(|body| RawEvent::new("order.placed", "bad", body));
+    worker.schedule(poison.into_iter().chain(numbered(40, 0..3))).await;
+    worker.until_backlog(2).await;
+    worker.until_failed_beside_traffic(1).await;
+    assert_eq!(worker.finish(1).await.len(), 1);
+    let mut messages = to.read().await;
+    messages.retain(|message| message.received().key.as_deref() != Some("steady"));
+    assert_complete(&messages, 40, 3);
+}
+
+pub(crate) async fn a_header_that_the_protocol_cannot_carry_blocks_nothing<D: Destination>() {
+    let (_lock, to) = (shared(D::SERVER).await, D::create().await);
+    let worker = worker::<D>([Route::to(to.target())]).await;
+    let options = ScheduleOptions::new().header("app:origin", "shop").header("note", "a\n\u{85}b");
+    worker.schedule_with(numbered(1, 0..1), options).await;
+    worker.drain().await;
+    let messages = to.read().await;
+    let headers = messages[0].received().headers;
+    let decoded = |text: &str| {
+        text.replace("%3A", ":").replace("%3a", ":").replace("%0A", "\n").replace("%C2%85", "\u{85}")
+    };
+    let found = Vec::from_iter(headers.iter().map(|(name, value)| (decoded(name), decoded(value))));
+    for (name, value) in [("app:origin", "shop"), ("note", "a\n\u{85}b")] {
+        assert!(found.contains(&(name.to_owned(), value.to_owned())), "{name}: {headers:?}");
+    }
+}
+
+pub(crate) async fn routes_filter_records_and_map_their_payloads<D: Destination>() {
+    let (_lock, to) = (shared(D::SERVER).await, D::create().await);
+    let halve =
+        Route::to(to.target()).when(|record| record.payload != b"1").body("application/x+json", |record| {
+            Ok((str::from_utf8(&record.payload)?.parse::<usize>()? / 2).to_string().into_bytes())
+        });
+    let worker = worker::<D>([halve]).await;
+    worker.schedule(numbered(2, 0..3).chain([RawEvent::new("order.placed", "bad", "null")])).await;
+    let failures = worker.finish(0).await;
+    assert!(
+        failures.len() == 1 && failures[0].contains("cannot map the payload: invalid digit"),
+        "{failures:?}"
+    );
+    let messages = to.read().await;
+    assert_complete(&messages, 2, 2);
+    assert_eq!(messages[0].received().content_type.as_deref(), Some("application/x+json"));
 }
 
 pub(crate) async fn late_acknowledgements_invert_nothing<D: Destination>() {

@@ -2,10 +2,14 @@
 
 #![allow(clippy::unwrap_used, clippy::expect_used, clippy::panic, missing_docs)]
 
+mod aws;
 mod contract;
 mod nats;
+mod nats_clusters;
 mod rabbitmq;
+mod rabbitmq_cluster;
 mod rocketmq;
+mod routes;
 mod secure;
 
 macro_rules! tests {
@@ -29,8 +33,17 @@ macro_rules! contract {
             a_rejected_message_blocks_only_its_key,
             a_dead_letter_has_the_reason_and_frees_its_key,
             an_outage_completes_nothing_and_costs_no_attempt,
+            a_destination_that_stops_working_behind_a_live_server_is_an_outage,
+            a_header_that_the_protocol_cannot_carry_blocks_nothing,
+            routes_filter_records_and_map_their_payloads,
             late_acknowledgements_invert_nothing
         );
+    };
+}
+
+macro_rules! poison {
+    ($module:ident, $destination:ty) => {
+        tests!($module, $destination, a_message_that_closes_the_connection_fails_alone);
     };
 }
 
@@ -44,7 +57,17 @@ contract!(kafka_contract, keylane_sink_tests::kafka::Topic);
 contract!(nats_contract, keylane_sink_tests::nats::Stream);
 contract!(rabbitmq_contract, keylane_sink_tests::rabbitmq::Queue);
 contract!(rocketmq_contract, keylane_sink_tests::rocketmq::Topic);
+contract!(sns_contract, keylane_sink_tests::aws::Topic);
+contract!(sqs_contract, keylane_sink_tests::aws::Queue);
 contract!(webhook_contract, keylane_sink_tests::webhook::Endpoint);
+
+// Kafka's client connects to the addresses that the brokers advertise, past any proxy.
+poison!(nats_poison, keylane_sink_tests::nats::Stream);
+poison!(rabbitmq_poison, keylane_sink_tests::rabbitmq::Queue);
+poison!(rocketmq_poison, keylane_sink_tests::rocketmq::Topic);
+poison!(sns_poison, keylane_sink_tests::aws::Topic);
+poison!(sqs_poison, keylane_sink_tests::aws::Queue);
+poison!(webhook_poison, keylane_sink_tests::webhook::Endpoint);
 
 kills!(kafka_kills, keylane_sink_tests::kafka::Topic);
 kills!(nats_kills, keylane_sink_tests::nats::Stream);

@@ -20,10 +20,30 @@ async fn exactly_the_unroutable_messages_fail() {
     let worker = worker::<Queue>([Route::to(to.target())]).await;
     let unroutable = (0..).map(|key| RawEvent::new("order.placed", format!("unbound.{key}"), "0"));
     worker.schedule(numbered(1000, 0..1).zip(unroutable).flat_map(<[_; 2]>::from)).await;
+    worker.until_failed_beside_traffic(1000).await;
     let failures = worker.finish(0).await;
     assert_eq!(failures.len(), 1000);
     assert_eq!(failures.iter().find(|text| !text.contains("NO_ROUTE") || !text.contains("unbound.")), None);
-    assert_complete(&to.read().await, 1000, 1);
+    let mut messages = to.read().await;
+    messages.retain(|message| message.headers["routing_key"] != "steady");
+    assert_complete(&messages, 1000, 1);
+}
+
+/// The broker expects a list in this header. It closes the channel.
+#[tokio::test]
+#[cfg_attr(not(feature = "server-tests"), ignore = "needs a server")]
+async fn a_header_that_the_broker_cannot_read_fails_only_its_record() {
+    let (_lock, to) = (shared("rabbitmq").await, Queue::create().await);
+    let worker =
+        worker::<Queue>([Route::to(to.target()).events(["bad"]).header("CC", "a"), Route::to(to.target())])
+            .await;
+    worker.schedule([RawEvent::new("bad", "bad", "0")].into_iter().chain(numbered(999, 0..1))).await;
+    worker.until_backlog(1).await;
+    worker.until_failed_beside_traffic(1).await;
+    assert_eq!(worker.finish(0).await.len(), 1);
+    let mut messages = to.read().await;
+    messages.retain(|message| message.headers["routing_key"] != "steady");
+    assert_complete(&messages, 999, 1);
 }
 
 #[tokio::test]

@@ -1,0 +1,117 @@
+//! The region, the endpoint and the credentials.
+
+use std::fmt;
+
+use aws_config::{BehaviorVersion, Region, SdkConfig, retry::RetryConfig};
+use aws_sdk_sqs::config::{Credentials, ProvideCredentials, SharedCredentialsProvider, SharedHttpClient};
+use aws_smithy_http_client::tls::{Provider, rustls_provider::CryptoMode};
+use keylane_sink::{ConfigError, SendError};
+
+use crate::fault::chain;
+
+/// How to reach AWS.
+#[derive(Clone, Default)]
+#[must_use]
+pub struct Aws {
+    given: Option<SdkConfig>,
+    region: Option<Region>,
+    endpoint: Option<String>,
+    credentials: Option<SharedCredentialsProvider>,
+}
+
+impl fmt::Debug for Aws {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Aws")
+            .field("region", &self.region)
+            .field("endpoint", &self.endpoint)
+            .finish_non_exhaustive()
+    }
+}
+
+impl Aws {
+    /// Uses the SDK's default chains for the region and the credentials: environment variables, profiles, web identity,
+    /// and the container's or instance's role. They are read on first use.
+    pub fn from_env() -> Self {
+        Self::default()
+    }
+
+    /// Uses a configuration that the application has loaded. Its retry settings are ignored, because the outbox retries.
+    pub fn from_config(config: SdkConfig) -> Self {
+        Self { given: Some(config), ..Self::default() }
+    }
+
+    /// Sets the region, such as `eu-west-1`.
+    pub fn region(self, region: impl Into<String>) -> Self {
+        Self { region: Some(Region::new(region.into())), ..self }
+    }
+
+    /// Sends requests to this URL, such as that of a VPC endpoint or an emulator.
+    ///
+    /// # Errors
+    /// It is not an HTTP or HTTPS URL, or contains credentials or parameters.
+    pub fn endpoint(self, url: impl Into<String>) -> Result<Self, ConfigError> {
+        let url = url.into();
+        let host = url.strip_prefix("https://").or_else(|| url.strip_prefix("http://"));
+        if host.is_none_or(|host| host.is_empty() || host.contains(['@', '?', ' '])) {
+            return Err(ConfigError::new(
+                "url",
+                "expected http[s]://host[:port], without credentials or parameters",
+            ));
+        }
+        Ok(Self { endpoint: Some(url), ..self })
+    }
+
+    /// Signs with this access key instead of the credential chain.
+    pub fn credentials(self, access_key_id: impl Into<String>, secret_access_key: impl Into<String>) -> Self {
+        let credentials = Credentials::new(access_key_id, secret_access_key, None, None, "keylane");
+        Self { credentials: Some(SharedCredentialsProvider::new(credentials)), ..self }
+    }
+
+    pub(crate) async fn load(&self) -> Result<SdkConfig, SendError> {
+        let base = match &self.given {
+            Some(config) => config.clone(),
+            None => self.load_chains().await,
+        };
+        let mut config = base.to_builder().retry_config(RetryConfig::disabled());
+        config.set_region(self.region.clone().or_else(|| base.region().cloned()));
+        config.set_credentials_provider(self.credentials.clone().or_else(|| base.credentials_provider()));
+        config.set_http_client(Some(base.http_client().unwrap_or_else(https)));
+        // A client panics without one.
+        config.set_behavior_version(Some(base.behavior_version().unwrap_or_else(BehaviorVersion::latest)));
+        if let Some(url) = &self.endpoint {
+            config.set_endpoint_url(Some(url.clone()));
+        }
+        let config = config.build();
+        config
+            .region()
+            .ok_or_else(|| SendError::unavailable("no region is configured: set region or AWS_REGION"))?;
+        Ok(config)
+    }
+
+    /// A chain is left out if its result is given, because it can end at the instance metadata service.
+    async fn load_chains(&self) -> SdkConfig {
+        let mut loader = aws_config::defaults(BehaviorVersion::latest()).http_client(https());
+        if let Some(region) = &self.region {
+            loader = loader.region(region.clone());
+        }
+        if let Some(credentials) = &self.credentials {
+            loader = loader.credentials_provider(credentials.clone());
+        }
+        if let Some(url) = &self.endpoint {
+            loader = loader.endpoint_url(url);
+        }
+        loader.load().await
+    }
+}
+
+fn https() -> SharedHttpClient {
+    aws_smithy_http_client::Builder::new().tls_provider(Provider::Rustls(CryptoMode::Ring)).build_https()
+}
+
+/// Whether the chain yields credentials. Only a request shows whether they are valid.
+pub(crate) async fn check_credentials(config: &SdkConfig) -> Result<(), SendError> {
+    let provider = config
+        .credentials_provider()
+        .ok_or_else(|| SendError::unavailable("no credentials are configured"))?;
+    provider.provide_credentials().await.map(drop).map_err(|error| SendError::Unavailable(chain(&error)))
+}

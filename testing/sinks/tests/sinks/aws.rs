@@ -1,0 +1,135 @@
+//! Groups, deduplication and attributes on moto, and the failures that only a scripted SQS can produce.
+
+use std::{
+    sync::{Arc, Mutex},
+    time::Duration,
+};
+
+use axum::{Router, http::StatusCode, routing::post};
+use keylane::{RawEvent, ScheduleOptions};
+use keylane_aws::{Route, SinkConfig, SqsSink};
+use keylane_sink_tests::{
+    Destination, Worker, assert_complete,
+    aws::{Queue, Topic, at},
+    handler, numbered, shared,
+};
+use serde_json::{Value, json};
+
+use crate::contract::worker;
+
+async fn group_and_deduplication_id<D: Destination>() {
+    let (_lock, to) = (shared("moto").await, D::create().await);
+    let (worker, id) = (worker::<D>([Route::to(to.target())]).await, uuid::Uuid::now_v7());
+    let options =
+        (0..12).fold(ScheduleOptions::new(), |options, n| options.header(format!("h{n}"), n.to_string()));
+    let event = RawEvent::new("order.placed", "order:7", [0, 255]).content_type("application/octet-stream");
+    worker.schedule_with([event.clone(), event], options.event_id(id)).await;
+    worker.drain().await;
+    let messages = to.read().await;
+    let [message] = &messages[..] else { panic!("{messages:?}") };
+    let fields = ["MessageGroupId", "MessageDeduplicationId"].map(|name| &*message.headers[name]);
+    assert_eq!(fields, ["order:7", &id.to_string()]);
+    let received = message.received();
+    assert_eq!(&*received.payload, [0, 255]);
+    assert!((0..12).all(|n| received.headers[&format!("h{n}")] == n.to_string()), "{received:?}");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[cfg_attr(not(feature = "server-tests"), ignore = "needs a server")]
+async fn the_key_is_the_group_and_a_repeated_event_is_dropped() {
+    group_and_deduplication_id::<Queue>().await;
+    group_and_deduplication_id::<Topic>().await;
+}
+
+async fn without_group<D: Destination>(to: D) {
+    let worker = worker::<D>([Route::to(to.target())]).await;
+    worker.schedule(numbered(12, 0..1)).await;
+    worker.drain().await;
+    let messages = to.read().await;
+    assert_complete(&messages, 12, 1);
+    assert!(!messages[0].headers.contains_key("MessageGroupId"));
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[cfg_attr(not(feature = "server-tests"), ignore = "needs a server")]
+async fn standard_queues_and_topics_get_no_group() {
+    let _lock = shared("moto").await;
+    without_group(Queue::standard().await).await;
+    without_group(Topic::standard().await).await;
+}
+
+/// Answers `SendMessageBatch` by a function of its entries.
+async fn scripted(
+    respond: impl Fn(&[Value]) -> (StatusCode, Value) + Clone + Send + Sync + 'static,
+) -> Worker {
+    let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
+    let address = listener.local_addr().unwrap();
+    let answer = move |body: String| {
+        let (status, body) =
+            respond(serde_json::from_str::<Value>(&body).unwrap()["Entries"].as_array().unwrap());
+        std::future::ready((status, body.to_string()))
+    };
+    tokio::spawn(axum::serve(listener, Router::new().route("/", post(answer))).into_future());
+    let sink = SqsSink::new(at(address).sqs(), SinkConfig::default().retry_after(Duration::from_millis(100)))
+        .unwrap();
+    Worker::start(handler(sink, [Route::to(format!("http://{address}/1/orders.fifo")).plain()])).await
+}
+
+fn sent(entry: &Value) -> Value {
+    json!({ "Id": entry["Id"], "MessageId": "1", "MD5OfMessageBody": "" })
+}
+
+#[tokio::test]
+async fn a_partial_failure_affects_only_its_keys_and_reorders_nothing() {
+    // The number of requests, and the group and body of each accepted entry.
+    let log = Arc::new(Mutex::new((0, Vec::new())));
+    let shared_log = Arc::clone(&log);
+    let worker = scripted(move |entries| {
+        let (requests, accepted) = &mut *shared_log.lock().unwrap();
+        *requests += 1;
+        if *requests == 1 {
+            return (
+                StatusCode::BAD_REQUEST,
+                json!({ "__type": "RequestThrottled", "message": "slow down" }),
+            );
+        }
+        let (mut successful, mut failed) = (Vec::new(), Vec::new());
+        for entry in entries {
+            let (group, body) =
+                (entry["MessageGroupId"].as_str().unwrap(), entry["MessageBody"].as_str().unwrap());
+            let fail = |code, is_sender| json!({ "Id": entry["Id"], "Code": code, "SenderFault": is_sender });
+            match (group, body) {
+                ("key-0", "1") => failed.push(fail("InvalidMessageContents", true)),
+                ("key-1", _) if *requests < 4 => failed.push(fail("InternalError", false)),
+                ("key-2", _) if *requests < 4 => {}
+                _ => {
+                    successful.push(sent(entry));
+                    accepted.push((group.to_owned(), body.to_owned()));
+                }
+            }
+        }
+        (StatusCode::OK, json!({ "Successful": successful, "Failed": failed }))
+    })
+    .await;
+    worker.schedule(numbered(4, 0..3)).await;
+    let failures = worker.finish(1).await;
+    assert!(failures.len() == 1 && failures[0].contains("InvalidMessageContents"), "{failures:?}");
+    let (_, accepted) = &*log.lock().unwrap();
+    for (key, expected) in [("key-0", "0"), ("key-1", "012"), ("key-2", "012"), ("key-3", "012")] {
+        let bodies = accepted.iter().filter(|(group, _)| group == key).map(|(_, body)| body.as_str());
+        assert_eq!(String::from_iter(bodies), expected, "{key}");
+    }
+}
+
+#[tokio::test]
+async fn a_rejected_request_fails_only_the_message_that_causes_it() {
+    let worker = scripted(|entries| match entries.iter().any(|entry| entry["MessageGroupId"] == "key-3") {
+        true => (StatusCode::BAD_REQUEST, json!({ "__type": "InvalidMessageContents", "message": "no" })),
+        false => {
+            (StatusCode::OK, json!({ "Successful": Vec::from_iter(entries.iter().map(sent)), "Failed": [] }))
+        }
+    })
+    .await;
+    worker.schedule(numbered(25, 0..2)).await;
+    assert_eq!(worker.finish(1).await.len(), 1);
+}
