@@ -1,22 +1,28 @@
 //! An outbox on the database of an address.
 
-#![cfg_attr(not(feature = "kafka"), expect(dead_code, reason = "only the relay starts workers"))]
+#![cfg_attr(not(feature = "relay"), expect(dead_code, reason = "only the relay starts workers"))]
 
-use std::{error::Error, sync::Arc};
+use std::{error::Error, path::PathBuf, sync::Arc};
 
 use async_trait::async_trait;
 use keylane::{
     Config, Outbox, Registration, Running, SchemaError, StartError,
     admin::{Admin, Rights},
     database::{Database, Pool},
-    failover::{FailoverError, Hosts, Replicated},
-    sqlx::{self, AssertSqlSafe, Connection, MySql, Postgres, Row, Sqlite, SqlitePool},
+    failover::{FailoverError, Hosts},
+    sqlx::{
+        self, AssertSqlSafe, Connection, MySql, Postgres, Row, Sqlite, SqlitePool,
+        mysql::MySqlConnectOptions, postgres::PgConnectOptions,
+    },
     tokio_util::sync::CancellationToken,
 };
 use keylane_inbox::{GroupOverview, Inbox, InboxError};
-use tokio::sync::{Mutex, OnceCell};
+use tokio::sync::Mutex;
 
-use crate::settings::Shard;
+use crate::{
+    primary::{Follow, lazy},
+    settings::Shard,
+};
 
 /// The kind of database.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -62,6 +68,7 @@ pub(crate) trait AnyOutbox: Send + Sync {
     fn grant_script(&self, rights: Rights, to: &str) -> String;
     /// Finds the primary and follows it from then on. Must succeed before any other call that connects.
     async fn follow(&self) -> Result<(), FailoverError>;
+    async fn renew_password(&self);
     async fn migrate(&self) -> Result<(), SchemaError>;
     /// The groups of the inbox with this prefix, in the schema of the outbox.
     async fn consumers(&self, prefix: &str) -> Result<Vec<GroupOverview>, InboxError>;
@@ -82,6 +89,8 @@ pub(crate) struct Opened {
     pub(crate) shard: Option<String>,
     pub(crate) outbox: Arc<dyn AnyOutbox>,
     pub(crate) token: CancellationToken,
+    /// The database, if it is SQLite.
+    pub(crate) file: Option<PathBuf>,
 }
 
 struct On<DB: Database> {
@@ -92,36 +101,6 @@ struct On<DB: Database> {
     primary: Option<Box<dyn Follow>>,
 }
 
-#[async_trait]
-trait Follow: Send + Sync {
-    async fn follow(&self) -> Result<(), FailoverError>;
-}
-
-struct Primary<DB: Replicated> {
-    hosts: Hosts<DB>,
-    pool: sqlx::Pool<DB>,
-    found: OnceCell<()>,
-}
-
-#[async_trait]
-impl<DB: Replicated> Follow for Primary<DB> {
-    async fn follow(&self) -> Result<(), FailoverError> {
-        self.found.get_or_try_init(|| self.hosts.follow(&self.pool)).await.copied()
-    }
-}
-
-impl<DB: Replicated> Drop for Primary<DB> {
-    /// Ends the task that follows the primary. The pool counts as closed without being awaited.
-    fn drop(&mut self) {
-        drop(self.pool.close());
-    }
-}
-
-fn lazy<DB: Replicated>(hosts: Hosts<DB>) -> (sqlx::Pool<DB>, Option<Box<dyn Follow>>) {
-    let pool = sqlx::Pool::connect_lazy_with(hosts.first().options.clone());
-    (pool.clone(), Some(Box::new(Primary { hosts, pool, found: OnceCell::new() })))
-}
-
 impl Opened {
     /// Builds the outbox without a connection.
     pub(crate) async fn new(
@@ -129,14 +108,23 @@ impl Opened {
         handlers: Vec<Registration>,
     ) -> Result<Self, Box<dyn Error + Send + Sync>> {
         let (Shard { url, config, .. }, token) = (shard, CancellationToken::new());
+        let (password, mut file) = (shard.password.clone(), None);
         let outbox: Arc<dyn AnyOutbox> = match Family::of(url)? {
-            Family::Postgres => Arc::new(on(lazy(postgres_hosts(url)?), config, handlers, &token).await?),
-            Family::MySql => Arc::new(on(lazy::<MySql>(url.parse()?), config, handlers, &token).await?),
+            Family::Postgres => {
+                let pool = lazy(postgres_hosts(url)?, password, PgConnectOptions::password);
+                Arc::new(on(pool, config, handlers, &token).await?)
+            }
+            Family::MySql => {
+                let pool = lazy::<MySql>(url.parse()?, password, MySqlConnectOptions::password);
+                Arc::new(on(pool, config, handlers, &token).await?)
+            }
             Family::Sqlite => {
-                Arc::new(on((SqlitePool::connect_lazy(url)?, None), config, handlers, &token).await?)
+                let pool = SqlitePool::connect_lazy(url)?;
+                file = Some(pool.connect_options().get_filename().to_owned());
+                Arc::new(on((pool, None), config, handlers, &token).await?)
             }
         };
-        Ok(Self { shard: shard.name.clone(), outbox, token })
+        Ok(Self { shard: shard.name.clone(), outbox, token, file })
     }
 
     /// An outbox without handlers that follows the primary.
@@ -207,6 +195,12 @@ macro_rules! on_each {
             async fn follow(&self) -> Result<(), FailoverError> {
                 let Some(primary) = &self.primary else { return Ok(()) };
                 primary.follow().await
+            }
+
+            async fn renew_password(&self) {
+                if let Some(primary) = &self.primary {
+                    primary.renew_password().await;
+                }
             }
 
             async fn migrate(&self) -> Result<(), SchemaError> {

@@ -12,12 +12,13 @@ mod dashboard;
 mod database;
 mod doctor;
 mod handler_names;
-#[cfg(any(feature = "kafka", feature = "bench"))]
+#[cfg(any(feature = "relay", feature = "bench"))]
 mod metrics;
 mod migrate;
 mod operate;
 mod output;
-#[cfg(feature = "kafka")]
+mod primary;
+#[cfg(feature = "relay")]
 mod relay;
 mod repair;
 mod rights;
@@ -67,7 +68,7 @@ pub fn check_settings(
 ) -> Result<Config, String> {
     let settings = Settings::parse(text, file, variable).map_err(|error| error.to_string())?;
     let config = settings.config.clone();
-    #[cfg(feature = "kafka")]
+    #[cfg(feature = "relay")]
     if settings.relay.is_some() {
         relay::check_settings(&settings, file)?;
     }
@@ -132,7 +133,7 @@ enum Command {
     /// Prints completions for a shell.
     Completions { shell: clap_complete::Shell },
     /// Joins the cluster and relays records to brokers and webhooks, using the routes in the settings file.
-    #[cfg(feature = "kafka")]
+    #[cfg(feature = "relay")]
     Relay(relay::Command),
     /// Benchmarks the library on this database against hand-written baselines.
     #[cfg(feature = "bench")]
@@ -223,13 +224,15 @@ async fn dispatch(arguments: Arguments) -> Result<ExitCode, Box<dyn Error + Send
     // Printing needs no address, but a pool has one, even if it is never used.
     let offline = async |database: Option<String>| {
         let shard = match database.map(|database| format!("{database}://localhost/x")) {
-            Some(url) => Shard { name: None, url, config: settings()?.config, warnings: Vec::new() },
+            Some(url) => {
+                Shard { name: None, url, config: settings()?.config, warnings: Vec::new(), password: None }
+            }
             None => one()?,
         };
         Opened::new(&shard, Vec::new()).await
     };
     match command {
-        #[cfg(feature = "kafka")]
+        #[cfg(feature = "relay")]
         Command::Relay(command) => return relay::run(&command, choice.clone(), file.as_deref()).await,
         Command::Completions { shell } => {
             let mut script = Vec::new();
@@ -240,7 +243,12 @@ async fn dispatch(arguments: Arguments) -> Result<ExitCode, Box<dyn Error + Send
         Command::Bench { metrics, bench } => {
             let shard = one()?;
             metrics.then(metrics::install).transpose()?;
-            keylane_bench::run(&database::primary_url(&shard.url).await?, shard.config, bench).await?;
+            keylane_bench::run(
+                &database::primary_url(&shard.current_url().await?).await?,
+                shard.config,
+                bench,
+            )
+            .await?;
         }
         Command::Grants { role, to, database } => {
             let rights = match role.as_str() {

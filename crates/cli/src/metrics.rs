@@ -23,7 +23,7 @@ pub(crate) fn install() -> Result<(), BuildError> {
 }
 
 /// The text format, without the gauges that have no current sample.
-#[cfg(feature = "kafka")]
+#[cfg(feature = "relay")]
 pub(crate) fn render() -> String {
     let text = HANDLE.get().map(PrometheusHandle::render).unwrap_or_default();
     text.split_inclusive('\n').filter(|line| !line.ends_with(" NaN\n")).collect()

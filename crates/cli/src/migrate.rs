@@ -19,14 +19,14 @@ pub(crate) async fn run(settings: &Settings, shards: &[Shard]) -> ExitCode {
     code
 }
 
-#[cfg_attr(not(feature = "kafka"), expect(unused_variables, reason = "only the relay has routes"))]
+#[cfg_attr(not(feature = "relay"), expect(unused_variables, reason = "only the relay has routes"))]
 async fn migrate(settings: &Settings, shard: &Shard) -> Result<(), Box<dyn Error + Send + Sync>> {
     let outbox = Opened::on_primary(shard).await?.outbox;
     outbox.migrate().await?;
     crate::output::warn_of_location(&outbox.admin(), shard).await;
     drop(outbox);
     println!("{}", shard.says("the outbox schema is up to date"));
-    #[cfg(feature = "kafka")]
+    #[cfg(feature = "relay")]
     if settings.relay.is_some() {
         crate::relay::publish(settings, shard).await?;
         println!("{}", shard.says("relay routes registered"));

@@ -2,7 +2,7 @@
 //! which handlers are listed.
 
 use keylane::{Config, sqlx};
-#[cfg(feature = "kafka")]
+#[cfg(feature = "relay")]
 use keylane_message::Route;
 
 use super::database::{AnyOutbox, Family};
@@ -65,7 +65,7 @@ fn is_denied(error: &sqlx::Error) -> bool {
 }
 
 /// Handlers that are listed in the relay's outbox and are not of the relay.
-#[cfg(feature = "kafka")]
+#[cfg(feature = "relay")]
 pub(crate) async fn other_handlers(outbox: &dyn AnyOutbox, config: &Config, own: &[String]) -> Vec<String> {
     let listed = format!("SELECT DISTINCT handler FROM {} ORDER BY handler", name(outbox, config, "handler"));
     let mut listed = outbox.texts(listed).await.unwrap_or_default();
@@ -74,7 +74,7 @@ pub(crate) async fn other_handlers(outbox: &dyn AnyOutbox, config: &Config, own:
 }
 
 /// Types that are listed for a handler of the relay, although none of its routes accepts them any more.
-#[cfg(feature = "kafka")]
+#[cfg(feature = "relay")]
 pub(crate) async fn left_over(
     outbox: &dyn AnyOutbox,
     config: &Config,

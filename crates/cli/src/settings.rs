@@ -1,7 +1,10 @@
 //! The file of settings: those of the outbox, and in its table `[relay]` those of the relay.
 
 mod database_url;
+#[cfg(feature = "relay")]
+mod hidden;
 mod lenient;
+mod password;
 mod refusal;
 mod secrets;
 mod shards;
@@ -11,8 +14,11 @@ use std::path::{Path, PathBuf};
 use keylane::Config;
 use toml::{Table, Value};
 
+#[cfg(feature = "relay")]
+pub(crate) use self::{hidden::Hidden, password::PasswordTable};
 use self::{lenient::Lenient, refusal::refusal};
 pub(crate) use self::{
+    password::Password,
     secrets::Secrets,
     shards::{Choice, Shard},
 };
@@ -31,7 +37,6 @@ pub(crate) struct Settings {
     /// The table `[relay]`, not yet checked.
     pub(crate) relay: Option<Table>,
     /// The values that came from variables of the environment.
-    #[cfg_attr(not(feature = "kafka"), expect(dead_code, reason = "only the relay reads on from here"))]
     pub(crate) secrets: Secrets,
 }
 

@@ -68,7 +68,7 @@ mod imp {
 
 impl Signals {
     /// Waits for a signal that asks for the end. Returns its number.
-    #[cfg(feature = "kafka")]
+    #[cfg(feature = "relay")]
     pub(crate) async fn stop(&mut self) -> u8 {
         loop {
             if let Asked::Stop(number) = self.next().await {

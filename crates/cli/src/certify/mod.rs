@@ -26,7 +26,7 @@ const SAMPLED_CONNECTIONS: usize = 8;
 pub(crate) async fn run(shard: &Shard, format: Format) -> Outcome<ExitCode> {
     let config = &shard.config;
     config.validate()?;
-    let nodes = node::discover(&shard.url).await?;
+    let nodes = node::discover(&shard.current_url().await?).await?;
     let writers = Vec::from_iter(nodes.iter().filter(|node| matches!(node.role, Role::Primary { .. })));
     let mut report = Report::new(format);
     report.check("one-writer", one_writer(&nodes, config)).await;

@@ -6,7 +6,7 @@ use keylane::SchemaError;
 use keylane_message::Route;
 use tokio::time::timeout;
 
-use super::{Plan, Source, brokers::BROKERS, config::Routes, database::Opened, rights};
+use super::{Plan, Source, database::Opened, kind::Kind, report::Report, rights, routes::open_targets};
 use crate::{
     connections,
     suggestions::{Origin, Suggestions},
@@ -15,36 +15,9 @@ use crate::{
 /// How long a server may take to answer.
 const PATIENCE: Duration = Duration::from_secs(20);
 
-/// The lines so far.
-struct Report {
-    bad: bool,
-    /// The shard that the current lines are about.
-    shard: Option<String>,
-}
-
-impl Report {
-    fn line(&self, word: &str, subject: &str, text: &str) {
-        let shard = self.shard.as_ref().map(|name| format!("shard {name}: ")).unwrap_or_default();
-        println!("{word:<5} {subject:<10} {shard}{text}");
-    }
-
-    fn good(&self, subject: &str, text: &str) {
-        self.line("ok", subject, text);
-    }
-
-    fn warning(&self, subject: &str, text: &str) {
-        self.line("warn", subject, text);
-    }
-
-    fn bad(&mut self, subject: &str, text: &str) {
-        self.bad = true;
-        self.line("BAD", subject, text);
-    }
-}
-
 /// Prints the lines; the code is 1 if one of them is bad.
-pub(crate) async fn run(source: &Source) -> ExitCode {
-    let mut report = Report { bad: false, shard: None };
+pub(crate) async fn run(source: &Source, json: bool) -> ExitCode {
+    let mut report = Report { json, ..Report::default() };
     match Plan::read(source) {
         Ok(plan) => all(&plan, &Origin::new(Some(&source.file), &source.choice), &mut report).await,
         Err(error) => report.bad("settings", &error.to_string()),
@@ -53,20 +26,15 @@ pub(crate) async fn run(source: &Source) -> ExitCode {
 }
 
 async fn all(plan: &Plan, origin: &Origin, report: &mut Report) {
+    report.secrets.clone_from(&plan.secrets);
     report.good("settings", "every key is known and in its range");
     plan.warnings().for_each(|warning| report.warning("settings", &warning));
     match plan.open().await {
         Ok(databases) => {
-            let Routes { topics, endpoints, brokers } = plan.relay.routes().unwrap_or_default();
             let problems = plan.relay.route_problems();
-            problems.iter().for_each(|problem| report.bad("routes", &plan.secrets.redact(problem)));
+            problems.iter().for_each(|problem| report.bad_redacted("routes", problem));
             if problems.is_empty() {
-                let others: String =
-                    brokers.iter().map(|(name, routes)| format!(", {} to {name}", routes.len())).collect();
-                report.good(
-                    "routes",
-                    &format!("{} to topics, {} to endpoints{others}", topics.len(), endpoints.len()),
-                );
+                report.good("routes", &count_routes(plan));
             }
             for (opened, shard) in databases.iter().zip(&plan.shards) {
                 report.shard.clone_from(&opened.shard);
@@ -76,8 +44,7 @@ async fn all(plan: &Plan, origin: &Origin, report: &mut Report) {
         }
         Err(error) => report.bad("routes", &error.to_string()),
     }
-    topics(plan, report).await;
-    brokers(plan, report).await;
+    targets(plan, report).await;
 }
 
 async fn database(plan: &Plan, opened: &Opened, suggestions: &Suggestions, report: &mut Report) {
@@ -122,11 +89,10 @@ async fn database(plan: &Plan, opened: &Opened, suggestions: &Suggestions, repor
                     (table_prefix), or retire them";
         report.warning("handlers", &format!("{}: {text}", others.join(", ")));
     }
-    let Routes { topics, endpoints, mut brokers } = plan.relay.routes().unwrap_or_default();
-    let brokers = BROKERS.map(|name| brokers.remove(name).unwrap_or_default());
-    for (handler, routes) in plan.relay.handlers().iter().zip([topics, endpoints].into_iter().chain(brokers))
-    {
-        let left = rights::left_over(outbox, &plan.config, handler, &routes).await;
+    let mut groups = plan.relay.groups().unwrap_or_default();
+    for kind in Kind::ALL {
+        let (handler, group) = (plan.relay.handler_of(kind), groups.remove(&kind).unwrap_or_default());
+        let left = rights::left_over(outbox, &plan.config, &handler, &group.routes).await;
         if !left.is_empty() {
             let text = "listed for producers, but no route takes them: add a route, or delete them from the table of \
                         handlers";
@@ -146,71 +112,26 @@ async fn routines(plan: &Plan, opened: &Opened, suggestions: &Suggestions, repor
     }
 }
 
-async fn brokers(plan: &Plan, report: &mut Report) {
-    for (name, routes) in plan.relay.routes().unwrap_or_default().brokers {
-        // Invalid settings were reported with the routes.
-        let Ok(sink) = plan.relay.broker(name) else { continue };
-        let mut targets: Vec<&str> = routes.iter().flat_map(Route::fixed_targets).collect();
-        targets.sort_unstable();
-        targets.dedup();
-        let found = match sink.look_up(&targets).await {
-            Ok(found) => found,
-            Err(error) => {
-                report.bad(name, &plan.secrets.redact(&error.to_string()));
-                continue;
-            }
-        };
-        report.good(name, "connected");
-        for (target, found) in targets.iter().zip(found) {
-            match found {
-                Ok(text) => report.good(name, &format!("{target}: {text}")),
-                Err(error) => report.bad(name, &plan.secrets.redact(&format!("{target}: {error}"))),
-            }
-        }
-    }
+fn count_routes(plan: &Plan) -> String {
+    let count = |kind: Kind| plan.relay.route.iter().filter(|route| Kind::of(route) == kind).count();
+    let others = Kind::ALL.into_iter().filter(|kind| kind.has_prefix() && count(*kind) > 0);
+    let others = String::from_iter(others.map(|kind| format!(", {} to {}", count(kind), kind.name())));
+    format!("{} to topics, {} to endpoints{others}", count(Kind::Kafka), count(Kind::Webhook))
 }
 
-async fn topics(plan: &Plan, report: &mut Report) {
-    for name in plan.relay.open_topics() {
+async fn targets(plan: &Plan, report: &mut Report) {
+    for name in open_targets(&plan.relay.route) {
         report.warning("topic", &format!("{name}: not checked, because its name depends on the record"));
     }
-    let Some(kafka) = &plan.relay.kafka else { return };
-    // Mistakes were told above.
-    let routes = plan.relay.routes().unwrap_or_default();
-    let mut names: Vec<String> = Vec::new();
-    for topic in routes.topics.iter().flat_map(Route::fixed_targets) {
-        if !names.iter().any(|name| name == topic) {
-            names.push(topic.to_owned());
-        }
-    }
-    let states = match kafka.config().topics(&names, PATIENCE).await {
-        Ok(states) => states,
-        // The client does not say why a connection has failed.
-        Err(error) => {
-            let causes = "look at the address, and at security.protocol, user, password and certificate";
-            return report.bad("kafka", &format!("{error}: {causes}"));
-        }
-    };
-    report.good("kafka", "the brokers are reachable");
-    for topic in states {
-        let name = &topic.name;
-        match topic.partitions {
-            Ok(partitions) => {
-                let limit = topic
-                    .max_message_bytes
-                    .map_or_else(|| "may not be read".to_owned(), |limit| format!("is {limit} bytes"));
-                report.good("topic", &format!("{name}: {partitions} partitions, max.message.bytes {limit}"));
-                let payload = plan.config.schedule.max_payload_bytes;
-                if topic.max_message_bytes.is_some_and(|limit| limit <= payload as u64) {
-                    report.warning("topic", &format!(
-                        "{name}: payloads can have {payload} bytes (schedule.max_payload_bytes), which the topic \
-                         refuses: raise max.message.bytes or lower the setting"
-                    ));
-                }
-            }
-            Err(error) => {
-                report.bad("topic", &format!("{name}: {error}: create it, or grant the relay access to it"))
-            }
-        }
+    // Invalid routes and settings were reported above.
+    let mut groups = plan.relay.groups().unwrap_or_default();
+    // Its table is checked even before it has a route.
+    groups.entry(Kind::Kafka).or_default();
+    for (kind, group) in groups {
+        let Ok(target) = plan.relay.target(kind) else { continue };
+        let mut names = Vec::from_iter(group.routes.iter().flat_map(Route::fixed_targets));
+        names.sort_unstable();
+        names.dedup();
+        target.check(&names, &plan.config, report).await;
     }
 }

@@ -187,7 +187,7 @@ mod tests {
         Outbox,
         memory::{Memory, MemoryPool},
     };
-    use keylane_kafka::{KafkaConfig, KafkaSink, Route};
+    use keylane_webhook::{Route, WebhookConfig, WebhookSink};
     use tokio::{runtime::Runtime, sync::watch};
 
     use super::*;
@@ -196,7 +196,8 @@ mod tests {
     fn workers_that_have_died_are_not_live() {
         let runtime = Runtime::new().unwrap();
         let running = runtime.block_on(async {
-            let sink = KafkaSink::new(KafkaConfig::new("127.0.0.1:1")).unwrap().route(Route::to("orders"));
+            let sink = WebhookSink::new(WebhookConfig::new().unsigned().allow_http()).unwrap();
+            let sink = sink.route(Route::to("http://127.0.0.1:1/"));
             let builder = Outbox::builder(MemoryPool::new()).handler(sink.registration("relay"));
             let outbox: Outbox<Memory> = builder.build().await.unwrap();
             outbox.migrate().await.unwrap();

@@ -1,25 +1,28 @@
 //! `keylane relay`: joins the cluster and relays records by the routes of a file.
 
-mod brokers;
 mod check;
 mod config;
+mod guard;
 mod health;
-mod kafka;
+mod kind;
 mod log;
 mod plan;
-mod setting;
+mod report;
+mod routes;
 mod shards;
 mod start;
-mod webhook;
+mod target;
+mod targets;
 mod workers;
 
-use std::{
-    error::Error,
-    path::{Path, PathBuf},
-    process::ExitCode,
-};
+use std::{error::Error, path::Path, process::ExitCode};
 
-use self::{health::HealthServer, plan::Plan, shards::Shards, workers::Ended};
+use self::{
+    health::HealthServer,
+    plan::{Plan, Source},
+    shards::Shards,
+    workers::Ended,
+};
 use crate::{
     database, rights,
     settings::{Choice, Settings, Shard},
@@ -33,13 +36,9 @@ pub(crate) struct Command {
     /// any check fails.
     #[arg(long)]
     check: bool,
-}
-
-/// The address from the environment or the command line, and the file.
-#[derive(Clone, Debug)]
-pub(crate) struct Source {
-    pub(crate) choice: Choice,
-    pub(crate) file: PathBuf,
+    /// Prints the checks as one JSON object per line.
+    #[arg(long, requires = "check")]
+    json: bool,
 }
 
 /// Checks or relays.
@@ -54,7 +53,7 @@ pub(crate) async fn run(
     let file = file.ok_or("keylane relay needs --config FILE with a table [relay]: see docs/relay.md")?;
     let source = Source { choice, file: file.to_owned() };
     if command.check {
-        return Ok(check::run(&source).await);
+        return Ok(check::run(&source, command.json).await);
     }
     let plan = Plan::read(&source)?;
     log::begin(plan.relay.log);
@@ -120,8 +119,7 @@ pub(crate) async fn publish(settings: &Settings, shard: &Shard) -> Result<(), Bo
 pub(crate) fn check_settings(settings: &Settings, file: &Path) -> Result<(), String> {
     let plan = Plan::of(settings, &Choice::default(), &file.display().to_string())
         .map_err(|error| error.to_string())?;
-    let checked = plan.relay.routes().and_then(|_| plan.relay.webhook.config());
-    checked.map(drop).map_err(|problem| plan.secrets.redact(&problem))
+    plan.relay.groups().map(drop).map_err(|problem| plan.secrets.redact(&problem))
 }
 
 /// Reads the settings of the file again. If they are invalid, the old ones stay in force.

@@ -1,9 +1,19 @@
 //! The plan of a relay, from the file and the command line.
 
-use keylane::Config;
+use std::path::PathBuf;
 
-use super::{Source, config::RelayConfig, database::Opened};
+use keylane::Config;
+use toml::Table;
+
+use super::{config::RelayConfig, database::Opened, kind::Kind};
 use crate::settings::{Choice, Secrets, Settings, Shard};
+
+/// The address from the environment or the command line, and the file.
+#[derive(Clone, Debug)]
+pub(crate) struct Source {
+    pub(crate) choice: Choice,
+    pub(crate) file: PathBuf,
+}
 
 /// Everything that is needed to build the workers of a relay.
 pub(crate) struct Plan {
@@ -11,6 +21,8 @@ pub(crate) struct Plan {
     pub(crate) relay: RelayConfig,
     pub(crate) shards: Vec<Shard>,
     pub(crate) secrets: Secrets,
+    /// A mistake in a table that no route uses.
+    ignored: Option<String>,
 }
 
 /// Why there is no plan. The text contains no secrets.
@@ -39,8 +51,7 @@ impl Plan {
             relay.ok_or_else(|| PlanError(format!("{file} has no table [relay]: see docs/relay.md")))?;
         let key =
             if relay.contains_key("shards") || choice.shard.is_some() { "" } else { "relay.database_url: " };
-        let relay: RelayConfig =
-            secrets.deserialize("relay", relay).map_err(|error| PlanError(error.to_string()))?;
+        let (relay, ignored) = read_relay(relay, &secrets)?;
         let shards = settings.shards(choice).map_err(|problem| PlanError(format!("{key}{problem}")))?;
         if shards.is_empty() {
             return Err(PlanError(
@@ -49,12 +60,14 @@ impl Plan {
         }
         shards.iter().for_each(|shard| secrets.keep("DATABASE_URL", &shard.url));
         config.validate().map_err(|error| PlanError(error.to_string()))?;
-        Ok(Self { config, relay, shards, secrets })
+        Ok(Self { config, relay, shards, secrets, ignored })
     }
 
     /// Settings that are ignored.
     pub(crate) fn warnings(&self) -> impl Iterator<Item = String> {
-        self.shards.iter().flat_map(|shard| shard.warnings.iter().map(|warning| shard.says(warning)))
+        let of_urls =
+            self.shards.iter().flat_map(|shard| shard.warnings.iter().map(|warning| shard.says(warning)));
+        of_urls.chain(self.ignored.clone())
     }
 
     /// The outbox of each database, with the relay as its handler. It does not connect.
@@ -77,5 +90,24 @@ impl Plan {
 
     fn error(&self, problem: &str) -> PlanError {
         PlanError(self.secrets.redact(problem))
+    }
+}
+
+/// A file that is shared between deployments may have a webhook secret that is empty where no route needs it.
+fn read_relay(mut table: Table, secrets: &Secrets) -> Result<(RelayConfig, Option<String>), PlanError> {
+    let error = match secrets.deserialize("relay", table.clone()) {
+        Ok(relay) => return Ok((relay, None)),
+        Err(error) => error.to_string(),
+    };
+    if !["secrets", "allow_networks"].iter().any(|key| error.starts_with(&format!("relay.webhook: {key}: ")))
+    {
+        return Err(PlanError(error));
+    }
+    table.remove("webhook");
+    match secrets.deserialize::<RelayConfig>("relay", table) {
+        Ok(relay) if relay.route.iter().all(|route| Kind::of(route) != Kind::Webhook) => {
+            Ok((relay, Some(format!("{error}; ignoring the table, because no route has a URL"))))
+        }
+        _ => Err(PlanError(error)),
     }
 }

@@ -13,6 +13,7 @@ use tokio::{
 
 use super::{
     database::Opened,
+    guard,
     start::{Started, start},
 };
 
@@ -36,12 +37,20 @@ pub(crate) struct Workers {
     current: Option<(Arc<Running>, Opened)>,
     starting: Option<(JoinHandle<Started>, Opened)>,
     leaving: JoinSet<Ended>,
+    /// Watches the database of the current workers.
+    guard: JoinSet<String>,
     in_force: watch::Sender<Option<Arc<Running>>>,
 }
 
 impl Workers {
     pub(crate) fn new() -> Self {
-        Self { current: None, starting: None, leaving: JoinSet::new(), in_force: watch::Sender::new(None) }
+        Self {
+            current: None,
+            starting: None,
+            leaving: JoinSet::new(),
+            guard: JoinSet::new(),
+            in_force: watch::Sender::new(None),
+        }
     }
 
     pub(crate) fn health(&self) -> InForce {
@@ -70,6 +79,11 @@ impl Workers {
                     }
                 }
                 why = finished(self.current.as_ref()) => return why.into(),
+                Some(Ok(problem)) = self.guard.join_next() => {
+                    let shard = self.current.as_ref().and_then(|(_, opened)| opened.shard.as_deref());
+                    tracing::error!(target: "keylane_relay", shard, problem, "the database is unusable; exiting");
+                    return Ended::Died(problem);
+                }
                 Some(_) = self.leaving.join_next() => {}
             }
         }
@@ -86,6 +100,7 @@ impl Workers {
                 return Ok(());
             }
         };
+        self.guard = JoinSet::from_iter([guard::watch(&opened)]);
         let instance = running.instance();
         tracing::info!(target: "keylane_relay", shard = opened.shard, %instance, "relay ready");
         self.in_force.send_replace(Some(Arc::clone(&running)));

@@ -5,7 +5,10 @@ use std::collections::BTreeMap;
 use keylane::Config;
 use toml::Value;
 
-use super::{Settings, database_url};
+use super::{
+    Settings, database_url,
+    password::{self, Password, PasswordTable},
+};
 
 /// Each shard has its own connections, buffers and broker clients.
 const MAX_SHARDS: usize = 64;
@@ -29,9 +32,19 @@ pub(crate) struct Shard {
     pub(crate) config: Config,
     /// Parameters of the URL that are ignored.
     pub(crate) warnings: Vec<String>,
+    /// Replaces the password of the URL.
+    pub(crate) password: Option<Password>,
 }
 
 impl Shard {
+    /// The URL with the current password, for commands that open their own connections.
+    pub(crate) async fn current_url(&self) -> Result<String, String> {
+        match &self.password {
+            Some(source) => Ok(password::into_url(&self.url, &source.read().await?)),
+            None => Ok(self.url.clone()),
+        }
+    }
+
     /// A message, with the name of the shard if it has one.
     pub(crate) fn says(&self, message: impl std::fmt::Display) -> String {
         self.name.as_ref().map_or_else(|| message.to_string(), |name| format!("shard {name}: {message}"))
@@ -75,7 +88,18 @@ impl Settings {
             (Some(outbox), Some(shard)) => Some(format!("{outbox}.{shard}")),
             (outbox, shard) => outbox.or(shard),
         };
-        Ok(Shard { name, url, config, warnings })
+        let password = self.password()?.filter(|_| !url.starts_with("sqlite"));
+        let password = password.map(|source| source.of_shard(name.as_deref().unwrap_or_default()));
+        Ok(Shard { name, url, config, warnings, password })
+    }
+
+    fn password(&self) -> Result<Option<Password>, String> {
+        let keys = ["password_file", "password_command", "password_refresh"];
+        let table =
+            keys.into_iter().filter_map(|key| Some((key.to_owned(), self.relay.as_ref()?.get(key)?.clone())));
+        let table: PasswordTable =
+            self.secrets.deserialize("relay", table.collect()).map_err(|error| error.to_string())?;
+        table.source("relay")
     }
 }
 

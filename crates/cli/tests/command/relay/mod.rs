@@ -1,15 +1,19 @@
 //! `keylane relay` as its users run it: a process, rows by SQL, a real broker.
 
+#[cfg(feature = "relay-aws")]
+mod aws;
 mod broker;
 #[cfg(all(feature = "nats", feature = "rabbitmq", feature = "rocketmq"))]
 mod brokers;
 mod check;
 mod check_elsewhere;
 mod check_routes;
+mod credentials;
 mod databases;
 mod dead_letters;
 mod engines;
 mod failover;
+mod filters;
 mod forms;
 mod health;
 mod outage;

@@ -92,7 +92,11 @@ impl Settings {
     fn command(&self) -> Command {
         let mut command = Command::new(env!("CARGO_BIN_EXE_keylane"));
         command.arg("--config").arg(self.path()).env_remove("DATABASE_URL").env_remove("RUST_LOG");
-        command.env("RELAY_PASSWORD", "hunter2");
+        command.env("RELAY_PASSWORD", "hunter2").env("AWS_EC2_METADATA_DISABLED", "true");
+        command
+            .env("AWS_ACCESS_KEY_ID", "testing")
+            .env("AWS_SECRET_ACCESS_KEY", "testing")
+            .env_remove("AWS_SESSION_TOKEN");
         command
     }
 }

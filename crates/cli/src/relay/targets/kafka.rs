@@ -1,0 +1,97 @@
+//! Kafka, and its OAUTHBEARER token.
+
+use std::{
+    error::Error,
+    time::{Duration, UNIX_EPOCH},
+};
+
+use async_trait::async_trait;
+use keylane::{Config, Registration};
+pub(crate) use keylane_kafka::KafkaConfig;
+use keylane_kafka::{KafkaSink, OAuthToken};
+use keylane_message::Route;
+
+use crate::{
+    relay::{report::Report, target::Target},
+    settings::Password,
+};
+
+/// How long the brokers may take to respond to a check.
+const PATIENCE: Duration = Duration::from_secs(20);
+
+pub(in crate::relay) fn target(
+    config: &KafkaConfig,
+    token: Option<Password>,
+) -> Result<Box<dyn Target>, String> {
+    Ok(Box::new(match token {
+        Some(source) => config.clone().oauth_token(move || read_token(&source)),
+        None => config.clone(),
+    }))
+}
+
+fn read_token(source: &Password) -> Result<OAuthToken, Box<dyn Error + Send + Sync>> {
+    // The client calls this on a thread of its own, or on a blocking thread of the runtime.
+    let token =
+        tokio::runtime::Builder::new_current_thread().enable_all().build()?.block_on(source.read())?;
+    // The client asks again after 80% of the lifetime.
+    let expiry = UNIX_EPOCH.elapsed()? + source.refresh * 5 / 4;
+    Ok(OAuthToken {
+        token,
+        principal_name: "keylane".to_owned(),
+        lifetime_ms: expiry.as_millis().try_into()?,
+    })
+}
+
+#[async_trait]
+impl Target for KafkaConfig {
+    fn problem(&self, route: &Route) -> Option<String> {
+        self.check_route(route).err().map(|error| error.to_string())
+    }
+
+    async fn check(&self, targets: &[&str], config: &Config, report: &mut Report) {
+        let names = Vec::from_iter(targets.iter().map(|name| (*name).to_owned()));
+        let states = match self.topics(&names, PATIENCE).await {
+            Ok(states) => states,
+            // The client does not say why a connection has failed.
+            Err(error) => {
+                let causes = "look at the address, and at security.protocol, user, password and certificate";
+                return report.bad("kafka", &format!("{error}: {causes}"));
+            }
+        };
+        report.good("kafka", "the brokers are reachable");
+        for topic in states {
+            let name = &topic.name;
+            match topic.partitions {
+                Ok(partitions) => {
+                    let limit = topic
+                        .max_message_bytes
+                        .map_or_else(|| "may not be read".to_owned(), |limit| format!("is {limit} bytes"));
+                    report.good(
+                        "topic",
+                        &format!("{name}: {partitions} partitions, max.message.bytes {limit}"),
+                    );
+                    let payload = config.schedule.max_payload_bytes;
+                    if topic.max_message_bytes.is_some_and(|limit| limit <= payload as u64) {
+                        report.warning("topic", &format!(
+                            "{name}: payloads can have {payload} bytes (schedule.max_payload_bytes), which the topic \
+                             refuses: raise max.message.bytes or lower the setting"
+                        ));
+                    }
+                }
+                Err(error) => report
+                    .bad("topic", &format!("{name}: {error}: create it, or grant the relay access to it")),
+            }
+        }
+    }
+
+    fn register(
+        self: Box<Self>,
+        id: String,
+        routes: Vec<Route>,
+        skip_unrouted: bool,
+    ) -> Result<Registration, String> {
+        let sink = KafkaSink::new(*self).map_err(|error| format!("relay.kafka: {error}"))?;
+        let sink = routes.into_iter().fold(sink, KafkaSink::route);
+        Ok(if skip_unrouted { sink.skip_unrouted() } else { sink }.registration(id))
+    }
+}
