@@ -224,9 +224,7 @@ async fn dispatch(arguments: Arguments) -> Result<ExitCode, Box<dyn Error + Send
     // Printing needs no address, but a pool has one, even if it is never used.
     let offline = async |database: Option<String>| {
         let shard = match database.map(|database| format!("{database}://localhost/x")) {
-            Some(url) => {
-                Shard { name: None, url, config: settings()?.config, warnings: Vec::new(), password: None }
-            }
+            Some(url) => Shard::unnamed(url, settings()?.config),
             None => one()?,
         };
         Opened::new(&shard, Vec::new()).await
@@ -243,12 +241,8 @@ async fn dispatch(arguments: Arguments) -> Result<ExitCode, Box<dyn Error + Send
         Command::Bench { metrics, bench } => {
             let shard = one()?;
             metrics.then(metrics::install).transpose()?;
-            keylane_bench::run(
-                &database::primary_url(&shard.current_url().await?).await?,
-                shard.config,
-                bench,
-            )
-            .await?;
+            let url = database::primary_url(&shard.current_url().await?).await?;
+            keylane_bench::run(&url, shard.config, bench).await?;
         }
         Command::Grants { role, to, database } => {
             let rights = match role.as_str() {

@@ -41,11 +41,8 @@ pub struct RouteConfig {
     #[serde(default)]
     pub events: Vec<String>,
     /// Headers that a record must have, with exactly these values: see [`Route::when_header`].
-    #[serde(
-        default,
-        deserialize_with = "crate::secret::secret_table",
-        skip_serializing_if = "BTreeMap::is_empty"
-    )]
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    #[serde(deserialize_with = "crate::secret::secret_table")]
     pub when: BTreeMap<String, String>,
     /// The target: a topic, or the URL of an endpoint.
     pub to: String,

@@ -37,6 +37,11 @@ pub(crate) struct Shard {
 }
 
 impl Shard {
+    /// A database that no file names.
+    pub(crate) fn unnamed(url: String, config: Config) -> Self {
+        Self { name: None, url, config, warnings: Vec::new(), password: None }
+    }
+
     /// The URL with the current password, for commands that open their own connections.
     pub(crate) async fn current_url(&self) -> Result<String, String> {
         match &self.password {
