@@ -3,10 +3,11 @@
 -- No routine stores the name of its schema. Those that clients call have SQL-standard bodies, which refer to other
 -- objects by OID. They pass the domain {index}text to a PL/pgSQL function, which finds its schema by that type.
 
--- The outbox may be in a later schema of the search path, while new functions go into the first.
+-- The outbox may be in a later schema of the search path, while new functions go into the first. The change lasts
+-- for the migration's transaction.
 DO $$ BEGIN
-    PERFORM set_config('keylane.search_path', current_setting('search_path'), false);
-    PERFORM set_config('search_path', string_agg(quote_ident(name), ', '), false)
+    PERFORM set_config('keylane.search_path', current_setting('search_path'), true);
+    PERFORM set_config('search_path', string_agg(quote_ident(name), ', '), true)
     FROM pg_class JOIN pg_namespace ON pg_namespace.oid = relnamespace,
         unnest(nspname || array_remove(current_schemas(false), nspname) || 'pg_temp'::name) AS name
     WHERE pg_class.oid = '{outbox}meta'::regclass;
@@ -306,7 +307,7 @@ LANGUAGE sql
 RETURN {outbox}schedule($1::text, $2::text, $3, $4::jsonb, $5);
 
 DO $$ BEGIN
-    PERFORM set_config('search_path', current_setting('keylane.search_path'), false);
+    PERFORM set_config('search_path', saved, true) FROM current_setting('keylane.search_path') AS saved WHERE saved <> '';
 END $$;
 
 UPDATE {outbox}meta SET schema_version = 7 WHERE id = 1;
