@@ -119,7 +119,8 @@ pub(crate) async fn publish(settings: &Settings, shard: &Shard) -> Result<(), Bo
 pub(crate) fn check_settings(settings: &Settings, file: &Path) -> Result<(), String> {
     let plan = Plan::of(settings, &Choice::default(), &file.display().to_string())
         .map_err(|error| error.to_string())?;
-    plan.relay.groups().map(drop).map_err(|problem| plan.secrets.redact(&problem))
+    let problem = plan.relay.groups().err().or(plan.ignored);
+    problem.map_or(Ok(()), |problem| Err(plan.secrets.redact(&problem)))
 }
 
 /// Reads the settings of the file again. If they are invalid, the old ones stay in force.

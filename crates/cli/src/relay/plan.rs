@@ -22,7 +22,7 @@ pub(crate) struct Plan {
     pub(crate) shards: Vec<Shard>,
     pub(crate) secrets: Secrets,
     /// A mistake in a table that no route uses.
-    ignored: Option<String>,
+    pub(super) ignored: Option<String>,
 }
 
 /// Why there is no plan. The text contains no secrets.
@@ -103,6 +103,7 @@ fn read_relay(mut table: Table, secrets: &Secrets) -> Result<(RelayConfig, Optio
     {
         return Err(PlanError(error));
     }
+    let error = error.replacen(": ", ".", 1);
     table.remove("webhook");
     match secrets.deserialize::<RelayConfig>("relay", table) {
         Ok(relay) if relay.route.iter().all(|route| Kind::of(route) != Kind::Webhook) => {
