@@ -53,6 +53,8 @@ impl KafkaSink {
         let KafkaConfig { batch_size, concurrency, patience, .. } = self.producers.config;
         let (types, sink) = (self.routes.record_types(), Arc::new(self));
         let registration = Registration::generic_batch(id, types, batch_size, Relay(Arc::clone(&sink)));
+        // The client keeps sending the messages of a call until that is dropped.
+        let registration = registration.suspendable(false);
         Relay(sink)
             .complete(registration.timeout_from_setting("patience", patience, 2).concurrency(concurrency))
     }

@@ -91,6 +91,8 @@ impl<B: Broker> BrokerSink<B> {
         let SinkConfig { batch_size, concurrency, timeout, .. } = self.sender.config;
         let (types, sink) = (self.routes.record_types(), Arc::new(self));
         let registration = Registration::generic_batch(id, types, batch_size, Shared(Arc::clone(&sink)));
+        // A connection keeps sending the messages of a call until that drops it.
+        let registration = registration.suspendable(false);
         Shared(sink)
             .complete(registration.timeout_from_setting("timeout", timeout, 4).concurrency(concurrency))
     }
