@@ -160,6 +160,9 @@ pub(crate) async fn tables_without_a_version_are_taken_over<T: SqlTarget>(outbox
     assert!(matches!(refused, SchemaError::Missing), "{refused:?}");
     by_hand.store.migrate().await.unwrap();
     by_hand.store.check().await.unwrap();
+    // The tables were of version 6, so they must get the routines of 7 and not only its number.
+    assert_eq!(by_hand.number("SELECT count(*) FROM {outbox}migration WHERE version = 7").await, 1);
+    assert_eq!(by_hand.number("SELECT schema_version FROM {outbox}meta").await, 7);
 }
 
 pub(crate) async fn tables_that_differ_are_refused_with_what_they_lack<T: SqlTarget>(outbox: &Outbox<T>) {

@@ -180,7 +180,8 @@ impl<D: Driver> SqlStore<D> {
                     // MySQL commits each table separately: another process may be in the middle of its
                     // migration.
                     Err(SchemaError::Differs { .. }) if D::FAMILY == Family::MySql => 0,
-                    taken => return taken,
+                    Err(error) => return Err(error),
+                    Ok(()) => *SCHEMA_VERSIONS.start(),
                 },
                 Found::Version(version) if version < SCHEMA_VERSION => version,
                 Found::Version(_) => return self.fits().await,
@@ -262,11 +263,12 @@ impl<D: Driver> SqlStore<D> {
         }
     }
 
-    /// Writes the version of tables that have the shape of this build's.
+    /// Writes the oldest version that has the shape of this build's tables. The later migrations may be repeated, and the
+    /// shape does not show whether they have run.
     async fn take_over(&self) -> Result<(), SchemaError> {
         self.fits().await?;
         let count = PARTITION_COUNT as i64;
-        let values = vec![SCHEMA_VERSION.into(), count.into(), PARTITION_HASH.into()];
+        let values = vec![(*SCHEMA_VERSIONS.start()).into(), count.into(), PARTITION_HASH.into()];
         match self.write("write version", &self.sql.write_version, values).await {
             // Another process has written the version first.
             Err(StoreError { class: ErrorClass::Duplicate, .. }) => Ok(()),
