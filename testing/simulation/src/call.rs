@@ -27,6 +27,8 @@ pub(crate) struct UnderWay<'a> {
     began: Instant,
     /// The same on the true clock.
     began_at: u64,
+    /// The lapses of its process before it began.
+    lapses: u64,
     done: bool,
     drop_panics: bool,
 }
@@ -72,6 +74,7 @@ impl<'a> UnderWay<'a> {
             records: deliveries.len(),
             began: Instant::now(),
             began_at: process.world.time.now(),
+            lapses: process.lapses.load(Relaxed),
             done: false,
             drop_panics: false,
         }
@@ -82,7 +85,7 @@ impl<'a> UnderWay<'a> {
         self.drop_panics |= fate.drop_panics;
         if !fate.takes.is_zero() {
             tokio::time::sleep(fate.takes).await;
-            judge_progress(self.process, self.began_at);
+            judge_progress(self.process, self.began_at, self.lapses);
         }
         self.ends.push(fate.end);
         match fate.end {
@@ -139,7 +142,7 @@ impl Drop for UnderWay<'_> {
             let dead = self.process.dead.load(Relaxed);
             let process = self.process;
             // A timeout after a suspension counts no more than a cancellation.
-            let cancelled = process.lapsed_at.load(Relaxed) >= self.began_at;
+            let cancelled = process.lapses.load(Relaxed) > self.lapses;
             let timed_out = !dead && !cancelled && self.began.elapsed() >= self.timeout;
             let end = match (timed_out, self.drop_panics) {
                 // The end of a cancelled call's drop is not recorded.

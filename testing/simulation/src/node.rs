@@ -46,8 +46,8 @@ pub(crate) struct Process {
     pub(crate) identity: Arc<Identity>,
     /// Whether the process is dead and must write nothing.
     pub(crate) dead: AtomicBool,
-    /// The time of the last lapse of the lease, at which calls were cancelled or suspended.
-    pub(crate) lapsed_at: AtomicU64,
+    /// The number of lapses of the lease, at which calls were cancelled or suspended.
+    pub(crate) lapses: AtomicU64,
     /// The time of its last early eviction.
     pub(crate) evicted_at: AtomicU64,
     rate: u32,
@@ -136,7 +136,7 @@ impl Node {
             name,
             identity: Arc::default(),
             dead: AtomicBool::new(false),
-            lapsed_at: AtomicU64::new(0),
+            lapses: AtomicU64::new(0),
             evicted_at: AtomicU64::new(0),
             rate: node.map_or(TRUE, |node| plan.rates[node]),
             running: Mutex::default(),
@@ -302,7 +302,7 @@ impl Observer for Watch {
                 process.note(What::LeaseUntil { instance: process.identity.instance(), until });
             }
             Signal::LeaseLapsed => {
-                process.lapsed_at.store(process.world.time.now(), Relaxed);
+                process.lapses.fetch_add(1, Relaxed);
                 saw("lease lapsed");
             }
             Signal::Evicted { .. } => saw("evicted"),

@@ -49,11 +49,11 @@ pub(crate) fn judge_evictions(world: &Shared, nodes: &[Option<Node>], cancels: b
     }
 }
 
-/// A call that began at this time on the true clock continues after a wait.
-pub(crate) fn judge_progress(process: &Process, began_at: u64) {
+/// A call that began at this time on the true clock, after this many lapses, continues after a wait.
+pub(crate) fn judge_progress(process: &Process, began_at: u64, lapses: u64) {
     if began_at < process.evicted_at.load(Relaxed) {
         object(&process.world, format!("a call of {} continues after an early eviction", process.name));
-    } else if began_at < process.lapsed_at.load(Relaxed) {
+    } else if lapses < process.lapses.load(Relaxed) {
         process.note(What::Saw { what: "call resumed".to_owned() });
     }
 }
