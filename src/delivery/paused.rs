@@ -23,6 +23,9 @@ pub(super) struct Paused {
     pub(super) entries: Vec<Arc<Entry>>,
     /// The stored ids of which only due records are left out, because their open circuit defers the pending ones.
     deferred: Vec<Name>,
+    /// The only ids that are read, if the records of unknown handlers share lanes that are left out. One of those would
+    /// stop its lane ahead of the older records.
+    only: Option<Vec<Name>>,
 }
 
 impl Paused {
@@ -54,6 +57,8 @@ impl Paused {
         };
         self.ids = [self.by_operator.clone(), stored_ids(&self.circuits.left)].concat();
         self.deferred = stored_ids(&self.circuits.deferred);
+        let (_, others, has_unknown) = registry.groups.split(&self.ids);
+        self.only = has_unknown.then_some(others);
         self.entries = registry.entries().filter(|entry| self.contains(&entry.id)).cloned().collect();
     }
 
@@ -67,7 +72,10 @@ impl Paused {
 
     /// The handlers whose pending records are read.
     pub(super) fn exclude_from(&self, handlers: Handlers) -> Handlers {
-        without(handlers, &self.ids)
+        match &self.only {
+            Some(ids) => Handlers::AnyOf(ids.iter().filter(|id| handlers.include(id)).cloned().collect()),
+            None => without(handlers, &self.ids),
+        }
     }
 
     /// The stored ids whose pending records are read, but not their due ones.

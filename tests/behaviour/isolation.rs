@@ -172,6 +172,27 @@ pub(crate) async fn the_pause_of_a_removed_handler_does_not_stop_the_group<T: Us
     running.shutdown().await;
 }
 
+pub(crate) async fn a_paused_group_is_not_overtaken_by_a_member_of_the_next_version<T: User>(
+    stage: &Stage<T>,
+) {
+    let gated = Gated::new(|_| false);
+    stage.outbox([gated.handler("next")]).await.publish_handlers().await.unwrap();
+    let handlers = [gated.handler("order"), gated.handler("audit").independent()];
+    let outbox = stage.builder().await.handlers(handlers).group_handlers("all").build().await.unwrap();
+    outbox.publish_handlers().await.unwrap();
+    assert!(outbox.admin().pause_handler("order").await.unwrap());
+    for (handler, event) in
+        [("order", placed("key", 1)), ("next", placed("key", 2)), ("audit", placed("other", 1))]
+    {
+        schedule(stage, &outbox, handler, &[event]).await;
+    }
+    let running = outbox.start().await.unwrap();
+    gated.ledger.until(Step::Done, Some("other"), 1).await;
+    assert!(outbox.admin().resume_handler("order").await.unwrap());
+    gated.ledger.until(Step::Done, Some("key"), 1).await;
+    running.shutdown().await;
+}
+
 pub(crate) async fn a_pause_takes_effect_between_the_calls_of_a_run<T: User>(stage: &Stage<T>) {
     for (round, mode) in [Mode::Partitioned, Mode::Claimed].into_iter().enumerate() {
         let (gated, mut config) = (Gated::new(|record| record.delivery.handler == "mail"), small(stage));

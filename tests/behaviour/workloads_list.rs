@@ -17,6 +17,7 @@ macro_rules! workloads {
                 interleaved_hot_keys_do_not_delay_their_partitions
                 a_slow_member_delays_only_the_keys_of_its_backlog
                 the_pause_of_a_removed_handler_does_not_stop_the_group
+                a_paused_group_is_not_overtaken_by_a_member_of_the_next_version
                 a_pause_takes_effect_between_the_calls_of_a_run
             }
             large {
