@@ -70,10 +70,26 @@ impl Routes {
 
     /// Publishes the handlers of this process.
     pub(crate) async fn publish(&self, store: &dyn Store) -> Result<(), StoreError> {
-        let published = if self.aliases.0.is_empty() { Vec::new() } else { store.routes().await? };
-        store.publish_routes(&Vec::from_iter(self.aliases.resolve(&self.own, &published))).await?;
+        let mut published = Vec::new();
+        if !self.aliases.0.is_empty() {
+            published = store.routes().await?;
+            for (alias, id) in &self.aliases.0 {
+                if published.iter().any(|route| route.handler == *alias) {
+                    store.publish_successor(alias, id).await?;
+                }
+            }
+            // From now on, retiring a former id passes its routes on. An earlier retirement shows in this read.
+            published = store.routes().await?;
+        }
+        // Writing a former id again would undo a retirement since the read, and list the handler twice.
+        let is_former =
+            |route: &Route| self.aliases.0.contains_key(&route.handler) && published.contains(route);
+        let routes =
+            self.aliases.resolve(&self.own, &published).into_iter().filter(|route| !is_former(route));
+        let routes = Vec::from_iter(routes);
+        store.publish_routes(&routes).await?;
         for (alias, id) in &self.aliases.0 {
-            if published.iter().any(|route| route.handler == *alias) {
+            if routes.iter().any(|route| route.handler == *alias) {
                 store.publish_successor(alias, id).await?;
             }
             // A rollback to a version with the former id has listed it again.

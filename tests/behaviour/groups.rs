@@ -296,6 +296,27 @@ async fn a_rollback_that_lists_an_alias_again_is_reported_with_its_remedy() {
     assert_eq!(publish(handlers![refund]).await.0, 1, "the remedy ends the warnings");
 }
 
+#[tokio::test(start_paused = true)]
+async fn an_alias_that_is_retired_during_a_start_leaves_exactly_the_new_id() {
+    for slow in ["publish routes", "publish successor"] {
+        let pool = MemoryPool::new();
+        let old = Outbox::builder(pool.clone()).handlers(handlers![on_cancelled]).build().await.unwrap();
+        old.migrate().await.unwrap();
+        old.publish_handlers().await.unwrap();
+        let new = Outbox::builder(pool.under(Arc::new(crate::sharing::SlowCalls(slow))));
+        let new = new.handlers(handlers![refund]).build().await.unwrap();
+        let retire = async {
+            tokio::time::sleep(Duration::from_millis(500)).await;
+            old.admin().retire_handler("cancelled").await
+        };
+        let (published, retired) = tokio::join!(new.publish_handlers(), retire);
+        assert!(published.is_ok() && retired.unwrap());
+        let store = crate::stage::store_of::<keylane::memory::Memory>(&pool, &Config::default());
+        let listed = Vec::from_iter(store.routes().await.unwrap().into_iter().map(|route| route.handler));
+        assert_eq!(listed, ["refund"], "{slow}");
+    }
+}
+
 #[tokio::test]
 async fn similar_keys_cause_one_warning_unless_a_choice_was_made() {
     let with =

@@ -129,13 +129,13 @@ async fn a_transactional_backlog_leaves_memory_to_the_others() {
     assert_eq!(ledger.assert_in_order(), 900);
 }
 
-/// Every read in id order takes over a second, as on an overloaded server.
+/// Every call with this name takes over a second, as on an overloaded server.
 #[derive(Debug)]
-struct SlowScans;
+pub(crate) struct SlowCalls(pub(crate) &'static str);
 
-impl Conditions for SlowScans {
+impl Conditions for SlowCalls {
     fn meet(&self, call: &'static str) -> Passage {
-        let before = if call == "scan by id" { Duration::from_millis(1_100) } else { Duration::ZERO };
+        let before = if call == self.0 { Duration::from_millis(1_100) } else { Duration::ZERO };
         Passage { before, ..Passage::default() }
     }
 
@@ -146,11 +146,11 @@ impl Conditions for SlowScans {
     fn wrote(&self, _: Vec<Written>) {}
 }
 
-/// After such a read, no handler is fetched by itself for a minute.
+/// After a slow read in id order, no handler is fetched by itself for a minute.
 #[tokio::test(start_paused = true)]
 async fn a_backlog_leaves_memory_to_the_others_on_a_slow_server() {
     let mut stage = Paused::new();
-    stage.pool = stage.pool.under(Arc::new(SlowScans));
+    stage.pool = stage.pool.under(Arc::new(SlowCalls("scan by id")));
     (stage.config.delivery.batch_size, stage.config.delivery.max_in_flight) = (50, 200);
     let (ledger, go_on) = (Ledger::default(), Arc::new(Semaphore::new(0)));
     let waiting = Registration::transactional("books", Waiting(go_on));
