@@ -8,7 +8,7 @@
 
 #![allow(clippy::print_stdout, reason = "it reports its figures")]
 
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use keylane::{
     Config, GenericHandler, HandlerError, Outbox, RawEvent, Record, RecordTypes, Registration,
@@ -17,7 +17,10 @@ use keylane::{
     handler::Rate,
     sqlx::{self, MySql, Postgres},
 };
-use tokio::{sync::mpsc, time::sleep};
+use tokio::{
+    sync::mpsc,
+    time::{Instant, sleep},
+};
 
 const RUNS: usize = 3;
 /// The quiet keys of a run get one record each, this far apart.

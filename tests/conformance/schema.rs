@@ -176,7 +176,7 @@ pub(crate) async fn tables_that_differ_are_refused_with_what_they_lack<T: SqlTar
 }
 
 pub(crate) async fn a_migration_that_cannot_succeed_fails_at_once<T: SqlTarget>(outbox: &Outbox<T>) {
-    let began = std::time::Instant::now();
+    let began = tokio::time::Instant::now();
     let by_hand = made_by_hand(outbox, 2).await;
     by_hand.execute("DROP TABLE {outbox}lane").await;
     // If it were tried again, the pauses alone would take over 8 s. The time of the earlier migrations allows for a busy
