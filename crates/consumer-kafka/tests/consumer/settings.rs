@@ -11,7 +11,7 @@ fn a_password_in_the_wrong_shape_is_not_quoted() {
         let consumer =
             serde_json::from_str::<ConsumerConfig>(&format!(r#"{{"group": "g", {keys}}}"#)).unwrap_err();
         for error in [sink.to_string(), consumer.to_string()] {
-            assert!(error.contains("a table of strings") && !error.contains("31337"), "{error}");
+            assert!(error.contains("quote every value") && !error.contains("31337"), "{error}");
         }
     }
 }
