@@ -40,10 +40,6 @@ pub struct RouteConfig {
     /// The record types of the route, with `*` for any text. None: all types.
     #[serde(default)]
     pub events: Vec<String>,
-    /// Headers that a record must have, with exactly these values: see [`Route::when_header`].
-    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
-    #[serde(deserialize_with = "crate::secret::secret_table")]
-    pub when: BTreeMap<String, String>,
     /// The target: a topic, or the URL of an endpoint.
     pub to: String,
     /// The key of the messages. Default: the record key. Records of one key must get one key, or their order ends.
@@ -77,6 +73,10 @@ pub struct RouteConfig {
     /// Whether the records are sent to Kafka as tombstones.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub tombstone: bool,
+    /// Headers that a record must have, with exactly these values: see [`Route::when_header`].
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    #[serde(deserialize_with = "crate::secret::secret_table")]
+    pub when: BTreeMap<String, String>,
 }
 
 // A valid retry policy contains no NaN.
