@@ -2,7 +2,6 @@
 //! cluster.
 
 mod leases;
-mod refusals;
 
 use std::{
     collections::BTreeSet,
@@ -18,7 +17,6 @@ use keylane::{
     admin::{Filter, Status},
 };
 
-pub(crate) use self::refusals::{the_modes_do_not_meet, what_needs_an_order_is_refused};
 use crate::{
     batches::batch,
     fallbacks::fallback,
@@ -31,14 +29,14 @@ use crate::{
 };
 
 /// Claimed mode with short times.
-fn config<T: User>(stage: &Stage<T>) -> Config {
+pub(crate) fn config<T: User>(stage: &Stage<T>) -> Config {
     let mut config = stage.config.clone();
     config.mode = Mode::Claimed;
     config.database.call_timeout = Duration::from_secs(5);
     config
 }
 
-async fn outbox_with<T: User>(
+pub(crate) async fn outbox_with<T: User>(
     stage: &Stage<T>,
     config: Config,
     handlers: impl IntoIterator<Item = Registration>,
@@ -46,7 +44,7 @@ async fn outbox_with<T: User>(
     stage.builder().await.config(config).handlers(handlers).build().await.unwrap()
 }
 
-async fn run<T: User>(
+pub(crate) async fn run<T: User>(
     stage: &Stage<T>,
     handlers: impl IntoIterator<Item = Registration>,
 ) -> (Outbox<T::Db>, Running) {

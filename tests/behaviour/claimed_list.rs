@@ -24,6 +24,8 @@ macro_rules! claimed {
                 a_shutdown_gives_back_what_waits
                 a_slow_handler_holds_no_other_back
                 a_record_that_no_handler_takes_is_left_to_other_builds
+            }
+            modes {
                 the_modes_do_not_meet
                 what_needs_an_order_is_refused
             }

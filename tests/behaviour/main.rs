@@ -30,6 +30,7 @@ mod distance;
 mod durability;
 mod expiring;
 mod fallbacks;
+mod modes;
 #[macro_use]
 mod failures_list;
 mod early_takeover;

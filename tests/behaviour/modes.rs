@@ -4,8 +4,8 @@ use std::time::Duration;
 
 use keylane::{BuildError, OnFailure, ScheduleOptions, SchemaError, StartError};
 
-use super::{config, outbox_with, run};
 use crate::{
+    claimed::{config, outbox_with, run},
     ledger::{Ledger, placed},
     stage::Stage,
     user::User,
