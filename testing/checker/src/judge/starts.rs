@@ -93,8 +93,9 @@ impl Judge {
             if first.later && !self.is_under_way(first, generation) {
                 continue;
             }
-            // It may have expired, which shows only once that is durable.
-            if first.expires && first.state != State::Running && self.passes_failed.contains(&first.handler) {
+            // It may have expired, which shows only once that is durable. A call of a former owner does not prevent that.
+            let is_running = first.state == State::Running && first.generation == generation;
+            if first.expires && !is_running && self.passes_failed.contains(&first.handler) {
                 continue;
             }
             // In a group, a plain call may follow a rejected commit before that failure is durable.
