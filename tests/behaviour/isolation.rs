@@ -4,7 +4,9 @@ use std::{sync::Arc, time::Duration};
 
 use keylane::{
     Config, GenericHandler, HandlerError, Mode, Outbox, RawEvent, Record, RecordTypes, Registration,
-    ScheduleOptions, Signal, admin::Reason, partition::Partition,
+    ScheduleOptions, Signal,
+    admin::{Reason, Status},
+    partition::Partition,
 };
 use tokio::sync::watch;
 
@@ -177,17 +179,21 @@ pub(crate) async fn a_paused_group_is_not_overtaken_by_a_member_of_the_next_vers
 ) {
     let gated = Gated::new(|_| false);
     stage.outbox([gated.handler("next")]).await.publish_handlers().await.unwrap();
-    let handlers = [gated.handler("order"), gated.handler("audit").independent()];
+    // Unknown ids belong to the group only if every handler does.
+    let handlers = [gated.handler("order")];
     let outbox = stage.builder().await.handlers(handlers).group_handlers("all").build().await.unwrap();
     outbox.publish_handlers().await.unwrap();
     assert!(outbox.admin().pause_handler("order").await.unwrap());
-    for (handler, event) in
-        [("order", placed("key", 1)), ("next", placed("key", 2)), ("audit", placed("other", 1))]
-    {
+    for (handler, event) in [("order", placed("key", 1)), ("next", placed("key", 2))] {
         schedule(stage, &outbox, handler, &[event]).await;
     }
     let running = outbox.start().await.unwrap();
-    gated.ledger.until(Step::Done, Some("other"), 1).await;
+    // Nothing signals that a record was left unread. A shutdown writes the outcome of one that was read.
+    tokio::time::sleep(Duration::from_millis(500)).await;
+    running.shutdown().await;
+    let pending = outbox.admin().counts().await.unwrap().of(Status::Pending);
+    assert_eq!(pending, 2);
+    let running = outbox.start().await.unwrap();
     assert!(outbox.admin().resume_handler("order").await.unwrap());
     gated.ledger.until(Step::Done, Some("key"), 1).await;
     running.shutdown().await;
