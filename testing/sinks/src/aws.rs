@@ -46,7 +46,7 @@ macro_rules! destination {
             /// Unlike `create`, not FIFO.
             pub async fn standard() -> Self {
                 let this = Self(unique_name());
-                this.attach().await;
+                boto3("create", stringify!($service), &this.0).await;
                 this
             }
         }
@@ -64,7 +64,7 @@ macro_rules! destination {
 
             async fn create() -> Self {
                 let this = Self(unique_name() + ".fifo");
-                this.attach().await;
+                boto3("create", stringify!($service), &this.0).await;
                 this
             }
 
@@ -89,8 +89,11 @@ macro_rules! destination {
                 boto3("delete", stringify!($service), &self.0).await;
             }
 
+            /// SNS accepts and discards what it receives between the creation of a topic and its subscription.
             async fn attach(&self) {
+                GATE.set_open(false);
                 boto3("create", stringify!($service), &self.0).await;
+                GATE.set_open(true);
             }
 
             async fn kill(&self) {

@@ -85,7 +85,7 @@ pub(crate) async fn an_outage_completes_nothing_and_costs_no_attempt<D: Destinat
 
 /// There are too few keys to open the circuit, and half of them are new.
 pub(crate) async fn a_destination_that_stops_working_behind_a_live_server_is_an_outage<D: Destination>() {
-    let (_lock, to) = (shared(D::SERVER).await, D::create().await);
+    let (_lock, to) = (exclusive(D::SERVER).await, D::create().await);
     let worker = Worker::start(handler(D::sink(Duration::from_secs(3)), [Route::to(to.target())])).await;
     worker.schedule(numbered(2, 0..1)).await;
     worker.until_backlog(0).await;
