@@ -5,11 +5,11 @@ use std::{collections::BTreeSet, sync::Arc, time::Duration};
 use async_trait::async_trait;
 use sqlx::AssertSqlSafe;
 
+use self::overview::{Page, reason};
 use super::{
     SqlStore,
-    call::{begin, commit, query, rollback},
+    connection::call::{begin, commit, query, rollback},
     driver::{Driver, Kind, Row, Value},
-    overview::{Page, reason},
     release::resume_repaired,
     shrinking::in_parts,
     statements::{fill, list, safe},
@@ -22,6 +22,15 @@ use crate::{
         StoreError,
     },
 };
+
+mod audit;
+mod dead_letters;
+mod held;
+mod monitor;
+mod overview;
+mod purge;
+mod search;
+mod testing;
 
 /// The tries to lock the list of handlers, and the pause in which producers pass.
 const LOCK_TRIES: u32 = 3;

@@ -10,7 +10,7 @@ use std::{
 };
 
 use super::{
-    call::{begin, commit, query},
+    connection::call::{begin, commit, query},
     dialect::Family,
     driver::{Driver, Kind, Row, Value},
     insert::{Producer, key_value, partition_value, uuid_value},

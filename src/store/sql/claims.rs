@@ -11,7 +11,7 @@ use uuid::Uuid;
 
 use super::{
     SqlStore,
-    call::{begin, commit, execute_each, query},
+    connection::call::{begin, commit, execute_each, query},
     driver::{Driver, Kind},
     ignored,
     ranges::among,

@@ -6,9 +6,11 @@ use async_trait::async_trait;
 
 use super::{
     SqlStore,
-    call::{begin, commit, query},
+    connection::{
+        call::{begin, commit, query},
+        link::answering,
+    },
     driver::{Driver, Kind, Row, Value},
-    link::answering,
     statements::{fill, list, safe},
 };
 use crate::{

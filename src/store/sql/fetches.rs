@@ -227,4 +227,5 @@ macro_rules! sqlx_fetches {
     };
 }
 
-pub(crate) use {sqlx_cells, sqlx_fetches};
+pub(crate) use sqlx_cells;
+pub(crate) use sqlx_fetches;

@@ -4,8 +4,8 @@
 use std::{borrow::Cow, marker::PhantomData, sync::Arc};
 
 use super::{
-    call::store_error,
     cancel::cancel_records,
+    connection::call::store_error,
     dialect::Family,
     driver::{self, Driver, DriverResult, Kind, Row, Value},
     insert::Producer,

@@ -102,10 +102,10 @@ macro_rules! sqlx_driver {
             Box::pin(sqlx::Connection::close(conn))
         }
 
-        type Lent = crate::store::sql::link::Lent<$database>;
+        type Lent = crate::store::sql::connection::link::Lent<$database>;
 
         fn lend(pool: &sqlx::Pool<$database>) -> crate::store::sql::driver::DriverResult<'_, Self::Lent> {
-            Box::pin(async { pool.acquire().await.map(crate::store::sql::link::Lent::new) })
+            Box::pin(async { pool.acquire().await.map(crate::store::sql::connection::link::Lent::new) })
         }
 
         fn return_connection(lent: Self::Lent) {
@@ -224,7 +224,7 @@ macro_rules! sqlx_database {
             const NAME: &'static str = $name;
             type Pool = sqlx::Pool<$database>;
             type Connection = $connection;
-            type Transaction = crate::store::sql::link::OpenTransaction<$database>;
+            type Transaction = crate::store::sql::connection::link::OpenTransaction<$database>;
             type Producer = crate::store::sql::Producer;
 
             fn producer(tables: &crate::store::Tables) -> Self::Producer {
@@ -238,8 +238,8 @@ macro_rules! sqlx_database {
                 Box::pin(async {
                     let begun = async {
                         let mut lent = <Self as crate::store::sql::driver::Driver>::lend(pool).await?;
-                        crate::store::sql::work::begin::<$database>(&mut lent).await?;
-                        Ok(crate::store::sql::link::OpenTransaction::on(lent))
+                        crate::store::sql::connection::work::begin::<$database>(&mut lent).await?;
+                        Ok(crate::store::sql::connection::link::OpenTransaction::on(lent))
                     };
                     begun.await.map_err(|error| crate::store::sql::store_error::<$database>("begin", error))
                 })
@@ -248,7 +248,7 @@ macro_rules! sqlx_database {
             fn commit(
                 mut tx: Self::Transaction,
             ) -> crate::handler::BoxFuture<'static, Result<(), crate::store::StoreError>> {
-                use crate::store::sql::{driver::Driver, store_error, work};
+                use crate::store::sql::{connection::work, driver::Driver, store_error};
                 Box::pin(async move {
                     work::check::<$database>(&mut tx).await?;
                     let committed = <$database as Driver>::commit_work(&mut tx).await;

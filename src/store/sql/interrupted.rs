@@ -3,7 +3,7 @@
 use sqlx::{AssertSqlSafe, migrate::Migrator};
 
 use super::{
-    cause::lacks_table,
+    connection::cause::lacks_table,
     driver::{Driver, Kind},
     statements::{Statements, safe},
 };

@@ -8,12 +8,9 @@ use std::{future::Future, sync::Arc, time::Duration};
 use async_trait::async_trait;
 
 use self::{
-    call::within,
+    connection::{call::within, link::Link, patience::Patience, proof::Proof},
     driver::{Driver, Role, Session},
     letters::Letters,
-    link::Link,
-    patience::Patience,
-    proof::Proof,
     ranges::AtOnce,
     reused_ids::Sentinel,
     statements::Statements,
@@ -22,18 +19,10 @@ use super::{HomeServer, Notifier, Store, StoreError, StoreSettings};
 use crate::rules::horizon::Server;
 
 mod admin;
-#[cfg(feature = "postgres")]
-mod arrays;
-mod audit;
-#[cfg(feature = "postgres")]
-mod binary;
-mod call;
 mod cancel;
-mod cause;
 mod claims;
 mod cluster;
-mod connecting;
-mod dead_letters;
+pub(crate) mod connection;
 mod decode;
 pub(crate) mod dialect;
 pub(crate) mod driver;
@@ -41,37 +30,24 @@ pub(crate) mod driver;
 mod engine;
 #[cfg(any(feature = "mysql", feature = "sqlite"))]
 mod fetches;
-#[cfg(any(feature = "mysql", feature = "postgres"))]
-mod files;
 mod foreign;
 pub(crate) mod glue;
 mod grants;
-mod held;
 mod held_scan;
 mod ignored;
 mod insert;
 mod interrupted;
 mod keys;
 mod letters;
-mod link;
 mod lock_file;
 mod lookahead;
-mod monitor;
 #[cfg(feature = "mysql")]
 mod mysql;
-#[cfg(feature = "postgres")]
-mod notifier;
-#[cfg(feature = "postgres")]
-mod numbers;
-mod overview;
 mod partitions;
-mod patience;
 #[cfg(feature = "postgres")]
 mod postgres;
 mod probes;
 mod producer;
-mod proof;
-mod purge;
 mod ranges;
 mod records;
 mod release;
@@ -79,10 +55,7 @@ mod reused_ids;
 mod rows;
 mod schema;
 mod script;
-mod search;
 mod session_lock;
-#[cfg(feature = "postgres")]
-mod sessions;
 mod settle;
 mod shrinking;
 mod snapshots;
@@ -90,13 +63,11 @@ mod snapshots;
 mod sqlite;
 pub(crate) mod statements;
 mod stops;
-mod testing;
 mod transactional;
 mod url;
 mod warnings;
 mod window;
 mod wire;
-pub(crate) mod work;
 
 #[cfg(feature = "mysql")]
 pub use mysql::class_of_number;
@@ -105,7 +76,7 @@ pub use postgres::class_of_state;
 #[cfg(feature = "sqlite")]
 pub use sqlite::class_of_code;
 
-pub(crate) use call::store_error;
+pub(crate) use connection::call::store_error;
 pub(crate) use insert::Producer;
 pub(crate) use producer::{insert, statements_of};
 pub(crate) use transactional::SqlTransactional;

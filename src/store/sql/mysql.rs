@@ -8,12 +8,12 @@ use sqlx::{
 };
 
 use super::{
+    connection::files::blame,
     decode::{records, records_and_changes},
     dialect::{Dialect, Family, Mark},
     driver::{Driver, DriverResult, Kind, Role, Session, Value},
     engine,
     fetches::{sqlx_cells, sqlx_fetches},
-    files::blame,
     glue::{sqlx_codec, sqlx_database, sqlx_driver},
     insert::{Producer, key_value},
     rows::{kept_parts, sqlx_insert},

@@ -2,7 +2,7 @@
 
 use super::{
     SqlStore,
-    call::query,
+    connection::call::query,
     driver::{Driver, Kind},
     statements::{fill, safe},
 };

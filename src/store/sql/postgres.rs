@@ -5,18 +5,15 @@ use std::sync::Arc;
 use futures::TryStreamExt;
 use sqlx::{AssertSqlSafe, PgConnection, Postgres, postgres::PgArguments};
 
+use self::{arrays::bind_columns, notifier::PgNotifier};
 use super::{
-    arrays::bind_columns,
     decode::{RecordRow, record, records, records_and_changes},
     dialect::{Dialect, Family, Mark},
     driver::{AFTER_RECORD, Driver, DriverResult, Session, Value},
     engine,
     glue::{sqlx_codec, sqlx_database, sqlx_driver},
     insert::{Insert, Producer, extra_values, fill_extras},
-    notifier::PgNotifier,
-    numbers,
     rows::kept_parts,
-    sessions,
     statements::{Statements, fill, filled, here, of_due, of_handlers, safe},
 };
 use crate::{
@@ -29,6 +26,12 @@ use crate::{
     store::{Allowance, ErrorClass, FenceRow, IdScan, Notifier, Pick, SchemaError, StoreSettings, Tables},
     support::naming,
 };
+
+mod arrays;
+mod binary;
+mod notifier;
+mod numbers;
+mod sessions;
 
 /// The starts of PgBouncer's texts that waiting does not fix. PgBouncer has one SQLSTATE for all its errors.
 const REFUSED_BY_POOLERS: [&str; 3] = ["unsupported startup parameter", "no such database", "no such user"];

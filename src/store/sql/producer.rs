@@ -6,7 +6,7 @@ use std::{
 };
 
 use super::{
-    call::store_error,
+    connection::call::store_error,
     driver::Driver,
     insert::{Extra, Insert, Producer, key_value},
     wire::Wire,

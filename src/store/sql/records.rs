@@ -6,8 +6,8 @@ use async_trait::async_trait;
 
 use super::{
     SqlStore,
-    call::query,
     cancel::still_due,
+    connection::call::query,
     driver::{Driver, Kind, Value},
     statements::{fill, filled, list, safe, together},
 };

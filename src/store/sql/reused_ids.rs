@@ -12,7 +12,7 @@ use tokio::time::Instant;
 use uuid::Uuid;
 
 use super::{
-    call::within,
+    connection::call::within,
     dialect::Family,
     driver::{Driver, Kind},
     release::resume_lanes,

@@ -10,13 +10,15 @@ use sqlx::{
 
 use super::{
     SqlStore,
-    call::{query, within},
-    cause::{lacks_right, lacks_table},
-    connecting::connect,
+    connection::{
+        call::{query, within},
+        cause::{lacks_right, lacks_table},
+        connecting::connect,
+        proof::as_schema_error,
+    },
     dialect::Family,
     driver::{Driver, Kind},
     grants, interrupted,
-    proof::as_schema_error,
     script::guarded,
     statements::{fill, safe},
 };

@@ -6,7 +6,7 @@ use async_trait::async_trait;
 
 use super::{
     SqlStore,
-    call::store_error,
+    connection::call::store_error,
     dialect::Family,
     driver::{Driver, Kind, Value},
     lock_file::LockFile,

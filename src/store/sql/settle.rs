@@ -11,7 +11,7 @@ use uuid::Uuid;
 
 use super::{
     SqlStore,
-    call::{begin, commit, execute_each, rollback},
+    connection::call::{begin, commit, execute_each, rollback},
     driver::{Driver, Kind, Row, Value},
     ignored::{self, is_current},
     ranges::{AtOnce, among, ranges},

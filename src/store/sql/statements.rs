@@ -12,11 +12,14 @@ use crate::{
 };
 
 macro_rules! statements {
-    (shared: $($shared:ident)*; own: $($own:ident)*; postgres: $($postgres:ident)*; mysql: $($mysql:ident)*;) => {
+    (
+        shared: $($folder:literal [$($shared:ident)*])*;
+        own: $($own:ident)*; postgres: $($postgres:ident)*; mysql: $($mysql:ident)*;
+    ) => {
         /// The statements of one store, rendered up to the tokens that each call fills.
         #[derive(Debug)]
         pub(crate) struct Statements {
-            $(pub(crate) $shared: Arc<str>,)*
+            $($(pub(crate) $shared: Arc<str>,)*)*
             $(pub(crate) $own: Arc<str>,)*
             $(pub(crate) $postgres: Option<Arc<str>>,)*
             $(pub(crate) $mysql: Option<Arc<str>>,)*
@@ -27,7 +30,7 @@ macro_rules! statements {
                 let render = |template: &str| Arc::from(dialect.render(template, tables));
                 let only = |of: Family, template: &str| (family == of).then(|| render(template));
                 Self {
-                    $($shared: render(template!("", $shared)),)*
+                    $($($shared: render(template!($folder, $shared)),)*)*
                     $($own: render(match family {
                         Family::Postgres => template!("postgres/", $own),
                         Family::MySql => template!("mysql/", $own),
@@ -42,7 +45,7 @@ macro_rules! statements {
             pub(crate) fn prefixed(&self, prefix: &str) -> Self {
                 let prefixed = |sql: &Arc<str>| Arc::from(format!("{prefix}{sql}"));
                 Self {
-                    $($shared: prefixed(&self.$shared),)*
+                    $($($shared: prefixed(&self.$shared),)*)*
                     $($own: prefixed(&self.$own),)*
                     $($postgres: self.$postgres.as_ref().map(prefixed),)*
                     $($mysql: self.$mysql.as_ref().map(prefixed),)*
@@ -52,7 +55,7 @@ macro_rules! statements {
             /// All statements with their names.
             pub(crate) fn named(&self) -> Vec<(&'static str, Arc<str>)> {
                 let everywhere = [
-                    $((stringify!($shared), &self.$shared),)*
+                    $($((stringify!($shared), &self.$shared),)*)*
                     $((stringify!($own), &self.$own),)*
                 ];
                 let some = [
@@ -75,25 +78,31 @@ macro_rules! template {
 
 statements! {
     shared:
-        join_instance join_fence beat view evict_silent evict_overdue close_fences declare_lock
-        claim owned release release_all drain_instance stop_instance old_instances purge_instances purge_fences
-        move_fence move_marked_fence lock_records invalidate_fence read_fence complete_delete complete_keep copy_to_archive reason_of_lanes stop_lanes
-        set_aside count_held lock_lanes held_without_lane share_stops resume_lanes begin_release release_step stop_release return_some stops lanes_of lane_window
-        suspicions calm_partitions calls_of_gone count_crash count_crash_of_calls
-        counts count_lanes stopped_lanes failed failed_ids lock_failed repair_retry repair_replace repair_discard end_tracking_of instances partitions
-        old_completed old_archived old_dedup still_due id_bounds sample first_of_key ids_after list_ready
-        event_of stops_of_keys orphaned_lanes lowest_archived renumber_archived unroutable_handlers
-        held held_ids lock_held held_behind discard_held replace_held retry_held
-        testing_unfinished testing_has_work testing_skip_backoff
-        copy_to_dead_letters dead_letters dead_letter_ids lock_dead_letters schedule_dead_letters delete_dead_letters
-        routes retire_handler publish_successor successor_of other_successors inherit_routes
-        switches set_paused record_states dead_letter_summaries any_record
-        stalled_lanes many_failed next_id reports write_report join_claimer history_end replay
-        insert_rows insert_dedup_key free_dedup_key
-        mode claimed_enter claimed_find_one claimed_take claimed_renew claimed_held claimed_delete claimed_keep claimed_archive claimed_release claimed_crashes
-        reread_records event_window event_records event_dead_letters stops_of_records most_held in_stage many_of_status
-        fill_partitions
-        meta shape write_version identity count_change count_partitions probe_write probe_primary;
+        "cluster/" [join_instance join_fence beat view evict_silent evict_overdue close_fences declare_lock
+            claim owned release release_all drain_instance stop_instance old_instances purge_instances
+            purge_fences reports write_report join_claimer suspicions calm_partitions calls_of_gone
+            count_crash count_crash_of_calls]
+        "fetch/" [id_bounds first_of_key ids_after list_ready stops_of_keys next_id reread_records]
+        "settle/" [move_fence move_marked_fence lock_records invalidate_fence read_fence complete_delete
+            complete_keep copy_to_archive copy_to_dead_letters lowest_archived renumber_archived still_due]
+        "lanes/" [reason_of_lanes stop_lanes set_aside count_held lock_lanes held_without_lane share_stops
+            resume_lanes begin_release release_step stop_release return_some stops lanes_of lane_window]
+        "monitor/" [counts count_lanes stopped_lanes failed failed_ids instances partitions sample event_of
+            orphaned_lanes unroutable_handlers held held_ids held_behind dead_letters dead_letter_ids
+            record_states dead_letter_summaries any_record stalled_lanes many_failed event_window
+            event_records event_dead_letters stops_of_records most_held in_stage many_of_status]
+        "repair/" [lock_failed repair_retry repair_replace repair_discard end_tracking_of lock_held
+            discard_held replace_held retry_held lock_dead_letters schedule_dead_letters delete_dead_letters
+            history_end replay]
+        "purge/" [old_completed old_archived old_dedup]
+        "testing/" [testing_unfinished testing_has_work testing_skip_backoff]
+        "routes/" [routes retire_handler publish_successor successor_of other_successors inherit_routes
+            switches set_paused]
+        "schedule/" [insert_rows insert_dedup_key free_dedup_key]
+        "claimed/" [mode claimed_enter claimed_find_one claimed_take claimed_renew claimed_held claimed_delete
+            claimed_keep claimed_archive claimed_release claimed_crashes]
+        "schema/" [fill_partitions meta shape write_version identity count_change count_partitions probe_write
+            probe_primary];
     own: publish_routes fetch_by_partition fetch_due cancel write_failures scan_by_id last_id find_head stops_by_key return_held held_of_lane track_call delete_old
         claimed_find_pending claimed_find_by_id claimed_find_due claimed_read claimed_fail read_ready census heads front history
         lock_session check_locks key_state first_passed;

@@ -4,7 +4,7 @@ use serde_json::json;
 
 use super::{
     SqlStore,
-    call::query,
+    connection::call::query,
     dialect::Family,
     driver::{Driver, Kind, Row, Value},
     records::numbers,

@@ -6,19 +6,21 @@ use async_trait::async_trait;
 use uuid::Uuid;
 
 use super::{
-    call::within,
     claims::complete_claims,
+    connection::{
+        call::within,
+        link::answering,
+        work::{Fence, begin, begin_marked, move_marked_fence, take_mark},
+    },
     dialect::Family,
     driver::{Driver, Role, Session, Value},
     ignored,
     insert::uuid_value,
-    link::answering,
     release::resume_lanes_of_work,
     reused_ids::{after_collision, renumber_archived},
     settle::complete,
     snapshots::unchecked,
     statements::{Statements, Unchecked, filled, list, safe},
-    work::{Fence, begin, begin_marked, move_marked_fence, take_mark},
 };
 use crate::{
     handler::{FailureKind, HandlerError, TransactionalBatchCall, guarded},

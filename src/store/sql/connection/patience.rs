@@ -4,13 +4,16 @@ use std::{collections::BTreeMap, sync::Mutex, time::Duration};
 
 use tokio::time::Instant;
 
-use super::{call::within, driver::Driver, link::Link};
-use crate::{rules::pacing, store::StoreError};
+use super::{call::within, link::Link};
+use crate::{
+    rules::pacing,
+    store::{StoreError, sql::driver::Driver},
+};
 
 /// The time of each read, in multiples of the limit of a call. A read that is not listed has the limit once.
 /// Written by `read`.
 #[derive(Debug, Default)]
-pub(super) struct Patience(Mutex<BTreeMap<&'static str, u32>>);
+pub(crate) struct Patience(Mutex<BTreeMap<&'static str, u32>>);
 
 impl Patience {
     fn of(&self, name: &str) -> u32 {
@@ -27,7 +30,7 @@ impl Patience {
     }
 
     /// Runs a read on the connection of a link, within `once` times the current multiple of the read.
-    pub(super) async fn read<D: Driver, T>(
+    pub(crate) async fn read<D: Driver, T>(
         &self,
         name: &'static str,
         link: &Link<D>,

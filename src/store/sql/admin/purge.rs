@@ -3,18 +3,20 @@
 
 use std::{sync::Arc, time::Duration};
 
-use super::{
-    SqlStore,
-    call::{begin, commit, query},
-    dialect::Family,
-    driver::{Cell, Driver, Kind, Row, Value},
-    shrinking::up_to,
-    statements::{fill, filled, safe},
-};
 use crate::{
     model::instance::InstanceId,
     rules::batch_limit::BatchLimit,
-    store::{PURGED_AT_ONCE, StoreError},
+    store::{
+        PURGED_AT_ONCE, StoreError,
+        sql::{
+            SqlStore,
+            connection::call::{begin, commit, query},
+            dialect::Family,
+            driver::{Cell, Driver, Kind, Row, Value},
+            shrinking::up_to,
+            statements::{fill, filled, safe},
+        },
+    },
 };
 
 /// The most rows that one statement deletes.
@@ -142,7 +144,10 @@ impl<D: Driver> SqlStore<D> {
     }
 
     /// Purges a batch of instances that ended long ago, with their fence rows.
-    pub(super) async fn purge_some_instances(&self, silent_for: Duration) -> Result<usize, StoreError> {
+    pub(in crate::store::sql) async fn purge_some_instances(
+        &self,
+        silent_for: Duration,
+    ) -> Result<usize, StoreError> {
         let values = vec![micros(silent_for), Value::Int(BATCH as i64)];
         let gone = self.read("purge instances", safe(&self.sql.old_instances), values, &[Kind::Text]).await?;
         let gone = gone.iter().filter_map(|row| row.text(0).parse::<InstanceId>().ok());

@@ -7,11 +7,13 @@
 use sqlx::{AssertSqlSafe, ConnectOptions, PgConnection, PgPool, Row, postgres::PgConnectOptions};
 use uuid::Uuid;
 
-use super::{
-    driver::{Role, Session},
-    files::blame,
+use crate::store::{
+    SchemaError,
+    sql::{
+        connection::files::blame,
+        driver::{Role, Session},
+    },
 };
-use crate::store::SchemaError;
 
 /// How often two connections trade places. On a quiet pooler the first round shows it; on a busy pooler each
 /// round shows it with a probability of at least a half.

@@ -3,22 +3,22 @@
 use async_trait::async_trait;
 use uuid::Uuid;
 
-use super::{
-    SqlStore,
-    driver::{
-        Driver,
-        Kind::{Int, Text},
-    },
-    overview::{Page, lane, micros, of_filter},
-    records::numbers,
-    reused_ids::of_events,
-    statements::{fill, filled, list},
-};
+use super::overview::{Page, lane, micros, of_filter};
 use crate::{
     model::record::{RecordId, Status},
     store::{
         AdminStore, EventRow, EventTable, Filter, Holdup, RANKED, SEARCHED_FOR_EVENT, SearchStore,
         StoppedLane, StoreError,
+        sql::{
+            SqlStore,
+            driver::{
+                Driver,
+                Kind::{Int, Text},
+            },
+            records::numbers,
+            reused_ids::of_events,
+            statements::{fill, filled, list},
+        },
     },
     telemetry::backlog::Stage,
 };

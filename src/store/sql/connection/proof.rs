@@ -4,8 +4,7 @@ use std::sync::Arc;
 
 use tokio::sync::OnceCell;
 
-use super::driver::Driver;
-use crate::store::{SchemaError, StoreError};
+use crate::store::{SchemaError, StoreError, sql::driver::Driver};
 
 /// The result of the test, shared by the connections of a store.
 #[derive(Clone, Debug, Default)]
@@ -16,7 +15,7 @@ impl Proof {
     ///
     /// # Errors
     /// An error of the server, or [`SchemaError::Pooler`] within [`sqlx::Error::Configuration`].
-    pub(super) async fn of<D: Driver>(&self, pool: &D::Pool) -> Result<(), sqlx::Error> {
+    pub(crate) async fn of<D: Driver>(&self, pool: &D::Pool) -> Result<(), sqlx::Error> {
         let find = async || match D::find_pooler(pool).await? {
             Some(pooler) => Err(sqlx::Error::Configuration(Box::new(pooler))),
             None => Ok(()),
@@ -24,13 +23,13 @@ impl Proof {
         self.0.get_or_try_init(find).await.copied()
     }
 
-    pub(super) fn is_given(&self) -> bool {
+    pub(crate) fn is_given(&self) -> bool {
         self.0.initialized()
     }
 }
 
 /// Unwraps the error of the schema that an error of the store carries.
-pub(super) fn as_schema_error(mut error: StoreError) -> SchemaError {
+pub(crate) fn as_schema_error(mut error: StoreError) -> SchemaError {
     match error.cause.downcast_mut() {
         Some(sqlx::Error::Configuration(cause)) => match cause.downcast_ref() {
             Some(SchemaError::Pooler { mode }) => SchemaError::Pooler { mode },

@@ -7,7 +7,7 @@ use sqlx::ConnectOptions;
 /// Names the file in an error of connecting that comes from a file that cannot be read. Waiting does not fix
 /// this error, and the text of the system does not name the file. `names` are the parameters of an address
 /// that name files. `options` must have a host and a user that a URL can have.
-pub(super) fn blame<O: ConnectOptions>(error: sqlx::Error, options: &O, names: &[&str]) -> sqlx::Error {
+pub(crate) fn blame<O: ConnectOptions>(error: sqlx::Error, options: &O, names: &[&str]) -> sqlx::Error {
     let of_a_file = |kind| matches!(kind, ErrorKind::NotFound | ErrorKind::PermissionDenied);
     match &error {
         sqlx::Error::Io(cause) if of_a_file(cause.kind()) => {}

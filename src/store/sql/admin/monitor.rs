@@ -9,18 +9,7 @@ use std::{
 use async_trait::async_trait;
 use sqlx::AssertSqlSafe;
 
-use super::{
-    SqlStore,
-    call::{begin, commit},
-    driver::{
-        Driver,
-        Kind::{self, Int, Text},
-        Row,
-    },
-    overview::{lane, micros},
-    records::numbers,
-    statements::{fill, list, safe},
-};
+use super::overview::{lane, micros};
 use crate::{
     handler::is_valid_name,
     model::{
@@ -33,6 +22,17 @@ use crate::{
         FailedRecord, FailureSummary, History, Instance, Mode, MonitorStore, NewInstance, RecordState,
         Reported, StoreError,
         monitor::{HistoryRow, switch},
+        sql::{
+            SqlStore,
+            connection::call::{begin, commit},
+            driver::{
+                Driver,
+                Kind::{self, Int, Text},
+                Row,
+            },
+            records::numbers,
+            statements::{fill, list, safe},
+        },
     },
     telemetry::backlog::{Census, Count, Stage},
 };

@@ -3,8 +3,7 @@
 use sqlx::{Postgres, postgres::PgArguments, query::Query};
 use uuid::Uuid;
 
-use super::insert::headers_text;
-use crate::model::record::NewRecord;
+use crate::{model::record::NewRecord, store::sql::insert::headers_text};
 
 /// Binds an array per column. What all records have in common is bound once.
 pub(super) fn bind_columns<'q>(

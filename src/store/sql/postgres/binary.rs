@@ -1,11 +1,10 @@
 //! Cells of PostgreSQL in binary form.
 
+use crate::store::sql::decode::{RecordRow, unfit};
 use sqlx::{
     Row, ValueRef,
     postgres::{PgRow, PgValueFormat},
 };
-
-use super::decode::{RecordRow, unfit};
 
 const MICROS_PER_DAY: i64 = 86_400_000_000;
 

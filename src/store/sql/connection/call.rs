@@ -4,12 +4,14 @@ use std::{future::Future, sync::Arc, time::Duration};
 
 use sqlx::AssertSqlSafe;
 
-use super::{
-    cause,
-    driver::{Driver, Kind, Row, Value},
-    statements::{filled, together},
+use super::cause;
+use crate::store::{
+    ErrorClass, Ignored, StoreError,
+    sql::{
+        driver::{Driver, Kind, Row, Value},
+        statements::{filled, together},
+    },
 };
-use crate::store::{ErrorClass, Ignored, StoreError};
 
 /// The codes of a statement that the server has cancelled: on PostgreSQL, MariaDB, MySQL and OceanBase.
 const STATEMENT_TIMEOUTS: [&str; 4] = ["57014", "1969", "3024", "4012"];

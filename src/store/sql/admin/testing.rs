@@ -2,12 +2,14 @@
 
 use async_trait::async_trait;
 
-use super::{
-    SqlStore,
-    driver::{Driver, Kind},
-    statements::safe,
+use crate::store::{
+    FailedRecord, StoreError, TestingStore,
+    sql::{
+        SqlStore,
+        driver::{Driver, Kind},
+        statements::safe,
+    },
 };
-use crate::store::{FailedRecord, StoreError, TestingStore};
 
 #[async_trait]
 impl<D: Driver> TestingStore for SqlStore<D> {

@@ -9,14 +9,18 @@ use sqlx::{
 };
 use uuid::Uuid;
 
-use super::{
-    call::{store_error, within},
-    driver::{Role, Session},
-    link::Link,
-    proof::Proof,
-    sessions,
+use super::sessions;
+use crate::store::{
+    ErrorClass, Listener, Notifier, StoreError, StoreSettings,
+    sql::{
+        connection::{
+            call::{store_error, within},
+            link::Link,
+            proof::Proof,
+        },
+        driver::{Role, Session},
+    },
 };
-use crate::store::{ErrorClass, Listener, Notifier, StoreError, StoreSettings};
 
 /// The start of a text that a listener sends to itself. It announces no commit.
 const PROBE: &str = "probe ";

@@ -3,20 +3,22 @@
 use async_trait::async_trait;
 use uuid::Uuid;
 
-use super::{
-    SqlStore,
-    call::{begin, commit, query},
-    driver::{Driver, Kind, Value},
-    letters::Letter,
-    overview::{Page, lane, micros},
-    records::numbers,
-    reused_ids::of_events,
-    shrinking::in_parts,
-    statements::{fill, filled, list},
-};
+use super::overview::{Page, lane, micros};
 use crate::{
     model::record::RecordId,
-    store::{DeadLetter, DeadLetterCause, DeadLetterStore, ErrorClass, Filter, StoreError},
+    store::{
+        DeadLetter, DeadLetterCause, DeadLetterStore, ErrorClass, Filter, StoreError,
+        sql::{
+            SqlStore,
+            connection::call::{begin, commit, query},
+            driver::{Driver, Kind, Value},
+            letters::Letter,
+            records::numbers,
+            reused_ids::of_events,
+            shrinking::in_parts,
+            statements::{fill, filled, list},
+        },
+    },
 };
 
 #[async_trait]

@@ -4,18 +4,20 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use async_trait::async_trait;
 
-use super::{
-    SqlStore,
-    call::{begin, commit},
-    driver::{Driver, Kind},
-    overview::Page,
-    release::resume_repaired,
-    shrinking::in_parts,
-    statements::{fill, list},
-};
+use super::overview::Page;
 use crate::{
     model::record::RecordId,
-    store::{FailedRecord, Filter, Held, HeldStore, Repair, StoreError},
+    store::{
+        FailedRecord, Filter, Held, HeldStore, Repair, StoreError,
+        sql::{
+            SqlStore,
+            connection::call::{begin, commit},
+            driver::{Driver, Kind},
+            release::resume_repaired,
+            shrinking::in_parts,
+            statements::{fill, list},
+        },
+    },
 };
 
 #[async_trait]

@@ -2,20 +2,22 @@
 
 use std::time::Duration;
 
-use super::{
-    SqlStore,
-    dialect::Dialect,
-    driver::{Driver, Kind, Row, Value},
-    records::numbers,
-    statements::{fill, filled, list, safe},
-};
 use crate::{
     model::{
         instance::Generation,
         record::{Lane, RecordId, StopReason},
     },
     partition::{Partition, PartitionSet},
-    store::{ErrorClass, FailedRecord, Filter, Instance, PartitionOwner, StoppedLane, StoreError},
+    store::{
+        ErrorClass, FailedRecord, Filter, Instance, PartitionOwner, StoppedLane, StoreError,
+        sql::{
+            SqlStore,
+            dialect::Dialect,
+            driver::{Driver, Kind, Row, Value},
+            records::numbers,
+            statements::{fill, filled, list, safe},
+        },
+    },
 };
 
 /// The stopped lanes that one statement of a list reads.

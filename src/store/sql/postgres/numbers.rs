@@ -2,10 +2,12 @@
 
 use sqlx::PgConnection;
 
-use super::statements::{Statements, safe};
-use crate::rules::{
-    horizon::{Bystanders, Server},
-    witnesses::{Snapshot, Witness},
+use crate::{
+    rules::{
+        horizon::{Bystanders, Server},
+        witnesses::{Snapshot, Witness},
+    },
+    store::sql::statements::{Statements, safe},
 };
 
 /// Reads the last id, then draws a number. `None` if two different servers have answered.

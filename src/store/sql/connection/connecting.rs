@@ -5,18 +5,20 @@ use std::sync::Arc;
 
 use sqlx::AssertSqlSafe;
 
-use super::{
-    cause,
-    dialect::Family,
-    driver::{Driver, Session},
+use super::cause;
+use crate::store::{
+    SchemaError,
+    sql::{
+        dialect::Family,
+        driver::{Driver, Session},
+    },
 };
-use crate::store::SchemaError;
 
 const LEFT_OPEN: &str = "or one before it leaves a transaction open: leave out BEGIN and autocommit = 0";
 const NOT_FOR_SQLITE: &str = "is not for SQLite: set pragmas in the options of the pool";
 
 /// Opens a connection, runs the statements of the user on it, and sets it up for its role.
-pub(super) async fn connect<D: Driver>(
+pub(crate) async fn connect<D: Driver>(
     pool: &D::Pool,
     session: Session,
     on_connect: &[String],

@@ -4,21 +4,25 @@ use std::{collections::BTreeMap, time::Duration};
 
 use async_trait::async_trait;
 
-use super::{
-    SqlStore,
-    call::{begin, commit},
-    driver::{Driver, Kind, Value},
-    link::Link,
-    overview::micros,
-    records::numbers,
-    reused_ids::{orphans, release_orphans},
-    shrinking::in_parts,
-    statements::{fill, list, safe},
-};
+use super::overview::micros;
 use crate::{
     model::{name::Name, record::RecordId},
     partition::PartitionSet,
-    store::{AuditStore, Finding, StoreError, Warning},
+    store::{
+        AuditStore, Finding, StoreError, Warning,
+        sql::{
+            SqlStore,
+            connection::{
+                call::{begin, commit},
+                link::Link,
+            },
+            driver::{Driver, Kind, Value},
+            records::numbers,
+            reused_ids::{orphans, release_orphans},
+            shrinking::in_parts,
+            statements::{fill, list, safe},
+        },
+    },
 };
 
 #[async_trait]
@@ -106,7 +110,7 @@ impl<D: Driver> SqlStore<D> {
     }
 
     /// An idle worker keeps its fetch connection open anyway.
-    pub(super) fn audit_link(&self) -> &Link<D> {
+    pub(in crate::store::sql) fn audit_link(&self) -> &Link<D> {
         if self.poll.is_open() { &self.poll } else { &self.control }
     }
 

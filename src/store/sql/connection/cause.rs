@@ -1,7 +1,9 @@
 //! The one-line text of an error of sqlx, without values of the user.
 
-use super::{dialect::Family, driver::Driver};
-use crate::store::{Ignored, SchemaError, StoreError};
+use crate::store::{
+    Ignored, SchemaError, StoreError,
+    sql::{dialect::Family, driver::Driver},
+};
 
 /// The text for missing tables: how to create them.
 const MIGRATE: &str = "the outbox tables are missing: call Outbox::migrate(), or have a DBA run the output \
@@ -11,21 +13,21 @@ const MIGRATE: &str = "the outbox tables are missing: call Outbox::migrate(), or
 const GRANT: &str = "grant this database user the privileges in docs/schema.md";
 
 /// Whether the server says that a table or its schema does not exist.
-pub(super) fn lacks_table<D: Driver>(error: &sqlx::Error) -> bool {
+pub(crate) fn lacks_table<D: Driver>(error: &sqlx::Error) -> bool {
     error
         .as_database_error()
         .is_some_and(|server| is_missing_table(D::FAMILY, &D::code_of(server), server.message()))
 }
 
 /// Whether the server says that this user lacks a right.
-pub(super) fn lacks_right<D: Driver>(error: &StoreError) -> bool {
+pub(crate) fn lacks_right<D: Driver>(error: &StoreError) -> bool {
     let server = error.cause.downcast_ref().and_then(sqlx::Error::as_database_error);
     server.is_some_and(|server| is_missing_right(D::FAMILY, &D::code_of(server)))
 }
 
 /// The error in one line. If a text of the server may quote a key or a payload, the line has the code and the
 /// name of the constraint instead.
-pub(super) fn line<D: Driver>(error: &sqlx::Error) -> String {
+pub(crate) fn line<D: Driver>(error: &sqlx::Error) -> String {
     match error {
         sqlx::Error::Database(server) => {
             let (family, code, text) = (D::FAMILY, D::code_of(&**server), server.message());

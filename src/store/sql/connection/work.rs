@@ -10,19 +10,21 @@ use std::sync::Arc;
 
 use sqlx::AssertSqlSafe;
 
-use super::{
-    call::{query, store_error},
-    driver::{Driver, Kind},
-    statements::{filled, safe},
+use super::call::{query, store_error};
+use crate::store::{
+    ErrorClass, FenceRow, StoreError,
+    sql::{
+        driver::{Driver, Kind},
+        statements::{filled, safe},
+    },
 };
-use crate::store::{ErrorClass, FenceRow, StoreError};
 
 /// The name of the mark in an error of the server.
 const MARK: &str = "keylane_work";
 
 /// Whether the fence row has moved, and if not, why.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Fence {
+pub(crate) enum Fence {
     /// The same transaction is open, and the fence row had the expected counter.
     Moved,
     /// Another process has closed the fence row or moved it on.
@@ -39,7 +41,7 @@ pub(crate) async fn begin<D: Driver>(conn: &mut D::Connection) -> Result<(), sql
 }
 
 /// Opens a transaction with the mark.
-pub(super) async fn begin_marked<D: Driver>(conn: &mut D::Connection) -> Result<(), sqlx::Error> {
+pub(crate) async fn begin_marked<D: Driver>(conn: &mut D::Connection) -> Result<(), sqlx::Error> {
     let sql = format!("{}; {}", D::DIALECT.begin, D::DIALECT.mark.set);
     D::begin_work(conn, AssertSqlSafe(Arc::from(sql))).await
 }
@@ -57,7 +59,7 @@ pub(crate) async fn check<D: Driver>(conn: &mut D::Connection) -> Result<(), Sto
 
 /// Whether code of the user has ended the marked transaction, or left an inner one open. `None` if neither.
 /// Removes the mark, if a statement does.
-pub(super) async fn take_mark<D: Driver>(conn: &mut D::Connection) -> Result<Option<Fence>, sqlx::Error> {
+pub(crate) async fn take_mark<D: Driver>(conn: &mut D::Connection) -> Result<Option<Fence>, sqlx::Error> {
     match D::depth(conn).await? {
         0 => return Ok(Some(Fence::Ended)),
         1 => {}
@@ -87,7 +89,7 @@ fn is_of_mark(error: &sqlx::Error) -> bool {
 }
 
 /// Moves the fence row on in a marked transaction, and removes the mark.
-pub(super) async fn move_marked_fence<D: Driver>(
+pub(crate) async fn move_marked_fence<D: Driver>(
     conn: &mut D::Connection,
     sql: &Arc<str>,
     fence: FenceRow,

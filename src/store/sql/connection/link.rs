@@ -12,14 +12,13 @@ use tokio::{
     time::Instant,
 };
 
-use super::{
-    connecting::connect,
-    driver::{Driver, Kind, Role, Session},
-    proof::Proof,
-};
+use super::{connecting::connect, proof::Proof};
 use crate::{
     rules::horizon::Server,
-    store::{ErrorClass, HomeServer, OTHER_SERVER, StoreError},
+    store::{
+        ErrorClass, HomeServer, OTHER_SERVER, StoreError,
+        sql::driver::{Driver, Kind, Role, Session},
+    },
 };
 
 /// The place of one connection.
@@ -141,7 +140,7 @@ impl<D: Driver> Link<D> {
 }
 
 /// The server to which a connection leads.
-pub(super) async fn answering<D: Driver>(conn: &mut D::Connection) -> Result<Server, sqlx::Error> {
+pub(crate) async fn answering<D: Driver>(conn: &mut D::Connection) -> Result<Server, sqlx::Error> {
     let sql = AssertSqlSafe(Arc::from(format!("SELECT {}", D::DIALECT.server)));
     let rows = D::query_text(conn, sql, &[Kind::Int]).await?;
     Ok(Server(rows.first().map_or(0, |row| row.int(0))))

@@ -1,0 +1,11 @@
+//! Connections: how they are opened and lent, the time limits and errors of calls, and transactions of the user.
+
+pub(crate) mod call;
+pub(crate) mod cause;
+pub(crate) mod connecting;
+#[cfg(any(feature = "mysql", feature = "postgres"))]
+pub(crate) mod files;
+pub(crate) mod link;
+pub(crate) mod patience;
+pub(crate) mod proof;
+pub(crate) mod work;
