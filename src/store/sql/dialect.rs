@@ -57,8 +57,6 @@ pub(crate) struct Mark {
     pub(crate) set: &'static str,
     /// A statement that removes the mark and fails if there is none. `None` if a condition tests the mark.
     pub(crate) take: Option<&'static str>,
-    /// Whether the row count of `take` includes rows of earlier statements, so that it is sent by itself.
-    pub(crate) counts: bool,
     /// A condition that is true while the mark is there. Empty if `take` tests the mark.
     pub(crate) condition: &'static str,
     /// A query that returns 1 if the mark is there. Only sent if there is a condition.
@@ -198,7 +196,7 @@ mod tests {
         identity: "",
         server: "SERVER",
         begin: "BEGIN",
-        mark: Mark { set: "MARK", take: None, counts: false, condition: "MARKED", read: "1" },
+        mark: Mark { set: "MARK", take: None, condition: "MARKED", read: "1" },
     };
 
     #[test]

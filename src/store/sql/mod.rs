@@ -22,6 +22,7 @@ mod admin;
 mod cancel;
 mod claims;
 mod cluster;
+mod completion;
 pub(crate) mod connection;
 mod decode;
 pub(crate) mod dialect;

@@ -68,7 +68,6 @@ impl Driver for MySql {
         mark: Mark {
             set: "SAVEPOINT keylane_work",
             take: Some("RELEASE SAVEPOINT keylane_work"),
-            counts: false,
             condition: "",
             read: "",
         },

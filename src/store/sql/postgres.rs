@@ -71,7 +71,6 @@ impl Driver for Postgres {
         mark: Mark {
             set: "SET LOCAL keylane.work = 'open'",
             take: None,
-            counts: false,
             condition: "AND current_setting('keylane.work', true) = 'open'",
             read: "SELECT (current_setting('keylane.work', true) IS NOT DISTINCT FROM 'open')::int::int8",
         },

@@ -61,7 +61,6 @@ impl Driver for Sqlite {
         mark: Mark {
             set: "SAVEPOINT keylane_work",
             take: Some("RELEASE SAVEPOINT keylane_work"),
-            counts: true,
             condition: "",
             read: "",
         },

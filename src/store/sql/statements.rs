@@ -107,7 +107,7 @@ statements! {
         claimed_find_pending claimed_find_by_id claimed_find_due claimed_read claimed_fail read_ready census heads front history
         lock_session check_locks key_state first_passed;
     postgres: beat_and_view bystanders scan_others scan_plain settle_delete settle_archive settle_keep draw_number
-        insert_many lock_hashes id_sequence ids_ahead policies locations enter_schema;
+        work_delete work_archive work_keep insert_many lock_hashes id_sequence ids_ahead policies locations enter_schema;
     mysql: ahead below below_by_partition below_of_handlers pending_below crowded held_behind_stops late unlocked_keys find_cancelled claimed_lock lock_keys
         id_settings record_definition other_engines lock_routes interrupted_migrations resumed_migration;
 }
@@ -119,6 +119,15 @@ impl Statements {
             Completed::Delete => self.settle_delete.as_ref(),
             Completed::Archive => self.settle_archive.as_ref(),
             Completed::Keep => self.settle_keep.as_ref(),
+        }
+    }
+
+    /// The same in the transaction of a handler.
+    pub(crate) fn work_at_once(&self, completed: Completed) -> Option<&Arc<str>> {
+        match completed {
+            Completed::Delete => self.work_delete.as_ref(),
+            Completed::Archive => self.work_archive.as_ref(),
+            Completed::Keep => self.work_keep.as_ref(),
         }
     }
 }

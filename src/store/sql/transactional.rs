@@ -3,33 +3,28 @@
 use std::{collections::BTreeMap, sync::Arc};
 
 use async_trait::async_trait;
-use uuid::Uuid;
 
 use super::{
     claims::complete_claims,
+    completion::{Completion, events},
     connection::{
         call::within,
         link::answering,
-        work::{Fence, begin, begin_marked, move_marked_fence, take_mark},
+        work::{Fence, begin, begin_marked, check_depth, take_mark},
     },
     dialect::Family,
-    driver::{Driver, Role, Session, Value},
+    driver::{Driver, Role, Session},
     ignored,
-    insert::uuid_value,
     release::resume_lanes_of_work,
     reused_ids::{after_collision, renumber_archived},
-    settle::complete,
     snapshots::unchecked,
-    statements::{Statements, Unchecked, filled, list, safe},
+    statements::{Statements, Unchecked, list, safe},
 };
 use crate::{
     handler::{FailureKind, HandlerError, TransactionalBatchCall, guarded},
-    model::{
-        instance::InstanceId,
-        record::{Record, RecordId},
-    },
+    model::{instance::InstanceId, record::RecordId},
     store::{
-        Completed, ENDED, ErrorClass, FenceRow, NESTED, OTHER_SERVER, StoreError, StoreSettings, Transacted,
+        ENDED, ErrorClass, FenceRow, NESTED, OTHER_SERVER, StoreError, StoreSettings, Transacted,
         TransactionalRun, Work,
     },
     support::naming::with_names,
@@ -53,8 +48,7 @@ pub(crate) struct SqlTransactional<D: Driver> {
     unchecked: Unchecked,
     /// Whether the server may keep named statements of the pool's connections.
     named: bool,
-    /// The statements that complete one record, prepared once.
-    complete_one: Vec<Arc<str>>,
+    completion: Completion,
     call: Arc<dyn TransactionalBatchCall<D>>,
 }
 
@@ -65,19 +59,9 @@ impl<D: Driver> SqlTransactional<D> {
         call: Arc<dyn TransactionalBatchCall<D>>,
     ) -> Self {
         let sql = Arc::new(Statements::render(&D::DIALECT, D::FAMILY, &settings.tables));
-        let complete_one = match settings.completed {
-            Completed::Keep => vec![&sql.complete_keep],
-            Completed::Delete => vec![&sql.complete_delete],
-            Completed::Archive => vec![&sql.copy_to_archive, &sql.complete_delete],
-        };
-        let one = [
-            ("{ids}", D::DIALECT.parameter(1)),
-            ("{attempts}", D::DIALECT.parameter(2)),
-            ("{events}", format!(" AND event_id = {}", D::DIALECT.parameter(3))),
-        ];
-        let complete_one = complete_one.into_iter().map(|sql| filled(sql, &one).into()).collect();
+        let completion = Completion::new::<D>(Arc::clone(&sql), settings.completed);
         let named = D::may_name(&pool);
-        Self { pool, settings, sql, unchecked: Unchecked::new(), named, complete_one, call }
+        Self { pool, settings, sql, unchecked: Unchecked::new(), named, completion, call }
     }
 
     async fn open(&self) -> Result<D::Lent, StoreError> {
@@ -139,34 +123,19 @@ impl<D: Driver> SqlTransactional<D> {
     }
 
     /// Writes the fence row and the completions, directly before the commit so that the fence row is locked
-    /// briefly. If a record is not as expected, another owner has settled it.
+    /// briefly.
     async fn complete(
         &self,
         conn: &mut D::Connection,
         fence: FenceRow,
         work: &Work<'_>,
     ) -> Result<Fence, sqlx::Error> {
-        let moved = move_marked_fence::<D>(conn, &self.sql.move_marked_fence, fence).await?;
-        if moved != Fence::Moved {
-            return Ok(moved);
+        let moved = self.completion.write::<D>(conn, fence, work.records).await?;
+        if moved == Fence::Moved {
+            let sql = unchecked::<D>(conn, &self.sql, &self.unchecked).await?;
+            resume_lanes_of_work::<D>(conn, sql, &work.stopping.iter().copied().collect()).await?;
         }
-        let completed = match work.records {
-            [record] => self.complete_one(conn, record).await?,
-            _ => {
-                let mut ids: BTreeMap<u32, Vec<RecordId>> = BTreeMap::new();
-                for record in work.records {
-                    ids.entry(record.failures()).or_default().push(record.delivery.id);
-                }
-                complete::<D>(conn, &self.sql, self.settings.completed, &ids, Some(&events(work))).await?
-            }
-        };
-        // The transaction of a user on MySQL may read an old snapshot, and its triggers cannot skip a row.
-        if completed < work.records.len() && D::FAMILY != Family::MySql {
-            ignored::check_completed::<D>(conn, &self.sql, work.records).await?;
-        }
-        let sql = unchecked::<D>(conn, &self.sql, &self.unchecked).await?;
-        resume_lanes_of_work::<D>(conn, sql, &work.stopping.iter().copied().collect()).await?;
-        Ok(if completed == work.records.len() { Fence::Moved } else { Fence::Lost })
+        Ok(moved)
     }
 
     /// Writes the completions of claims, if each record is still claimed under its token.
@@ -176,6 +145,9 @@ impl<D: Driver> SqlTransactional<D> {
         owner: InstanceId,
         work: &Work<'_>,
     ) -> Result<Fence, sqlx::Error> {
+        if let Some(problem) = check_depth::<D>(conn).await? {
+            return Ok(problem);
+        }
         if let Some(problem) = take_mark::<D>(conn).await? {
             return Ok(problem);
         }
@@ -184,9 +156,15 @@ impl<D: Driver> SqlTransactional<D> {
             ids.entry(record.delivery.generation.0).or_default().push(record.delivery.id);
         }
         let sql = unchecked::<D>(conn, &self.sql, &self.unchecked).await?;
-        let completed =
-            complete_claims::<D>(conn, sql, self.settings.completed, owner, &ids, Some(&events(work)))
-                .await?;
+        let completed = complete_claims::<D>(
+            conn,
+            sql,
+            self.settings.completed,
+            owner,
+            &ids,
+            Some(&events(work.records)),
+        )
+        .await?;
         if (completed as usize) < work.records.len() && D::FAMILY != Family::MySql {
             let deliveries = work.records.iter().map(|record| &record.delivery);
             let claims = deliveries.map(|of| (of.id, of.generation.0, Some(of.event_id))).collect();
@@ -207,19 +185,6 @@ impl<D: Driver> SqlTransactional<D> {
             Ok(moved)
         })
         .await
-    }
-
-    async fn complete_one(&self, conn: &mut D::Connection, record: &Record) -> Result<usize, sqlx::Error> {
-        let mut completed = 0;
-        for sql in &self.complete_one {
-            let values = vec![
-                Value::Int(record.delivery.id),
-                Value::Int(i64::from(record.failures())),
-                uuid_value(D::FAMILY, record.delivery.event_id),
-            ];
-            completed = D::execute(conn, safe(sql), values).await?;
-        }
-        Ok(completed as usize)
     }
 }
 
@@ -287,8 +252,4 @@ impl<D: Driver> SqlTransactional<D> {
             Err(error) => Transacted::Unknown(error),
         }
     }
-}
-
-fn events(work: &Work<'_>) -> Vec<Uuid> {
-    work.records.iter().map(|record| record.delivery.event_id).collect()
 }

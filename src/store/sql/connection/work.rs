@@ -12,10 +12,10 @@ use sqlx::AssertSqlSafe;
 
 use super::call::{query, store_error};
 use crate::store::{
-    ErrorClass, FenceRow, StoreError,
+    ErrorClass, StoreError,
     sql::{
         driver::{Driver, Kind},
-        statements::{filled, safe},
+        statements::safe,
     },
 };
 
@@ -57,14 +57,9 @@ pub(crate) async fn check<D: Driver>(conn: &mut D::Connection) -> Result<(), Sto
     Err(StoreError::new("commit", ErrorClass::Setup, problem))
 }
 
-/// Whether code of the user has ended the marked transaction, or left an inner one open. `None` if neither.
-/// Removes the mark, if a statement does.
+/// Whether code of the user has ended the marked transaction by a statement. Removes the mark, if a statement
+/// does.
 pub(crate) async fn take_mark<D: Driver>(conn: &mut D::Connection) -> Result<Option<Fence>, sqlx::Error> {
-    match D::depth(conn).await? {
-        0 => return Ok(Some(Fence::Ended)),
-        1 => {}
-        _ => return Ok(Some(Fence::Nested)),
-    }
     let Some(take) = D::DIALECT.mark.take else {
         return Ok((!is_marked::<D>(conn).await?).then_some(Fence::Ended));
     };
@@ -75,60 +70,24 @@ pub(crate) async fn take_mark<D: Driver>(conn: &mut D::Connection) -> Result<Opt
     }
 }
 
-async fn is_marked<D: Driver>(conn: &mut D::Connection) -> Result<bool, sqlx::Error> {
+pub(crate) async fn is_marked<D: Driver>(conn: &mut D::Connection) -> Result<bool, sqlx::Error> {
     let found = query::<D>(conn, safe(&Arc::from(D::DIALECT.mark.read)), Vec::new(), &[Kind::Int]).await?;
     Ok(found.first().is_some_and(|row| row.int(0) == 1))
 }
 
 /// Whether the server says that there is no mark.
-fn is_of_mark(error: &sqlx::Error) -> bool {
+pub(crate) fn is_of_mark(error: &sqlx::Error) -> bool {
     match error {
         sqlx::Error::Database(error) => error.message().contains(MARK),
         _ => false,
     }
 }
 
-/// Moves the fence row on in a marked transaction, and removes the mark.
-pub(crate) async fn move_marked_fence<D: Driver>(
-    conn: &mut D::Connection,
-    sql: &Arc<str>,
-    fence: FenceRow,
-) -> Result<Fence, sqlx::Error> {
-    match D::depth(conn).await? {
-        0 => return Ok(Fence::Ended),
-        1 => {}
-        _ => return Ok(Fence::Nested),
-    }
-    let instance = fence.instance.to_string();
-    let (slot, counter, home) = (i64::from(fence.slot), fence.counter, fence.server.0);
-    let with = |[instance, slot, counter, home]: [String; 4]| {
-        let values = [("{instance}", instance), ("{slot}", slot), ("{counter}", counter), ("{home}", home)];
-        filled(sql, &values)
-    };
-    let bound = || Arc::from(with([1, 2, 3, 4].map(|number| D::DIALECT.parameter(number))));
-    let values = || vec![instance.as_str().into(), slot.into(), counter.into(), home.into()];
-    let Some(take) = D::DIALECT.mark.take else {
-        if D::execute(conn, AssertSqlSafe(bound()), values()).await? == 1 {
-            return Ok(Fence::Moved);
-        }
-        return Ok(if is_marked::<D>(conn).await? { Fence::Lost } else { Fence::Ended });
-    };
-    let moved = if D::DIALECT.mark.counts {
-        match D::script(conn, AssertSqlSafe(Arc::from(take))).await {
-            Ok(()) => D::execute(conn, AssertSqlSafe(bound()), values()).await,
-            Err(error) => Err(error),
-        }
-    } else {
-        // One round trip without parameters: the values are a uuid and three integers of the library.
-        let numbers = [slot, counter, home].map(|number| number.to_string());
-        let [slot, counter, home] = numbers;
-        let both = format!("{take}; {}", with([format!("'{instance}'"), slot, counter, home]));
-        D::execute(conn, AssertSqlSafe(Arc::from(both)), Vec::new()).await
-    };
-    match moved {
-        Ok(1) => Ok(Fence::Moved),
-        Ok(_) => Ok(Fence::Lost),
-        Err(error) if is_of_mark(&error) => Ok(Fence::Ended),
-        Err(error) => Err(error),
-    }
+/// Whether code of the user has ended the transaction through sqlx, or left an inner one open. `None` if neither.
+pub(crate) async fn check_depth<D: Driver>(conn: &mut D::Connection) -> Result<Option<Fence>, sqlx::Error> {
+    Ok(match D::depth(conn).await? {
+        0 => Some(Fence::Ended),
+        1 => None,
+        _ => Some(Fence::Nested),
+    })
 }

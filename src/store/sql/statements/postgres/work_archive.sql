@@ -1,0 +1,16 @@
+-- As work_delete, but the records move to the archive.
+WITH fence AS (
+    UPDATE {outbox}fence SET counter = counter + 1
+    WHERE instance_id = {instance} AND slot = {slot} AND counter = {counter} AND {server} = {home} {marked}
+    RETURNING slot
+), done AS (
+    DELETE FROM {outbox}record
+    WHERE id IN ({ids}) AND attempts = {attempts} AND status IN (0, 4){events} AND EXISTS (SELECT FROM fence)
+    RETURNING *
+), archived AS (
+    INSERT INTO {outbox}archive
+           (id, created_at, event_id, attempts, partition_no, record_key, handler, record_type, content_type, payload, headers)
+    SELECT id, created_at, event_id, attempts, partition_no, record_key, handler, record_type, content_type, payload, headers
+    FROM done
+)
+SELECT (SELECT count(*) FROM fence), (SELECT count(*) FROM done)
