@@ -9,6 +9,7 @@ use super::{
     forms::BatchResults,
     inherit::{inheriting, shared_header},
     registration::{DeclaredForm, Kind, Registration},
+    shared_transaction,
 };
 use crate::{
     database::Database,
@@ -133,8 +134,14 @@ impl<DB: Database> Around<DB> {
         Self { hook: None, inherited: Vec::new() }
     }
 
-    /// Wraps every call of these registrations. Without a hook or headers they stay as they are, and cost nothing more.
+    /// Wraps the calls of these registrations, from the inside out.
     pub(crate) fn apply(self, registrations: &mut [Registration]) {
+        self.wrap_all(registrations);
+        shared_transaction::apply::<DB>(registrations);
+    }
+
+    /// Without a hook or headers the calls stay as they are, and cost nothing more.
+    fn wrap_all(self, registrations: &mut [Registration]) {
         if self.hook.is_none() && self.inherited.is_empty() {
             return;
         }

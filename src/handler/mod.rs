@@ -28,6 +28,7 @@ mod record_types;
 mod registration;
 mod registry;
 mod registry_error;
+mod shared_transaction;
 
 pub(crate) use around::Around;
 pub use around::{HandlerCall, Hook};

@@ -108,6 +108,7 @@ pub(crate) struct Options {
     pub(crate) grouping: Option<Grouping>,
     pub(crate) aliases: Vec<String>,
     pub(crate) suspendable: Option<bool>,
+    pub(crate) shared_transaction: Option<usize>,
 }
 
 impl Registration {
@@ -344,6 +345,16 @@ impl Registration {
     /// handler wait and delay no other handler. `build` refuses a rate of zero.
     pub fn rate(mut self, rate: Rate) -> Self {
         self.options.rate = Some(rate);
+        self
+    }
+
+    /// Lets up to this many ready calls of a transactional handler share one transaction, from 1 to 1,000. They run one
+    /// after another, and the timeout applies to all of them together. If one fails, the transaction is rolled back and
+    /// bisected, so the others are called again without losing an attempt.
+    ///
+    /// `build` rejects this option for a batch, for a handler that is not transactional, and together with a rate.
+    pub fn shared_transaction(mut self, calls: usize) -> Self {
+        self.options.shared_transaction = Some(calls);
         self
     }
 

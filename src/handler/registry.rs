@@ -13,6 +13,7 @@ use super::{
     record_types::{ANY_TEXT, RecordTypes, Route},
     registration::{DeclaredForm, Kind, Options, Registration},
     registry_error::RegistryError,
+    shared_transaction,
 };
 use crate::{
     model::{
@@ -337,6 +338,7 @@ fn check_options(
     if options.concurrency == Some(0) {
         problem("concurrency is 0: it would never be called; set it to at least 1".to_owned());
     }
+    shared_transaction::problem(form, options).into_iter().for_each(&mut problem);
     options.rate.iter().filter_map(Rate::problem).for_each(&mut problem);
     options
         .circuit_breaker

@@ -62,6 +62,7 @@ mod rights;
 mod routing;
 mod settings;
 mod settled;
+mod shared_transactions;
 mod sharing;
 mod silence;
 mod starting;
@@ -204,6 +205,9 @@ macro_rules! everywhere {
                 a_mixed_batch_with_few_results_tries_the_others_again
                 a_generic_batch_takes_records_of_all_types_and_keys
                 a_generic_batch_whose_target_is_away_keeps_the_order_of_each_key
+            }
+            shared_transactions {
+                calls_share_a_transaction_but_not_their_hook_or_their_failure
             }
             transactional_batches {
                 a_batch_is_committed_as_a_whole

@@ -36,6 +36,7 @@ pub(crate) struct HandlerArguments {
     pub(crate) on_failure: Option<OnFailure>,
     pub(crate) batch: Option<(Batch, Span)>,
     pub(crate) transactional: Option<Span>,
+    pub(crate) shared_transaction: Option<(usize, Span)>,
     pub(crate) record_types: Option<(RecordTypes, Span)>,
 }
 
@@ -81,6 +82,7 @@ impl HandlerArguments {
         "on_failure",
         "batch",
         "transactional",
+        "shared_transaction",
         "every",
         "types",
         "crate",
@@ -102,6 +104,7 @@ impl HandlerArguments {
             on_failure: None,
             batch: None,
             transactional: None,
+            shared_transaction: None,
             record_types: None,
         };
         let mut options = Options::new(Self::KNOWN);
@@ -116,6 +119,12 @@ impl HandlerArguments {
                 span,
                 "a handler is either in a `group` or `independent`: keep one of them",
             ));
+        }
+        if let Some((_, span)) = arguments.shared_transaction
+            && (arguments.transactional.is_none() || arguments.batch.is_some())
+        {
+            let advice = "`shared_transaction` is for a `transactional` handler without `batch`: remove it";
+            return Err(Error::new(span, advice));
         }
         Ok(arguments)
     }
@@ -155,6 +164,9 @@ impl HandlerArguments {
             "on_failure" => self.on_failure = Some(OnFailure::read(name, input)?),
             "batch" => self.batch = Some((Batch::read(name, input)?, name.span())),
             "transactional" => self.transactional = Some(options::flag(name, input)?),
+            "shared_transaction" => {
+                self.shared_transaction = Some(options::count(name, input, "shared_transaction = 100")?);
+            }
             "every" => {
                 let span = options::flag(name, input)?;
                 self.take_types(RecordTypes::Every, span)?;

@@ -46,6 +46,7 @@ fn registration(arguments: &HandlerArguments, function: &Function, form: &Form<'
     let breaker = arguments.circuit_breaker.as_ref().map(|breaker| breaker.tokens(keylane));
     let timeout = arguments.timeout.map(duration::tokens).into_iter();
     let concurrency = arguments.concurrency.iter();
+    let shared = arguments.shared_transaction.iter().map(|(calls, _)| calls);
     let rate = arguments.rate.iter().map(|rate| rate.tokens(keylane));
     let stop = arguments.stop_on_first_failure.iter();
     let on_failure = arguments.on_failure.iter().map(|after| match after {
@@ -61,6 +62,7 @@ fn registration(arguments: &HandlerArguments, function: &Function, form: &Form<'
             #breaker
             #(.timeout(#timeout))*
             #(.concurrency(#concurrency))*
+            #(.shared_transaction(#shared))*
             #(.rate(#rate))*
             #(.stop_on_first_failure(#stop))*
             #(.on_failure(#keylane::OnFailure::#on_failure))*

@@ -93,6 +93,7 @@ pub fn derive_outbox_event(input: proc_macro::TokenStream) -> proc_macro::TokenS
 /// | `on_failure = "block"` or `"continue"` | Whether the lane stands still or goes on after a record has failed for good. |
 /// | `batch = 100` or `batch(size = 100, mixed)` | Up to this many records in a call: a run of one lane, or a mix of several. |
 /// | `transactional` | The handler writes in the transaction that completes the record. |
+/// | `shared_transaction = 100` | Up to this many ready calls of a transactional handler share one transaction. |
 /// | `every` or `types("a", "b")` | The record types of a generic handler. |
 /// | `crate = path` | The path of `keylane`, if the crate has another name. |
 ///

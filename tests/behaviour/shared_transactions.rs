@@ -1,0 +1,121 @@
+//! Several calls of a single-record handler in one transaction.
+
+use std::sync::Arc;
+
+use keylane::{
+    HandlerCall, HandlerError, Outbox, RecordTypes, Registration, ScheduleOptions, Signal, State,
+    handler::{BoxFuture, Context, Declare, Rate, TransactionalCall},
+    inner::Tables,
+    memory::{Memory, MemoryConnection, MemoryPool},
+    outbox_handler,
+};
+
+use crate::{
+    ledger::{Placed, dealt},
+    recorder::Log,
+    stage::{Stage, until_empty},
+    target::Connection,
+    user::User,
+};
+
+tokio::task_local!(static TENANT: String);
+
+/// The effect and the attempt of each call.
+type Calls = Arc<Log<(String, u32)>>;
+
+const FAILING: &str = "key-4/3";
+
+async fn with_tenant<T: User>(call: HandlerCall<'_, T::Db>) -> Result<(), HandlerError> {
+    TENANT.scope(call.header("tenant").unwrap_or("none").to_owned(), call.run()).await
+}
+
+/// Names its effect after the tenant that the hook has set.
+struct Book<T>(std::marker::PhantomData<fn() -> T>);
+
+impl<T: User> TransactionalCall<T::Db> for Book<T> {
+    fn call<'a>(
+        &'a self,
+        context: Context<'a>,
+        tx: &'a mut Connection<T>,
+    ) -> BoxFuture<'a, Result<(), HandlerError>> {
+        Box::pin(async move {
+            let (State(tables), State(calls)) = (context.state::<Tables>()?, context.state::<Calls>()?);
+            let (event, attempt) = (context.event::<Placed>()?, context.delivery().attempt);
+            let effect = format!("{}/{}", TENANT.get(), event.number);
+            calls.push((effect.clone(), attempt));
+            T::write_effect(tx, &tables, &effect).await;
+            if effect == FAILING && attempt == 1 { Err(HandlerError::new("busy")) } else { Ok(()) }
+        })
+    }
+}
+
+pub(crate) async fn calls_share_a_transaction_but_not_their_hook_or_their_failure<T: User>(stage: &Stage<T>) {
+    T::make_effects(&stage.pool, &stage.tables).await;
+    let (calls, events) = (Calls::default(), dealt(6, 6));
+    let books = Registration::transactional_call(
+        "books",
+        RecordTypes::event::<Placed>(),
+        Book::<T>(Default::default()),
+    );
+    let builder = stage.builder().await.state(stage.tables.clone()).state(Arc::clone(&calls));
+    let outbox =
+        builder.handler(books.shared_transaction(50)).around(with_tenant::<T>).build().await.unwrap();
+    let mut work = T::begin(&stage.pool).await;
+    for event in &events {
+        outbox
+            .schedule_with(&mut work, event, ScheduleOptions::new().header("tenant", &event.key))
+            .await
+            .unwrap();
+    }
+    T::commit(work).await;
+    let running = outbox.start().await.unwrap();
+    until_empty(&outbox).await;
+    running.shutdown().await;
+
+    let mut once = Vec::from_iter(events.iter().map(|event| format!("{}/{}", event.key, event.number)));
+    once.sort();
+    assert_eq!(T::effects(&stage.pool, &stage.tables).await, once);
+    let calls = calls.all();
+    let rolled_back = calls.iter().filter(|(effect, _)| *effect == calls[0].0).count();
+    assert!(calls[0].0 != FAILING && rolled_back > 1, "the first call shared no transaction: {calls:?}");
+    assert_eq!(Vec::from_iter(calls.iter().filter(|(_, attempt)| *attempt > 1)), [&(FAILING.to_owned(), 2)]);
+    let retries =
+        stage.signals.all().into_iter().filter(|signal| matches!(signal, Signal::RetryScheduled { .. }));
+    assert_eq!(retries.count(), 1);
+    let last = |effect: &str| calls.iter().rposition(|(called, _)| called == effect);
+    assert!(
+        once.windows(2).all(|pair| pair[1].ends_with("/1") || last(&pair[0]) < last(&pair[1])),
+        "{calls:?}"
+    );
+}
+
+#[outbox_handler(id = "shared", transactional, shared_transaction = 100)]
+async fn shared(_: Placed, _: &mut MemoryConnection) -> Result<(), HandlerError> {
+    Ok(())
+}
+
+#[outbox_handler(id = "batch", transactional, batch = 10)]
+async fn batch(_: Vec<Placed>, _: &mut MemoryConnection) -> Result<(), HandlerError> {
+    Ok(())
+}
+
+#[outbox_handler(id = "plain")]
+async fn plain(_: Placed) -> Result<(), HandlerError> {
+    Ok(())
+}
+
+#[tokio::test]
+async fn a_handler_that_cannot_share_transactions_is_rejected() {
+    let build = |handler| Outbox::<Memory>::builder(MemoryPool::new()).handler(handler).build();
+    build(shared::declare()).await.unwrap();
+    for (handler, expected) in [
+        (shared::declare().shared_transaction(0), "is 0, but must be from 1 to 1000"),
+        (shared::declare().shared_transaction(1001), "is 1001, but must be from 1 to 1000"),
+        (shared::declare().rate(Rate::per_second(5)), "is 100, but the handler has a rate"),
+        (batch::declare().shared_transaction(5), "a batch already shares its transaction"),
+        (plain::declare().shared_transaction(5), "the handler is not transactional"),
+    ] {
+        let error = build(handler).await.err().unwrap().to_string();
+        assert!(error.contains(expected), "{error}");
+    }
+}
