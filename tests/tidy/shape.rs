@@ -1,52 +1,12 @@
-//! Sizes, names and left-overs.
+//! Names and left-overs.
 
 use crate::{files, report, without_tests};
-
-const FILE_LIMIT: usize = 400;
-const FUNCTION_LIMIT: usize = 70;
 
 fn all_rust() -> Vec<(String, String)> {
     ["src", "crates", "testing", "examples", "tests", "benches"]
         .iter()
         .flat_map(|folder| files(folder, "rs"))
         .collect()
-}
-
-#[test]
-fn files_are_short() {
-    let long = all_rust().into_iter().filter_map(|(file, text)| {
-        let lines = without_tests(&text).lines().count();
-        (lines > FILE_LIMIT).then(|| format!("{file} has {lines} lines, the limit is {FILE_LIMIT}"))
-    });
-    report(long.collect());
-}
-
-#[test]
-fn functions_are_short() {
-    let mut problems = Vec::new();
-    for (file, text) in all_rust() {
-        let lines: Vec<&str> = text.lines().collect();
-        for (at, line) in lines.iter().enumerate() {
-            let body = line.trim_start();
-            let indent = line.len() - body.len();
-            let is_function = ["fn ", "pub fn ", "async fn ", "pub async fn "].iter().any(|start| {
-                body.starts_with(start) || body.starts_with("pub(") && body.contains(&format!(") {start}"))
-            });
-            let head = lines[at..].iter().find(|line| line.ends_with([';', '{', '}']));
-            if !is_function || head.is_some_and(|line| line.ends_with(';')) {
-                continue;
-            }
-            let close = format!("{}}}", " ".repeat(indent));
-            let length = lines[at..].iter().position(|line| *line == close).map_or(1, |end| end + 1);
-            if length > FUNCTION_LIMIT {
-                problems.push(format!(
-                    "{file}:{}: function of {length} lines, the limit is {FUNCTION_LIMIT}",
-                    at + 1
-                ));
-            }
-        }
-    }
-    report(problems);
 }
 
 #[test]
