@@ -6,7 +6,11 @@ use serde::{Deserialize, Serialize};
 
 use crate::{
     model::record::OnFailure,
-    rules::{breaker::CircuitBreaker, pacing::FetchLimits},
+    rules::{
+        breaker::CircuitBreaker,
+        fetch_window::{FetchWindow, Sizes},
+        pacing::FetchLimits,
+    },
 };
 
 /// How an instance fetches, calls handlers and retries. Key `delivery` of the settings.
@@ -25,12 +29,14 @@ pub struct DeliveryConfig {
     /// have ended. A shorter lease brings them sooner; a longer one outlasts longer pauses of a process.
     #[serde(with = "crate::support::duration::claim_lease")]
     pub claim_lease: Duration,
-    /// The most records per fetch or claim. Default 1000. Raise it for fewer round trips; lower it if payloads
-    /// are large. [`max_in_flight`](field@Self::max_in_flight) must be at least as large.
+    /// The most records per fetch or claim. Default 8000: fetches then start at 1000 and grow while a backlog waits
+    /// for the database, and claims stay at 1000. Any other value is used from the start, and
+    /// [`max_in_flight`](field@Self::max_in_flight) must be at least as large.
     pub batch_size: usize,
-    /// The most records in memory. Default 4000. The last quarter is kept for partitions that have nothing in
-    /// memory. The calls of one of several handlers hold at most about a third of them. Raise it together with
-    /// [`concurrency`](field@Self::concurrency) for slow handlers.
+    /// The most records in memory, which is also the most calls that a crash repeats. Default 32,000: memory then
+    /// starts at 4000, or twice the [`concurrency`](field@Self::concurrency) if that is more, and grows with the
+    /// fetches. Any other value is used from the start. A quarter of the initial value is kept for partitions that have
+    /// nothing in memory, and the calls of one of several handlers hold at most about a third of it.
     pub max_in_flight: usize,
     /// The most payload bytes in memory. Default 64 MiB. Lower it to save memory; raise it for large payloads.
     /// A single larger record is still delivered, alone.
@@ -64,14 +70,32 @@ pub struct DeliveryConfig {
     pub circuit_breaker: Option<CircuitBreaker>,
 }
 
+/// The defaults, and the sizes from which they are reached. A field cannot tell whether it was set, so the defaults are
+/// the limits: no value of the user is ever exceeded.
+const DEFAULT_SIZES: Sizes = Sizes { batch: 8_000, in_flight: 32_000 };
+const INITIAL_SIZES: Sizes = Sizes { batch: 1_000, in_flight: 4_000 };
+
 impl DeliveryConfig {
-    /// The limits of the memory.
+    /// The limits of the memory while fetches have their initial size.
     pub(super) fn memory(&self) -> FetchLimits {
-        FetchLimits {
-            batch_size: self.batch_size,
-            max_in_flight: self.max_in_flight,
-            max_in_flight_bytes: self.max_in_flight_bytes,
-        }
+        let batch_size = match self.batch_size == DEFAULT_SIZES.batch {
+            true => INITIAL_SIZES.batch.min(self.max_in_flight),
+            false => self.batch_size,
+        };
+        let needed = INITIAL_SIZES.in_flight.max(batch_size).max(self.concurrency.saturating_mul(2));
+        let max_in_flight = match self.max_in_flight == DEFAULT_SIZES.in_flight {
+            true => needed.min(self.max_in_flight),
+            false => self.max_in_flight,
+        };
+        FetchLimits { batch_size, max_in_flight, max_in_flight_bytes: self.max_in_flight_bytes }
+    }
+
+    pub(super) fn window(&self) -> FetchWindow {
+        let FetchLimits { batch_size: batch, max_in_flight: in_flight, .. } = self.memory();
+        FetchWindow::new(
+            Sizes { batch, in_flight },
+            Sizes { batch: self.batch_size, in_flight: self.max_in_flight },
+        )
     }
 }
 
@@ -80,8 +104,8 @@ impl Default for DeliveryConfig {
         Self {
             poll_interval: Duration::from_secs(2),
             claim_lease: Duration::from_secs(30),
-            batch_size: 1000,
-            max_in_flight: 4000,
+            batch_size: DEFAULT_SIZES.batch,
+            max_in_flight: DEFAULT_SIZES.in_flight,
             max_in_flight_bytes: 64 * 1024 * 1024,
             concurrency: 256,
             transactional_concurrency: 4,
@@ -125,7 +149,7 @@ impl DeliveryConfig {
         {
             problems.push(format!("{name} is {value}, but must be from 1 to {most}"));
         }
-        if self.max_in_flight < self.batch_size {
+        if self.max_in_flight < self.memory().batch_size {
             problems.push(format!(
                 "delivery.max_in_flight is {}, but must be at least delivery.batch_size ({})",
                 self.max_in_flight, self.batch_size

@@ -108,7 +108,7 @@ impl Dispatcher {
         let circuits = context.circuits.clone();
         let executor =
             ExecutorSetup { store: Arc::clone(&store), fence, claimed: false, config: &config, context };
-        let max_in_flight = config.max_in_flight;
+        let max_in_flight = config.memory().max_in_flight;
         let spares = fence.slot + 1 + config.transactional_concurrency as u32;
         Self {
             planner: Planner::new(&config, instance, listen_state, Instant::now()),

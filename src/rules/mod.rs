@@ -36,6 +36,7 @@ pub mod breaker;
 pub(crate) mod circuit;
 pub mod claim;
 pub mod crashes;
+pub(crate) mod fetch_window;
 pub mod horizon;
 pub mod id_ranges;
 pub mod lease;

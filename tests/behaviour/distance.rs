@@ -71,6 +71,23 @@ pub(crate) async fn many_keys_resume_without_a_round_trip_each<T: Remote>(stage:
     running.shutdown().await;
 }
 
+pub(crate) async fn fetches_grow_with_distance_unless_their_size_is_set<T: Remote>(_: &Stage<T>) {
+    for batch_size in [None, Some(1_000)] {
+        let (mut stage, ledger) = (Stage::<T>::open().await.unwrap(), Ledger::default());
+        stage.config.delivery.batch_size = batch_size.unwrap_or(stage.config.delivery.batch_size);
+        let near = stage.outbox([ledger.keeper("h")]).await;
+        stage.schedule(&near, &dealt(1_000, 8)).await;
+        let (outbox, _proxy) = distant(&stage, 100, ledger.keeper("h")).await;
+        let running = outbox.start().await.unwrap();
+        until_empty(&near).await;
+        running.shutdown().await;
+        assert_eq!(ledger.assert_in_order(), 8_000);
+        let large = stage.signals.count(|signal| matches!(signal, Signal::Fetched { records: 1_001.., .. }));
+        assert_eq!(large > 0, batch_size.is_none(), "{large} large fetches with {batch_size:?}");
+        stage.erase().await;
+    }
+}
+
 /// Together, the writes take longer than one call may.
 pub(crate) async fn a_burst_of_dead_letters_repeats_no_call<T: Remote>(_: &Stage<T>) {
     let (mut stage, ledger) = (Stage::<T>::open().await.unwrap(), Ledger::default());

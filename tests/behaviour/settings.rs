@@ -137,7 +137,7 @@ fn a_problem_says_what_to_do() {
         call,
         ["database.call_timeout is 30s, but must be shorter than cluster.stale_instance_timeout (30s)"]
     );
-    let batch = problems(|config| config.delivery.max_in_flight = 500);
+    let batch = problems(|config| (config.delivery.batch_size, config.delivery.max_in_flight) = (1000, 500));
     assert_eq!(batch, ["delivery.max_in_flight is 500, but must be at least delivery.batch_size (1000)"]);
     let purge = problems(|config| config.cluster.purge_instances_after = s(60));
     assert_eq!(purge.len(), 1);

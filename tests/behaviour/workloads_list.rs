@@ -33,6 +33,7 @@ macro_rules! workloads {
                 migrate_and_start_work_at_200_ms
                 delivery_after_two_crashes_takes_no_round_trip_per_record
                 many_keys_resume_without_a_round_trip_each
+                fetches_grow_with_distance_unless_their_size_is_set
                 a_burst_of_dead_letters_repeats_no_call
             }
         }

@@ -93,7 +93,9 @@ impl Dispatcher {
             if answer.is_all_of_a_part() {
                 self.lanes.fetched_all_of(result.request.partitions());
             }
-            self.planner.admitted(&answer, self.lanes.in_memory().0 - before, now);
+            let (after, _) = self.lanes.in_memory();
+            self.planner.admitted(&answer, after - before, now);
+            self.planner.measure(&answer, (before, after), now);
         }
         if let Some((handler, probe)) = result.probe {
             self.outside.circuits.found(handler, probe.as_ref().map(|record| record.delivery.id));

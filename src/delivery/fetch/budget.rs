@@ -16,7 +16,10 @@ use crate::{
     delivery::config::DeliveryConfig,
     model::name::Name,
     partition::{Partition, PartitionSet},
-    rules::pacing::{self, FetchLimits},
+    rules::{
+        fetch_window::{FetchWindow, Sample},
+        pacing::{self, FetchLimits},
+    },
     state::ownership::Ownership,
     store::Handlers,
 };
@@ -74,8 +77,15 @@ pub(super) struct Wanted {
 
 /// Decides how memory is shared.
 pub(super) struct Budget {
-    /// The settings of delivery. Never changes.
-    config: DeliveryConfig,
+    /// The limits while fetches have their initial size. Shares and reserves are parts of these.
+    limits: FetchLimits,
+    /// The size of a fetch of all partitions.
+    window: FetchWindow,
+    /// The places beyond `limits` that such fetches have filled. After the window has shrunk, they go only as their
+    /// records do, so that the reserves remain available.
+    surplus: usize,
+    /// The end of the last fetch of all partitions during a backlog, the records in memory then, and its duration.
+    last_fetch: Option<(Instant, usize, Duration)>,
     /// Moving average of the payload bytes per record. Written by `brought`.
     mean_bytes: usize,
     /// Since when memory has been too full for a fetch. Set and cleared by `next_step`.
@@ -104,10 +114,13 @@ pub(super) struct Budget {
 
 impl Budget {
     pub(super) fn new(config: DeliveryConfig, now: Instant) -> Self {
-        let handlers = HotHandlers::new(config.max_in_flight);
+        let limits = config.memory();
         Self {
-            config,
-            handlers,
+            limits,
+            window: config.window(),
+            surplus: 0,
+            last_fetch: None,
+            handlers: HotHandlers::new(limits.max_in_flight),
             mean_bytes: 1024,
             full_since: None,
             hot: PartitionSet::EMPTY,
@@ -231,6 +244,19 @@ impl Budget {
         self.mean_bytes = mean_bytes.max((self.mean_bytes + mean_bytes) / 2);
     }
 
+    /// A fetch of all partitions has taken this time and left a backlog. `in_memory`: the records before and after it.
+    pub(super) fn measured(&mut self, took: Duration, (before, after): (usize, usize), now: Instant) {
+        if let Some((ended, had, _)) = self.last_fetch.replace((now, after, took)) {
+            self.window.adjust(Sample { took, interval: now - ended, settled: had.saturating_sub(before) });
+        }
+    }
+
+    /// The backlog has ended, a fetch has failed, or the handlers cannot keep up.
+    pub(super) fn shrink(&mut self) {
+        self.window.reset();
+        self.last_fetch = None;
+    }
+
     /// What to fetch next, and how many records. The arguments are the records and payload bytes in memory,
     /// and the places in memory of a handler by number. An eighth of memory is kept for partitions
     /// without records in memory, a little per fetch: so a few slow keys never hide the other partitions.
@@ -242,7 +268,9 @@ impl Budget {
         ownership: &Ownership,
         now: Instant,
     ) -> BudgetStep {
-        let DeliveryConfig { batch_size, max_in_flight, .. } = self.config;
+        let FetchLimits { batch_size, max_in_flight, .. } = self.limits;
+        let filled = in_memory.0.saturating_sub(usable(max_in_flight, 2));
+        self.surplus = self.surplus.min(filled).max(self.window.surplus());
         let share = self.share();
         // If memory is too full for a hungry partition, the other checks go on, because other lanes may fill
         // memory.
@@ -268,8 +296,9 @@ impl Budget {
             let (partitions, handlers) = (self.common(ownership), self.handlers.others());
             return some(FetchBudget { partitions, handlers, limit, part: false });
         }
-        if now - *self.full_since.get_or_insert(now) >= BUSY_FOR {
+        if now - *self.full_since.get_or_insert(now) >= self.busy_for() {
             self.full_since = None;
+            self.shrink();
             return BudgetStep::CutQueues(share);
         }
         let partitions = if wanted.news { ownership.idle() } else { PartitionSet::EMPTY };
@@ -298,8 +327,8 @@ impl Budget {
 
     /// The limit of a fetch of all partitions, if one is worthwhile now.
     fn room_for_all(&self, in_memory: (usize, usize), of_handler: impl Fn(usize) -> usize) -> Option<usize> {
-        let DeliveryConfig { batch_size, max_in_flight, max_in_flight_bytes, .. } = self.config;
-        let size = |in_memory| self.size(batch_size, 2, in_memory);
+        let FetchLimits { max_in_flight, max_in_flight_bytes, .. } = self.limits;
+        let size = |in_memory| self.fitting(self.window.batch(), (2, self.window.surplus()), in_memory);
         let hot = self.handlers.in_memory(of_handler);
         // What hot handlers have may stay for long, so no more than this becomes free.
         let most = size((hot, max_in_flight_bytes / max_in_flight.max(1) * hot));
@@ -309,26 +338,41 @@ impl Budget {
     }
 
     /// How many of `batch_size` records fit, if this many eighths of memory are to stay free.
-    fn size(&self, batch_size: usize, kept: usize, (records, bytes): (usize, usize)) -> usize {
-        let DeliveryConfig { max_in_flight, max_in_flight_bytes, .. } = self.config;
-        let usable = |all: usize| all - all / 8 * kept - all % 8 * kept / 8;
+    fn size(&self, batch_size: usize, kept: usize, in_memory: (usize, usize)) -> usize {
+        self.fitting(batch_size, (kept, self.surplus), in_memory)
+    }
+
+    fn fitting(
+        &self,
+        batch_size: usize,
+        (kept, surplus): (usize, usize),
+        (records, bytes): (usize, usize),
+    ) -> usize {
+        let FetchLimits { max_in_flight, max_in_flight_bytes, .. } = self.limits;
         let limits = FetchLimits {
             batch_size,
-            max_in_flight: usable(max_in_flight),
-            max_in_flight_bytes: usable(max_in_flight_bytes),
+            max_in_flight: usable(max_in_flight, kept) + surplus,
+            max_in_flight_bytes: usable(max_in_flight_bytes, kept),
         };
         let at_once = pacing::fetch_records(max_in_flight_bytes, self.mean_bytes);
         pacing::fetch_size(limits, records, bytes, self.mean_bytes).min(at_once)
     }
 
+    /// For how long memory may be full before a lane counts as slow. Larger fetches take longer to settle.
+    fn busy_for(&self) -> Duration {
+        let is_grown = self.window.batch() > self.limits.batch_size || self.window.surplus() > 0;
+        let took = self.last_fetch.filter(|_| is_grown).map_or(Duration::ZERO, |(.., took)| took);
+        BUSY_FOR.max(took * 3)
+    }
+
     /// The records that one lane may keep in memory after a cut, and that one fetch brings for it.
     fn share(&self) -> usize {
-        (self.config.max_in_flight / SHARES).max(2)
+        (self.limits.max_in_flight / SHARES).max(2)
     }
 
     /// The byte limit of a fetch, with this many payload bytes in memory.
     pub(super) fn bytes(&self, in_memory: usize) -> usize {
-        pacing::fetch_bytes(self.config.max_in_flight_bytes, in_memory)
+        pacing::fetch_bytes(self.limits.max_in_flight_bytes, in_memory)
     }
 
     /// The owned partitions that are not hot.
@@ -344,6 +388,11 @@ impl Budget {
         };
         self.hot.without(self.exhausted).without(self.between_steps).iter().find(is_low)
     }
+}
+
+/// What may be used of a limit if this many eighths are kept free.
+fn usable(all: usize, kept: usize) -> usize {
+    all - all / 8 * kept - all % 8 * kept / 8
 }
 
 fn some(budget: FetchBudget) -> BudgetStep {
@@ -391,7 +440,7 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn a_partition_with_a_released_lane_is_fetched_however_much_of_it_is_in_memory() {
         let (mut budget, ownership, hot) = with_a_hot_one();
-        let share = budget.config.max_in_flight / SHARES;
+        let share = budget.limits.max_in_flight / SHARES;
         let permits: Vec<_> =
             (0..=share / 2).map(|_| ownership.permit(Partition::of("a")).unwrap()).collect();
         let others = PartitionSet::ALL.without(hot);
@@ -436,7 +485,7 @@ mod tests {
     async fn a_full_memory_is_cut_when_it_stays_full_and_the_idle_are_still_fetched() {
         let (mut budget, ownership, _) = with_a_hot_one();
         budget.close(|_| false);
-        let full = (budget.config.max_in_flight - budget.config.max_in_flight / 4, 0);
+        let full = (budget.limits.max_in_flight - budget.limits.max_in_flight / 4, 0);
         let now = Instant::now();
         let BudgetStep::Fetch(idle) = budget.next_step(full, |_| 0, WANTED, &ownership, now) else {
             panic!("memory is kept for the idle")
@@ -445,10 +494,38 @@ mod tests {
         let later = now + BUSY_FOR;
         assert_eq!(
             budget.next_step(full, |_| 0, WANTED, &ownership, later),
-            BudgetStep::CutQueues(budget.config.max_in_flight / SHARES)
+            BudgetStep::CutQueues(budget.limits.max_in_flight / SHARES)
         );
         let quiet = Wanted { at_all: true, news: false };
         assert_eq!(budget.next_step(full, |_| 0, quiet, &ownership, later), BudgetStep::Wait);
+    }
+
+    /// Handlers turn slow while memory holds the records of large fetches.
+    #[tokio::test(start_paused = true)]
+    async fn the_reserve_remains_after_fetches_have_shrunk() {
+        let (mut budget, ownership) =
+            (Budget::new(DeliveryConfig::default(), Instant::now()), fixtures::owning_all());
+        let (mut now, took) = (Instant::now(), Duration::from_millis(50));
+        for _ in 0..4 {
+            now += took;
+            budget.measured(took, (0, 8_000), now);
+        }
+        let mut next = |records, now| match budget.next_step((records, 0), |_| 0, WANTED, &ownership, now) {
+            BudgetStep::Fetch(next) => Some(next.limit),
+            BudgetStep::Wait => Some(0),
+            BudgetStep::CutQueues(_) => None,
+        };
+        assert_eq!(
+            [next(0, now), next(25_000, now), next(31_000, now)],
+            [Some(8_000), Some(6_000), Some(62)]
+        );
+        assert_eq!([next(31_000, now + BUSY_FOR), next(31_000, now + took * 3)], [Some(62), None]);
+        let limits = [31_000, 20_000, 20_500, 2_000].map(|records| next(records, now + took * 3));
+        assert_eq!(
+            limits,
+            [Some(62), Some(62), Some(0), Some(1_000)],
+            "the reserve does not grow with its use"
+        );
     }
 
     /// A hungry partition that does not fit must not hide the handlers and lanes that fill memory.
@@ -457,7 +534,7 @@ mod tests {
         let (mut budget, ownership, _) = with_a_hot_one();
         let handlers = [(0, "a"), (1, "b")];
         budget.cut_handlers(handlers.into_iter(), |number| 3_000 - number, Instant::now());
-        let full = (budget.config.max_in_flight, 0);
+        let full = (budget.limits.max_in_flight, 0);
         let (now, nothing) = (Instant::now(), |_| 0);
         assert_eq!(budget.next_step(full, nothing, WANTED, &ownership, now), BudgetStep::Wait);
         let later = now + BUSY_FOR;

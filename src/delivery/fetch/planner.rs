@@ -271,6 +271,7 @@ impl Planner {
         self.due_wanted |= request.due;
         self.stop_reads.again(request.stops.keys.clone());
         self.budget.released(request.partitions());
+        self.budget.shrink();
         self.walked(request, now);
         // The next connection may lead to another database, so the known ids do not count.
         self.readings.discard();
@@ -358,6 +359,15 @@ impl Planner {
         }
         if more {
             self.listening.version = None;
+        }
+    }
+
+    /// Sizes the next fetches by this one. `in_memory`: the records before and after its admission.
+    pub(in crate::delivery) fn measure(&mut self, answer: &Answer, in_memory: (usize, usize), now: Instant) {
+        match (answer.part, answer.more) {
+            (false, true) => self.budget.measured(now - self.began, in_memory, now),
+            (false, false) => self.budget.shrink(),
+            (true, _) => {}
         }
     }
 

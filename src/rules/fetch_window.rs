@@ -1,0 +1,110 @@
+//! The size of fetches during a backlog. It grows while delivery waits for the database, so that a round trip is
+//! spread over more records, and returns to its initial value when the handlers are the bottleneck.
+
+use std::time::Duration;
+
+/// A fetch brings what is settled in this many times its own duration.
+const ROUND_TRIPS: u128 = 3;
+/// The fetches that fit into memory, so that fetching, handling and settling overlap.
+const FETCHES_IN_FLIGHT: usize = 4;
+/// A fetch that takes longer is made smaller, to stay clear of the time limit of a call.
+const LONGEST_FETCH: Duration = Duration::from_secs(1);
+
+/// Records per fetch and in memory.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) struct Sizes {
+    pub(crate) batch: usize,
+    pub(crate) in_flight: usize,
+}
+
+/// What was measured at the end of a fetch that has left a backlog in the table.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Sample {
+    pub(crate) took: Duration,
+    /// The time since the end of the previous fetch.
+    pub(crate) interval: Duration,
+    /// The records that have left memory in that time.
+    pub(crate) settled: usize,
+}
+
+/// The current sizes, between the initial ones and the limits.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct FetchWindow {
+    initial: Sizes,
+    limits: Sizes,
+    batch: usize,
+    /// Memory grows only after a sample has asked for it, even if the initial batch is large.
+    is_grown: bool,
+}
+
+impl FetchWindow {
+    pub(crate) fn new(initial: Sizes, limits: Sizes) -> Self {
+        Self { initial, limits, batch: initial.batch, is_grown: false }
+    }
+
+    pub(crate) fn batch(&self) -> usize {
+        self.batch
+    }
+
+    /// The records that memory may hold beyond the initial number.
+    pub(crate) fn surplus(&self) -> usize {
+        let in_flight = (self.batch * FETCHES_IN_FLIGHT).min(self.limits.in_flight);
+        if self.is_grown { in_flight.saturating_sub(self.initial.in_flight) } else { 0 }
+    }
+
+    pub(crate) fn reset(&mut self) {
+        *self = Self::new(self.initial, self.limits);
+    }
+
+    /// Doubles the batch at most, and halves it at most, because single samples are noisy.
+    pub(crate) fn adjust(&mut self, Sample { took, interval, settled }: Sample) {
+        let wanted = ROUND_TRIPS * settled as u128 * took.as_nanos() / interval.as_nanos().max(1);
+        let wanted = if took > LONGEST_FETCH { 0 } else { usize::try_from(wanted).unwrap_or(usize::MAX) };
+        let wanted = wanted.clamp(self.batch / 2, self.batch * 2);
+        let most = self.limits.batch.min(self.limits.in_flight / FETCHES_IN_FLIGHT);
+        self.is_grown = wanted > self.initial.batch;
+        self.batch = wanted.min(most).max(self.initial.batch);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const INITIAL: Sizes = Sizes { batch: 1_000, in_flight: 4_000 };
+    const LIMITS: Sizes = Sizes { batch: 8_000, in_flight: 32_000 };
+
+    /// The batch and the surplus after ten fetches, with handlers that take this many microseconds per record.
+    fn run(window: &mut FetchWindow, round_trip_millis: u64, handler_micros: u64) -> (usize, usize) {
+        for _ in 0..10 {
+            let per_record = |micros| Duration::from_micros(micros * window.batch() as u64);
+            let took = Duration::from_millis(round_trip_millis) + per_record(3);
+            let interval = took.max(per_record(handler_micros));
+            window.adjust(Sample { took, interval, settled: window.batch() });
+        }
+        (window.batch(), window.surplus())
+    }
+
+    #[test]
+    fn it_grows_with_the_round_trip_and_shrinks_with_slow_handlers() {
+        let window = &mut FetchWindow::new(INITIAL, LIMITS);
+        assert_eq!(run(window, 0, 20), (1_000, 0));
+        assert!((1_500..2_000).contains(&run(window, 6, 20).0));
+        assert_eq!(run(window, 25, 1), (8_000, 28_000));
+        assert_eq!(run(window, 25, 1_000), (1_000, 0));
+        assert_eq!(run(window, 2_000, 1), (1_000, 0));
+    }
+
+    #[test]
+    fn each_limit_holds() {
+        let grown = |initial, limits| run(&mut FetchWindow::new(initial, limits), 25, 1);
+        assert_eq!(grown(INITIAL, INITIAL), (1_000, 0));
+        assert_eq!(grown(Sizes { batch: 50, ..INITIAL }, Sizes { batch: 50, ..LIMITS }), (50, 0));
+        assert_eq!(
+            grown(Sizes { batch: 2_000, ..INITIAL }, Sizes { batch: 2_000, ..LIMITS }),
+            (2_000, 4_000)
+        );
+        let in_flight = 12_000;
+        assert_eq!(grown(Sizes { in_flight, ..INITIAL }, Sizes { in_flight, ..LIMITS }), (3_000, 0));
+    }
+}
