@@ -65,13 +65,18 @@ pub(super) fn round_trip(text: &str) -> std::result::Result<Duration, String> {
 }
 
 impl Tuning {
+    /// The settings with a fixed batch, which hand-written loops can use too. By default it is the size of a claim.
+    pub(super) fn for_claims(self, config: Config) -> Config {
+        Self { batch: self.batch.or(Some(1_000)), ..self }.applied_to(config)
+    }
+
     /// The settings with these instead of their own.
     pub(super) fn applied_to(self, mut config: Config) -> Config {
         let delivery = &mut config.delivery;
         delivery.concurrency = self.concurrency.unwrap_or(delivery.concurrency);
         delivery.batch_size = self.batch.unwrap_or(delivery.batch_size);
         // Four batches fit, as with the defaults, so that fetching, handling and settling overlap.
-        delivery.max_in_flight = delivery.max_in_flight.max(4 * delivery.batch_size);
+        delivery.max_in_flight = self.batch.map_or(delivery.max_in_flight, |batch| 4 * batch.max(1_000));
         config
     }
 }

@@ -95,7 +95,7 @@ pub(super) async fn run<E: Engine>(stage: &Stage<E>, options: &Options) -> Resul
         turn.rotate_left(1);
     }
     let Load { keys, payload_bytes } = options.load;
-    let batch = options.tuning.applied_to(stage.config.clone()).delivery.batch_size;
+    let batch = options.tuning.for_claims(stage.config.clone()).delivery.batch_size;
     report.note(format!("{} records of {payload_bytes} bytes, {keys} keys, batch {batch}", options.records));
     Ok(report)
 }
@@ -124,7 +124,7 @@ async fn measure<E: Engine>(
     stage.set_up().await?;
     let records = options.records.get();
     let tally = stage.fill(records, options.load).await?;
-    let config = options.tuning.applied_to(stage.config.clone());
+    let config = options.tuning.for_claims(stage.config.clone());
     let (work, count) = subject.work();
     let start = (0..count).map(|_| Process::start(stage, &config, work, records));
     let mut processes = try_join_all(start).await?;

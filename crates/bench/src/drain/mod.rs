@@ -32,6 +32,8 @@ pub(super) use subject::Options;
 
 /// Events per call of the batch handler: as many as the loop written by hand fetches.
 const HANDLER_BATCH: usize = 500;
+/// Calls per shared transaction.
+const SHARED_CALLS: usize = 100;
 
 /// Drains with each subject in turn, as many times as `--runs` says.
 ///
@@ -83,7 +85,7 @@ fn describe<E: Engine>(stage: &Stage<E>, options: &Options, report: &mut Report)
     let config = options.tuning.applied_to(stage.config.clone()).delivery;
     let (batch, concurrency) = (config.batch_size, config.concurrency);
     report.note(format!(
-        "library: batch {batch}, concurrency {concurrency}, handlers: {} {}",
+        "library: batch up to {batch}, concurrency {concurrency}, handlers: {} {}",
         options.handlers, options.handler_form
     ));
     if let Some(rtt) = options.rtt {
@@ -160,7 +162,9 @@ impl<E: Engine> Drain<'_, E> {
             Subject::Loop if self.transactional() => references::in_transactions::<E>(pool, tally).await?,
             Subject::Loop => references::in_batches::<E>(pool, tally).await?,
             Subject::Best => references::overlapping::<E>(pool, tally).await?,
-            Subject::Naive(connections) => references::singly::<E>(pool, tally, connections).await?,
+            Subject::Naive(connections) => {
+                references::singly::<E>(pool, tally, connections, self.transactional()).await?
+            }
             _ => return self.library(subject, tally).await.map(Some),
         }
         Ok(None)
@@ -173,6 +177,9 @@ impl<E: Engine> Drain<'_, E> {
                 Form::Single => Registration::typed(name, count),
                 Form::Batch => Registration::mixed_batch(name, HANDLER_BATCH, count),
                 Form::Transactional => Registration::transactional::<E, _>(name, count),
+                Form::SharedTransaction => {
+                    Registration::transactional::<E, _>(name, count).shared_transaction(SHARED_CALLS)
+                }
                 Form::TransactionalBatch => {
                     Registration::transactional_mixed_batch::<E, _>(name, HANDLER_BATCH, count)
                 }

@@ -51,7 +51,12 @@ pub(super) async fn overlapping<E: Engine>(pool: &E::Pool, tally: &Tally) -> Res
 }
 
 /// What most outboxes do: one transaction per record, on several connections.
-pub(super) async fn singly<E: Engine>(pool: &E::Pool, tally: &Arc<Tally>, connections: usize) -> Result<()> {
+pub(super) async fn singly<E: Engine>(
+    pool: &E::Pool,
+    tally: &Arc<Tally>,
+    connections: usize,
+    has_effect: bool,
+) -> Result<()> {
     let mut workers = JoinSet::new();
     for _ in 0..connections {
         let (pool, tally) = (pool.clone(), Arc::clone(tally));
@@ -61,6 +66,9 @@ pub(super) async fn singly<E: Engine>(pool: &E::Pool, tally: &Arc<Tally>, connec
                 E::execute(&mut conn, E::BEGIN).await?;
                 let row = E::claim(&mut conn).await?;
                 if let Some(row) = &row {
+                    if has_effect {
+                        E::add_effect(&mut conn, &E::receive(row)?.key).await?;
+                    }
                     let ids = handle::<E>(std::slice::from_ref(row), &tally)?;
                     E::delete(&mut conn, &ids).await?;
                 }

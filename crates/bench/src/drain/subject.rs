@@ -3,6 +3,7 @@
 use std::{fmt, num::NonZeroUsize, time::Duration};
 
 use clap::{Args, ValueEnum};
+use keylane::DeliveryConfig;
 
 use super::{
     engine::Engine,
@@ -11,6 +12,8 @@ use super::{
 
 /// Records that the slowest references are given.
 const FEW: usize = 4_000;
+/// Records that the loop is given beside the other references, behind a proxy.
+const FEW_AT_A_DISTANCE: usize = 50_000;
 
 /// Options of `bench drain`.
 #[derive(Clone, Debug, Args)]
@@ -63,6 +66,8 @@ pub(crate) enum Form {
     Batch,
     /// One event per call, with the transaction of its completion. The handler updates a row in it.
     Transactional,
+    /// The same, with up to 100 calls in one transaction.
+    SharedTransaction,
     /// Up to 500 events of any keys per call, with the transaction of their completions. The handler updates one row
     /// per event in it.
     TransactionalBatch,
@@ -70,7 +75,7 @@ pub(crate) enum Form {
 
 impl Form {
     pub(super) fn transactional(self) -> bool {
-        matches!(self, Self::Transactional | Self::TransactionalBatch)
+        matches!(self, Self::Transactional | Self::SharedTransaction | Self::TransactionalBatch)
     }
 }
 
@@ -112,7 +117,9 @@ impl Options {
             return [vec![Subject::Library], self.variants()].concat();
         }
         let mut subjects = vec![Subject::Library, Subject::Loop];
-        // A transactional handler takes one record per transaction anyway, so the single references are left out.
+        if matches!(self.handler_form, Form::Transactional | Form::SharedTransaction) && !self.loop_only {
+            subjects.push(Subject::Naive(DeliveryConfig::default().transactional_concurrency));
+        }
         if !self.handler_form.transactional() && !self.loop_only {
             subjects.push(Subject::Best);
             // Four round trips per record would take minutes.
@@ -127,12 +134,13 @@ impl Options {
     pub(super) fn records_of(&self, subject: Subject) -> usize {
         let by_default = match self.handler_form {
             Form::Single | Form::Batch => 200_000,
-            Form::Transactional => 20_000,
+            Form::Transactional | Form::SharedTransaction => 20_000,
             Form::TransactionalBatch => 50_000,
         };
         let records = self.records.map_or(by_default, NonZeroUsize::get);
         let records = match subject {
-            Subject::Naive(_) => records.min(FEW),
+            Subject::Naive(_) if !self.handler_form.transactional() => records.min(FEW),
+            Subject::Loop if self.rtt.is_some() && !self.loop_only => records.min(FEW_AT_A_DISTANCE),
             _ => records,
         };
         records.next_multiple_of(self.handlers.get())
@@ -145,6 +153,7 @@ impl fmt::Display for Form {
             Self::Single => "single",
             Self::Batch => "batch",
             Self::Transactional => "transactional",
+            Self::SharedTransaction => "shared-transaction",
             Self::TransactionalBatch => "transactional-batch",
         })
     }

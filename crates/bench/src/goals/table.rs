@@ -39,7 +39,26 @@ const SQLITE: &str = "SQLite";
 const DRAIN: Measurement = Measurement { words: "drain", quick: "drain --records 20000" };
 const GROUPED: Measurement =
     Measurement { words: "drain --grouped", quick: "drain --grouped --records 20000" };
-const REMOTE: Measurement = Measurement { words: "drain --rtt 2", quick: "drain --rtt 2 --records 20000" };
+const FAR: Measurement =
+    Measurement { words: "drain --rtt 25 --records 2000000", quick: "drain --rtt 25 --records 20000" };
+const CALLS: Measurement = Measurement {
+    words: "drain --handler-form transactional",
+    quick: "drain --handler-form transactional --records 1000",
+};
+const REMOTE_CALLS: Measurement = Measurement {
+    words: "drain --handler-form transactional --rtt 2 --records 3000",
+    quick: "drain --handler-form transactional --rtt 2 --records 300",
+};
+const SHARED: Measurement = Measurement {
+    words: "drain --handler-form shared-transaction",
+    quick: "drain --handler-form shared-transaction --records 1000",
+};
+const REMOTE_SHARED: Measurement = Measurement {
+    words: "drain --handler-form shared-transaction --rtt 2 --records 3000",
+    quick: "drain --handler-form shared-transaction --rtt 2 --records 300",
+};
+const REMOTE: Measurement =
+    Measurement { words: "drain --rtt 2 --records 500000", quick: "drain --rtt 2 --records 20000" };
 const CRASHES_2: Measurement = Measurement {
     words: "drain --after-crashes --rtt 2",
     quick: "drain --after-crashes --rtt 2 --records 20000",
@@ -116,16 +135,21 @@ impl Goal {
 
 pub(super) const GOALS: &[Goal] = &[
     goal("drain-loop", &DRAIN, "library / loop", "rate", AtLeast(1.0)),
-    goal("drain-best", &DRAIN, "library / best", "rate", AtLeast(0.75)),
+    goal("drain-best", &DRAIN, "library / best", "rate", AtLeast(1.0)),
     goal("drain-naive1", &DRAIN, "library / naive1", "rate", AtLeast(30.0)),
     goal("drain-naive8", &DRAIN, "library / naive8", "rate", AtLeast(15.0)),
     goal("drain-grouped", &GROUPED, "grouped / library", "rate", AtLeast(0.9)),
     goal("drain-rtt-2", &REMOTE, "library / best", "rate", AtLeast(0.9)),
+    goal("drain-rtt-25", &FAR, "library / best", "rate", AtLeast(0.7)),
     goal("crashes-rtt-2", &CRASHES_2, "after crashes / library", "rate", AtLeast(0.5)),
     goal("crashes-rtt-25", &CRASHES_25, "after crashes / library", "rate", AtLeast(0.5)),
     goal("server-cpu", &DRAIN, "library / best", "server processor", AtMost(1.3)),
-    goal("client-cpu", &DRAIN, "library / best", "client processor", AtMost(2.0)),
+    goal("client-cpu", &DRAIN, "library / best", "client processor", AtMost(1.8)),
     goal("transactional", &TRANSACTIONAL, "library / loop", "rate", AtLeast(0.6)),
+    goal("transactional-call", &CALLS, "library / naive4", "rate", AtLeast(0.9)),
+    goal("transactional-call-rtt-2", &REMOTE_CALLS, "library / naive4", "rate", AtLeast(0.9)),
+    goal("shared-transaction", &SHARED, "library / naive4", "rate", AtLeast(2.0)),
+    goal("shared-transaction-rtt-2", &REMOTE_SHARED, "library / naive4", "rate", AtLeast(2.0)),
     goal("instances", &CLUSTER, "8 / 1", "rate", AtLeast(0.9)),
     goal("instances-deadlocks", &CLUSTER, "8", "deadlocks", AtMost(0.0)),
     goal("instances-lock-waits", &CLUSTER, "8", "lock waits over 100 ms", AtMost(0.0)),
@@ -182,7 +206,7 @@ pub(super) const GOALS: &[Goal] = &[
     goal("lock-turns", &LOCK, "clients, 16 waiters", "turns", AtLeast(0.9)),
     goal("lock-idle", &LOCK, "waiters that wait", "statements", AtMost(12.0)),
     #[cfg(feature = "kafka")]
-    goal("kafka", &KAFKA, "relay / slower, 10000 keys", "rate", AtLeast(0.7)),
+    goal("kafka", &KAFKA, "relay / slower, 10000 keys", "rate", AtLeast(0.8)),
     #[cfg(feature = "kafka")]
     goal("kafka-consumer-p50", &TO_CONSUMER, "consumer at 20/s", "p50", AtMost(10.0)),
     #[cfg(feature = "kafka")]

@@ -33,12 +33,11 @@ const IN_FLIGHT: usize = 16_000;
 /// The records per fetch of `keylane relay`.
 const BATCH: usize = 2_000;
 
-/// The settings with what `keylane relay` has at least.
+/// The settings with the sizes of `keylane relay`.
 fn of_a_relay(config: &Config) -> Config {
     let mut config = config.clone();
     let delivery = &mut config.delivery;
-    delivery.max_in_flight = delivery.max_in_flight.max(IN_FLIGHT);
-    delivery.batch_size = delivery.batch_size.max(BATCH);
+    (delivery.max_in_flight, delivery.batch_size) = (IN_FLIGHT, BATCH);
     config
 }
 
