@@ -238,6 +238,7 @@ impl Dispatcher {
             self.settler = Some(settler);
             return None;
         };
+        self.queue.begin(&batch, Instant::now());
         self.planner.settle_begins();
         self.outside.ownership.vitals().settle_begins();
         Some(Task::start(async move {
@@ -257,6 +258,7 @@ impl Dispatcher {
 
     fn settled(&mut self, batch: Batch, Written { settled, refused }: &Written) {
         self.outside.ownership.vitals().settle_ends();
+        self.queue.end(Instant::now());
         self.planner.settle_ends(settled.number);
         let (batch, lanes) = self.queue.refuse(batch, refused, Instant::now());
         lanes.into_iter().for_each(|lane| self.lanes.refused(lane));

@@ -3,11 +3,11 @@
 
 use std::time::Duration;
 
-/// A fetch brings what is settled in this many times its own duration.
+/// A fetch brings what is settled in this many round trips.
 const ROUND_TRIPS: u128 = 3;
 /// The fetches that fit into memory, so that fetching, handling and settling overlap.
 const FETCHES_IN_FLIGHT: usize = 4;
-/// A fetch that takes longer is made smaller, to stay clear of the time limit of a call.
+/// After a longer round trip, fetches are made smaller, to stay clear of the time limit of a call.
 const LONGEST_FETCH: Duration = Duration::from_secs(1);
 
 /// Records per fetch and in memory.
@@ -20,6 +20,7 @@ pub(crate) struct Sizes {
 /// What was measured at the end of a fetch that has left a backlog in the table.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Sample {
+    /// The round trip: the duration of the fetch or of the last settle, whichever is longer.
     pub(crate) took: Duration,
     /// The time since the end of the previous fetch.
     pub(crate) interval: Duration,

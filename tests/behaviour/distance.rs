@@ -76,12 +76,12 @@ pub(crate) async fn fetches_grow_with_distance_unless_their_size_is_set<T: Remot
         let (mut stage, ledger) = (Stage::<T>::open().await.unwrap(), Ledger::default());
         stage.config.delivery.batch_size = batch_size.unwrap_or(stage.config.delivery.batch_size);
         let near = stage.outbox([ledger.keeper("h")]).await;
-        stage.schedule(&near, &dealt(1_000, 8)).await;
-        let (outbox, _proxy) = distant(&stage, 100, ledger.keeper("h")).await;
+        stage.schedule(&near, &dealt(1_000, 12)).await;
+        let (outbox, _proxy) = distant(&stage, 80, ledger.keeper("h")).await;
         let running = outbox.start().await.unwrap();
         until_empty(&near).await;
         running.shutdown().await;
-        assert_eq!(ledger.assert_in_order(), 8_000);
+        assert_eq!(ledger.assert_in_order(), 12_000);
         let large = stage.signals.count(|signal| matches!(signal, Signal::Fetched { records: 1_001.., .. }));
         assert_eq!(large > 0, batch_size.is_none(), "{large} large fetches with {batch_size:?}");
         stage.erase().await;

@@ -30,6 +30,7 @@ impl Dispatcher {
     }
 
     fn next_request(&mut self, now: Instant) -> Option<FetchRequest> {
+        self.planner.settling(self.queue.load());
         loop {
             let (lanes, in_memory) = (&self.lanes, self.lanes.in_memory());
             let of_handler = |number| lanes.of_handler(number);

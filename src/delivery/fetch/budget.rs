@@ -86,6 +86,8 @@ pub(super) struct Budget {
     surplus: usize,
     /// The end of the last fetch of all partitions during a backlog, the records in memory then, and its duration.
     last_fetch: Option<(Instant, usize, Duration)>,
+    /// The writes that wait for the database, and the duration of the last settle.
+    settling: (usize, Duration),
     /// Moving average of the payload bytes per record. Written by `brought`.
     mean_bytes: usize,
     /// Since when memory has been too full for a fetch. Set and cleared by `next_step`.
@@ -120,6 +122,7 @@ impl Budget {
             window: config.window(),
             surplus: 0,
             last_fetch: None,
+            settling: (0, Duration::ZERO),
             handlers: HotHandlers::new(limits.max_in_flight),
             mean_bytes: 1024,
             full_since: None,
@@ -244,8 +247,13 @@ impl Budget {
         self.mean_bytes = mean_bytes.max((self.mean_bytes + mean_bytes) / 2);
     }
 
+    pub(super) fn settling(&mut self, writes: usize, took: Duration) {
+        self.settling = (writes, took);
+    }
+
     /// A fetch of all partitions has taken this time and left a backlog. `in_memory`: the records before and after it.
     pub(super) fn measured(&mut self, took: Duration, (before, after): (usize, usize), now: Instant) {
+        let took = took.max(self.settling.1);
         if let Some((ended, had, _)) = self.last_fetch.replace((now, after, took)) {
             self.window.adjust(Sample { took, interval: now - ended, settled: had.saturating_sub(before) });
         }
@@ -296,7 +304,10 @@ impl Budget {
             let (partitions, handlers) = (self.common(ownership), self.handlers.others());
             return some(FetchBudget { partitions, handlers, limit, part: false });
         }
-        if now - *self.full_since.get_or_insert(now) >= self.busy_for() {
+        // Memory that is full of outcomes waits for the database, not for a slow lane.
+        if self.settling.0 * 2 > in_memory.0 {
+            self.full_since = None;
+        } else if now - *self.full_since.get_or_insert(now) >= self.busy_for() {
             self.full_since = None;
             self.shrink();
             return BudgetStep::CutQueues(share);
@@ -526,6 +537,20 @@ mod tests {
             [Some(62), Some(62), Some(0), Some(1_000)],
             "the reserve does not grow with its use"
         );
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn slow_settles_cut_nothing_and_make_fetches_grow() {
+        let (mut budget, ownership) =
+            (Budget::new(DeliveryConfig::default(), Instant::now()), fixtures::owning_all());
+        let (now, settle, quiet) =
+            (Instant::now(), Duration::from_millis(100), Wanted { at_all: true, news: false });
+        budget.settling(2_000, settle);
+        for at in [now, now + settle] {
+            assert_eq!(budget.next_step((3_000, 0), |_| 0, quiet, &ownership, at), BudgetStep::Wait);
+            budget.measured(Duration::from_millis(1), (2_000, 3_000), at);
+        }
+        assert_eq!(budget.window.batch(), 2_000);
     }
 
     /// A hungry partition that does not fit must not hide the handlers and lanes that fill memory.

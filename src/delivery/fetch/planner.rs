@@ -184,6 +184,11 @@ impl Planner {
         self.readings.settle_begins();
     }
 
+    /// This many writes wait for the database, and the last settle took this long.
+    pub(in crate::delivery) fn settling(&mut self, (writes, took): (usize, Duration)) {
+        self.budget.settling(writes, took);
+    }
+
     /// A settle has ended. `number`: the number of its transaction, and the server of that transaction.
     pub(in crate::delivery) fn settle_ends(&mut self, number: Option<(i64, Server)>) {
         self.readings.settle_ends(number);

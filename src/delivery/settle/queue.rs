@@ -28,6 +28,10 @@ pub(in crate::delivery) struct SettleQueue {
     waiting: Batch,
     /// Refused writes. Added by `refuse`, taken by `retry`.
     refused: Vec<Refused>,
+    /// The size and the start of the settle in flight.
+    in_flight: Option<(usize, Instant)>,
+    /// The duration of the last settle.
+    took: Duration,
 }
 
 /// A refused write and the time of its next try.
@@ -55,6 +59,19 @@ impl SettleQueue {
                 origins: self.waiting.origins.drain(..SETTLE_LIMIT).collect(),
             }),
         }
+    }
+
+    pub(in crate::delivery) fn begin(&mut self, batch: &Batch, now: Instant) {
+        self.in_flight = Some((batch.len(), now));
+    }
+
+    pub(in crate::delivery) fn end(&mut self, now: Instant) {
+        self.took = self.in_flight.take().map_or(Duration::ZERO, |(_, began)| now - began);
+    }
+
+    /// The writes that wait only for the database, and the duration of the last settle.
+    pub(in crate::delivery) fn load(&self) -> (usize, Duration) {
+        (self.waiting.len() + self.in_flight.map_or(0, |(writes, _)| writes), self.took)
     }
 
     /// Keeps the refused writes of a batch for their next try. Returns the other writes, and the lanes of
