@@ -8,7 +8,7 @@ const ROUND_TRIPS: u128 = 3;
 /// The fetches that fit into memory, so that fetching, handling and settling overlap.
 const FETCHES_IN_FLIGHT: usize = 4;
 /// After a longer round trip, fetches are made smaller, to stay clear of the time limit of a call.
-const LONGEST_FETCH: Duration = Duration::from_secs(1);
+const LONGEST_FETCH: Duration = Duration::from_secs(2);
 
 /// Records per fetch and in memory.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -93,7 +93,7 @@ mod tests {
         assert!((1_500..2_000).contains(&run(window, 6, 20).0));
         assert_eq!(run(window, 25, 1), (8_000, 28_000));
         assert_eq!(run(window, 25, 1_000), (1_000, 0));
-        assert_eq!(run(window, 2_000, 1), (1_000, 0));
+        assert_eq!(run(window, 3_000, 1), (1_000, 0));
     }
 
     #[test]

@@ -75,10 +75,13 @@ pub(crate) async fn fetches_grow_with_distance_unless_their_size_is_set<T: Remot
     for batch_size in [None, Some(1_000)] {
         let (mut stage, ledger) = (Stage::<T>::open().await.unwrap(), Ledger::default());
         stage.config.delivery.batch_size = batch_size.unwrap_or(stage.config.delivery.batch_size);
+        stage.config.delivery.poll_interval = Duration::from_secs(30);
         let near = stage.outbox([ledger.keeper("h")]).await;
         stage.schedule(&near, &dealt(1_000, 12)).await;
-        let (outbox, _proxy) = distant(&stage, 80, ledger.keeper("h")).await;
+        let (outbox, proxy) = distant(&stage, 0, ledger.keeper("h")).await;
         let running = outbox.start().await.unwrap();
+        // Long enough that a busy machine still waits for the database rather than for the handler.
+        proxy.set_rtt(Duration::from_millis(200));
         until_empty(&near).await;
         running.shutdown().await;
         assert_eq!(ledger.assert_in_order(), 12_000);
