@@ -148,16 +148,15 @@ pub(crate) async fn a_database_restart_evicts_nobody_early<T: Target>(store: &st
     let server = Server::start(name, ports);
     let cluster =
         Cluster::<T>::at(server.url(variable), format!("er{ports}{}", std::process::id()), "early").await;
-    restarting(cluster, || drop(["stop", "start"].map(|verb| server.services(&[verb, name], 0)))).await;
+    restarting(cluster, || drop(["stop", "start"].map(|verb| server.services(&[verb, name])))).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[cfg_attr(not(feature = "server-tests"), ignore = "needs a server")]
 async fn a_pooler_restart_evicts_nobody_early() {
     let database = Server::start("pg", 18_220);
-    let pooler = database.beside("pgbouncer", 18_220);
+    let pooler = database.beside("pgbouncer");
     let url = pooler.url("KEYLANE_TEST_PGBOUNCER_SESSION_URL");
     let cluster = Cluster::<Postgres>::at(url, format!("ep{}", std::process::id()), "early").await;
-    restarting(cluster, || drop(["kill", "start"].map(|verb| pooler.services(&[verb, "pgbouncer"], 0))))
-        .await;
+    restarting(cluster, || drop(["kill", "start"].map(|verb| pooler.services(&[verb, "pgbouncer"])))).await;
 }

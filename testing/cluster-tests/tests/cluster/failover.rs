@@ -28,12 +28,12 @@ async fn a_failover_that_forgets_commits_loses_nothing_else() {
     let workers = cluster.workers(3).await;
     cluster.schedule(300).await;
     cluster.wait_until_empty().await;
-    server.services(&["copy", "pg"], 0);
+    server.services(&["copy", "pg"]);
     cluster.fault(true, "failover", None);
     for _ in 0..10 {
         cluster.schedule_for_nothing(300).await;
     }
-    server.services(&["fail-over", "pg"], 0);
+    server.services(&["fail-over", "pg"]);
     cluster.schedule(1_000).await;
     cluster.feed(300, 2.0).await;
     cluster.wait_until_empty().await;

@@ -14,8 +14,8 @@ async fn outlives<T: Target>(name: &'static str, variable: &str, port_base: u16)
         cluster.schedule(100).await;
     }
     cluster.fault(true, "outage", None);
-    server.services(&["kill", name], 0);
-    server.services(&["start", name], 0);
+    server.services(&["kill", name]);
+    server.services(&["start", name]);
     cluster.feed(200, 1.0).await;
     // A crash loses the last settles. An instance learns of the crash with its next settle, and the calls that it
     // has made until then are repeated.
