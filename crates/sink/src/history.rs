@@ -81,14 +81,12 @@ impl History {
         self.failing.remove(parcel.record);
     }
 
-    /// A failure that `counts` uses up the evidence against the record, so that a later outage costs it no attempts.
-    pub(crate) fn failed(&mut self, parcel: Parcel, counts: bool, isolates: bool, now: Instant) {
+    /// Each failure uses up the evidence against the record, so that a later outage costs it no attempts.
+    pub(crate) fn failed(&mut self, parcel: Parcel, isolates: bool, now: Instant) {
         let first = Failing { since: now, round: self.rounds, is_isolated: false };
         let mut failing = self.failing.get(parcel.record).unwrap_or(first);
         failing.is_isolated |= isolates;
-        if counts {
-            failing.round = self.rounds;
-        }
+        failing.round = self.rounds;
         self.failing.insert(parcel.record, failing);
     }
 }
@@ -141,7 +139,7 @@ mod tests {
         let (mut history, now, bad) = (History::default(), Instant::now(), parcel(1, 1));
         assert!(!history.outlook(bad, now).target_is_down, "it has never worked");
         deliver(&mut history, 1);
-        history.failed(bad, false, false, now);
+        history.failed(bad, false, now);
         deliver(&mut history, 2);
         assert!(history.outlook(bad, now + GRACE * 9).target_is_down, "another queue proves nothing");
         deliver(&mut history, 1);
@@ -152,7 +150,7 @@ mod tests {
     fn a_new_address_waits_for_traffic_on_its_route_but_not_for_long() {
         let (mut history, now, bad) = (History::default(), Instant::now(), parcel(1, 9));
         deliver(&mut history, 1);
-        history.failed(bad, false, false, now);
+        history.failed(bad, false, now);
         assert_eq!([now, now + GRACE].map(|at| history.outlook(bad, at).target_is_down), [true, false]);
         deliver(&mut history, 2);
         assert!(!history.outlook(bad, now).target_is_down);
@@ -162,13 +160,23 @@ mod tests {
     fn each_counted_failure_needs_an_acknowledgement_of_a_later_round() {
         let (mut history, now, bad) = (History::default(), Instant::now(), parcel(1, 1));
         let concurrent = history.begin_round();
-        history.failed(bad, false, true, now);
+        history.failed(bad, true, now);
         history.acknowledged(parcel(2, 2), concurrent);
         assert!(!history.outlook(bad, now).broker_is_up);
         deliver(&mut history, 2);
         assert!(history.outlook(bad, now).broker_is_up);
-        history.failed(bad, true, true, now);
+        history.failed(bad, true, now);
         assert!(!history.outlook(bad, now).broker_is_up);
+    }
+
+    #[test]
+    fn traffic_between_two_outages_is_no_evidence_in_the_second() {
+        let (mut history, now, record) = (History::default(), Instant::now(), parcel(1, 1));
+        history.failed(record, false, now);
+        deliver(&mut history, 1);
+        history.failed(record, false, now);
+        let outlook = history.outlook(record, now);
+        assert!(!outlook.broker_is_up && outlook.target_is_down, "{outlook:?}");
     }
 
     #[test]

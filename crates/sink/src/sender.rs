@@ -145,12 +145,7 @@ impl<B: Broker> Sender<B> {
                 let broke_connection =
                     is_lost && matches!(error, SendError::Unavailable(_) | SendError::Ambiguous);
                 let error = judge(error, flight.outlook, broke_connection, alone);
-                history.failed(
-                    flight.parcel,
-                    matches!(error, SendError::Failed(_)),
-                    broke_connection && alone,
-                    now,
-                );
+                history.failed(flight.parcel, broke_connection && alone, now);
                 error
             });
             if result.is_ok() {
