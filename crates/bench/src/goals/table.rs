@@ -40,7 +40,7 @@ const DRAIN: Measurement = Measurement { words: "drain", quick: "drain --records
 const GROUPED: Measurement =
     Measurement { words: "drain --grouped", quick: "drain --grouped --records 20000" };
 const FAR: Measurement =
-    Measurement { words: "drain --rtt 25 --records 2000000", quick: "drain --rtt 25 --records 20000" };
+    Measurement { words: "drain --rtt 25 --records 500000", quick: "drain --rtt 25 --records 20000" };
 const CALLS: Measurement = Measurement {
     words: "drain --handler-form transactional",
     quick: "drain --handler-form transactional --records 1000",

@@ -8,7 +8,9 @@ use crate::{
 
 async fn outlives<T: Target>(name: &'static str, variable: &str, port_base: u16) {
     let server = Server::start(name, port_base);
-    let mut cluster = Cluster::<T>::at(server.url(variable), format!("r{}", &name[..2]), "plain").await;
+    let mut cluster =
+        Cluster::<T>::at(server.url(variable), format!("r{}{}", &name[..2], std::process::id()), "plain")
+            .await;
     let workers = cluster.workers(3).await;
     for _ in 0..30 {
         cluster.schedule(100).await;
