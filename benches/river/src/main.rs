@@ -66,7 +66,7 @@ async fn main() -> Result<()> {
     let mut arguments = std::env::args().skip(1);
     let url: PgConnectOptions = arguments.next().ok_or("usage: URL [RECORDS] [RUNS]")?.parse()?;
     let mut number = |default: usize| arguments.next().map_or(Ok(default), |text| text.parse());
-    let (records, runs) = (number(200_000)?.max(10), number(5)?.max(1));
+    let (records, runs) = (number(50_000)?.max(10), number(3)?.max(1));
     let url = url.options([("search_path", "keylane_river_bench")]);
     let mut rates = SUBJECTS.map(|_| Vec::new());
     for _ in 0..runs {
