@@ -3,6 +3,8 @@
 
 use std::time::Duration;
 
+use crate::partition::PARTITION_COUNT;
+
 /// A fetch brings what is settled in this many round trips.
 const ROUND_TRIPS: u128 = 3;
 /// The fetches that fit into memory, so that fetching, handling and settling overlap.
@@ -26,6 +28,8 @@ pub(crate) struct Sample {
     pub(crate) interval: Duration,
     /// The records that have left memory in that time.
     pub(crate) settled: usize,
+    /// The number of partitions that the fetch has read.
+    pub(crate) partitions: usize,
 }
 
 /// The current sizes, between the initial ones and the limits.
@@ -58,11 +62,13 @@ impl FetchWindow {
     }
 
     /// Doubles the batch at most, and halves it at most, because single samples are noisy.
-    pub(crate) fn adjust(&mut self, Sample { took, interval, settled }: Sample) {
+    pub(crate) fn adjust(&mut self, Sample { took, interval, settled, partitions }: Sample) {
         let wanted = ROUND_TRIPS * settled as u128 * took.as_nanos() / interval.as_nanos().max(1);
         let wanted = if took > LONGEST_FETCH { 0 } else { usize::try_from(wanted).unwrap_or(usize::MAX) };
         let wanted = wanted.clamp(self.batch / 2, self.batch * 2);
         let most = self.limits.batch.min(self.limits.in_flight / FETCHES_IN_FLIGHT);
+        // A scan passes the records of all other partitions, so this keeps it as long as that of a sole instance.
+        let most = most * partitions / PARTITION_COUNT;
         self.is_grown = wanted > self.initial.batch;
         self.batch = wanted.min(most).max(self.initial.batch);
     }
@@ -77,11 +83,20 @@ mod tests {
 
     /// The batch and the surplus after ten fetches, with handlers that take this many microseconds per record.
     fn run(window: &mut FetchWindow, round_trip_millis: u64, handler_micros: u64) -> (usize, usize) {
+        run_owning(PARTITION_COUNT, window, round_trip_millis, handler_micros)
+    }
+
+    fn run_owning(
+        partitions: usize,
+        window: &mut FetchWindow,
+        round_trip_millis: u64,
+        handler_micros: u64,
+    ) -> (usize, usize) {
         for _ in 0..10 {
             let per_record = |micros| Duration::from_micros(micros * window.batch() as u64);
             let took = Duration::from_millis(round_trip_millis) + per_record(3);
             let interval = took.max(per_record(handler_micros));
-            window.adjust(Sample { took, interval, settled: window.batch() });
+            window.adjust(Sample { took, interval, settled: window.batch(), partitions });
         }
         (window.batch(), window.surplus())
     }
@@ -94,6 +109,12 @@ mod tests {
         assert_eq!(run(window, 25, 1), (8_000, 28_000));
         assert_eq!(run(window, 25, 1_000), (1_000, 0));
         assert_eq!(run(window, 3_000, 1), (1_000, 0));
+    }
+
+    #[test]
+    fn instances_share_the_growth() {
+        let grown = |partitions| run_owning(partitions, &mut FetchWindow::new(INITIAL, LIMITS), 25, 1);
+        assert_eq!([128, 32, 1].map(grown), [(4_000, 12_000), (1_000, 0), (1_000, 0)]);
     }
 
     #[test]

@@ -11,15 +11,12 @@ use std::time::Duration;
 
 use tokio::time::Instant;
 
-use super::hot_handlers::HotHandlers;
+use super::{hot_handlers::HotHandlers, sizing::Sizing};
 use crate::{
     delivery::config::DeliveryConfig,
     model::name::Name,
     partition::{Partition, PartitionSet},
-    rules::{
-        fetch_window::{FetchWindow, Sample},
-        pacing::{self, FetchLimits},
-    },
+    rules::pacing::FetchLimits,
     state::ownership::Ownership,
     store::Handlers,
 };
@@ -28,9 +25,6 @@ use crate::{
 const SHARES: usize = 16;
 /// However much hot handlers have, a fetch of the others waits until a batch divided by this number fits.
 const LEAST_FETCH: usize = 16;
-/// If memory is full for a shorter time, it is only busy, and no lane is too slow. Also the least time
-/// between two cuts.
-const BUSY_FOR: Duration = Duration::from_millis(20);
 /// The least time between two fetches of a partition where a lane is released in steps, for the sake of its
 /// other lanes. All other partitions wait for each such fetch.
 const BETWEEN_STEPS: Duration = Duration::from_millis(100);
@@ -77,19 +71,7 @@ pub(super) struct Wanted {
 
 /// Decides how memory is shared.
 pub(super) struct Budget {
-    /// The limits while fetches have their initial size. Shares and reserves are parts of these.
-    limits: FetchLimits,
-    /// The size of a fetch of all partitions.
-    window: FetchWindow,
-    /// The places beyond `limits` that such fetches have filled. After the window has shrunk, they go only as their
-    /// records do, so that the reserves remain available.
-    surplus: usize,
-    /// The end of the last fetch of all partitions during a backlog, the records in memory then, and its duration.
-    last_fetch: Option<(Instant, usize, Duration)>,
-    /// The writes that wait for the database, and the duration of the last settle.
-    settling: (usize, Duration),
-    /// Moving average of the payload bytes per record. Written by `brought`.
-    mean_bytes: usize,
+    pub(super) sizing: Sizing,
     /// Since when memory has been too full for a fetch. Set and cleared by `next_step`.
     full_since: Option<Instant>,
     /// Partitions that are fetched by themselves. Added by `cut` and `releasing`, removed by `cool` and
@@ -116,15 +98,9 @@ pub(super) struct Budget {
 
 impl Budget {
     pub(super) fn new(config: DeliveryConfig, now: Instant) -> Self {
-        let limits = config.memory();
         Self {
-            limits,
-            window: config.window(),
-            surplus: 0,
-            last_fetch: None,
-            settling: (0, Duration::ZERO),
-            handlers: HotHandlers::new(limits.max_in_flight),
-            mean_bytes: 1024,
+            sizing: Sizing::new(&config),
+            handlers: HotHandlers::new(config.memory().max_in_flight),
             full_since: None,
             hot: PartitionSet::EMPTY,
             exhausted: PartitionSet::EMPTY,
@@ -241,30 +217,6 @@ impl Budget {
         self.released = self.released.without(partitions);
     }
 
-    /// A fetch has brought records with this mean payload, in bytes. An underestimate costs a repeated fetch, so
-    /// the estimate rises at once and falls gradually.
-    pub(super) fn brought(&mut self, mean_bytes: usize) {
-        self.mean_bytes = mean_bytes.max((self.mean_bytes + mean_bytes) / 2);
-    }
-
-    pub(super) fn settling(&mut self, writes: usize, took: Duration) {
-        self.settling = (writes, took);
-    }
-
-    /// A fetch of all partitions has taken this time and left a backlog. `in_memory`: the records before and after it.
-    pub(super) fn measured(&mut self, took: Duration, (before, after): (usize, usize), now: Instant) {
-        let took = took.max(self.settling.1);
-        if let Some((ended, had, _)) = self.last_fetch.replace((now, after, took)) {
-            self.window.adjust(Sample { took, interval: now - ended, settled: had.saturating_sub(before) });
-        }
-    }
-
-    /// The backlog has ended, a fetch has failed, or the handlers cannot keep up.
-    pub(super) fn shrink(&mut self) {
-        self.window.reset();
-        self.last_fetch = None;
-    }
-
     /// What to fetch next, and how many records. The arguments are the records and payload bytes in memory,
     /// and the places in memory of a handler by number. An eighth of memory is kept for partitions
     /// without records in memory, a little per fetch: so a few slow keys never hide the other partitions.
@@ -276,22 +228,21 @@ impl Budget {
         ownership: &Ownership,
         now: Instant,
     ) -> BudgetStep {
-        let FetchLimits { batch_size, max_in_flight, .. } = self.limits;
-        let filled = in_memory.0.saturating_sub(usable(max_in_flight, 2));
-        self.surplus = self.surplus.min(filled).max(self.window.surplus());
+        let FetchLimits { batch_size, max_in_flight, .. } = self.sizing.limits();
+        self.sizing.follow(in_memory.0);
         let share = self.share();
         // If memory is too full for a hungry partition, the other checks go on, because other lanes may fill
         // memory.
         if let Some(partition) = self.hungry(share / 2, ownership) {
             let partitions = [partition].into_iter().collect();
-            let (handlers, limit) = (Handlers::Every, self.size(share, 1, in_memory));
+            let (handlers, limit) = (Handlers::Every, self.sizing.of_part(share, 1, in_memory));
             if limit > 0 {
                 return some(FetchBudget { partitions, handlers, limit, part: true });
             }
         }
         if let Some((handlers, wants)) = self.handlers.hungry(wanted.at_all, &of_handler) {
             let (partitions, limit) =
-                (self.common(ownership), self.size(wants.min(batch_size), 1, in_memory));
+                (self.common(ownership), self.sizing.of_part(wants.min(batch_size), 1, in_memory));
             if limit > 0 {
                 return some(FetchBudget { partitions, handlers, limit, part: true });
             }
@@ -305,16 +256,16 @@ impl Budget {
             return some(FetchBudget { partitions, handlers, limit, part: false });
         }
         // Memory that is full of outcomes waits for the database, not for a slow lane.
-        if self.settling.0 * 2 > in_memory.0 {
+        if self.sizing.waits_for_database(in_memory.0) {
             self.full_since = None;
-        } else if now - *self.full_since.get_or_insert(now) >= self.busy_for() {
+        } else if now - *self.full_since.get_or_insert(now) >= self.sizing.busy_for() {
             self.full_since = None;
-            self.shrink();
+            self.sizing.shrink();
             return BudgetStep::CutQueues(share);
         }
         let partitions = if wanted.news { ownership.idle() } else { PartitionSet::EMPTY };
         let (handlers, limit) =
-            (self.handlers.others(), self.size((max_in_flight / 64).max(1), 1, in_memory));
+            (self.handlers.others(), self.sizing.of_part((max_in_flight / 64).max(1), 1, in_memory));
         some(FetchBudget { partitions, handlers, limit, part: true })
     }
 
@@ -327,7 +278,7 @@ impl Budget {
     ) -> Option<Blocked> {
         let is_full = is_wanted && self.room_for_all(in_memory, of_handler).is_none();
         let (hot, hot_handlers, limit) =
-            (self.hot, self.handlers.ids(), self.size(self.share(), 0, in_memory));
+            (self.hot, self.handlers.ids(), self.sizing.of_part(self.share(), 0, in_memory));
         (is_full || !hot.is_empty() || !hot_handlers.is_empty()).then_some(Blocked {
             is_full,
             hot,
@@ -338,8 +289,8 @@ impl Budget {
 
     /// The limit of a fetch of all partitions, if one is worthwhile now.
     fn room_for_all(&self, in_memory: (usize, usize), of_handler: impl Fn(usize) -> usize) -> Option<usize> {
-        let FetchLimits { max_in_flight, max_in_flight_bytes, .. } = self.limits;
-        let size = |in_memory| self.fitting(self.window.batch(), (2, self.window.surplus()), in_memory);
+        let FetchLimits { max_in_flight, max_in_flight_bytes, .. } = self.sizing.limits();
+        let size = |in_memory| self.sizing.of_all(in_memory);
         let hot = self.handlers.in_memory(of_handler);
         // What hot handlers have may stay for long, so no more than this becomes free.
         let most = size((hot, max_in_flight_bytes / max_in_flight.max(1) * hot));
@@ -348,42 +299,9 @@ impl Budget {
         Some(size(in_memory)).filter(|limit| in_memory.0 == 0 || *limit >= least)
     }
 
-    /// How many of `batch_size` records fit, if this many eighths of memory are to stay free.
-    fn size(&self, batch_size: usize, kept: usize, in_memory: (usize, usize)) -> usize {
-        self.fitting(batch_size, (kept, self.surplus), in_memory)
-    }
-
-    fn fitting(
-        &self,
-        batch_size: usize,
-        (kept, surplus): (usize, usize),
-        (records, bytes): (usize, usize),
-    ) -> usize {
-        let FetchLimits { max_in_flight, max_in_flight_bytes, .. } = self.limits;
-        let limits = FetchLimits {
-            batch_size,
-            max_in_flight: usable(max_in_flight, kept) + surplus,
-            max_in_flight_bytes: usable(max_in_flight_bytes, kept),
-        };
-        let at_once = pacing::fetch_records(max_in_flight_bytes, self.mean_bytes);
-        pacing::fetch_size(limits, records, bytes, self.mean_bytes).min(at_once)
-    }
-
-    /// For how long memory may be full before a lane counts as slow. Larger fetches take longer to settle.
-    fn busy_for(&self) -> Duration {
-        let is_grown = self.window.batch() > self.limits.batch_size || self.window.surplus() > 0;
-        let took = self.last_fetch.filter(|_| is_grown).map_or(Duration::ZERO, |(.., took)| took);
-        BUSY_FOR.max(took * 3)
-    }
-
     /// The records that one lane may keep in memory after a cut, and that one fetch brings for it.
     fn share(&self) -> usize {
-        (self.limits.max_in_flight / SHARES).max(2)
-    }
-
-    /// The byte limit of a fetch, with this many payload bytes in memory.
-    pub(super) fn bytes(&self, in_memory: usize) -> usize {
-        pacing::fetch_bytes(self.limits.max_in_flight_bytes, in_memory)
+        (self.sizing.limits().max_in_flight / SHARES).max(2)
     }
 
     /// The owned partitions that are not hot.
@@ -401,11 +319,6 @@ impl Budget {
     }
 }
 
-/// What may be used of a limit if this many eighths are kept free.
-fn usable(all: usize, kept: usize) -> usize {
-    all - all / 8 * kept - all % 8 * kept / 8
-}
-
 fn some(budget: FetchBudget) -> BudgetStep {
     if budget.limit == 0 || budget.partitions.is_empty() {
         BudgetStep::Wait
@@ -417,7 +330,10 @@ fn some(budget: FetchBudget) -> BudgetStep {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::delivery::fixtures;
+    use crate::{
+        delivery::{fetch::sizing::BUSY_FOR, fixtures},
+        partition::PARTITION_COUNT,
+    };
 
     const WANTED: Wanted = Wanted { at_all: true, news: true };
 
@@ -451,7 +367,7 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn a_partition_with_a_released_lane_is_fetched_however_much_of_it_is_in_memory() {
         let (mut budget, ownership, hot) = with_a_hot_one();
-        let share = budget.limits.max_in_flight / SHARES;
+        let share = budget.sizing.limits().max_in_flight / SHARES;
         let permits: Vec<_> =
             (0..=share / 2).map(|_| ownership.permit(Partition::of("a")).unwrap()).collect();
         let others = PartitionSet::ALL.without(hot);
@@ -496,7 +412,7 @@ mod tests {
     async fn a_full_memory_is_cut_when_it_stays_full_and_the_idle_are_still_fetched() {
         let (mut budget, ownership, _) = with_a_hot_one();
         budget.close(|_| false);
-        let full = (budget.limits.max_in_flight - budget.limits.max_in_flight / 4, 0);
+        let full = (budget.sizing.limits().max_in_flight - budget.sizing.limits().max_in_flight / 4, 0);
         let now = Instant::now();
         let BudgetStep::Fetch(idle) = budget.next_step(full, |_| 0, WANTED, &ownership, now) else {
             panic!("memory is kept for the idle")
@@ -505,7 +421,7 @@ mod tests {
         let later = now + BUSY_FOR;
         assert_eq!(
             budget.next_step(full, |_| 0, WANTED, &ownership, later),
-            BudgetStep::CutQueues(budget.limits.max_in_flight / SHARES)
+            BudgetStep::CutQueues(budget.sizing.limits().max_in_flight / SHARES)
         );
         let quiet = Wanted { at_all: true, news: false };
         assert_eq!(budget.next_step(full, |_| 0, quiet, &ownership, later), BudgetStep::Wait);
@@ -519,7 +435,7 @@ mod tests {
         let (mut now, took) = (Instant::now(), Duration::from_millis(50));
         for _ in 0..4 {
             now += took;
-            budget.measured(took, (0, 8_000), now);
+            budget.sizing.measured((PARTITION_COUNT, took), (0, 8_000), now);
         }
         let mut next = |records, now| match budget.next_step((records, 0), |_| 0, WANTED, &ownership, now) {
             BudgetStep::Fetch(next) => Some(next.limit),
@@ -545,12 +461,12 @@ mod tests {
             (Budget::new(DeliveryConfig::default(), Instant::now()), fixtures::owning_all());
         let (now, settle, quiet) =
             (Instant::now(), Duration::from_millis(100), Wanted { at_all: true, news: false });
-        budget.settling(2_000, settle);
+        budget.sizing.settling(2_000, settle);
         for at in [now, now + settle] {
             assert_eq!(budget.next_step((3_000, 0), |_| 0, quiet, &ownership, at), BudgetStep::Wait);
-            budget.measured(Duration::from_millis(1), (2_000, 3_000), at);
+            budget.sizing.measured((PARTITION_COUNT, Duration::from_millis(1)), (2_000, 3_000), at);
         }
-        assert_eq!(budget.window.batch(), 2_000);
+        assert_eq!(budget.sizing.of_all((0, 0)), 2_000);
     }
 
     /// A hungry partition that does not fit must not hide the handlers and lanes that fill memory.
@@ -559,7 +475,7 @@ mod tests {
         let (mut budget, ownership, _) = with_a_hot_one();
         let handlers = [(0, "a"), (1, "b")];
         budget.cut_handlers(handlers.into_iter(), |number| 3_000 - number, Instant::now());
-        let full = (budget.limits.max_in_flight, 0);
+        let full = (budget.sizing.limits().max_in_flight, 0);
         let (now, nothing) = (Instant::now(), |_| 0);
         assert_eq!(budget.next_step(full, nothing, WANTED, &ownership, now), BudgetStep::Wait);
         let later = now + BUSY_FOR;
@@ -582,7 +498,7 @@ mod tests {
         let ownership = fixtures::owning_all();
         let mut limit = || match budget.next_step((1, 0), |_| 0, WANTED, &ownership, Instant::now()) {
             BudgetStep::Fetch(next) => {
-                budget.brought(10 << 10);
+                budget.sizing.brought(10 << 10);
                 next.limit
             }
             BudgetStep::CutQueues(_) | BudgetStep::Wait => 0,

@@ -8,6 +8,7 @@ mod listening;
 mod lookahead;
 mod planner;
 mod query;
+mod sizing;
 mod stop_reads;
 mod withheld;
 

@@ -186,7 +186,7 @@ impl Planner {
 
     /// This many writes wait for the database, and the last settle took this long.
     pub(in crate::delivery) fn settling(&mut self, (writes, took): (usize, Duration)) {
-        self.budget.settling(writes, took);
+        self.budget.sizing.settling(writes, took);
     }
 
     /// A settle has ended. `number`: the number of its transaction, and the server of that transaction.
@@ -213,7 +213,7 @@ impl Planner {
         }
         let wanted = Wanted { at_all: self.wanted || self.due_wanted, news: self.news };
         match self.budget.next_step(in_memory, of_handler, wanted, ownership, now) {
-            BudgetStep::Fetch(budget) => Step::Fetch(Begin(budget, self.budget.bytes(in_memory.1))),
+            BudgetStep::Fetch(budget) => Step::Fetch(Begin(budget, self.budget.sizing.bytes(in_memory.1))),
             BudgetStep::CutQueues(share) => Step::CutQueues(share),
             BudgetStep::Wait => Step::Wait,
         }
@@ -276,7 +276,7 @@ impl Planner {
         self.due_wanted |= request.due;
         self.stop_reads.again(request.stops.keys.clone());
         self.budget.released(request.partitions());
-        self.budget.shrink();
+        self.budget.sizing.shrink();
         self.walked(request, now);
         // The next connection may lead to another database, so the known ids do not count.
         self.readings.discard();
@@ -319,7 +319,7 @@ impl Planner {
         if let Some(last) = result.records.last() {
             self.turn = last.delivery.partition.number().wrapping_add(1);
             let bytes: usize = result.records.iter().map(|record| record.payload.len()).sum();
-            self.budget.brought(bytes / result.records.len());
+            self.budget.sizing.brought(bytes / result.records.len());
         }
     }
 
@@ -370,8 +370,10 @@ impl Planner {
     /// Sizes the next fetches by this one. `in_memory`: the records before and after its admission.
     pub(in crate::delivery) fn measure(&mut self, answer: &Answer, in_memory: (usize, usize), now: Instant) {
         match (answer.part, answer.more) {
-            (false, true) => self.budget.measured(now - self.began, in_memory, now),
-            (false, false) => self.budget.shrink(),
+            (false, true) => {
+                self.budget.sizing.measured((answer.partitions.len(), now - self.began), in_memory, now)
+            }
+            (false, false) => self.budget.sizing.shrink(),
             (true, _) => {}
         }
     }

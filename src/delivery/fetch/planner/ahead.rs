@@ -52,7 +52,7 @@ impl Planner {
             version: None,
             skip,
             limit,
-            bytes: self.budget.bytes(bytes),
+            bytes: self.budget.sizing.bytes(bytes),
             handlers,
             part: true,
             reading: self.readings.begin(partitions, PartitionSet::EMPTY, true),

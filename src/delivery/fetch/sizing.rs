@@ -1,0 +1,135 @@
+//! How many records fit into a fetch, given the limits of memory, the size of payloads and the [`FetchWindow`].
+
+use std::time::Duration;
+
+use tokio::time::Instant;
+
+use crate::{
+    delivery::config::DeliveryConfig,
+    rules::{
+        fetch_window::{FetchWindow, Sample},
+        pacing::{self, FetchLimits},
+    },
+};
+
+/// If memory is full for a shorter time, it is only busy, and no lane is too slow. Also the least time
+/// between two cuts.
+pub(super) const BUSY_FOR: Duration = Duration::from_millis(20);
+
+pub(super) struct Sizing {
+    /// The limits while fetches have their initial size. Shares and reserves are parts of these.
+    limits: FetchLimits,
+    /// The size of a fetch of all partitions.
+    window: FetchWindow,
+    /// The places beyond `limits` that such fetches have filled. After the window has shrunk, they go only as their
+    /// records do, so that the reserves remain available.
+    surplus: usize,
+    /// The end of the last fetch of all partitions during a backlog, the records in memory then, and its duration.
+    last_fetch: Option<(Instant, usize, Duration)>,
+    /// The writes that wait for the database, and the duration of the last settle.
+    settling: (usize, Duration),
+    /// Moving average of the payload bytes per record.
+    mean_bytes: usize,
+}
+
+impl Sizing {
+    pub(super) fn new(config: &DeliveryConfig) -> Self {
+        Self {
+            limits: config.memory(),
+            window: config.window(),
+            surplus: 0,
+            last_fetch: None,
+            settling: (0, Duration::ZERO),
+            mean_bytes: 1024,
+        }
+    }
+
+    pub(super) fn limits(&self) -> FetchLimits {
+        self.limits
+    }
+
+    /// A fetch has brought records with this mean payload, in bytes. An underestimate costs a repeated fetch, so
+    /// the estimate rises at once and falls gradually.
+    pub(super) fn brought(&mut self, mean_bytes: usize) {
+        self.mean_bytes = mean_bytes.max((self.mean_bytes + mean_bytes) / 2);
+    }
+
+    pub(super) fn settling(&mut self, writes: usize, took: Duration) {
+        self.settling = (writes, took);
+    }
+
+    /// A fetch of this many partitions has taken this time and left a backlog. `before` and `after` are the records
+    /// in memory around its admission.
+    pub(super) fn measured(
+        &mut self,
+        (partitions, took): (usize, Duration),
+        (before, after): (usize, usize),
+        now: Instant,
+    ) {
+        let took = took.max(self.settling.1);
+        if let Some((ended, had, _)) = self.last_fetch.replace((now, after, took)) {
+            let settled = had.saturating_sub(before);
+            self.window.adjust(Sample { took, interval: now - ended, settled, partitions });
+        }
+    }
+
+    /// The backlog has ended, a fetch has failed, or the handlers cannot keep up.
+    pub(super) fn shrink(&mut self) {
+        self.window.reset();
+        self.last_fetch = None;
+    }
+
+    /// Gives up the surplus places that this many records in memory no longer fill.
+    pub(super) fn follow(&mut self, records: usize) {
+        let filled = records.saturating_sub(usable(self.limits.max_in_flight, 2));
+        self.surplus = self.surplus.min(filled).max(self.window.surplus());
+    }
+
+    /// Whether most of this many records in memory only wait for their settle.
+    pub(super) fn waits_for_database(&self, records: usize) -> bool {
+        self.settling.0 * 2 > records
+    }
+
+    /// For how long memory may be full before a lane counts as slow. Larger fetches take longer to settle.
+    pub(super) fn busy_for(&self) -> Duration {
+        let is_grown = self.window.batch() > self.limits.batch_size || self.window.surplus() > 0;
+        let took = self.last_fetch.filter(|_| is_grown).map_or(Duration::ZERO, |(.., took)| took);
+        BUSY_FOR.max(took * 3)
+    }
+
+    /// How many records fit into a fetch of all partitions, with these records and payload bytes in memory.
+    pub(super) fn of_all(&self, in_memory: (usize, usize)) -> usize {
+        self.fitting(self.window.batch(), (2, self.window.surplus()), in_memory)
+    }
+
+    /// How many of `wanted` records fit, if this many eighths of memory are to stay free.
+    pub(super) fn of_part(&self, wanted: usize, kept: usize, in_memory: (usize, usize)) -> usize {
+        self.fitting(wanted, (kept, self.surplus), in_memory)
+    }
+
+    /// The byte limit of a fetch, with this many payload bytes in memory.
+    pub(super) fn bytes(&self, in_memory: usize) -> usize {
+        pacing::fetch_bytes(self.limits.max_in_flight_bytes, in_memory)
+    }
+
+    fn fitting(
+        &self,
+        batch_size: usize,
+        (kept, surplus): (usize, usize),
+        (records, bytes): (usize, usize),
+    ) -> usize {
+        let FetchLimits { max_in_flight, max_in_flight_bytes, .. } = self.limits;
+        let limits = FetchLimits {
+            batch_size,
+            max_in_flight: usable(max_in_flight, kept) + surplus,
+            max_in_flight_bytes: usable(max_in_flight_bytes, kept),
+        };
+        let at_once = pacing::fetch_records(max_in_flight_bytes, self.mean_bytes);
+        pacing::fetch_size(limits, records, bytes, self.mean_bytes).min(at_once)
+    }
+}
+
+/// What may be used of a limit if this many eighths are kept free.
+fn usable(all: usize, kept: usize) -> usize {
+    all - all / 8 * kept - all % 8 * kept / 8
+}
