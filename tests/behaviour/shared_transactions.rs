@@ -1,9 +1,9 @@
 //! Several calls of a single-record handler in one transaction.
 
-use std::sync::Arc;
+use std::{marker::PhantomData, sync::Arc};
 
 use keylane::{
-    HandlerCall, HandlerError, Outbox, RecordTypes, Registration, ScheduleOptions, Signal, State,
+    HandlerCall, HandlerError, Outbox, RawEvent, RecordTypes, Registration, ScheduleOptions, Signal, State,
     handler::{BoxFuture, Context, Declare, Rate, TransactionalCall},
     inner::Tables,
     memory::{Memory, MemoryConnection, MemoryPool},
@@ -11,7 +11,7 @@ use keylane::{
 };
 
 use crate::{
-    ledger::{Placed, dealt},
+    ledger::{Ledger, Placed, dealt},
     recorder::Log,
     stage::{Stage, until_empty},
     target::Connection,
@@ -30,7 +30,7 @@ async fn with_tenant<T: User>(call: HandlerCall<'_, T::Db>) -> Result<(), Handle
 }
 
 /// Names its effect after the tenant that the hook has set.
-struct Book<T>(std::marker::PhantomData<fn() -> T>);
+struct Book<T>(PhantomData<fn() -> T>);
 
 impl<T: User> TransactionalCall<T::Db> for Book<T> {
     fn call<'a>(
@@ -52,11 +52,8 @@ impl<T: User> TransactionalCall<T::Db> for Book<T> {
 pub(crate) async fn calls_share_a_transaction_but_not_their_hook_or_their_failure<T: User>(stage: &Stage<T>) {
     T::make_effects(&stage.pool, &stage.tables).await;
     let (calls, events) = (Calls::default(), dealt(6, 6));
-    let books = Registration::transactional_call(
-        "books",
-        RecordTypes::event::<Placed>(),
-        Book::<T>(Default::default()),
-    );
+    let books =
+        Registration::transactional_call("books", RecordTypes::event::<Placed>(), Book::<T>(PhantomData));
     let builder = stage.builder().await.state(stage.tables.clone()).state(Arc::clone(&calls));
     let outbox =
         builder.handler(books.shared_transaction(50)).around(with_tenant::<T>).build().await.unwrap();
@@ -72,12 +69,53 @@ pub(crate) async fn calls_share_a_transaction_but_not_their_hook_or_their_failur
     until_empty(&outbox).await;
     running.shutdown().await;
 
+    assert_once_and_in_order(stage, &events, &calls).await;
+    let calls = calls.all();
+    let rolled_back = calls.iter().filter(|(effect, _)| *effect == calls[0].0).count();
+    assert!(calls[0].0 != FAILING && rolled_back > 1, "the first call shared no transaction: {calls:?}");
+}
+
+/// The keys pass from one member of the group to the other and back, and the failure is the second member's.
+pub(crate) async fn a_group_that_shares_transactions_keeps_its_order_across_a_pause<T: User>(
+    stage: &Stage<T>,
+) {
+    T::make_effects(&stage.pool, &stage.tables).await;
+    let (calls, events, ledger) = (Calls::default(), dealt(6, 6), Ledger::default());
+    let members = ["orders", "refunds"].map(|id| {
+        let member = Registration::transactional_call(id, RecordTypes::types([id]), Book::<T>(PhantomData));
+        member.shared_transaction(50).group("books")
+    });
+    let builder = stage.builder().await.state(stage.tables.clone()).state(Arc::clone(&calls));
+    let builder = builder.handlers(members).handler(ledger.keeper("independent"));
+    let outbox = builder.around(with_tenant::<T>).build().await.unwrap();
+    outbox.publish_handlers().await.unwrap();
+    assert!(outbox.admin().pause_handler("refunds").await.unwrap());
+    let mut work = T::begin(&stage.pool).await;
+    for event in &events {
+        let member = if (3..=4).contains(&event.number) { "refunds" } else { "orders" };
+        let raw = RawEvent::new(member, event.key.as_str(), serde_json::to_vec(event).unwrap());
+        outbox
+            .schedule_raw(&mut work, raw, ScheduleOptions::new().header("tenant", &event.key))
+            .await
+            .unwrap();
+    }
+    T::commit(work).await;
+    let running = outbox.start().await.unwrap();
+    stage.schedule(&outbox, &dealt(6, 1)).await;
+    ledger.until_done(6).await;
+    assert_eq!(calls.all(), []);
+    assert!(outbox.admin().resume_handler("refunds").await.unwrap());
+    until_empty(&outbox).await;
+    running.shutdown().await;
+    assert_once_and_in_order(stage, &events, &calls).await;
+}
+
+/// Also asserts that the failure was charged to its own record alone.
+async fn assert_once_and_in_order<T: User>(stage: &Stage<T>, events: &[Placed], calls: &Calls) {
     let mut once = Vec::from_iter(events.iter().map(|event| format!("{}/{}", event.key, event.number)));
     once.sort();
     assert_eq!(T::effects(&stage.pool, &stage.tables).await, once);
     let calls = calls.all();
-    let rolled_back = calls.iter().filter(|(effect, _)| *effect == calls[0].0).count();
-    assert!(calls[0].0 != FAILING && rolled_back > 1, "the first call shared no transaction: {calls:?}");
     assert_eq!(Vec::from_iter(calls.iter().filter(|(_, attempt)| *attempt > 1)), [&(FAILING.to_owned(), 2)]);
     let retries =
         stage.signals.all().into_iter().filter(|signal| matches!(signal, Signal::RetryScheduled { .. }));
