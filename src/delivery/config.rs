@@ -30,13 +30,14 @@ pub struct DeliveryConfig {
     #[serde(with = "crate::support::duration::claim_lease")]
     pub claim_lease: Duration,
     /// The most records per fetch or claim. Default 8000: fetches then start at 1000 and grow while a backlog waits
-    /// for the database, and claims stay at 1000. Any other value is used from the start, and
-    /// [`max_in_flight`](field@Self::max_in_flight) must be at least as large.
+    /// for the database, and claims stay at 1000. Any other value is used from the start. One above 10,000 or above
+    /// [`max_in_flight`](field@Self::max_in_flight) is lowered to that, with a warning.
     pub batch_size: usize,
     /// The most records in memory, which is also the most calls that a crash repeats. Default 32,000: memory then
     /// starts at 4000, or twice the [`concurrency`](field@Self::concurrency) if that is more, and grows with the
-    /// fetches. Any other value is used from the start. A quarter of the initial value is kept for partitions that have
-    /// nothing in memory, and the calls of one of several handlers hold at most about a third of it.
+    /// fetches. Any other value is used from the start; one above 100,000 is lowered to that, with a warning. A quarter
+    /// of the initial value is kept for partitions that have nothing in memory, and the calls of one of several
+    /// handlers hold at most about a third of it.
     pub max_in_flight: usize,
     /// The most payload bytes in memory. Default 64 MiB. Lower it to save memory; raise it for large payloads.
     /// A single larger record is still delivered, alone.
@@ -74,8 +75,30 @@ pub struct DeliveryConfig {
 /// the limits: no value of the user is ever exceeded.
 const DEFAULT_SIZES: Sizes = Sizes { batch: 8_000, in_flight: 32_000 };
 const INITIAL_SIZES: Sizes = Sizes { batch: 1_000, in_flight: 4_000 };
+const LARGEST_SIZES: Sizes = Sizes { batch: 10_000, in_flight: 100_000 };
 
 impl DeliveryConfig {
+    /// Lowers sizes that are too large, and returns a warning for each. They are not rejected, because a program may
+    /// compute them from the defaults, which were eight times smaller in 0.1.1.
+    pub(crate) fn lower_sizes(&mut self) -> Vec<String> {
+        let lower = |name: &str, value: &mut usize, most: usize, reason: &str| {
+            let set = std::mem::replace(value, most.min(*value));
+            (set > most).then(|| {
+                format!("delivery.{name} is {set}, but {most} is used: {reason}; set it to {most} or less")
+            })
+        };
+        let limit = "that is its limit";
+        let mut warnings = vec![
+            lower("max_in_flight", &mut self.max_in_flight, LARGEST_SIZES.in_flight, limit),
+            lower("batch_size", &mut self.batch_size, LARGEST_SIZES.batch, limit),
+        ];
+        if self.batch_size != DEFAULT_SIZES.batch {
+            let reason = "a fetch must fit into delivery.max_in_flight";
+            warnings.push(lower("batch_size", &mut self.batch_size, self.max_in_flight, reason));
+        }
+        warnings.into_iter().flatten().collect()
+    }
+
     /// The limits of the memory while fetches have their initial size.
     pub(super) fn memory(&self) -> FetchLimits {
         let batch_size = match self.batch_size == DEFAULT_SIZES.batch {
@@ -140,20 +163,18 @@ impl DeliveryConfig {
 
     pub(crate) fn problems(&self, problems: &mut Vec<String>) {
         let counts = [
-            ("delivery.batch_size", self.batch_size, 10_000),
-            ("delivery.max_in_flight", self.max_in_flight, 100_000),
+            ("delivery.batch_size", self.batch_size.min(LARGEST_SIZES.batch), LARGEST_SIZES.batch),
+            (
+                "delivery.max_in_flight",
+                self.max_in_flight.min(LARGEST_SIZES.in_flight),
+                LARGEST_SIZES.in_flight,
+            ),
             ("delivery.concurrency", self.concurrency, 100_000),
             ("delivery.transactional_concurrency", self.transactional_concurrency, 1_000),
         ];
         for (name, value, most) in counts.into_iter().filter(|(_, value, most)| !(1..=*most).contains(value))
         {
             problems.push(format!("{name} is {value}, but must be from 1 to {most}"));
-        }
-        if self.max_in_flight < self.memory().batch_size {
-            problems.push(format!(
-                "delivery.max_in_flight is {}, but must be at least delivery.batch_size ({})",
-                self.max_in_flight, self.batch_size
-            ));
         }
         problems.extend(self.circuit_breaker.iter().flat_map(|it| it.problems("delivery.circuit_breaker")));
         if self.max_in_flight_bytes == 0 {

@@ -320,12 +320,16 @@ impl<DB: Database> OutboxBuilder<DB> {
     /// # Errors
     /// [`BuildError`] with all problems of its kind.
     pub async fn build(self) -> Result<Outbox<DB>, BuildError> {
-        let Self { mut registrations, grouping, mut states, mut observers, config, worker_pool, .. } = self;
+        let Self { mut registrations, grouping, mut states, mut observers, mut config, worker_pool, .. } =
+            self;
         let (this, dead_letters) = (This::new(), DeadLetterTable::default());
         states.insert(dead_letters.clone());
         states.provide(this.getter());
         self.around.apply(&mut registrations);
         config.validate()?;
+        for warning in config.delivery.lower_sizes() {
+            tracing::warn!("{warning}");
+        }
         let pool = self.pool.into_pool()?;
         let settings = config.store_settings();
         let defaults = defaults(&config, grouping);

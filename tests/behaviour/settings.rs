@@ -1,8 +1,9 @@
 //! Settings: defaults, texts, and all problems at once with their numbers.
 
-use std::time::Duration;
+use std::{sync::Arc, time::Duration};
 
 use keylane::{Backoff, BuildError, Config, OnFailure, OrderLevel, Outbox, RetryPolicy, memory::MemoryPool};
+use tracing::instrument::WithSubscriber;
 
 /// The field of a duration in the settings.
 type Setting = fn(&mut Config) -> &mut Duration;
@@ -92,7 +93,7 @@ fn all_problems_are_told_at_once_with_their_numbers() {
     let problems = problems(|config| {
         config.table_prefix = "Outbox-".to_owned();
         config.delivery.batch_size = 0;
-        config.delivery.max_in_flight = 200_000;
+        config.delivery.concurrency = 200_000;
         config.delivery.poll_interval = Duration::ZERO;
         config.cluster.rebalance_interval = s(4);
         config.cluster.stale_instance_timeout = s(8);
@@ -104,7 +105,7 @@ fn all_problems_are_told_at_once_with_their_numbers() {
         "table_prefix \"Outbox-\" is not valid",
         "delivery.poll_interval is 0s",
         "delivery.batch_size is 0, but must be from 1 to 10000",
-        "delivery.max_in_flight is 200000, but must be from 1 to 100000",
+        "delivery.concurrency is 200000, but must be from 1 to 100000",
         "cluster.instance_name has 0 bytes, but must have 1 to 255",
         "retry.jitter is -0.5, but must be a share from 0 to 1",
         "cluster.stale_instance_timeout is 8s",
@@ -137,11 +138,47 @@ fn a_problem_says_what_to_do() {
         call,
         ["database.call_timeout is 30s, but must be shorter than cluster.stale_instance_timeout (30s)"]
     );
-    let batch = problems(|config| (config.delivery.batch_size, config.delivery.max_in_flight) = (1000, 500));
-    assert_eq!(batch, ["delivery.max_in_flight is 500, but must be at least delivery.batch_size (1000)"]);
     let purge = problems(|config| config.cluster.purge_instances_after = s(60));
     assert_eq!(purge.len(), 1);
     assert!(purge[0].contains("60s") && purge[0].contains("ten times"), "{purge:?}");
+}
+
+/// Programs written for 0.1.1 may multiply or divide defaults that were smaller then.
+#[tokio::test]
+async fn sizes_that_are_too_large_are_lowered_with_a_warning() {
+    // With a single subscriber, tracing caches the disinterest of whichever thread reaches the warning first.
+    let _second = tracing::Dispatch::new(tracing_subscriber::registry());
+    let defaults = Config::default().delivery;
+    let (batch, in_flight) = (defaults.batch_size, defaults.max_in_flight);
+    for (set, used, warning) in [
+        (
+            (batch * 2, in_flight),
+            (10_000, in_flight),
+            Some("delivery.batch_size is 16000, but 10000 is used"),
+        ),
+        (
+            (batch, in_flight * 4),
+            (batch, 100_000),
+            Some("delivery.max_in_flight is 128000, but 100000 is used"),
+        ),
+        ((batch / 2, 500), (500, 500), Some("delivery.batch_size is 4000, but 500 is used")),
+        ((batch, 500), (batch, 500), None),
+        ((10_000, 100_000), (10_000, 100_000), None),
+    ] {
+        let mut config = Config::default();
+        (config.delivery.batch_size, config.delivery.max_in_flight) = set;
+        let (reader, writer) = std::io::pipe().unwrap();
+        let log = tracing_subscriber::fmt().with_writer(Arc::new(writer)).finish();
+        let outbox =
+            Outbox::builder(MemoryPool::new()).config(config).build().with_subscriber(log).await.unwrap();
+        assert_eq!((outbox.config().delivery.batch_size, outbox.config().delivery.max_in_flight), used);
+        drop(outbox);
+        let logged = std::io::read_to_string(reader).unwrap();
+        assert!(
+            warning.map_or(!logged.contains("delivery."), |text| logged.contains(text)),
+            "{set:?}: {logged}"
+        );
+    }
 }
 
 #[test]
