@@ -24,7 +24,8 @@ apt_install() { (
     as_root chmod 755 $policy
   fi
   apt() { as_root env DEBIAN_FRONTEND=noninteractive apt-get -qq -o DPkg::Lock::Timeout=300 "$@" 8>&-; }
-  if ! { apt update && apt install -y --no-install-recommends "$@"; } >"$S/apt.log" 2>&1 </dev/null; then
+  # An upgrade of libpq-dev would replace the files of a PostgreSQL server that is running.
+  if ! { apt update && apt install -y --no-upgrade --no-install-recommends "$@"; } >"$S/apt.log" 2>&1 </dev/null; then
     tail -n 20 "$S/apt.log" >&2
     exit 1
   fi
