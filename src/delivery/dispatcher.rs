@@ -13,7 +13,7 @@ use super::{
     config::DeliveryConfig,
     execute::{Event, ExecContext, Executor, ExecutorSetup},
     fetch::{FetchResult, Lookahead, Planner},
-    lanes::{Lanes, Wishes},
+    lanes::{Lanes, REVIEWED_AT_ONCE, Wishes},
     paused::Paused,
     settle::{Evicted, SettleQueue, Settler, Written},
     shares::Shares,
@@ -322,7 +322,10 @@ impl Dispatcher {
             if !self.outside.ownership.vitals().take_released().is_empty() {
                 self.lanes.parked().hurry();
             }
-            self.planner.read_stops_again(self.lanes.next_review());
+            // Pages must not add up behind a slow fetch or full memory, or the next fetch is slower still.
+            if self.planner.stops_to_read() < REVIEWED_AT_ONCE {
+                self.planner.read_stops_again(self.lanes.next_review());
+            }
             // If a partition was owned for as long as a call may take, without a crash, it is no longer
             // suspected.
             let calm = self.lanes.calm(self.outside.longest_hold, now);
@@ -360,7 +363,10 @@ mod tests {
     use super::*;
     use crate::{
         delivery::{fetch::Step, fixtures},
-        model::instance::Generation,
+        model::{
+            instance::Generation,
+            record::{Stop, StopReason},
+        },
         partition::{Partition, PartitionSet},
         rules::reading::Readings,
         store::{ErrorClass, StoreError},
@@ -407,9 +413,9 @@ mod tests {
         for (gone, writes) in [(PartitionSet::EMPTY, 1), (of_a, 0)] {
             let mut dispatcher = fixtures::dispatcher();
             let mut answer = answer(&mut dispatcher).await;
-            answer.stops = vec![crate::model::record::Stop {
+            answer.stops = vec![Stop {
                 lane: fixtures::record(1, "a").lane(),
-                reason: crate::model::record::StopReason::Blocked,
+                reason: StopReason::Blocked,
                 record: 1,
                 record_exists: false,
                 released_to: 0,
@@ -419,6 +425,26 @@ mod tests {
             assert_eq!(dispatcher.queue.next_batch().map_or(0, |batch| batch.len()), writes);
             assert_eq!(dispatcher.outside.ownership.permits_out(), 0);
         }
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn polls_that_no_fetch_follows_do_not_add_up_their_reviews() {
+        let mut dispatcher = fixtures::dispatcher();
+        let mut first = answer(&mut dispatcher).await;
+        let stop = |id| Stop {
+            lane: fixtures::record(id, &format!("key-{id}")).lane(),
+            reason: StopReason::Blocked,
+            record: id,
+            record_exists: true,
+            released_to: 0,
+        };
+        first.stops = (1..=5_000).map(stop).collect();
+        dispatcher.fetched(first);
+        for _ in 0..5 {
+            tokio::time::advance(DeliveryConfig::default().poll_interval * 2).await;
+            dispatcher.timer_fired();
+        }
+        assert_eq!(answer(&mut dispatcher).await.request.stops.keys.len(), 1_000);
     }
 
     #[tokio::test(start_paused = true)]

@@ -148,6 +148,11 @@ impl Planner {
         self.stop_reads.again(keys);
     }
 
+    /// The number of keys whose stops wait for the next fetch.
+    pub(in crate::delivery) fn stops_to_read(&self) -> usize {
+        self.stop_reads.waiting()
+    }
+
     /// Lanes were released in these partitions.
     pub(in crate::delivery) fn released(&mut self, partitions: PartitionSet) {
         self.budget.released(partitions);

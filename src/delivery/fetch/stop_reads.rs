@@ -27,6 +27,10 @@ impl StopReads {
         self.again.extend(keys);
     }
 
+    pub(super) fn waiting(&self) -> usize {
+        self.again.len()
+    }
+
     /// What the next fetch reads, which is of the partitions `of`. Keys are read again even in hot partitions outside
     /// of `of`, because no fetch of all partitions covers those.
     pub(super) fn begin(&mut self, of: PartitionSet, ownership: &Ownership) -> Scope {

@@ -19,6 +19,7 @@ mod table;
 mod turns;
 mod wishes;
 
+pub(super) use parked::REVIEWED_AT_ONCE;
 pub(super) use station::Lanes;
 pub(super) use survey::Survey;
 pub(super) use wishes::Wishes;

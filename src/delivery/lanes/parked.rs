@@ -11,7 +11,7 @@ use crate::{
 };
 
 /// The most stops that one poll reads again.
-const REVIEWED_AT_ONCE: usize = 1_000;
+pub(in crate::delivery) const REVIEWED_AT_ONCE: usize = 1_000;
 
 #[derive(Default)]
 pub(in crate::delivery) struct Parked {
