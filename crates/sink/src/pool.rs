@@ -25,9 +25,14 @@ impl<B: Broker> Pool<B> {
 
     /// Takes at most twice the timeout.
     pub(crate) async fn take(&self, config: &SinkConfig) -> Result<B::Connection, SendError> {
-        if let Some(connection) = self.take_idle() {
-            return Ok(connection);
+        match self.take_idle() {
+            Some(connection) => Ok(connection),
+            None => self.connect(config).await,
         }
+    }
+
+    /// Opens a new connection, unless that has just failed. Takes at most twice the timeout.
+    pub(crate) async fn connect(&self, config: &SinkConfig) -> Result<B::Connection, SendError> {
         let mut outage =
             timeout(config.timeout, self.outage.lock()).await.map_err(|_| SendError::TimedOut)?;
         if let Some((since, error)) = &*outage

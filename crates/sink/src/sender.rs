@@ -77,7 +77,7 @@ impl<B: Broker> Sender<B> {
                     }
                 }
             }
-            let results = connection.publish(&messages, Instant::now() + self.config.timeout).await;
+            let (results, is_lost) = self.publish(&mut connection, &flights, &messages).await;
             let has_timed_out = results.contains(&Err(SendError::TimedOut));
             let lone_outage = match &results[..] {
                 [Err(error @ SendError::Unavailable(_))] if !flights[0].outlook.broker_is_up => {
@@ -85,7 +85,7 @@ impl<B: Broker> Sender<B> {
                 }
                 _ => None,
             };
-            self.settle(&mut batch, number, &flights, results, !connection.is_open());
+            self.settle(&mut batch, number, &flights, results, is_lost);
             if has_timed_out {
                 return batch.results;
             }
@@ -98,6 +98,34 @@ impl<B: Broker> Sender<B> {
             self.pool.put(connection);
         }
         batch.results
+    }
+
+    /// Publishes a round within one timeout. Also returns whether its messages may have broken the connection.
+    ///
+    /// The broker may have failed since it acknowledged other messages. So before a message is blamed for a lost
+    /// connection, it must break a new one too.
+    async fn publish(
+        &self,
+        connection: &mut B::Connection,
+        flights: &[Flight],
+        messages: &[Outgoing<'_>],
+    ) -> (Vec<Result<(), SendError>>, bool) {
+        let deadline = Instant::now() + self.config.timeout;
+        let results = connection.publish(messages, deadline).await;
+        let is_lost = !connection.is_open();
+        let is_suspect = matches!(
+            (flights, &results[..]),
+            ([flight], [Err(SendError::Unavailable(_))]) if flight.outlook.broker_is_up
+        );
+        if !(is_lost && is_suspect) {
+            return (results, is_lost);
+        }
+        match timeout_at(deadline, self.pool.connect(&self.config)).await.unwrap_or(Err(SendError::TimedOut))
+        {
+            Ok(new) => *connection = new,
+            Err(error) => return (vec![Err(error)], false),
+        }
+        (connection.publish(messages, deadline).await, !connection.is_open())
     }
 
     /// Writes the messages of a round, and settles the records that have none.

@@ -51,9 +51,17 @@ macro_rules! destination {
             }
         }
 
+        impl $name {
+            fn sink_behind(gate: &Gate, timeout: Duration) -> impl Sink + use<> {
+                let config = SinkConfig::default().timeout(timeout).retry_after(RETRY_AFTER).concurrency(1);
+                BrokerSink::new(at(gate.address).$service(), config).unwrap()
+            }
+        }
+
         impl Gated for $name {
             fn gated(&self) -> (impl Sink, String) {
-                (Self::sink(crate::TIMEOUT), self.target())
+                let gate = Gate::to(variable("KEYLANE_TEST_MOTO"));
+                (Self::sink_behind(&gate, crate::TIMEOUT), self.target())
             }
         }
 
@@ -77,8 +85,7 @@ macro_rules! destination {
             }
 
             fn sink(timeout: Duration) -> impl Sink {
-                let config = SinkConfig::default().timeout(timeout).retry_after(RETRY_AFTER).concurrency(1);
-                BrokerSink::new(at(GATE.address).$service(), config).unwrap()
+                Self::sink_behind(&GATE, timeout)
             }
 
             async fn read(&self) -> Vec<Stored> {

@@ -1,7 +1,14 @@
 //! A TCP proxy in front of a server. It drops a connection on which the client sends [`POISON`], as a broker does that
 //! crashes on a message.
 
-use std::{io, net::SocketAddr};
+use std::{
+    io,
+    net::SocketAddr,
+    sync::{
+        Arc,
+        atomic::{AtomicUsize, Ordering::Relaxed},
+    },
+};
 
 use tokio::{
     io::{AsyncReadExt, AsyncWriteExt},
@@ -10,6 +17,8 @@ use tokio::{
 };
 
 pub const POISON: &str = "DropsTheConnection";
+/// Drops only the first two connections that carry it, as two outages would. No longer than [`POISON`].
+pub const UNLUCKY: &str = "MeetsTwoOutages";
 
 pub struct Gate {
     pub address: SocketAddr,
@@ -45,19 +54,25 @@ async fn accept(
     state: watch::Receiver<bool>,
 ) {
     let listener = TcpListener::from_std(listener).unwrap();
+    let unlucky = Arc::new(AtomicUsize::new(0));
     while let Ok((client, _)) = listener.accept().await {
-        let (server, mut state) = (server.clone(), state.clone());
+        let (server, mut state, unlucky) = (server.clone(), state.clone(), Arc::clone(&unlucky));
         tokio::spawn(async move {
             tokio::select! {
                 biased;
                 Ok(_) = state.wait_for(|is_open| !is_open) => {}
-                _ = forward(client, server, farewell) => {}
+                _ = forward(client, server, farewell, &unlucky) => {}
             }
         });
     }
 }
 
-async fn forward(mut client: TcpStream, server: String, farewell: &[u8]) -> io::Result<()> {
+async fn forward(
+    mut client: TcpStream,
+    server: String,
+    farewell: &[u8],
+    unlucky: &AtomicUsize,
+) -> io::Result<()> {
     let mut server = TcpStream::connect(server).await?;
     client.set_nodelay(true).and(server.set_nodelay(true))?;
     let ((mut from_client, mut to_client), (mut from_server, mut to_server)) =
@@ -68,7 +83,11 @@ async fn forward(mut client: TcpStream, server: String, farewell: &[u8]) -> io::
             // The end of the previous read stays, because the marker can span two.
             seen.drain(..seen.len().saturating_sub(POISON.len()));
             let old = seen.len();
-            if from_client.read_buf(&mut seen).await? == 0 || String::from_utf8_lossy(&seen).contains(POISON)
+            let has_ended = from_client.read_buf(&mut seen).await? == 0;
+            let text = String::from_utf8_lossy(&seen);
+            if has_ended
+                || text.contains(POISON)
+                || (text.contains(UNLUCKY) && unlucky.fetch_add(1, Relaxed) < 2)
             {
                 return io::Result::Ok(());
             }

@@ -14,6 +14,6 @@ pub mod webhook;
 mod worker;
 
 pub use destination::{Destination, Gated, Stored, TIMEOUT, assert_complete, first_occurrences, handler};
-pub use gate::{Gate, POISON};
+pub use gate::{Gate, POISON, UNLUCKY};
 pub use server::{exclusive, shared, variable};
 pub use worker::{TRACE_ID, Worker, numbered};

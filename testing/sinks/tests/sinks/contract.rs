@@ -5,8 +5,8 @@ use std::time::Duration;
 use keylane::{RawEvent, ScheduleOptions};
 use keylane_message::{Form, Route};
 use keylane_sink_tests::{
-    Destination, Gated, POISON, TIMEOUT, TRACE_ID, Worker, assert_complete, exclusive, first_occurrences,
-    handler, numbered, shared,
+    Destination, Gated, POISON, TIMEOUT, TRACE_ID, UNLUCKY, Worker, assert_complete, exclusive,
+    first_occurrences, handler, numbered, shared,
 };
 
 pub(crate) async fn worker<D: Destination>(routes: impl IntoIterator<Item = Route>) -> Worker {
@@ -114,6 +114,17 @@ pub(crate) async fn a_message_that_closes_the_connection_fails_alone<D: Gated>()
     let mut messages = to.read().await;
     messages.retain(|message| message.received().key.as_deref() != Some("steady"));
     assert_complete(&messages, 40, 3);
+}
+
+pub(crate) async fn a_message_that_meets_two_outages_is_not_blamed<D: Gated>() {
+    let (_lock, to) = (shared(D::SERVER).await, D::create().await);
+    let (sink, target) = to.gated();
+    let worker = Worker::start(handler(sink, [Route::to(target)])).await;
+    let unlucky = RawEvent::new("order.placed", "unlucky", format!("{UNLUCKY:?}"));
+    tokio::join!(worker.until_unavailable(), worker.schedule([unlucky]));
+    worker.schedule(numbered(1, 0..1)).await;
+    worker.drain().await;
+    assert!(to.read().await.iter().any(|message| message.received().key.as_deref() == Some("unlucky")));
 }
 
 pub(crate) async fn a_header_that_the_protocol_cannot_carry_blocks_nothing<D: Destination>() {

@@ -43,7 +43,12 @@ macro_rules! contract {
 
 macro_rules! poison {
     ($module:ident, $destination:ty) => {
-        tests!($module, $destination, a_message_that_closes_the_connection_fails_alone);
+        tests!(
+            $module,
+            $destination,
+            a_message_that_closes_the_connection_fails_alone,
+            a_message_that_meets_two_outages_is_not_blamed
+        );
     };
 }
 
@@ -67,7 +72,12 @@ poison!(rabbitmq_poison, keylane_sink_tests::rabbitmq::Queue);
 poison!(rocketmq_poison, keylane_sink_tests::rocketmq::Topic);
 poison!(sns_poison, keylane_sink_tests::aws::Topic);
 poison!(sqs_poison, keylane_sink_tests::aws::Queue);
-poison!(webhook_poison, keylane_sink_tests::webhook::Endpoint);
+// Webhooks have a rule of their own: two lost connections with a served request between them cost an attempt.
+tests!(
+    webhook_poison,
+    keylane_sink_tests::webhook::Endpoint,
+    a_message_that_closes_the_connection_fails_alone
+);
 
 kills!(kafka_kills, keylane_sink_tests::kafka::Topic);
 kills!(nats_kills, keylane_sink_tests::nats::Stream);
