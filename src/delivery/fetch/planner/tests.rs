@@ -7,7 +7,14 @@ use std::sync::Arc;
 use proptest::prelude::*;
 
 use super::*;
-use crate::{delivery::fixtures, model::record::Record, rules::reading::Statement};
+use crate::{
+    delivery::{
+        fetch::{answer::Answer, query::FetchResult},
+        fixtures,
+    },
+    model::record::Record,
+    rules::reading::Statement,
+};
 
 const CONFIG: usize = 64;
 
