@@ -24,6 +24,8 @@ const OWN: &[&str] = &[
     "group.protocol",
 ];
 
+const MAX_BATCH_SIZE: usize = 1_000;
+
 /// The settings of a consumer. `docs/consuming.md` lists all of them.
 #[derive(Clone)]
 #[must_use = "give it to Consumer::builder"]
@@ -173,7 +175,7 @@ impl ConsumerConfig {
     }
 
     /// Sets the most messages that share a transaction of a transactional handler. Default 1. If one of them
-    /// fails, all are handled again, one by one.
+    /// fails, all are handled again, one by one. A value above 1,000 is lowered to that, with a warning.
     pub fn batch_size(mut self, messages: usize) -> Self {
         self.batch_size = messages;
         self
@@ -238,6 +240,16 @@ impl ConsumerConfig {
         self.property("sasl.mechanism", "OAUTHBEARER")
     }
 
+    /// Lowers a batch size that is too large, and returns the warning. It is not rejected, because a program may pass on
+    /// the default of `delivery.batch_size`, which was within the limit in 0.1.1.
+    pub(crate) fn lower_batch_size(&mut self) -> Option<String> {
+        let set = self.batch_size;
+        self.batch_size = set.min(MAX_BATCH_SIZE);
+        (set > MAX_BATCH_SIZE).then(|| {
+            format!("batch_size is {set}, but its limit of {MAX_BATCH_SIZE} is used: set it to that or less")
+        })
+    }
+
     pub(crate) fn check(&self) -> Result<(), ConfigError> {
         if let Some(name) = self.properties.keys().find(|name| OWN.contains(&name.as_str())) {
             return Err(ConfigError::Own { name: name.clone() });
@@ -249,7 +261,7 @@ impl ConsumerConfig {
         if !(1..=10_000).contains(&self.concurrency) {
             return range("concurrency", self.concurrency.to_string(), "from 1 to 10000");
         }
-        if !(1..=1000).contains(&self.batch_size) {
+        if !(1..=MAX_BATCH_SIZE).contains(&self.batch_size) {
             return range("batch_size", self.batch_size.to_string(), "from 1 to 1000");
         }
         if !(64 * 1024..=1 << 30).contains(&self.queue_bytes) {

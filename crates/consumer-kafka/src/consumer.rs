@@ -133,7 +133,10 @@ impl ConsumerBuilder {
     ///
     /// # Errors
     /// [`ConfigError`].
-    pub fn start(self) -> Result<Running, ConfigError> {
+    pub fn start(mut self) -> Result<Running, ConfigError> {
+        if let Some(warning) = self.config.lower_batch_size() {
+            tracing::warn!(target: "keylane_consumer", "{warning}");
+        }
         self.config.check()?;
         if let Some((topic, declared)) = self.groups.iter().find(|(_, group)| *group != self.config.group) {
             return Err(ConfigError::Group { topic, declared, group: self.config.group });

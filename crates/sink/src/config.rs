@@ -4,6 +4,8 @@ use std::{fmt::Debug, ops::RangeInclusive, time::Duration};
 
 use crate::error::ConfigError;
 
+const MAX_BATCH_SIZE: usize = 1_000;
+
 /// The settings of a [`BrokerSink`](crate::BrokerSink). In a file, keys are named after the setters.
 #[derive(Clone, Debug, serde::Deserialize)]
 #[serde(default, deny_unknown_fields)]
@@ -46,7 +48,8 @@ impl SinkConfig {
         Self { retry_after, ..self }
     }
 
-    /// Sets the maximum number of records in a batch: 1 to 1,000. Default: 500.
+    /// Sets the maximum number of records in a batch: 1 to 1,000. Default: 500. A larger value is lowered with a
+    /// warning.
     pub fn batch_size(self, batch_size: usize) -> Self {
         Self { batch_size, ..self }
     }
@@ -56,6 +59,16 @@ impl SinkConfig {
         Self { concurrency, ..self }
     }
 
+    /// Lowers a batch size that is too large, and returns the warning. It is not rejected, because a program may pass on
+    /// the default of `delivery.batch_size`, which was within the limit in 0.1.1.
+    pub(crate) fn lower_batch_size(&mut self) -> Option<String> {
+        let set = self.batch_size;
+        self.batch_size = set.min(MAX_BATCH_SIZE);
+        (set > MAX_BATCH_SIZE).then(|| {
+            format!("batch_size is {set}, but its limit of {MAX_BATCH_SIZE} is used: set it to that or less")
+        })
+    }
+
     pub(crate) fn check(&self) -> Result<(), ConfigError> {
         const TIMES: RangeInclusive<Duration> = Duration::from_millis(100)..=Duration::from_secs(600);
         if self.source.is_empty() {
@@ -63,7 +76,7 @@ impl SinkConfig {
         }
         within("timeout", self.timeout, TIMES)?;
         within("retry_after", self.retry_after, TIMES)?;
-        within("batch_size", self.batch_size, 1..=1000)?;
+        within("batch_size", self.batch_size, 1..=MAX_BATCH_SIZE)?;
         within("concurrency", self.concurrency, 1..=64)
     }
 }

@@ -35,7 +35,10 @@ impl<B: Broker> BrokerSink<B> {
     ///
     /// # Errors
     /// A setting is out of range.
-    pub fn new(broker: B, config: SinkConfig) -> Result<Self, ConfigError> {
+    pub fn new(broker: B, mut config: SinkConfig) -> Result<Self, ConfigError> {
+        if let Some(warning) = config.lower_batch_size() {
+            tracing::warn!(target: "keylane_sink", broker = B::NAME, "{warning}");
+        }
         config.check()?;
         Ok(Self { routes: Routes::default(), sender: Sender::new(broker, config) })
     }

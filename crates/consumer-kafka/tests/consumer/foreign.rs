@@ -51,7 +51,8 @@ async fn a_cloud_event_is_identified_by_source_and_id() {
     for (source, id) in [("/a", "old"), ("/a", "1"), ("/b", "1"), ("/a", "1"), ("/b", "1"), ("/b", "2")] {
         send_event(&topic, source, id).await;
     }
-    for batch in [None, Some(1), Some(10)] {
+    // The outbox's default is above the consumer's limit.
+    for batch in [None, Some(1), Some(keylane::Config::default().delivery.batch_size)] {
         let group = broker::unused_name();
         consumed_earlier(&effects, "old", &group).await;
         assert_eq!(handled(&topic, &group, &effects, batch).await, ["/a 1", "/b 1", "/b 2"], "{batch:?}");

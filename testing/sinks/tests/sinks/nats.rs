@@ -1,10 +1,20 @@
 //! Subjects, deduplication and full streams.
 
-use keylane::RawEvent;
+use keylane::{Config, RawEvent};
 use keylane_message::{Route, Template};
+use keylane_nats::{Nats, NatsSink, SinkConfig};
 use keylane_sink_tests::{Destination, assert_complete, nats::Stream, numbered, shared};
 
 use crate::contract::worker;
+
+#[test]
+fn the_batch_size_of_the_outbox_is_lowered_to_the_limit() {
+    let sink =
+        |size| NatsSink::new(Nats::new("127.0.0.1:4222").unwrap(), SinkConfig::default().batch_size(size));
+    let shown = format!("{:?}", sink(Config::default().delivery.batch_size).unwrap());
+    assert!(shown.contains("batch_size: 1000,"), "{shown}");
+    assert!(sink(0).unwrap_err().to_string().contains("0 is out of range: use 1 to 1000"));
+}
 
 #[tokio::test]
 #[cfg_attr(not(feature = "server-tests"), ignore = "needs a server")]
