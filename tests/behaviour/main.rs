@@ -209,6 +209,7 @@ macro_rules! everywhere {
             shared_transactions {
                 calls_share_a_transaction_but_not_their_hook_or_their_failure
                 a_group_that_shares_transactions_keeps_its_order_across_a_pause
+                a_rolling_deploy_turns_sharing_on_beside_delayed_records
             }
             transactional_batches {
                 a_batch_is_committed_as_a_whole

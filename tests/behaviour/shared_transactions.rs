@@ -1,9 +1,10 @@
 //! Several calls of a single-record handler in one transaction.
 
-use std::{marker::PhantomData, sync::Arc};
+use std::{marker::PhantomData, sync::Arc, time::Duration};
 
 use keylane::{
     HandlerCall, HandlerError, Outbox, RawEvent, RecordTypes, Registration, ScheduleOptions, Signal, State,
+    admin::Status,
     handler::{BoxFuture, Context, Declare, Rate, TransactionalCall},
     inner::Tables,
     memory::{Memory, MemoryConnection, MemoryPool},
@@ -11,9 +12,9 @@ use keylane::{
 };
 
 use crate::{
-    ledger::{Ledger, Placed, dealt},
-    recorder::Log,
-    stage::{Stage, until_empty},
+    ledger::{Ledger, Placed, dealt, placed},
+    recorder::{Log, eventually},
+    stage::{Stage, until_count, until_empty},
     target::Connection,
     user::User,
 };
@@ -107,6 +108,47 @@ pub(crate) async fn a_group_that_shares_transactions_keeps_its_order_across_a_pa
     assert!(outbox.admin().resume_handler("refunds").await.unwrap());
     until_empty(&outbox).await;
     running.shutdown().await;
+    assert_once_and_in_order(stage, &events, &calls).await;
+}
+
+/// Each key has a reminder in the middle that is not due, and one at the end that falls due during the deploy.
+pub(crate) async fn a_rolling_deploy_turns_sharing_on_beside_delayed_records<T: User>(stage: &Stage<T>) {
+    const KEYS: u32 = 20;
+    T::make_effects(&stage.pool, &stage.tables).await;
+    let (calls, events) = (Calls::default(), dealt(KEYS, 7));
+    let books =
+        || Registration::transactional_call("books", RecordTypes::event::<Placed>(), Book::<T>(PhantomData));
+    let replica = async |books| {
+        let builder = stage.builder().await.state(stage.tables.clone()).state(Arc::clone(&calls));
+        builder.handler(books).around(with_tenant::<T>).build().await.unwrap()
+    };
+    let (old, new) = (replica(books()).await, replica(books().shared_transaction(50)).await);
+    let schedule = async |numbers: &[u32]| {
+        let mut work = T::begin(&stage.pool).await;
+        for (number, key) in numbers.iter().flat_map(|number| (1..=KEYS).map(move |key| (*number, key))) {
+            let event = placed(&format!("key-{key}"), number);
+            let options = ScheduleOptions::new().header("tenant", &event.key);
+            let options = match number {
+                0 => options.after(Duration::from_secs(3600)),
+                7 => options.after(Duration::from_millis(200)),
+                _ => options,
+            };
+            old.schedule_with(&mut work, &event, options).await.unwrap();
+        }
+        T::commit(work).await;
+    };
+
+    schedule(&[1, 2, 0, 3]).await;
+    let leaving = old.start().await.unwrap();
+    calls.until("a call", |calls| calls.first().map(drop)).await;
+    let joining = new.start().await.unwrap();
+    schedule(&[4, 5, 6, 7]).await;
+    leaving.shutdown().await;
+    let all_done =
+        async || (T::effects(&stage.pool, &stage.tables).await.len() >= events.len()).then_some(());
+    eventually("all effects", all_done).await;
+    until_count(&new, Status::Delayed, KEYS.into()).await;
+    joining.shutdown().await;
     assert_once_and_in_order(stage, &events, &calls).await;
 }
 
