@@ -56,8 +56,9 @@ BEGIN
     END IF;
     -- Rejects a key that is empty or too long.
     CALL {index}partition_of(record_key, key_partition);
-    SET due_at = IF(delay_seconds > 0, UTC_TIMESTAMP(6) + INTERVAL ROUND(delay_seconds * 1000000) MICROSECOND, NULL);
-    SET deadline = UTC_TIMESTAMP(6) + INTERVAL ROUND(expires_after_seconds * 1000000) MICROSECOND;
+    -- OceanBase limits an INTERVAL to 32 bits, which is 35 minutes in microseconds.
+    SET due_at = IF(delay_seconds > 0, TIMESTAMPADD(MICROSECOND, ROUND(delay_seconds * 1000000), UTC_TIMESTAMP(6)), NULL);
+    SET deadline = TIMESTAMPADD(MICROSECOND, ROUND(expires_after_seconds * 1000000), UTC_TIMESTAMP(6));
 
     -- An error undoes only its own statement, and a dedup key without its records would lose the event.
     IF dedup_key IS NOT NULL THEN
@@ -108,7 +109,7 @@ END;
 
 -- The procedure of version 4, without database names, and with MariaDB's limit on nesting in its error. MySQL keeps the
 -- old one: it can only drop and create a procedure, which would revoke the privileges of running producers.
-SET @keylane_replace = IF(VERSION() NOT LIKE '%MariaDB%', 'DO 0', CONCAT_WS(' ',
+SET @keylane_replace = CONCAT_WS(' ',
     'CREATE OR REPLACE PROCEDURE {outbox}schedule(',
         'IN record_type VARCHAR(1024) CHARACTER SET utf8mb4 COLLATE utf8mb4_bin,',
         'IN record_key  VARCHAR(1024) CHARACTER SET utf8mb4 COLLATE utf8mb4_bin,',
@@ -157,9 +158,8 @@ SET @keylane_replace = IF(VERSION() NOT LIKE '%MariaDB%', 'DO 0', CONCAT_WS(' ',
             'SIGNAL SQLSTATE ''45000'' SET MESSAGE_TEXT = problem;',
         'END IF;',
     'END'
-));
-PREPARE keylane_replace FROM @keylane_replace;
-EXECUTE keylane_replace;
-DEALLOCATE PREPARE keylane_replace;
+);
+-- Only MariaDB executes this comment. Other servers are not given a no-op to prepare, because EXECUTE can crash seekdb.
+/*M! EXECUTE IMMEDIATE @keylane_replace */;
 
 UPDATE {outbox}meta SET schema_version = 7 WHERE id = 1;
