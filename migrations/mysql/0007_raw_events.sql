@@ -159,7 +159,8 @@ SET @keylane_replace = CONCAT_WS(' ',
         'END IF;',
     'END'
 );
--- Only MariaDB executes this comment. Other servers are not given a no-op to prepare, because EXECUTE can crash seekdb.
-/*M! EXECUTE IMMEDIATE @keylane_replace */;
+-- MariaDB executes only the first comment, and MySQL, which rejects an empty statement, only the second. A prepared no-op
+-- would be plainer, but EXECUTE can crash seekdb.
+/*M! EXECUTE IMMEDIATE @keylane_replace */ /*!50700 DO 0 */;
 
 UPDATE {outbox}meta SET schema_version = 7 WHERE id = 1;

@@ -140,6 +140,8 @@ pub(crate) async fn older_tables_of_a_dba_are_brought_up<T: SqlTarget>(outbox: &
         by_hand.store.migrate().await.unwrap();
         by_hand.store.check().await.unwrap();
     }
+    // A retry would hide a migration that fails at first. sqlx records a duration only for one that did not.
+    assert_eq!(by_hand.number("SELECT count(*) FROM {outbox}migration WHERE execution_time < 0").await, 0);
     by_hand.schedule_keys(&["order-1"]).await;
 }
 
