@@ -75,11 +75,13 @@ pub(crate) async fn an_outcome_that_is_refused_keeps_its_own_key_waiting<T: Trig
 
 /// In claimed mode: the claim is kept, and longer than its first lease.
 pub(crate) async fn an_outcome_that_is_refused_keeps_its_claim<T: Triggers>(stage: &Stage<T>) {
+    // A busy machine can stall a process for two seconds, which must not end the lease.
+    const LEASE: Duration = Duration::from_secs(6);
     let ledger = Ledger::default();
     let mut config = stage.config.clone();
     config.mode = Mode::Claimed;
-    config.database.call_timeout = Duration::from_secs(1);
-    config.delivery.claim_lease = Duration::from_secs(2);
+    config.database.call_timeout = LEASE / 2;
+    config.delivery.claim_lease = LEASE;
     let keeper = [ledger.keeper("bookkeeper")];
     let outbox = stage.builder().await.config(config).handlers(keeper).build().await.unwrap();
     let running = outbox.start().await.unwrap();
@@ -88,16 +90,17 @@ pub(crate) async fn an_outcome_that_is_refused_keeps_its_claim<T: Triggers>(stag
     }
     let events: Vec<Placed> = ["bad", "good"].iter().flat_map(|key| run_of(key, 2)).collect();
     stage.schedule(&outbox, &events).await;
+    ledger.until(Step::Done, None, 4).await;
     until_count(&outbox, Status::Delayed, 2).await;
     let refused = |signal: &Signal| matches!(signal, Signal::StoreFailed { call: "settle", .. });
     let tries = stage.signals.count(refused);
-    // Each of the two is refused once in a try. The pauses are 1 s, 2 s and 4 s.
-    stage.signals.at_least(tries + 6, "three tries more", refused).await;
+    tokio::time::sleep(LEASE + Duration::from_secs(1)).await;
+    stage.signals.at_least(tries + 6, "further tries", refused).await;
     assert_eq!(ledger.steps(Step::Began).len(), 4, "it is tried to write it, not to handle it again");
     stage.execute(T::LET_GO).await;
     until_empty(&outbox).await;
     running.shutdown().await;
-    assert_eq!(ledger.steps(Step::Began).len(), 4);
+    assert_eq!(ledger.steps(Step::Began).len(), 4, "{:?}", stage.signals.all());
 }
 
 /// Writes an effect that the database refuses at the commit.
