@@ -159,8 +159,8 @@ SET @keylane_replace = CONCAT_WS(' ',
         'END IF;',
     'END'
 );
--- MariaDB executes only the first comment, and MySQL, which rejects an empty statement, only the second. A prepared no-op
--- would be plainer, but EXECUTE can crash seekdb.
-/*M! EXECUTE IMMEDIATE @keylane_replace */ /*!50700 DO 0 */;
+-- Only MariaDB executes these comments. What remains is a no-op, because MySQL rejects an empty statement. A prepared
+-- no-op would be plainer, but EXECUTE can crash seekdb.
+SET /*M! STATEMENT */ sql_notes = @@sql_notes /*M! FOR EXECUTE IMMEDIATE @keylane_replace */;
 
 UPDATE {outbox}meta SET schema_version = 7 WHERE id = 1;
