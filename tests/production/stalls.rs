@@ -148,6 +148,8 @@ pub(crate) async fn a_retrying_key_is_found_behind_many_blocked_ones<T: User + S
 ) {
     stage.config.retry = RetryPolicy::fixed(HOUR).max_delay(HOUR);
     stage.config.monitoring.max_undelivered_age = Duration::ZERO;
+    // An unoptimized build on a busy machine needs seconds to read 10,000 rows.
+    stage.config.database.call_timeout = Duration::from_secs(10);
     let (handler, _) = failing(&Ledger::default(), || HandlerError::new("busy"));
     let (outbox, running) = stage.run([handler]).await;
     let admin = outbox.admin();
