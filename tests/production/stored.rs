@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use keylane::{
     Outbox, ScheduleOptions,
-    admin::{Filter, Status},
+    admin::{Filter, StallCause, Status},
     database::Database,
     testing::{run_until_idle, scheduled},
 };
@@ -20,6 +20,7 @@ use crate::{
 const SCHEMA_2: &str = include_str!("../golden/schema-2.sql");
 const SCHEMA_5: &str = include_str!("../golden/schema-5.sql");
 const SCHEMA_6: &str = include_str!("../golden/schema-6.sql");
+const SCHEMA_7: &str = include_str!("../golden/schema-7.sql");
 
 pub(crate) async fn data_of_schema_2_opens_whole<T: SqlTarget>(stage: &mut Stage<T>) {
     let (outbox, ledger) = upgraded(stage, 2, SCHEMA_2).await;
@@ -52,6 +53,26 @@ pub(crate) async fn data_of_schema_6_opens_whole<T: SqlTarget>(stage: &mut Stage
     assert!(admin.resume_handler("mail").await.unwrap() && admin.retire_handler("post").await.unwrap());
     let cancelled = outbox.transaction(async |tx| outbox.cancel_dedup_key(tx, "user-456", "reminder").await);
     assert_eq!(cancelled.await.unwrap(), 1);
+    assert_rows_of_schema_2(stage, &outbox, &ledger).await;
+}
+
+pub(crate) async fn data_of_schema_7_opens_whole<T: SqlTarget>(stage: &mut Stage<T>) {
+    let (outbox, ledger) = upgraded(stage, 7, &[SCHEMA_2, SCHEMA_5, SCHEMA_6, SCHEMA_7].concat()).await;
+    let admin = outbox.admin();
+    let raw = admin.record(9).await.unwrap().unwrap();
+    let content = (raw.record.content_type.as_str(), raw.record.payload.as_slice());
+    assert_eq!((raw.status, content), (Status::Delayed, ("text/csv; header=absent", "7;\"ä\"".as_bytes())));
+    let stalls = admin.overview().await.unwrap().stalls;
+    let outage = stalls.iter().find(|stall| stall.handler == "sms").unwrap();
+    assert_eq!((outage.cause, outage.last_error.as_deref()), (StallCause::CircuitOpen, Some("status 500")));
+
+    assert_eq!(stage.execute("DELETE FROM {outbox}instance WHERE name = 'shop-2'").await, 1);
+    assert!(admin.retire_handler("letters").await.unwrap() && admin.retire_handler("post").await.unwrap());
+    assert!(admin.resume_handler("mail").await.unwrap());
+    for (key, dedup_key) in [("A", "invoice-7"), ("user-456", "reminder")] {
+        let cancelled = outbox.transaction(async |tx| outbox.cancel_dedup_key(tx, key, dedup_key).await);
+        assert_eq!(cancelled.await.unwrap(), 1);
+    }
     assert_rows_of_schema_2(stage, &outbox, &ledger).await;
 }
 
