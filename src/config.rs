@@ -13,7 +13,7 @@ use crate::{
         retry::{LONGEST, RetryPolicy},
     },
     store::{Completed, DatabaseConfig, Mode, StoreSettings, Tables},
-    support::setters::setters,
+    support::setters::{number_setters, setters},
     telemetry::MonitoringConfig,
 };
 
@@ -190,25 +190,31 @@ setters! { Config {
 
 setters! { ScheduleConfig {
     order: OrderLevel,
-    max_payload_bytes: usize,
-    max_header_bytes: usize,
     route_refresh: Duration,
     require_transaction: bool
+} }
+
+number_setters! { ScheduleConfig {
+    max_payload_bytes: usize,
+    max_header_bytes: usize
 } }
 
 setters! { DeliveryConfig {
     poll_interval: Duration,
     claim_lease: Duration,
+    handler_timeout: Duration,
+    stop_on_first_failure: bool
+    ; some on_failure: OnFailure
+    ; some circuit_breaker: crate::rules::breaker::CircuitBreaker
+} }
+
+number_setters! { DeliveryConfig {
     batch_size: usize,
     max_in_flight: usize,
     max_in_flight_bytes: usize,
     concurrency: usize,
     transactional_concurrency: usize,
-    handler_timeout: Duration,
-    stop_on_first_failure: bool,
     max_crashes: u32
-    ; some on_failure: OnFailure
-    ; some circuit_breaker: crate::rules::breaker::CircuitBreaker
 } }
 
 setters! { ClusterConfig {
@@ -230,14 +236,17 @@ setters! { RetentionConfig {
 } }
 
 setters! { MonitoringConfig {
-    max_pending: u64,
-    max_retrying: u64,
-    max_failed: u64,
     max_ready_age: Duration,
     max_unroutable_age: Duration,
     max_undelivered_age: Duration,
     sample_interval: Duration
     ; some name: String
+} }
+
+number_setters! { MonitoringConfig {
+    max_pending: u64,
+    max_retrying: u64,
+    max_failed: u64
 } }
 
 setters! { DatabaseConfig {

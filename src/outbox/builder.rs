@@ -12,20 +12,22 @@ use crate::{
     config::{Config, ConfigError},
     database::{Database, Pool},
     handler::{
-        Around, DeadLetterTable, Defaults, Grouping, Registration, Registry, RegistryError, States,
+        Around, DeadLetterTable, Grouping, Registration, Registry, RegistryError, States,
         TransactionalBatchCall,
     },
     model::record::Headers,
     outbox::{Outbox, this::This},
+    rules::breaker::CircuitBreaker,
     runtime::parts::Parts,
     schedule::{DefaultHeaders, Routes, Scheduler},
     state::notifications::{Announcer, Owned},
-    store::{Mode, OpenError, TransactionalRun},
+    store::{OpenError, TransactionalRun},
     support::commit_wake::CommitWake,
     telemetry::{LogObserver, Observer, Observers, export},
 };
 
 mod checks;
+mod defaults;
 pub(super) mod pool;
 
 /// Why an outbox was not built.
@@ -58,6 +60,7 @@ pub struct OutboxBuilder<DB: Database> {
     pool: PoolSource<DB>,
     worker_pool: Option<DB::Pool>,
     config: Config,
+    circuit_breaker: Option<CircuitBreaker>,
     registrations: Vec<Registration>,
     grouping: Option<Grouping>,
     states: States,
@@ -91,6 +94,7 @@ impl<DB: Database> OutboxBuilder<DB> {
             pool,
             worker_pool: None,
             config: Config::default(),
+            circuit_breaker: None,
             registrations: Vec::new(),
             grouping: None,
             states: States::default(),
@@ -201,7 +205,8 @@ impl<DB: Database> OutboxBuilder<DB> {
         self
     }
 
-    /// Gives a [circuit breaker](crate::CircuitBreaker) to each handler that makes no choice of its own.
+    /// Gives a [circuit breaker](crate::CircuitBreaker) to each handler that makes no choice of its own. It takes precedence
+    /// over `delivery.circuit_breaker` in the [`config`](Self::config), whichever is set first.
     ///
     /// ```
     #[doc = include_str!("../doc/outbox.txt")]
@@ -210,8 +215,8 @@ impl<DB: Database> OutboxBuilder<DB> {
     /// # Ok(())
     /// # }
     /// ```
-    pub fn circuit_breaker(mut self, breaker: crate::rules::breaker::CircuitBreaker) -> Self {
-        self.config.delivery.circuit_breaker = Some(breaker);
+    pub fn circuit_breaker(mut self, breaker: CircuitBreaker) -> Self {
+        self.circuit_breaker = Some(breaker);
         self
     }
 
@@ -326,13 +331,14 @@ impl<DB: Database> OutboxBuilder<DB> {
         states.insert(dead_letters.clone());
         states.provide(this.getter());
         self.around.apply(&mut registrations);
+        config.delivery.circuit_breaker = self.circuit_breaker.or(config.delivery.circuit_breaker);
         config.validate()?;
         for warning in config.delivery.lower_sizes() {
             tracing::warn!("{warning}");
         }
         let pool = self.pool.into_pool()?;
         let settings = config.store_settings();
-        let defaults = defaults(&config, grouping);
+        let defaults = defaults::defaults(&config, grouping);
         let ordered = defaults.ordered;
         let adopt = |call: &(dyn std::any::Any + Send + Sync)| -> Option<Arc<dyn TransactionalRun>> {
             let call = call.downcast_ref::<Arc<dyn TransactionalBatchCall<DB>>>()?;
@@ -381,18 +387,5 @@ impl<DB: Database> OutboxBuilder<DB> {
             shutdown: self.shutdown,
             started: AtomicBool::new(false),
         }))
-    }
-}
-
-fn defaults(config: &Config, grouping: Option<Grouping>) -> Defaults {
-    let ordered = config.mode == Mode::Partitioned;
-    Defaults {
-        retry: config.retry.clone(),
-        timeout: config.delivery.handler_timeout,
-        stop_on_first_failure: config.delivery.stop_on_first_failure && ordered,
-        on_failure: config.delivery.on_failure,
-        circuit_breaker: config.delivery.circuit_breaker.clone(),
-        ordered,
-        grouping,
     }
 }

@@ -5,34 +5,37 @@ use std::time::Duration;
 use serde::{Deserialize, Serialize};
 
 use super::retry::LONGEST;
-use crate::support::setters::setters;
+use crate::support::setters::{number_setters, setters};
 
 /// The most distinct keys that a circuit keeps track of.
-pub(super) const MOST_KEYS: usize = 65_536;
+const MOST_KEYS: usize = 65_536;
 
-/// Stops calling a handler whose target is down, and resumes when the target has recovered.
+/// Keeps an outage of a handler's target from failing its records, and from costing many calls.
 ///
-/// The circuit opens when calls for [`keys`](field@Self::keys) distinct keys have failed and none has succeeded
-/// in between. The handler's records then stay in the table, and one of them at a time is tried as a probe. No attempt
-/// counts meanwhile, for at most [`RetryPolicy::max_unavailable`](field@crate::RetryPolicy::max_unavailable). The
-/// first success closes the circuit. Each instance has one circuit per handler.
+/// Behind a breaker, a repeated failure counts as an attempt only if the target has served another call since the record's
+/// previous failure. Otherwise the record waits, for at most
+/// [`RetryPolicy::max_unavailable`](field@crate::RetryPolicy::max_unavailable).
+///
+/// The circuit opens when calls for [`keys`](field@Self::keys) distinct keys have failed and none has succeeded in between.
+/// The handler's records then stay in the table, single ones are tried as probes, and the first that succeeds closes the
+/// circuit. Each instance has one circuit per handler, and one per [destination](crate::Delivery::sends_to) that it names.
 ///
 /// ```
 /// use std::time::Duration;
 /// use keylane::CircuitBreaker;
 ///
-/// let patient = CircuitBreaker::default().keys(50_usize).ramp_up(Duration::from_secs(60));
+/// let patient = CircuitBreaker::default().keys(50).ramp_up(Duration::from_secs(60));
 /// assert_eq!(patient.probe_interval, Duration::from_secs(1));
 /// ```
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 #[non_exhaustive]
 pub struct CircuitBreaker {
-    /// How many distinct keys must fail in a row to open the circuit, from 2 to 65,536. Default 10. Lower it if the
-    /// handler has few keys; raise it if many records fail for reasons of their own.
+    /// How many distinct keys must fail in a row to open the circuit, from 2 to 65,536. Default 10. It has no effect on
+    /// which failures count. Raise it if many records fail for reasons of their own.
     pub keys: usize,
-    /// The time until the first probe. It doubles with each probe that fails. Default 1 s. Raise it if failed calls
-    /// are expensive.
+    /// The time until the first probe. It doubles with each probe that fails. Up to ten new records are tried
+    /// per interval too. Default 1 s. Raise it if failed calls are expensive.
     #[serde(with = "crate::support::duration::probe_interval")]
     pub probe_interval: Duration,
     /// The longest time between two probes, and so the longest delay before a recovery is noticed. Default 10 s.
@@ -57,10 +60,13 @@ impl Default for CircuitBreaker {
 }
 
 setters! { CircuitBreaker {
-    keys: usize,
     probe_interval: Duration,
     max_probe_interval: Duration,
     ramp_up: Duration
+} }
+
+number_setters! { CircuitBreaker {
+    keys: usize
 } }
 
 impl CircuitBreaker {
@@ -70,7 +76,7 @@ impl CircuitBreaker {
         let mut problems = Vec::new();
         if !(2..=MOST_KEYS).contains(keys) {
             problems.push(format!(
-                "{at}.keys is {keys}, but must be from 2 to {MOST_KEYS}: one key cannot tell an outage from a bad record"
+                "{at}.keys is {keys}, but must be from 2 to {MOST_KEYS}: one bad record must not stop the calls"
             ));
         }
         if *probe_interval < Duration::from_millis(1) {
