@@ -1,14 +1,17 @@
-//! The error of a handler, and the failure that a fallback handler receives.
+//! The error of a handler.
 
 use std::{borrow::Cow, error::Error, fmt, sync::Arc, time::Duration};
 
 use crate::{
-    model::record::Delivery,
     rules::retry::{Fault, RetryPolicy},
     support::unwind::caught,
 };
 
 mod context;
+mod failure;
+mod wrapped;
+
+pub use failure::Failure;
 
 /// An error that declares how it is retried.
 ///
@@ -83,10 +86,22 @@ pub struct HandlerError(Box<Facts>);
 /// moved several times.
 struct Facts {
     source: Source,
+    /// The causes of a wrapped `HandlerError`, which its wrappers cannot name as their source.
+    hidden_causes: Vec<String>,
+    meaning: Meaning,
+}
+
+/// What an error means for its record.
+#[derive(Clone)]
+struct Meaning {
     class: Option<Cow<'static, str>>,
     permanent: bool,
     unavailable: bool,
+    /// Whether an unavailable target is only a guess, which its other calls can refute.
+    is_refutable: bool,
     retry_after: Option<Duration>,
+    /// Whether the target has asked for the delay, and so is up.
+    is_pacing: bool,
     policy: Option<Arc<RetryPolicy>>,
     kind: FailureKind,
 }
@@ -121,14 +136,19 @@ impl FailureKind {
 }
 
 impl HandlerError {
-    /// An error that the retry policy decides about.
+    /// An error that the retry policy decides about. If it wraps a `HandlerError` and shows it in its message, as
+    /// [`TransactionError`](crate::TransactionError) and the errors of the inbox do, it means what that one means.
     pub fn new(error: impl Into<Box<dyn Error + Send + Sync>>) -> Self {
-        Facts::of(error).into_error()
+        let source = Source(Some(error.into()));
+        let (meaning, hidden_causes) = wrapped::within(&source).unwrap_or((Meaning::ORDINARY, Vec::new()));
+        Self(Box::new(Facts { source, hidden_causes, meaning }))
     }
 
     /// An error that no retry can fix: the fallback handler is called, or the record is FAILED.
     pub fn permanent(error: impl Into<Box<dyn Error + Send + Sync>>) -> Self {
-        Facts { permanent: true, ..Facts::of(error) }.into_error()
+        let mut error = Self::new(error);
+        error.0.meaning.permanent = true;
+        error
     }
 
     /// Converts an `anyhow` error. A `HandlerError` inside it keeps its effect on retries, even under added
@@ -139,26 +159,24 @@ impl HandlerError {
     /// let error = anyhow::anyhow!(HandlerError::permanent("declined")).context("billing");
     /// assert!(HandlerError::from_anyhow(error).fault().permanent);
     /// ```
-    pub fn from_anyhow(mut error: anyhow::Error) -> Self {
-        let Some(Self(inner)) = error.downcast_mut::<Self>() else { return Self::new(error) };
-        let facts =
-            Facts { source: Source(None), class: inner.class.take(), policy: inner.policy.take(), ..**inner };
-        // anyhow treats the inner error as a message and would drop its causes.
-        let text = Self(std::mem::replace(inner, Box::new(Facts::of("")))).text(usize::MAX);
-        **inner = Facts::of(text);
-        Facts { source: Source(Some(error.into())), ..facts }.into_error()
+    pub fn from_anyhow(error: anyhow::Error) -> Self {
+        Self::new(error)
     }
 
     /// An error that declares how it is retried.
     pub fn classified<E: ClassifiedError>(error: E) -> Self {
-        let facts = Facts {
+        let (unavailable, retry_after) = (error.is_unavailable(), error.retry_after());
+        let meaning = Meaning {
             class: error.class().map(Cow::Borrowed),
             permanent: error.is_permanent(),
-            unavailable: error.is_unavailable(),
-            retry_after: error.retry_after(),
-            ..Facts::of(error)
+            unavailable,
+            retry_after,
+            is_pacing: retry_after.is_some() && !unavailable,
+            ..Meaning::ORDINARY
         };
-        facts.into_error()
+        let mut error = Self::new(error);
+        error.0.meaning = meaning;
+        error
     }
 
     /// The handler's target is unreachable (a broker, a mail server). No attempt counts, the lane waits, and
@@ -185,21 +203,31 @@ impl HandlerError {
     /// Makes this error uncounted as [`HandlerError::unavailable`] is, with this error's text.
     #[must_use]
     pub fn uncounted(mut self, after: Duration) -> Self {
-        (self.0.unavailable, self.0.retry_after) = (true, Some(after));
+        (self.0.meaning.unavailable, self.0.meaning.retry_after) = (true, Some(after));
+        self
+    }
+
+    /// Makes an [`uncounted`](Self::uncounted) error count after all if the target has served another call since the
+    /// record's previous failure. Use it for a timeout or a lost connection, which one bad record can cause too. It works
+    /// with and without a circuit breaker.
+    #[must_use]
+    pub fn unless_target_works(mut self) -> Self {
+        self.0.meaning.is_refutable = true;
         self
     }
 
     /// Sets the class that `retry_on` and `never_on` lists name.
     #[must_use]
     pub fn class(mut self, class: impl Into<Cow<'static, str>>) -> Self {
-        self.0.class = Some(class.into());
+        self.0.meaning.class = Some(class.into());
         self
     }
 
-    /// Sets the delay before the next attempt. The policy's `max_delay` is the upper limit.
+    /// Sets the delay before the next attempt, as a target asks for it with `Retry-After`. The policy's `max_delay` is the
+    /// upper limit. A target that paces its callers is up, so these errors raise no outage alarm at once.
     #[must_use]
     pub fn retry_after(mut self, delay: Duration) -> Self {
-        self.0.retry_after = Some(delay);
+        (self.0.meaning.retry_after, self.0.meaning.is_pacing) = (Some(delay), true);
         self
     }
 
@@ -214,18 +242,20 @@ impl HandlerError {
     /// ```
     #[must_use]
     pub fn with_policy(mut self, policy: Arc<RetryPolicy>) -> Self {
-        self.0.policy = policy.problems("retry").is_empty().then_some(policy);
+        self.0.meaning.policy = policy.problems("retry").is_empty().then_some(policy);
         self
     }
 
     /// The policy set by [`with_policy`](Self::with_policy), if any.
     pub fn policy(&self) -> Option<&RetryPolicy> {
-        self.0.policy.as_deref()
+        self.0.meaning.policy.as_deref()
     }
 
     pub(crate) fn of_kind(kind: FailureKind, error: impl Into<Box<dyn Error + Send + Sync>>) -> Self {
         let permanent = matches!(kind, FailureKind::Decode | FailureKind::Expired);
-        Facts { kind, permanent, ..Facts::of(error) }.into_error()
+        let mut error = Self::new(error);
+        error.0.meaning = Meaning { kind, permanent, ..Meaning::ORDINARY };
+        error
     }
 
     pub(crate) fn timed_out(limit: Duration) -> Self {
@@ -245,12 +275,20 @@ impl HandlerError {
 
     /// What ended the attempt.
     pub fn kind(&self) -> FailureKind {
-        self.0.kind
+        self.0.meaning.kind
+    }
+
+    pub(crate) fn is_refutable(&self) -> bool {
+        self.0.meaning.is_refutable
+    }
+
+    pub(crate) fn is_pacing(&self) -> bool {
+        self.0.meaning.is_pacing
     }
 
     /// The facts of the failure for the retry rule.
     pub fn fault(&self) -> Fault<'_> {
-        let Facts { class, permanent, unavailable, retry_after, kind, .. } = &*self.0;
+        let Meaning { class, permanent, unavailable, retry_after, kind, .. } = &self.0.meaning;
         Fault {
             permanent: *permanent,
             class: class.as_deref(),
@@ -263,13 +301,7 @@ impl HandlerError {
 
     /// The texts of the error's sources, outermost first, without the error itself.
     pub fn chain(&self) -> Vec<String> {
-        let mut texts = Vec::new();
-        let mut source = self.0.source.cause();
-        while let Some(error) = source.filter(|_| texts.len() < CHAIN_LIMIT) {
-            texts.push(text_of(error));
-            source = caught(|| error.source()).ok().flatten();
-        }
-        texts
+        self.0.source.errors().skip(1).map(text_of).chain(self.0.hidden_causes.iter().cloned()).collect()
     }
 
     /// The error and its sources in one line without control characters, cut to `limit` bytes.
@@ -290,22 +322,17 @@ fn one_line(error: &str, chain: &[String], limit: usize) -> String {
     text
 }
 
-impl Facts {
-    fn of(error: impl Into<Box<dyn Error + Send + Sync>>) -> Self {
-        Self {
-            source: Source(Some(error.into())),
-            class: None,
-            permanent: false,
-            unavailable: false,
-            retry_after: None,
-            policy: None,
-            kind: FailureKind::Error,
-        }
-    }
-
-    fn into_error(self) -> HandlerError {
-        HandlerError(Box::new(self))
-    }
+impl Meaning {
+    const ORDINARY: Self = Self {
+        class: None,
+        permanent: false,
+        unavailable: false,
+        is_refutable: false,
+        retry_after: None,
+        is_pacing: false,
+        policy: None,
+        kind: FailureKind::Error,
+    };
 }
 
 /// The longest chain of causes that is read, because an error may name itself as its source.
@@ -319,8 +346,10 @@ impl Source {
         self.0.as_deref().map(|error| error as &(dyn Error + 'static))
     }
 
-    fn cause(&self) -> Option<&(dyn Error + 'static)> {
-        self.error().and_then(|error| caught(|| error.source()).ok().flatten())
+    /// The error and its causes.
+    fn errors(&self) -> impl Iterator<Item = &(dyn Error + 'static)> {
+        let errors = std::iter::successors(self.error(), |error| caught(|| (*error).source()).ok().flatten());
+        errors.take(1 + CHAIN_LIMIT)
     }
 }
 
@@ -332,7 +361,7 @@ impl Drop for Source {
     }
 }
 
-fn text_of(error: &dyn Error) -> String {
+fn text_of(error: &(dyn Error + 'static)) -> String {
     caught(|| error.to_string()).unwrap_or_else(|panic| format!("(the text of the error {panic})"))
 }
 
@@ -344,14 +373,15 @@ impl<E: Error + Send + Sync + 'static> From<E> for HandlerError {
 
 impl fmt::Display for HandlerError {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        wrapped::shown(self);
         f.write_str(&self.0.source.error().map(text_of).unwrap_or_default())
     }
 }
 
 impl fmt::Debug for HandlerError {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let Facts { source, class, permanent, unavailable, retry_after, kind, .. } = &*self.0;
-        let source = caught(|| format!("{:?}", source.0)).unwrap_or_else(|panic| panic);
+        let Meaning { class, permanent, unavailable, retry_after, kind, .. } = &self.0.meaning;
+        let source = caught(|| format!("{:?}", self.0.source.0)).unwrap_or_else(|panic| panic);
         f.debug_struct("HandlerError")
             .field("source", &format_args!("{source}"))
             .field("class", class)
@@ -362,37 +392,3 @@ impl fmt::Debug for HandlerError {
             .finish()
     }
 }
-
-/// The failure of a record, for its fallback handler.
-#[derive(Clone, Debug)]
-#[non_exhaustive]
-pub struct Failure {
-    /// The delivery of the record, as the handler received it.
-    pub delivery: Delivery,
-    /// The number of attempts of the handler.
-    pub attempts: u32,
-    /// The text of the last error.
-    pub error: String,
-    /// The texts of the last error's sources, outermost first.
-    pub chain: Vec<String>,
-    /// The class that the last error declared.
-    pub class: Option<String>,
-    /// What ended the last attempt.
-    pub kind: FailureKind,
-    /// Whether the retries were spent. If not, the error was one that is not retried.
-    pub retries_exhausted: bool,
-    /// The age of the record at its fetch, by the database's clock, plus the duration of the last attempt.
-    pub since_scheduled: Duration,
-    /// The duration of the last attempt.
-    pub last_attempt_took: Duration,
-}
-
-impl Failure {
-    /// The error and its sources in one line of at most 1,000 bytes, without control characters.
-    pub fn text(&self) -> String {
-        one_line(&self.error, &self.chain, FAILURE_LIMIT_BYTES)
-    }
-}
-
-/// The longest text of a failure, in bytes.
-const FAILURE_LIMIT_BYTES: usize = 1000;

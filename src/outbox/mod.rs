@@ -19,6 +19,7 @@ use crate::{
     admin::Admin,
     config::Config,
     database::Database,
+    handler::ClassifiedError,
     model::record::{Named, OutboxEvent},
     runtime::{claiming, partitioned, parts::Parts, readiness::StartError, running::Running},
     schedule::{Caller, RawEvent, ScheduleError, ScheduleOptions, Scheduled},
@@ -45,11 +46,29 @@ pub enum TransactionError<E> {
     #[error("transaction could not begin: {0}")]
     Begin(StoreError),
     /// The work failed, and the transaction was rolled back.
-    #[error("the work in the transaction failed: {0}")]
+    #[error("the work in the transaction failed: {0:#}")]
     Work(E),
     /// The commit failed or its reply was lost: the transaction may be committed or not.
     #[error("whether the commit happened is not known: {0}")]
     Commit(StoreError),
+}
+
+impl<E: ClassifiedError> ClassifiedError for TransactionError<E> {
+    fn class(&self) -> Option<&'static str> {
+        if let Self::Work(error) = self { error.class() } else { None }
+    }
+
+    fn is_permanent(&self) -> bool {
+        matches!(self, Self::Work(error) if error.is_permanent())
+    }
+
+    fn retry_after(&self) -> Option<std::time::Duration> {
+        if let Self::Work(error) = self { error.retry_after() } else { None }
+    }
+
+    fn is_unavailable(&self) -> bool {
+        matches!(self, Self::Work(error) if error.is_unavailable())
+    }
 }
 
 impl<DB: Database> Outbox<DB> {

@@ -67,7 +67,7 @@ impl std::fmt::Debug for InboxError {
 #[non_exhaustive]
 pub enum OnceError<E> {
     /// The work failed. Its effects were rolled back.
-    #[error("the work failed: {0}")]
+    #[error("the work failed: {0:#}")]
     Work(E),
     /// Another consumer holds the message: let the broker deliver it again.
     #[error("the message {event_id} is in progress: {owner} holds it for another {left:?}")]

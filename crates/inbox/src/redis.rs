@@ -33,7 +33,7 @@ pub struct RedisInbox<C = ConnectionManager> {
 #[non_exhaustive]
 pub enum RedisInboxError<E> {
     /// The work failed, and may run again.
-    #[error("the work failed: {0}")]
+    #[error("the work failed: {0:#}")]
     Work(E),
     /// Another consumer is working on the message.
     #[error("the message is in progress: another consumer holds it for {left:?}")]
