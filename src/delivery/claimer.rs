@@ -11,12 +11,10 @@ use tokio::{sync::watch, time::Instant};
 
 use super::{
     background::{Task, result_of},
-    circuits::Circuits,
     claims::{Claims, Wanted, Writer, Written},
     config::DeliveryConfig,
     execute::{Event, ExecContext, Executor, ExecutorSetup},
-    paused::Paused,
-    probe::Search,
+    outage::{Circuits, Paused, Search},
     shares::Shares,
 };
 use crate::{
@@ -192,7 +190,8 @@ impl Claimer {
 
     /// Runs after every event, because a claim or a run that began before a pause can queue records.
     fn follow_circuits(&mut self) {
-        let review = self.circuits.review(|id| self.paused.is_by_operator(id), |id| self.claims.is_held(id));
+        let review =
+            self.circuits.review(|id| self.paused.is_by_operator(id), |_, id| self.claims.is_held(id));
         self.claims.ramp(&review.limits);
         if self.paused.follow(review, &self.registry) {
             self.claims.want_all();
@@ -210,6 +209,9 @@ impl Claimer {
             Some(_) => Wanted::PROBE,
             None => self.claims.next_claim(self.registry.entries().count(), Instant::now())?,
         };
+        if probe.is_none() {
+            self.circuits.expect_arrivals();
+        }
         let claim = Claiming {
             owner: self.me,
             lease: self.lease,

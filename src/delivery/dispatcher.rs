@@ -9,12 +9,11 @@ use tokio::time::Instant;
 
 use super::{
     background::{Task, result_of},
-    circuits::Circuits,
     config::DeliveryConfig,
     execute::{Event, ExecContext, Executor, ExecutorSetup},
     fetch::{FetchResult, Lookahead, Planner},
     lanes::{Lanes, REVIEWED_AT_ONCE, Wishes},
-    paused::Paused,
+    outage::{Circuits, Paused},
     settle::{Evicted, SettleQueue, Settler, Written},
     shares::Shares,
     work::Batch,
@@ -197,13 +196,15 @@ impl Dispatcher {
         if self.paused.update(self.outside.ownership.vitals(), &self.outside.registry) {
             self.planner.leave_out(&self.paused.ids);
         }
+        self.outside.circuits.expect_arrivals();
         self.planner.want();
     }
 
     fn follow_circuits(&mut self) {
         let Outside { circuits, registry, .. } = &self.outside;
-        let review = circuits.review(|id| self.paused.is_by_operator(id), |id| self.lanes.is_in_memory(id));
-        self.lanes.ramp(&review.limits);
+        let review = circuits
+            .review(|id| self.paused.is_by_operator(id), |handler, id| self.lanes.is_probing(handler, id));
+        self.lanes.follow_circuits(&review);
         if self.paused.follow(review, registry) {
             self.planner.leave_out(&self.paused.ids);
             self.planner.want();
@@ -319,6 +320,7 @@ impl Dispatcher {
     fn timer_fired(&mut self) {
         let now = Instant::now();
         if self.planner.fire(self.lanes.in_memory().0, now) {
+            self.outside.circuits.expect_arrivals();
             if !self.outside.ownership.vitals().take_released().is_empty() {
                 self.lanes.parked().hurry();
             }

@@ -88,6 +88,7 @@ pub(super) fn owning_all() -> Ownership {
 pub(super) fn record(id: i64, key: &str) -> Record {
     let delivery = Delivery {
         defect: None,
+        destination: Default::default(),
         id,
         event_id: uuid::Uuid::nil(),
         key: key.into(),

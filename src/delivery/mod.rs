@@ -34,7 +34,7 @@
 //! | flight | a run under way; every end of its task leads to a report |
 //! | stop | a lane that stands still, and the record that causes it |
 //! | parked | a stopped lane with nothing in memory: only its stop is kept, outside the table of lanes |
-//! | probe | the one record that a handler with an open circuit is called with |
+//! | probe | a record that a handler is called with although its circuit is open |
 //! | hold | to move a record of a stopped lane out of the pending set |
 //! | stale | rows of a lane that changed since the fetch under way began: they do not count |
 //! | missed | a record that was fetched and not admitted, or requeued: the next fetch begins at the head |
@@ -52,7 +52,6 @@
 use std::time::Duration;
 
 mod background;
-mod circuits;
 mod claimer;
 mod claims;
 mod config;
@@ -62,9 +61,8 @@ mod fetch;
 #[cfg(test)]
 mod fixtures;
 mod lanes;
+mod outage;
 mod outcome;
-mod paused;
-mod probe;
 mod resolve;
 mod roll;
 mod scope;

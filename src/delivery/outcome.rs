@@ -7,7 +7,7 @@ use smallvec::SmallVec;
 use super::work::{Item, LaneId};
 use crate::{
     handler::Entry,
-    model::record::Change,
+    model::record::{Change, Destination},
     rules::{lifecycle::lane_goes_on, pacing::Pace},
     store::StoreError,
 };
@@ -110,7 +110,10 @@ impl LaneRun {
     /// records are lost.
     pub(super) fn begin(&mut self, count: usize) {
         let begun = self.items[self.ended as usize..].iter_mut().take(count);
-        begun.for_each(|(_, outcome)| *outcome = Outcome::Lost);
+        for (item, outcome) in begun {
+            item.record.delivery.destination.set(Some(Destination::WHOLE));
+            *outcome = Outcome::Lost;
+        }
     }
 
     /// Sets the outcome of the next record. Returns false if there is none.

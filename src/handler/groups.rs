@@ -31,6 +31,8 @@ pub(crate) struct Groups {
     /// The lane name of unknown ids, if the builder put every handler in one group. A handler that the next version
     /// adds is then not overtaken during the rollout.
     pub(super) unknown: Option<Name>,
+    /// The current and the former ids of each handler that has aliases.
+    pub(super) renamed: Vec<Vec<Name>>,
 }
 
 impl Groups {
@@ -55,6 +57,11 @@ impl Groups {
     /// Whether the records of ids that this build lacks share the lanes of a group.
     pub(crate) fn has_unknown(&self) -> bool {
         self.unknown.is_some()
+    }
+
+    /// The other ids under which the records of the same handler may be stored.
+    pub(crate) fn other_ids<'a>(&'a self, id: &'a Name) -> impl Iterator<Item = &'a Name> {
+        self.renamed.iter().filter(move |ids| ids.contains(id)).flatten().filter(move |other| *other != id)
     }
 
     /// All stored ids that share lanes with this one, itself included.

@@ -19,6 +19,7 @@ mod calls;
 mod context;
 pub mod convert;
 mod dead_letters;
+mod destination;
 mod error;
 mod forms;
 mod groups;
@@ -36,6 +37,7 @@ pub use batch::{DecodedBatch, Undecodable};
 pub use calls::{BatchCall, BoxFuture, Call, FallbackCall, TransactionalBatchCall, TransactionalCall};
 pub use context::{Context, State, States};
 pub use dead_letters::DeadLetterTable;
+pub(crate) use destination::{Admit, behind};
 pub use error::{ClassifiedError, Failure, FailureKind, HandlerError};
 pub use forms::{
     BatchHandler, BatchResults, FallbackHandler, GenericBatchHandler, GenericFallbackHandler, GenericHandler,

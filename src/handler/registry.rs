@@ -2,7 +2,7 @@
 
 use std::{
     collections::{BTreeMap, BTreeSet, HashMap},
-    sync::Arc,
+    sync::{Arc, atomic::AtomicBool},
     time::Duration,
 };
 
@@ -105,6 +105,8 @@ pub(crate) struct Registry {
     pub(crate) states: States,
     pub(crate) groups: Groups,
     pub(crate) aliases: Aliases,
+    /// Whether workers that start now count failures without evidence that the target works.
+    pub(crate) is_under_test: AtomicBool,
 }
 
 /// Converts a declared transactional handler to the form of the database, or returns the name of the
@@ -159,7 +161,7 @@ impl Registry {
         }
         let groups = assign_numbers(&mut entries, defaults);
         let entries = entries.into_iter().map(|(id, entry)| (id, Arc::new(entry))).collect();
-        Ok(Self { entries, states, groups, aliases })
+        Ok(Self { entries, states, groups, aliases, is_under_test: AtomicBool::new(false) })
     }
 
     /// The handler with this id, if it takes the record type.
@@ -305,6 +307,9 @@ fn assign_numbers(entries: &mut BTreeMap<String, Entry>, defaults: &Defaults) ->
         entry.number = number;
         entry.group_number = *firsts.entry(entry.lane.clone()).or_insert(number);
         groups.lanes.extend(entry.stored_ids().map(|id| (id.to_owned(), entry.lane.clone())));
+        groups
+            .renamed
+            .extend((!entry.aliases.is_empty()).then(|| entry.stored_ids().map(Name::from).collect()));
     }
     let all_in_default = entries.values().all(|entry| entry.grouping == defaults.grouping);
     if all_in_default && matches!(defaults.grouping, Some(Grouping::Group(_))) {

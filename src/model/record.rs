@@ -6,9 +6,11 @@ use serde::{Deserialize, Serialize, de::DeserializeOwned};
 use uuid::Uuid;
 
 mod defect;
+mod destination;
 mod scheduled;
 
 pub(crate) use defect::Defect;
+pub(crate) use destination::{Destination, DestinationCell};
 pub use scheduled::{Cancel, Deadline, Due, Named, NewRecord};
 
 use crate::{
@@ -171,6 +173,7 @@ pub struct Delivery {
     pub expires_in: Option<Duration>,
     /// Why the row cannot be delivered as it is stored. Such a record never reaches a handler.
     pub(crate) defect: Option<Defect>,
+    pub(crate) destination: DestinationCell,
 }
 
 impl Delivery {

@@ -1,25 +1,23 @@
-//! The circuit of one handler: when it opens, when and where it probes, and how it ramps up after it has closed.
+//! The circuit of one destination: when it stops the calls, which records probe, and how it ramps up after it has closed.
+//! It only saves load. Whether a failure counts is for the [evidence](super::evidence) to decide.
+
+mod arrivals;
 
 use std::{
     collections::{HashSet, VecDeque},
     time::Duration,
 };
 
-use super::{
-    breaker::{CircuitBreaker, MOST_KEYS},
-    retry::RetryPolicy,
-};
+use self::arrivals::Arrivals;
+use super::{breaker::CircuitBreaker, retry::RetryPolicy};
 use crate::model::record::RecordId;
 
 /// The places in the backlog from which probes are taken in turn, so that no part of it can hold the circuit open.
 const PLACES: [Place; 3] = [Place::Newest, Place::Front, Place::Random];
 /// How many probed records are remembered, so that they are not probed again while there are others.
 const REMEMBERED_PROBES: usize = 64;
-/// The longest pause after a probe that ended without a call, or with an error that says nothing about the target.
-const INCONCLUSIVE_PAUSE: Duration = Duration::from_millis(100);
-/// The factor by which a false alarm raises the number of keys that open the circuit, and for how long.
-const FALSE_ALARM_FACTOR: usize = 4;
-const FALSE_ALARM_MEMORY: Duration = Duration::from_secs(60);
+/// The most new records that are tried per `probe_interval`.
+const ARRIVALS_PER_INTERVAL: u32 = 10;
 /// The shortest time between two steps of a ramp.
 const RAMP_STEP: Duration = Duration::from_millis(20);
 
@@ -30,32 +28,30 @@ pub(crate) enum Place {
     /// The front of a random partition.
     Front,
     Random,
+    /// The newest record, if its id is above this one.
+    After(RecordId),
 }
 
-/// What a failed call means for its record.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Verdict {
-    /// The circuit is closed: the retry policy applies.
-    Counts,
-    /// This failure has opened the circuit. The attempt does not count.
-    Opens,
-    /// The circuit is open. The attempt does not count.
-    Spared,
-    /// The outage has outlasted `max_unavailable`: every failure counts.
-    Exhausted,
+/// A call that has failed with an error that an outage could cause.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct FailedCall<'a> {
+    pub(crate) id: RecordId,
+    /// A hash of the record's key.
+    pub(crate) key: u64,
+    pub(crate) retry_after: Option<Duration>,
+    /// Whether the target has asked for that delay.
+    pub(crate) is_pacing: bool,
+    pub(crate) policy: &'a RetryPolicy,
 }
 
-/// The circuit of one handler in one instance.
+/// The circuit of one destination in one instance.
 #[derive(Debug)]
 pub(crate) struct Circuit {
     settings: CircuitBreaker,
-    max_unavailable: Duration,
-    /// The longest time until a failed record is tried again.
-    max_delay: Duration,
-    /// The number of keys that opens the circuit: that of the settings, or more after false alarms.
-    threshold: usize,
     /// The index in `PLACES` of the next probe. It outlives an outage: what has succeeded is tried first again.
     turn: usize,
+    /// By then every record that is still retried would have failed again.
+    idle_at: Duration,
     state: State,
 }
 
@@ -64,23 +60,30 @@ enum State {
     Closed {
         /// The hashes of the keys that have failed since the last success.
         failed: HashSet<u64>,
-        /// When the last outage ended.
+        /// When it last closed.
         at: Option<Duration>,
         ramps: bool,
     },
     Open(Open),
-    /// Calls are made and counted as without a breaker, until one succeeds.
-    Exhausted {
-        since: Duration,
-        last_failure: Duration,
-    },
 }
 
 #[derive(Debug)]
 struct Open {
     since: Duration,
+    /// The longest `max_unavailable` of the failures. After that, calls are made as without a circuit.
+    limit: Duration,
+    is_exhausted: bool,
+    /// From then on a failure shows an outage, as opposed to a delay that the errors have announced.
+    alarm_at: Duration,
+    is_outage: bool,
+    /// The probe that follows the growing intervals.
+    scheduled: Probe,
     failed_probes: u32,
-    probe: Probe,
+    /// The probe by a new record, which may be sound although all that wait are not.
+    arrival: Probe,
+    arrivals: Arrivals,
+    /// The probes in a row that have shown nothing about the target.
+    inconclusive: u32,
     /// When there last was a record to probe.
     last_found: Duration,
     probed: VecDeque<RecordId>,
@@ -90,23 +93,52 @@ struct Open {
 enum Probe {
     Due(Duration),
     Sought,
-    Found(RecordId),
+    Found { id: RecordId, at: Duration },
 }
 
-impl Circuit {
-    pub(crate) fn new(settings: CircuitBreaker, retry: &RetryPolicy) -> Self {
+impl Probe {
+    fn id(self) -> Option<RecordId> {
+        if let Self::Found { id, .. } = self { Some(id) } else { None }
+    }
+
+    fn due(self) -> Option<Duration> {
+        if let Self::Due(at) = self { Some(at) } else { None }
+    }
+}
+
+impl Open {
+    fn new(now: Duration, first_probe: Duration) -> Self {
         Self {
-            threshold: settings.keys,
-            settings,
-            max_unavailable: retry.max_unavailable,
-            max_delay: retry.max_delay,
-            turn: 0,
-            state: State::Closed { failed: HashSet::new(), at: None, ramps: false },
+            since: now,
+            limit: Duration::ZERO,
+            is_exhausted: false,
+            alarm_at: Duration::MAX,
+            is_outage: false,
+            scheduled: Probe::Due(first_probe),
+            failed_probes: 0,
+            arrival: Probe::Due(now),
+            arrivals: Arrivals::default(),
+            inconclusive: 0,
+            last_found: now,
+            probed: VecDeque::new(),
         }
     }
 
-    pub(crate) fn is_open(&self) -> bool {
-        matches!(self.state, State::Open(_))
+    fn next_search(&self) -> Option<Duration> {
+        let arrival = self.arrival.due().filter(|_| self.arrivals.are_expected);
+        self.scheduled.due().into_iter().chain(arrival).min()
+    }
+}
+
+impl Circuit {
+    pub(crate) fn new(settings: CircuitBreaker) -> Self {
+        let state = State::Closed { failed: HashSet::new(), at: None, ramps: false };
+        Self { settings, turn: 0, idle_at: Duration::ZERO, state }
+    }
+
+    /// Whether only probes may be called.
+    pub(crate) fn stops_calls(&self) -> bool {
+        matches!(self.state, State::Open(Open { is_exhausted: false, .. }))
     }
 
     /// Whether a success would change nothing.
@@ -119,119 +151,179 @@ impl Circuit {
         matches!(self.state, State::Closed { ramps: false, .. })
     }
 
-    /// When the current outage began.
+    /// Whether no record is left that fails.
+    pub(crate) fn is_idle(&self, now: Duration) -> bool {
+        now >= self.idle_at
+    }
+
+    /// For how long it has been open.
+    pub(crate) fn open_for(&self, now: Duration) -> Duration {
+        if let State::Open(open) = &self.state { now.saturating_sub(open.since) } else { Duration::ZERO }
+    }
+
+    /// When it opened, if that is worth an alarm.
     pub(crate) fn outage_since(&self) -> Option<Duration> {
-        match self.state {
-            State::Closed { .. } => None,
-            State::Open(Open { since, .. }) | State::Exhausted { since, .. } => Some(since),
+        if let State::Open(Open { since, is_outage: true, .. }) = self.state { Some(since) } else { None }
+    }
+
+    /// The records that may be called although it stops the calls.
+    pub(crate) fn probes(&self) -> impl Iterator<Item = RecordId> + use<> {
+        let probes =
+            if let State::Open(open) = &self.state { Some([open.scheduled, open.arrival]) } else { None };
+        probes.into_iter().flatten().filter_map(Probe::id)
+    }
+
+    /// `may_open` is false if the failure is known to be no sign of an outage.
+    pub(crate) fn failed(&mut self, call: FailedCall<'_>, may_open: bool, now: Duration) {
+        let Self { settings, state, .. } = self;
+        self.idle_at = now + (call.policy.max_delay + settings.max_probe_interval) * 2;
+        if let State::Closed { failed, at, .. } = state {
+            if !may_open || call.policy.max_unavailable.is_zero() {
+                return;
+            }
+            if failed.len() < settings.keys {
+                failed.insert(call.key);
+            }
+            // Otherwise each success would let only ten of many bad records through, and the sound ones behind them wait.
+            let has_just_closed = !call.is_pacing && at.is_some_and(|at| now < at + settings.probe_interval);
+            if failed.len() < settings.keys || has_just_closed {
+                return;
+            }
+            *state = State::Open(Open::new(now, now + interval(settings, 0, call.retry_after)));
+        }
+        let State::Open(open) = state else { return };
+        let announced = if call.is_pacing { Some(call.policy.unavailable_alarm) } else { call.retry_after };
+        open.alarm_at = open
+            .alarm_at
+            .min(now.saturating_add(announced.unwrap_or_default().min(call.policy.unavailable_alarm)));
+        open.is_outage |= now >= open.alarm_at;
+        open.limit = open.limit.max(call.policy.max_unavailable);
+        open.last_found = now;
+        open.arrivals.seen(call.id);
+        if open.scheduled.id() == Some(call.id) {
+            (open.failed_probes, open.inconclusive) = (open.failed_probes.saturating_add(1), 0);
+            open.scheduled = Probe::Due(now + interval(settings, open.failed_probes, call.retry_after));
+            self.turn = (self.turn + 1) % PLACES.len();
+        }
+        if open.arrival.id() == Some(call.id) {
+            (open.arrival, open.inconclusive) = (Probe::Due(now + spacing(settings)), 0);
+            open.arrivals.failed(call.id);
         }
     }
 
-    /// The only record that may be called while the circuit is open.
-    pub(crate) fn probe(&self) -> Option<RecordId> {
-        match self.state {
-            State::Open(Open { probe: Probe::Found(id), .. }) => Some(id),
-            _ => None,
-        }
-    }
-
-    /// A call has failed with an error that an outage could cause. `key` is a hash of the record's key.
-    pub(crate) fn failed(
-        &mut self,
-        (id, key): (RecordId, u64),
-        retry_after: Option<Duration>,
-        now: Duration,
-    ) -> Verdict {
-        let next_probe = |failed_probes| now + interval(&self.settings, failed_probes, retry_after);
+    /// A call that began before the circuit opened does not close it: a target that shuts down finishes those.
+    pub(crate) fn succeeded(&mut self, began: Duration, now: Duration) {
         match &mut self.state {
-            State::Closed { .. } if self.max_unavailable.is_zero() => Verdict::Counts,
-            State::Closed { failed, at, .. } => {
-                if failed.is_empty() && at.is_none_or(|at| now.saturating_sub(at) >= FALSE_ALARM_MEMORY) {
-                    self.threshold = self.settings.keys;
-                }
-                failed.insert(key);
-                if failed.len() < self.threshold {
-                    return Verdict::Counts;
-                }
-                let (probe, probed) = (Probe::Due(next_probe(0)), VecDeque::from([id]));
-                self.state =
-                    State::Open(Open { since: now, failed_probes: 0, probe, last_found: now, probed });
-                Verdict::Opens
+            State::Closed { failed, .. } => failed.clear(),
+            State::Open(open) if began >= open.since => {
+                let ramps = open.is_outage && open.failed_probes > 0 && !open.is_exhausted;
+                self.close(ramps, now);
             }
-            State::Open(open) => {
-                if open.probe == Probe::Found(id) {
-                    open.failed_probes = open.failed_probes.saturating_add(1);
-                    (open.probe, open.last_found) = (Probe::Due(next_probe(open.failed_probes)), now);
-                    self.turn = (self.turn + 1) % PLACES.len();
-                }
-                Verdict::Spared
-            }
-            State::Exhausted { last_failure, .. } => {
-                *last_failure = now;
-                Verdict::Exhausted
-            }
+            State::Open(_) => {}
         }
-    }
-
-    /// A call has succeeded, which ends an outage.
-    pub(crate) fn succeeded(&mut self, id: RecordId, now: Duration) {
-        let ramps = match &mut self.state {
-            State::Closed { failed, .. } => return *failed = HashSet::new(),
-            State::Open(open) => {
-                // A success within the first round of probes shows that only some keys fail. Unless the circuit
-                // lets more of them through each time, they never use up their retries and keep opening it.
-                self.threshold = match (open.failed_probes as usize) < PLACES.len() {
-                    true => self.threshold.saturating_mul(FALSE_ALARM_FACTOR).min(MOST_KEYS),
-                    false => self.settings.keys,
-                };
-                // Any other call began before the circuit opened, so the target has been under load all along.
-                open.probe == Probe::Found(id)
-            }
-            State::Exhausted { .. } => false,
-        };
-        self.close(ramps, now);
     }
 
     fn close(&mut self, ramps: bool, now: Duration) {
         self.state = State::Closed { failed: HashSet::new(), at: Some(now), ramps };
     }
 
-    /// If a probe is due, returns where to look for one and the records to avoid. [`Circuit::found`] must follow.
+    /// For a circuit that does not search for its probes: whether a record that comes by may be called. A probe without a
+    /// result after `timeout` is lost.
+    ///
+    /// # Errors
+    /// How long the record is to wait.
+    pub(crate) fn admit(&mut self, id: RecordId, timeout: Duration, now: Duration) -> Result<(), Duration> {
+        self.advance(now);
+        let State::Open(open @ Open { is_exhausted: false, .. }) = &mut self.state else { return Ok(()) };
+        let is_free = |probe: Probe| match probe {
+            Probe::Due(at) => at <= now,
+            Probe::Found { at, .. } => at + timeout <= now,
+            Probe::Sought => false,
+        };
+        if [open.scheduled, open.arrival].iter().any(|probe| probe.id() == Some(id)) {
+            return Ok(());
+        }
+        if is_free(open.scheduled) {
+            open.scheduled = Probe::Found { id, at: now };
+        } else if open.arrivals.is_newest(id) && is_free(open.arrival) {
+            open.arrival = Probe::Found { id, at: now };
+        } else {
+            open.arrivals.seen(id);
+            return Err(interval(&self.settings, 0, Some(now.saturating_sub(open.since))));
+        }
+        Ok(())
+    }
+
+    /// Records may have been committed since the last search for a new one.
+    pub(crate) fn expect_arrivals(&mut self) {
+        if let State::Open(open) = &mut self.state {
+            open.arrivals.are_expected = true;
+        }
+    }
+
+    /// Whether [`Circuit::seek`] would return something.
+    pub(crate) fn wants_probe(&self, now: Duration) -> bool {
+        matches!(&self.state, State::Open(open) if !open.is_exhausted && open.next_search().is_some_and(|at| at <= now))
+    }
+
+    /// If a probe is due, returns where to look for one and the records to avoid. [`Circuit::found`] or
+    /// [`Circuit::inconclusive`] must follow.
     pub(crate) fn seek(&mut self, now: Duration) -> Option<(Place, Vec<RecordId>)> {
-        let State::Open(open) = &mut self.state else { return None };
-        matches!(open.probe, Probe::Due(at) if at <= now).then(|| {
-            open.probe = Probe::Sought;
-            (PLACES[self.turn], open.probed.iter().copied().collect())
-        })
+        let (wants_probe, in_flight) = (self.wants_probe(now), self.probes());
+        let (State::Open(open), true) = (&mut self.state, wants_probe) else { return None };
+        if open.scheduled.due().is_some_and(|at| at <= now) {
+            open.scheduled = Probe::Sought;
+            return Some((PLACES[self.turn], open.probed.iter().copied().chain(in_flight).collect()));
+        }
+        open.arrival = Probe::Sought;
+        let (after, tried) = open.arrivals.seek();
+        Some((Place::After(after), tried.iter().copied().chain(in_flight).collect()))
     }
 
     /// Takes the result of the search for a probe.
     pub(crate) fn found(&mut self, id: Option<RecordId>, now: Duration) {
-        let State::Open(open @ Open { probe: Probe::Sought, .. }) = &mut self.state else { return };
+        let State::Open(open) = &mut self.state else { return };
+        if open.arrival == Probe::Sought {
+            if id.is_none() {
+                open.arrivals.catch_up();
+            }
+            open.arrival =
+                id.map_or(Probe::Due(now + spacing(&self.settings)), |id| Probe::Found { id, at: now });
+            return;
+        }
         match id {
+            _ if open.scheduled != Probe::Sought => {}
             Some(id) => {
                 open.probed.truncate(REMEMBERED_PROBES - 1);
                 open.probed.push_front(id);
-                (open.probe, open.last_found) = (Probe::Found(id), now);
+                (open.scheduled, open.last_found) = (Probe::Found { id, at: now }, now);
             }
             // Every record has had its turn.
             None if !open.probed.is_empty() => {
                 open.probed.clear();
-                open.probe = Probe::Due(now);
+                open.scheduled = Probe::Due(now);
             }
             // The records were discarded or belong to another instance now, so nothing would ever close the circuit.
             None if now.saturating_sub(open.last_found) >= self.settings.max_probe_interval * 2 => {
                 self.close(true, now);
             }
-            None => open.probe = Probe::Due(now + self.settings.probe_interval),
+            None => open.scheduled = Probe::Due(now + self.settings.probe_interval),
         }
     }
 
-    /// The search for a probe has failed, or the probe has ended without showing the state of the target.
-    pub(crate) fn inconclusive(&mut self, now: Duration) {
-        if let State::Open(open) = &mut self.state {
-            open.probe = Probe::Due(now + INCONCLUSIVE_PAUSE.min(self.settings.probe_interval));
+    /// This probe has ended without showing the state of the target. `None`: the search has failed.
+    pub(crate) fn inconclusive(&mut self, id: Option<RecordId>, now: Duration) {
+        let State::Open(open) = &mut self.state else { return };
+        let doubled = spacing(&self.settings).saturating_mul(2_u32.saturating_pow(open.inconclusive));
+        let next = Probe::Due(now + doubled.min(self.settings.probe_interval));
+        let is_meant = |probe: Probe| if id.is_some() { probe.id() == id } else { probe == Probe::Sought };
+        open.inconclusive = open.inconclusive.saturating_add(1);
+        if is_meant(open.scheduled) {
+            open.scheduled = next;
             self.turn = (self.turn + 1) % PLACES.len();
+        }
+        if is_meant(open.arrival) {
+            (open.arrival, open.arrivals.are_expected) = (next, true);
         }
     }
 
@@ -243,28 +335,18 @@ impl Circuit {
                 ramps.then(|| now + RAMP_STEP.max(self.settings.ramp_up / 256))
             }
             State::Closed { .. } => None,
-            State::Open(Open { since, probe, .. }) => {
-                let (since, end) = (*since, since.saturating_add(self.max_unavailable));
-                if now < end {
-                    return Some(if let Probe::Due(at) = *probe { at.min(end) } else { end });
+            State::Open(open) => {
+                let end = open.since.saturating_add(open.limit);
+                open.is_exhausted = now >= end;
+                if !open.is_exhausted {
+                    return Some(open.next_search().map_or(end, |at| at.min(end)));
                 }
-                self.state = State::Exhausted { since, last_failure: now };
-                self.advance(now)
-            }
-            State::Exhausted { last_failure, .. } => {
-                // By then every record that is still retried would have failed again.
-                let end = *last_failure + (self.max_delay + self.settings.max_probe_interval) * 2;
-                if now >= end {
+                if self.is_idle(now) {
                     self.close(false, now);
                 }
-                (now < end).then_some(end)
+                (now < self.idle_at).then_some(self.idle_at)
             }
         }
-    }
-
-    /// Whether [`Circuit::seek`] would return something.
-    pub(crate) fn wants_probe(&self, now: Duration) -> bool {
-        matches!(self.state, State::Open(Open { probe: Probe::Due(at), .. }) if at <= now)
     }
 
     /// The most concurrent calls during a ramp, which ends at `full`.
@@ -280,6 +362,11 @@ impl Circuit {
 fn interval(settings: &CircuitBreaker, failed_probes: u32, retry_after: Option<Duration>) -> Duration {
     let doubled = settings.probe_interval.saturating_mul(2_u32.saturating_pow(failed_probes));
     doubled.max(retry_after.unwrap_or_default()).min(settings.max_probe_interval)
+}
+
+/// The shortest time between two probes by new records.
+fn spacing(settings: &CircuitBreaker) -> Duration {
+    settings.probe_interval / ARRIVALS_PER_INTERVAL
 }
 
 #[cfg(test)]

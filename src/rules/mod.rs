@@ -17,7 +17,7 @@
 //! | [`takeover`] | when a released session lock permits an early eviction |
 //! | [`lifecycle`] | the next step after an attempt, and what is written |
 //! | [`retry`] | whether and when a failed record is tried again |
-//! | [`breaker`] | when a handler whose target is down is no longer called |
+//! | [`breaker`] | which failures count, and when a target that is down is no longer called |
 //! | [`pacing`] | how many records to fetch, and when to fetch again |
 //! | [`rate`] | when a handler with a rate limit may be called again |
 //! | [`sharing`] | how many calls and records of the memory a handler may have |
@@ -36,12 +36,14 @@ pub mod breaker;
 pub(crate) mod circuit;
 pub mod claim;
 pub mod crashes;
+pub(crate) mod evidence;
 pub(crate) mod fetch_window;
 pub mod horizon;
 pub mod id_ranges;
 pub mod lease;
 pub mod lifecycle;
 pub mod liveness;
+pub(crate) mod outage;
 pub mod pacing;
 pub mod rate;
 pub mod reading;

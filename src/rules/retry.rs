@@ -233,8 +233,12 @@ impl RetryPolicy {
     /// The time to wait for an unreachable target, or `None` if the failure counts. `waited` is the time since
     /// the first of the record's failures in a row that found its target unreachable.
     pub fn wait(&self, fault: Fault<'_>, waited: Duration) -> Option<Duration> {
-        let wanted = fault.retry_after.unwrap_or(LEAST_WAIT).min(self.max_delay).max(LEAST_WAIT);
-        (fault.unavailable && !fault.permanent && waited < self.max_unavailable).then_some(wanted)
+        (fault.unavailable && !fault.permanent && waited < self.max_unavailable).then(|| self.pause(fault))
+    }
+
+    /// The delay after a failure that does not count.
+    pub(crate) fn pause(&self, fault: Fault<'_>) -> Duration {
+        fault.retry_after.unwrap_or(LEAST_WAIT).min(self.max_delay).max(LEAST_WAIT)
     }
 
     /// The delay before the next attempt, or `None` if the record is not retried.
@@ -244,6 +248,11 @@ impl RetryPolicy {
         if fault.permanent || failures > self.max_retries || !self.retries_class(fault.class) {
             return None;
         }
+        self.backoff_after(failures, fault, roll)
+    }
+
+    /// The delay after this many failures, whether or not a retry is left.
+    pub(crate) fn backoff_after(&self, failures: u32, fault: Fault<'_>, roll: f64) -> Option<Duration> {
         let listed = self.delays.get(failures.saturating_sub(1) as usize).or(self.delays.last());
         if let Some(wanted) = fault.retry_after.filter(|wanted| Some(wanted) > listed) {
             return Some(wanted.min(self.max_delay));

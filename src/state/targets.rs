@@ -92,20 +92,26 @@ impl Targets {
     }
 
     /// A record waits until `due` for its target. Returns the alarm to raise, if a record of its handler has
-    /// waited for `alarm`. While it does, the alarm is raised again each time that long.
+    /// waited for `alarm`. While it does, the alarm is raised again each time that long. `None`: the target has asked for
+    /// the wait, so it is no outage.
     pub(crate) fn wait(
         &self,
         id: RecordId,
         (handler, error): (&Name, &str),
         (now, due): (Duration, Duration),
-        alarm: Duration,
+        alarm: Option<Duration>,
     ) -> Option<Signal> {
         let mut waits = self.waits();
         // Before this record is added, so that it does not keep up the alarm of an earlier outage.
         waits.clear_overdue(now);
-        waits.add(id, handler, (now, due));
+        waits.add(id, handler, (now, due), alarm.is_some());
         self.0.waiting.store(waits.records.len(), Relaxed);
-        waits.handlers.get_mut(handler)?.failed(handler, error, (now, alarm))
+        waits.handlers.get_mut(handler)?.failed(handler, error, (now, alarm?))
+    }
+
+    /// A record was put off until `due` without a call. If it waits for its target, it still does.
+    pub(crate) fn postpone(&self, id: RecordId, due: Duration) {
+        self.waits().postpone(id, due);
     }
 
     /// The record does not wait any more. Returns the end of the alarm of its handler, if it was the last one.
@@ -177,17 +183,21 @@ impl Targets {
 }
 
 impl Waits {
-    fn add(&mut self, id: RecordId, handler: &Name, (now, due): (Duration, Duration)) {
-        let has_capacity = self.records.len() < LIMIT;
-        match self.records.get_mut(&id) {
-            Some(wait) => drop(self.by_due.remove(&(std::mem::replace(&mut wait.due, due), id))),
-            None if has_capacity || !self.handlers.contains_key(handler) => {
-                self.records.insert(id, Wait { handler: handler.clone(), since: now, due });
-                self.handlers.entry(handler.clone()).or_default().by_start.insert((now, id));
-            }
-            None => return,
+    fn add(&mut self, id: RecordId, handler: &Name, (now, due): (Duration, Duration), is_outage: bool) {
+        if self.records.len() < LIMIT || is_outage && !self.handlers.contains_key(handler) {
+            self.records.entry(id).or_insert_with(|| Wait { handler: handler.clone(), since: now, due });
         }
+        if let Some(since) = self.postpone(id, due).filter(|_| is_outage) {
+            self.handlers.entry(handler.clone()).or_default().by_start.insert((since, id));
+        }
+    }
+
+    /// Returns since when the record waits, if it does.
+    fn postpone(&mut self, id: RecordId, due: Duration) -> Option<Duration> {
+        let wait = self.records.get_mut(&id)?;
+        self.by_due.remove(&(std::mem::replace(&mut wait.due, due), id));
         self.by_due.insert((due, id));
+        Some(wait.since)
     }
 
     /// Returns the handler and the start of its alarm, if that has ended with this record.
@@ -237,7 +247,12 @@ mod tests {
     /// A record of a handler fails at this second and is due one second later.
     fn waits_at(targets: &Targets, id: RecordId, handler: &str, at: u64) -> Option<(u64, usize)> {
         let at = Duration::from_secs(at);
-        match targets.wait(id, (&handler.into(), "refused"), (at, at + Duration::from_secs(1)), ALARM)? {
+        match targets.wait(
+            id,
+            (&handler.into(), "refused"),
+            (at, at + Duration::from_secs(1)),
+            Some(ALARM),
+        )? {
             Signal::TargetAway { lasted, records, .. } => Some((lasted.as_secs(), records)),
             other => panic!("{other:?}"),
         }

@@ -31,6 +31,7 @@ pub fn delivery() -> Delivery {
         age: Duration::ZERO,
         expires_in: None,
         defect: None,
+        destination: Default::default(),
     }
 }
 

@@ -1,6 +1,10 @@
 //! Reads and drains an outbox under test.
 
-use std::{collections::HashSet, time::Duration};
+use std::{
+    collections::HashSet,
+    sync::atomic::{AtomicBool, Ordering::Relaxed},
+    time::Duration,
+};
 
 use tokio::time::{Instant, sleep, timeout_at};
 
@@ -74,8 +78,12 @@ pub async fn scheduled<E: OutboxEvent>(outbox: &Outbox<impl Database>) -> Result
 ///
 /// Call this instead of [`Outbox::start`], and only on a test database: it changes the due time of records. It
 /// gives up after two minutes on tokio's clock or 1,000 rounds of retries.
+///
+/// Behind a [circuit breaker](crate::CircuitBreaker), failures count here without evidence that the target works, unless the
+/// circuit is open. A test can thus take a single record to its fallback.
 pub async fn run_until_idle(outbox: &Outbox<impl Database>) -> Result<Counts, TestError> {
     let (store, deadline) = (&*outbox.inner.store, Instant::now() + TIME_LIMIT);
+    let _under_test = Raised::new(&outbox.inner.registry.is_under_test);
     // Each round has new workers: they poll at once, and none is writing while due times change.
     for _ in 0..MAX_ROUNDS {
         let running = timeout_at(deadline, outbox.start()).await.map_err(|_| TestError::NeverIdle)??;
@@ -88,6 +96,22 @@ pub async fn run_until_idle(outbox: &Outbox<impl Database>) -> Result<Counts, Te
         }
     }
     Err(TestError::NeverIdle)
+}
+
+/// Keeps a flag set until it is dropped.
+struct Raised<'a>(&'a AtomicBool);
+
+impl<'a> Raised<'a> {
+    fn new(flag: &'a AtomicBool) -> Self {
+        flag.store(true, Relaxed);
+        Self(flag)
+    }
+}
+
+impl Drop for Raised<'_> {
+    fn drop(&mut self) {
+        self.0.store(false, Relaxed);
+    }
 }
 
 async fn drain(outbox: &Outbox<impl Database>) -> Result<(), StoreError> {

@@ -307,11 +307,11 @@ mod on_the_paused_clock {
     #[tokio::test(start_paused = true)]
     async fn the_option_of_the_macro_overrides_the_builder() {
         let stage = Paused::new();
-        let builder = stage.builder().circuit_breaker(CircuitBreaker::default().keys(2_usize));
+        let builder = stage.builder().circuit_breaker(CircuitBreaker::default().keys(2));
         let outbox = builder.handlers(handlers![tuned, plain, off]).build().await.unwrap();
         stage.schedule(&outbox, &dealt(5, 1)).await;
         let running = outbox.start().await.unwrap();
-        until_count(&outbox, Status::Failed, 10).await;
+        until_count(&outbox, Status::Failed, 5).await;
         running.shutdown().await;
         let opened = stage.signals.picked(|signal| match signal {
             Signal::CircuitOpened { handler, .. } => Some(handler.to_string()),

@@ -28,6 +28,7 @@ mod delayed;
 mod delivering;
 mod distance;
 mod durability;
+mod evidence;
 mod expiring;
 mod fallbacks;
 mod modes;

@@ -18,7 +18,7 @@ impl Dispatcher {
     pub(super) fn start_fetch(&mut self) -> Option<Task<FetchResult>> {
         let now = Instant::now();
         let (request, not_due) =
-            self.next_round(now).or_else(|| Some((self.next_request(now)?, self.paused.deferred())))?;
+            self.next_round(now).or_else(|| Some((self.next_request(now)?, Vec::new())))?;
         let Outside { store, groups, circuits, ownership, .. } = &self.outside;
         let selection = Selection {
             pending: self.paused.exclude_from(request.stored_handlers(groups)),
@@ -99,12 +99,20 @@ impl Dispatcher {
             self.planner.measure(&answer, (before, after), now);
         }
         if let Some((handler, probe)) = result.probe {
-            self.outside.circuits.found(handler, probe.as_ref().map(|record| record.delivery.id));
-            probe.into_iter().for_each(|record| self.admit(record, result.request.began));
+            self.admit_probe(handler, probe, result.request.began);
         }
         self.lanes.end_fetch();
         self.review_stops(result.cluster_changes);
         self.follow_wishes();
+    }
+
+    fn admit_probe(&mut self, handler: usize, probe: Option<Arc<Record>>, began: Duration) {
+        let Some(record) = probe else { return self.outside.circuits.found(handler, None) };
+        self.admit(Arc::clone(&record), began);
+        match self.lanes.lead_with(&record, handler) {
+            Some(id) => self.outside.circuits.found(handler, Some(id)),
+            None => self.outside.circuits.search_failed(handler),
+        }
     }
 
     /// If the fetch was a round of the lookahead, hands that back and returns true.

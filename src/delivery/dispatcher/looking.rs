@@ -7,7 +7,7 @@ use crate::{
     delivery::{
         fetch::{Blocked, FetchRequest, Need},
         lanes::Survey,
-        paused::Paused,
+        outage::Paused,
     },
     handler::Entry,
     model::name::Name,

@@ -2,7 +2,12 @@
 
 use std::{sync::Arc, time::Duration};
 
-use super::{breaker::judge, call::fall_back, context::ExecContext, flight::Flight};
+use super::{
+    breaker::{Waiting, judge},
+    call::fall_back,
+    context::ExecContext,
+    flight::Flight,
+};
 use crate::{
     delivery::{
         outcome::Outcome,
@@ -40,12 +45,15 @@ pub(super) async fn decide(
     // Only a retry has jitter.
     let roll = fault.map_or(0.0, |_| roll(record.delivery.id, failures));
     let waited = context.targets.waited(record.delivery.id, || context.clock.now());
-    let mut unavailable = fault.is_some_and(|fault| fault.unavailable);
     let fallback = entry.fallback.as_deref();
     let policy = result.as_ref().err().and_then(HandlerError::policy).unwrap_or(&entry.retry);
     let mut error = result.as_ref().err().map(|error| error.text(ERROR_LIMIT_BYTES)).unwrap_or_default();
-    let judged = fault.map(|fault| judge(flight, (entry, policy), record, (fault, &error), context));
-    let mut step = lifecycle::after_handler(judged, failures, waited, policy, fallback.is_some(), roll);
+    let judge = |cause| judge(flight, record, (cause, &error), (waited, roll), (entry, context));
+    let (fault, mut waiting) = result.as_ref().err().map(judge).unzip();
+    let mut step = match fault.filter(|fault| fault.unavailable && !fault.permanent) {
+        Some(uncounted) => Step::Wait { delay: policy.pause(uncounted) },
+        None => lifecycle::after_handler(fault, failures, waited, policy, fallback.is_some(), roll),
+    };
     if let (Step::Fallback, Err(cause), Some(fallback)) = (step, &result, fallback) {
         // After a pause of the process, giving up at once would repeat the handler's call needlessly.
         while flight.next(lane).is_some_and(|item| item.permit.ticket().awaits_lock_check()) {
@@ -65,7 +73,7 @@ pub(super) async fn decide(
             return Outcome::Lost;
         }
         let fault = called.as_ref().err().map(HandlerError::fault);
-        unavailable = fault.is_some_and(|fault| fault.unavailable);
+        waiting = Some(Waiting::Target);
         step = lifecycle::after_fallback(fault, waited, policy, counted);
         if let Err(failed) = &called {
             error = format!("{error}; fallback: {}", failed.text(ERROR_LIMIT_BYTES / 2));
@@ -80,9 +88,9 @@ pub(super) async fn decide(
         Step::Leave => Attempt::Undecodable,
         Step::Fail { .. } => Attempt::Failed,
     };
-    context.ended(entry, record, attempt, flight.queued_for(lane));
+    context.ended(entry, record, attempt, (flight.started(), flight.queued_for(lane)));
     report(record, failures, step, &error, entry, context);
-    track_wait(record, step, unavailable.then_some(&error), policy.unavailable_alarm, context);
+    track_wait(record, step, (waiting.unwrap_or(Waiting::Retry), &error), policy.unavailable_alarm, context);
     // `Step::Fallback` has no change, and the block above has replaced it.
     let change = lifecycle::change(step, stops_lane, entry.lane_rules, &error);
     Outcome::of(change.unwrap_or(Change::Complete))
@@ -104,21 +112,23 @@ fn may_fall_back(flight: &Flight<'_>, lane: usize, entry: &Entry, context: &Exec
     may_start.then_some(took)
 }
 
-/// Tracks whether the record waits for the target of its handler. Failures that count keep the wait, so that
-/// it does not start again with the next failure. `unavailable` is the error, if it blames the target.
+/// Tracks whether the record waits for the target of its handler. Failures that count only because it has waited too long
+/// keep the wait, so that it does not start again with the next failure.
 fn track_wait(
     record: &Record,
     step: Step,
-    unavailable: Option<&str>,
+    (waiting, error): (Waiting, &str),
     alarm: Duration,
     context: &ExecContext,
 ) {
     let id = record.delivery.id;
-    let told = match (step, unavailable) {
-        (Step::Wait { delay } | Step::Retry { delay }, Some(error)) => {
-            let handler = &record.delivery.handler;
-            let now = context.clock.now();
-            context.targets.wait(id, (handler, error), (now, now + delay), alarm)
+    let told = match (step, waiting) {
+        (Step::Wait { delay }, Waiting::Turn) => {
+            return context.targets.postpone(id, context.clock.now() + delay);
+        }
+        (Step::Wait { delay } | Step::Retry { delay }, Waiting::Target | Waiting::Pacing) => {
+            let (now, alarm) = (context.clock.now(), (waiting == Waiting::Target).then_some(alarm));
+            context.targets.wait(id, (&record.delivery.handler, error), (now, now + delay), alarm)
         }
         _ => context.targets.end(id, || context.clock.now()),
     };

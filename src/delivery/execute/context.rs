@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use super::suspension::Suspension;
 use crate::{
-    delivery::{circuits::Circuits, config::DeliveryConfig},
+    delivery::{config::DeliveryConfig, outage::Circuits},
     handler::{Entry, Registry, States},
     model::record::Record,
     state::{ownership::Ownership, targets::Targets, vitals::Vitals},
@@ -61,13 +61,21 @@ impl ExecContext {
         }
     }
 
-    /// Counts the end of an attempt.
-    pub(super) fn ended(&self, entry: &Entry, record: &Record, attempt: Attempt, queued_for: Duration) {
+    /// Counts the end of an attempt, whose call began at `started`.
+    pub(super) fn ended(
+        &self,
+        entry: &Entry,
+        record: &Record,
+        attempt: Attempt,
+        (started, queued_for): (Duration, Duration),
+    ) {
         if let Some(meter) = self.meters.get(entry.number) {
             meter.ended(record, attempt, queued_for);
         }
-        if attempt == Attempt::Delivered {
-            self.circuits.succeeded(entry, record.delivery.id);
+        if matches!(attempt, Attempt::Fallback | Attempt::Failed) {
+            self.circuits.forget(entry, record);
+        } else if attempt == Attempt::Delivered {
+            self.circuits.succeeded(entry, record, started);
             // The subscriber is the user's code.
             let _ = caught(|| {
                 let (handler, event_id) = (&entry.id, record.delivery.event_id);

@@ -12,6 +12,7 @@ use crate::{
         work::Item,
     },
     handler::Entry,
+    model::record::Destination,
     support::wake::offer_woken_task,
 };
 
@@ -37,15 +38,15 @@ pub(super) struct Flight<'a> {
     unreported_since: Option<Duration>,
     /// When the call under way began, on the clock. Set by `begin`.
     started: Duration,
-    /// Whether the batch call of this run has delivered a record. Set by `note_success`.
-    has_successes: bool,
+    /// Where the batch call of this run has delivered records, sorted. Set by `note_served`.
+    served: Vec<Destination>,
 }
 
 impl<'a> Flight<'a> {
     pub(super) fn new(run: &'a mut Run, slot: Option<Slot>, done: &'a UnboundedSender<Report>) -> Self {
         let Run { entry, lanes, .. } = run;
         let (unreported, unreported_since, started) = (false, None, Duration::ZERO);
-        Self { lanes, entry, done, slot, unreported, unreported_since, started, has_successes: false }
+        Self { lanes, entry, done, slot, unreported, unreported_since, started, served: Vec::new() }
     }
 
     /// The entry of the handler.
@@ -62,13 +63,15 @@ impl<'a> Flight<'a> {
         self.next(lane).map_or(Duration::ZERO, |item| self.started.saturating_sub(item.fetched_at))
     }
 
-    /// The batch call has delivered a record, so its failures are no outage, wherever they stand in the results.
-    pub(super) fn note_success(&mut self) {
-        self.has_successes = true;
+    /// The batch call has delivered records there, so its failures there open no circuit, wherever they stand in the results.
+    pub(super) fn note_served(&mut self, destinations: impl Iterator<Item = Destination>) {
+        self.served = destinations.collect();
+        self.served.sort_unstable();
     }
 
-    pub(super) fn has_successes(&self) -> bool {
-        self.has_successes
+    pub(super) fn has_served(&self, destination: Destination) -> bool {
+        let is_whole = destination == Destination::WHOLE;
+        is_whole && !self.served.is_empty() || self.served.binary_search(&destination).is_ok()
     }
 
     /// When the last call began, on the clock.

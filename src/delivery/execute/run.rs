@@ -11,12 +11,19 @@ use super::{
     transactional::run_in_transactions,
 };
 use crate::{
-    handler::{BatchCall, Call, Entry, Form, HandlerError},
+    handler::{BatchCall, Call, Entry, Form, HandlerError, behind},
     model::record::Record,
 };
 
 /// Runs until the last record, or until the lane may not go on.
 pub(super) async fn run(flight: &mut Flight<'_>, entry: &Entry, context: &ExecContext) {
+    match context.circuits.of_destinations(entry) {
+        Some(circuits) => Box::pin(behind(circuits, run_form(flight, entry, context))).await,
+        None => run_form(flight, entry, context).await,
+    }
+}
+
+async fn run_form(flight: &mut Flight<'_>, entry: &Entry, context: &ExecContext) {
     match &entry.form {
         Form::Single(call) => {
             for lane in 0..flight.lanes() {
@@ -83,11 +90,13 @@ async fn run_batch(flight: &mut Flight<'_>, entry: &Entry, call: &dyn BatchCall,
     let given: Vec<&Record> = records.iter().map(|record| &**record).collect();
     let results = flight.wait(handle_batch(call, &given, entry, context)).await;
     context.called(entry, started);
-    // Only the first result of a lane is sure to count.
-    let mut firsts =
-        counts.iter().scan(0, |next, count| Some((std::mem::replace(next, *next + count), count)));
-    if firsts.any(|(first, count)| *count > 0 && results.get(first).is_some_and(Result::is_ok)) {
-        flight.note_success();
+    if results.iter().any(Result::is_err) {
+        // Only the first result of a lane is sure to count.
+        let firsts =
+            counts.iter().scan(0, |next, count| Some((std::mem::replace(next, *next + count), count)));
+        let served =
+            firsts.filter(|(first, count)| **count > 0 && results.get(*first).is_some_and(Result::is_ok));
+        flight.note_served(served.filter_map(|(first, _)| records[first].delivery.destination.get()));
     }
     let (mut records, mut results) = (records.iter(), results.into_iter());
     for (lane, count) in lanes.zip(counts) {

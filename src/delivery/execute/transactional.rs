@@ -134,7 +134,7 @@ async fn run_part(
         Transacted::Committed => part.iter().for_each(|item| {
             let ended = context.targets.end(item.record.delivery.id, || context.clock.now());
             ended.into_iter().for_each(|signal| context.observers.emit(signal));
-            context.ended(entry, &item.record, Attempt::Delivered, flight.queued_for(item.lane));
+            context.ended(entry, &item.record, Attempt::Delivered, (started, flight.queued_for(item.lane)));
             flight.end(item.lane, Outcome::Written);
         }),
         Transacted::Untried => stop(flight),

@@ -6,7 +6,7 @@ use tokio::time::Instant;
 
 use super::lookahead::{PAGE, Round, in_order};
 use crate::{
-    delivery::{probe::Search, scope::Scope},
+    delivery::{outage::Search, scope::Scope},
     handler::Groups,
     model::{
         instance::Generation,

@@ -254,14 +254,11 @@ impl Book {
                     self.wishes.read_stops_of(&state.name);
                 }
             }
-            Change::Retry { delay, stop, counted, .. } => {
+            Change::Retry { delay, stop, .. } => {
                 if *stop {
                     self.stop_is_durable(lane, id);
                 }
-                // A deferred record is fetched when its circuit closes.
-                if *counted || !delay.is_zero() {
-                    self.wishes.due_in.push(*delay);
-                }
+                self.wishes.due_in.push(*delay);
             }
             Change::Fail { lane: OnFailure::Block, .. } | Change::Unroutable => {
                 self.stop_is_durable(lane, id);

@@ -1,5 +1,5 @@
-//! Handlers with a limit on their rate or their concurrency, and those that have had their share of all calls. Their
-//! lanes wait in queues of their own, so that no other lane waits behind them.
+//! Handlers with a limit on their rate or their concurrency, those that have had their share of all calls, and members of
+//! groups whose circuit is open. Their lanes wait in queues of their own, so that no other lane waits behind them.
 
 use std::{
     collections::{BTreeMap, VecDeque},
@@ -39,9 +39,28 @@ pub(super) struct Limits {
     start: Option<Instant>,
     /// By the number of the handler. Added by `queue` and `queue_apart`.
     limited: BTreeMap<usize, Limited>,
+    /// The numbers of the handlers that run nothing but `probes`.
+    blocked: Vec<usize>,
+    probes: Vec<RecordId>,
 }
 
 impl Limits {
+    /// Returns whether the blocked handlers have changed.
+    pub(super) fn block(&mut self, blocked: &[usize], probes: &[RecordId]) -> bool {
+        let has_changed = self.blocked != blocked;
+        blocked.clone_into(&mut self.blocked);
+        probes.clone_into(&mut self.probes);
+        has_changed
+    }
+
+    pub(super) fn is_blocked(&self, handler: usize) -> bool {
+        self.blocked.contains(&handler)
+    }
+
+    pub(super) fn first_of(&self, handler: usize) -> Option<LaneId> {
+        self.limited.get(&handler)?.waiting.front().copied()
+    }
+
     /// The queue of ready lanes of this handler, or `None` if its lanes do not wait by themselves.
     pub(super) fn queue(&mut self, entry: &Entry) -> Option<&mut VecDeque<LaneId>> {
         let is_limited = entry.concurrency.is_some() || entry.rate.is_some();
@@ -74,7 +93,16 @@ impl Limits {
         let of_kind = |limited: &Limited| limited.transactional == vacancy.transactional;
         let is_open = |number: usize, limited: &Limited| {
             let may_start = limited.may_start(shares.runs(number)).is_some_and(|at| at <= now);
-            may_start && shares.longest_run(number, vacancy) > 0
+            let is_probe = || {
+                limited
+                    .waiting
+                    .front()
+                    .and_then(|lane| head(*lane))
+                    .is_some_and(|id| self.probes.contains(&id))
+            };
+            may_start
+                && (!self.blocked.contains(&number) || is_probe())
+                && shares.longest_run(number, vacancy) > 0
         };
         let waiting = self.limited.iter_mut().filter(|(_, limited)| !limited.waiting.is_empty());
         let open = waiting.filter(|(number, limited)| of_kind(limited) && is_open(**number, limited));
@@ -95,6 +123,8 @@ impl Limits {
     /// When the next waiting lane may run, if only its rate delays it.
     pub(super) fn next_start(&self, shares: &Shares) -> Option<Instant> {
         let waiting = self.limited.iter().filter(|(_, limited)| !limited.waiting.is_empty());
+        // The time of a blocked handler has always come, and would hide those of the others.
+        let waiting = waiting.filter(|(number, _)| !self.is_blocked(**number) || !self.probes.is_empty());
         let starts = waiting.filter_map(|(number, limited)| limited.may_start(shares.runs(*number)));
         Some(self.start? + starts.min()?)
     }

@@ -9,6 +9,7 @@ use tokio::time::Instant;
 use super::{lane::LaneState, limits::Limits, table::LaneTable, turns::Turns};
 use crate::{
     delivery::{
+        outage::Review,
         outcome::{LaneRun, Run},
         shares::{Shares, Vacancy},
         work::{Item, Items, LaneId, NO_HANDLER},
@@ -74,6 +75,13 @@ impl Ready {
         if state.other_handler() == Some(NO_HANDLER) {
             return self.unroutable.push(lane);
         }
+        // A lane whose head has changed would wait out the outage of a handler that it no longer has.
+        if let Some(entry) = state.entry.as_ref().filter(|entry| state.ready && self.is_blocked(entry.number))
+            && state.other_handler().is_some()
+        {
+            self.limits.queue_apart(entry).retain(|other| *other != lane);
+            state.ready = false;
+        }
         if !state.ready
             && let Some(handler) = state.other_handler()
         {
@@ -105,13 +113,13 @@ impl Ready {
                 continue;
             }
             let longest_run = |entry: &Entry| self.shares.longest_run(entry.number, vacancy);
-            if let Some((entry, items)) = take(table, lane, longest_run) {
+            if let Some((entry, items)) = take(table, lane, longest_run, &self.limits) {
                 break (lane, entry, items);
             }
         };
         self.limits.begin(entry.number, now);
         let mut lanes: SmallVec<[LaneRun; 1]> = smallvec![LaneRun::new(lane, items)];
-        if let Some((size, true)) = entry.form.batch() {
+        if let Some((size, true)) = entry.form.batch().filter(|_| !self.is_blocked(entry.number)) {
             self.fill_mixed(table, &entry, size, &mut lanes);
         }
         let run = Run::new(entry, lanes);
@@ -119,8 +127,42 @@ impl Ready {
         Some(run)
     }
 
-    pub(super) fn ramp(&mut self, limits: &[(usize, usize)]) {
-        self.shares.ramp(limits);
+    pub(super) fn follow_circuits(&mut self, table: &LaneTable, review: &Review) {
+        self.shares.ramp(&review.limits);
+        if !self.limits.block(&review.blocked, &review.probes) {
+            return;
+        }
+        for entry in review.blocked.iter().filter_map(|number| self.entries.get(*number)?.as_ref()) {
+            let queue = if entry.form.is_transactional() { &mut self.transactional } else { &mut self.plain };
+            let is_own = |lane: &LaneId| {
+                table
+                    .get(*lane)
+                    .and_then(|state| state.entry.as_ref())
+                    .is_some_and(|of| of.number == entry.number)
+            };
+            let own: VecDeque<LaneId>;
+            (own, *queue) = queue.drain(..).partition(is_own);
+            self.limits.queue_apart(entry).extend(own);
+        }
+    }
+
+    pub(super) fn is_blocked(&self, handler: usize) -> bool {
+        self.limits.is_blocked(handler)
+    }
+
+    /// Moves a lane to the front of the queue of its blocked handler. Returns its head, unless it does not wait there.
+    pub(super) fn lead_with(&mut self, state: &LaneState, lane: LaneId, handler: usize) -> Option<RecordId> {
+        let entry = state.entry.as_ref().filter(|entry| state.ready && entry.number == handler)?;
+        let (head, queue) = (state.head()?, self.limits.queue_apart(entry));
+        queue.retain(|other| *other != lane);
+        queue.push_front(lane);
+        Some(head)
+    }
+
+    /// Whether a probe in memory is running or will run. That of a blocked handler stays in memory if its run did not try it.
+    pub(super) fn will_call(&self, table: &LaneTable, handler: usize, probe: RecordId) -> bool {
+        let is_next = self.limits.first_of(handler).and_then(|lane| table.get(lane)?.head()) == Some(probe);
+        !self.is_blocked(handler) || is_next || self.shares.runs(handler) > 0
     }
 
     pub(super) fn max_in_flight(&self) -> usize {
@@ -216,6 +258,7 @@ fn take(
     table: &mut LaneTable,
     lane: LaneId,
     longest_run: impl Fn(&Entry) -> usize,
+    limits: &Limits,
 ) -> Option<(Arc<Entry>, Items)> {
     let state = table.get_mut(lane)?;
     match state.entry.clone() {
@@ -224,7 +267,8 @@ fn take(
             let run_length = if entry.rate.is_some() { 1 } else { RUN_LENGTH };
             let single = || run_length.min(longest_run(&entry).max(1));
             let size = entry.form.batch().map_or_else(single, |(size, _)| size);
-            Some((entry, state.take(size)))
+            let items = state.take(if limits.is_blocked(entry.number) { 1 } else { size });
+            Some((entry, items))
         }
         _ => {
             state.ready = false;

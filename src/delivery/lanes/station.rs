@@ -15,6 +15,7 @@ use super::{
 };
 use crate::{
     delivery::{
+        outage::Review,
         outcome::{LaneRun, Outcome, Run},
         scope::{Keys, Scope, key_of},
         shares::{Shares, Vacancy},
@@ -285,9 +286,23 @@ impl Lanes {
         self.0.cut_handler(number, 0, probes);
     }
 
-    /// Limits the runs of the handlers that ramp up.
-    pub(in crate::delivery) fn ramp(&mut self, limits: &[(usize, usize)]) {
-        self.0.ready.ramp(limits);
+    /// Limits the runs of the handlers that ramp up, and lets blocked members of groups run only their probes.
+    pub(in crate::delivery) fn follow_circuits(&mut self, review: &Review) {
+        self.0.ready.follow_circuits(&self.0.table, review);
+    }
+
+    /// Lets the lane of an admitted probe run first. Returns the record that the handler will be called with, if any.
+    pub(in crate::delivery) fn lead_with(&mut self, probe: &Record, handler: usize) -> Option<RecordId> {
+        if !self.0.ready.is_blocked(handler) {
+            return Some(probe.delivery.id);
+        }
+        let lane = self.0.table.of(&self.0.names.of(&probe.lane()))?;
+        self.0.ready.lead_with(self.0.table.get(lane)?, lane, handler)
+    }
+
+    /// Whether a probe of this handler has yet to be called or to end.
+    pub(in crate::delivery) fn is_probing(&self, handler: usize, probe: RecordId) -> bool {
+        self.is_in_memory(probe) && self.0.ready.will_call(&self.0.table, handler, probe)
     }
 
     /// What the lanes wait for at this time on the clock.

@@ -1,18 +1,38 @@
 //! The states of a circuit with the default settings.
 
+use std::sync::LazyLock;
+
 use super::*;
+
+static POLICY: LazyLock<RetryPolicy> = LazyLock::new(RetryPolicy::default);
 
 fn second(at: u64) -> Duration {
     Duration::from_secs(at)
 }
 
-fn circuit(retry: &RetryPolicy) -> Circuit {
-    Circuit::new(CircuitBreaker::default(), retry)
+fn circuit() -> Circuit {
+    Circuit::new(CircuitBreaker::default())
 }
 
-/// Fails new keys until the circuit opens. Returns how many it took.
-fn open(circuit: &mut Circuit, at: u64) -> u64 {
-    (1..).find(|key| circuit.failed((0, *key), None, second(at)) == Verdict::Opens).unwrap()
+/// A failure of the record with this id, which has a key of its own.
+fn call(id: RecordId) -> FailedCall<'static> {
+    FailedCall { id, key: id.cast_unsigned(), retry_after: None, is_pacing: false, policy: &POLICY }
+}
+
+/// Fails new keys until the circuit opens, and finds no newer record. Returns how many it took.
+fn open_by(circuit: &mut Circuit, like: FailedCall<'_>, at: Duration) -> Option<RecordId> {
+    let opens = |id: &RecordId| {
+        circuit.failed(FailedCall { id: *id, key: id.cast_unsigned(), ..like }, true, at);
+        circuit.stops_calls()
+    };
+    let keys = (1..100).find(opens)?;
+    assert_eq!(circuit.seek(at).unwrap().0, Place::After(keys));
+    circuit.found(None, at);
+    Some(keys)
+}
+
+fn open(circuit: &mut Circuit, at: u64) -> Option<RecordId> {
+    open_by(circuit, call(0), second(at))
 }
 
 /// Waits for the next probe and finds this record. Returns the time and the place.
@@ -26,36 +46,66 @@ fn probe(circuit: &mut Circuit, id: RecordId, now: u64) -> (u64, Place) {
 
 #[test]
 fn only_distinct_keys_without_a_success_between_them_open_it() {
-    let mut circuit = circuit(&RetryPolicy::default());
+    let mut circuit = circuit();
     for _ in 0..100 {
-        (0..9).for_each(|key| assert_eq!(circuit.failed((0, key), None, second(0)), Verdict::Counts));
+        (0..9).for_each(|id| circuit.failed(call(id), true, second(0)));
     }
-    circuit.succeeded(1, second(0));
+    (9..99).for_each(|id| circuit.failed(call(id), false, second(0)));
+    assert!(!circuit.stops_calls());
+    circuit.succeeded(second(0), second(0));
     assert!(circuit.is_clean());
-    assert_eq!(open(&mut circuit, 0), 10);
-    assert_eq!(circuit.failed((7, 7), None, second(0)), Verdict::Spared, "a call that was in flight");
+    assert_eq!(open(&mut circuit, 0), Some(10));
 }
 
 #[test]
 fn probes_come_from_each_place_at_growing_intervals() {
-    let (mut circuit, mut now, mut probes) = (circuit(&RetryPolicy::default()), 0, Vec::new());
+    let (mut circuit, mut now, mut probes) = (circuit(), 0, Vec::new());
     open(&mut circuit, now);
     for id in 1..=6 {
         probes.push(probe(&mut circuit, id, now));
         now = probes[probes.len() - 1].0;
-        assert_eq!(circuit.failed((id, 0), None, second(now)), Verdict::Spared);
+        circuit.failed(call(id), true, second(now));
     }
     let (times, places): (Vec<_>, Vec<_>) = probes.into_iter().unzip();
     assert_eq!((times, places), (vec![1, 3, 7, 15, 25, 35], [PLACES, PLACES].concat()));
-    assert_eq!(circuit.seek(second(45)).unwrap().1, [6, 5, 4, 3, 2, 1, 0], "these are avoided");
+    assert_eq!(circuit.seek(second(45)).unwrap().1, [6, 5, 4, 3, 2, 1], "these are avoided");
+}
+
+#[test]
+fn new_records_probe_one_at_a_time_and_ten_a_second() {
+    let (mut circuit, at) = (circuit(), Duration::from_millis);
+    open(&mut circuit, 0);
+    assert!(!circuit.wants_probe(at(500)), "nothing was committed");
+    circuit.expect_arrivals();
+    assert_eq!(circuit.seek(at(500)).unwrap().0, Place::After(10));
+    circuit.found(Some(70), at(500));
+    circuit.expect_arrivals();
+    assert!(!circuit.wants_probe(at(700)), "one is in flight");
+    circuit.failed(call(70), true, at(700));
+    assert_eq!(circuit.advance(at(700)), Some(at(800)));
+    assert_eq!(circuit.seek(at(800)), Some((Place::After(10), vec![70])), "it may hide another");
+    circuit.found(None, at(800));
+    circuit.expect_arrivals();
+    assert_eq!(circuit.seek(at(900)), Some((Place::After(70), vec![])));
+}
+
+#[test]
+fn a_circuit_that_does_not_search_admits_the_same_probes() {
+    let (mut circuit, timeout) = (circuit(), second(30));
+    open(&mut circuit, 0);
+    let admitted = [1, 2, 11, 12, 1].map(|id| circuit.admit(id, timeout, second(4)));
+    assert_eq!(admitted, [Ok(()), Err(second(4)), Ok(()), Err(second(4)), Ok(())]);
+    assert_eq!(circuit.admit(2, timeout, second(33)), Err(second(10)));
+    assert_eq!(circuit.admit(2, timeout, second(34)), Ok(()), "the first probe is lost");
 }
 
 #[test]
 fn a_recovery_ramps_up_linearly() {
-    let mut circuit = circuit(&RetryPolicy::default());
+    let mut circuit = circuit();
     open(&mut circuit, 0);
     probe(&mut circuit, 1, 0);
-    circuit.succeeded(1, second(1));
+    circuit.failed(call(1), true, second(1));
+    circuit.succeeded(second(1), second(1));
     let limits = [1, 6, 10, 11].map(|at| circuit.ramp_limit(101, second(at)));
     assert_eq!(limits, [Some(1), Some(51), Some(91), None]);
     assert!(circuit.advance(second(10)).is_some() && !circuit.is_at_rest());
@@ -63,38 +113,52 @@ fn a_recovery_ramps_up_linearly() {
 }
 
 #[test]
-fn false_alarms_raise_the_threshold_for_a_minute() {
-    let mut circuit = circuit(&RetryPolicy::default());
-    let thresholds = [0, 1, 2, 70].map(|at| {
-        let keys = open(&mut circuit, at);
-        circuit.succeeded(1, second(at));
-        assert!(circuit.is_at_rest(), "a call that was in flight starts no ramp");
-        keys
-    });
-    assert_eq!(thresholds, [10, 40, 160, 10]);
+fn only_a_new_call_closes_it_and_then_for_at_least_an_interval() {
+    let mut circuit = circuit();
+    open(&mut circuit, 5);
+    circuit.succeeded(second(4), second(6));
+    assert!(circuit.stops_calls());
+    circuit.succeeded(second(6), second(6));
+    assert!(circuit.is_at_rest(), "no probe has failed, so there is no ramp");
+    assert_eq!([open(&mut circuit, 6), open(&mut circuit, 7)], [None, Some(1)]);
 }
 
 #[test]
-fn failures_count_again_after_max_unavailable() {
-    let mut patient = circuit(&RetryPolicy::default().max_unavailable(second(30)));
-    open(&mut patient, 0);
+fn an_announced_delay_is_no_outage_yet() {
+    for (is_pacing, quiet_until) in [(false, 4), (true, 299)] {
+        let (mut circuit, announced) =
+            (circuit(), FailedCall { retry_after: Some(second(5)), is_pacing, ..call(1) });
+        open_by(&mut circuit, announced, second(0));
+        let outages = [quiet_until, quiet_until + 1].map(|at| {
+            circuit.failed(announced, true, second(at));
+            circuit.outage_since()
+        });
+        assert_eq!(outages, [None, Some(second(0))]);
+    }
+}
+
+#[test]
+fn it_lets_calls_through_after_max_unavailable() {
+    let (mut patient, policy) = (circuit(), RetryPolicy::default().max_unavailable(second(30)));
+    let call = FailedCall { policy: &policy, ..call(1) };
+    open_by(&mut patient, call, second(0));
     patient.advance(second(29));
-    assert!(patient.is_open());
+    assert!(patient.stops_calls());
     patient.advance(second(30));
-    assert_eq!(patient.failed((1, 1), None, second(30)), Verdict::Exhausted);
-    assert_eq!((patient.is_open(), patient.outage_since()), (false, Some(second(0))));
+    patient.failed(call, true, second(30));
+    assert_eq!((patient.stops_calls(), patient.outage_since()), (false, Some(second(0))));
     assert_eq!(patient.advance(second(170)), None);
     assert_eq!(patient.outage_since(), None, "nothing is left that fails");
 
-    let mut never = circuit(&RetryPolicy::default().max_unavailable(Duration::ZERO));
-    assert!((0..100).all(|key| never.failed((0, key), None, second(0)) == Verdict::Counts));
+    let never = RetryPolicy::default().max_unavailable(Duration::ZERO);
+    assert_eq!(open_by(&mut circuit(), FailedCall { policy: &never, ..call }, second(0)), None);
 }
 
 #[test]
 fn it_closes_when_nothing_is_left_to_probe() {
-    let (mut circuit, mut now) = (circuit(&RetryPolicy::default()), Duration::ZERO);
+    let (mut circuit, mut now) = (circuit(), Duration::ZERO);
     open(&mut circuit, 0);
-    while circuit.is_open() {
+    while circuit.stops_calls() {
         now = circuit.advance(now).unwrap();
         circuit.seek(now).unwrap();
         circuit.found(None, now);

@@ -92,6 +92,7 @@ impl Row {
         Arc::new(Record {
             delivery: Delivery {
                 defect: None,
+                destination: Default::default(),
                 id,
                 event_id: new.event_id,
                 key: new.key.into(),

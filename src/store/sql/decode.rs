@@ -122,6 +122,7 @@ pub(super) fn record(row: &impl RecordRow, before: Option<&Arc<Record>>) -> Resu
             // The time since the deadline is negative before the deadline.
             expires_in: row.micros(11)?.map(|since| micros(since.saturating_neg())),
             defect: defect.get(),
+            destination: Default::default(),
         },
         payload: bytes(7)?.to_vec(),
     }))

@@ -8,23 +8,23 @@ use crate::{
 };
 
 /// Where to look for a probe.
-pub(super) struct Search {
+pub(in crate::delivery) struct Search {
     /// The number of the handler.
-    pub(super) handler: usize,
+    pub(in crate::delivery) handler: usize,
     /// The stored ids of the handler.
-    pub(super) own: Handlers,
+    pub(in crate::delivery) own: Handlers,
     /// The stored ids that share its lanes.
-    pub(super) members: Handlers,
-    pub(super) place: Place,
+    pub(in crate::delivery) members: Handlers,
+    pub(in crate::delivery) place: Place,
     /// A number in `0..1`.
-    pub(super) roll: f64,
+    pub(in crate::delivery) roll: f64,
     /// Recent probes.
-    pub(super) avoid: Vec<RecordId>,
+    pub(in crate::delivery) avoid: Vec<RecordId>,
 }
 
 impl Search {
     /// A pending or due record of the handler. It need not be the first of its key.
-    pub(super) async fn run(
+    pub(in crate::delivery) async fn run(
         &self,
         store: &dyn Store,
         partitions: PartitionSet,
@@ -34,6 +34,9 @@ impl Search {
             Place::Newest => store.sample(partitions, pick, 1.0).await?,
             Place::Random => store.sample(partitions, pick, self.roll).await?,
             Place::Front => None,
+            Place::After(last) => {
+                return Ok(store.sample(partitions, pick, 1.0).await?.filter(|id| *id > last));
+            }
         };
         if sampled.is_some() {
             return Ok(sampled);

@@ -12,17 +12,15 @@ use crate::{
 };
 
 #[derive(Default)]
-pub(super) struct Paused {
+pub(in crate::delivery) struct Paused {
     /// The stored ids that an operator has paused, always of whole groups.
     by_operator: Vec<Name>,
     /// What the circuits asked for at their last review.
-    pub(super) circuits: Review,
+    pub(in crate::delivery) circuits: Review,
     /// The stored ids whose records are left out, for either reason.
-    pub(super) ids: Vec<Name>,
+    pub(in crate::delivery) ids: Vec<Name>,
     /// Those of them that this process has.
-    pub(super) entries: Vec<Arc<Entry>>,
-    /// The stored ids of which only due records are left out, because their open circuit defers the pending ones.
-    deferred: Vec<Name>,
+    pub(in crate::delivery) entries: Vec<Arc<Entry>>,
     /// The only ids that are read, if the records of unknown handlers share lanes that are left out. One of those would
     /// stop its lane ahead of the older records.
     only: Option<Vec<Name>>,
@@ -30,7 +28,7 @@ pub(super) struct Paused {
 
 impl Paused {
     /// Takes the operator's pauses. Returns whether they have changed.
-    pub(super) fn update(&mut self, vitals: &Vitals, registry: &Registry) -> bool {
+    pub(in crate::delivery) fn update(&mut self, vitals: &Vitals, registry: &Registry) -> bool {
         let ids = vitals.paused();
         let changed = ids != self.by_operator;
         if changed {
@@ -41,8 +39,8 @@ impl Paused {
     }
 
     /// Takes a review of the circuits. Returns whether one has opened or closed.
-    pub(super) fn follow(&mut self, review: Review, registry: &Registry) -> bool {
-        let changed = review.left != self.circuits.left || review.deferred != self.circuits.deferred;
+    pub(in crate::delivery) fn follow(&mut self, review: Review, registry: &Registry) -> bool {
+        let changed = review.left != self.circuits.left || review.blocked != self.circuits.blocked;
         self.circuits = review;
         if changed {
             self.combine(registry);
@@ -51,41 +49,33 @@ impl Paused {
     }
 
     fn combine(&mut self, registry: &Registry) {
-        let stored_ids = |numbers: &[usize]| -> Vec<Name> {
-            let entries = registry.entries().filter(|entry| numbers.contains(&entry.number));
-            entries.flat_map(|entry| entry.stored_ids()).map(Name::from).collect()
-        };
-        self.ids = [self.by_operator.clone(), stored_ids(&self.circuits.left)].concat();
-        self.deferred = stored_ids(&self.circuits.deferred);
+        let left = registry.entries().filter(|entry| self.circuits.left.contains(&entry.number));
+        let left = left.flat_map(|entry| entry.stored_ids()).map(Name::from);
+        self.ids = self.by_operator.iter().cloned().chain(left).collect();
         let (_, others, has_unknown) = registry.groups.split(&self.ids);
         self.only = has_unknown.then_some(others);
         self.entries = registry.entries().filter(|entry| self.contains(&entry.id)).cloned().collect();
     }
 
-    pub(super) fn contains(&self, handler: &str) -> bool {
+    pub(in crate::delivery) fn contains(&self, handler: &str) -> bool {
         self.ids.iter().any(|id| id.as_str() == handler)
     }
 
-    pub(super) fn is_by_operator(&self, handler: &str) -> bool {
+    pub(in crate::delivery) fn is_by_operator(&self, handler: &str) -> bool {
         self.by_operator.iter().any(|id| id.as_str() == handler)
     }
 
     /// The handlers whose pending records are read.
-    pub(super) fn exclude_from(&self, handlers: Handlers) -> Handlers {
+    pub(in crate::delivery) fn exclude_from(&self, handlers: Handlers) -> Handlers {
         match &self.only {
             Some(ids) => Handlers::AnyOf(ids.iter().filter(|id| handlers.include(id)).cloned().collect()),
             None => without(handlers, &self.ids),
         }
     }
 
-    /// The stored ids whose pending records are read, but not their due ones.
-    pub(super) fn deferred(&self) -> Vec<Name> {
-        self.deferred.clone()
-    }
-
     /// Whether the handler is neither paused nor behind an open circuit.
-    pub(super) fn is_called(&self, entry: &Entry) -> bool {
-        !self.contains(&entry.id) && !self.circuits.deferred.contains(&entry.number)
+    pub(in crate::delivery) fn is_called(&self, entry: &Entry) -> bool {
+        !self.contains(&entry.id) && !self.circuits.blocked.contains(&entry.number)
     }
 }
 

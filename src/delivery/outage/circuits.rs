@@ -1,0 +1,264 @@
+//! What an instance knows of its handlers' targets. Calls report to it and ask it before they begin; the dispatcher asks it
+//! what to leave out of its fetches and when to probe.
+
+use std::{
+    sync::{
+        Arc, Mutex, PoisonError,
+        atomic::{AtomicBool, Ordering::Relaxed},
+    },
+    time::Duration,
+};
+
+use xxhash_rust::xxh3::xxh3_64_with_seed;
+
+use super::probe::Search;
+use crate::{
+    delivery::roll::roll,
+    handler::{Admit, Entry, HandlerError, Registry},
+    model::{
+        name::Name,
+        record::{Destination, Record, RecordId},
+    },
+    rules::{
+        circuit::Circuit,
+        outage::{Failure, Refusal, Target, Verdict},
+    },
+    state::{ownership::Ownership, targets::Targets},
+    store::Handlers,
+    support::clock::Clock,
+    telemetry::{Observers, Signal},
+};
+
+/// What the circuits ask of the dispatcher now.
+#[derive(Default)]
+pub(in crate::delivery) struct Review {
+    /// The numbers of the handlers whose records are left in the table.
+    pub(in crate::delivery) left: Vec<usize>,
+    /// The numbers of the group members whose records are fetched but not called. If they were left out, the other members
+    /// would overtake them.
+    pub(in crate::delivery) blocked: Vec<usize>,
+    /// The records that may be called nevertheless.
+    pub(in crate::delivery) probes: Vec<RecordId>,
+    /// The most runs of the handlers that ramp up, by number.
+    pub(in crate::delivery) limits: Vec<(usize, usize)>,
+    pub(in crate::delivery) wants_probe: bool,
+    /// The time until the next review.
+    pub(in crate::delivery) next: Option<Duration>,
+}
+
+/// The targets of all handlers, by their numbers.
+#[derive(Clone)]
+pub(in crate::delivery) struct Circuits(Arc<[Arc<Breaker>]>);
+
+struct Breaker {
+    entry: Arc<Entry>,
+    /// The stored ids that share the handler's lanes.
+    members: Vec<Name>,
+    is_in_group: bool,
+    /// The concurrency at the end of a ramp.
+    full: usize,
+    /// Copies of the target's state, so that a healthy handler takes no lock.
+    is_clean: AtomicBool,
+    is_at_rest: AtomicBool,
+    target: Mutex<Target>,
+    observers: Observers,
+    alarms: Targets,
+    clock: Clock,
+}
+
+/// Identifies a record even if its id is given out again.
+pub(in crate::delivery) fn identity(record: &Record) -> u64 {
+    xxh3_64_with_seed(record.delivery.event_id.as_bytes(), record.delivery.id.cast_unsigned())
+}
+
+impl Circuits {
+    /// `concurrency`: the most calls of plain handlers and of transactional ones.
+    pub(in crate::delivery) fn new(
+        registry: &Registry,
+        observers: &Observers,
+        ownership: &Ownership,
+        concurrency: (usize, usize),
+    ) -> Self {
+        let breaker = |entry: &Arc<Entry>| {
+            let most = if entry.form.is_transactional() { concurrency.1 } else { concurrency.0 };
+            let target = Target::new(entry.circuit_breaker.clone(), registry.is_under_test.load(Relaxed));
+            Arc::new(Breaker {
+                entry: Arc::clone(entry),
+                members: registry.groups.members(&entry.id.as_str().into()),
+                is_in_group: registry.entries().filter(|other| other.lane == entry.lane).count() > 1,
+                full: entry.concurrency.map_or(most, |own| own.min(most)),
+                is_clean: AtomicBool::new(true),
+                is_at_rest: AtomicBool::new(true),
+                target: Mutex::new(target),
+                observers: observers.clone(),
+                alarms: ownership.vitals().targets().clone(),
+                clock: ownership.clock(),
+            })
+        };
+        Self(registry.entries().map(breaker).collect())
+    }
+
+    /// Whether the handler's circuit keeps it from being called with this record.
+    pub(in crate::delivery) fn stops(&self, entry: &Entry, id: RecordId) -> bool {
+        let breaker = self.0.get(entry.number).filter(|breaker| !breaker.is_at_rest.load(Relaxed));
+        let stops =
+            |circuit: &mut Circuit, _| circuit.stops_calls() && circuit.probes().all(|probe| probe != id);
+        breaker.and_then(|breaker| breaker.change_whole(stops)).unwrap_or(false)
+    }
+
+    /// The circuits of the handler's named destinations, if it has a breaker.
+    pub(in crate::delivery) fn of_destinations(&self, entry: &Entry) -> Option<Arc<dyn Admit>> {
+        let breaker = self.0.get(entry.number).filter(|_| entry.circuit_breaker.is_some())?;
+        Some(Arc::<Breaker>::clone(breaker))
+    }
+
+    /// The call that began at this time has succeeded.
+    pub(in crate::delivery) fn succeeded(&self, entry: &Entry, record: &Record, began: Duration) {
+        let matters = |breaker: &&Arc<Breaker>| !breaker.is_clean.load(Relaxed) || record.failures() > 0;
+        let Some(breaker) = self.0.get(entry.number).filter(matters) else { return };
+        breaker.change(false, |target, now| {
+            let destination = record.delivery.destination.get();
+            destination.into_iter().for_each(|destination| target.served(destination, began, now));
+            target.forget(identity(record), (destination, record.delivery.id), now);
+        });
+    }
+
+    pub(in crate::delivery) fn failed(&self, entry: &Entry, failure: Failure<'_>) -> Verdict {
+        let Some(breaker) = self.0.get(entry.number) else { return Verdict::Counts };
+        breaker.change(failure.attempt.destination == Destination::WHOLE, |target, now| {
+            target.failed(failure, now)
+        })
+    }
+
+    /// The record has ended without a success, or has failed for a reason of its own.
+    pub(in crate::delivery) fn forget(&self, entry: &Entry, record: &Record) {
+        if let Some(breaker) = self.0.get(entry.number) {
+            let call = (record.delivery.destination.get(), record.delivery.id);
+            breaker.change(false, |target, now| target.forget(identity(record), call, now));
+        }
+    }
+
+    /// Records may have been committed, and a new record is a probe.
+    pub(in crate::delivery) fn expect_arrivals(&self) {
+        for breaker in self.restless() {
+            breaker.change_whole(|circuit, _| circuit.expect_arrivals());
+        }
+    }
+
+    /// Brings the circuits up to date. `is_pending`: whether a probe of the handler with this number has yet to be called
+    /// or to end. One that has ended without a verdict was inconclusive.
+    pub(in crate::delivery) fn review(
+        &self,
+        is_paused: impl Fn(&str) -> bool,
+        is_pending: impl Fn(usize, RecordId) -> bool,
+    ) -> Review {
+        let mut review = Review::default();
+        for breaker in self.restless() {
+            let number = breaker.entry.number;
+            breaker.change_whole(|circuit, now| {
+                for ended in circuit.probes().filter(|id| !is_pending(number, *id)) {
+                    circuit.inconclusive(Some(ended), now);
+                }
+                let next = circuit.advance(now).filter(|at| *at > now).map(|at| at - now);
+                review.next = review.next.into_iter().chain(next).min();
+                review.limits.extend(circuit.ramp_limit(breaker.full, now).map(|limit| (number, limit)));
+                if !is_paused(&breaker.entry.id) {
+                    review.wants_probe |= circuit.wants_probe(now);
+                    review.probes.extend(circuit.probes());
+                }
+                match (circuit.stops_calls(), breaker.is_in_group) {
+                    (true, true) => review.blocked.push(number),
+                    (true, false) => review.left.push(number),
+                    (false, _) => {}
+                }
+            });
+        }
+        review
+    }
+
+    /// The search for a probe that is due. [`Circuits::found`] or [`Circuits::search_failed`] must follow.
+    pub(in crate::delivery) fn seek(&self, is_paused: impl Fn(&str) -> bool) -> Option<Search> {
+        self.restless().filter(|breaker| !is_paused(&breaker.entry.id)).find_map(|breaker| {
+            let ((place, avoid), now) =
+                breaker.change_whole(|circuit, now| Some((circuit.seek(now)?, now)))??;
+            Some(Search {
+                handler: breaker.entry.number,
+                own: Handlers::AnyOf(breaker.entry.stored_ids().map(Name::from).collect()),
+                members: Handlers::AnyOf(breaker.members.clone()),
+                place,
+                roll: roll(now.as_micros() as i64, 0),
+                avoid,
+            })
+        })
+    }
+
+    pub(in crate::delivery) fn found(&self, handler: usize, id: Option<RecordId>) {
+        if let Some(breaker) = self.0.get(handler) {
+            breaker.change_whole(|circuit, now| circuit.found(id, now));
+        }
+    }
+
+    /// The search has failed, or its record cannot be called now.
+    pub(in crate::delivery) fn search_failed(&self, handler: usize) {
+        if let Some(breaker) = self.0.get(handler) {
+            breaker.change_whole(|circuit, now| circuit.inconclusive(None, now));
+        }
+    }
+
+    fn restless(&self) -> impl Iterator<Item = &Arc<Breaker>> {
+        self.0.iter().filter(|breaker| !breaker.is_at_rest.load(Relaxed))
+    }
+}
+
+impl Breaker {
+    fn change_whole<T>(&self, change: impl FnOnce(&mut Circuit, Duration) -> T) -> Option<T> {
+        self.change(false, |target, now| target.whole.as_mut().map(|(circuit, _)| change(circuit, now)))
+    }
+
+    /// Changes what is known, and reports what has become of an outage of the whole target. The lock is held meanwhile, so
+    /// that reports keep the order of the changes.
+    fn change<T>(&self, has_failed: bool, change: impl FnOnce(&mut Target, Duration) -> T) -> T {
+        let target = &mut *self.target.lock().unwrap_or_else(PoisonError::into_inner);
+        let outage = |target: &Target| {
+            let (circuit, _) = target.whole.as_ref()?;
+            Some((circuit.outage_since()?, circuit.stops_calls()))
+        };
+        let (now, before) = (self.clock.now(), outage(target));
+        let result = change(target, now);
+        self.is_clean.store(target.is_clean(), Relaxed);
+        let Some((circuit, error)) = &target.whole else { return result };
+        self.is_at_rest.store(circuit.is_at_rest(), Relaxed);
+        let handler = || Name::from(self.entry.id.as_str());
+        let signals = match (before, outage(target)) {
+            (Some((since, _)), None) => [
+                Some(Signal::CircuitClosed { handler: handler(), lasted: now.saturating_sub(since) }),
+                self.alarms.circuit_closed(&handler(), now),
+            ],
+            (_, Some(state)) if has_failed || before != Some(state) => [
+                before.is_none().then(|| Signal::CircuitOpened { handler: handler(), error: error.clone() }),
+                self.alarms.circuit_failed(
+                    &handler(),
+                    state,
+                    error,
+                    (now, self.entry.retry.unavailable_alarm),
+                ),
+            ],
+            _ => [None, None],
+        };
+        signals.into_iter().flatten().for_each(|signal| self.observers.emit(signal));
+        result
+    }
+}
+
+impl Admit for Breaker {
+    fn admit(&self, destination: Destination, record: RecordId) -> Result<(), HandlerError> {
+        if self.is_clean.load(Relaxed) {
+            return Ok(());
+        }
+        let admitted =
+            self.change(false, |target, now| target.admit((destination, record), self.entry.timeout, now));
+        admitted.map_err(|Refusal { delay, last_error }| {
+            HandlerError::new(format!("not tried, the circuit is open: {last_error}")).uncounted(delay)
+        })
+    }
+}

@@ -1,0 +1,51 @@
+//! Where a call has sent its record, as far as its handler has said.
+
+use std::{
+    fmt,
+    sync::atomic::{AtomicU64, Ordering::Relaxed},
+};
+
+use xxhash_rust::xxh3::xxh3_64;
+
+/// The part of a handler's target that a call addresses. Only a hash of its name is kept, because a URL can be a secret.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord)]
+pub(crate) struct Destination(u64);
+
+/// The value of a [`DestinationCell`] whose record was not sent. The hashes of names are greater.
+const NOT_SENT: u64 = 1;
+
+impl Destination {
+    /// The handler's target as a whole.
+    pub(crate) const WHOLE: Self = Self(0);
+
+    pub(crate) fn named(name: &str) -> Self {
+        if name.is_empty() { Self::WHOLE } else { Self(xxh3_64(name.as_bytes()).max(NOT_SENT + 1)) }
+    }
+}
+
+/// The destination of a record's latest call, or `None` if that has not sent it. The handler writes it through a shared
+/// reference.
+#[derive(Default)]
+pub(crate) struct DestinationCell(AtomicU64);
+
+impl DestinationCell {
+    pub(crate) fn get(&self) -> Option<Destination> {
+        Some(self.0.load(Relaxed)).filter(|value| *value != NOT_SENT).map(Destination)
+    }
+
+    pub(crate) fn set(&self, destination: Option<Destination>) {
+        self.0.store(destination.map_or(NOT_SENT, |destination| destination.0), Relaxed);
+    }
+}
+
+impl Clone for DestinationCell {
+    fn clone(&self) -> Self {
+        Self(self.0.load(Relaxed).into())
+    }
+}
+
+impl fmt::Debug for DestinationCell {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        self.get().fmt(f)
+    }
+}
