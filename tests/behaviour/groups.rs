@@ -191,6 +191,29 @@ pub(crate) async fn a_group_is_adopted_while_two_members_are_blocked<T: User>(st
     running.shutdown().await;
 }
 
+/// The renamed handler is blocked apart from its new group, and its new records are stored under the new id.
+pub(crate) async fn a_member_that_is_renamed_while_its_group_is_adopted_keeps_its_order<T: User>(
+    stage: &Stage<T>,
+) {
+    let (first, renamed) = (Ledger::default(), Ledger::default());
+    let refusing = |id| Ledger::default().handler(id, |_, _| Err(HandlerError::permanent("refused")));
+    let (outbox, running) = stage.run([refusing("first"), refusing("old")]).await;
+    stage.schedule(&outbox, &[placed("k", 1)]).await;
+    until_count(&outbox, Status::Failed, 2).await;
+    running.shutdown().await;
+    let members = [first.keeper("first"), renamed.keeper("new").aliases(["old"])];
+    let (outbox, running) = stage.run(members.map(|member| member.group("orders"))).await;
+    assert!(outbox.admin().retire_handler("old").await.unwrap());
+    stage.schedule(&stage.outbox([]).await, &run_of("k", 3)[1..]).await;
+    outbox.admin().retry_all(&Filter::all().handler("first"), 0).await.unwrap();
+    first.until_done(3).await;
+    assert!(renamed.all().is_empty(), "its first record is still blocked");
+    outbox.admin().retry_all(&Filter::all(), 0).await.unwrap();
+    until_empty(&outbox).await;
+    assert_eq!(renamed.assert_in_order(), 3);
+    running.shutdown().await;
+}
+
 pub(crate) async fn a_worker_without_the_group_returns_all_its_held_records<T: User>(stage: &Stage<T>) {
     let (member, repaired) = Member::failing(&[1]);
     let (outbox, running) = stage.run(member.grouped()).await;

@@ -2,9 +2,10 @@
 //!
 //! A lane has at most one stop. When a group is introduced, several members may already be stopped on one key, each
 //! by its own record. The oldest stop then becomes that of the group; the other members stay *detached*, in lanes of
-//! their own, until their stops have ended.
+//! their own, until their stops have ended. The aliases of a member are detached with it, or its records under one id would
+//! overtake those under another.
 
-use std::collections::{BTreeSet, HashMap, HashSet};
+use std::collections::{BTreeMap, HashMap, HashSet};
 
 use crate::{
     delivery::scope::Scope,
@@ -19,22 +20,27 @@ use crate::{
 pub(super) struct Names {
     /// Never changes.
     groups: Groups,
-    /// Added by `take_list`, removed by it and by `rejoin`.
-    detached: BTreeSet<Lane>,
+    /// The stored lanes that are detached, each with the stored id that names its lane in memory. Added by `take_list`,
+    /// removed by it and by `rejoin`.
+    detached: BTreeMap<Lane, Name>,
 }
 
 impl Names {
     pub(super) fn new(groups: Groups) -> Self {
-        Self { groups, detached: BTreeSet::new() }
+        Self { groups, detached: BTreeMap::new() }
     }
 
     pub(super) fn is_detached(&self, lane: &Lane) -> bool {
-        self.detached.contains(lane)
+        self.detached.contains_key(lane)
     }
 
-    /// The stored lane of a record, if it is detached.
+    /// The lane in memory of a record, if it is detached.
     pub(super) fn detached_lane(&self, record: &Record) -> Option<Lane> {
-        (!self.detached.is_empty()).then(|| record.lane()).filter(|lane| self.is_detached(lane))
+        (!self.detached.is_empty()).then(|| self.apart(&record.lane()))?
+    }
+
+    fn apart(&self, stored: &Lane) -> Option<Lane> {
+        Some(Lane { handler: self.detached.get(stored)?.clone(), ..stored.clone() })
     }
 
     /// The lane of the group that a stored lane belongs to, even while it is detached.
@@ -42,12 +48,19 @@ impl Names {
         self.groups.shared(stored)
     }
 
+    /// Ends the detachment of the stored lanes that share this lane in memory.
     pub(super) fn rejoin(&mut self, lane: &Lane) {
         self.detached.remove(lane);
+        for id in self.groups.other_ids(&lane.handler) {
+            let other = Lane { handler: id.clone(), ..lane.clone() };
+            if self.detached.get(&other) == Some(&lane.handler) {
+                self.detached.remove(&other);
+            }
+        }
     }
 
     pub(super) fn of(&self, stored: &Lane) -> Lane {
-        if self.is_detached(stored) { stored.clone() } else { self.groups.shared(stored) }
+        self.apart(stored).unwrap_or_else(|| self.groups.shared(stored))
     }
 
     /// What stands for the handler in the name of a record's lane.
@@ -66,8 +79,10 @@ impl Names {
         of: &Scope,
         in_use: impl Fn(&Lane) -> bool,
     ) -> Vec<Stop> {
-        let listed: HashSet<&Lane> = stops.iter().map(|stop| &stop.lane).collect();
-        let from = |partition, key| self.detached.range(Lane { partition, key, handler: Name::default() }..);
+        let listed: HashSet<Lane> = stops.iter().filter_map(|stop| self.apart(&stop.lane)).collect();
+        let from = |partition, key| {
+            self.detached.range(Lane { partition, key, handler: Name::default() }..).map(|(lane, _)| lane)
+        };
         let whole = of.partitions.iter().flat_map(|partition| {
             from(partition, Name::default()).take_while(move |lane| lane.partition == partition)
         });
@@ -75,17 +90,30 @@ impl Names {
             from(*partition, key.clone())
                 .take_while(move |lane| lane.partition == *partition && lane.key == *key)
         });
-        let ended = whole.chain(single).filter(|lane| !listed.contains(lane) && !in_use(lane));
-        Vec::from_iter(ended.cloned()).iter().for_each(|lane| self.rejoin(lane));
+        let ended = whole.chain(single).filter_map(|lane| self.apart(lane));
+        Vec::from_iter(ended.filter(|lane| !listed.contains(lane) && !in_use(lane)))
+            .iter()
+            .for_each(|lane| self.rejoin(lane));
         let mut oldest_first: Vec<&Stop> = stops.iter().collect();
         oldest_first.sort_by_key(|stop| stop.record);
-        let (mut stopped_by, mut named) = (HashMap::new(), Vec::new());
+        let (mut stopped_by, mut placed, mut named) = (HashMap::new(), HashSet::new(), Vec::new());
         for stop in oldest_first {
             let lane = self.of(&stop.lane);
+            placed.insert(&stop.lane);
             match stopped_by.get(&lane) {
                 Some(record) if *record == stop.record => {}
                 Some(_) => {
-                    self.detached.insert(stop.lane.clone());
+                    let own = &stop.lane.handler;
+                    self.detached.insert(stop.lane.clone(), own.clone());
+                    let others = self
+                        .groups
+                        .other_ids(own)
+                        .map(|id| Lane { handler: id.clone(), ..stop.lane.clone() });
+                    // An id with an older stop stays with that.
+                    for other in others.filter(|other| !placed.contains(other)) {
+                        self.detached.entry(other).or_insert_with(|| own.clone());
+                    }
+                    stopped_by.insert(stop.lane.clone(), stop.record);
                     named.push(stop.clone());
                 }
                 None => {
