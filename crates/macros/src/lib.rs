@@ -85,7 +85,7 @@ pub fn derive_outbox_event(input: proc_macro::TokenStream) -> proc_macro::TokenS
 /// | `independent` | Stays out of every group, including that of the builder. |
 /// | `aliases = ["…"]` | Former ids, whose records this handler takes too. |
 /// | `retry(kind, …)` | This handler's retry policy; see below. |
-/// | `circuit_breaker`, `circuit_breaker(keys = 10, …)` or `circuit_breaker = false` | Stops the calls while the target is down. The options are the fields of `CircuitBreaker`; `false` opts out of the builder's breaker. |
+/// | `circuit_breaker`, `circuit_breaker(keys = 10, …)` or `circuit_breaker = false` | Lets records wait out an outage of the target. The options are the fields of `CircuitBreaker`; `false` opts out of the builder's breaker. |
 /// | `timeout = "30s"` | The time limit of one call. |
 /// | `concurrency = 8` | The most calls at once in one instance. |
 /// | `rate = "50/s"` | The most calls that one instance begins per `ms`, `s`, `m` or `h`. |

@@ -2,6 +2,7 @@
 
 mod check;
 mod content;
+mod destination;
 mod failures;
 
 use std::{borrow::Cow, collections::BTreeMap, fmt, sync::Arc};

@@ -1,7 +1,9 @@
 //! The routes of a sink, and the choice of a record's route.
 
+mod outages;
+
 use keylane::{
-    CircuitBreaker, Failure, HandlerError, Record, RecordTypes, Registration, State,
+    Failure, HandlerError, Record, RecordTypes, State,
     handler::{Context, DeadLetterTable},
 };
 
@@ -25,6 +27,7 @@ pub struct Routes {
     routes: Vec<Route>,
     skip_unrouted: bool,
     has_many_destinations: bool,
+    names_destinations: bool,
 }
 
 /// Why a record has no message. It should fail permanently.
@@ -67,13 +70,8 @@ impl Routes {
         self.skip_unrouted = true;
     }
 
-    /// Declares that the destination varies by record even where a target is fixed, which turns the default circuit
-    /// breaker off.
-    pub fn many_destinations(&mut self) {
-        self.has_many_destinations = true;
-    }
-
-    /// Chooses the route of a record and maps its payload. `None` if the record should complete without being sent.
+    /// Chooses the route of a record and maps its payload. `None` if the record should complete without being sent,
+    /// which is no evidence that the target works.
     ///
     /// # Errors
     /// No route takes the record's type, or the mapping has failed.
@@ -83,7 +81,10 @@ impl Routes {
                 let mapped = route.mapped(record).map_err(NoMessage::Body)?;
                 Ok(Some(Selected { route, position, record, mapped }))
             }
-            None if self.is_meant_for(record) => Ok(None),
+            None if self.is_meant_for(record) => {
+                record.delivery.sends_nothing();
+                Ok(None)
+            }
             None => Err(NoMessage::Unrouted(record.delivery.record_type.to_string())),
         }
     }
@@ -111,24 +112,6 @@ impl Routes {
     pub fn record_types(&self) -> RecordTypes {
         let types = self.routes.iter().map(|route| route.record_types().clone());
         types.reduce(RecordTypes::or).filter(|_| !self.skip_unrouted).unwrap_or_else(RecordTypes::all)
-    }
-
-    /// Gives the registration of a sink its circuit breaker: the one that a route chooses, or else the default if all
-    /// routes have one destination. A broker is one destination. URLs are if the routes share one, apart from the record
-    /// key in its path; among several, one that is down must not stop the others.
-    pub fn with_circuit_breaker(&self, registration: Registration, binding: Binding) -> Registration {
-        match self.circuit_breaker(binding) {
-            Some(breaker) => registration.circuit_breaker(breaker),
-            None => registration.without_circuit_breaker(),
-        }
-    }
-
-    fn circuit_breaker(&self, binding: Binding) -> Option<CircuitBreaker> {
-        let chosen = self.routes.iter().find_map(|route| route.circuit_breaker.clone());
-        let url = self.routes.first().and_then(Route::service_url);
-        let is_one_url = url.is_some() && self.routes.iter().all(|route| route.service_url() == url);
-        let is_one = !self.has_many_destinations && (binding != Binding::Http || is_one_url);
-        chosen.unwrap_or_else(|| is_one.then(CircuitBreaker::default))
     }
 
     /// Whether a route has dead letters. The sink then needs a fallback.
@@ -168,41 +151,5 @@ impl Routes {
     /// The number of routes.
     pub fn count(&self) -> usize {
         self.routes.len()
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-    use crate::RouteConfig;
-
-    /// The `keys` of the breaker of a sink with these routes.
-    fn keys(binding: Binding, routes: &[&str]) -> Option<usize> {
-        let route = |text: &&str| toml::from_str::<RouteConfig>(text).unwrap().route().unwrap();
-        Routes { routes: routes.iter().map(route).collect(), ..Routes::default() }
-            .circuit_breaker(binding)
-            .map(|breaker| breaker.keys)
-    }
-
-    #[test]
-    fn only_one_destination_has_a_breaker_by_default() {
-        let [fixed, by_key] = ["to = 'https://a.example/in'", "to = 'https://a.example/{key}/in'"];
-        assert_eq!(keys(Binding::Kafka, &["to = 'a'", "to = '{type}'"]), Some(10));
-        assert_eq!([keys(Binding::Http, &[fixed, fixed]), keys(Binding::Http, &[by_key])], [Some(10); 2]);
-        for many in [
-            &[fixed, by_key][..],
-            &["to = 'https://{key}.example/'"],
-            &["to = 'https://a.example/{header.tenant}'"],
-            &["to = '{header.url}'"],
-        ] {
-            assert_eq!(keys(Binding::Http, many), None, "{many:?}");
-        }
-    }
-
-    #[test]
-    fn a_route_chooses_for_its_sink() {
-        assert_eq!(keys(Binding::Kafka, &["to = 'a'", "to = 'b'\ncircuit_breaker = false"]), None);
-        assert_eq!(keys(Binding::Http, &["to = '{header.url}'\ncircuit_breaker = true"]), Some(10));
-        assert_eq!(keys(Binding::Nats, &["to = 'a'\ncircuit_breaker = { keys = 50 }"]), Some(50));
     }
 }

@@ -1,5 +1,6 @@
 //! Texts with names in braces, such as `{key}`. They do in a configuration file what a closure does in code.
 
+mod destination;
 mod target;
 
 use std::borrow::Cow;
@@ -145,13 +146,6 @@ impl Template {
             [Piece::Text(text)] => Some(text),
             _ => None,
         }
-    }
-
-    /// Whether it is a URL with a fixed host, in which only the record key varies.
-    pub(crate) fn is_of_one_service(&self) -> bool {
-        let Some((Piece::Text(start), rest)) = self.0.split_first() else { return false };
-        let ends_host = start.split_once("://").is_some_and(|(_, rest)| rest.contains(['/', '?']));
-        rest.is_empty() || ends_host && rest.iter().all(|piece| matches!(piece, Piece::Text(_) | Piece::Key))
     }
 
     /// A template that yields this text unchanged, including braces.

@@ -15,7 +15,7 @@ use rdkafka::error::RDKafkaErrorCode as Code;
 use tokio::time::{Instant, timeout_at};
 
 use crate::{
-    producers::Producers,
+    producers::{Outage, Producers},
     session::{Answer, Answers, Outgoing, Session, Ticket},
     verdict::{NotSent, SendError, Verdict, verdict},
 };
@@ -116,11 +116,6 @@ impl<'a, R: Keyed, W: Fn(&'a R) -> Option<Outgoing<'a>>> Call<'a, R, W> {
     }
 
     pub(crate) async fn run(mut self) -> Vec<Result<(), NotSent>> {
-        let away = self.producers.is_away();
-        let probe = self.producers.probe().filter(|_| away);
-        if away && probe.is_none() {
-            self.give_up(|_| SendError::Away);
-        }
         let mut fruitless = 0;
         while fruitless < ROUNDS {
             self.send_suspects().await;
@@ -135,7 +130,7 @@ impl<'a, R: Keyed, W: Fn(&'a R) -> Option<Outgoing<'a>>> Call<'a, R, W> {
         let untold = || Err(NotSent::of(SendError::Behind, Verdict::Away));
         let outage = self.producers.outage();
         let results = self.results.into_iter().map(|result| result.unwrap_or_else(untold));
-        results.map(|result| result.map_err(|error| error.during(outage.as_deref()))).collect()
+        results.map(|result| result.map_err(|error| error.during(outage.as_ref()))).collect()
     }
 
     /// Sends messages that were refused in a batch, one message per key at a time. If the cause was the
@@ -163,22 +158,20 @@ impl<'a, R: Keyed, W: Fn(&'a R) -> Option<Outgoing<'a>>> Call<'a, R, W> {
         let deadline = self.began + self.producers.config.patience;
         let mut retire = Retire(Some(&session));
         let answers = Answers::of(indices.len());
-        let mut topics = Vec::new();
-        let sent = timeout_at(deadline, self.send(&session, indices, &answers, &mut topics)).await;
+        let sent = timeout_at(deadline, self.send(&session, indices, &answers)).await;
         let complete = sent.is_ok() && timeout_at(deadline, answers.complete()).await.is_ok();
         if complete && session.fatal().is_none() {
             retire.0 = None;
         }
         let mut answers = answers.known();
-        topics.retain(|(place, _)| answers.get(*place) == Some(&Answer::Acknowledged));
-        self.producers.note_working(topics.into_iter().map(|(_, topic)| topic));
         // This comes before the end of the session, so that other calls do not send its dropped messages
         // again.
         if answers.contains(&Answer::Acknowledged) {
             self.producers.set_outage(None);
         } else if !complete {
-            let cause = session.last_error().or_else(|| self.producers.outage());
-            self.producers.set_outage(Some(cause.unwrap_or_else(|| "no broker responds".to_owned())));
+            let cause = session.last_error().or_else(|| Some(self.producers.outage()?.cause));
+            let cause = cause.unwrap_or_else(|| "no broker responds".to_owned());
+            self.producers.set_outage(Some(Outage { cause, is_total: session.has_lost_all_brokers() }));
         }
         drop(retire);
         if !self.refreshed && self.is_stale(&session, indices, &answers, deadline).await {
@@ -219,14 +212,7 @@ impl<'a, R: Keyed, W: Fn(&'a R) -> Option<Outgoing<'a>>> Call<'a, R, W> {
         false
     }
 
-    /// `topics` receives the places at which the topic changes.
-    async fn send(
-        &self,
-        session: &Session,
-        indices: &[usize],
-        answers: &Arc<Answers>,
-        topics: &mut Vec<(usize, String)>,
-    ) {
+    async fn send(&self, session: &Session, indices: &[usize], answers: &Arc<Answers>) {
         let mut closed: Option<&str> = None;
         let mut previous = None;
         // The indices of a key are adjacent.
@@ -241,9 +227,6 @@ impl<'a, R: Keyed, W: Fn(&'a R) -> Option<Outgoing<'a>>> Call<'a, R, W> {
                 continue;
             }
             let Some(room) = self.producers.room(size(&message)).await else { return };
-            if topics.last().is_none_or(|(_, topic)| *topic != message.topic) {
-                topics.push((place, message.topic.to_string()));
-            }
             if !session.send(&message, Ticket::new(answers, place, room)) {
                 closed = Some(key);
             }

@@ -1,6 +1,7 @@
 //! A producer without an outbox, for services that want only the message.
 
 use keylane_message::{Binding, Event, Form};
+use tokio::sync::Semaphore;
 
 use crate::{
     call::Call,
@@ -30,6 +31,8 @@ use crate::{
 pub struct KafkaProducer {
     producers: Producers,
     form: Form,
+    /// The permit of the one call that probes the brokers during an outage. A sink has its circuit breaker for that.
+    probe: Semaphore,
 }
 
 impl KafkaProducer {
@@ -38,7 +41,7 @@ impl KafkaProducer {
     /// # Errors
     /// [`ConfigError`]: a setting is not valid.
     pub fn new(config: KafkaConfig) -> Result<Self, ConfigError> {
-        Ok(Self { producers: Producers::new(config)?, form: Form::CloudEvents })
+        Ok(Self { producers: Producers::new(config)?, form: Form::CloudEvents, probe: Semaphore::new(1) })
     }
 
     /// Sets the form of the messages. Default [`Form::CloudEvents`].
@@ -73,6 +76,13 @@ impl KafkaProducer {
     }
 
     async fn deliver(&self, topic: &str, event: &Event<'_>, tombstone: bool) -> Result<(), NotSent> {
+        let _probe = match self.producers.outage() {
+            Some(outage) => {
+                let unsent = |_| NotSent::of(SendError::Away, Verdict::Away).during(Some(&outage));
+                Some(self.probe.try_acquire().map_err(unsent)?)
+            }
+            None => None,
+        };
         let form = if tombstone { self.form.without_envelope() } else { self.form };
         let mut event = event.clone();
         event.source = &self.producers.config.source;

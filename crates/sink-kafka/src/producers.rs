@@ -1,9 +1,6 @@
 //! The sessions of a sink and their limits.
 
-use std::{
-    collections::HashSet,
-    sync::{Arc, Mutex, PoisonError},
-};
+use std::sync::{Arc, Mutex, PoisonError};
 
 use rdkafka::error::KafkaError;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
@@ -13,8 +10,13 @@ use crate::{
     session::Session,
 };
 
-/// The most topics that are remembered as having worked.
-const TOPICS: usize = 16_384;
+/// Why a call has got no acknowledgement.
+#[derive(Clone, Debug)]
+pub(crate) struct Outage {
+    pub(crate) cause: String,
+    /// Whether no broker can be reached. Otherwise only some topics may be affected.
+    pub(crate) is_total: bool,
+}
 
 /// The producers of a sink or of a [`KafkaProducer`](crate::KafkaProducer), and the state that its calls share.
 #[derive(Debug)]
@@ -27,11 +29,7 @@ pub(crate) struct Producers {
     /// Permits of the queue, one per started KiB.
     room: Arc<Semaphore>,
     /// Why a call gave up, if no acknowledgement has come since.
-    outage: Mutex<Option<String>>,
-    /// The permit of the one call that tries whether the brokers are back.
-    probe: Semaphore,
-    /// The topics that have acknowledged a message.
-    working: Mutex<HashSet<String>>,
+    outage: Mutex<Option<Outage>>,
 }
 
 impl Producers {
@@ -43,15 +41,7 @@ impl Producers {
         }
         let room = Arc::new(Semaphore::new(config.queue_bytes / 1024));
         let (many, alone) = (Mutex::new(None), Mutex::new(None));
-        Ok(Self {
-            config,
-            many,
-            alone,
-            room,
-            outage: Mutex::default(),
-            probe: Semaphore::new(1),
-            working: Mutex::default(),
-        })
+        Ok(Self { config, many, alone, room, outage: Mutex::default() })
     }
 
     /// The session in use, or a new one.
@@ -73,36 +63,21 @@ impl Producers {
         Arc::clone(&self.room).acquire_many_owned(u32::try_from(shares).ok()?).await.ok()
     }
 
-    pub(crate) fn set_outage(&self, cause: Option<String>) {
-        let away = cause.is_some();
+    pub(crate) fn set_outage(&self, outage: Option<Outage>) {
+        let away = outage.is_some();
         let before =
-            std::mem::replace(&mut *self.outage.lock().unwrap_or_else(PoisonError::into_inner), cause);
+            std::mem::replace(&mut *self.outage.lock().unwrap_or_else(PoisonError::into_inner), outage);
         if before.is_some() != away {
             tracing::debug!(target: "keylane_kafka", away, "broker availability changed");
         }
     }
 
-    pub(crate) fn outage(&self) -> Option<String> {
+    pub(crate) fn outage(&self) -> Option<Outage> {
         self.outage.lock().unwrap_or_else(PoisonError::into_inner).clone()
-    }
-
-    pub(crate) fn note_working(&self, topics: impl Iterator<Item = String>) {
-        let mut working = self.working.lock().unwrap_or_else(PoisonError::into_inner);
-        let room = TOPICS.saturating_sub(working.len());
-        working.extend(topics.take(room));
-    }
-
-    pub(crate) fn has_worked(&self, topic: &str) -> bool {
-        self.working.lock().unwrap_or_else(PoisonError::into_inner).contains(topic)
     }
 
     pub(crate) fn is_away(&self) -> bool {
         self.outage().is_some()
-    }
-
-    /// While the brokers are away, one call at a time tries them. All others get `None`.
-    pub(crate) fn probe(&self) -> Option<tokio::sync::SemaphorePermit<'_>> {
-        self.probe.try_acquire().ok()
     }
 }
 

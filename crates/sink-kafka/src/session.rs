@@ -119,11 +119,12 @@ pub(crate) struct Events {
     tokens: Tokens,
     /// Why the client last failed to reach a broker.
     last_error: Mutex<Option<String>>,
+    has_lost_all_brokers: AtomicBool,
 }
 
 impl Events {
     pub(crate) fn new(tokens: Tokens) -> Self {
-        Self { tokens, last_error: Mutex::default() }
+        Self { tokens, last_error: Mutex::default(), has_lost_all_brokers: AtomicBool::new(false) }
     }
 
     fn last_error(&self) -> MutexGuard<'_, Option<String>> {
@@ -148,8 +149,9 @@ impl ClientContext for Events {
     fn error(&self, error: KafkaError, reason: &str) {
         tracing::debug!(target: "keylane_kafka", %error, reason, "the kafka client has met an error");
         // That summary follows the error of each broker, and says less.
-        if error.rdkafka_error_code() != Some(Code::AllBrokersDown) {
-            *self.last_error() = Some(reason.to_owned());
+        match error.rdkafka_error_code() {
+            Some(Code::AllBrokersDown) => self.has_lost_all_brokers.store(true, Relaxed),
+            _ => *self.last_error() = Some(reason.to_owned()),
         }
     }
 }
@@ -232,6 +234,11 @@ impl Session {
     /// Why the client last failed to reach a broker, if it has.
     pub(crate) fn last_error(&self) -> Option<String> {
         self.producer.as_ref()?.context().last_error().clone()
+    }
+
+    /// Whether the client has at some time been unable to reach any broker.
+    pub(crate) fn has_lost_all_brokers(&self) -> bool {
+        self.producer.as_ref().is_some_and(|producer| producer.context().has_lost_all_brokers.load(Relaxed))
     }
 
     /// The fatal error of the client, if any.

@@ -59,14 +59,32 @@ impl KafkaSink {
             .complete(registration.timeout_from_setting("patience", patience, 2).concurrency(concurrency))
     }
 
-    /// A topic that has worked and is now unknown or forbidden would fail every record, which is an outage.
-    fn failure(&self, mut error: NotSent) -> HandlerError {
-        if let (Verdict::TopicRejected, SendError::Refused { topic, .. }) = (error.verdict, &error.error)
-            && self.producers.has_worked(topic)
-        {
-            error.verdict = Verdict::Away;
+    async fn send(&self, records: Vec<&Record>) -> BatchResults {
+        let planned =
+            Vec::from_iter(records.iter().map(|record| Planned(record, self.routes.select(record))));
+        let (planned, source) = (Vec::from_iter(&planned), &self.producers.config.source);
+        let sent = Call::new(&self.producers, &planned, Planned::fate, |one| one.message(source)).run().await;
+        let sent = sent.into_iter().zip(&records);
+        sent.map(|(sent, record)| {
+            sent.map_err(|error| self.routes.failure(record, self.failure(record, error)))
+        })
+        .collect()
+    }
+
+    fn failure(&self, record: &Record, error: NotSent) -> HandlerError {
+        if error.is_of_all_topics() {
+            // The unnamed destination is always admitted.
+            let _ = record.delivery.sends_to("");
         }
-        error.told(self.producers.config.retry_after)
+        match self.is_outage_of_topic(&error) {
+            true => HandlerError::new(error.error).class("kafka-rejected"),
+            false => error.told(self.producers.config.retry_after),
+        }
+    }
+
+    /// Behind a breaker, a missing topic is an ordinary failure, which counts only with evidence.
+    fn is_outage_of_topic(&self, error: &NotSent) -> bool {
+        error.is_of_missing_topic() && self.routes.has_circuit_breaker(Binding::Kafka)
     }
 }
 
@@ -106,13 +124,8 @@ impl Sink for KafkaSink {
 
 impl GenericBatchHandler for KafkaSink {
     async fn handle(&self, records: &[&Record]) -> BatchResults {
-        let planned =
-            Vec::from_iter(records.iter().map(|record| Planned(record, self.routes.select(record))));
-        let (planned, source) = (Vec::from_iter(&planned), &self.producers.config.source);
-        let sent = Call::new(&self.producers, &planned, Planned::fate, |one| one.message(source)).run().await;
-        let sent = sent.into_iter().zip(records);
-        sent.map(|(sent, record)| sent.map_err(|error| self.routes.failure(record, self.failure(error))))
-            .collect()
+        let to = (self.producers.config.source.as_str(), Binding::Kafka);
+        self.routes.send_admitted(records, to, |admitted| self.send(admitted)).await
     }
 }
 
@@ -143,6 +156,12 @@ impl RoutedSink for Relay {
     ) -> Result<(), HandlerError> {
         let (records, message) = ([record], |_| Some(Outgoing::from(letter.clone())));
         let sent = Call::new(&self.0.producers, &records, |_| Some(Ok(())), message).run().await;
-        sent.into_iter().next().unwrap_or(Ok(())).map_err(|error| self.0.failure(error))
+        sent.into_iter().next().unwrap_or(Ok(())).map_err(|mut error| {
+            // A fallback has no retries, so a missing topic would fail the record at once.
+            if self.0.is_outage_of_topic(&error) {
+                error.verdict = Verdict::Away;
+            }
+            error.told(self.0.producers.config.retry_after)
+        })
     }
 }

@@ -6,13 +6,16 @@ use keylane::HandlerError;
 use keylane_message::NoMessage;
 use rdkafka::error::RDKafkaErrorCode as Code;
 
+use crate::producers::Outage;
+
 /// The consequence of an error.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum Verdict {
     /// The brokers cannot accept the message now. No attempt counts.
     Away,
-    /// The topic accepts no message. The record fails for good.
+    /// The topic accepts no message. Behind a circuit breaker, a missing or forbidden topic is an outage. Otherwise the
+    /// record fails permanently.
     TopicRejected,
     /// The broker refuses a batch. The record fails for good if the broker refuses it alone, too.
     MessageRejected,
@@ -118,7 +121,7 @@ pub enum SendError {
     /// An earlier record of the same key was not sent.
     #[error("an earlier record of the key was not sent")]
     Behind,
-    /// The brokers are away, and another call tries whether they are back.
+    /// The brokers are unavailable, and another call of the [`KafkaProducer`](crate::KafkaProducer) is probing them.
     #[error("the brokers are unavailable")]
     Away,
     /// The message exceeds the limit that was set for the client.
@@ -146,7 +149,7 @@ impl From<NoMessage> for SendError {
 
 /// A message without an acknowledgement. It may have reached the topic all the same.
 #[derive(Debug, thiserror::Error)]
-#[error("{error}{}", cause.as_ref().map(|cause| format!(": {cause}")).unwrap_or_default())]
+#[error("{error}{}", outage.as_ref().map(|outage| format!(": {}", outage.cause)).unwrap_or_default())]
 #[non_exhaustive]
 pub struct NotSent {
     /// The reason.
@@ -154,18 +157,28 @@ pub struct NotSent {
     /// The consequence.
     pub verdict: Verdict,
     /// Why the brokers cannot be reached.
-    cause: Option<String>,
+    outage: Option<Outage>,
 }
 
 impl NotSent {
     pub(crate) fn of(error: SendError, verdict: Verdict) -> Self {
-        Self { error, verdict, cause: None }
+        Self { error, verdict, outage: None }
     }
 
     /// Adds the cause of an outage, so that a record that was never sent does not hide it.
-    pub(crate) fn during(self, outage: Option<&str>) -> Self {
+    pub(crate) fn during(self, outage: Option<&Outage>) -> Self {
         let is_affected = matches!(self.verdict, Verdict::Away | Verdict::ProducerBroken);
-        Self { cause: outage.filter(|_| is_affected).map(str::to_owned), ..self }
+        Self { outage: outage.filter(|_| is_affected).cloned(), ..self }
+    }
+
+    pub(crate) fn is_of_all_topics(&self) -> bool {
+        self.outage.as_ref().is_some_and(|outage| outage.is_total)
+    }
+
+    /// Whether an operator can end this by creating the topic or granting access to it.
+    pub(crate) fn is_of_missing_topic(&self) -> bool {
+        self.verdict == Verdict::TopicRejected
+            && matches!(self.error, SendError::Refused { code, .. } if code != Code::InvalidTopic)
     }
 
     /// Whether a repetition may succeed. If not, the topic or the broker refuses this message.

@@ -16,7 +16,6 @@ use rustls::{ClientConfig, RootCertStore, crypto::ring};
 use tokio::time::timeout;
 
 use crate::{
-    backoff::Trouble,
     config::{ConfigError, WebhookConfig},
     connect::{ConnectError, Connector, System},
     verdict::SendError,
@@ -61,18 +60,14 @@ impl Client {
         Ok(Self(client))
     }
 
-    /// Sends a request and reads the beginning of the answer.
+    /// Sends a request and reads the beginning of the answer. An error comes with whether a connection was open.
     pub(crate) async fn send(
         &self,
         endpoint: &str,
         request: Request<Full<Bytes>>,
-    ) -> Result<Answer, (SendError, Trouble)> {
-        let answer = self.0.request(request).await.map_err(|error| {
-            (
-                sorted(endpoint, &error),
-                if error.is_connect() { Trouble::Connect } else { Trouble::NoResponse },
-            )
-        })?;
+    ) -> Result<Answer, (SendError, bool)> {
+        let answer =
+            self.0.request(request).await.map_err(|error| (sorted(endpoint, &error), !error.is_connect()))?;
         let pause = pause(answer.headers(), SystemTime::now());
         Ok(Answer { status: answer.status().as_u16(), pause, body: beginning(answer).await })
     }

@@ -21,12 +21,14 @@
 //! in the repository describes all settings and all errors.
 
 mod address;
-mod backoff;
 mod client;
 mod config;
 mod connect;
+mod hosts;
 mod lookup;
+mod pauses;
 mod request;
+mod sender;
 mod settings;
 mod sign;
 mod sink;

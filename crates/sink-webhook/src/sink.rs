@@ -7,16 +7,11 @@ use keylane_message::{Binding, Message, Route, RoutedSink, Routes, Selected, Sin
 use tokio::time::timeout;
 
 use crate::{
-    backoff::{Backoff, Paused, Ticket, Trouble},
-    client::{Answer, Client},
     config::{ConfigError, WebhookConfig},
-    lookup::{AnyLookup, Endpoint, Lookup},
-    request::{endpoint, request},
-    verdict::{SendError, Verdict, is_gone, verdict, verdict_on},
+    lookup::{AnyLookup, Lookup},
+    sender::Sender,
+    verdict::SendError,
 };
-
-/// The shortest pause for an endpoint that is away.
-const LEAST_PAUSE: Duration = Duration::from_millis(100);
 
 /// Sends records to HTTP endpoints. See the [crate] for an example.
 #[must_use = "register it with WebhookSink::registration"]
@@ -62,8 +57,10 @@ impl WebhookSink {
     }
 
     fn checked(config: WebhookConfig) -> Result<Self, ConfigError> {
-        let sender = Sender { client: Client::new(&config)?, config, backoff: Backoff::default() };
-        Ok(Self { routes: Routes::default(), lookup: None, sender })
+        let sender = Sender::new(config)?;
+        let mut routes = Routes::default();
+        routes.names_destinations();
+        Ok(Self { routes, lookup: None, sender })
     }
 
     /// Adds a route, whose target is a URL. A record takes the first route that accepts it.
@@ -105,12 +102,26 @@ impl WebhookSink {
         if let Some(lookup) = &self.lookup {
             let late = |_| SendError::LookupTimedOut { limit: *limit }.told(*retry_after);
             let Some(endpoint) = timeout(*limit, lookup.find(record)).await.map_err(late)?? else {
+                record.delivery.sends_nothing();
                 return Ok(());
             };
             found = Some(endpoint);
         }
         let message = selected.message(source, Binding::Http);
-        self.sender.deliver(record, message, Some(selected.route), found.as_ref()).await
+        let request = self.sender.prepare(record, message, found.as_ref())?;
+        let endpoint = request.endpoint.clone();
+        let _slot = match self.routes.has_one_host() {
+            true => None,
+            false => Some(self.sender.hosts.slot(&endpoint).await.map_err(|delay| {
+                record.delivery.sends_nothing();
+                SendError::Busy { endpoint: endpoint.clone() }.told(delay)
+            })?),
+        };
+        match &found {
+            Some(found) => record.delivery.sends_to(&found.url)?,
+            None => self.routes.admit(selected.route, record, source, Binding::Http)?,
+        }
+        self.sender.deliver(request, Some(selected.route)).await
     }
 }
 
@@ -163,69 +174,6 @@ impl RoutedSink for Relay {
     ) -> Result<(), HandlerError> {
         // A sink with a lookup may have been created without a secret.
         self.0.sender.config.check_secret().map_err(HandlerError::permanent)?;
-        self.0.sender.deliver(record, letter, None, None).await
-    }
-}
-
-/// The state that the calls of a sink share.
-struct Sender {
-    config: WebhookConfig,
-    client: Client,
-    backoff: Backoff,
-}
-
-impl Sender {
-    /// Sends a message unless its URL or host is paused. A dead letter has no route.
-    async fn deliver(
-        &self,
-        record: &Record,
-        message: Message<'_>,
-        route: Option<&Route>,
-        found: Option<&Endpoint>,
-    ) -> Result<(), HandlerError> {
-        let WebhookConfig { retry_after, timeout: limit, .. } = self.config;
-        let rejected = |error: SendError| error.told(Duration::ZERO);
-        let (url, secrets, headers) = match found {
-            Some(Endpoint { url, secrets, headers }) => (url.as_str(), secrets, headers),
-            None => (&*message.target, &self.config.secrets, &self.config.headers),
-        };
-        let (uri, endpoint) = endpoint(url, &self.config).map_err(rejected)?;
-        let ticket = self.backoff.admit(record.delivery.id, &endpoint, url, retry_after);
-        let request = request(uri, message, record, secrets, headers).map_err(rejected)?;
-        let ticket = ticket.map_err(|Paused { wait, cause }| SendError::Paused { cause }.told(wait))?;
-        let (error, trouble) = match timeout(limit, self.client.send(&endpoint, request)).await {
-            Ok(Ok(answer)) => return self.judge(ticket, endpoint, answer, route),
-            Ok(Err((error, _))) if error.verdict() == Verdict::Rejected => return Err(rejected(error)),
-            Ok(Err(failure)) => failure,
-            Err(_) => (SendError::TimedOut { endpoint, limit }, Trouble::NoResponse),
-        };
-        let counts = ticket.failed(trouble, error.to_string(), retry_after);
-        Err(error.judged(if counts { Verdict::Other } else { Verdict::Away }, retry_after))
-    }
-
-    fn judge(
-        &self,
-        ticket: Ticket<'_>,
-        endpoint: String,
-        Answer { status, pause: asked, body }: Answer,
-        route: Option<&Route>,
-    ) -> Result<(), HandlerError> {
-        let WebhookConfig { retry_after, max_retry_after, .. } = self.config;
-        let verdict = route.map_or(verdict(status), |route| verdict_on(route, status));
-        let error = SendError::Status { endpoint, status, body };
-        let pause = asked.map_or(retry_after, |asked| asked.clamp(LEAST_PAUSE, max_retry_after));
-        if route.is_some_and(|route| is_gone(route, status)) {
-            ticket.failed(Trouble::PauseRequested, error.to_string(), max_retry_after);
-        } else if verdict == Verdict::Away {
-            let trouble = if asked.is_some() { Trouble::PauseRequested } else { Trouble::Unavailable };
-            ticket.failed(trouble, error.to_string(), pause);
-        } else {
-            ticket.responded();
-        }
-        match verdict {
-            Verdict::Delivered => Ok(()),
-            _ if asked.is_some() => Err(error.judged(verdict, pause).retry_after(pause)),
-            _ => Err(error.judged(verdict, pause)),
-        }
+        self.0.sender.deliver(self.0.sender.prepare(record, letter, None)?, None).await
     }
 }

@@ -131,12 +131,19 @@ pub enum SendError {
         /// Scheme, host and port.
         endpoint: String,
     },
-    /// No request was sent, because the URL or its host is paused.
+    /// No request was sent, because the URL has asked for a pause.
     #[error("{cause} (backing off)")]
     #[non_exhaustive]
     Paused {
-        /// The last error of that URL or host.
+        /// The error of the response that asked for it.
         cause: String,
+    },
+    /// No request was sent, because the host has its share of the sink's requests in flight.
+    #[error("{endpoint} is slow, and has its share of the requests")]
+    #[non_exhaustive]
+    Busy {
+        /// Scheme, host and port.
+        endpoint: String,
     },
 }
 
@@ -163,6 +170,7 @@ impl SendError {
             | Self::LookupTimedOut { .. }
             | Self::TimedOut { .. }
             | Self::Away { .. }
+            | Self::Busy { .. }
             | Self::Paused { .. } => Verdict::Away,
         }
     }
@@ -173,7 +181,7 @@ impl SendError {
         self.judged(verdict, pause)
     }
 
-    /// Like `told`, with a verdict that takes the route and other requests into account.
+    /// Like `told`, with a verdict that takes the route into account.
     pub(crate) fn judged(self, verdict: Verdict, pause: Duration) -> HandlerError {
         match verdict {
             Verdict::Rejected => HandlerError::permanent(self).class("webhook-rejected"),

@@ -57,11 +57,13 @@ impl Batch {
         self.isolated.push_back(index);
     }
 
-    /// Ends the batch. The next record of each key gets this error.
-    pub(crate) fn abandon(&mut self, error: &SendError) {
-        for index in self.suspects.drain(..).chain(self.ready.drain(..)).chain(self.isolated.drain(..)) {
-            self.results[index] = Err(error.clone());
-        }
+    /// Ends the batch. The next record of each key gets this error. Returns those records.
+    pub(crate) fn abandon(&mut self, error: &SendError) -> Vec<usize> {
+        let next = Vec::from_iter(
+            self.suspects.drain(..).chain(self.ready.drain(..)).chain(self.isolated.drain(..)),
+        );
+        next.iter().for_each(|index| self.results[*index] = Err(error.clone()));
+        next
     }
 
     /// Only a success releases the next record of the key. `alone`: the round had no other record.

@@ -35,8 +35,8 @@ pub enum SendError {
     /// The message can never be accepted. The record fails without a retry.
     #[error("rejected: {0}")]
     Rejected(String),
-    /// The target is missing or forbidden. The retry policy decides, unless the target has worked and now takes
-    /// nothing, which the sink treats as an outage.
+    /// The target is missing or forbidden. Behind a circuit breaker, that is an outage unless the target accepts other
+    /// messages.
     #[error("{0}")]
     Failed(String),
     /// The broker reported an error without naming the message. The sink sends the message again by itself.
@@ -45,6 +45,9 @@ pub enum SendError {
     /// An earlier record of the key failed, or the batch ran out of time. No attempt is counted.
     #[error("deferred to the next batch")]
     Deferred,
+    /// Two connections in a row have closed on this message alone. It counts only if the broker accepts other messages.
+    #[error("the connection closes on this message: {0}")]
+    ClosesConnection(String),
 }
 
 impl SendError {
@@ -58,6 +61,9 @@ impl SendError {
         match self {
             Self::Rejected(_) => HandlerError::permanent(text).class(format!("{broker}-rejected")),
             Self::Failed(_) | Self::Ambiguous => HandlerError::new(text).class(broker.to_owned()),
+            Self::ClosesConnection(_) => {
+                HandlerError::new(text).class(broker.to_owned()).uncounted(retry_after).unless_target_works()
+            }
             Self::Deferred => HandlerError::new(text).uncounted(Duration::ZERO),
             Self::Unavailable(_) | Self::TimedOut => {
                 HandlerError::new(text).class(format!("{broker}-unavailable")).uncounted(retry_after)

@@ -8,7 +8,6 @@ mod batch;
 mod broker;
 mod config;
 mod error;
-mod history;
 mod pool;
 mod sender;
 mod sink;

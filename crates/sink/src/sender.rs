@@ -1,12 +1,12 @@
 //! Sends a batch in rounds, and finds the message that breaks a connection.
 
 use std::{
-    hash::{BuildHasher, RandomState},
+    collections::HashSet,
     sync::{Mutex, MutexGuard, PoisonError},
 };
 
-use keylane::Record;
-use keylane_message::{Binding, Message};
+use keylane::{Record, RecordId};
+use keylane_message::Message;
 use tokio::time::{Instant, timeout_at};
 
 use crate::{
@@ -14,33 +14,27 @@ use crate::{
     broker::{Broker, Connection, Outgoing},
     config::SinkConfig,
     error::SendError,
-    history::{History, Outlook, Parcel},
     pool::Pool,
 };
 
 /// When this many messages in a row find the broker unavailable on their own, the rest of the batch is not tried.
 const LONE_OUTAGES: usize = 2;
+/// The most records that are remembered to have broken a connection. One that is forgotten breaks another.
+const MOST_ISOLATED: usize = 8192;
 
-/// A message with the position of its route, or `None` for a dead letter. Without a message, the record is skipped.
-pub(crate) type Written<'a> = Result<Option<(Message<'a>, Option<usize>)>, SendError>;
+/// Without a message, the record is skipped.
+pub(crate) type Written<'a> = Result<Option<Message<'a>>, SendError>;
 
 pub(crate) struct Sender<B: Broker> {
     pub(crate) config: SinkConfig,
     pub(crate) pool: Pool<B>,
-    history: Mutex<History>,
-    hasher: RandomState,
-}
-
-/// A message in flight.
-struct Flight {
-    index: usize,
-    parcel: Parcel,
-    outlook: Outlook,
+    /// The records that have lost a connection while they travelled alone. They no longer share a round.
+    isolated: Mutex<HashSet<RecordId>>,
 }
 
 impl<B: Broker> Sender<B> {
     pub(crate) fn new(broker: B, config: SinkConfig) -> Self {
-        Self { config, pool: Pool::new(broker), history: Mutex::default(), hasher: RandomState::new() }
+        Self { config, pool: Pool::new(broker), isolated: Mutex::default() }
     }
 
     /// Takes at most four timeouts: two to connect, one in which rounds begin, and one for the last round. `write` gives
@@ -52,7 +46,10 @@ impl<B: Broker> Sender<B> {
     ) -> Vec<Result<(), SendError>> {
         let mut connection = match self.pool.take(&self.config).await {
             Ok(connection) => connection,
-            Err(error) => return vec![Err(error); records.len()],
+            Err(error) => {
+                records.iter().for_each(|record| blame_broker(record));
+                return vec![Err(error); records.len()];
+            }
         };
         let mut batch =
             Batch::new(records.iter().map(|record| (record.delivery.key.as_str(), record.payload.len())));
@@ -60,7 +57,7 @@ impl<B: Broker> Sender<B> {
         while Instant::now() < end
             && let Some(round) = batch.next_round()
         {
-            let (number, flights, messages) = self.prepare(&mut batch, &round, records, &write);
+            let (indices, messages) = self.prepare(&mut batch, &round, records, &write);
             if messages.is_empty() {
                 continue;
             }
@@ -69,29 +66,29 @@ impl<B: Broker> Sender<B> {
                 match reconnected.unwrap_or(Err(SendError::TimedOut)) {
                     Ok(new) => connection = new,
                     Err(error) => {
-                        flights
-                            .iter()
-                            .for_each(|flight| batch.settle(flight.index, Err(error.clone()), true));
-                        batch.abandon(&error);
+                        indices.iter().for_each(|index| batch.settle(*index, Err(error.clone()), true));
+                        let unsent = indices.into_iter().chain(batch.abandon(&error));
+                        unsent.for_each(|index| blame_broker(records[index]));
                         return batch.results;
                     }
                 }
             }
-            let (results, is_lost) = self.publish(&mut connection, &flights, &messages).await;
-            let has_timed_out = results.contains(&Err(SendError::TimedOut));
+            let results = self.publish(&mut connection, &messages).await;
+            let (is_lost, has_timed_out) =
+                (!connection.is_open(), results.contains(&Err(SendError::TimedOut)));
             let lone_outage = match &results[..] {
-                [Err(error @ SendError::Unavailable(_))] if !flights[0].outlook.broker_is_up => {
-                    Some(error.clone())
+                [Err(SendError::Unavailable(cause) | SendError::ClosesConnection(cause))] if is_lost => {
+                    Some(SendError::Unavailable(cause.clone()))
                 }
                 _ => None,
             };
-            self.settle(&mut batch, number, &flights, results, is_lost);
+            self.settle(&mut batch, (&indices, &messages), results, is_lost);
             if has_timed_out {
                 return batch.results;
             }
             lone_outages = if lone_outage.is_some() { lone_outages + 1 } else { 0 };
             if let Some(error) = lone_outage.filter(|_| lone_outages == LONE_OUTAGES) {
-                batch.abandon(&error);
+                batch.abandon(&error).into_iter().for_each(|index| blame_broker(records[index]));
             }
         }
         if connection.is_open() {
@@ -100,122 +97,96 @@ impl<B: Broker> Sender<B> {
         batch.results
     }
 
-    /// Publishes a round within one timeout. Also returns whether its messages may have broken the connection.
-    ///
-    /// The broker may have failed since it acknowledged other messages. So before a message is blamed for a lost
-    /// connection, it must break a new one too.
+    /// Publishes a round within one timeout. A lone message that loses its connection is suspected only if it breaks a new
+    /// one too, because the broker may just have failed.
     async fn publish(
         &self,
         connection: &mut B::Connection,
-        flights: &[Flight],
         messages: &[Outgoing<'_>],
-    ) -> (Vec<Result<(), SendError>>, bool) {
+    ) -> Vec<Result<(), SendError>> {
         let deadline = Instant::now() + self.config.timeout;
         let results = connection.publish(messages, deadline).await;
-        let is_lost = !connection.is_open();
-        let is_suspect = matches!(
-            (flights, &results[..]),
-            ([flight], [Err(SendError::Unavailable(_))]) if flight.outlook.broker_is_up
-        );
-        if !(is_lost && is_suspect) {
-            return (results, is_lost);
+        if connection.is_open() || !matches!(results[..], [Err(SendError::Unavailable(_))]) {
+            return results;
         }
         match timeout_at(deadline, self.pool.connect(&self.config)).await.unwrap_or(Err(SendError::TimedOut))
         {
             Ok(new) => *connection = new,
-            Err(error) => return (vec![Err(error)], false),
+            Err(error) => return vec![Err(error)],
         }
-        (connection.publish(messages, deadline).await, !connection.is_open())
+        match &connection.publish(messages, deadline).await[..] {
+            [Err(SendError::Unavailable(cause))] if !connection.is_open() => {
+                vec![Err(SendError::ClosesConnection(cause.clone()))]
+            }
+            results => results.to_vec(),
+        }
     }
 
-    /// Writes the messages of a round, and settles the records that have none.
+    /// Writes the messages of a round, and settles the records that have none. Also returns their positions in the batch.
     fn prepare<'a>(
         &self,
         batch: &mut Batch,
         round: &[usize],
         records: &[&'a Record],
         write: &impl Fn(usize) -> Written<'a>,
-    ) -> (u64, Vec<Flight>, Vec<Outgoing<'a>>) {
-        let mut written = Vec::with_capacity(round.len());
+    ) -> (Vec<usize>, Vec<Outgoing<'a>>) {
+        let (mut indices, mut messages) = (Vec::new(), Vec::new());
         for &index in round {
+            if round.len() > 1 && self.isolated().contains(&records[index].delivery.id) {
+                batch.isolate(index);
+                continue;
+            }
             match write(index).and_then(|message| message.map(checked::<B>).transpose()) {
-                Ok(Some((message, route))) => {
-                    written.push((index, self.parcel(records[index], &message, route), message))
+                Ok(Some(message)) => {
+                    indices.push(index);
+                    messages.push(Outgoing::new(records[index], message));
                 }
                 ended => batch.settle(index, ended.map(drop), true),
             }
         }
-        let (now, mut history) = (Instant::now(), self.history());
-        let (mut flights, mut messages) = (Vec::new(), Vec::new());
-        for (index, parcel, message) in written {
-            let outlook = history.outlook(parcel, now);
-            if outlook.is_isolated && round.len() > 1 {
-                batch.isolate(index);
-            } else {
-                flights.push(Flight { index, parcel, outlook });
-                messages.push(Outgoing::new(records[index], message));
-            }
-        }
-        (history.begin_round(), flights, messages)
+        (indices, messages)
     }
 
     fn settle(
         &self,
         batch: &mut Batch,
-        round: u64,
-        flights: &[Flight],
+        (indices, messages): (&[usize], &[Outgoing<'_>]),
         results: Vec<Result<(), SendError>>,
         is_lost: bool,
     ) {
-        let (alone, now, mut history) = (flights.len() == 1, Instant::now(), self.history());
-        for (flight, result) in flights.iter().zip(results) {
-            let result = result.map_err(|error| {
-                let broke_connection =
-                    is_lost && matches!(error, SendError::Unavailable(_) | SendError::Ambiguous);
-                let error = judge(error, flight.outlook, broke_connection, alone);
-                history.failed(flight.parcel, broke_connection && alone, now);
-                error
-            });
-            if result.is_ok() {
-                history.acknowledged(flight.parcel, round);
+        let (alone, mut isolated) = (indices.len() == 1, self.isolated());
+        for ((index, Outgoing { record, .. }), mut result) in indices.iter().zip(messages).zip(results) {
+            match &result {
+                Ok(()) if alone => drop(isolated.remove(&record.delivery.id)),
+                Err(SendError::Unavailable(_)) if is_lost && !alone => result = Err(SendError::Ambiguous),
+                Err(SendError::Unavailable(_) | SendError::ClosesConnection(_) | SendError::Ambiguous)
+                    if is_lost && alone =>
+                {
+                    if isolated.len() >= MOST_ISOLATED {
+                        isolated.clear();
+                    }
+                    isolated.insert(record.delivery.id);
+                    blame_broker(record);
+                }
+                _ => {}
             }
-            batch.settle(flight.index, result, alone);
+            batch.settle(*index, result, alone);
         }
     }
 
-    fn parcel(&self, record: &Record, message: &Message<'_>, route: Option<usize>) -> Parcel {
-        let routing_key = (B::BINDING == Binding::Amqp).then_some(&message.key);
-        Parcel {
-            record: self.hasher.hash_one((record.delivery.id, route.is_some())),
-            route: route.map_or(u64::MAX, |position| position as u64),
-            address: self.hasher.hash_one((&message.target, routing_key)),
-        }
-    }
-
-    fn history(&self) -> MutexGuard<'_, History> {
-        self.history.lock().unwrap_or_else(PoisonError::into_inner)
+    fn isolated(&self) -> MutexGuard<'_, HashSet<RecordId>> {
+        self.isolated.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
-/// The error of a message, in the light of what happened to others.
-fn judge(error: SendError, outlook: Outlook, broke_connection: bool, alone: bool) -> SendError {
-    match error {
-        _ if broke_connection && !alone => SendError::Ambiguous,
-        SendError::Unavailable(cause) if broke_connection && outlook.broker_is_up => {
-            SendError::Failed(format!("the connection closes on this message, but not on others: {cause}"))
-        }
-        SendError::Failed(cause) if outlook.target_is_down => {
-            SendError::Unavailable(format!("{cause} (earlier messages were accepted)"))
-        }
-        other => other,
-    }
+/// A failure of the connection belongs to all destinations.
+fn blame_broker(record: &Record) {
+    // The unnamed destination is always admitted.
+    let _ = record.delivery.sends_to("");
 }
 
-fn checked<B: Broker>(
-    written: (Message<'_>, Option<usize>),
-) -> Result<(Message<'_>, Option<usize>), SendError> {
-    let (message, _) = &written;
+fn checked<B: Broker>(message: Message<'_>) -> Result<Message<'_>, SendError> {
     let headers = || message.headers.iter().try_for_each(|(name, value)| B::check_header(name, value));
     B::check_target(&message.target).and_then(|()| headers()).map_err(SendError::Rejected)?;
-    Ok(written)
+    Ok(message)
 }

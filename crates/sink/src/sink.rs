@@ -100,6 +100,33 @@ impl<B: Broker> BrokerSink<B> {
             .complete(registration.timeout_from_setting("timeout", timeout, 4).concurrency(concurrency))
     }
 
+    async fn send(&self, records: Vec<&Record>) -> BatchResults {
+        let source = &self.sender.config.source;
+        let selected = Vec::from_iter(records.iter().map(|record| self.routes.select(record)));
+        let write = |index: usize| match &selected[index] {
+            Ok(found) => Ok(found.as_ref().map(|found| found.message(source, B::BINDING))),
+            Err(error) => Err(SendError::Rejected(error.to_string())),
+        };
+        let sent = self.sender.send(&records, write).await;
+        let sent = sent.into_iter().zip(&records);
+        // Which queue a message reaches is up to the bindings of its exchange, so no other message is evidence for it.
+        let judged = |error| if B::BINDING == Binding::Amqp { self.without_evidence(error) } else { error };
+        sent.map(|(sent, record)| {
+            sent.map_err(|error| self.routes.failure(record, self.failure(judged(error))))
+        })
+        .collect()
+    }
+
+    /// Where evidence cannot decide, a missing target behind a breaker is an outage.
+    fn without_evidence(&self, error: SendError) -> SendError {
+        match error {
+            SendError::Failed(cause) if self.routes.has_circuit_breaker(B::BINDING) => {
+                SendError::Unavailable(cause)
+            }
+            other => other,
+        }
+    }
+
     fn failure(&self, error: SendError) -> HandlerError {
         error.into_handler_error(B::NAME, self.sender.config.retry_after)
     }
@@ -117,18 +144,8 @@ impl<B: Broker> Sink for BrokerSink<B> {
 
 impl<B: Broker> GenericBatchHandler for BrokerSink<B> {
     async fn handle(&self, records: &[&Record]) -> BatchResults {
-        let source = &self.sender.config.source;
-        let selected = Vec::from_iter(records.iter().map(|record| self.routes.select(record)));
-        let write = |index: usize| match &selected[index] {
-            Ok(found) => {
-                Ok(found.as_ref().map(|found| (found.message(source, B::BINDING), Some(found.position))))
-            }
-            Err(error) => Err(SendError::Rejected(error.to_string())),
-        };
-        let sent = self.sender.send(records, write).await;
-        let sent = sent.into_iter().zip(records);
-        sent.map(|(sent, record)| sent.map_err(|error| self.routes.failure(record, self.failure(error))))
-            .collect()
+        let to = (self.sender.config.source.as_str(), B::BINDING);
+        self.routes.send_admitted(records, to, |admitted| self.send(admitted)).await
     }
 }
 
@@ -157,7 +174,10 @@ impl<B: Broker> RoutedSink for Shared<B> {
         record: &'a Record,
         letter: Message<'a>,
     ) -> Result<(), HandlerError> {
-        let sent = self.0.sender.send(&[record], |_| Ok(Some((letter.clone(), None)))).await;
-        sent.into_iter().collect::<Result<(), _>>().map_err(|error| self.0.failure(error))
+        let sent = self.0.sender.send(&[record], |_| Ok(Some(letter.clone()))).await;
+        // A fallback has no retries, so a missing target would fail the record at once.
+        sent.into_iter()
+            .collect::<Result<(), _>>()
+            .map_err(|error| self.0.failure(self.0.without_evidence(error)))
     }
 }

@@ -2,8 +2,7 @@
 
 use keylane::{CircuitBreaker, RetryPolicy};
 
-use super::{Route, Text};
-use crate::template::Template;
+use super::Route;
 
 impl Route {
     /// Retries a webhook that gets one of these statuses, such as `[404]` or `400..500`, instead of failing it
@@ -29,8 +28,8 @@ impl Route {
         self.retry.as_deref()
     }
 
-    /// Sets the circuit breaker of the sink. A sink is one handler with one circuit, so this covers its other routes too.
-    /// If several routes make a choice, the first one applies. Default: a breaker if the sink has one destination.
+    /// Sets the circuit breaker of the sink. A sink is one handler, so these settings cover its other routes too. If
+    /// several routes make a choice, the first one applies. Default: [`CircuitBreaker::default`].
     pub fn circuit_breaker(mut self, breaker: CircuitBreaker) -> Self {
         self.circuit_breaker = Some(Some(breaker));
         self
@@ -40,13 +39,5 @@ impl Route {
     pub fn without_circuit_breaker(mut self) -> Self {
         self.circuit_breaker = Some(None);
         self
-    }
-
-    /// The URL, if it names one service: it is fixed, or only its path or query contains the record key.
-    pub(crate) fn service_url(&self) -> Option<&Template> {
-        match &self.target {
-            Text::Template(template) if template.is_of_one_service() => Some(template),
-            _ => None,
-        }
     }
 }

@@ -56,11 +56,11 @@ async fn small_messages_in_batches_that_are_too_large_arrive() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[cfg_attr(not(feature = "server-tests"), ignore = "needs a server")]
-async fn a_topic_that_is_not_there_fails_its_records_alone() {
+async fn without_a_breaker_a_topic_that_is_not_there_fails_its_records_alone() {
     let _shared = BROKER.read().await;
     let (topic, missing) = (broker::topic(&[]).await, broker::unused_topic());
     let sink = sink(|config| config.patience(std::time::Duration::from_secs(4)))
-        .route(Route::to(&missing).events(["lost"]))
+        .route(Route::to(&missing).events(["lost"]).without_circuit_breaker())
         .route(Route::to(&topic).events(["order.placed"]));
     let mut stage = Stage::of([sink.registration("kafka")]).await;
     stage.schedule("lost", [("other".to_owned(), "1".to_owned())]).await;

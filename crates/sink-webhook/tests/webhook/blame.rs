@@ -94,8 +94,10 @@ async fn a_record_that_always_times_out_uses_up_its_retries_and_delays_no_other(
         }
     };
     assert_eq!((&*key, counts), ("poison", true), "{error}");
+    // Each attempt that counts needs evidence of its own.
+    stage.schedule(events([20])).await;
     assert!(stage.failure().await.contains("did not respond"));
-    assert_eq!(server.rest().await.iter().filter(|body| *body != "poison").count(), 20);
+    assert_eq!(server.rest().await.iter().filter(|body| *body != "poison").count(), 21);
     stage.end().await;
 }
 

@@ -4,6 +4,7 @@
 
 mod answers;
 mod blame;
+mod hosts;
 mod lookup;
 mod refusals;
 mod requests;

@@ -105,6 +105,7 @@ async fn a_route_has_its_own_number_of_retries() {
     let server = Server::start(|_| answer(500).body("".into()).ok()).await;
     let other = Route::to(server.url("/")).events(["other"]).retry(RetryPolicy::never());
     let route = Route::to(server.url("/")).retry(RetryPolicy::schedule([Duration::from_millis(1); 5]));
+    let route = route.without_circuit_breaker();
     let mut stage = Stage::of(WebhookSink::new(config()).unwrap().route(other).route(route)).await;
     stage.schedule_one("1").await;
     stage.failure().await;

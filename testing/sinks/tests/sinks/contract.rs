@@ -37,7 +37,8 @@ pub(crate) async fn every_format_keeps_event_id_and_trace<D: Destination>() {
 pub(crate) async fn a_rejected_message_blocks_only_its_key<D: Destination>() {
     let (_lock, to) = (shared(D::SERVER).await, D::create().await);
     let (bad_target, reason) = to.bad_target();
-    let worker = worker::<D>([Route::to(bad_target).events(["astray"]), Route::to(to.target())]).await;
+    let astray = Route::to(bad_target).events(["astray"]).without_circuit_breaker();
+    let worker = worker::<D>([astray, Route::to(to.target())]).await;
     // Random, because a client may compress it.
     let oversized: String = (0..25_000).map(|_| uuid::Uuid::now_v7().simple().to_string()).collect();
     let bad =
@@ -58,7 +59,7 @@ pub(crate) async fn a_rejected_message_blocks_only_its_key<D: Destination>() {
 pub(crate) async fn a_dead_letter_has_the_reason_and_frees_its_key<D: Destination>() {
     let (_lock, to) = (shared(D::SERVER).await, D::create().await);
     let (bad_target, reason) = to.bad_target();
-    let astray = Route::to(bad_target).events(["astray"]).dead_letters(to.target());
+    let astray = Route::to(bad_target).events(["astray"]).dead_letters(to.target()).without_circuit_breaker();
     let worker = worker::<D>([astray, Route::to(to.target())]).await;
     worker.schedule([RawEvent::new("astray", "key-0", "0")].into_iter().chain(numbered(1, 1..3))).await;
     worker.drain().await;
@@ -99,6 +100,21 @@ pub(crate) async fn a_destination_that_stops_working_behind_a_live_server_is_an_
     worker.drain().await;
     let found = first_occurrences(&to.read().await);
     assert!(found.len() == 4 && found.values().all(|numbers| numbers.ends_with(&[1, 2, 3])), "{found:?}");
+}
+
+/// The process starts during the outage, so it has never seen that destination work.
+pub(crate) async fn a_destination_that_is_down_fails_nothing_and_holds_up_no_other<D: Destination>() {
+    let (_lock, down, up) = (shared(D::SERVER).await, D::create().await, D::create().await);
+    down.detach().await;
+    let worker = worker::<D>([Route::to(down.target()).events(["click"]), Route::to(up.target())]).await;
+    for number in 0..12 {
+        let clicks = (0..20).map(|click| RawEvent::new("click", format!("click-{number}-{click}"), "0"));
+        worker.schedule(numbered(1, number..number + 1).chain(clicks)).await;
+        worker.until_backlog(20 * (number as u64 + 1)).await;
+        assert_eq!(worker.failures().first(), None);
+    }
+    assert_complete(&up.read().await, 1, 12);
+    assert_eq!((worker.failures().first(), worker.backlog().await), (None, 240));
 }
 
 pub(crate) async fn a_message_that_closes_the_connection_fails_alone<D: Gated>() {

@@ -34,6 +34,7 @@ macro_rules! contract {
             a_dead_letter_has_the_reason_and_frees_its_key,
             an_outage_completes_nothing_and_costs_no_attempt,
             a_destination_that_stops_working_behind_a_live_server_is_an_outage,
+            a_destination_that_is_down_fails_nothing_and_holds_up_no_other,
             a_header_that_the_protocol_cannot_carry_blocks_nothing,
             routes_filter_records_and_map_their_payloads,
             late_acknowledgements_invert_nothing

@@ -49,7 +49,7 @@ async fn a_full_stream_is_an_outage() {
 async fn what_cannot_be_published_fails_with_its_cause() {
     let (_lock, to) = (shared("nats").await, Stream::create().await);
     for (route, cause) in [
-        (Route::to("nowhere"), "no stream stores the subject nowhere"),
+        (Route::to("nowhere").without_circuit_breaker(), "no stream stores the subject nowhere"),
         (Route::to("a".repeat(5000)), "the limit is 2048"),
         (Route::to(to.target()).header("note", "a\r\nb: c"), "line break"),
         (Route::to(to.target()).header("note", "a".repeat(1 << 20)), "max payload"),

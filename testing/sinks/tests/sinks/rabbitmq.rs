@@ -15,9 +15,23 @@ use crate::contract::worker;
 
 #[tokio::test]
 #[cfg_attr(not(feature = "server-tests"), ignore = "needs a server")]
-async fn exactly_the_unroutable_messages_fail() {
+async fn another_queue_of_the_exchange_is_no_evidence() {
     let (_lock, to) = (shared("rabbitmq").await, Queue::create().await);
     let worker = worker::<Queue>([Route::to(to.target())]).await;
+    worker.schedule([RawEvent::new("order.placed", "unbound.1", "0")]).await;
+    for number in 0..3 {
+        worker.schedule(numbered(1, number..number + 1)).await;
+        worker.until_backlog(1).await;
+        worker.until_unavailable().await;
+        assert_eq!(worker.failures().first(), None);
+    }
+}
+
+#[tokio::test]
+#[cfg_attr(not(feature = "server-tests"), ignore = "needs a server")]
+async fn exactly_the_unroutable_messages_fail() {
+    let (_lock, to) = (shared("rabbitmq").await, Queue::create().await);
+    let worker = worker::<Queue>([Route::to(to.target()).without_circuit_breaker()]).await;
     let unroutable = (0..).map(|key| RawEvent::new("order.placed", format!("unbound.{key}"), "0"));
     worker.schedule(numbered(1000, 0..1).zip(unroutable).flat_map(<[_; 2]>::from)).await;
     worker.until_failed_beside_traffic(1000).await;

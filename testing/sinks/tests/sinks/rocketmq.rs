@@ -37,7 +37,7 @@ async fn a_normal_topic_needs_an_unordered_sink() {
     for (broker, failures) in [(broker(), 1), (broker().unordered(), 0)] {
         let sink = RocketMqSink::new(broker, SinkConfig::default()).unwrap();
         assert_eq!(sink.probe(&[&to.0]).await.unwrap()[0].is_ok(), failures == 0);
-        let worker = Worker::start(handler(sink, [Route::to(to.target())])).await;
+        let worker = Worker::start(handler(sink, [Route::to(to.target()).without_circuit_breaker()])).await;
         worker.schedule(numbered(1, 0..1)).await;
         assert_eq!(worker.finish(0).await.len(), failures);
     }
@@ -121,7 +121,8 @@ async fn a_user_of_one_topic_passes_the_check_and_is_denied_others() {
     let sink = RocketMqSink::new(broker().credentials(user, "secret"), SinkConfig::default()).unwrap();
     let found = sink.probe(&[&to.0, &other.0]).await.unwrap();
     assert!(matches!(found[..], [Ok(_), Err(SendError::Failed(_))]), "{found:?}");
-    let routes = [Route::to(other.target()).events(["astray"]), Route::to(to.target())];
+    let routes =
+        [Route::to(other.target()).events(["astray"]).without_circuit_breaker(), Route::to(to.target())];
     let worker = Worker::start(handler(sink, routes)).await;
     worker.schedule(numbered(1, 0..1).chain([RawEvent::new("astray", "other", "0")])).await;
     let failures = worker.finish(0).await;

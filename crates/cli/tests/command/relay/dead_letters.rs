@@ -18,7 +18,8 @@ async fn what_kafka_refuses_goes_to_the_dead_letters_of_its_route() {
         let (missing, letters) = (unused_topic(), topic().await);
         let text = settings(url, &[("order.placed", &missing)]);
         let text = text.replace("[relay.kafka]", "[relay.kafka]\npatience = '2s'");
-        let file = Settings::new("dead", &format!("{text}dead_letters = '{letters}'\n"));
+        let file =
+            Settings::new("dead", &format!("{text}dead_letters = '{letters}'\ncircuit_breaker = false\n"));
         file.printed(&["migrate"]).await;
         let relay = file.start().await;
         Producer::connect(url).await.schedule("order.placed", 3, 0, 4).await;
@@ -36,7 +37,7 @@ async fn what_kafka_refuses_waits_in_the_table_until_sql_schedules_it_again() {
     let _shared = BROKER.read().await;
     on_postgres("relay_dead_table", async |url| {
         let (missing, topic) = (unused_topic(), topic().await);
-        let text = settings(url, &[("order.placed", &missing)]) + "dead_letter_table = true\n";
+        let text = settings(url, &[("order.placed", &missing)]) + "dead_letter_table = true\ncircuit_breaker = false\n";
         // Only for the missing topic: a late acknowledgement would repeat a message, and they are counted below.
         let impatient = text.replace("[relay.kafka]", "[relay.kafka]\npatience = '2s'");
         let file = Settings::new("dead-table", &impatient);
