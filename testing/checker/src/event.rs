@@ -117,6 +117,16 @@ pub enum What {
         /// The end of each record, in the order of the call.
         ends: Vec<End>,
     },
+    /// An outage of the handler's target makes an open call fail for this record. The outage is shorter than
+    /// `max_unavailable`, and the target serves no call during it.
+    MetOutage {
+        /// The call.
+        call: u64,
+        /// The record.
+        id: i64,
+        /// The number of the outage, unique in the whole history.
+        outage: u64,
+    },
     /// An effect of a handler, written in the transaction of the completion, as read from the database.
     Effect {
         /// The event.

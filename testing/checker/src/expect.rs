@@ -32,7 +32,7 @@ pub struct Expect {
     /// Whether the groups are new. Their order then holds after [`What::RolledOut`](crate::What::RolledOut), for each key
     /// from the first moment at which it has no records left.
     pub adopts_groups: bool,
-    /// Handlers with a circuit breaker, whose failures need not count.
+    /// Handlers with a circuit breaker, whose failures need not count, and which outlast outages.
     pub breakers: BTreeSet<String>,
     /// Handlers whose lanes go on while a record waits for its next attempt (`stop_on_first_failure = false`).
     pub passes_failures: BTreeSet<String>,

@@ -78,11 +78,14 @@ pub enum Invariant {
     Secrets = 21,
     /// What must happen in some run of a class has happened. Otherwise the runs prove nothing.
     Sometimes = 22,
+    /// Behind a circuit breaker, one outage costs a record at most one attempt, and never fails a record, or sends it to
+    /// its fallback, that had not failed before it.
+    Outage = 23,
 }
 
 impl Invariant {
     /// All invariants, by number.
-    pub const ALL: [Self; 22] = [
+    pub const ALL: [Self; 23] = [
         Self::NoLoss,
         Self::NoGhost,
         Self::AtLeastOnce,
@@ -105,6 +108,7 @@ impl Invariant {
         Self::Quiet,
         Self::Secrets,
         Self::Sometimes,
+        Self::Outage,
     ];
 
     /// The number, from 1.
@@ -137,6 +141,7 @@ impl Invariant {
             Self::Quiet => "nothing left behind",
             Self::Secrets => "no secret in a log",
             Self::Sometimes => "sometimes reached",
+            Self::Outage => "an outage fails nothing",
         }
     }
 }

@@ -15,6 +15,7 @@ mod lanes;
 mod line;
 mod members;
 mod names;
+mod outages;
 mod ownership;
 mod records;
 mod rows;
@@ -39,6 +40,7 @@ use self::{
     line::{Line, Numbered, violation},
     members::Members,
     names::{Name, Names},
+    outages::Outages,
     ownership::Ownership,
     records::Records,
     shares::Shares,
@@ -67,6 +69,7 @@ pub struct Judge {
     waits: Waits,
     shares: Shares,
     forgets: Forgets,
+    outages: Outages,
     /// Completed records that are kept, and deleted ones.
     kept: Ids,
     gone: Ids,
@@ -116,6 +119,7 @@ impl Judge {
             waits: Waits::default(),
             shares: Shares::default(),
             forgets: Forgets::new(expect.forgets),
+            outages: Outages::default(),
             kept: Ids::default(),
             gone: Ids::default(),
             highest_id: i64::MIN,
@@ -143,6 +147,7 @@ impl Judge {
         self.forgets.trim(event.at);
         self.judge_shares(event.at, &line)?;
         self.judge_waits(event.at, &line)?;
+        self.judge_outages(&line)?;
         self.dispatch(&line)
     }
 
@@ -163,6 +168,7 @@ impl Judge {
             | What::Undone { .. } => self.of_writer(line),
             What::CallBegan { .. } => self.call_began(line),
             What::CallEnded { call, ends } => self.call_ended(*call, ends, line),
+            What::MetOutage { .. } => Ok(()),
             What::Stored { .. } => self.stored(line),
             What::Changed { .. } => self.changed(line),
             What::Claimed { .. }

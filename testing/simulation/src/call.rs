@@ -20,7 +20,7 @@ pub(crate) struct UnderWay<'a> {
     kind: CallKind,
     in_transactions: bool,
     timeout: Duration,
-    call: u64,
+    pub(crate) call: u64,
     /// The ends of the records so far, in the order of the call.
     pub(crate) ends: Vec<End>,
     records: usize,

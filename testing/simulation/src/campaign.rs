@@ -16,7 +16,7 @@ use crate::{Plan, play};
 const ENOUGH: u64 = 500;
 /// The number of seeds between two reports of the progress.
 const PROGRESS: u64 = 10_000;
-const SOMETIMES: [&str; 59] = [
+const SOMETIMES: [&str; 60] = [
     "alias retired",
     "batch",
     "call of a forgotten record",
@@ -31,6 +31,7 @@ const SOMETIMES: [&str; 59] = [
     "crashes suspected",
     "deadlock retry",
     "decoder panicked",
+    "destination refused",
     "due record behind another",
     "duplicate",
     "effect apart",

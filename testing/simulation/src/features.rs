@@ -7,6 +7,7 @@ use keylane::{CircuitBreaker, Completed, OrderLevel, handler::Rate};
 
 use crate::{
     fault::{Fault, Kind},
+    outage::{Outage, outages, quiet},
     plan::Plan,
 };
 
@@ -29,14 +30,19 @@ pub(crate) struct Features {
     pub(crate) replays: bool,
     /// Whether a lapse of the short lease cancels all calls instead of suspending them.
     pub(crate) cancels: bool,
-    /// A handler whose calls all fail for a time.
-    pub(crate) outage: Option<(String, Range<Duration>)>,
+    /// Whether handlers tell their circuit breakers the destination of each call.
+    pub(crate) names_destinations: bool,
+    pub(crate) outages: Vec<Outage>,
     /// When single calls take most of their timeout, so that some are in flight as the short lease lapses.
     pub(crate) slow: Vec<Range<Duration>>,
 }
 
 /// The same plan with a random subset of the features.
 pub(crate) fn with_features(mut plan: Plan, dice: &mut Rng) -> Plan {
+    let has_breakers = dice.bool();
+    if has_breakers && dice.u8(..8) == 0 {
+        plan = quiet(plan, dice);
+    }
     let mut one_of = |count: u8| dice.u8(..count) == 0;
     let grouped = plan.handlers.iter().filter(|handler| handler.group.is_some()).count();
     let is_kept = plan.config.retention.completed != Completed::Delete;
@@ -51,10 +57,11 @@ pub(crate) fn with_features(mut plan: Plan, dice: &mut Rng) -> Plan {
         // A replay does not lock keys, so the ids of its records need not follow the commits of producers.
         replays: one_of(2) && is_kept && plan.config.schedule.order != OrderLevel::Strict,
         cancels: one_of(3),
-        outage: None,
+        names_destinations: one_of(3),
+        outages: Vec::new(),
         slow: cuts.map(|cut| cut.at - Duration::from_secs(1)..cut.at + Duration::from_secs(2)).collect(),
     };
-    let (has_rates, has_breakers) = (one_of(4), one_of(3));
+    let has_rates = one_of(4);
     for (number, handler) in plan.handlers.iter_mut().enumerate() {
         handler.rate = (has_rates && dice.bool()).then(|| Rate::per_second(dice.u32(15..200)));
         handler.breaker = (has_breakers && dice.u8(..4) > 0).then(|| breaker(dice));
@@ -63,9 +70,8 @@ pub(crate) fn with_features(mut plan: Plan, dice: &mut Rng) -> Plan {
         }
     }
     if has_breakers {
-        let (handler, from) = (dice.usize(..plan.handlers.len()), plan.run * dice.u32(..80) / 100);
-        let lasts = Duration::from_millis(dice.u64(200..4_000));
-        plan.features.outage = Some((plan.handlers[handler].id.clone(), from..from + lasts));
+        plan.features.outages = outages(&plan, dice);
+        plan.config.retry.max_retries = plan.config.retry.max_retries.min(dice.u32(..8));
     }
     if plan.features.adopts || plan.features.renames {
         // These promise nothing across a rollback, and need traffic after the rollout.
@@ -80,7 +86,7 @@ pub(crate) fn with_features(mut plan: Plan, dice: &mut Rng) -> Plan {
 
 fn breaker(dice: &mut Rng) -> CircuitBreaker {
     let first = Duration::from_millis(dice.u64(10..200));
-    let breaker = CircuitBreaker::default().keys(dice.usize(2..4)).probe_interval(first);
+    let breaker = CircuitBreaker::default().keys([2_usize, 3, 10][dice.usize(..3)]).probe_interval(first);
     breaker.max_probe_interval(first * 3).ramp_up(Duration::from_millis(dice.u64(..1_000)))
 }
 

@@ -17,6 +17,7 @@ use crate::{
     fate::{Fate, fate},
     features::RENAMED,
     node::{Process, Start},
+    outage::destination_of,
     plan::{Form, Habits, HandlerPlan, Plan},
     readers,
     stray::stray,
@@ -175,7 +176,16 @@ impl<E> Act<E> {
         UnderWay::begin(&self.process, self.kind, (self.in_transactions, self.timeout), deliveries)
     }
 
-    fn fate(&self, delivery: &Delivery) -> Fate {
+    fn admit(&self, delivery: &Delivery) -> Result<(), HandlerError> {
+        if !self.process.world.names_destinations() || self.kind == CallKind::Fallback {
+            return Ok(());
+        }
+        let refused =
+            |_: &HandlerError| self.process.note(What::Saw { what: "destination refused".to_owned() });
+        delivery.sends_to(destination_of(&delivery.key)).inspect_err(refused)
+    }
+
+    fn fate(&self, under_way: &UnderWay<'_>, delivery: &Delivery) -> Fate {
         let world = &self.process.world;
         let (event, handler) = world.identify(delivery.id, delivery.event_id, &delivery.handler);
         let (call, repaired) = world.called(event, handler);
@@ -184,8 +194,14 @@ impl<E> Act<E> {
         let fate = fate(seed, call, repaired, self.timeout, self.habits.strays, world.is_resting());
         let is_slow = self.kind == CallKind::Single && world.is_slow();
         let fate = if is_slow { Fate { takes: self.timeout * 3 / 4, ..fate } } else { fate };
-        let is_down = self.kind != CallKind::Fallback && world.is_down(handler);
-        if is_down { Fate { end: End::Failed, ..fate } } else { fate }
+        let Some(outage) =
+            world.outage_of(handler, &delivery.key).filter(|_| self.kind != CallKind::Fallback)
+        else {
+            return fate;
+        };
+        self.process.note(What::MetOutage { call: under_way.call, id: delivery.id, outage: outage as u64 });
+        // Some calls hang instead of being refused, and may end after the outage.
+        Fate { end: if fate.end == End::TimedOut { End::TimedOut } else { End::Failed }, ..fate }
     }
 
     /// Works on all records of a call, one after another. If this build cannot read the record after them, and such
@@ -205,7 +221,13 @@ impl<E> Act<E> {
                 results.push(Err(HandlerError::new("one before it has failed")));
                 continue;
             }
-            let result = call.one(self.fate(delivery)).await;
+            let result = match self.admit(delivery) {
+                Ok(()) => call.one(self.fate(&call, delivery)).await,
+                Err(refusal) => {
+                    call.ends.push(End::Unavailable);
+                    Err(refusal)
+                }
+            };
             if result.is_err() {
                 failed.push(&delivery.key);
             }
@@ -237,7 +259,12 @@ impl<E> Act<E> {
                 false => conn.push_effect(effect),
             }
             effects.push((event, handler.to_owned()));
-            let fate = self.fate(delivery);
+            if let Err(refusal) = self.admit(delivery) {
+                call.whole(End::Unavailable);
+                call.end();
+                return Err(refusal);
+            }
+            let fate = self.fate(&call, delivery);
             let mut result = call.one(fate).await;
             if let (Ok(()), Some(with)) = (&result, fate.stray) {
                 strayed = true;

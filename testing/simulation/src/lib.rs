@@ -21,6 +21,7 @@ mod features;
 mod handlers;
 mod node;
 mod operator;
+mod outage;
 mod panics;
 mod plan;
 mod readers;

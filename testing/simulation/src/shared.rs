@@ -17,6 +17,7 @@ use xxhash_rust::xxh3::xxh3_64_with_seed;
 use crate::{
     features::{Features, first_id},
     node::lock,
+    outage::{Outage, destination_of},
     plan::Plan,
     recorder::{Keep, Recorder},
     time::Time,
@@ -141,11 +142,19 @@ impl Shared {
         own
     }
 
-    /// Whether the target of a handler is unavailable now.
-    pub(crate) fn is_down(&self, handler: &str) -> bool {
+    /// The number of the outage that a call of this handler for this key meets now.
+    pub(crate) fn outage_of(&self, handler: &str, key: &str) -> Option<usize> {
         let now = Duration::from_nanos(self.time.now());
-        !self.is_settling()
-            && self.features.outage.as_ref().is_some_and(|(of, time)| of == handler && time.contains(&now))
+        let is_met = |of: &Outage| {
+            of.handler == handler
+                && of.during.contains(&now)
+                && of.destination.is_none_or(|to| to == destination_of(key))
+        };
+        self.features.outages.iter().position(is_met).filter(|_| !self.is_settling())
+    }
+
+    pub(crate) fn names_destinations(&self) -> bool {
+        self.features.names_destinations
     }
 
     /// Whether single calls are slow now.

@@ -22,6 +22,7 @@ use crate::{
 
 /// The dedup keys of all producers.
 const DEDUP_KEYS: u32 = 60;
+const LONGEST_SLEEP: Duration = Duration::from_secs(3);
 
 /// Runs one transaction after another until the faults are over.
 pub(crate) async fn write(
@@ -39,8 +40,12 @@ pub(crate) async fn write(
         if writer.process.world.is_settling() {
             return;
         }
-        let pause = writer.plan.pause;
-        writer.rest(pause).await;
+        // A quiet writer would keep the run from ending for minutes.
+        let mut pause = Duration::from_micros(writer.dice.u64(..=writer.plan.pause.as_micros() as u64));
+        while !pause.is_zero() && !writer.process.world.is_settling() {
+            sleep(pause.min(LONGEST_SLEEP)).await;
+            pause = pause.saturating_sub(LONGEST_SLEEP);
+        }
         if !writer.process.world.has_enough()
             && let Ok(tx) = pool.begin().await
         {

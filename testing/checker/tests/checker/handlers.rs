@@ -139,6 +139,12 @@ impl Model {
             ends.push(end);
         }
         let name = self.instances[instance].name.clone();
+        for (id, _) in open.ids.iter().zip(&ends).filter(|(_, end)| **end == End::Failed) {
+            // Each retry meets another outage, which may cost it an attempt.
+            if self.database.rows[id].attempts > 0 {
+                self.tell(&name, What::MetOutage { call: open.call, id: *id, outage: open.call });
+            }
+        }
         self.tell(&name, What::CallEnded { call: open.call, ends: ends.clone() });
         for (id, end) in open.ids.iter().zip(ends) {
             let outcome = self.outcome(instance, *id, end);

@@ -19,6 +19,7 @@ pub(crate) const KEYS: [&str; 4] = ["a", "b", "c", "d"];
 pub(crate) fn expect() -> Expect {
     Expect {
         all_stopped: true,
+        breakers: BTreeSet::from(["post".to_owned()]),
         forgets: Some(LONG),
         takeover: Some(Takeover { bound: 10_000_000, settled: 30_000_000 }),
         head_waits: Some(20_000_000),

@@ -120,3 +120,29 @@ pub(crate) fn remains(view: &View<'_>) -> Vec<Vec<Event>> {
 pub(crate) fn never(view: &View<'_>) -> Vec<Vec<Event>> {
     view.places(|what| matches!(what, What::Saw { .. })).map(|place| view.without(&[place])).collect()
 }
+
+/// For each record behind a breaker that is written with this status and count, the history in which all its calls meet
+/// one outage.
+fn in_one_outage(view: &View<'_>, wanted: (Status, u32)) -> Vec<Vec<Event>> {
+    let is_wanted = |place: &usize| matches!(view.history[*place].what, What::Changed { status, attempts, .. } if (status, attempts) == wanted);
+    let records =
+        view.records.iter().filter(|(_, of)| of.lane.1 == "post" && of.changes.iter().any(is_wanted));
+    let mutated = records.map(|(id, record)| {
+        let mut history = view.history.to_vec();
+        for (ended, _) in record.calls.iter().rev().filter_map(|call| view.calls[*call].ended) {
+            let What::CallEnded { call, .. } = view.history[ended].what else { continue };
+            let what = What::MetOutage { call, id: *id, outage: u64::MAX };
+            history.insert(ended, Event { what, ..view.history[ended].clone() });
+        }
+        history
+    });
+    mutated.collect()
+}
+
+pub(crate) fn two_attempts_in_an_outage(view: &View<'_>) -> Vec<Vec<Event>> {
+    in_one_outage(view, (Status::Delayed, 2))
+}
+
+pub(crate) fn failed_by_an_outage(view: &View<'_>) -> Vec<Vec<Event>> {
+    in_one_outage(view, (Status::Failed, 1))
+}
