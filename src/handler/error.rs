@@ -210,6 +210,12 @@ impl HandlerError {
     /// Makes an [`uncounted`](Self::uncounted) error count after all if the target has served another call since the
     /// record's previous failure. Use it for a timeout or a lost connection, which one bad record can cause too. It works
     /// with and without a circuit breaker.
+    ///
+    /// ```
+    /// # use keylane::HandlerError;
+    /// let pause = std::time::Duration::from_secs(1);
+    /// let error = HandlerError::new("the request timed out").uncounted(pause).unless_target_works();
+    /// ```
     #[must_use]
     pub fn unless_target_works(mut self) -> Self {
         self.0.meaning.is_refutable = true;
