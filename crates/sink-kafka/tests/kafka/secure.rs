@@ -49,7 +49,10 @@ async fn records_arrive_through_tls_with_a_password() {
 async fn who_may_not_write_fails_for_good_with_the_brokers_words() {
     let _shared = BROKER.read().await;
     let topic = broker::topic(&[]).await;
-    let mut stage = stage(signed_in("stranger"), &topic).await;
+    // Behind a breaker, the record would wait for the privilege.
+    let route = Route::to(&topic).without_circuit_breaker();
+    let sink = KafkaSink::new(signed_in("stranger")).unwrap().route(route);
+    let mut stage = Stage::of([sink.registration("kafka")]).await;
     stage.schedule("order.placed", in_turns(1, 0, 2)).await;
     stage.until(|signal| matches!(signal, Signal::RecordFailed { .. })).await;
     let told = stage.end().await;

@@ -49,6 +49,10 @@ async fn respond(
 }
 
 async fn scripted(first: &'static str) -> (Worker, watch::Sender<&'static str>) {
+    scripted_on(Route::to("orders"), first).await
+}
+
+async fn scripted_on(route: Route, first: &'static str) -> (Worker, watch::Sender<&'static str>) {
     let (listener, (script, response)) =
         (TcpListener::bind("127.0.0.1:0").await.unwrap(), watch::channel(first));
     let broker = Nats::new(&listener.local_addr().unwrap().to_string()).unwrap();
@@ -57,7 +61,7 @@ async fn scripted(first: &'static str) -> (Worker, watch::Sender<&'static str>) 
             tokio::spawn(respond(stream, response.clone()));
         }
     });
-    (Worker::start(handler(sink(broker), [Route::to("orders")])).await, script)
+    (Worker::start(handler(sink(broker), [route])).await, script)
 }
 
 /// Sends a record, which must wait while the server gives this response.
@@ -98,7 +102,8 @@ async fn an_unknown_error_of_a_subject_that_has_worked_is_an_outage() {
 
 #[tokio::test]
 async fn only_a_response_with_a_stream_completes_a_record() {
-    let (worker, _script) = scripted(r#"{"seq":7}"#).await;
+    // Behind a breaker, the record would wait for a stream.
+    let (worker, _script) = scripted_on(Route::to("orders").without_circuit_breaker(), r#"{"seq":7}"#).await;
     worker.schedule(numbered(1, 0..1)).await;
     let failures = worker.finish(0).await;
     assert!(failures.len() == 1 && failures[0].contains("other than JetStream"), "{failures:?}");
