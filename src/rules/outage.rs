@@ -1,7 +1,10 @@
 //! Tells an outage of a handler's target from a bad record: the evidence decides whether a failure counts, and the circuits
 //! whether a call is made.
 
-use std::{collections::HashMap, time::Duration};
+use std::{
+    collections::{BTreeSet, HashMap},
+    time::Duration,
+};
 
 use super::{
     breaker::CircuitBreaker,
@@ -60,6 +63,8 @@ pub(crate) struct Target {
     /// The circuit of the whole target and its last error. `None` without a breaker.
     pub(crate) whole: Option<(Circuit, String)>,
     named: HashMap<Destination, (Circuit, String)>,
+    /// The named circuits that are worth an alarm, by the time at which they opened.
+    alarming: BTreeSet<(Duration, Destination)>,
     purged_at: Duration,
 }
 
@@ -71,6 +76,7 @@ impl Target {
             assumes_evidence,
             evidence: Evidence::default(),
             named: HashMap::new(),
+            alarming: BTreeSet::new(),
             purged_at: Duration::ZERO,
         }
     }
@@ -81,6 +87,18 @@ impl Target {
         is_whole_clean && self.named.is_empty() && !self.evidence.is_wanted()
     }
 
+    /// The circuit that the handler's alarm is about, and its last error: that of the whole target, or else the one that has
+    /// been open longest.
+    pub(crate) fn outage(&self) -> Option<&(Circuit, String)> {
+        let named = self.alarming.iter().filter_map(|(_, destination)| self.named.get(destination));
+        self.whole.iter().chain(named).find(|(circuit, _)| circuit.outage_since().is_some())
+    }
+
+    /// Whether the passing of time changes nothing that is reported.
+    pub(crate) fn is_at_rest(&self) -> bool {
+        self.alarming.is_empty() && self.whole.as_ref().is_none_or(|(circuit, _)| circuit.is_at_rest())
+    }
+
     /// Whether a record may be sent to a named destination. `timeout` is the longest time of a call.
     pub(crate) fn admit(
         &mut self,
@@ -88,14 +106,12 @@ impl Target {
         timeout: Duration,
         now: Duration,
     ) -> Result<(), Refusal> {
-        self.purge(now);
         let Some((circuit, error)) = self.named.get_mut(&destination) else { return Ok(()) };
         circuit.admit(id, timeout, now).map_err(|delay| Refusal { delay, last_error: error.clone() })
     }
 
     pub(crate) fn served(&mut self, destination: Destination, began: Duration, now: Duration) {
         self.evidence.served(destination, began, now);
-        self.purge(now);
         for (circuit, _) in self.whole.iter_mut().chain(self.named.get_mut(&destination)) {
             circuit.succeeded(began, now);
         }
@@ -147,7 +163,6 @@ impl Target {
 
     /// Returns whether the circuit of the failure's destination stops the calls, and for how long it has been open.
     fn feed_circuit(&mut self, failure: &Failure<'_>, may_open: bool, now: Duration) -> (bool, Duration) {
-        self.purge(now);
         let destination = failure.attempt.destination;
         let has_room = self.named.len() < MOST_CIRCUITS || self.named.contains_key(&destination);
         let circuit = match &self.settings {
@@ -162,13 +177,19 @@ impl Target {
         let Some((circuit, last_error)) = circuit else { return (false, Duration::ZERO) };
         failure.error.clone_into(last_error);
         circuit.failed(failure.call, may_open, now);
+        if destination != Destination::WHOLE {
+            self.alarming.extend(circuit.outage_since().map(|since| (since, destination)));
+        }
         (circuit.stops_calls(), circuit.open_for(now))
     }
 
-    fn purge(&mut self, now: Duration) {
+    /// Drops the named circuits whose records no longer fail.
+    pub(crate) fn purge(&mut self, now: Duration) {
         if now >= self.purged_at + PURGE_INTERVAL {
             self.purged_at = now;
             self.named.retain(|_, (circuit, _)| !circuit.is_idle(now));
+            let outage_since = |destination| self.named.get(&destination)?.0.outage_since();
+            self.alarming.retain(|(since, destination)| outage_since(*destination) == Some(*since));
         }
     }
 }

@@ -307,6 +307,29 @@ async fn an_outage_of_a_group_member_leaves_the_backlog_unwritten() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn the_circuit_of_one_destination_raises_the_alarm_until_it_recovers() {
+    let (ledger, up_at) = (Ledger::default(), Instant::now() + s(20));
+    let handlers = || {
+        vec![ledger.handler("notifier", move |event, delivery| {
+            let is_affected = event.key.starts_with("key");
+            delivery.sends_to(if is_affected { "clicks" } else { "orders" })?;
+            if is_affected && Instant::now() < up_at { Err(status_500()) } else { Ok(()) }
+        })]
+    };
+    let service = Service::start(Mode::Partitioned, 1, handlers).await;
+    let opened_and_closed = || {
+        let opened =
+            |signal: &Signal| matches!(signal, Signal::CircuitOpened { error, .. } if error == "status 500");
+        (service.signals(opened), service.signals(|signal| matches!(signal, Signal::CircuitClosed { .. })))
+    };
+    service.schedule(&dealt(20, 1)).await;
+    service.trickle(5, s(1)).await;
+    assert_eq!((opened_and_closed(), ledger.steps(Step::Done).len()), ((1, 0), 5));
+    service.assert_unharmed(&ledger, 25).await;
+    assert_eq!(opened_and_closed(), (1, 1));
+}
+
+#[tokio::test(start_paused = true)]
 async fn run_until_idle_takes_a_lone_record_to_its_fallback() {
     let (stage, ledger) = (Paused::new(), Ledger::default());
     let handler = refuses_the_dealt(&ledger).circuit_breaker(CircuitBreaker::default());

@@ -125,9 +125,7 @@ impl Circuits {
 
     pub(in crate::delivery) fn failed(&self, entry: &Entry, failure: Failure<'_>) -> Verdict {
         let Some(breaker) = self.0.get(entry.number) else { return Verdict::Counts };
-        breaker.change(failure.attempt.destination == Destination::WHOLE, |target, now| {
-            target.failed(failure, now)
-        })
+        breaker.change(true, |target, now| target.failed(failure, now))
     }
 
     /// The record has ended without a success, or has failed for a reason of its own.
@@ -215,19 +213,20 @@ impl Breaker {
         self.change(false, |target, now| target.whole.as_mut().map(|(circuit, _)| change(circuit, now)))
     }
 
-    /// Changes what is known, and reports what has become of an outage of the whole target. The lock is held meanwhile, so
+    /// Changes what is known, and reports what has become of an outage. The lock is held meanwhile, so
     /// that reports keep the order of the changes.
     fn change<T>(&self, has_failed: bool, change: impl FnOnce(&mut Target, Duration) -> T) -> T {
         let target = &mut *self.target.lock().unwrap_or_else(PoisonError::into_inner);
         let outage = |target: &Target| {
-            let (circuit, _) = target.whole.as_ref()?;
+            let (circuit, _) = target.outage()?;
             Some((circuit.outage_since()?, circuit.stops_calls()))
         };
         let (now, before) = (self.clock.now(), outage(target));
+        target.purge(now);
         let result = change(target, now);
         self.is_clean.store(target.is_clean(), Relaxed);
-        let Some((circuit, error)) = &target.whole else { return result };
-        self.is_at_rest.store(circuit.is_at_rest(), Relaxed);
+        self.is_at_rest.store(target.is_at_rest(), Relaxed);
+        let error = target.outage().map_or("", |(_, error)| error);
         let handler = || Name::from(self.entry.id.as_str());
         let signals = match (before, outage(target)) {
             (Some((since, _)), None) => [
@@ -235,7 +234,9 @@ impl Breaker {
                 self.alarms.circuit_closed(&handler(), now),
             ],
             (_, Some(state)) if has_failed || before != Some(state) => [
-                before.is_none().then(|| Signal::CircuitOpened { handler: handler(), error: error.clone() }),
+                before
+                    .is_none()
+                    .then(|| Signal::CircuitOpened { handler: handler(), error: error.to_owned() }),
                 self.alarms.circuit_failed(
                     &handler(),
                     state,

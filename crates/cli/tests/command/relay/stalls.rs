@@ -108,7 +108,7 @@ async fn a_long_retry_schedule_is_an_alarm_everywhere() {
 async fn the_breaker_is_set_on_a_route_or_for_all_of_them() {
     on_postgres("stalls_breaker", async |url| {
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
-        // A URL per record type is no single destination, so it has no breaker by default.
+        // Three keys open only a circuit with a lower threshold than the default.
         let route = endpoint_route("t", &format!("http://{}/{{type}}", listener.local_addr().unwrap()));
         tokio::spawn(endpoint(listener, 500));
         let relay =
