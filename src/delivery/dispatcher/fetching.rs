@@ -99,16 +99,19 @@ impl Dispatcher {
             self.planner.measure(&answer, (before, after), now);
         }
         if let Some((handler, probe)) = result.probe {
-            self.admit_probe(handler, probe, result.request.began);
+            self.admit_probe(handler, probe, &result.request);
         }
         self.lanes.end_fetch();
         self.review_stops(result.cluster_changes);
         self.follow_wishes();
     }
 
-    fn admit_probe(&mut self, handler: usize, probe: Option<Arc<Record>>, began: Duration) {
+    fn admit_probe(&mut self, handler: usize, probe: Option<Arc<Record>>, request: &FetchRequest) {
         let Some(record) = probe else { return self.outside.circuits.found(handler, None) };
-        self.admit(Arc::clone(&record), began);
+        // A record that was in memory when the fetch began may have been settled since it was read.
+        if !request.skip.contains(&record.delivery.id) {
+            self.admit(Arc::clone(&record), request.began);
+        }
         match self.lanes.lead_with(&record, handler) {
             Some(id) => self.outside.circuits.found(handler, Some(id)),
             None => self.outside.circuits.search_failed(handler),
