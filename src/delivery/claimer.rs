@@ -81,7 +81,8 @@ type Renewed = (Duration, Vec<(RecordId, i64)>, Result<Vec<RecordId>, StoreError
 impl Claimer {
     pub(crate) fn new(setup: ClaimerSetup) -> Self {
         let ClaimerSetup { store, registry, config, ownership, wake, observers, me, stopped } = setup;
-        let context = ExecContext::new(&registry, &observers, &ownership, (&config, Duration::MAX));
+        let mut context = ExecContext::new(&registry, &observers, &ownership, (&config, Duration::MAX));
+        context.is_claimed = true;
         let circuits = context.circuits.clone();
         let executor =
             ExecutorSetup { store: Arc::clone(&store), fence: me, claimed: true, config: &config, context };

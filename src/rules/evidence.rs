@@ -9,10 +9,19 @@ use std::{
     time::Duration,
 };
 
-use crate::model::record::Destination;
+use crate::model::{instance::Generation, record::Destination};
 
 /// The most records of a handler whose last failure is remembered. One that is forgotten needs another call.
 const LIMIT: usize = 65_536;
+
+/// What an operator's retry adds to the token of a record's claims. The repair statements have the same number.
+pub(crate) const TOKENS_PER_RETRY: i64 = 1_024;
+
+/// A number that changes whenever a record's attempts may have been reset and counted again by another instance. The count
+/// alone would then look as if nothing had happened.
+pub(crate) fn epoch(generation: Generation, is_claimed: bool) -> i64 {
+    if is_claimed { generation.0 / TOKENS_PER_RETRY } else { generation.0 }
+}
 
 /// An attempt that has failed.
 #[derive(Clone, Copy, Debug)]
@@ -21,6 +30,7 @@ pub(crate) struct Attempt {
     pub(crate) record: u64,
     /// The attempts that had counted before it.
     pub(crate) failures: u32,
+    pub(crate) epoch: i64,
     pub(crate) destination: Destination,
     pub(crate) began: Duration,
 }
@@ -39,6 +49,7 @@ struct LastFailure {
     at: Duration,
     /// The record's count afterwards. If it has another, some other instance has counted a later failure.
     failures: u32,
+    epoch: i64,
     /// How many failures in a row have not counted.
     uncounted: u32,
     /// When the first call that began after it was served.
@@ -63,14 +74,15 @@ impl Evidence {
 
     pub(crate) fn blames(&self, attempt: Attempt) -> bool {
         self.failures.get(&attempt.record).is_some_and(|last| {
-            (last.destination, last.failures) == (attempt.destination, attempt.failures)
+            (last.destination, last.failures, last.epoch)
+                == (attempt.destination, attempt.failures, attempt.epoch)
                 && last.served_at.is_some_and(|at| at <= attempt.began)
         })
     }
 
     /// Each failure uses up the evidence. Returns how many failures in a row have not counted, including this one.
     pub(crate) fn failed(&mut self, attempt: Attempt, counts: bool, now: Duration) -> u32 {
-        let Attempt { record, destination, .. } = attempt;
+        let Attempt { record, destination, epoch, .. } = attempt;
         let before = self.failures.get(&record).map_or(0, |last| last.uncounted);
         self.forget(record);
         if self.failures.len() >= LIMIT {
@@ -81,8 +93,10 @@ impl Evidence {
         }
         let uncounted = if counts { 0 } else { before.saturating_add(1) };
         let failures = attempt.failures.saturating_add(counts.into());
-        self.failures
-            .insert(record, LastFailure { destination, at: now, failures, uncounted, served_at: None });
+        self.failures.insert(
+            record,
+            LastFailure { destination, at: now, failures, epoch, uncounted, served_at: None },
+        );
         self.unanswered.insert((destination, now, record));
         uncounted
     }
@@ -103,7 +117,13 @@ mod tests {
     }
 
     fn attempt(failures: u32, destination: &str, began: u64) -> Attempt {
-        Attempt { record: 1, failures, destination: Destination::named(destination), began: at(began) }
+        Attempt {
+            record: 1,
+            failures,
+            epoch: 0,
+            destination: Destination::named(destination),
+            began: at(began),
+        }
     }
 
     /// The record fails at second 10, a call is served, and the next attempt begins at second 20.
@@ -129,6 +149,22 @@ mod tests {
             cases.map(|(failed, served)| blames(failed, (served, 11, 12), 1)),
             [true, true, false, false]
         );
+    }
+
+    #[test]
+    fn evidence_does_not_outlive_a_handover_or_an_operators_retry() {
+        for (is_claimed, later, holds) in
+            [(false, 5, true), (false, 7, false), (true, 40, true), (true, 7 + TOKENS_PER_RETRY, false)]
+        {
+            let under = |generation, began| Attempt {
+                epoch: epoch(Generation(generation), is_claimed),
+                ..attempt(1, "", began)
+            };
+            let mut evidence = Evidence::default();
+            evidence.failed(under(5, 0), false, at(1));
+            evidence.served(Destination::WHOLE, at(2), at(3));
+            assert_eq!(evidence.blames(under(later, 4)), holds, "{is_claimed}, {later}");
+        }
     }
 
     #[test]

@@ -122,6 +122,8 @@ pub(crate) async fn failures_are_retried_and_spent_ones_are_repaired<T: User>(st
         .signals
         .at_least(2, "failures for good", |signal| matches!(signal, Signal::RecordFailed { .. }))
         .await;
+    let tokens = Vec::from_iter(ledger.steps(Step::Failed).iter().map(|call| call.delivery.generation.0));
+    assert!(tokens[3] > tokens[2] + 1_024, "evidence from before the retry would still apply: {tokens:?}");
     until_count(&outbox, Status::Failed, 1).await;
     assert!(outbox.admin().discard(record).await.unwrap());
     until_empty(&outbox).await;

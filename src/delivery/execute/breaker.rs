@@ -11,7 +11,7 @@ use crate::{
     model::record::Record,
     rules::{
         circuit::FailedCall,
-        evidence::Attempt,
+        evidence::{Attempt, epoch},
         outage::{Failure, Verdict},
         retry::Fault,
     },
@@ -68,6 +68,7 @@ pub(super) fn judge<'a>(
         attempt: Attempt {
             record: identity(record),
             failures: record.failures(),
+            epoch: epoch(record.delivery.generation, context.is_claimed),
             destination,
             began: flight.started(),
         },

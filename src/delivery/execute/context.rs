@@ -31,6 +31,8 @@ pub(in crate::delivery) struct ExecContext {
     /// For the operator's pauses.
     pub(super) vitals: Vitals,
     pub(super) suspension: Suspension,
+    /// Whether the generation of a record is the token of its claim.
+    pub(in crate::delivery) is_claimed: bool,
 }
 
 impl ExecContext {
@@ -51,6 +53,7 @@ impl ExecContext {
             longest_hold,
             vitals: ownership.vitals().clone(),
             suspension: Suspension::default(),
+            is_claimed: false,
         }
     }
 

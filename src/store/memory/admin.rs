@@ -14,6 +14,7 @@ use crate::{
         record::{RecordId, Status, StopReason},
     },
     partition::{Partition, PartitionSet},
+    rules::evidence::TOKENS_PER_RETRY,
     store::{
         AdminStore, AuditStore, Counts, FailedRecord, Filter, Finding, Instance, PartitionOwner, Repair,
         Rights, SchemaError, SchemaStore, StoppedLane, StoreError,
@@ -209,6 +210,9 @@ fn apply(outbox: &mut Outbox, id: RecordId, repair: &Repair) -> bool {
     let again = |row: &mut Row| {
         row.status = Status::Pending;
         row.attempts = 0;
+        if row.lock_token > 0 {
+            row.lock_token += TOKENS_PER_RETRY;
+        }
         (row.next_attempt, row.expires) = (None, None);
     };
     match repair {

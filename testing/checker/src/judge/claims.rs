@@ -97,8 +97,10 @@ impl Judge {
             }
         };
         if renewed.is_none() {
-            if token != before.as_ref().map_or(1, |claim| claim.token + 1) {
-                return refused("tokens grow by one");
+            let retries = self.records.get(id).map_or(0, |record| record.retries_since_claim);
+            let skipped = 1_024 * retries;
+            if token != before.as_ref().map_or(1, |claim| claim.token + 1 + skipped) {
+                return refused("tokens grow by one, and by 1,024 more with an operator's retry");
             }
             if before.as_ref().is_some_and(|claim| claim.ended.is_none() && line.event.at < claim.until) {
                 return refused("the lease of another claim has not run out");

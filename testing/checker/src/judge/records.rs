@@ -54,6 +54,8 @@ pub(super) struct Record {
     pub(super) failures: u32,
     pub(super) unavailable: u32,
     pub(super) crashes: u32,
+    /// How often an operator has retried it since it was last claimed.
+    pub(super) retries_since_claim: i64,
     /// Instances whose calls have succeeded.
     pub(super) succeeded: Vec<Name>,
     pub(super) by_fallback: bool,
@@ -98,6 +100,7 @@ impl Record {
             failures: 0,
             unavailable: 0,
             crashes: 0,
+            retries_since_claim: 0,
             succeeded: Vec::new(),
             by_fallback: false,
             delayed: status == Status::Delayed,

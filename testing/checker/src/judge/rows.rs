@@ -130,6 +130,9 @@ impl Judge {
         if record.status == Status::Failed && *status == Status::Pending {
             (record.failures, record.unavailable, record.person) = (0, 0, None);
             record.state = State::Interrupted;
+            record.retries_since_claim += 1;
+        } else if *status == Status::Delayed {
+            record.retries_since_claim = 0;
         }
         if record.status == Status::Held && *status == Status::Pending {
             self.lanes.release(record.lane, line.event.at);

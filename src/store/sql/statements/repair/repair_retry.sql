@@ -1,3 +1,4 @@
--- Failed records are delivered again.
-UPDATE {outbox}record {by:PRIMARY} SET status = 0, attempts = 0, next_attempt_at = NULL, expires_at = NULL
+-- Failed records are delivered again. The token jumps, so that no instance applies older evidence.
+UPDATE {outbox}record {by:PRIMARY} SET status = 0, attempts = 0, next_attempt_at = NULL, expires_at = NULL,
+    lock_token = lock_token + 1024
 WHERE id IN ({ids}) AND status = 2
