@@ -54,11 +54,29 @@ pub trait LookaheadStore: Send + Sync + 'static {
         limit: usize,
     ) -> Result<Listing, StoreError>;
 
-    /// The records that the `picked` ones could overtake: for each of their keys and each handler, the first pending
-    /// record that is neither picked nor in `skip`. Records above the highest picked id are left out.
+    /// The records that the `picked` ones could overtake: for each of their keys and each handler, the first record that
+    /// is pending or due for its first attempt, and is neither picked nor in `skip`. Records above the highest picked id
+    /// are left out. Whatever reads records out of turn must ask this.
     async fn first_passed(&self, picked: &[Listed], skip: &[RecordId]) -> Result<Vec<Listed>, StoreError>;
 
     /// Those of these records that are pending, or due and not being cancelled, in id order. Fails if there are
     /// several and their payloads exceed `bytes`.
     async fn read_ready(&self, ids: &[RecordId], bytes: usize) -> Result<Vec<Arc<Record>>, StoreError>;
+
+    /// The first record of these handlers that this one could overtake, or else this one. `None` unless both are ready.
+    async fn first_of_key(
+        &self,
+        id: RecordId,
+        handlers: &Handlers,
+    ) -> Result<Option<Arc<Record>>, StoreError> {
+        let Some(record) = self.read_ready(&[id], usize::MAX).await?.pop() else { return Ok(None) };
+        let passed = self.first_passed(&[(id, record.lane())], &[]).await?;
+        let Some((first, lane)) =
+            passed.into_iter().filter(|(_, lane)| handlers.include(&lane.handler)).min()
+        else {
+            return Ok(Some(record));
+        };
+        // The id may have been reused for a lane that was not checked.
+        Ok(self.read_ready(&[first], usize::MAX).await?.pop().filter(|first| first.lane() == lane))
+    }
 }

@@ -23,6 +23,7 @@ mod admin;
 mod allowance;
 mod audit;
 mod backend;
+mod cancelling;
 mod claims;
 mod cluster;
 mod dead_letters;

@@ -71,14 +71,6 @@ pub trait RecordStore: Send + Sync + 'static {
         place: f64,
     ) -> Result<Option<RecordId>, StoreError>;
 
-    /// The first pending record of these handlers before this record and with its key. If there is none, this record,
-    /// provided that it is pending or due.
-    async fn first_of_key(
-        &self,
-        id: RecordId,
-        handlers: &Handlers,
-    ) -> Result<Option<Arc<Record>>, StoreError>;
-
     /// All stopped lanes of the lowest of these partitions, and which partitions those are: as many as have fewer than
     /// `limit` together, and at least one.
     async fn first_stops(
@@ -179,8 +171,8 @@ pub struct Pick<'a> {
     pub skip: &'a [RecordId],
     /// The handlers whose records are taken.
     pub handlers: &'a Handlers,
-    /// The handlers among them whose due records are left out. The due records of others still wait for their pending
-    /// ones.
+    /// The handlers among them whose due records are left out. If there are any, only retries are read, because a first
+    /// attempt could overtake one of those records.
     pub not_due: &'a [Name],
     /// The most records.
     pub limit: usize,

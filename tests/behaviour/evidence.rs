@@ -306,16 +306,30 @@ async fn an_outage_of_a_group_member_leaves_the_backlog_unwritten() {
     ledger.assert_in_order();
 }
 
+/// Sends the keys that `dealt` makes to a destination of their own, which is down at first.
+struct Notifier {
+    ledger: Ledger,
+    up_at: Instant,
+}
+
+impl keylane::Handler for Notifier {
+    type Event = Placed;
+
+    async fn handle(&self, event: Placed, delivery: &keylane::Delivery) -> Result<(), HandlerError> {
+        let is_affected = event.key.starts_with("key");
+        delivery.sends_to(if is_affected { "clicks" } else { "orders" })?;
+        if is_affected && Instant::now() < self.up_at {
+            return Err(status_500());
+        }
+        self.ledger.push(Step::Done, &event, delivery);
+        Ok(())
+    }
+}
+
 #[tokio::test(start_paused = true)]
 async fn the_circuit_of_one_destination_raises_the_alarm_until_it_recovers() {
     let (ledger, up_at) = (Ledger::default(), Instant::now() + s(20));
-    let handlers = || {
-        vec![ledger.handler("notifier", move |event, delivery| {
-            let is_affected = event.key.starts_with("key");
-            delivery.sends_to(if is_affected { "clicks" } else { "orders" })?;
-            if is_affected && Instant::now() < up_at { Err(status_500()) } else { Ok(()) }
-        })]
-    };
+    let handlers = || vec![Registration::typed("notifier", Notifier { ledger: ledger.clone(), up_at })];
     let service = Service::start(Mode::Partitioned, 1, handlers).await;
     let opened_and_closed = || {
         let opened =

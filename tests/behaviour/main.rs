@@ -27,6 +27,7 @@ mod delay;
 mod delayed;
 mod delivering;
 mod distance;
+mod due_order;
 mod durability;
 mod evidence;
 mod expiring;

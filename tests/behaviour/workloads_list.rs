@@ -21,6 +21,10 @@ macro_rules! workloads {
                 a_paused_group_is_not_overtaken_by_a_member_of_the_next_version
                 a_pause_takes_effect_between_the_calls_of_a_run
             }
+            due_order {
+                a_probe_is_the_first_due_event_of_its_key
+                due_events_keep_their_order_beside_a_throttled_member
+            }
             large {
                 fetches_and_inserts_are_bounded_by_bytes
                 claims_are_bounded_by_bytes

@@ -70,9 +70,9 @@ pub(crate) async fn a_due_record_waits_for_a_handler_whose_due_records_are_left_
     a_moment().await;
     let rows = outbox.store.list_ready(PartitionSet::ALL, &Handlers::Every, 0, 100).await.unwrap().rows;
     let not_due = ["other".into()];
-    for (skip, expected) in [(vec![], vec![]), (vec![rows[0].0], vec![rows[2].0])] {
+    for skip in [vec![], vec![rows[0].0]] {
         let pick = Pick { not_due: &not_due, ..Pick::new(&skip, 10) };
-        let (found, _) = outbox.store.fetch_due(PartitionSet::ALL, pick).await.unwrap();
-        assert_eq!(Vec::from_iter(found.iter().map(|record| record.delivery.id)), expected);
+        assert!(outbox.store.fetch_due(PartitionSet::ALL, pick).await.unwrap().0.is_empty());
     }
+    assert_eq!(outbox.store.first_passed(&rows[2..], &[rows[0].0]).await.unwrap(), rows[1..2]);
 }

@@ -9,9 +9,12 @@ use async_trait::async_trait;
 
 use super::store::MemoryStore;
 use crate::{
-    model::record::{Record, RecordId},
+    model::record::{Record, RecordId, Status},
     partition::PartitionSet,
-    store::{Allowance, Handlers, LISTING_REACH, Listed, Listing, LookaheadStore, StoreError},
+    store::{
+        Allowance, Handlers, LISTING_REACH, Listed, Listing, LookaheadStore, StoreError,
+        cancelling::Cancelling,
+    },
 };
 
 #[async_trait]
@@ -46,10 +49,16 @@ impl LookaheadStore for MemoryStore {
         self.call("first passed", |outbox, now| {
             let keys = BTreeSet::from_iter(ids().filter_map(|id| Some(outbox.records.get(id)?.lane().key)));
             let mut firsts = BTreeMap::new();
-            for record in partitions.iter().flat_map(|partition| outbox.records.pending(partition, now)) {
+            let records = &outbox.records;
+            let is_untried =
+                |due: &Arc<Record>| records.get(due.delivery.id).is_some_and(|row| row.last_error.is_none());
+            let ready = |partition| {
+                records.pending(partition, now).chain(records.due(partition, now).filter(is_untried))
+            };
+            for record in partitions.iter().flat_map(ready) {
                 let id = record.delivery.id;
                 if Some(id) < highest && keys.contains(&record.delivery.key) && !skip.contains(&id) {
-                    firsts.entry(record.lane()).or_insert(id);
+                    firsts.entry(record.lane()).and_modify(|first| *first = id.min(*first)).or_insert(id);
                 }
             }
             firsts.into_iter().map(|(lane, id)| (id, lane)).collect()
@@ -59,11 +68,14 @@ impl LookaheadStore for MemoryStore {
 
     async fn read_ready(&self, ids: &[RecordId], bytes: usize) -> Result<Vec<Arc<Record>>, StoreError> {
         self.call("read ready", |outbox, now| {
-            let ids = BTreeSet::from_iter(ids).into_iter().filter(|id| !outbox.cancelling.contains(id));
+            let mut cancelling = Cancelling::default();
             let read = |id: &RecordId| {
-                Some(outbox.records.get(*id).filter(|row| row.is_ready(now))?.record(*id, now))
+                let row = outbox.records.get(*id).filter(|row| row.is_ready(now))?;
+                let record = row.record(*id, now);
+                (row.status == Status::Pending || cancelling.admits(&record, outbox.cancelling.contains(id)))
+                    .then_some(record)
             };
-            ids.filter_map(read).collect()
+            BTreeSet::from_iter(ids).into_iter().filter_map(read).collect()
         })
         .await
         .and_then(|found: Vec<_>| Allowance::new(bytes).take_all(&found).map(|()| found))

@@ -21,7 +21,7 @@ use crate::{
     },
     store::{
         Allowance, CLOSED, FenceRow, Handlers, IdScan, Pick, RecordStore, Resolution, SettleError, Settled,
-        StoreError, Suspicion, sampled_ids,
+        StoreError, Suspicion, cancelling::Cancelling, sampled_ids,
     },
 };
 
@@ -97,11 +97,16 @@ impl RecordStore for MemoryStore {
                 let head = std::cell::LazyCell::new(move || records.pending(partition, now).find(is_wanted));
                 records.due(partition, now).filter(move |due| {
                     let was_tried = records.get(due.delivery.id).is_some_and(|row| row.last_error.is_some());
-                    was_tried || head.as_ref().is_none_or(|head| due.delivery.id < head.delivery.id)
+                    was_tried
+                        || pick.not_due.is_empty()
+                            && head.as_ref().is_none_or(|head| due.delivery.id < head.delivery.id)
                 })
             });
             let due = due.filter(|record| !pick.not_due.contains(&record.delivery.handler));
-            let due = due.filter(is_wanted).filter(|record| !outbox.cancelling.contains(&record.delivery.id));
+            let mut cancelling = Cancelling::default();
+            let due = due
+                .filter(is_wanted)
+                .filter(|due| cancelling.admits(due, outbox.cancelling.contains(&due.delivery.id)));
             (due.take(pick.limit).collect(), outbox.cluster_changes)
         })
         .await
@@ -128,25 +133,6 @@ impl RecordStore for MemoryStore {
                         partitions.contains(row.new.partition) && pick.handlers.include(&row.new.handler);
                     is_picked && row.is_ready(now) && is_free(*id, &row.lane())
                 })
-            })
-        })
-        .await
-    }
-
-    async fn first_of_key(
-        &self,
-        id: RecordId,
-        handlers: &Handlers,
-    ) -> Result<Option<Arc<Record>>, StoreError> {
-        self.call("first of key", |outbox, now| {
-            let row = outbox.records.get(id)?;
-            let pending = outbox.records.pending(row.new.partition, now);
-            let mut earlier = pending.take_while(|record| record.delivery.id < id);
-            let first = earlier.find(|record| {
-                *record.delivery.key == *row.new.key && handlers.include(&record.delivery.handler)
-            });
-            first.or_else(|| {
-                (row.is_ready(now) && !outbox.cancelling.contains(&id)).then(|| row.record(id, now))
             })
         })
         .await

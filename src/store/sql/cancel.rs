@@ -17,7 +17,10 @@ use super::{
     statements::{Statements, fill, filled, here, list},
     wire::Wire,
 };
-use crate::model::record::{Cancel, Named, Record, RecordId};
+use crate::{
+    model::record::{Cancel, Named, Record, RecordId},
+    store::cancelling::Cancelling,
+};
 
 /// Cancels the records and frees their dedup keys. Returns the number of records.
 pub(super) async fn cancel_records<D: Driver>(
@@ -91,11 +94,12 @@ async fn free_dedup_keys(
 }
 
 /// Leaves out those due records that were never tried and that another transaction has cancelled or is about
-/// to. Returns the remaining records, and the ids of the others.
+/// to, and those that wait for them. Returns the remaining records, and the ids of the others.
 pub(super) async fn still_due<D: Driver>(
     conn: &mut D::Connection,
     sql: &Statements,
     records: Vec<Arc<Record>>,
+    cancelling: &mut Cancelling,
 ) -> Result<(Vec<Arc<Record>>, Vec<RecordId>), sqlx::Error> {
     let untried = records.iter().filter(|record| record.failures() == 0);
     let mut gone: HashSet<RecordId> = untried.map(|record| record.delivery.id).collect();
@@ -115,6 +119,7 @@ pub(super) async fn still_due<D: Driver>(
     for row in &found {
         gone.remove(&row.int(0));
     }
-    let left = records.into_iter().filter(|record| !gone.contains(&record.delivery.id)).collect();
-    Ok((left, gone.into_iter().collect()))
+    let (left, others): (Vec<_>, Vec<_>) =
+        records.into_iter().partition(|record| cancelling.admits(record, gone.contains(&record.delivery.id)));
+    Ok((left, others.iter().map(|record| record.delivery.id).collect()))
 }

@@ -14,7 +14,7 @@ use super::{
 use crate::{
     model::record::{Lane, Record, RecordId, Status},
     partition::{Partition, PartitionSet},
-    store::{Handlers, LISTING_REACH, Listed, Listing, LookaheadStore, StoreError},
+    store::{Handlers, LISTING_REACH, Listed, Listing, LookaheadStore, StoreError, cancelling::Cancelling},
 };
 
 const LISTED: &[Kind] = &[Kind::Int, Kind::Int, Kind::Text, Kind::Text];
@@ -83,7 +83,7 @@ impl<D: Driver> LookaheadStore for SqlStore<D> {
 }
 
 impl<D: Driver> SqlStore<D> {
-    pub(super) async fn ready_records(
+    async fn ready_records(
         &self,
         conn: &mut D::Connection,
         ids: &[RecordId],
@@ -92,9 +92,10 @@ impl<D: Driver> SqlStore<D> {
         let read = fill(&self.sql.read_ready, &[("{ids}", list(ids.iter().copied()))]);
         // The status is read in the place of a claim's token. A delayed record may be about to be cancelled.
         let is_delayed = |record: &Arc<Record>| record.delivery.generation.0 == Status::Delayed.code();
-        let (due, mut records): (Vec<_>, Vec<_>) =
+        let (mut due, mut records): (Vec<_>, Vec<_>) =
             D::read_claimed(conn, read, bytes).await?.into_iter().partition(is_delayed);
-        records.extend(still_due::<D>(conn, &self.sql, due).await?.0);
+        due.sort_unstable_by_key(|record| record.delivery.id);
+        records.extend(still_due::<D>(conn, &self.sql, due, &mut Cancelling::default()).await?.0);
         records.sort_unstable_by_key(|record| record.delivery.id);
         Ok(records)
     }

@@ -1,7 +1,5 @@
 //! Single records from anywhere in a backlog, with which an open circuit tests its target.
 
-use std::sync::Arc;
-
 use super::{
     SqlStore,
     driver::{Driver, Kind},
@@ -9,9 +7,9 @@ use super::{
     statements::{fill, list, of_handlers, safe},
 };
 use crate::{
-    model::record::{Record, RecordId},
+    model::record::RecordId,
     partition::PartitionSet,
-    store::{Handlers, Pick, StoreError, sampled_ids},
+    store::{Pick, StoreError, sampled_ids},
 };
 
 impl<D: Driver> SqlStore<D> {
@@ -36,23 +34,6 @@ impl<D: Driver> SqlStore<D> {
             let found = D::query_text(&mut conn, fill(&self.sql.sample, &values), &[Kind::Int]).await?;
             conn.keep();
             Ok(found.first().map(|row| row.int(0)))
-        })
-        .await
-    }
-
-    pub(super) async fn read_first_of_key(
-        &self,
-        id: RecordId,
-        handlers: &Handlers,
-    ) -> Result<Option<Arc<Record>>, StoreError> {
-        self.read_patiently("first of key", async {
-            let mut conn = self.poll.borrow().await?;
-            let values = [("{to}", id.to_string()), ("{handlers}", of_handlers(handlers))];
-            let rows = D::query_text(&mut conn, fill(&self.sql.first_of_key, &values), &[Kind::Int]).await?;
-            let first = rows.first().and_then(|row| row.optional_int(0)).unwrap_or(id);
-            let mut found = self.ready_records(&mut conn, &[first], usize::MAX).await?;
-            conn.keep();
-            Ok(found.pop())
         })
         .await
     }

@@ -23,8 +23,8 @@ use crate::{
         witnesses::Witness,
     },
     store::{
-        CLOSED, FenceRow, Handlers, IdScan, Pick, RecordStore, Resolution, SettleError, Settled, StoreError,
-        Suspicion,
+        CLOSED, FenceRow, IdScan, Pick, RecordStore, Resolution, SettleError, Settled, StoreError, Suspicion,
+        cancelling::Cancelling,
     },
 };
 
@@ -110,11 +110,12 @@ impl<D: Driver> RecordStore for SqlStore<D> {
         self.read_patiently("fetch due", async {
             let mut conn = self.poll.borrow().await?;
             let (mut records, mut skip) = (Vec::new(), Cow::Borrowed(pick.skip));
+            let mut cancelling = Cancelling::default();
             let changes = loop {
                 let pick = Pick { skip: &skip, ..pick.after(&records) };
                 let (found, changes) = D::fetch_due(&mut conn, &self.sql.fetch_due, partitions, pick).await?;
                 let full = found.len() >= pick.limit;
-                let (kept, gone) = still_due::<D>(&mut conn, &self.sql, found).await?;
+                let (kept, gone) = still_due::<D>(&mut conn, &self.sql, found, &mut cancelling).await?;
                 records.extend(kept);
                 if gone.is_empty() || !full {
                     break changes;
@@ -136,14 +137,6 @@ impl<D: Driver> RecordStore for SqlStore<D> {
         place: f64,
     ) -> Result<Option<RecordId>, StoreError> {
         self.sample_id(partitions, pick, place).await
-    }
-
-    async fn first_of_key(
-        &self,
-        id: RecordId,
-        handlers: &Handlers,
-    ) -> Result<Option<Arc<Record>>, StoreError> {
-        self.read_first_of_key(id, handlers).await
     }
 
     async fn first_stops(

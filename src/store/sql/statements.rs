@@ -82,7 +82,7 @@ statements! {
             claim owned release release_all drain_instance stop_instance old_instances purge_instances
             purge_fences reports write_report join_claimer suspicions calm_partitions calls_of_gone
             count_crash count_crash_of_calls]
-        "fetch/" [id_bounds first_of_key ids_after list_ready stops_of_keys next_id reread_records]
+        "fetch/" [id_bounds ids_after list_ready stops_of_keys next_id reread_records]
         "settle/" [move_fence move_marked_fence lock_records invalidate_fence read_fence complete_delete
             complete_keep copy_to_archive copy_to_dead_letters lowest_archived renumber_archived still_due]
         "lanes/" [reason_of_lanes stop_lanes set_aside count_held lock_lanes held_without_lane share_stops
@@ -200,7 +200,8 @@ pub(crate) fn of_handlers(handlers: &Handlers) -> String {
 
 /// A condition on the handlers whose due records a fetch leaves out.
 pub(crate) fn of_due(pick: Pick<'_>) -> String {
-    of_handlers(&Handlers::Except(pick.not_due.to_vec()))
+    let only_retries = if pick.not_due.is_empty() { "" } else { " AND last_error IS NOT NULL" };
+    of_handlers(&Handlers::Except(pick.not_due.to_vec())) + only_retries
 }
 
 /// The statements without MariaDB's snapshot check, once the server is known to have it.

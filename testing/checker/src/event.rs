@@ -39,6 +39,13 @@ pub enum What {
         /// do not wait for it.
         delayed: bool,
     },
+    /// The event of the call is due after this delay. Written between the begin of the call and its return.
+    Delaying {
+        /// The number of the call.
+        call: u64,
+        /// The delay in nanoseconds.
+        delay: u64,
+    },
     /// The event of the call has a deadline, so its records may fail without a call. Written between the begin of the
     /// call and its return.
     Expiring {

@@ -161,6 +161,7 @@ impl Judge {
             | What::Committed { .. }
             | What::CommitUnknown { .. }
             | What::RolledBack { .. }
+            | What::Delaying { .. }
             | What::Expiring { .. }
             | What::Keyed { .. }
             | What::Duplicate { .. }

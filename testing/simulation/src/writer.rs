@@ -208,11 +208,13 @@ impl Writer {
         let call = process.world.number();
         let delayed = self.dice.u8(..15) == 0 || habits.takes_back && self.dice.u8(..4) == 0;
         let mut options = ScheduleOptions::new().event_id(event);
-        if delayed {
-            options = options.after(Duration::from_millis(self.dice.u64(1..3_000)));
-        }
         let (of, handlers) = (key.to_owned(), Vec::new());
         process.note(What::Scheduling { call, tx: number, event, key: of, handlers, delayed });
+        if delayed {
+            let delay = Duration::from_millis(self.dice.u64(1..3_000));
+            options = options.after(delay);
+            process.note(What::Delaying { call, delay: delay.as_nanos() as u64 });
+        }
         if self.plan.features.deadlines && !process.world.is_resting() && self.dice.u8(..6) == 0 {
             options = options.expires_after(Duration::from_millis(self.dice.u64(1..3_000)));
             process.note(What::Expiring { call });

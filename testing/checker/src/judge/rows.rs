@@ -268,7 +268,8 @@ impl Judge {
         let Some(lane) = self.lanes.get(record.lane) else { return Ok(()) };
         for id in lane.open.range(..record.id) {
             let Some(first) = self.records.get(*id) else { continue };
-            let excused = first.exempt || record.exempt || first.later;
+            let may_be_due_later = first.later && !self.writers.is_due_first(&first.event, &record.event);
+            let excused = first.exempt || record.exempt || may_be_due_later;
             if excused || self.is_passed(first) || !self.precedes(first, record) {
                 continue;
             }

@@ -82,15 +82,15 @@ impl Judge {
             return Err(violation(Invariant::StopOnFailure, text, [record.changed.as_ref(), Some(line)]));
         }
         let mut passed = Vec::new();
-        let Some(lane) = self.lanes.get(record.lane) else { return Ok(passed) };
-        for id in lane.waiting.range(..record.id) {
+        for id in &self.older_records(record) {
             let Some(first) = self.records.get(*id) else { continue };
             let same_call = first.state == State::Running && first.call == Some(call);
             if same_call || first.exempt || self.is_passed(first) || !self.precedes(first, record) {
                 continue;
             }
-            // Newer records need not wait for one that was due later, but two records never run at the same time.
-            if first.later && !self.is_under_way(first, generation) {
+            // A record need not wait for an older one that is due after it, but two records never run at the same time.
+            let may_be_due_later = first.later && !self.writers.is_due_first(&first.event, &record.event);
+            if may_be_due_later && !self.is_under_way(first, generation) {
                 continue;
             }
             // It may have expired, which shows only once that is durable. A call of a former owner does not prevent that.
@@ -121,6 +121,19 @@ impl Judge {
             return Err(violation(invariant, text, shown));
         }
         Ok(passed)
+    }
+
+    /// The unfinished records of the lane that this one may have to wait for, in id order.
+    fn older_records(&self, record: &Record) -> Vec<i64> {
+        let waiting =
+            self.lanes.get(record.lane).into_iter().flat_map(|lane| lane.waiting.range(..record.id));
+        let mut older = Vec::from_iter(waiting.copied());
+        if record.later {
+            let delayed = self.records.iter().filter(|other| other.delayed && other.lane == record.lane);
+            older.extend(delayed.map(|other| other.id).filter(|id| *id < record.id));
+            older.sort_unstable();
+        }
+        older
     }
 
     /// Whether the lane waits at this record, which is being called or has failed. A failure that is not

@@ -52,6 +52,7 @@ pub(super) struct Scheduled {
     pub(super) key: Name,
     pub(super) handlers: Vec<Name>,
     pub(super) delayed: bool,
+    pub(super) delay: Option<u64>,
     pub(super) expires: bool,
     pub(super) written: Written,
     /// The records of the event, by handler.
@@ -84,6 +85,13 @@ impl Writers {
         let fate = self.transactions.get(&first.tx).map(|tx| tx.fate);
         first.tx == second.tx && first.line.position < second.line.position
             || matches!(fate, Some(Fate::Committed(at)) if at < second.line.position)
+    }
+
+    /// Whether both events are delayed, and the first is certain to be due by the time the second is.
+    pub(super) fn is_due_first(&self, first: &Uuid, second: &Uuid) -> bool {
+        let delay = |event| self.events.get(event)?.delay;
+        (first == second || self.precedes(first, second))
+            && delay(first).zip(delay(second)).is_some_and(|(first, second)| first <= second)
     }
 
     /// The lines that show the origin of an event.
@@ -149,6 +157,10 @@ impl Judge {
         match &line.event.what {
             What::Scheduling { .. } => self.scheduling(line),
             What::Scheduled { call } => drop(self.writers.calls.remove(call)),
+            What::Delaying { call, delay } => {
+                let event = self.writers.calls.get(call).and_then(|event| self.writers.events.get_mut(event));
+                event.into_iter().for_each(|event| event.delay = Some(*delay));
+            }
             What::Expiring { call } => {
                 let event = self.writers.calls.get(call).and_then(|event| self.writers.events.get_mut(event));
                 event.into_iter().for_each(|event| event.expires = true);
@@ -199,6 +211,7 @@ impl Judge {
             key,
             handlers,
             delayed: *delayed,
+            delay: None,
             expires: false,
             written: Written::Yes,
             records: Vec::new(),

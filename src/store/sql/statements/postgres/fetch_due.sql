@@ -13,5 +13,5 @@ CROSS JOIN LATERAL (
           SELECT h.id FROM {outbox}record h
           WHERE h.partition_no BETWEEN p.no AND p.no AND h.status = 0 AND h.id NOT IN (SELECT unnest($2::int8[])){handlers}
           ORDER BY h.partition_no, h.id LIMIT 1), o.id + 1))
-    ORDER BY o.next_attempt_at LIMIT $3
+    ORDER BY o.next_attempt_at, o.id LIMIT $3
 ) AS r LIMIT $4)

@@ -8,4 +8,4 @@ WHERE partition_no IN ({partitions}) AND status = 4 AND next_attempt_at <= {now}
   AND (last_error IS NOT NULL OR NOT EXISTS (
       SELECT 1 FROM {outbox}record h INDEXED BY {index}record_pending
       WHERE h.partition_no = o.partition_no AND h.status = 0 AND h.id < o.id AND h.id NOT IN ({skip}){handlers}))
-ORDER BY partition_no, next_attempt_at LIMIT {limit})
+ORDER BY partition_no, next_attempt_at, id LIMIT {limit})
