@@ -284,6 +284,18 @@ impl HandlerError {
         self.0.meaning.kind
     }
 
+    /// The error of a database server among the causes.
+    #[cfg(any(feature = "mysql", feature = "postgres", feature = "sqlite"))]
+    pub(crate) fn database_error(&self) -> Option<&dyn sqlx::error::DatabaseError> {
+        // The source of a `sqlx::Error` stays visible through transparent wrappers, unlike the error itself.
+        let found = self
+            .0
+            .source
+            .errors()
+            .find_map(|error| error.downcast_ref::<Box<dyn sqlx::error::DatabaseError>>());
+        found.map(AsRef::as_ref)
+    }
+
     pub(crate) fn is_refutable(&self) -> bool {
         self.0.meaning.is_refutable
     }

@@ -28,6 +28,10 @@ pub enum Transacted {
     Untried,
     /// The handler failed. The transaction was rolled back.
     Failed(HandlerError),
+    /// The handler's own statement met a deadlock or a serialization failure. The transaction was rolled back.
+    Conflict(HandlerError),
+    /// The handler has ended the transaction itself, so its effects may have committed without the completions.
+    Ended,
     /// The database failed before the commit. The transaction was rolled back, and no attempt counts.
     Aborted(StoreError),
     /// Another owner has settled one of the records, or this instance has been evicted.

@@ -11,6 +11,9 @@ macro_rules! by_sql {
             nested {
                 a_handler_that_ends_its_transaction_is_found_out
             }
+            transaction_ends {
+                calls_that_may_have_committed_never_run_again
+            }
             triggers {
                 an_outcome_that_is_refused_keeps_its_own_key_waiting
             }
@@ -68,6 +71,12 @@ macro_rules! on_servers {
             mistakes {
                 a_database_that_is_not_there_is_told
                 a_user_without_rights_is_told
+            }
+            transaction_ends {
+                a_call_that_waits_for_a_lock_fails_no_other
+                a_cancelled_call_releases_its_locks
+                a_deadlock_in_the_handler_counts_no_attempt
+                a_deadlock_reported_as_text_is_an_ordinary_failure
             }
             on_connect {
                 workers_run_what_the_pool_runs_after_it_has_connected

@@ -71,6 +71,7 @@ mod starting;
 mod stopping;
 mod stuck;
 mod suspects;
+mod transaction_ends;
 mod transactional_batches;
 mod transactions;
 mod triggers;

@@ -16,7 +16,7 @@ use crate::{
 
 /// The most tries of a transaction that conflicts with others, and the pause before the second try. Each
 /// further pause is longer by as much.
-const CONFLICTS: u32 = 6;
+const CONFLICTS: u32 = 7;
 const CONFLICT_PAUSE: Duration = Duration::from_millis(10);
 
 /// The outcome of a transaction.
@@ -28,6 +28,10 @@ pub(super) enum Transacted {
     Lost,
     Aborted(StoreError),
     Failed(HandlerError),
+    /// A failure that counts only once the tries are used up.
+    Conflict(HandlerError),
+    /// The handler has ended the transaction itself.
+    Ended,
 }
 
 /// The fence rows of an instance's transactional handlers.
@@ -101,13 +105,15 @@ impl Slot {
         let mut tries = 0;
         loop {
             tries += 1;
-            match self.run_once(call, work).await {
-                Transacted::Aborted(error) if error.class == ErrorClass::Retry => match tries < CONFLICTS {
-                    true => tokio::time::sleep(CONFLICT_PAUSE * tries).await,
-                    false => return Transacted::Failed(HandlerError::new(error)),
-                },
+            let conflict = match self.run_once(call, work).await {
+                Transacted::Aborted(error) if error.class == ErrorClass::Retry => HandlerError::new(error),
+                Transacted::Conflict(error) => error,
                 transacted => return transacted,
+            };
+            if tries >= CONFLICTS {
+                return Transacted::Failed(conflict);
             }
+            tokio::time::sleep(CONFLICT_PAUSE * tries).await;
         }
     }
 
@@ -118,6 +124,8 @@ impl Slot {
             Ran::Committed => Transacted::Committed,
             Ran::Untried => Transacted::Untried,
             Ran::Failed(error) => Transacted::Failed(error),
+            Ran::Conflict(error) => Transacted::Conflict(error),
+            Ran::Ended => Transacted::Ended,
             Ran::Aborted(error) | Ran::Unknown(error) if is_by_handler(&error) => {
                 Transacted::Failed(HandlerError::new(error))
             }
@@ -140,6 +148,8 @@ impl Slot {
             }
             Ran::Untried => Transacted::Untried,
             Ran::Failed(error) => Transacted::Failed(error),
+            Ran::Conflict(error) => Transacted::Conflict(error),
+            Ran::Ended => Transacted::Ended,
             Ran::Aborted(error) if is_by_handler(&error) => Transacted::Failed(HandlerError::new(error)),
             Ran::Aborted(error) => Transacted::Aborted(error),
             Ran::Fenced => self.resolve().await.into(),

@@ -10,11 +10,11 @@ use super::{
     slot::Transacted,
 };
 use crate::{
-    delivery::outcome::Outcome,
-    handler::Entry,
-    model::record::{Record, RecordId},
+    delivery::{outcome::Outcome, signals::failed},
+    handler::{Entry, HandlerError},
+    model::record::{Change, OnFailure, Record, RecordId},
     state::ownership::Ticket,
-    store::{TransactionalRun, Work},
+    store::{ENDED, TransactionalRun, Work},
     telemetry::{Signal, meter::Attempt},
 };
 
@@ -124,19 +124,20 @@ async fn run_part(
         timeout: entry.timeout,
         may_start: &|| may_start(entry, part, context),
     };
-    let transacted = flight.wait(slot.run(&**call, &work)).await;
+    let transacted = match flight.wait(slot.run(&**call, &work)).await {
+        Transacted::Ended if rest.is_empty() => Transacted::Failed(HandlerError::permanent(ENDED)),
+        transacted => transacted,
+    };
     let claimed = slot.is_of_claims();
     flight.take_slot_back(slot);
-    if matches!(transacted, Transacted::Committed | Transacted::Failed(_)) {
+    if matches!(transacted, Transacted::Committed | Transacted::Failed(_) | Transacted::Ended) {
         context.called(entry, started);
     }
     match transacted {
-        Transacted::Committed => part.iter().for_each(|item| {
-            let ended = context.targets.end(item.record.delivery.id, || context.clock.now());
-            ended.into_iter().for_each(|signal| context.observers.emit(signal));
-            context.ended(entry, &item.record, Attempt::Delivered, (started, flight.queued_for(item.lane)));
-            flight.end(item.lane, Outcome::Written);
-        }),
+        Transacted::Committed => {
+            part.iter().for_each(|item| end(flight, entry, item, Outcome::Written, context))
+        }
+        Transacted::Ended => fail_all(flight, entry, part, context),
         Transacted::Untried => stop(flight),
         Transacted::Aborted(error) => {
             stop(flight);
@@ -151,7 +152,7 @@ async fn run_part(
             context.observers.emit(Signal::StoreFailed { call: error.call, error: error.chain() });
             part.iter().for_each(|item| flight.end(item.lane, Outcome::Lost));
         }
-        Transacted::Lost | Transacted::Failed(_) if !rest.is_empty() => {
+        Transacted::Lost | Transacted::Failed(_) | Transacted::Conflict(_) if !rest.is_empty() => {
             part.iter().for_each(|item| flight.take_back(item.lane));
             return true;
         }
@@ -161,7 +162,7 @@ async fn run_part(
             }
             flight.end(first.lane, Outcome::Lost);
         }
-        Transacted::Failed(error) => {
+        Transacted::Failed(error) | Transacted::Conflict(error) => {
             let outcome = decide(flight, first.lane, entry, &first.record, Err(error), context).await;
             flight.end(first.lane, outcome);
             // The next transaction of the lane must not be durable before this outcome.
@@ -169,6 +170,36 @@ async fn run_part(
         }
     }
     false
+}
+
+/// Fails the records of a transaction that one of their calls has ended. The effects of each may have committed, so none is
+/// called again, and no fallback runs. Those behind the first of a key fail too: if they were held, they would run once it
+/// is repaired.
+fn fail_all(flight: &mut Flight<'_>, entry: &Entry, part: &[PartRecord], context: &ExecContext) {
+    let error = format!(
+        "check whether its effects have committed: it shared a transaction of {} records, and {ENDED}",
+        part.len()
+    );
+    for of_lane in part.chunk_by(|one, next| one.lane == next.lane) {
+        let mut rules = entry.lane_rules;
+        for item in of_lane {
+            context.observers.emit(failed(&item.record, item.record.failures() + 1, &error, rules));
+            let change = Change::Fail { error: error.clone(), lane: rules.on_failure, counted: true };
+            end(flight, entry, item, Outcome::of(change), context);
+            // A lane has only one stop.
+            rules.on_failure = OnFailure::Continue;
+        }
+        flight.stop(of_lane[0].lane);
+    }
+}
+
+/// Ends a record that was completed with its transaction, or has failed permanently.
+fn end(flight: &mut Flight<'_>, entry: &Entry, item: &PartRecord, outcome: Outcome, context: &ExecContext) {
+    let ended = context.targets.end(item.record.delivery.id, || context.clock.now());
+    ended.into_iter().for_each(|signal| context.observers.emit(signal));
+    let attempt = if matches!(outcome, Outcome::Written) { Attempt::Delivered } else { Attempt::Failed };
+    context.ended(entry, &item.record, attempt, (flight.started(), flight.queued_for(item.lane)));
+    flight.end(item.lane, outcome);
 }
 
 #[cfg(test)]
@@ -185,7 +216,6 @@ mod tests {
             outcome::{LaneRun, Run},
             work::{Item, LaneId},
         },
-        handler::HandlerError,
         memory::MemoryPool,
         model::instance::InstanceId,
         rules::horizon::Server,

@@ -10,7 +10,7 @@ use super::{Fault, Memory, MemoryPool, MemoryTransaction, client::wait, state::D
 use crate::{
     handler::{HandlerError, TransactionalBatchCall, guarded},
     model::{instance::InstanceId, record::Record},
-    store::{ENDED, FenceRow, NESTED, StoreSettings, Transacted, TransactionalRun, Work},
+    store::{FenceRow, NESTED, StoreSettings, Transacted, TransactionalRun, Work},
     telemetry::trace::traced,
 };
 
@@ -108,12 +108,13 @@ impl MemoryTransactional {
             return Transacted::Untried;
         }
         let mark = tx.mark();
-        match guarded(timeout, || traced(records, || self.call.call(records, states, &mut tx))).await {
+        let called = guarded(timeout, || traced(records, || self.call.call(records, states, &mut tx))).await;
+        match called {
+            _ if !tx.bears(&mark) => return Transacted::Ended,
             Err(error) | Ok(Err(error)) => return Transacted::Failed(error),
             Ok(Ok(())) => {}
         }
         match self.pool.client.call("complete", |_, _| ()).await {
-            Ok(()) if !tx.bears(&mark) => Transacted::Failed(HandlerError::permanent(ENDED)),
             Ok(()) if tx.has_savepoint() => Transacted::Failed(HandlerError::permanent(NESTED)),
             Ok(()) => self.complete(right, work, tx).await,
             Err(error) => Transacted::Aborted(error),

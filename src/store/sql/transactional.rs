@@ -1,6 +1,10 @@
 //! Handlers in the transaction of their completion.
 
-use std::{collections::BTreeMap, sync::Arc};
+use std::{
+    collections::BTreeMap,
+    sync::{Arc, OnceLock},
+    time::Duration,
+};
 
 use async_trait::async_trait;
 
@@ -8,9 +12,10 @@ use super::{
     claims::complete_claims,
     completion::{Completion, events},
     connection::{
+        abandoned::SessionGuard,
         call::within,
         link::answering,
-        work::{Fence, begin, begin_marked, check_depth, take_mark},
+        work::{Fence, begin, begin_marked, check_depth, has_ended, take_mark},
     },
     dialect::Family,
     driver::{Driver, Role, Session},
@@ -24,12 +29,18 @@ use crate::{
     handler::{FailureKind, HandlerError, TransactionalBatchCall, guarded},
     model::{instance::InstanceId, record::RecordId},
     store::{
-        ENDED, ErrorClass, FenceRow, NESTED, OTHER_SERVER, StoreError, StoreSettings, Transacted,
-        TransactionalRun, Work,
+        ErrorClass, FenceRow, NESTED, OTHER_SERVER, StoreError, StoreSettings, Transacted, TransactionalRun,
+        Work,
     },
     support::naming::with_names,
     telemetry::trace::traced,
 };
+
+/// How long a session whose call was cut off may take to say whether its transaction has ended. It keeps its locks meanwhile.
+const LAST_ANSWER: Duration = Duration::from_millis(500);
+
+/// The codes of deadlocks and serialization failures. Lock and statement timeouts are the handler's own limits, and count.
+const CONFLICTS: [&str; 5] = ["40001", "40P01", "1020", "1213", "6235"];
 
 /// What refuses the completions of a stale instance.
 #[derive(Clone, Copy)]
@@ -48,6 +59,7 @@ pub(crate) struct SqlTransactional<D: Driver> {
     unchecked: Unchecked,
     /// Whether the server may keep named statements of the pool's connections.
     named: bool,
+    can_end_sessions: OnceLock<bool>,
     completion: Completion,
     call: Arc<dyn TransactionalBatchCall<D>>,
 }
@@ -61,14 +73,30 @@ impl<D: Driver> SqlTransactional<D> {
         let sql = Arc::new(Statements::render(&D::DIALECT, D::FAMILY, &settings.tables));
         let completion = Completion::new::<D>(Arc::clone(&sql), settings.completed);
         let named = D::may_name(&pool);
-        Self { pool, settings, sql, unchecked: Unchecked::new(), named, completion, call }
+        Self {
+            pool,
+            settings,
+            sql,
+            unchecked: Unchecked::new(),
+            named,
+            can_end_sessions: OnceLock::new(),
+            completion,
+            call,
+        }
     }
 
-    async fn open(&self) -> Result<D::Lent, StoreError> {
+    async fn open(&self) -> Result<(D::Lent, SessionGuard<D>), StoreError> {
         within::<D, _>("begin", self.settings.call_timeout, async {
             let mut conn = D::lend(&self.pool).await?;
-            begin_marked::<D>(&mut conn).await?;
-            Ok(conn)
+            let guard = SessionGuard::<D>::new(
+                &mut conn,
+                &self.pool,
+                &self.can_end_sessions,
+                self.settings.call_timeout,
+            )
+            .await?;
+            begin_marked::<D>(&mut conn, guard.statement.as_deref()).await?;
+            Ok((conn, guard))
         })
         .await
     }
@@ -95,6 +123,71 @@ impl<D: Driver> SqlTransactional<D> {
         }
         let probe = format!("{}; {}; ROLLBACK", D::DIALECT.begin, self.sql.probe_primary);
         D::script(conn, safe(&probe.into())).await
+    }
+
+    async fn has_ended(
+        &self,
+        conn: &mut D::Connection,
+        cause: Option<ErrorClass>,
+        limit: Duration,
+    ) -> Result<bool, StoreError> {
+        within::<D, _>("transaction", limit, with_names(self.named, has_ended::<D>(conn, cause))).await
+    }
+
+    /// The outcome of a call that has returned an error.
+    async fn failed(
+        &self,
+        mut conn: D::Lent,
+        mut guard: SessionGuard<D>,
+        right: Right,
+        error: HandlerError,
+    ) -> Transacted {
+        let cause = error.database_error().map(D::class_of);
+        let ended = self.has_ended(&mut conn, cause, self.settings.call_timeout).await;
+        // The handler may have given up on a statement that is still waiting.
+        if ended.as_ref().is_err_and(|error| error.class == ErrorClass::Reconnect) {
+            drop(conn);
+            guard.end().await;
+            return self.interrupted(right, error).await;
+        }
+        guard.disarm();
+        if matches!(ended, Ok(true)) {
+            return Transacted::Ended;
+        }
+        let is_conflict =
+            error.database_error().is_some_and(|cause| CONFLICTS.contains(&D::code_of(cause).as_str()));
+        // The server is asked, because the handler's error may be plain text or come from another database.
+        match self.take_back(conn).await {
+            Err(demoted) if demoted.class == ErrorClass::WrongNode => Transacted::Aborted(demoted),
+            Err(lost) if lost.class == ErrorClass::Reconnect => self.interrupted(right, error).await,
+            _ if is_conflict && !error.fault().permanent && !error.fault().unavailable => {
+                Transacted::Conflict(error)
+            }
+            _ => Transacted::Failed(error),
+        }
+    }
+
+    /// The outcome of a call that has timed out or panicked, possibly with a statement in flight.
+    async fn cut_off(
+        &self,
+        mut conn: D::Lent,
+        mut guard: SessionGuard<D>,
+        right: Right,
+        error: HandlerError,
+    ) -> Transacted {
+        let ended = self.has_ended(&mut conn, None, LAST_ANSWER.min(self.settings.call_timeout)).await;
+        drop(conn);
+        // A session that has answered notices the end of its connection by itself.
+        if ended.is_ok() {
+            guard.disarm()
+        } else {
+            guard.end().await
+        }
+        match ended {
+            Ok(true) => Transacted::Ended,
+            _ if error.kind() == FailureKind::Timeout => self.interrupted(right, error).await,
+            _ => Transacted::Failed(error),
+        }
     }
 
     /// The outcome of a call that lost its connection or timed out. A handler can cause either by itself, so the
@@ -202,30 +295,20 @@ impl<D: Driver> TransactionalRun for SqlTransactional<D> {
 impl<D: Driver> SqlTransactional<D> {
     async fn run_under(&self, right: Right, work: &Work<'_>) -> Transacted {
         let Work { records, states, timeout, may_start, .. } = *work;
-        let mut conn = match self.open().await {
-            Ok(conn) => conn,
+        let (mut conn, mut guard) = match self.open().await {
+            Ok(opened) => opened,
             Err(error) => return Transacted::Aborted(error),
         };
         // Until the commit, dropping the connection rolls back the whole transaction.
         if !may_start() {
+            guard.disarm();
             drop(self.take_back(conn).await);
             return Transacted::Untried;
         }
         match guarded(timeout, || traced(records, || self.call.call(records, states, &mut conn))).await {
             Ok(Ok(())) => {}
-            Ok(Err(error)) => {
-                // The server is asked, because the handler's error may be plain text or come from another database.
-                return match self.take_back(conn).await {
-                    Err(demoted) if demoted.class == ErrorClass::WrongNode => Transacted::Aborted(demoted),
-                    Err(lost) if lost.class == ErrorClass::Reconnect => self.interrupted(right, error).await,
-                    _ => Transacted::Failed(error),
-                };
-            }
-            Err(error) if error.kind() == FailureKind::Timeout => {
-                drop(conn);
-                return self.interrupted(right, error).await;
-            }
-            Err(error) => return Transacted::Failed(error),
+            Ok(Err(error)) => return self.failed(conn, guard, right, error).await,
+            Err(error) => return self.cut_off(conn, guard, right, error).await,
         }
         let limit = self.settings.call_timeout;
         let completing = with_names(self.named, async {
@@ -234,11 +317,17 @@ impl<D: Driver> SqlTransactional<D> {
                 Right::Claims(owner) => self.complete_claims(&mut conn, owner.instance, work).await,
             }
         });
-        match within::<D, _>("complete", limit, completing).await {
+        let completed = within::<D, _>("complete", limit, completing).await;
+        if !completed.as_ref().is_err_and(|error| error.timed_out) {
+            guard.disarm();
+        }
+        match completed {
             Ok(Fence::Moved) => {}
             Ok(Fence::Lost) => return Transacted::Fenced,
-            Ok(Fence::Ended) => return Transacted::Failed(HandlerError::permanent(ENDED)),
-            Ok(Fence::Nested) => return Transacted::Failed(HandlerError::permanent(NESTED)),
+            Ok(Fence::Ended) => return Transacted::Ended,
+            Ok(Fence::Nested) => {
+                return self.failed(conn, guard, right, HandlerError::permanent(NESTED)).await;
+            }
             Err(error) => {
                 drop(conn);
                 return Transacted::Aborted(self.free_archive(error, work).await);

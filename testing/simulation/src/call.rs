@@ -31,6 +31,8 @@ pub(crate) struct UnderWay<'a> {
     lapses: u64,
     done: bool,
     drop_panics: bool,
+    /// Whether the call has ended its transaction, which fails all its records however the call ends.
+    pub(crate) has_ended_transaction: bool,
 }
 
 impl<'a> UnderWay<'a> {
@@ -77,6 +79,7 @@ impl<'a> UnderWay<'a> {
             lapses: process.lapses.load(Relaxed),
             done: false,
             drop_panics: false,
+            has_ended_transaction: false,
         }
     }
 
@@ -111,7 +114,9 @@ impl<'a> UnderWay<'a> {
     pub(crate) fn whole(&mut self, end: End) {
         let several = self.kind == CallKind::TransactionalBatch && self.records > 1;
         self.ends = vec![End::Dropped; self.records];
-        if !several && let Some(first) = self.ends.first_mut() {
+        if self.has_ended_transaction {
+            self.ends.fill(End::Refused);
+        } else if !several && let Some(first) = self.ends.first_mut() {
             *first = end;
         }
     }

@@ -268,7 +268,8 @@ impl<E> Act<E> {
             let mut result = call.one(fate).await;
             if let (Ok(()), Some(with)) = (&result, fate.stray) {
                 strayed = true;
-                result = stray(with, &self.process, &self.pool, conn, std::mem::take(&mut effects)).await;
+                let (effects, ended) = (std::mem::take(&mut effects), &mut call.has_ended_transaction);
+                result = stray(with, &self.process, &self.pool, conn, effects, ended).await;
             }
             if let Err(error) = result {
                 // The transaction fails as a whole, with all its records.

@@ -25,6 +25,7 @@ pub(crate) async fn stray(
     pool: &MemoryPool,
     conn: &mut MemoryConnection,
     effects: Vec<(Uuid, String)>,
+    has_ended_transaction: &mut bool,
 ) -> Result<(), HandlerError> {
     if stray == Stray::LeavesOpen {
         std::mem::forget(conn.begin().await);
@@ -33,6 +34,7 @@ pub(crate) async fn stray(
     }
     let mut tx = pool.begin().await.map_err(HandlerError::new)?;
     std::mem::swap(conn, &mut tx);
+    *has_ended_transaction = true;
     process.note(What::Saw { what: "transaction replaced".to_owned() });
     let given = Kept { tx, effects };
     match stray {

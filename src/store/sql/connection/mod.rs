@@ -1,5 +1,6 @@
 //! Connections: how they are opened and lent, the time limits and errors of calls, and transactions of the user.
 
+pub(crate) mod abandoned;
 pub(crate) mod call;
 pub(crate) mod cause;
 pub(crate) mod connecting;

@@ -14,6 +14,7 @@ use super::call::{query, store_error};
 use crate::store::{
     ErrorClass, StoreError,
     sql::{
+        dialect::Family,
         driver::{Driver, Kind},
         statements::safe,
     },
@@ -21,6 +22,10 @@ use crate::store::{
 
 /// The name of the mark in an error of the server.
 const MARK: &str = "keylane_work";
+
+/// The errors of the MySQL family that can roll back a whole transaction. 1305 follows them if a nested transaction then
+/// misses its savepoint.
+const ROLLBACKS: [i64; 11] = [1020, 1180, 1205, 1206, 1213, 1305, 1317, 3101, 4012, 6002, 6235];
 
 /// Whether the fence row has moved, and if not, why.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -40,9 +45,12 @@ pub(crate) async fn begin<D: Driver>(conn: &mut D::Connection) -> Result<(), sql
     D::begin_work(conn, AssertSqlSafe(Arc::from(D::DIALECT.begin))).await
 }
 
-/// Opens a transaction with the mark.
-pub(crate) async fn begin_marked<D: Driver>(conn: &mut D::Connection) -> Result<(), sqlx::Error> {
-    let sql = format!("{}; {}", D::DIALECT.begin, D::DIALECT.mark.set);
+/// Opens a transaction with the mark, and runs `also` in the same round trip.
+pub(crate) async fn begin_marked<D: Driver>(
+    conn: &mut D::Connection,
+    also: Option<&str>,
+) -> Result<(), sqlx::Error> {
+    let sql = Vec::from_iter([D::DIALECT.begin, D::DIALECT.mark.set].into_iter().chain(also)).join("; ");
     D::begin_work(conn, AssertSqlSafe(Arc::from(sql))).await
 }
 
@@ -68,6 +76,25 @@ pub(crate) async fn take_mark<D: Driver>(conn: &mut D::Connection) -> Result<Opt
         Err(error) if is_of_mark(&error) => Ok(Some(Fence::Ended)),
         Err(error) => Err(error),
     }
+}
+
+/// Whether a call that has failed had ended its transaction. `cause` is the database error that it has returned. The mark is
+/// also lost if the server rolls the transaction back, which commits nothing.
+pub(crate) async fn has_ended<D: Driver>(
+    conn: &mut D::Connection,
+    cause: Option<ErrorClass>,
+) -> Result<bool, sqlx::Error> {
+    let may_be_rolled_back = match D::FAMILY {
+        Family::Postgres => false,
+        // Any constraint or trigger can ask for a rollback.
+        Family::Sqlite => cause.is_some(),
+        // The server is asked too, because the handler's error may be plain text.
+        Family::MySql => {
+            let errors = D::query_text(conn, safe(&"SHOW ERRORS".into()), &[Kind::Text, Kind::Int]).await?;
+            cause == Some(ErrorClass::Retry) || errors.iter().any(|error| ROLLBACKS.contains(&error.int(1)))
+        }
+    };
+    Ok(!may_be_rolled_back && take_mark::<D>(conn).await?.is_some())
 }
 
 pub(crate) async fn is_marked<D: Driver>(conn: &mut D::Connection) -> Result<bool, sqlx::Error> {

@@ -59,6 +59,8 @@ pub(super) struct Record {
     /// Instances whose calls have succeeded.
     pub(super) succeeded: Vec<Name>,
     pub(super) by_fallback: bool,
+    /// Whether its last call also had an earlier record of its lane.
+    pub(super) follows_in_call: bool,
     /// Whether it is scheduled for later and was not called yet: it then has no place in the order.
     pub(super) delayed: bool,
     /// Whether it was scheduled for later: newer records need not wait for it.
@@ -103,6 +105,7 @@ impl Record {
             retries_since_claim: 0,
             succeeded: Vec::new(),
             by_fallback: false,
+            follows_in_call: false,
             delayed: status == Status::Delayed,
             later: status == Status::Delayed,
             expires: false,

@@ -137,7 +137,10 @@ impl Judge {
         if record.status == Status::Held && *status == Status::Pending {
             self.lanes.release(record.lane, line.event.at);
         }
-        record.exempt |= *status == Status::Failed && passes_failed.contains(&record.handler);
+        // Of the records in a transaction that its handler has ended, only the first of each lane blocks it.
+        let fails_with_another = record.follows_in_call && record.end == Some(crate::End::Refused);
+        record.exempt |=
+            *status == Status::Failed && (fails_with_another || passes_failed.contains(&record.handler));
         (record.status, record.attempts) = (*status, *attempts);
         record.changed = Some(Arc::clone(line));
         let (lane, is_untried) = (record.lane, record.state == State::New);

@@ -23,6 +23,9 @@ impl Judge {
         self.judge_repeat(record, line)?;
         self.judge_attempt(record, called, (instance, kind), line)?;
         let timed = self.judge_timing(record, called.attempt, kind, line)?;
+        let earlier = self.lanes.get(record.lane).into_iter().flat_map(|lane| lane.waiting.range(..id).rev());
+        let follows_in_call =
+            earlier.filter_map(|id| self.records.get(*id)).any(|other| other.call == Some(call));
         let new = record.state == State::New;
         let again = matches!(record.state, State::Done | State::Redo);
         self.count(if new { Invariant::FirstAttempts } else { Invariant::StopOnFailure });
@@ -39,7 +42,7 @@ impl Judge {
             }
         }
         let Some(record) = self.records.get_mut(id) else { return Ok(()) };
-        record.overtaken = None;
+        (record.overtaken, record.follows_in_call) = (None, follows_in_call);
         let (retry, repeat) =
             (record.state == State::Failed, matches!(record.state, State::Done | State::Redo));
         let grouped = self.groups.contains_key(&record.handler);
