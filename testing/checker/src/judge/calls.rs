@@ -258,8 +258,8 @@ impl Judge {
             self.lanes.close_call(lane, call);
             let Some(id) = open.records.get(place).copied().flatten() else { continue };
             let end = ends.get(place).copied().unwrap_or(End::Dropped);
-            // After a failure in its lane, a record's result does not count.
-            let end = if stopped.contains(&lane) { End::Dropped } else { end };
+            // After a failure in its lane, a record's result does not count, unless the whole transaction fails.
+            let end = if stopped.contains(&lane) && end != End::Refused { End::Dropped } else { end };
             if end != End::Ok && !self.expect.passes_failures.contains(&called.handler) {
                 stopped.insert(lane);
             }

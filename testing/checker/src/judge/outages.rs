@@ -72,7 +72,7 @@ impl Judge {
             if matches!(end, End::Ok | End::Dropped) || !self.expect.breakers.contains(&called.handler) {
                 continue;
             }
-            let cause = met.get(&called.id).copied();
+            let cause = met.get(&called.id).copied().filter(|_| *end != End::Refused);
             let first = || Failures { first: cause, ..Failures::default() };
             let failures = self.outages.records.entry((called.id, called.event)).or_insert_with(first);
             failures.has_other_causes |= cause.is_none() || cause != failures.first;

@@ -21,6 +21,9 @@ impl Judge {
         let Some(record) = self.records.get(id) else { return Ok(()) };
         let passed = self.judge_order(record, call, called.generation, line)?;
         self.judge_repeat(record, line)?;
+        if kind != CallKind::Fallback && record.generation == called.generation {
+            self.judge_rerun(record, line)?;
+        }
         self.judge_attempt(record, called, (instance, kind), line)?;
         let timed = self.judge_timing(record, called.attempt, kind, line)?;
         let earlier = self.lanes.get(record.lane).into_iter().flat_map(|lane| lane.waiting.range(..id).rev());
@@ -181,6 +184,18 @@ impl Judge {
         let text = format!("record {} had succeeded and is called again without a fault", record.number());
         let shown = [record.began.as_ref(), record.ended.as_ref(), Some(line)];
         Err(violation(Invariant::Replays, text, shown))
+    }
+
+    /// Judges that a call whose effects may have committed runs again only after a fault or an operator's retry.
+    fn judge_rerun(&self, record: &Record, line: &Line) -> Result<(), Violation> {
+        let began = record.began.as_ref().map_or(0, |began| began.event.at);
+        let is_undisturbed = self.faults.is_calm_since(began) && !self.has_lapsed(record.instance, began);
+        if record.end != Some(End::Refused) || record.failures == 0 || !is_undisturbed {
+            return Ok(());
+        }
+        let text =
+            format!("record {} is called again, although its effects may have committed", record.number());
+        Err(violation(Invariant::Effects, text, [record.began.as_ref(), record.ended.as_ref(), Some(line)]))
     }
 
     fn judge_attempt(
