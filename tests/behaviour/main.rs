@@ -61,6 +61,7 @@ mod quarantine;
 mod refusals;
 mod retrying;
 mod rights;
+mod rollouts;
 mod routing;
 mod settings;
 mod settled;

@@ -90,10 +90,11 @@ impl Names {
             from(*partition, key.clone())
                 .take_while(move |lane| lane.partition == *partition && lane.key == *key)
         });
-        let ended = whole.chain(single).filter_map(|lane| self.apart(lane));
-        Vec::from_iter(ended.filter(|lane| !listed.contains(lane) && !in_use(lane)))
-            .iter()
-            .for_each(|lane| self.rejoin(lane));
+        // A whole partition is read when it is claimed. A listed stop may then be a new one, which its last owner wrote for
+        // the group.
+        let unlisted = single.filter_map(|lane| self.apart(lane)).filter(|lane| !listed.contains(lane));
+        let ended = whole.filter_map(|lane| self.apart(lane)).chain(unlisted);
+        Vec::from_iter(ended.filter(|lane| !in_use(lane))).iter().for_each(|lane| self.rejoin(lane));
         let mut oldest_first: Vec<&Stop> = stops.iter().collect();
         oldest_first.sort_by_key(|stop| stop.record);
         let (mut stopped_by, mut placed, mut named) = (HashMap::new(), HashSet::new(), Vec::new());

@@ -53,7 +53,7 @@ pub(in crate::delivery) struct Circuits(Arc<[Arc<Breaker>]>);
 struct Breaker {
     entry: Arc<Entry>,
     /// The stored ids that share the handler's lanes.
-    members: Vec<Name>,
+    members: Handlers,
     is_in_group: bool,
     /// The concurrency at the end of a ramp.
     full: usize,
@@ -82,9 +82,10 @@ impl Circuits {
         let breaker = |entry: &Arc<Entry>| {
             let most = if entry.form.is_transactional() { concurrency.1 } else { concurrency.0 };
             let target = Target::new(entry.circuit_breaker.clone(), registry.is_under_test.load(Relaxed));
+            let (members, others, has_unknown) = registry.groups.split(&[entry.id.as_str().into()]);
             Arc::new(Breaker {
                 entry: Arc::clone(entry),
-                members: registry.groups.members(&entry.id.as_str().into()),
+                members: if has_unknown { Handlers::Except(others) } else { Handlers::AnyOf(members) },
                 is_in_group: registry.entries().filter(|other| other.lane == entry.lane).count() > 1,
                 full: entry.concurrency.map_or(most, |own| own.min(most)),
                 is_clean: AtomicBool::new(true),
@@ -182,7 +183,7 @@ impl Circuits {
             Some(Search {
                 handler: breaker.entry.number,
                 own: Handlers::AnyOf(breaker.entry.stored_ids().map(Name::from).collect()),
-                members: Handlers::AnyOf(breaker.members.clone()),
+                members: breaker.members.clone(),
                 place,
                 roll: roll(now.as_micros() as i64, 0),
                 avoid,
