@@ -223,8 +223,12 @@ pub(crate) async fn what_is_being_cancelled_is_not_fetched<T: Target>(outbox: &O
 
 pub(crate) async fn what_is_being_cancelled_hides_nothing_that_is_due<T: Target>(outbox: &Outbox<T>) {
     in_time(outbox, async |outbox, due_after| {
-        let records = [due_after, due_after, due_after, 2 * due_after].map(|delay| later("order-1", delay));
-        let [first, second, third, last] = &records;
+        let neighbor =
+            (0..).map(|n| format!("k{n}")).find(|key| Partition::of(key) == Partition::of("order-1"))?;
+        let own = || later("order-1", due_after);
+        let records = [own(), own(), own(), own(), later(&neighbor, 2 * due_after)];
+        // The fourth must not overtake the others, which a rollback would bring back.
+        let [first, second, third, _, last] = &records;
         let (tx, counts) = begin_cancel(outbox, &records, &[first, second, third], due_after).await?;
         assert_eq!(counts, [1, 1, 1]);
         sleep(3 * due_after).await;
@@ -234,7 +238,7 @@ pub(crate) async fn what_is_being_cancelled_hides_nothing_that_is_due<T: Target>
         assert_eq!(found[0].delivery.event_id, last.event_id);
         outbox.commit(tx).await;
         let (found, _) = outbox.store.fetch_due(PartitionSet::ALL, Pick::new(&[], ALL)).await.unwrap();
-        assert_eq!(found.len(), 1);
+        assert_eq!(found.len(), 2);
         Some(())
     })
     .await;
