@@ -2,22 +2,23 @@
 
 use std::time::Duration;
 
-use tokio::time::{Instant, sleep_until};
+use tokio::time::{Instant, sleep_until, timeout_at};
 
 use super::{Admin, Explanation, Reason};
 use crate::{
     model::record::RecordId,
-    store::{KeySearch, KeyState, StoreError},
+    state::waiters::Waiters,
+    store::{KeyState, StoreError},
     support::report::debug_as_display,
 };
 
-/// How many records of a partition each check reads at most, as [`Admin::explain_key`] does.
-const SEARCHED: usize = 1_000;
 /// The pause between two checks doubles from the first to the second.
-const PAUSES: (Duration, Duration) = (Duration::from_millis(2), Duration::from_millis(100));
+const PAUSES: (Duration, Duration) = (Duration::from_millis(2), Duration::from_millis(40));
 /// Explaining takes many statements, and most keys settle before the first time.
 const EXPLAIN_AFTER: Duration = Duration::from_millis(100);
 const EXPLAIN_EVERY: Duration = Duration::from_secs(1);
+/// The pause between the explanations of all waiters, in multiples of the time that the last one took.
+const PAUSE_PER_EXPLANATION: u32 = 4;
 /// How long the last check may run beyond the timeout. Cancelling it costs a connection.
 const GRACE: Duration = Duration::from_secs(1);
 /// Longer timeouts are cut to this, which every clock can add.
@@ -55,69 +56,90 @@ fn advice(Explanation { message, remedy, .. }: &Explanation) -> String {
 }
 
 impl Admin {
-    /// `horizon` is how far ahead a retry or the end of a claim is expected to lie.
     pub(crate) async fn settled(
         &self,
         key: &str,
         timeout: Duration,
-        horizon: Duration,
+        waiters: &Waiters,
     ) -> Result<(), SettledError> {
-        let search = KeySearch { key, up_to: RecordId::MAX, limit: SEARCHED, horizon: horizon.min(LONGEST) };
-        let waited = tokio::time::timeout(timeout.min(LONGEST) + GRACE, self.poll_key(search, timeout)).await;
+        let began = Instant::now();
+        let (deadline, explain_at) = (began + timeout.min(LONGEST), began + EXPLAIN_AFTER);
+        let wait = Wait { admin: self, waiters, key, up_to: None, deadline, explain_at, reasons: Vec::new() };
+        let waited = timeout_at(deadline + GRACE, wait.run(timeout)).await;
         waited.unwrap_or(Err(SettledError::TimedOut { timeout, waiting: Vec::new() }))
     }
+}
 
-    async fn poll_key(&self, mut search: KeySearch<'_>, timeout: Duration) -> Result<(), SettledError> {
-        let began = Instant::now();
-        let (deadline, mut explain_at, mut pause) =
-            (began + timeout.min(LONGEST), began + EXPLAIN_AFTER, PAUSES.0);
+/// One call of `settled`.
+struct Wait<'a> {
+    admin: &'a Admin,
+    waiters: &'a Waiters,
+    key: &'a str,
+    /// The last id at the first check. Records that are scheduled later must not prolong the wait.
+    up_to: Option<RecordId>,
+    deadline: Instant,
+    explain_at: Instant,
+    /// What the key was waiting for when it was last explained.
+    reasons: Vec<Explanation>,
+}
+
+impl Wait<'_> {
+    async fn run(mut self, timeout: Duration) -> Result<(), SettledError> {
+        let mut pause = PAUSES.0;
         loop {
-            let now = Instant::now();
-            let (is_last, explains) = (now >= deadline, now >= deadline.min(explain_at));
-            match self.check_key(&mut search, explains).await {
-                Ok(None) => return Ok(()),
-                Ok(Some(waiting)) if is_last => return Err(SettledError::TimedOut { timeout, waiting }),
-                Ok(Some(_)) => {}
+            let is_last = Instant::now() >= self.deadline;
+            match self.has_settled(is_last).await {
+                Ok(true) => return Ok(()),
+                Ok(false) if is_last => {
+                    return Err(SettledError::TimedOut { timeout, waiting: self.reasons });
+                }
+                Ok(false) => {}
                 Err(SettledError::Store(error)) if error.class.may_pass() && !is_last => {}
                 Err(error) => return Err(error),
             }
-            if explains {
-                explain_at = Instant::now() + EXPLAIN_EVERY;
-            }
-            sleep_until(deadline.min(Instant::now() + pause)).await;
+            sleep_until(self.deadline.min(Instant::now() + pause)).await;
             pause = (2 * pause).min(PAUSES.1);
         }
     }
 
-    /// `None` if the key has settled; otherwise what it waits for, if `explains`.
-    async fn check_key(
-        &self,
-        search: &mut KeySearch<'_>,
-        explains: bool,
-    ) -> Result<Option<Vec<Explanation>>, SettledError> {
-        let state = self.store.key_state(*search).await?;
-        // Records that are scheduled after the first check must not prolong the wait.
-        if search.up_to == RecordId::MAX {
-            search.up_to = state.last_id;
+    async fn has_settled(&mut self, is_last: bool) -> Result<bool, SettledError> {
+        let Some(state) = self.work().await? else { return Ok(true) };
+        if !self.explain(state, is_last).await? {
+            return Ok(false);
         }
-        if !state.has_work && !state.is_partial {
-            return Ok(None);
+        match self.reasons.iter().position(|found| blocks(found, self.up_to)) {
+            Some(at) => Err(SettledError::Blocked(Box::new(self.reasons.swap_remove(at)))),
+            // The reason may have gone away while it was being read.
+            None => Ok(self.reasons.is_empty() && self.work().await?.is_none()),
         }
-        if !explains {
-            return Ok(Some(Vec::new()));
-        }
-        let mut waiting = self.explain_key(search.key).await?;
-        // The reason may have gone away while it was being read.
-        if waiting.is_empty()
-            && !self.store.key_state(*search).await.map(|now| now.has_work || now.is_partial)?
-        {
-            return Ok(None);
-        }
-        waiting.retain(|found| is_awaited(found, state));
-        match waiting.iter().position(|found| blocks(found, search.up_to)) {
-            Some(at) => Err(SettledError::Blocked(Box::new(waiting.swap_remove(at)))),
-            None => Ok(Some(waiting)),
-        }
+    }
+
+    /// The state of the key, unless it has settled.
+    async fn work(&mut self) -> Result<Option<KeyState>, StoreError> {
+        let (state, last_id) = self.waiters.state_of(self.key, &*self.admin.store).await?;
+        let up_to = *self.up_to.get_or_insert(last_id);
+        Ok((state.is_stopped || state.first.is_some_and(|first| first <= up_to)).then_some(state))
+    }
+
+    /// Reads the reasons, and returns whether it did. One key is explained at a time, and only a wait that is about to fail
+    /// queues for its turn.
+    async fn explain(&mut self, state: KeyState, is_last: bool) -> Result<bool, StoreError> {
+        let (turn, now) = (&self.waiters.next_explanation, Instant::now());
+        let turn = match now >= self.explain_at {
+            is_due if is_last || is_due && state.blocked_by.is_some() => {
+                timeout_at(self.deadline + GRACE / 2, turn.lock()).await.ok()
+            }
+            true => turn.try_lock().ok().filter(|next| next.is_none_or(|at| at <= now)),
+            false => None,
+        };
+        let Some(mut next) = turn else { return Ok(false) };
+        let began = Instant::now();
+        let reasons = self.admin.explain_key(self.key).await;
+        *next = Some(Instant::now() + began.elapsed() * PAUSE_PER_EXPLANATION);
+        self.explain_at = Instant::now() + EXPLAIN_EVERY;
+        self.reasons = reasons?;
+        self.reasons.retain(|found| is_awaited(found, state));
+        Ok(true)
     }
 }
 
@@ -129,10 +151,10 @@ fn is_awaited(found: &Explanation, state: KeyState) -> bool {
     }
 }
 
-fn blocks(found: &Explanation, up_to: RecordId) -> bool {
+fn blocks(found: &Explanation, up_to: Option<RecordId>) -> bool {
     match found.reason {
         Reason::Failed | Reason::BehindFailed | Reason::Unroutable | Reason::Undecodable => true,
-        Reason::Paused => found.record.is_none_or(|id| id <= up_to),
+        Reason::Paused => found.record <= up_to,
         _ => false,
     }
 }

@@ -24,6 +24,7 @@ use crate::{
     state::{
         notifications::{Announcer, Owned, listen},
         vitals::ListenState,
+        waiters::Waiters,
     },
     store::{Notifier, PURGED_AT_ONCE, Store, StoreError},
     support::commit_wake::CommitWake,
@@ -39,6 +40,7 @@ pub(crate) struct Parts<DB: Database> {
     pub(crate) registry: Arc<Registry>,
     pub(crate) scheduler: Scheduler<DB>,
     pub(crate) wake: CommitWake,
+    pub(crate) waiters: Waiters,
     /// The notifier for commits of other processes, if notifications are enabled.
     pub(crate) notifier: Option<Arc<dyn Notifier>>,
     pub(crate) announcer: Option<Arc<Announcer>>,

@@ -4,3 +4,4 @@ pub(crate) mod notifications;
 pub(crate) mod ownership;
 pub(crate) mod targets;
 pub(crate) mod vitals;
+pub(crate) mod waiters;

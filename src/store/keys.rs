@@ -1,42 +1,46 @@
-//! What is left to do for one key.
+//! What is left to do for some keys.
 
-use std::time::Duration;
+use std::collections::HashMap;
 
 use async_trait::async_trait;
 
 use super::StoreError;
-use crate::model::record::RecordId;
+use crate::model::{name::Name, record::RecordId};
 
-/// Which records of a key to look for.
-#[derive(Clone, Copy, Debug)]
-#[doc(hidden)]
-pub struct KeySearch<'a> {
-    pub key: &'a str,
-    /// The highest id that counts.
-    pub up_to: RecordId,
-    /// The most pending records of the partition to read, and the most delayed ones where no index has their keys.
-    pub limit: usize,
-    /// How far ahead a retry or the end of a claim is expected to lie.
-    pub horizon: Duration,
-}
-
-/// The state of a key in one snapshot. Records move between statuses, so separate reads could miss one.
+/// What is left to do for one key.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 #[doc(hidden)]
 pub struct KeyState {
-    /// The highest id of any record.
-    pub last_id: RecordId,
-    /// Whether a record is pending, due, claimed or awaiting a retry, or a lane of the key is stopped.
-    pub has_work: bool,
-    /// Whether the search reached its limit, so that it may have missed work.
-    pub is_partial: bool,
+    /// The first record that is pending, due, claimed or awaiting a retry.
+    pub first: Option<RecordId>,
+    /// Whether a lane of the key is stopped, as that of every held record is.
+    pub is_stopped: bool,
     /// A failed record that blocks the key.
     pub blocked_by: Option<RecordId>,
 }
 
-/// The cost of this call does not grow with the backlog.
+/// The states of keys in one snapshot. Records move between statuses, so separate reads could miss one.
+#[derive(Debug, Default)]
+#[doc(hidden)]
+pub struct KeyStates {
+    /// The highest id of any record.
+    pub last_id: RecordId,
+    /// Keys with nothing to do may be missing.
+    pub keys: HashMap<Name, KeyState>,
+}
+
+impl KeyStates {
+    pub(super) fn add(&mut self, key: &str, found: KeyState) {
+        let state = self.keys.entry(key.into()).or_default();
+        state.first = state.first.into_iter().chain(found.first).min();
+        state.is_stopped |= found.is_stopped;
+        state.blocked_by = state.blocked_by.into_iter().chain(found.blocked_by).min();
+    }
+}
+
+/// No index finds pending records by key, so this call reads those of the keys' partitions.
 #[async_trait]
 #[doc(hidden)]
 pub trait KeyStore: Send + Sync + 'static {
-    async fn key_state(&self, search: KeySearch<'_>) -> Result<KeyState, StoreError>;
+    async fn key_states(&self, keys: &[Name]) -> Result<KeyStates, StoreError>;
 }

@@ -1,17 +1,25 @@
 //! Waiting for a key.
 
-use std::{sync::Arc, time::Duration};
+use std::{
+    sync::{
+        Arc,
+        atomic::{AtomicUsize, Ordering::SeqCst},
+    },
+    time::Duration,
+};
 
 use keylane::{
     HandlerError, Mode, OnFailure, Outbox, RetryPolicy, SettledError,
     admin::{Explanation, Reason, Status},
     database::Database,
+    inner::conditions::{Conditions, Passage, Written},
     partition::Partition,
 };
-use tokio::sync::Semaphore;
+use tokio::{sync::Semaphore, time::Instant};
 
 use crate::{
-    ledger::{Ledger, Step, placed, run_of, typed},
+    leases::Paused,
+    ledger::{Ledger, Step, dealt, placed, run_of, typed},
     recorder::LIMIT,
     stage::{Stage, until_count},
     user::User,
@@ -121,6 +129,13 @@ pub(crate) async fn a_key_behind_a_long_backlog_is_not_taken_for_settled<T: User
     let outbox = stage.outbox([ledger.keeper("projection")]).await;
     stage.schedule(&outbox, &[run_of(&neighbor, 1_100), run_of("a", 1)].concat()).await;
     waiting(&outbox, "a").await;
+    let idle =
+        (0..).map(|n| format!("it's \\ ö {n}")).find(|key| Partition::of(key) == Partition::of("a")).unwrap();
+    // No record can have the second key, which must not spoil the query that it shares.
+    let waits = [&idle, "nul\0", &idle].map(|key| outbox.settled(key, 20 * MOMENT));
+    futures::future::try_join_all(waits).await.unwrap();
+    stage.schedule(&outbox, &run_of(&idle, 1)).await;
+    waiting(&outbox, &idle).await;
     let running = outbox.start().await.unwrap();
     outbox.settled("a", LIMIT).await.unwrap();
     assert_eq!(ledger.done_of("a"), [1]);
@@ -133,4 +148,43 @@ pub(crate) async fn a_key_behind_a_long_backlog_is_not_taken_for_settled<T: User
     T::commit(work).await;
     outbox.settled("a", LIMIT).await.unwrap();
     running.shutdown().await;
+}
+
+/// Counts the calls of one client, each of which takes a millisecond.
+#[derive(Debug, Default)]
+struct Calls(AtomicUsize);
+
+impl Conditions for Calls {
+    fn meet(&self, _: &'static str) -> Passage {
+        self.0.fetch_add(1, SeqCst);
+        Passage { before: Duration::from_millis(1), ..Passage::default() }
+    }
+
+    fn now(&self) -> Instant {
+        Instant::now()
+    }
+
+    fn wrote(&self, _: Vec<Written>) {}
+}
+
+/// More keys wait than one query takes, and the waiter that runs the first query gives up during it.
+#[tokio::test(start_paused = true)]
+async fn waiters_share_their_queries() {
+    let (stage, ledger, calls) = (Paused::new(), Ledger::default(), Arc::new(Calls::default()));
+    let (worker, events) = (stage.outbox([ledger.keeper("projection")]).await, dealt(1_500, 1));
+    stage.schedule(&worker, &events).await;
+    let replica = Outbox::builder(stage.pool.under(Arc::<Calls>::clone(&calls))).config(stage.config.clone());
+    let replica = replica.build().await.unwrap();
+    let impatient = tokio::time::timeout(Duration::ZERO, replica.settled("key-1", LIMIT));
+    let waits = futures::future::join_all(events.iter().map(async |event| {
+        replica.settled(&event.key, LIMIT).await.unwrap();
+        assert_eq!(ledger.done_of(&event.key), [1]);
+    }));
+    let late_start = async {
+        tokio::time::sleep(2 * MOMENT).await;
+        worker.start().await.unwrap()
+    };
+    let (gave_up, _, running) = tokio::join!(biased; impatient, waits, late_start);
+    running.shutdown().await;
+    assert!(gave_up.is_err() && calls.0.load(SeqCst) < 500, "{calls:?}");
 }

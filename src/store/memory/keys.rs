@@ -1,21 +1,27 @@
-//! What is left to do for one key.
+//! What is left to do for some keys.
+
+use std::collections::HashSet;
 
 use async_trait::async_trait;
 
 use super::store::MemoryStore;
 use crate::{
-    model::record::{Status, StopReason},
-    store::{KeySearch, KeyState, KeyStore, StoreError},
+    model::{
+        name::Name,
+        record::{Status, StopReason},
+    },
+    store::{KeyState, KeyStates, KeyStore, StoreError},
 };
 
 #[async_trait]
 impl KeyStore for MemoryStore {
-    async fn key_state(&self, search: KeySearch<'_>) -> Result<KeyState, StoreError> {
+    async fn key_states(&self, keys: &[Name]) -> Result<KeyStates, StoreError> {
+        let keys: HashSet<&str> = keys.iter().map(Name::as_str).collect();
         self.call("key state", |outbox, now| {
-            let mut state = KeyState::default();
+            let mut states = KeyStates::default();
             for (id, row) in outbox.records.all() {
-                state.last_id = state.last_id.max(id);
-                if row.new.key != search.key {
+                states.last_id = states.last_id.max(id);
+                if !keys.contains(&*row.new.key) {
                     continue;
                 }
                 let is_active = match row.status {
@@ -27,10 +33,13 @@ impl KeyStore for MemoryStore {
                     Status::Completed | Status::Failed => false,
                 };
                 let stop = outbox.lanes.get(&id).map(|stop| stop.reason);
-                state.has_work |= stop.is_some() || is_active && id <= search.up_to;
-                state.blocked_by = state.blocked_by.or((stop == Some(StopReason::Blocked)).then_some(id));
+                let blocked_by = (stop == Some(StopReason::Blocked)).then_some(id);
+                states.add(
+                    &row.new.key,
+                    KeyState { first: is_active.then_some(id), is_stopped: stop.is_some(), blocked_by },
+                );
             }
-            state
+            states
         })
         .await
     }

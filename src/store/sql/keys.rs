@@ -1,42 +1,75 @@
-//! What is left to do for one key.
+//! What is left to do for some keys.
 
 use async_trait::async_trait;
+use serde_json::json;
 
 use super::{
     SqlStore,
-    driver::{Driver, Kind, Value},
-    insert::{key_value, partition_value},
-    statements::fill,
+    dialect::Family,
+    driver::{Driver, Kind},
+    records::numbers,
+    statements::{fill, safe},
 };
 use crate::{
+    model::name::Name,
     partition::Partition,
-    store::{KeySearch, KeyState, KeyStore, StoreError},
+    store::{KeyState, KeyStates, KeyStore, StoreError},
 };
+
+/// The key, a record, and the reason for which that stops a lane.
+const KINDS: &[Kind] = &[Kind::Text, Kind::Int, Kind::Text];
 
 #[async_trait]
 impl<D: Driver> KeyStore for SqlStore<D> {
-    async fn key_state(&self, search: KeySearch<'_>) -> Result<KeyState, StoreError> {
-        let KeySearch { key, up_to, limit, horizon } = search;
-        let sql = fill(
-            &self.sql.key_state,
-            &[("{limit}", limit.to_string()), ("{lease}", horizon.as_micros().to_string())],
-        );
-        let (partition, key, id) =
-            (partition_value(D::FAMILY, Partition::of(key)), key_value(D::FAMILY, key), up_to.into());
-        let values =
-            [&key, &partition, &key, &partition, &id, &key, &id, &partition].map(Value::clone).into();
+    async fn key_states(&self, keys: &[Name]) -> Result<KeyStates, StoreError> {
+        // The server would reject the whole statement for a key that it cannot store.
+        let is_storable =
+            |key: &&Name| key.len() <= 255 && !(D::FAMILY == Family::Postgres && key.contains('\0'));
+        let (keys, mut states) = (Vec::from_iter(keys.iter().filter(is_storable)), KeyStates::default());
+        if keys.is_empty() {
+            return Ok(states);
+        }
         let rows = self.call("key state", async {
             let mut conn = self.poll.borrow().await?;
-            let rows = D::query(&mut conn, sql, values, &[Kind::Int; 5]).await?;
+            let rows = if D::FAMILY == Family::MySql {
+                let literals = Vec::from_iter(keys.iter().map(|key| format!("x'{}'", hex(key)))).join(",");
+                let partitions = numbers(keys.iter().map(|key| Partition::of(key)).collect());
+                let pairs =
+                    keys.iter().map(|key| format!("({},x'{}')", Partition::of(key).number(), hex(key)));
+                let pairs = Vec::from_iter(pairs).join(",");
+                let sql = fill(
+                    &self.sql.key_state,
+                    &[("{partitions}", partitions), ("{keys}", literals), ("{rows}", pairs)],
+                );
+                D::query_text(&mut conn, sql, KINDS).await?
+            } else {
+                let list =
+                    keys.iter().map(|key| json!({ "p": Partition::of(key).number(), "k": key.as_str() }));
+                let list = serde_json::Value::from_iter(list).to_string();
+                D::query(&mut conn, safe(&self.sql.key_state), vec![list.into()], KINDS).await?
+            };
             conn.keep();
             Ok(rows)
         });
-        let state = rows.await?.first().map(|row| KeyState {
-            last_id: row.int(0),
-            has_work: row.int(1) > 0,
-            is_partial: row.int(2).max(row.int(3)).unsigned_abs() >= limit as u64,
-            blocked_by: row.optional_int(4),
-        });
-        Ok(state.unwrap_or(KeyState { is_partial: true, ..KeyState::default() }))
+        for row in rows.await? {
+            let id = row.optional_int(1);
+            match (row.optional_text(0), row.optional_text(2)) {
+                (None, _) => states.last_id = row.int(1),
+                (Some(key), None) => states.add(&key, KeyState { first: id, ..KeyState::default() }),
+                (Some(key), Some(reason)) => {
+                    let blocked_by = id.filter(|_| reason == "blocked");
+                    states.add(&key, KeyState { first: None, is_stopped: true, blocked_by });
+                }
+            }
+        }
+        Ok(states)
     }
+}
+
+/// A key in hexadecimal, to which no character set applies.
+pub(super) fn hex(key: &str) -> String {
+    key.bytes()
+        .flat_map(|byte| [byte >> 4, byte & 15])
+        .filter_map(|digit| char::from_digit(digit.into(), 16))
+        .collect()
 }

@@ -7,6 +7,7 @@ use super::{
     connection::call::query,
     dialect::Family,
     driver::{Driver, Kind, Row, Value},
+    keys::hex,
     records::numbers,
     statements::{fill, safe},
 };
@@ -78,12 +79,7 @@ impl<D: Driver> SqlStore<D> {
 
     pub(super) async fn read_stops_of(&self, keys: &[(Partition, Name)]) -> Result<Vec<Stop>, StoreError> {
         let element = |(partition, key): &(Partition, Name)| {
-            let hex = || {
-                key.bytes()
-                    .flat_map(|byte| [byte >> 4, byte & 15])
-                    .filter_map(|digit| char::from_digit(digit.into(), 16))
-            };
-            let key: String = if D::FAMILY == Family::MySql { hex().collect() } else { key.to_string() };
+            let key: String = if D::FAMILY == Family::MySql { hex(key) } else { key.to_string() };
             json!({ "p": partition.number(), "k": key })
         };
         let mut all = Vec::new();

@@ -1,22 +1,11 @@
--- The state of a key in one snapshot: the last id of the table, the work that was found, how many pending and delayed
--- records were searched, and the failed record that blocks the key. Held records always have a stopped lane.
-SELECT (SELECT max(id) FROM {outbox}record), {int:l.stops + p.of_key + d.of_key}, {int:p.searched}, {int:d.searched}, l.blocked_by
-FROM (
-    SELECT count(*) AS stops, min(CASE WHEN reason = 'blocked' THEN record_id END) AS blocked_by
-    FROM {outbox}lane WHERE record_key = $1 AND partition_no = $2
-) l, (
-    SELECT count(*) AS searched, count(CASE WHEN record_key = $3 THEN 1 END) AS of_key FROM (
-        SELECT id, record_key FROM {outbox}record FORCE INDEX ({index}record_pending)
-        WHERE partition_no = $4 AND status = 0 AND next_attempt_at IS NULL
-        ORDER BY partition_no, status, next_attempt_at, id LIMIT {limit}
-    ) w WHERE id <= $5
-) p, (
-    -- No index has the keys of delayed records. Those that are due much later do not make the search incomplete.
-    SELECT count(CASE WHEN next_attempt_at <= {later:{lease}} THEN 1 END) AS searched,
-           count(CASE WHEN record_key = $6 AND id <= $7 AND is_active THEN 1 END) AS of_key FROM (
-        SELECT id, record_key, next_attempt_at,
-               (attempts > 0 OR last_error IS NOT NULL OR lock_owner IS NOT NULL OR next_attempt_at <= {now}) AS is_active
-        FROM {outbox}record FORCE INDEX ({index}record_pending) WHERE partition_no = $8 AND status = 4
-        ORDER BY partition_no, status, next_attempt_at, id LIMIT {limit}
-    ) w
-) d
+-- The work of some keys in one snapshot: their stops, and their first records that are pending, due, claimed or awaiting a
+-- retry. The row without a key has the last id of the table.
+SELECT record_key, record_id, reason FROM {outbox}lane FORCE INDEX (PRIMARY)
+WHERE (partition_no, record_key) IN ({rows})
+UNION ALL
+SELECT r.record_key, min(r.id), NULL FROM {outbox}record r FORCE INDEX ({index}record_pending)
+WHERE r.partition_no IN ({partitions}) AND r.status IN (0, 4) AND r.record_key IN ({keys})
+  AND (r.status = 0 OR r.attempts > 0 OR r.last_error IS NOT NULL OR r.lock_owner IS NOT NULL OR r.next_attempt_at <= {now})
+GROUP BY r.record_key
+UNION ALL
+SELECT NULL, max(id), NULL FROM {outbox}record

@@ -1,17 +1,18 @@
--- The state of a key in one snapshot: the last id of the table, the work that was found, how many pending and delayed
--- records were searched, and the failed record that blocks the key. Held records always have a stopped lane.
-SELECT (SELECT max(id) FROM {outbox}record), {int:l.stops + p.of_key + d.of_key}, {int:p.searched}, {int:d.searched}, l.blocked_by
-FROM (
-    SELECT count(*) AS stops, min(CASE WHEN reason = 'blocked' THEN record_id END) AS blocked_by
-    FROM {outbox}lane WHERE record_key = $1 AND partition_no = $2
-) l, (
-    SELECT count(*) AS searched, count(CASE WHEN record_key = $3 THEN 1 END) AS of_key FROM (
-        SELECT id, record_key FROM {outbox}record
-        WHERE partition_no BETWEEN $4 AND $4 AND status = 0 ORDER BY partition_no, id LIMIT {limit}
-    ) w WHERE id <= $5
-) p, (
-    SELECT 0 AS searched, count(*) AS of_key FROM (
-        SELECT id FROM {outbox}record WHERE record_key = $6 AND id <= $7 AND partition_no = $8 AND status = 4
-          AND (attempts > 0 OR last_error IS NOT NULL OR lock_owner IS NOT NULL OR next_attempt_at <= {now}) LIMIT 1
-    ) w
-) d
+-- The work of some keys in one snapshot: their stops, and their first records that are pending, due, claimed or awaiting a
+-- retry. The row without a key has the last id of the table.
+-- The range and the order pin the partial index, and IS TRUE makes the keys a hashed subquery.
+WITH x AS (SELECT * FROM json_to_recordset($1::text::json) AS x (p int2, k text))
+SELECT NULL::text, max(id), NULL::text FROM {outbox}record
+UNION ALL
+SELECT x.k, l.record_id, l.reason
+FROM x CROSS JOIN LATERAL (SELECT * FROM {outbox}lane WHERE partition_no = x.p AND record_key = x.k OFFSET 0) l
+UNION ALL
+SELECT r.record_key, min(r.id), NULL FROM unnest(ARRAY(SELECT DISTINCT p FROM x)) AS p (no) CROSS JOIN LATERAL (
+    SELECT id, record_key FROM {outbox}record
+    WHERE partition_no BETWEEN p.no AND p.no AND status = 0 AND (record_key IN (SELECT k FROM x)) IS TRUE
+    ORDER BY partition_no, id
+) r GROUP BY r.record_key
+UNION ALL
+SELECT x.k, (SELECT min(r.id + 0) FROM {outbox}record r WHERE r.partition_no = x.p AND r.record_key = x.k AND r.status = 4
+             AND (r.attempts > 0 OR r.last_error IS NOT NULL OR r.lock_owner IS NOT NULL OR r.next_attempt_at <= {now})), NULL
+FROM x

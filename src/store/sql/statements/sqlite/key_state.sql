@@ -1,17 +1,14 @@
--- The state of a key in one snapshot: the last id of the table, the work that was found, how many pending and delayed
--- records were searched, and the failed record that blocks the key. Held records always have a stopped lane.
-SELECT (SELECT max(id) FROM {outbox}record), {int:l.stops + p.of_key + d.of_key}, {int:p.searched}, {int:d.searched}, l.blocked_by
-FROM (
-    SELECT count(*) AS stops, min(CASE WHEN reason = 'blocked' THEN record_id END) AS blocked_by
-    FROM {outbox}lane WHERE record_key = $1 AND partition_no = $2
-) l, (
-    SELECT count(*) AS searched, count(CASE WHEN record_key = $3 THEN 1 END) AS of_key FROM (
-        SELECT id, record_key FROM {outbox}record INDEXED BY {index}record_pending
-        WHERE partition_no = $4 AND status = 0 ORDER BY partition_no, id LIMIT {limit}
-    ) w WHERE id <= $5
-) p, (
-    SELECT 0 AS searched, count(*) AS of_key FROM (
-        SELECT id FROM {outbox}record INDEXED BY {index}record_delayed_key WHERE record_key = $6 AND id <= $7 AND partition_no = $8 AND status = 4
-          AND (attempts > 0 OR last_error IS NOT NULL OR lock_owner IS NOT NULL OR next_attempt_at <= {now}) LIMIT 1
-    ) w
-) d
+-- The work of some keys in one snapshot: their stops, and their first records that are pending, due, claimed or awaiting a
+-- retry. The row without a key has the last id of the table.
+WITH x AS MATERIALIZED (SELECT value ->> 'p' AS p, value ->> 'k' AS k FROM json_each($1))
+SELECT NULL, max(id), NULL FROM {outbox}record
+UNION ALL
+SELECT x.k, l.record_id, l.reason FROM x CROSS JOIN {outbox}lane l ON l.partition_no = x.p AND l.record_key = x.k
+UNION ALL
+SELECT record_key, min(id), NULL FROM {outbox}record INDEXED BY {index}record_pending
+WHERE partition_no IN (SELECT p FROM x) AND status = 0 AND record_key IN (SELECT k FROM x) GROUP BY record_key
+UNION ALL
+SELECT x.k, min(r.id), NULL FROM x CROSS JOIN {outbox}record r INDEXED BY {index}record_delayed_key
+WHERE r.partition_no = x.p AND r.record_key = x.k AND r.status = 4
+  AND (r.attempts > 0 OR r.last_error IS NOT NULL OR r.lock_owner IS NOT NULL OR r.next_attempt_at <= {now})
+GROUP BY x.k
