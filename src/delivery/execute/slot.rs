@@ -370,6 +370,8 @@ mod tests {
             Transacted::Unknown(_) => "unknown",
             Transacted::Aborted(_) => "aborted",
             Transacted::Failed(_) => "failed",
+            Transacted::Conflict(_) => "conflict",
+            Transacted::Ended => "ended",
         };
         let mut ends = async |end: fn() -> Ran| word(run(&mut slot, &Ends(move |_| end())).await);
         assert_eq!(ends(|| Ran::Committed).await, "committed");
