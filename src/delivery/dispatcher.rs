@@ -11,7 +11,7 @@ use super::{
     background::{Task, result_of},
     config::DeliveryConfig,
     execute::{Event, ExecContext, Executor, ExecutorSetup},
-    fetch::{FetchResult, Lookahead, Planner},
+    fetch::{Lookahead, Planner},
     lanes::{Lanes, REVIEWED_AT_ONCE, Wishes},
     outage::{Circuits, Paused},
     settle::{Evicted, SettleQueue, Settler, Written},
@@ -142,7 +142,7 @@ impl Dispatcher {
 
     /// Delivers until this instance is evicted or the future is dropped.
     pub(crate) async fn run(mut self) -> Ended {
-        let mut fetching: Option<Task<FetchResult>> = None;
+        let mut fetching = None;
         let mut settling: Option<Task<Settled>> = None;
         self.woken();
         loop {
@@ -170,8 +170,8 @@ impl Dispatcher {
                 },
                 fetched = result_of(&mut fetching) => {
                     fetching = None;
-                    let Some(fetched) = fetched else { return Ended::Broken };
-                    self.fetched(fetched);
+                    let Some((request, result)) = fetched else { return Ended::Broken };
+                    self.fetched(&request, result);
                 }
                 settled = result_of(&mut settling) => {
                     settling = None;
@@ -217,7 +217,7 @@ impl Dispatcher {
     fn requeue_paused(&mut self) {
         let groups = self.paused.entries.iter().map(|entry| entry.group_number);
         for number in Vec::from_iter(groups.filter(|number| self.lanes.of_handler(*number) > 0)) {
-            self.lanes.pause_handler(number, &self.paused.circuits.probes);
+            self.lanes.cut_handler(number, 0, &self.paused.circuits.probes);
             self.follow_wishes();
         }
     }
@@ -253,7 +253,7 @@ impl Dispatcher {
     fn step_pause(&self) -> Duration {
         let permits = |partition| self.outside.ownership.permits(partition);
         let of_releases: usize = self.lanes.releasing().iter().map(permits).sum();
-        let of_others = self.lanes.in_memory().0.saturating_sub(of_releases);
+        let of_others = self.lanes.in_memory().records.saturating_sub(of_releases);
         pacing::step_pause(of_others, self.outside.max_in_flight)
     }
 
@@ -319,7 +319,7 @@ impl Dispatcher {
 
     fn timer_fired(&mut self) {
         let now = Instant::now();
-        if self.planner.fire(self.lanes.in_memory().0, now) {
+        if self.planner.fire(self.lanes.in_memory().records, now) {
             self.outside.circuits.expect_arrivals();
             if !self.outside.ownership.vitals().take_released().is_empty() {
                 self.lanes.parked().hurry();
@@ -385,11 +385,11 @@ mod tests {
     async fn nothing_is_admitted_before_the_stops_of_its_generation_are_known() {
         let mut dispatcher = fixtures::dispatcher();
         dispatcher.admit(Arc::new(fixtures::record(1, "a")), Duration::ZERO);
-        assert_eq!(dispatcher.lanes.in_memory().0, 0);
+        assert_eq!(dispatcher.lanes.in_memory().records, 0);
         let answer = answer(&mut dispatcher).await;
         dispatcher.fetched(answer);
         dispatcher.admit(Arc::new(fixtures::record(1, "a")), Duration::ZERO);
-        assert_eq!(dispatcher.lanes.in_memory().0, 1);
+        assert_eq!(dispatcher.lanes.in_memory().records, 1);
     }
 
     /// Another instance owned the partition between the two generations, and may have stopped lanes there.
@@ -400,11 +400,11 @@ mod tests {
         dispatcher.fetched(first);
         dispatcher.outside.ownership.grant(&[(Partition::of("a"), Generation(9))]);
         dispatcher.admit(Arc::new(fixtures::record(1, "a")), Duration::ZERO);
-        assert_eq!(dispatcher.lanes.in_memory().0, 0);
+        assert_eq!(dispatcher.lanes.in_memory().records, 0);
         let second = answer(&mut dispatcher).await;
         dispatcher.fetched(second);
         dispatcher.admit(Arc::new(fixtures::record(1, "a")), Duration::ZERO);
-        assert_eq!(dispatcher.lanes.in_memory().0, 1);
+        assert_eq!(dispatcher.lanes.in_memory().records, 1);
     }
 
     /// A list of stops says that the record which stopped a lane is gone. The instance that owns the partition now
@@ -456,7 +456,7 @@ mod tests {
         let record = |id| Arc::new(fixtures::record(id, &format!("key-{}", id % 7)));
         answer.records = (1..=100).map(record).collect();
         dispatcher.fetched(answer);
-        assert_eq!(dispatcher.lanes.in_memory().0, 100);
+        assert_eq!(dispatcher.lanes.in_memory().records, 100);
         let mut written = 0;
         while written < 100 {
             dispatcher.start_runs();

@@ -46,6 +46,9 @@
 //! | exhausted | a hot partition whose last fetch brought nothing that could be admitted |
 //! | releasing | a lane whose held records return in steps |
 //! | suspected | a record or a partition during whose work earlier processes have crashed |
+//! | care | whether the calls of a record are tracked, or made alone, because it is suspected |
+//! | calm | to stop suspecting a partition |
+//! | pilot | drives the runs of one task |
 //! | refused | a write that the database rejects even alone: it is tried again, and its lane waits |
 //! | lost | a record whose call has an unknown end: it is fetched again |
 

@@ -15,6 +15,23 @@ use crate::{
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub(super) struct LaneId(pub(super) u32);
 
+/// The records in memory, and the bytes of their payloads.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(super) struct InMemory {
+    pub(super) records: usize,
+    pub(super) bytes: usize,
+}
+
+/// The state of the lanes when a fetch begins.
+#[derive(Default)]
+pub(super) struct FetchStart {
+    /// The number of the fetch.
+    pub(super) seq: u64,
+    /// The records in memory, which it leaves out, and the bytes of their payloads.
+    pub(super) skip: Vec<RecordId>,
+    pub(super) bytes: usize,
+}
+
 /// Marks an unroutable record. It waits in its queue like any other, and stops the lane when its turn comes.
 pub(super) const NO_HANDLER: usize = usize::MAX;
 

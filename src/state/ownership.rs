@@ -258,11 +258,6 @@ impl Ownership {
         Partition::all().filter(|partition| self.is_open(*partition)).collect()
     }
 
-    /// The partitions that may be worked on now and have no permits.
-    pub(crate) fn idle(&self) -> PartitionSet {
-        self.owned().iter().filter(|partition| self.permits(*partition) == 0).collect()
-    }
-
     pub(crate) fn is_open(&self, partition: Partition) -> bool {
         let slot = &self.0.slots[partition.index()];
         slot.generation.load(SeqCst) != 0 && !slot.draining.load(SeqCst)

@@ -11,13 +11,12 @@ const DISPATCHERS: &[(&str, &[&str])] =
 /// The files of the wing without their tests, and the station of each.
 fn wing() -> Vec<(String, Option<&'static str>, String)> {
     let station = |file: &str| {
-        let folder = file.trim_start_matches("src/delivery/").split('/').next().unwrap_or_default();
+        let folder = file.trim_start_matches("src/delivery/").split(['/', '.']).next().unwrap_or_default();
         STATIONS.iter().find(|station| **station == folder).copied()
     };
     let product = files("src/delivery", "rs").into_iter();
-    let product = product.filter(|(file, _)| {
-        !["/station/order.rs", "/tests/", "/tests.rs", "/fixtures.rs"].iter().any(|of| file.contains(of))
-    });
+    let product = product
+        .filter(|(file, _)| !["/tests/", "/tests.rs", "/fixtures.rs"].iter().any(|of| file.contains(of)));
     product.map(|(file, text)| (file.clone(), station(&file), without_tests(&text).to_owned())).collect()
 }
 

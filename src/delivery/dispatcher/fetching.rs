@@ -8,14 +8,14 @@ use super::{Dispatcher, Outside};
 use crate::{
     delivery::{
         background::Task,
-        fetch::{Answer, FetchRequest, FetchResult, Selection, Step, fetch},
+        fetch::{FetchRequest, FetchResult, Kind, Selection, Step, fetch},
     },
     model::record::Record,
     telemetry::Signal,
 };
 
 impl Dispatcher {
-    pub(super) fn start_fetch(&mut self) -> Option<Task<FetchResult>> {
+    pub(super) fn start_fetch(&mut self) -> Option<Task<(FetchRequest, FetchResult)>> {
         let now = Instant::now();
         let (request, not_due) =
             self.next_round(now).or_else(|| Some((self.next_request(now)?, Vec::new())))?;
@@ -26,7 +26,11 @@ impl Dispatcher {
             groups: Arc::clone(groups),
             probe: circuits.seek(|id| self.paused.is_by_operator(id)).map(|it| (it, ownership.owned())),
         };
-        Some(Task::start(fetch(Arc::clone(store), request, selection)))
+        let store = Arc::clone(store);
+        Some(Task::start(async move {
+            let result = fetch(&*store, &request, &selection).await;
+            (request, result)
+        }))
     }
 
     fn next_request(&mut self, now: Instant) -> Option<FetchRequest> {
@@ -34,12 +38,15 @@ impl Dispatcher {
         loop {
             let (lanes, in_memory) = (&self.lanes, self.lanes.in_memory());
             let of_handler = |number| lanes.of_handler(number);
-            match self.planner.next(in_memory, of_handler, &self.outside.ownership, now) {
+            let Self { planner, outside: Outside { ownership, .. }, .. } = self;
+            match planner.next(in_memory, of_handler, ownership, now) {
                 Step::Wait => return None,
                 Step::CutQueues(share) => self.cut_queues(share),
-                Step::Fetch(begin) => {
-                    let fetch_of = self.lanes.begin_fetch();
-                    return Some(self.planner.begin(begin, fetch_of, &self.outside.ownership, now));
+                Step::FetchAll(of) => {
+                    return Some(planner.begin_all(of, self.lanes.begin_fetch(), ownership));
+                }
+                Step::FetchPart(of) => {
+                    return Some(planner.begin_part(of, self.lanes.begin_fetch(), ownership));
                 }
             }
         }
@@ -55,51 +62,48 @@ impl Dispatcher {
             let lanes = &self.lanes;
             let (over, share) =
                 self.planner.cut_handlers(handlers, |number| lanes.of_handler(number), Instant::now());
-            over.into_iter().for_each(|number| self.lanes.cut_handler(number, share));
+            over.into_iter().for_each(|number| self.lanes.cut_handler(number, share, &[]));
         }
         self.planner.queues_cut(cut);
         self.follow_wishes();
     }
 
-    pub(super) fn fetched(&mut self, mut result: FetchResult) {
+    pub(super) fn fetched(&mut self, request: &FetchRequest, mut result: FetchResult) {
         let now = Instant::now();
+        if let Kind::Lookahead(_) = request.kind {
+            self.lookahead.end(std::mem::take(&mut result.found), &self.outside.groups, now);
+        }
         if let Some(changes) = result.cluster_changes {
             self.outside.ownership.publish_changes(changes);
         }
         if let Some(error) = &result.error {
             self.outside.ownership.vitals().fetch_failed();
             self.outside.observers.emit(Signal::StoreFailed { call: error.call, error: error.chain() });
-            self.planner.failed(&result.request, now);
-            self.end_round(&mut result, now);
+            self.planner.failed(request, now);
             result.probe.iter().for_each(|(handler, _)| self.outside.circuits.search_failed(*handler));
             return self.lanes.end_fetch();
         }
         self.outside.ownership.vitals().fetch_answered();
-        self.lanes.take_stops(&result.stops, result.request.seq, &result.request.stops);
-        self.lanes.take_suspicions(&result.suspicions, result.request.stops.partitions, now);
-        self.planner.answered(&result, self.lanes.releasing(), now);
+        self.lanes.take_stops(&result.stops, request.seq, &result.scope);
+        self.lanes.take_suspicions(&result.suspicions, result.scope.partitions, now);
+        self.planner.answered(request, &result, self.lanes.releasing(), now);
         let registry = &self.outside.registry;
         self.lanes.resume_unstopped(&result.stops, |handler| registry.knows(handler));
-        let answer = Answer::from(&result);
         let records = std::mem::take(&mut result.records);
         if !records.is_empty() {
             self.outside.observers.emit(Signal::Fetched { records: records.len() });
         }
-        let (before, _) = self.lanes.in_memory();
+        let (brought, before) = (records.len(), self.lanes.in_memory().records);
         match self.outside.ownership.lease_holds() {
-            true => records.into_iter().for_each(|record| self.admit(record, result.request.began)),
-            false => self.lanes.mark_missed(result.request.partitions()),
+            true => records.into_iter().for_each(|record| self.admit(record, request.began)),
+            false => self.lanes.mark_missed(request.partitions),
         }
-        if !self.end_round(&mut result, now) {
-            if answer.is_all_of_a_part() {
-                self.lanes.fetched_all_of(result.request.partitions());
-            }
-            let (after, _) = self.lanes.in_memory();
-            self.planner.admitted(&answer, after - before, now);
-            self.planner.measure(&answer, (before, after), now);
+        if request.is_exhausted_by(&result) {
+            self.lanes.fetched_all_of(request.partitions);
         }
+        self.planner.admitted(request, &result, brought, before..self.lanes.in_memory().records, now);
         if let Some((handler, probe)) = result.probe {
-            self.admit_probe(handler, probe, &result.request);
+            self.admit_probe(handler, probe, request);
         }
         self.lanes.end_fetch();
         self.review_stops(result.cluster_changes);
@@ -116,16 +120,6 @@ impl Dispatcher {
             Some(id) => self.outside.circuits.found(handler, Some(id)),
             None => self.outside.circuits.search_failed(handler),
         }
-    }
-
-    /// If the fetch was a round of the lookahead, hands that back and returns true.
-    fn end_round(&mut self, result: &mut FetchResult, now: Instant) -> bool {
-        result
-            .request
-            .round
-            .take()
-            .map(|round| self.lookahead.end(round, &self.outside.groups, now))
-            .is_some()
     }
 
     /// A change of the cluster may be a repair, which ends stops. Each fetch then reads a page of the

@@ -5,7 +5,7 @@ use tokio::time::Instant;
 use super::{Dispatcher, Outside};
 use crate::{
     delivery::{
-        fetch::{Blocked, FetchRequest, Need},
+        fetch::{Blocked, FetchBudget, FetchRequest, Need},
         lanes::Survey,
         outage::Paused,
     },
@@ -46,20 +46,17 @@ impl Dispatcher {
                 _ => Need::Later,
             }
         };
-        let round = self.lookahead.begin((partitions, blocked.limit), &registry.groups, need, now)?;
+        let round = self.lookahead.begin(partitions, blocked.limit, &registry.groups, need, now)?;
         let busy = registry.entries().filter(|entry| !takes_more(entry, &survey, &self.paused));
         let not_due = busy.flat_map(|entry| entry.stored_ids()).map(Name::from).collect();
-        let fetch = (self.lanes.begin_fetch(), in_memory.1);
-        Some((
-            self.planner.begin_round(round, (partitions, handlers, blocked.limit), fetch, ownership),
-            not_due,
-        ))
+        let budget = FetchBudget { partitions, handlers, limit: blocked.limit };
+        Some((self.planner.begin_round(round, budget, self.lanes.begin_fetch(), ownership), not_due))
     }
 
     /// The partitions and groups that other fetches do not get through, and in which some handler could take more.
     fn hidden(&self, blocked: &Blocked, survey: &Survey) -> Option<(PartitionSet, Handlers)> {
         let Outside { registry, ownership, .. } = &self.outside;
-        let is_full = blocked.is_full && survey.slow * SLOW_PART >= self.lanes.in_memory().0;
+        let is_full = blocked.is_full && survey.slow * SLOW_PART >= self.lanes.in_memory().records;
         let is_hot = |entry: &Entry| {
             blocked.hot_handlers.iter().any(|first| *registry.groups.lane_name(first) == entry.lane)
         };

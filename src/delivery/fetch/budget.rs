@@ -13,7 +13,7 @@ use tokio::time::Instant;
 
 use super::{hot_handlers::HotHandlers, sizing::Sizing};
 use crate::{
-    delivery::config::DeliveryConfig,
+    delivery::{config::DeliveryConfig, work::InMemory},
     model::name::Name,
     partition::{Partition, PartitionSet},
     rules::pacing::FetchLimits,
@@ -31,20 +31,18 @@ const BETWEEN_STEPS: Duration = Duration::from_millis(100);
 
 /// What the next fetch may bring.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) struct FetchBudget {
-    pub(super) partitions: PartitionSet,
-    pub(super) handlers: Handlers,
-    pub(super) limit: usize,
-    /// Whether the fetch reads only some partitions, or only one handler.
-    pub(super) part: bool,
+pub(in crate::delivery) struct FetchBudget {
+    pub(in crate::delivery) partitions: PartitionSet,
+    pub(in crate::delivery) handlers: Handlers,
+    pub(in crate::delivery) limit: usize,
 }
 
 /// What to do next, as the memory allows.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) enum BudgetStep {
-    /// Begin this fetch.
-    Fetch(FetchBudget),
-    /// Cut queues of at least this many records to half of it. If there are none, cut a handler.
+pub(in crate::delivery) enum Step {
+    FetchAll(FetchBudget),
+    FetchPart(FetchBudget),
+    /// Cut queues of at least this many records to half of it. If there are none, cut a handler. Then ask again.
     CutQueues(usize),
     /// Begin no fetch now.
     Wait,
@@ -59,14 +57,6 @@ pub(in crate::delivery) struct Blocked {
     pub(in crate::delivery) hot_handlers: Vec<Name>,
     /// The most records that a lookahead may bring.
     pub(in crate::delivery) limit: usize,
-}
-
-/// Which fetch is wanted.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) struct Wanted {
-    pub(super) at_all: bool,
-    /// Whether something has happened that the last fetch cannot have seen.
-    pub(super) news: bool,
 }
 
 /// Decides how memory is shared.
@@ -217,19 +207,17 @@ impl Budget {
         self.released = self.released.without(partitions);
     }
 
-    /// What to fetch next, and how many records. The arguments are the records and payload bytes in memory,
-    /// and the places in memory of a handler by number. An eighth of memory is kept for partitions
-    /// without records in memory, a little per fetch: so a few slow keys never hide the other partitions.
+    /// What to fetch next. `of_handler` gives the places in memory of a handler by its number.
     pub(super) fn next_step(
         &mut self,
-        in_memory: (usize, usize),
+        in_memory: InMemory,
         of_handler: impl Fn(usize) -> usize,
-        wanted: Wanted,
+        is_wanted: bool,
         ownership: &Ownership,
         now: Instant,
-    ) -> BudgetStep {
-        let FetchLimits { batch_size, max_in_flight, .. } = self.sizing.limits();
-        self.sizing.follow(in_memory.0);
+    ) -> Step {
+        let batch_size = self.sizing.limits().batch_size;
+        self.sizing.follow(in_memory.records);
         let share = self.share();
         // If memory is too full for a hungry partition, the other checks go on, because other lanes may fill
         // memory.
@@ -237,42 +225,39 @@ impl Budget {
             let partitions = [partition].into_iter().collect();
             let (handlers, limit) = (Handlers::Every, self.sizing.of_part(share, 1, in_memory));
             if limit > 0 {
-                return some(FetchBudget { partitions, handlers, limit, part: true });
+                return some(Step::FetchPart, FetchBudget { partitions, handlers, limit });
             }
         }
-        if let Some((handlers, wants)) = self.handlers.hungry(wanted.at_all, &of_handler) {
+        if let Some((handlers, wants)) = self.handlers.hungry(is_wanted, &of_handler) {
             let (partitions, limit) =
                 (self.common(ownership), self.sizing.of_part(wants.min(batch_size), 1, in_memory));
             if limit > 0 {
-                return some(FetchBudget { partitions, handlers, limit, part: true });
+                return some(Step::FetchPart, FetchBudget { partitions, handlers, limit });
             }
         }
-        if !wanted.at_all {
-            return BudgetStep::Wait;
+        if !is_wanted {
+            return Step::Wait;
         }
         if let Some(limit) = self.room_for_all(in_memory, of_handler) {
             self.full_since = None;
             let (partitions, handlers) = (self.common(ownership), self.handlers.others());
-            return some(FetchBudget { partitions, handlers, limit, part: false });
+            return some(Step::FetchAll, FetchBudget { partitions, handlers, limit });
         }
         // Memory that is full of outcomes waits for the database, not for a slow lane.
-        if self.sizing.waits_for_database(in_memory.0) {
+        if self.sizing.waits_for_database(in_memory.records) {
             self.full_since = None;
         } else if now - *self.full_since.get_or_insert(now) >= self.sizing.busy_for() {
             self.full_since = None;
             self.sizing.shrink();
-            return BudgetStep::CutQueues(share);
+            return Step::CutQueues(share);
         }
-        let partitions = if wanted.news { ownership.idle() } else { PartitionSet::EMPTY };
-        let (handlers, limit) =
-            (self.handlers.others(), self.sizing.of_part((max_in_flight / 64).max(1), 1, in_memory));
-        some(FetchBudget { partitions, handlers, limit, part: true })
+        Step::Wait
     }
 
     /// Where records may be hidden by a backlog, if anywhere. The arguments are those of [`Budget::next_step`].
     pub(super) fn blocked(
         &self,
-        in_memory: (usize, usize),
+        in_memory: InMemory,
         of_handler: impl Fn(usize) -> usize,
         is_wanted: bool,
     ) -> Option<Blocked> {
@@ -288,15 +273,15 @@ impl Budget {
     }
 
     /// The limit of a fetch of all partitions, if one is worthwhile now.
-    fn room_for_all(&self, in_memory: (usize, usize), of_handler: impl Fn(usize) -> usize) -> Option<usize> {
+    fn room_for_all(&self, in_memory: InMemory, of_handler: impl Fn(usize) -> usize) -> Option<usize> {
         let FetchLimits { max_in_flight, max_in_flight_bytes, .. } = self.sizing.limits();
         let size = |in_memory| self.sizing.of_all(in_memory);
         let hot = self.handlers.in_memory(of_handler);
         // What hot handlers have may stay for long, so no more than this becomes free.
-        let most = size((hot, max_in_flight_bytes / max_in_flight.max(1) * hot));
+        let most = size(InMemory { records: hot, bytes: max_in_flight_bytes / max_in_flight.max(1) * hot });
         // A fetch of a few records costs as much as one of many, so it waits until half of what may come fits.
-        let least = most.div_ceil(2).max(size((0, 0)) / LEAST_FETCH).max(1);
-        Some(size(in_memory)).filter(|limit| in_memory.0 == 0 || *limit >= least)
+        let least = most.div_ceil(2).max(size(InMemory::default()) / LEAST_FETCH).max(1);
+        Some(size(in_memory)).filter(|limit| in_memory.records == 0 || *limit >= least)
     }
 
     /// The records that one lane may keep in memory after a cut, and that one fetch brings for it.
@@ -319,12 +304,8 @@ impl Budget {
     }
 }
 
-fn some(budget: FetchBudget) -> BudgetStep {
-    if budget.limit == 0 || budget.partitions.is_empty() {
-        BudgetStep::Wait
-    } else {
-        BudgetStep::Fetch(budget)
-    }
+fn some(fetch: fn(FetchBudget) -> Step, budget: FetchBudget) -> Step {
+    if budget.limit == 0 || budget.partitions.is_empty() { Step::Wait } else { fetch(budget) }
 }
 
 #[cfg(test)]
@@ -335,7 +316,18 @@ mod tests {
         partition::PARTITION_COUNT,
     };
 
-    const WANTED: Wanted = Wanted { at_all: true, news: true };
+    fn holding(records: usize) -> InMemory {
+        InMemory { records, bytes: 0 }
+    }
+
+    /// The limit of the next fetch with this many records in memory: 0 to wait, and `None` to cut.
+    fn limit_at(budget: &mut Budget, records: usize, now: Instant) -> Option<usize> {
+        match budget.next_step(holding(records), |_| 0, true, &fixtures::owning_all(), now) {
+            Step::FetchAll(next) | Step::FetchPart(next) => Some(next.limit),
+            Step::Wait => Some(0),
+            Step::CutQueues(_) => None,
+        }
+    }
 
     /// A budget that owns all partitions, with one hot partition.
     fn with_a_hot_one() -> (Budget, Ownership, PartitionSet) {
@@ -346,9 +338,9 @@ mod tests {
     }
 
     fn fetched(budget: &mut Budget, ownership: &Ownership) -> PartitionSet {
-        match budget.next_step((0, 0), |_| 0, WANTED, ownership, Instant::now()) {
-            BudgetStep::Fetch(budget) => budget.partitions,
-            BudgetStep::CutQueues(_) | BudgetStep::Wait => PartitionSet::EMPTY,
+        match budget.next_step(holding(0), |_| 0, true, ownership, Instant::now()) {
+            Step::FetchAll(budget) | Step::FetchPart(budget) => budget.partitions,
+            Step::CutQueues(_) | Step::Wait => PartitionSet::EMPTY,
         }
     }
 
@@ -409,80 +401,52 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn a_full_memory_is_cut_when_it_stays_full_and_the_idle_are_still_fetched() {
-        let (mut budget, ownership, _) = with_a_hot_one();
-        budget.close(|_| false);
-        let full = (budget.sizing.limits().max_in_flight - budget.sizing.limits().max_in_flight / 4, 0);
-        let now = Instant::now();
-        let BudgetStep::Fetch(idle) = budget.next_step(full, |_| 0, WANTED, &ownership, now) else {
-            panic!("memory is kept for the idle")
-        };
-        assert_eq!((idle.part, idle.limit), (true, 62), "a little at a time");
-        let later = now + BUSY_FOR;
-        assert_eq!(
-            budget.next_step(full, |_| 0, WANTED, &ownership, later),
-            BudgetStep::CutQueues(budget.sizing.limits().max_in_flight / SHARES)
-        );
-        let quiet = Wanted { at_all: true, news: false };
-        assert_eq!(budget.next_step(full, |_| 0, quiet, &ownership, later), BudgetStep::Wait);
+    async fn a_full_memory_is_cut_when_it_stays_full() {
+        let (mut budget, now) = (Budget::new(DeliveryConfig::default(), Instant::now()), Instant::now());
+        let limits = [now, now + BUSY_FOR, now + BUSY_FOR].map(|at| limit_at(&mut budget, 3_000, at));
+        assert_eq!(limits, [Some(0), None, Some(0)]);
     }
 
     /// Handlers turn slow while memory holds the records of large fetches.
     #[tokio::test(start_paused = true)]
     async fn the_reserve_remains_after_fetches_have_shrunk() {
-        let (mut budget, ownership) =
-            (Budget::new(DeliveryConfig::default(), Instant::now()), fixtures::owning_all());
         let (mut now, took) = (Instant::now(), Duration::from_millis(50));
+        let mut budget = Budget::new(DeliveryConfig::default(), now);
         for _ in 0..4 {
             now += took;
-            budget.sizing.measured((PARTITION_COUNT, took), (0, 8_000), now);
+            budget.sizing.measured(PARTITION_COUNT, took, 0..8_000, now);
         }
-        let mut next = |records, now| match budget.next_step((records, 0), |_| 0, WANTED, &ownership, now) {
-            BudgetStep::Fetch(next) => Some(next.limit),
-            BudgetStep::Wait => Some(0),
-            BudgetStep::CutQueues(_) => None,
-        };
-        assert_eq!(
-            [next(0, now), next(25_000, now), next(31_000, now)],
-            [Some(8_000), Some(6_000), Some(62)]
-        );
-        assert_eq!([next(31_000, now + BUSY_FOR), next(31_000, now + took * 3)], [Some(62), None]);
-        let limits = [31_000, 20_000, 20_500, 2_000].map(|records| next(records, now + took * 3));
-        assert_eq!(
-            limits,
-            [Some(62), Some(62), Some(0), Some(1_000)],
-            "the reserve does not grow with its use"
-        );
+        let mut next = |records, now| limit_at(&mut budget, records, now);
+        assert_eq!([0, 25_000, 31_000].map(|records| next(records, now)), [8_000, 6_000, 0].map(Some));
+        assert_eq!([next(31_000, now + BUSY_FOR), next(31_000, now + took * 3)], [Some(0), None]);
+        let reserves = [31_000, 20_000, 20_500].map(|records| {
+            budget.sizing.follow(records);
+            budget.sizing.of_part(1_000, 1, holding(records))
+        });
+        assert_eq!(reserves, [500, 500, 0], "the reserve does not grow with its use");
+        assert_eq!(limit_at(&mut budget, 2_000, now + took * 3), Some(1_000));
     }
 
     #[tokio::test(start_paused = true)]
     async fn slow_settles_cut_nothing_and_make_fetches_grow() {
-        let (mut budget, ownership) =
-            (Budget::new(DeliveryConfig::default(), Instant::now()), fixtures::owning_all());
-        let (now, settle, quiet) =
-            (Instant::now(), Duration::from_millis(100), Wanted { at_all: true, news: false });
+        let (now, settle) = (Instant::now(), Duration::from_millis(100));
+        let mut budget = Budget::new(DeliveryConfig::default(), now);
         budget.sizing.settling(2_000, settle);
         for at in [now, now + settle] {
-            assert_eq!(budget.next_step((3_000, 0), |_| 0, quiet, &ownership, at), BudgetStep::Wait);
-            budget.sizing.measured((PARTITION_COUNT, Duration::from_millis(1)), (2_000, 3_000), at);
+            assert_eq!(limit_at(&mut budget, 3_000, at), Some(0));
+            budget.sizing.measured(PARTITION_COUNT, Duration::from_millis(1), 2_000..3_000, at);
         }
-        assert_eq!(budget.sizing.of_all((0, 0)), 2_000);
+        assert_eq!(budget.sizing.of_all(holding(0)), 2_000);
     }
 
     /// A hungry partition that does not fit must not hide the handlers and lanes that fill memory.
     #[tokio::test(start_paused = true)]
     async fn what_fills_memory_is_cut_though_something_hot_is_hungry() {
-        let (mut budget, ownership, _) = with_a_hot_one();
+        let (mut budget, ..) = with_a_hot_one();
         let handlers = [(0, "a"), (1, "b")];
         budget.cut_handlers(handlers.into_iter(), |number| 3_000 - number, Instant::now());
-        let full = (budget.sizing.limits().max_in_flight, 0);
-        let (now, nothing) = (Instant::now(), |_| 0);
-        assert_eq!(budget.next_step(full, nothing, WANTED, &ownership, now), BudgetStep::Wait);
-        let later = now + BUSY_FOR;
-        assert!(matches!(
-            budget.next_step(full, nothing, WANTED, &ownership, later),
-            BudgetStep::CutQueues(_)
-        ));
+        let (full, now) = (budget.sizing.limits().max_in_flight, Instant::now());
+        assert_eq!([now, now + BUSY_FOR].map(|at| limit_at(&mut budget, full, at)), [Some(0), None]);
     }
 
     /// The byte limit is kept by fetching fewer records, as large as the recent ones.
@@ -495,13 +459,10 @@ mod tests {
             ..DeliveryConfig::default()
         };
         let mut budget = Budget::new(config, Instant::now());
-        let ownership = fixtures::owning_all();
-        let mut limit = || match budget.next_step((1, 0), |_| 0, WANTED, &ownership, Instant::now()) {
-            BudgetStep::Fetch(next) => {
-                budget.sizing.brought(10 << 10);
-                next.limit
-            }
-            BudgetStep::CutQueues(_) | BudgetStep::Wait => 0,
+        let mut limit = || {
+            let limit = limit_at(&mut budget, 1, Instant::now()).unwrap();
+            budget.sizing.brought(10 << 10);
+            limit
         };
         let limits: Vec<usize> = (0..12).map(|_| limit()).collect();
         // 1 MiB, in records of 1 KiB at first, then of 10 KiB.
@@ -512,13 +473,8 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn a_fetch_waits_until_half_a_batch_fits() {
         let config = DeliveryConfig { batch_size: 100, max_in_flight: 400, ..DeliveryConfig::default() };
-        let (mut budget, ownership) = (Budget::new(config, Instant::now()), fixtures::owning_all());
-        let wanted = Wanted { at_all: true, news: false };
-        let mut limit =
-            |records| match budget.next_step((records, 0), |_| 0, wanted, &ownership, Instant::now()) {
-                BudgetStep::Fetch(next) => next.limit,
-                BudgetStep::CutQueues(_) | BudgetStep::Wait => 0,
-            };
+        let mut budget = Budget::new(config, Instant::now());
+        let mut limit = |records| limit_at(&mut budget, records, Instant::now()).unwrap();
         assert_eq!([0, 200, 201, 250, 251, 300].map(&mut limit), [100, 100, 99, 50, 0, 0]);
     }
 
@@ -532,20 +488,15 @@ mod tests {
             (vec![], 200)
         );
         let only = Handlers::Only("a".into());
-        let idle = Wanted { at_all: false, news: false };
-        let mut next = |in_memory, of_a| match budget.next_step(
-            (in_memory, 0),
-            |_| of_a,
-            idle,
-            &ownership,
-            Instant::now(),
-        ) {
-            BudgetStep::Fetch(next) => Some((next.handlers, next.limit, next.part)),
-            BudgetStep::CutQueues(_) | BudgetStep::Wait => None,
-        };
-        assert_eq!(next(0, 0), Some((only.clone(), 100, true)));
-        assert_eq!(next(200, 100), Some((only.clone(), 100, true)), "half of its share is left");
-        assert_eq!(next(340, 100), Some((only.clone(), 10, true)));
+        let now = Instant::now();
+        let mut next =
+            |records, of_a| match budget.next_step(holding(records), |_| of_a, false, &ownership, now) {
+                Step::FetchPart(next) => Some((next.handlers, next.limit)),
+                _ => None,
+            };
+        assert_eq!(next(0, 0), Some((only.clone(), 100)));
+        assert_eq!(next(200, 100), Some((only.clone(), 100)), "half of its share is left");
+        assert_eq!(next(340, 100), Some((only.clone(), 10)));
         assert_eq!(next(350, 100), None, "the rest is for the lookahead");
         assert_eq!(next(200, 101), None, "it has enough");
         assert!(budget.cool_handler(&only));

@@ -51,16 +51,10 @@ impl Listening {
         std::mem::take(&mut self.asked)
     }
 
-    /// The fetch has ended; `found`: it has brought new records.
-    pub(super) fn end(
-        &mut self,
-        (asked, found): (bool, bool),
-        version: Option<i64>,
-        poll_interval: Duration,
-        now: Instant,
-    ) {
+    /// The fetch has ended; `found`: it has brought new records that this process had not asked for.
+    pub(super) fn end(&mut self, found: bool, version: Option<i64>, poll_interval: Duration, now: Instant) {
         self.version = version;
-        if found && !asked && !self.listen_state.is_listening() {
+        if found && !self.listen_state.is_listening() {
             self.found_at = Some(now);
         }
         let pause = self.found_at.map(|at| pacing::pause_of_silence(now - at, poll_interval));

@@ -59,8 +59,14 @@ pub(in crate::delivery) struct Round {
     pub(super) picked: Vec<Listed>,
     /// The pages to list, for the tail and for the sweep.
     pub(super) pages: [Option<Page>; 2],
-    /// The records that picked ones would have overtaken. Set by the fetch.
+}
+
+/// What a round has learned.
+#[derive(Default)]
+pub(in crate::delivery) struct Found {
+    /// The records that picked ones would have overtaken.
     pub(super) passed: Vec<Listed>,
+    pub(super) listings: [Option<Listing>; 2],
 }
 
 impl Round {
@@ -75,8 +81,6 @@ impl Round {
 pub(super) struct Page {
     /// `None` begins at the first pending record that is not in memory.
     pub(super) after: Option<RecordId>,
-    /// Set by the fetch.
-    pub(super) listing: Option<Listing>,
 }
 
 /// A sweep or a tail in progress.
@@ -146,7 +150,8 @@ impl Lookahead {
     /// The next round, which picks at most `limit` records. `None` if there is nothing to do.
     pub(in crate::delivery) fn begin(
         &mut self,
-        (partitions, limit): (PartitionSet, usize),
+        partitions: PartitionSet,
+        limit: usize,
         groups: &Groups,
         need: impl Fn(&Listed) -> Need,
         now: Instant,
@@ -180,7 +185,7 @@ impl Lookahead {
                     self.end_pass(kind, &pass, now);
                     continue;
                 }
-                (true, false) => round.pages[kind] = Some(Page { after: pass.after, listing: None }),
+                (true, false) => round.pages[kind] = Some(Page { after: pass.after }),
                 (false, _) => {}
             }
             self.passes[kind] = Some(pass);
@@ -191,14 +196,14 @@ impl Lookahead {
     }
 
     /// The fetch of a round has ended, with or without an error.
-    pub(in crate::delivery) fn end(&mut self, round: Round, groups: &Groups, now: Instant) {
+    pub(in crate::delivery) fn end(&mut self, found: Found, groups: &Groups, now: Instant) {
         let took = now - self.began;
         self.next_round = now + (took * PAUSE_PER_ROUND).max(LEAST_PAUSE);
-        round.passed.iter().for_each(|(id, lane)| self.pass_over(hash(groups, lane), *id));
-        for (pass, page) in self.passes.iter_mut().zip(round.pages) {
+        found.passed.iter().for_each(|(id, lane)| self.pass_over(hash(groups, lane), *id));
+        for (pass, listing) in self.passes.iter_mut().zip(found.listings) {
             let Some(pass) = pass else { continue };
             pass.took += took;
-            let Some(listing) = page.and_then(|page| page.listing) else { continue };
+            let Some(listing) = listing else { continue };
             if listing.is_last() {
                 self.ends.push_back((now, listing.listed_to));
             } else if self.ends.is_empty() {

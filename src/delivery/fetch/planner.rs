@@ -1,6 +1,5 @@
 //! The planner decides when to fetch, what, and how many records. No async, no IO; the time is an argument.
 
-mod ahead;
 mod outcome;
 
 use std::time::Duration;
@@ -8,10 +7,11 @@ use std::time::Duration;
 use tokio::time::Instant;
 
 use super::{
-    budget::{Budget, BudgetStep, FetchBudget, Wanted},
+    budget::{Blocked, Budget, FetchBudget, Step},
     head_search::HeadSearch,
     listening::Listening,
-    query::{FetchRequest, Turn},
+    lookahead::Round,
+    request::{FetchRequest, Kind},
     stop_reads::StopReads,
     withheld::Withheld,
 };
@@ -21,11 +21,11 @@ use crate::{
         config::DeliveryConfig,
         scope::{Keys, partitions_of},
         timers::Timers,
+        work::{FetchStart, InMemory},
     },
     model::{
         instance::{Generation, InstanceId},
         name::Name,
-        record::RecordId,
     },
     partition::{Partition, PartitionSet},
     rules::{horizon::Server, reading::Readings},
@@ -33,28 +33,14 @@ use crate::{
     store::Handlers,
 };
 
-/// What the planner asks of the dispatcher.
-pub(in crate::delivery) enum Step {
-    /// Begin this fetch.
-    Fetch(Begin),
-    /// Cut queues of at least this many records to half of it, then ask [`Planner::next`] again.
-    CutQueues(usize),
-    /// Wait for the next event.
-    Wait,
-}
-
-/// A fetch that is to begin, and its limit of payload bytes.
-pub(in crate::delivery) struct Begin(FetchBudget, usize);
-
 /// Plans the fetches of one instance.
 pub(in crate::delivery) struct Planner {
-    /// Never changes.
     poll_interval: Duration,
     /// How memory is shared. Changed by most calls.
     budget: Budget,
     /// The low watermark: the id from which pending records are read. Moved on by fetches and settles.
     readings: Readings,
-    /// The partitions whose stops are known. Written by `begin`, `answered` and `read_stops_again`.
+    /// The partitions whose stops are known. Written by `request`, `answered` and `read_stops_again`.
     stop_reads: StopReads,
     /// When a fetch is due by itself. Written by `due_in`, `pause` and `fire`.
     timers: Timers,
@@ -62,7 +48,7 @@ pub(in crate::delivery) struct Planner {
     listening: Listening,
     /// The number of the first partition of the next fetch: the one behind the last record of the last fetch.
     turn: u8,
-    /// The same for due records, in fetches of all partitions and in those of a part. Set by `answered`.
+    /// The same for due records, in fetches of all partitions and in the others. Set by `answered`.
     due_turns: [u8; 2],
     /// Whether a fetch of all partitions is wanted. Set by events, cleared when such a fetch begins.
     wanted: bool,
@@ -71,15 +57,11 @@ pub(in crate::delivery) struct Planner {
     due_wanted: bool,
     /// Whether due records may have been left out behind pending ones. Moved on by `answered`.
     withheld: Withheld,
-    /// Whether something has happened that the last fetch cannot have seen. Set by events, cleared when a
-    /// fetch begins.
-    news: bool,
-    /// Partitions where a record below the watermark may be pending. Added by events, taken when a fetch
-    /// begins.
+    /// Partitions where a record below the watermark may be pending. Added by events, taken by `begin_all`.
     missed: PartitionSet,
     /// The partitions in which polls search for the head. Moved on by polls.
     head_search: HeadSearch,
-    /// When the last fetch began. Set by `begin`.
+    /// When the last fetch began, rounds aside. Set by `next`.
     began: Instant,
     /// Whether fetches leave out paused handlers. Set by `leave_out`.
     any_paused: bool,
@@ -104,7 +86,6 @@ impl Planner {
             wanted: true,
             due_wanted: true,
             withheld: Withheld::Nothing,
-            news: true,
             missed: PartitionSet::EMPTY,
             head_search: HeadSearch::default(),
             began: now,
@@ -114,7 +95,7 @@ impl Planner {
 
     /// There may be records that the last fetch has not seen.
     pub(in crate::delivery) fn want(&mut self) {
-        (self.wanted, self.news) = (true, true);
+        self.wanted = true;
         self.listening.ask();
         self.budget.news();
     }
@@ -204,11 +185,10 @@ impl Planner {
         self.stop_reads.are_read(partition, generation)
     }
 
-    /// What to do next. The arguments are the records and payload bytes in memory, and the places of a
-    /// handler by number.
+    /// What to do next. `of_handler` gives the places in memory of a handler by its number.
     pub(in crate::delivery) fn next(
         &mut self,
-        in_memory: (usize, usize),
+        in_memory: InMemory,
         of_handler: impl Fn(usize) -> usize,
         ownership: &Ownership,
         now: Instant,
@@ -216,62 +196,85 @@ impl Planner {
         if !self.timers.may_fetch(now) {
             return Step::Wait;
         }
-        let wanted = Wanted { at_all: self.wanted || self.due_wanted, news: self.news };
-        match self.budget.next_step(in_memory, of_handler, wanted, ownership, now) {
-            BudgetStep::Fetch(budget) => Step::Fetch(Begin(budget, self.budget.sizing.bytes(in_memory.1))),
-            BudgetStep::CutQueues(share) => Step::CutQueues(share),
-            BudgetStep::Wait => Step::Wait,
-        }
+        self.began = now;
+        self.budget.next_step(in_memory, of_handler, self.wanted || self.due_wanted, ownership, now)
     }
 
-    /// Begins the fetch with number `seq`; `skip` has the records in memory.
-    pub(in crate::delivery) fn begin(
-        &mut self,
-        Begin(FetchBudget { partitions, handlers, limit, part }, bytes): Begin,
-        (seq, skip): (u64, Vec<RecordId>),
-        ownership: &Ownership,
+    /// Where records may be hidden by a backlog. `None` also while no fetch may begin.
+    pub(in crate::delivery) fn blocked(
+        &self,
+        in_memory: InMemory,
+        of_handler: impl Fn(usize) -> usize,
         now: Instant,
+    ) -> Option<Blocked> {
+        let blocked = self.budget.blocked(in_memory, of_handler, self.wanted || self.due_wanted);
+        blocked.filter(|_| self.timers.may_fetch(now))
+    }
+
+    pub(in crate::delivery) fn begin_all(
+        &mut self,
+        budget: FetchBudget,
+        start: FetchStart,
+        ownership: &Ownership,
     ) -> FetchRequest {
-        self.began = now;
-        let stops = self.stop_reads.begin(partitions, ownership);
-        let generations =
-            stops.partitions.iter().filter_map(|p| Some((p, ownership.generation(p)?))).collect();
-        self.budget.begin(partitions, &handlers);
+        let mut request = self.begin_part(budget, start, ownership);
         // Records whose stops will not be known could not be admitted, and would crowd out the others.
-        let is_behind = self.stop_reads.is_behind() && !part;
-        let partitions = if is_behind { partitions.without(stops.partitions) } else { partitions };
-        let missed = std::mem::take(&mut self.missed).union(stops.partitions);
-        if !missed.is_empty() {
-            // Missed records are in the table already, although the version of the database stays the same.
-            self.listening.version = None;
+        if self.stop_reads.is_behind() {
+            request.partitions = request.partitions.without(request.stops.partitions);
         }
-        let reading = self.readings.begin(partitions, missed, handlers != Handlers::Every || self.any_paused);
-        // A part is not covered by any other fetch, so its fetch brings its due records too.
-        let due = self.due_wanted || part;
-        self.news = false;
-        // After the fetch of a part, the fetch of all partitions is still wanted.
-        let mut asked = true;
-        if !part {
-            (self.wanted, self.due_wanted) = (false, false);
-            asked = self.listening.begin();
-        }
+        let missed = std::mem::take(&mut self.missed);
+        // Missed records are in the table already, although the version of the database stays the same.
+        let version = self.listening.version.filter(|_| missed.is_empty());
+        let leaves_out = request.handlers != Handlers::Every || self.any_paused;
+        let reading = self.readings.begin(request.partitions, missed, leaves_out).into();
+        request.kind = Kind::All { reading, asked: self.listening.begin(), version };
+        request.first_due = self.due_wanted.then_some(self.due_turns[0]);
+        (self.wanted, self.due_wanted) = (false, false);
+        request
+    }
+
+    /// No other fetch covers a part, so this one brings its due records too.
+    pub(in crate::delivery) fn begin_part(
+        &mut self,
+        budget: FetchBudget,
+        start: FetchStart,
+        ownership: &Ownership,
+    ) -> FetchRequest {
+        self.budget.begin(budget.partitions, &budget.handlers);
+        self.request(budget, start, ownership)
+    }
+
+    pub(in crate::delivery) fn begin_round(
+        &mut self,
+        round: Round,
+        budget: FetchBudget,
+        start: FetchStart,
+        ownership: &Ownership,
+    ) -> FetchRequest {
+        let first_due = round.reads_due().then_some(self.due_turns[1]);
+        FetchRequest { kind: Kind::Lookahead(round), first_due, ..self.request(budget, start, ownership) }
+    }
+
+    fn request(&mut self, budget: FetchBudget, start: FetchStart, ownership: &Ownership) -> FetchRequest {
+        let stops = self.stop_reads.begin(budget.partitions, ownership);
+        self.mark_missed(stops.partitions);
         FetchRequest {
-            seq,
+            kind: Kind::Part,
+            seq: start.seq,
             began: ownership.clock().now(),
-            turn: Turn { partitions, first: self.turn },
+            partitions: budget.partitions,
+            first: self.turn,
+            first_due: Some(self.due_turns[1]),
+            generations: stops
+                .partitions
+                .iter()
+                .filter_map(|p| Some((p, ownership.generation(p)?)))
+                .collect(),
             stops,
-            generations,
-            due,
-            due_from: self.due_turns[usize::from(part)],
-            asked,
-            version: self.listening.version,
-            skip,
-            limit,
-            bytes,
-            handlers,
-            part,
-            reading,
-            round: None,
+            skip: start.skip,
+            limit: budget.limit,
+            bytes: self.budget.sizing.bytes(start.bytes),
+            handlers: budget.handlers,
         }
     }
 

@@ -1,11 +1,11 @@
 //! How many records fit into a fetch, given the limits of memory, the size of payloads and the [`FetchWindow`].
 
-use std::time::Duration;
+use std::{ops::Range, time::Duration};
 
 use tokio::time::Instant;
 
 use crate::{
-    delivery::config::DeliveryConfig,
+    delivery::{config::DeliveryConfig, work::InMemory},
     rules::{
         fetch_window::{FetchWindow, Sample},
         pacing::{self, FetchLimits},
@@ -58,17 +58,12 @@ impl Sizing {
         self.settling = (writes, took);
     }
 
-    /// A fetch of this many partitions has taken this time and left a backlog. `before` and `after` are the records
-    /// in memory around its admission.
-    pub(super) fn measured(
-        &mut self,
-        (partitions, took): (usize, Duration),
-        (before, after): (usize, usize),
-        now: Instant,
-    ) {
+    /// A fetch of this many partitions has taken this time and left a backlog. `grown` runs from the records in
+    /// memory before its admission to those after.
+    pub(super) fn measured(&mut self, partitions: usize, took: Duration, grown: Range<usize>, now: Instant) {
         let took = took.max(self.settling.1);
-        if let Some((ended, had, _)) = self.last_fetch.replace((now, after, took)) {
-            let settled = had.saturating_sub(before);
+        if let Some((ended, had, _)) = self.last_fetch.replace((now, grown.end, took)) {
+            let settled = had.saturating_sub(grown.start);
             self.window.adjust(Sample { took, interval: now - ended, settled, partitions });
         }
     }
@@ -98,13 +93,13 @@ impl Sizing {
     }
 
     /// How many records fit into a fetch of all partitions, with these records and payload bytes in memory.
-    pub(super) fn of_all(&self, in_memory: (usize, usize)) -> usize {
-        self.fitting(self.window.batch(), (2, self.window.surplus()), in_memory)
+    pub(super) fn of_all(&self, in_memory: InMemory) -> usize {
+        self.fitting(self.window.batch(), 2, self.window.surplus(), in_memory)
     }
 
     /// How many of `wanted` records fit, if this many eighths of memory are to stay free.
-    pub(super) fn of_part(&self, wanted: usize, kept: usize, in_memory: (usize, usize)) -> usize {
-        self.fitting(wanted, (kept, self.surplus), in_memory)
+    pub(super) fn of_part(&self, wanted: usize, kept: usize, in_memory: InMemory) -> usize {
+        self.fitting(wanted, kept, self.surplus, in_memory)
     }
 
     /// The byte limit of a fetch, with this many payload bytes in memory.
@@ -112,12 +107,7 @@ impl Sizing {
         pacing::fetch_bytes(self.limits.max_in_flight_bytes, in_memory)
     }
 
-    fn fitting(
-        &self,
-        batch_size: usize,
-        (kept, surplus): (usize, usize),
-        (records, bytes): (usize, usize),
-    ) -> usize {
+    fn fitting(&self, batch_size: usize, kept: usize, surplus: usize, in_memory: InMemory) -> usize {
         let FetchLimits { max_in_flight, max_in_flight_bytes, .. } = self.limits;
         let limits = FetchLimits {
             batch_size,
@@ -125,7 +115,7 @@ impl Sizing {
             max_in_flight_bytes: usable(max_in_flight_bytes, kept),
         };
         let at_once = pacing::fetch_records(max_in_flight_bytes, self.mean_bytes);
-        pacing::fetch_size(limits, records, bytes, self.mean_bytes).min(at_once)
+        pacing::fetch_size(limits, in_memory.records, in_memory.bytes, self.mean_bytes).min(at_once)
     }
 }
 

@@ -1,6 +1,6 @@
 //! When to read due records a second time. The first read leaves out those that wait for older pending records.
 
-use super::query::FetchResult;
+use super::request::FetchResult;
 
 /// What the last read of due records may have left out.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -13,9 +13,9 @@ pub(super) enum Withheld {
 }
 
 impl Withheld {
-    /// Takes the result of a fetch of all partitions. Returns whether due records are to be read now.
-    pub(super) fn after(&mut self, result: &FetchResult) -> bool {
-        let (due, has_backlog) = (result.request.due, result.new && result.more);
+    /// Takes the result of a fetch of all partitions, which has read due records if `due`. Returns whether to read them now.
+    pub(super) fn after(&mut self, due: bool, result: &FetchResult) -> bool {
+        let has_backlog = result.new && result.more;
         let is_behind = match *self {
             Self::Nothing => due && result.new,
             Self::BehindBacklog => true,

@@ -35,7 +35,7 @@ pub(super) struct Ready {
     limits: Limits,
     /// The turns of suspects.
     turns: Turns,
-    /// Lanes whose next record is unroutable. Pushed by `offer`, taken by the book.
+    /// Lanes whose next record is unroutable. Pushed by `offer`, taken by `stop_unroutable_lanes`.
     pub(super) unroutable: Vec<LaneId>,
     /// The handlers by number. Added by `push`.
     entries: Vec<Option<Arc<Entry>>>,

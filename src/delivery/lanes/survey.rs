@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use super::{book::Book, lane::LaneState};
+use super::{Lanes, lane::LaneState};
 use crate::model::record::Lane;
 
 /// A lane whose first record has been in memory for this long is slow.
@@ -20,30 +20,34 @@ pub(in crate::delivery) struct Survey {
     pub(in crate::delivery) saturated: Vec<usize>,
 }
 
-pub(super) fn survey(book: &Book, now: Duration) -> Survey {
-    let (mut slow, mut waiting) = (0, Vec::new());
-    for (_, state) in book.table.iter() {
-        let oldest =
-            state.run().map(|run| run.fetched_at).or(state.queue.first().map(|item| item.fetched_at));
-        if oldest.is_some_and(|fetched_at| fetched_at + SLOW <= now) {
-            slow += records(state);
+impl Lanes {
+    /// What the lanes wait for at this time on the clock.
+    pub(in crate::delivery) fn survey(&self, now: Duration) -> Survey {
+        let (mut slow, mut waiting) = (0, Vec::new());
+        for (_, state) in self.table.iter() {
+            let oldest =
+                state.run().map(|run| run.fetched_at).or(state.queue.first().map(|item| item.fetched_at));
+            if oldest.is_some_and(|fetched_at| fetched_at + SLOW <= now) {
+                slow += records(state);
+            }
+            if let Some(entry) = state.entry.as_ref().filter(|_| state.ready) {
+                waiting.resize(waiting.len().max(entry.number + 1), 0);
+                waiting[entry.number] += self.ready.places_of(&state.queue);
+            }
         }
-        if let Some(entry) = state.entry.as_ref().filter(|_| state.ready) {
-            waiting.resize(waiting.len().max(entry.number + 1), 0);
-            waiting[entry.number] += book.ready.places_of(&state.queue);
-        }
+        let least = (self.ready.max_in_flight() / SATURATED_AT).max(1);
+        Survey { slow, saturated: (0..waiting.len()).filter(|number| waiting[*number] >= least).collect() }
     }
-    let least = (book.ready.max_in_flight() / SATURATED_AT).max(1);
-    Survey { slow, saturated: (0..waiting.len()).filter(|number| waiting[*number] >= least).collect() }
-}
 
-/// Whether a further record of this stored lane would only wait in memory.
-pub(super) fn has_enough(book: &Book, stored: &Lane, survey: &Survey) -> bool {
-    let state = book.table.of(&book.names.of(stored)).and_then(|lane| book.table.get(lane));
-    state.is_some_and(|state| {
-        let is_saturated = state.entry.as_ref().is_some_and(|entry| survey.saturated.contains(&entry.number));
-        records(state) >= if is_saturated { 1 } else { ENOUGH }
-    })
+    /// Whether a further record of this stored lane would only wait in memory.
+    pub(in crate::delivery) fn has_enough(&self, stored: &Lane, survey: &Survey) -> bool {
+        let state = self.table.of(&self.names.of(stored)).and_then(|lane| self.table.get(lane));
+        state.is_some_and(|state| {
+            let is_saturated =
+                state.entry.as_ref().is_some_and(|entry| survey.saturated.contains(&entry.number));
+            records(state) >= if is_saturated { 1 } else { ENOUGH }
+        })
+    }
 }
 
 fn records(state: &LaneState) -> usize {

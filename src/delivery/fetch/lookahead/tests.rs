@@ -29,17 +29,18 @@ impl Stage {
         while self.now < until {
             assert!(self.lookahead.is_due(true, self.now));
             let need = |(id, _): &Listed| if self.slow.contains(id) { Need::Later } else { Need::Now };
-            if let Some(mut round) = self.lookahead.begin((PartitionSet::ALL, 50), &groups, need, self.now) {
+            if let Some(round) = self.lookahead.begin(PartitionSet::ALL, 50, &groups, need, self.now) {
                 self.table.retain(|row| !round.picked.contains(row));
-                picked.extend(round.picked.iter().map(|(id, _)| *id));
-                for page in round.pages.iter_mut().flatten() {
+                picked.extend(Found::default().picked.iter().map(|(id, _)| *id));
+                let listings = round.pages.map(|page| {
+                    let page = page?;
                     let rows = self.table.iter().filter(|(id, _)| Some(*id) > page.after).take(PAGE);
                     let highest = self.table.last().map_or(0, |(id, _)| *id).max(page.after.unwrap_or(0));
                     let listing = Listing::new(rows.cloned().collect(), PAGE, highest, highest);
                     self.listed += listing.rows.len();
-                    page.listing = Some(listing);
-                }
-                self.lookahead.end(round, &groups, self.now);
+                    Some(listing)
+                });
+                self.lookahead.end(Found { listings, passed: Vec::new() }, &groups, self.now);
             }
             self.now = self.lookahead.next_round().unwrap();
         }
@@ -91,7 +92,7 @@ fn rounds_leave_most_of_the_time_to_other_fetches() {
     let mut lookahead = Lookahead::new(now);
     assert!(!lookahead.is_due(false, now) && lookahead.next_round().is_none());
     assert!(lookahead.is_due(true, now));
-    let round = lookahead.begin((PartitionSet::ALL, 1), &groups, |_| Need::Now, now).unwrap();
+    lookahead.begin(PartitionSet::ALL, 1, &groups, |_| Need::Now, now).unwrap();
     let second = Duration::from_secs(1);
     lookahead.end(round, &groups, now + second);
     assert_eq!(lookahead.next_round(), Some(now + 4 * second));

@@ -1,13 +1,12 @@
 //! What the planner learns from the outcome of a fetch.
 
+use std::ops::Range;
+
 use tokio::time::Instant;
 
 use super::Planner;
 use crate::{
-    delivery::fetch::{
-        answer::Answer,
-        query::{FetchRequest, FetchResult},
-    },
+    delivery::fetch::request::{FetchRequest, FetchResult, Kind},
     partition::PartitionSet,
     store::Handlers,
 };
@@ -16,9 +15,9 @@ impl Planner {
     /// The fetch has failed.
     pub(in crate::delivery) fn failed(&mut self, request: &FetchRequest, now: Instant) {
         self.want();
-        self.due_wanted |= request.due;
+        self.due_wanted |= request.first_due.is_some();
         self.stop_reads.again(request.stops.keys.clone());
-        self.budget.released(request.partitions());
+        self.budget.released(request.partitions);
         self.budget.sizing.shrink();
         self.walked(request, now);
         // The next connection may lead to another database, so the known ids do not count.
@@ -31,15 +30,16 @@ impl Planner {
     /// released in steps.
     pub(in crate::delivery) fn answered(
         &mut self,
+        request: &FetchRequest,
         result: &FetchResult,
         releasing: PartitionSet,
         now: Instant,
     ) {
-        let request = &result.request;
-        if !request.part {
-            self.readings.end(&request.reading);
-            self.due_wanted |= self.withheld.after(result);
+        let (is_all, due) = (matches!(request.kind, Kind::All { .. }), request.first_due.is_some());
+        if let Some(reading) = &result.reading {
+            self.readings.end(reading);
         }
+        self.due_wanted |= is_all && self.withheld.after(due, result);
         self.head_search.fetched(result.records.len());
         if let Some((partitions, took)) = result.walked
             && let Some(next) = self.head_search.took(partitions, took)
@@ -51,14 +51,16 @@ impl Planner {
         if self.budget.releasing(releasing) {
             self.want();
         }
-        if request.part && !result.more && request.round.is_none() {
+        if matches!(request.kind, Kind::Part) && !result.more {
             self.cool(request, releasing, now);
         }
-        if self.stop_reads.end(&request.generations, request.stops.partitions) {
+        if self.stop_reads.end(&request.generations, result.scope.partitions) {
             self.want_due();
             self.want();
         }
-        self.due_turns[usize::from(request.part)] = request.due_from;
+        if due {
+            self.due_turns[usize::from(!is_all)] = result.next_due.unwrap_or(0);
+        }
         if let Some(last) = result.records.last() {
             self.turn = last.delivery.partition.number().wrapping_add(1);
             let bytes: usize = result.records.iter().map(|record| record.payload.len()).sum();
@@ -68,7 +70,8 @@ impl Planner {
 
     /// A fetch has ended.
     fn walked(&mut self, request: &FetchRequest, now: Instant) {
-        if request.round.is_none() && self.budget.walked(&request.handlers, now - self.began, now) {
+        let is_round = matches!(request.kind, Kind::Lookahead(_));
+        if !is_round && self.budget.walked(&request.handlers, now - self.began, now) {
             self.missed = PartitionSet::ALL;
             self.want();
         }
@@ -78,7 +81,7 @@ impl Planner {
     fn cool(&mut self, request: &FetchRequest, releasing: PartitionSet, now: Instant) {
         let cooled = match request.handlers {
             Handlers::Only(_) => self.budget.cool_handler(&request.handlers),
-            _ => self.budget.cool(request.partitions(), releasing, now),
+            _ => self.budget.cool(request.partitions, releasing, now),
         };
         if cooled {
             self.want();
@@ -89,35 +92,37 @@ impl Planner {
         }
     }
 
-    /// The records of the fetch were admitted, `admitted` of them.
-    pub(in crate::delivery) fn admitted(&mut self, answer: &Answer, admitted: usize, now: Instant) {
-        // A record that was not admitted waits for a write under way or for another change, and the planner
+    /// The fetch has `brought` this many records. `grown` runs from the records in memory before their admission to
+    /// those after.
+    pub(in crate::delivery) fn admitted(
+        &mut self,
+        request: &FetchRequest,
+        result: &FetchResult,
+        brought: usize,
+        grown: Range<usize>,
+        now: Instant,
+    ) {
+        // A record that was not admitted waits for a write in flight or for another change, and the planner
         // hears of both. A fetch at once would return the same rows.
-        let in_vain = answer.brought > 0 && admitted == 0;
-        if in_vain && answer.part {
-            self.budget.exhausted(answer.partitions, &answer.handlers);
-        }
-        let more = answer.more && !in_vain;
-        self.wanted |= more;
-        self.due_wanted |= answer.more_due && !in_vain;
-        self.news |= more && answer.part;
-        if !answer.part {
-            let found = answer.new && admitted > 0;
-            self.listening.end((answer.asked, found), answer.version, self.poll_interval, now);
-        }
-        if more {
-            self.listening.version = None;
-        }
-    }
-
-    /// Sizes the next fetches by this one. `in_memory`: the records before and after its admission.
-    pub(in crate::delivery) fn measure(&mut self, answer: &Answer, in_memory: (usize, usize), now: Instant) {
-        match (answer.part, answer.more) {
-            (false, true) => {
-                self.budget.sizing.measured((answer.partitions.len(), now - self.began), in_memory, now)
+        let in_vain = brought > 0 && grown.is_empty();
+        match request.kind {
+            // It says nothing about which records are left.
+            Kind::Lookahead(_) => return,
+            Kind::Part if in_vain => self.budget.exhausted(request.partitions, &request.handlers),
+            Kind::Part => {}
+            Kind::All { asked, .. } => {
+                self.listening.end(result.new && !in_vain && !asked, result.version, self.poll_interval, now);
+                match result.more {
+                    true => {
+                        self.budget.sizing.measured(request.partitions.len(), now - self.began, grown, now)
+                    }
+                    false => self.budget.sizing.shrink(),
+                }
             }
-            (false, false) => self.budget.sizing.shrink(),
-            (true, _) => {}
+        }
+        self.due_wanted |= result.next_due.is_some() && !in_vain;
+        if result.more && !in_vain {
+            (self.wanted, self.listening.version) = (true, None);
         }
     }
 }

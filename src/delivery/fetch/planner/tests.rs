@@ -8,12 +8,9 @@ use proptest::prelude::*;
 
 use super::*;
 use crate::{
-    delivery::{
-        fetch::{answer::Answer, query::FetchResult},
-        fixtures,
-    },
+    delivery::{fetch::FetchResult, fixtures},
     model::record::Record,
-    rules::reading::Statement,
+    rules::reading::{Reading, Statement},
 };
 
 const CONFIG: usize = 64;
@@ -30,55 +27,57 @@ struct Stage {
     in_memory: usize,
     /// Records that wait in the database.
     waiting: usize,
-    seq: u64,
 }
 
 impl Stage {
     fn new() -> Self {
         let (ownership, now) = (fixtures::owning_all(), Instant::now());
         let planner = Planner::new(&config(), InstanceId::generate(), ListenState::default(), now);
-        Self { planner, ownership, now, in_memory: 0, waiting: 0, seq: 0 }
+        Self { planner, ownership, now, in_memory: 0, waiting: 0 }
     }
 
     /// Begins the next fetch, if the planner says so.
     fn begin(&mut self) -> Option<FetchRequest> {
-        let in_memory = (self.in_memory, self.in_memory * 100);
+        let in_memory = InMemory { records: self.in_memory, bytes: self.in_memory * 100 };
+        let start = FetchStart::default();
         match self.planner.next(in_memory, |_| 0, &self.ownership, self.now) {
             Step::Wait => None,
             Step::CutQueues(_) => {
                 self.planner.queues_cut(PartitionSet::EMPTY);
                 None
             }
-            Step::Fetch(begin) => {
-                self.seq += 1;
-                Some(self.planner.begin(begin, (self.seq, Vec::new()), &self.ownership, self.now))
-            }
+            Step::FetchAll(budget) => Some(self.planner.begin_all(budget, start, &self.ownership)),
+            Step::FetchPart(budget) => Some(self.planner.begin_part(budget, start, &self.ownership)),
         }
     }
 
-    fn take(&mut self, result: &FetchResult, admitted: usize) {
-        self.planner.answered(result, PartitionSet::EMPTY, self.now);
-        self.planner.admitted(&Answer::from(result), admitted, self.now);
+    fn take(&mut self, request: &FetchRequest, result: &FetchResult, admitted: usize) {
+        self.planner.answered(request, result, PartitionSet::EMPTY, self.now);
+        self.planner.admitted(request, result, result.records.len(), 0..admitted, self.now);
     }
 
     /// Answers a fetch with a record for each key, of which `admitted` are admitted.
     fn answer(&mut self, request: FetchRequest, keys: &[&str], (admitted, more): (usize, bool)) {
         let records = (1..).zip(keys).map(|(id, key)| Arc::new(fixtures::record(id, key))).collect();
-        self.take(&FetchResult { more, new: !keys.is_empty(), ..empty(request, records) }, admitted);
+        self.take(
+            &request,
+            &FetchResult { more, new: !keys.is_empty(), ..empty(&request, records) },
+            admitted,
+        );
     }
 
     /// Begins the next fetch, which must be of these partitions, and answers it.
     fn fetch_of(&mut self, partitions: PartitionSet, keys: &[&str], ends: (usize, bool)) {
         let request = self.begin().expect("a fetch is wanted");
-        assert_eq!(request.partitions(), partitions);
+        assert_eq!(request.partitions, partitions);
         self.answer(request, keys, ends);
     }
 
     /// Fetches if the planner says so, and has the database answer or fail.
     fn fetch(&mut self, fails: bool) -> Option<usize> {
         let request = self.begin()?;
-        assert!(request.limit > 0 && !request.partitions().is_empty());
-        assert!(request.partitions().without(self.ownership.owned()).is_empty(), "only what is owned");
+        assert!(request.limit > 0 && !request.partitions.is_empty());
+        assert!(request.partitions.without(self.ownership.owned()).is_empty(), "only what is owned");
         assert!(self.in_memory + request.limit <= CONFIG, "never more than memory takes");
         if fails {
             self.planner.failed(&request, self.now);
@@ -87,7 +86,7 @@ impl Stage {
         let brought = request.limit.min(self.waiting);
         let records = (0..brought).map(|id| Arc::new(fixtures::record(id as i64 + 1, "a"))).collect();
         let (more, new) = (brought == request.limit, brought > 0);
-        self.take(&FetchResult { more, new, ..empty(request, records) }, brought);
+        self.take(&request, &FetchResult { more, new, ..empty(&request, records) }, brought);
         self.in_memory += brought;
         self.waiting -= brought;
         Some(brought)
@@ -99,19 +98,22 @@ impl Stage {
     }
 }
 
-fn empty(request: FetchRequest, records: Vec<Arc<Record>>) -> FetchResult {
-    FetchResult {
-        request,
-        records,
-        stops: Vec::new(),
-        suspicions: Vec::new(),
-        probe: None,
-        new: false,
-        more: false,
-        more_due: false,
-        error: None,
-        walked: None,
-        cluster_changes: None,
+fn empty(request: &FetchRequest, records: Vec<Arc<Record>>) -> FetchResult {
+    FetchResult { records, scope: request.stops.clone(), ..FetchResult::default() }
+}
+
+impl FetchRequest {
+    fn is_part(&self) -> bool {
+        matches!(self.kind, Kind::Part)
+    }
+
+    fn is_asked(&self) -> bool {
+        !matches!(self.kind, Kind::All { asked: false, .. })
+    }
+
+    fn reading(&self) -> Reading {
+        let Kind::All { reading, .. } = &self.kind else { panic!("only a fetch of all has a reading") };
+        (**reading).clone()
     }
 }
 
@@ -159,20 +161,15 @@ proptest! {
 #[tokio::test(start_paused = true)]
 async fn what_is_left_or_missed_is_fetched_though_nobody_commits() {
     let mut stage = Stage::new();
-    let version_after = |stage: &mut Stage, more| {
-        let (asked, version) = (false, Some(7));
-        let (partitions, handlers, part) = (PartitionSet::ALL, Handlers::Every, false);
-        let (brought, new, more_due) = (usize::from(more), more, false);
-        let answer = Answer { partitions, handlers, part, brought, new, more, more_due, asked, version };
-        stage.planner.admitted(&answer, brought, stage.now);
-        stage.planner.listening.version
-    };
-    assert_eq!(version_after(&mut stage, true), None);
-    assert_eq!(version_after(&mut stage, false), Some(7));
-    stage.planner.mark_missed(PartitionSet::ALL);
-    stage.planner.want();
-    assert!(stage.fetch(false).is_some());
-    assert_eq!(stage.planner.listening.version, None);
+    let mut request = stage.begin().unwrap();
+    let (none, all) = (PartitionSet::EMPTY, PartitionSet::ALL);
+    for (more, missed, next) in [(true, none, None), (false, none, Some(7)), (false, all, None)] {
+        stage.take(&request, &FetchResult { more, version: Some(7), ..empty(&request, Vec::new()) }, 0);
+        stage.planner.mark_missed(missed);
+        stage.planner.want();
+        request = stage.begin().unwrap();
+        assert!(matches!(request.kind, Kind::All { version, .. } if version == next), "{more} {missed:?}");
+    }
 }
 
 #[tokio::test(start_paused = true)]
@@ -200,8 +197,8 @@ async fn a_handler_that_is_no_longer_hot_is_looked_for_everywhere() {
     let cut = stage.planner.cut_handlers([(0, "h"), (1, "i")].into_iter(), |number| 40 - number, stage.now);
     assert_eq!(cut, (vec![0], CONFIG / 2));
     let request = stage.begin().expect("it is fetched by itself");
-    assert_eq!((request.handlers.clone(), request.part), (Handlers::Only("h".into()), true));
-    assert!(request.due, "no other fetch brings its due records");
+    assert_eq!((request.handlers.clone(), request.is_part()), (Handlers::Only("h".into()), true));
+    assert!(request.first_due.is_some(), "no other fetch brings its due records");
     stage.answer(request, &["a"], (1, true));
     assert!(stage.planner.missed.is_empty());
     // Its next fetch brings all. From then on it is like the others.
@@ -213,7 +210,7 @@ async fn a_handler_that_is_no_longer_hot_is_looked_for_everywhere() {
     stage.answer(request, &["a"], (1, false));
     assert_eq!(stage.planner.missed, PartitionSet::ALL);
     let request = stage.begin().expect("the others too");
-    assert_eq!((request.handlers, request.part), (Handlers::Every, false));
+    assert_eq!((request.is_part(), request.handlers), (false, Handlers::Every));
 }
 
 /// A search that walks over the records of hot handlers takes too long.
@@ -242,49 +239,13 @@ async fn what_could_not_be_admitted_is_not_fetched_again_at_once() {
     stage.fetch_of(PartitionSet::ALL, &[], (0, false));
     stage.planner.want_due();
     let request = stage.begin().expect("due records are wanted");
-    assert!(request.due && !request.part && !request.asked, "others are not");
-    let result = FetchResult { more_due: true, ..empty(request, vec![Arc::new(fixtures::record(1, "a"))]) };
+    assert!(request.first_due.is_some() && !request.is_part() && !request.is_asked(), "others are not");
+    let result =
+        FetchResult { next_due: Some(0), ..empty(&request, vec![Arc::new(fixtures::record(1, "a"))]) };
     for (admitted, again) in [(0, false), (1, true)] {
-        stage.planner.admitted(&Answer::from(&result), admitted, stage.now);
+        stage.planner.admitted(&request, &result, 1, 0..admitted, stage.now);
         assert_eq!(stage.planner.due_wanted, again, "{admitted}");
     }
-}
-
-/// While memory is almost full, a little of what is idle is fetched, once for each piece of news.
-#[tokio::test(start_paused = true)]
-async fn a_part_with_more_is_fetched_on_although_memory_is_short() {
-    let mut stage = Stage::new();
-    stage.fetch_of(PartitionSet::ALL, &[], (0, false));
-    stage.planner.want();
-    stage.in_memory = CONFIG * 3 / 4;
-    let request = stage.begin().expect("the last quarter is for the idle");
-    assert!(request.part && request.limit == 1, "{}", request.limit);
-    stage.answer(request, &["a"], (1, true));
-    let request = stage.begin().expect("there is more");
-    stage.answer(request, &["a"], (1, false));
-    assert!(stage.begin().is_none(), "there is no news");
-    stage.in_memory = 0;
-    assert!(!stage.begin().expect("the fetch of all is still wanted").part);
-}
-
-#[test]
-fn only_a_fetch_of_partitions_by_themselves_brings_all_of_a_part() {
-    let answer = |part, more, handlers| Answer {
-        partitions: PartitionSet::ALL,
-        handlers,
-        part,
-        brought: 1,
-        new: true,
-        more,
-        more_due: false,
-        asked: true,
-        version: None,
-    };
-    assert!(answer(true, false, Handlers::Every).is_all_of_a_part());
-    assert!(!answer(false, false, Handlers::Every).is_all_of_a_part());
-    assert!(!answer(true, true, Handlers::Every).is_all_of_a_part());
-    assert!(!answer(true, false, Handlers::Only("h".into())).is_all_of_a_part());
-    assert!(!answer(false, true, Handlers::Only("h".into())).is_all_of_a_part());
 }
 
 #[tokio::test(start_paused = true)]
@@ -293,7 +254,7 @@ async fn partitions_take_turns_behind_the_last_record() {
     stage.fetch_of(PartitionSet::ALL, &["b", "a"], (2, true));
     let request = stage.begin().expect("there is more");
     let first = Partition::of("a").number().wrapping_add(1);
-    let order = request.turn.order();
+    let order = request.turns();
     assert_eq!((order[0].number(), order.len()), (first, 256));
     assert_eq!(order.last().copied(), Some(Partition::of("a")));
 }
@@ -309,13 +270,13 @@ async fn a_fetch_that_failed_leaves_all_to_the_next_one() {
     stage.planner.want();
     stage.planner.want_due();
     let request = stage.begin().expect("all is wanted");
-    assert_eq!((&request.stops.keys, request.due, request.asked), (&key, true, true));
+    assert_eq!((&request.stops.keys, request.first_due.is_some(), request.is_asked()), (&key, true, true));
     stage.planner.failed(&request, stage.now);
     assert!(stage.begin().is_none(), "not at once");
     assert_eq!(stage.planner.next_timer(stage.now), stage.now + ERROR_PAUSE);
     stage.now += ERROR_PAUSE;
     let request = stage.begin().expect("after a pause");
-    assert_eq!((&request.stops.keys, request.due, request.asked), (&key, true, true));
+    assert_eq!((&request.stops.keys, request.first_due.is_some(), request.is_asked()), (&key, true, true));
 }
 
 /// A lane is released in steps: its partition becomes hot.
@@ -323,9 +284,9 @@ async fn a_fetch_that_failed_leaves_all_to_the_next_one() {
 async fn a_lane_that_is_released_in_steps_is_fetched_by_itself() {
     let (mut stage, (one, others)) = (Stage::new(), one_and_others());
     let request = stage.begin().expect("the first fetch");
-    let result = empty(request, Vec::new());
-    stage.planner.answered(&result, one, stage.now);
-    stage.planner.admitted(&Answer::from(&result), 0, stage.now);
+    let result = empty(&request, Vec::new());
+    stage.planner.answered(&request, &result, one, stage.now);
+    stage.planner.admitted(&request, &result, 0, 0..0, stage.now);
     stage.fetch_of(one, &["a"], (1, true));
     stage.fetch_of(one, &["a"], (0, true));
     stage.fetch_of(others, &[], (0, false));
@@ -340,8 +301,8 @@ async fn large_payloads_make_the_next_fetch_smaller() {
     let request = stage.begin().expect("the first fetch");
     assert_eq!(request.limit, CONFIG / 4);
     let large = |id| Arc::new(Record { payload: vec![0; 8 << 20], ..fixtures::record(id, "a") });
-    let result = FetchResult { more: true, ..empty(request, vec![large(1), large(2)]) };
-    stage.take(&result, 2);
+    let result = FetchResult { more: true, ..empty(&request, vec![large(1), large(2)]) };
+    stage.take(&request, &result, 2);
     // A quarter of 64 MiB, for records of 8 MiB.
     assert_eq!(stage.begin().expect("there is more").limit, 2);
 }

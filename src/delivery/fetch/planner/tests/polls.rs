@@ -18,7 +18,7 @@ async fn with_nothing_to_do_a_fetch_is_an_interval_away() {
 async fn a_new_worker_does_not_fetch_by_partition_before_it_knows_the_cost() {
     let mut stage = Stage::new();
     assert!(stage.planner.fire(0, stage.now));
-    assert_eq!(stage.begin().unwrap().reading.next(), Statement::FindHead(PartitionSet::ALL));
+    assert_eq!(stage.begin().unwrap().reading().next(), Statement::FindHead(PartitionSet::ALL));
 }
 
 /// A poll is no reason of this process: it may be left out while nobody commits.
@@ -29,10 +29,10 @@ async fn a_poll_fetches_and_searches_for_what_others_made_pending() {
     stage.planner.head_search.took(PartitionSet::ALL.len(), Duration::from_millis(1));
     stage.now = stage.planner.next_timer(stage.now);
     assert!(stage.planner.fire(0, stage.now), "the first poll");
-    let mut request = stage.begin().expect("a poll fetches");
-    assert!(request.due && !request.asked);
+    let request = stage.begin().expect("a poll fetches");
+    assert!(request.first_due.is_some() && !request.is_asked());
     assert_eq!(
-        request.reading.next(),
+        request.reading().next(),
         Statement::FetchByPartition,
         "from the heads, which nothing keeps busy"
     );
@@ -52,13 +52,13 @@ async fn a_poll_fetches_and_searches_for_what_others_made_pending() {
     stage.now += Duration::from_secs(1) + Duration::from_millis(5);
     assert!(!stage.planner.fire(1, stage.now), "a record is due, and no poll");
     let request = stage.begin().expect("it is fetched");
-    assert!(request.due && !request.asked);
+    assert!(request.first_due.is_some() && !request.is_asked());
     stage.answer(request, &[], (0, false));
     stage.planner.due_in(Duration::from_secs(1), stage.now);
     stage.planner.want();
     stage.now += Duration::from_secs(1) + Duration::from_millis(5);
     stage.planner.fire(1, stage.now);
-    assert!(stage.begin().unwrap().asked, "there was a reason before");
+    assert!(stage.begin().unwrap().is_asked(), "there was a reason before");
 }
 
 /// A search of a few partitions was quick: the poll goes on with the others.
@@ -69,8 +69,8 @@ async fn a_quick_search_of_a_few_partitions_goes_on_with_the_others() {
     let few = stage.planner.head_search.next(1, false).expect("a search");
     let request = stage.begin().expect("the first fetch");
     let walked = Some((few.len(), Duration::from_micros(100)));
-    let result = FetchResult { walked, ..empty(request, Vec::new()) };
-    stage.planner.answered(&result, PartitionSet::EMPTY, stage.now);
+    let result = FetchResult { walked, ..empty(&request, Vec::new()) };
+    stage.planner.answered(&request, &result, PartitionSet::EMPTY, stage.now);
     assert_eq!(stage.planner.missed, PartitionSet::ALL.without(few));
     assert!(stage.begin().is_some());
 }
@@ -84,9 +84,9 @@ async fn what_a_poll_has_found_is_followed_by_more_fetches() {
         stage.fetch_of(PartitionSet::ALL, &[], (0, false));
         stage.advance();
         let request = stage.begin().expect("a poll fetches");
-        assert!(!request.asked);
-        let result = FetchResult { new, ..empty(request, vec![fixtures::record(1, "a").into()]) };
-        stage.take(&result, admitted);
+        assert!(!request.is_asked());
+        let result = FetchResult { new, ..empty(&request, vec![fixtures::record(1, "a").into()]) };
+        stage.take(&request, &result, admitted);
         assert_eq!(stage.planner.listening.next().is_some(), follows, "{new} {admitted}");
     }
 }
@@ -98,7 +98,7 @@ async fn the_number_of_a_settle_goes_with_the_next_fetch() {
         let mut stage = Stage::new();
         stage.planner.settle_begins();
         stage.planner.settle_ends(number);
-        stage.begin().unwrap().reading
+        stage.begin().unwrap().reading()
     };
     assert_ne!(reading(Some((7, Server::default()))), reading(None));
 }

@@ -68,9 +68,9 @@ async fn a_listed_lane_without_its_record_goes_on_once_that_is_durable() {
     stage.list(&stops);
     stage.lanes.resume_unstopped(&stops, |_| true);
     assert_eq!(stage.waiting(), [(1, "other")]);
-    assert!(stage.lanes.0.stop_of(LaneId(0)).is_some());
+    assert!(stage.lanes.stop_of(LaneId(0)).is_some());
     stage.wishes();
     stage.settle(0);
-    assert_eq!(stage.lanes.0.stop_of(LaneId(0)), None);
+    assert_eq!(stage.lanes.stop_of(LaneId(0)), None);
     assert!(stage.wishes().fetch);
 }

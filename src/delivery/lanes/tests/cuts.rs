@@ -21,12 +21,12 @@ async fn a_handler_is_cut_by_the_lanes_with_the_youngest_heads() {
     for (id, key) in [(1, "a"), (2, "b"), (3, "c"), (4, "a"), (5, "b"), (6, "c")] {
         stage.fetch(id, key);
     }
-    stage.lanes.cut_handler(1, 0);
+    stage.lanes.cut_handler(1, 0, &[]);
     assert_eq!(in_memory(&stage).len(), 6, "another handler");
     assert_eq!([0, 1].map(|number| stage.lanes.of_handler(number)), [6, 0]);
-    stage.lanes.cut_handler(0, 6);
+    stage.lanes.cut_handler(0, 6, &[]);
     assert_eq!(in_memory(&stage).len(), 6, "it has no more than its share");
-    stage.lanes.cut_handler(0, 3);
+    stage.lanes.cut_handler(0, 3, &[]);
     assert_eq!(in_memory(&stage), [1, 4]);
 }
 
@@ -62,7 +62,7 @@ async fn only_what_is_in_closed_partitions_is_abandoned() {
     stage.list(&["b", "c"].map(|key| stop(key, StopReason::Releasing, 10)));
     stage.lanes.close(|partition| partition != Partition::of("b"));
     assert_eq!((in_memory(&stage), stage.lanes.releasing()), (vec![1, 3], set("c")));
-    let care = |stage: &Stage, key, id| stage.lanes.0.suspects.care(Partition::of(key), Some(id));
+    let care = |stage: &Stage, key, id| stage.lanes.suspects.care(Partition::of(key), Some(id));
     assert_eq!((care(&stage, "b", 9), care(&stage, "c", 8)), (Care::Usual, Care::Alone));
     assert_eq!(stage.wishes().missed, set("b"));
 }

@@ -1,6 +1,7 @@
 //! How lanes stop, go on and wait for their writes, driven as the dispatcher does.
 
 mod cuts;
+mod order;
 mod releases;
 mod runs;
 mod stops;
@@ -9,12 +10,19 @@ use std::sync::Arc;
 
 use super::*;
 use crate::{
-    delivery::{fixtures, work::Item},
+    delivery::{
+        fixtures,
+        outcome::Outcome,
+        scope::{Keys, Scope},
+        work::{Batch, Item, Write},
+    },
     handler::{BatchCall, BatchResults, BoxFuture, Entry, Form, States},
-    model::instance::Generation,
-    rules::crashes::Care,
+    model::{
+        instance::Generation,
+        record::{Settlement, Stop, StopReason},
+    },
     state::ownership::Ownership,
-    store::{FenceRow, Transacted, TransactionalRun, Work},
+    store::{FenceRow, Settled, Transacted, TransactionalRun, Work},
 };
 
 /// The lanes of an instance that owns all partitions, and the writes that they have asked for.
@@ -114,13 +122,15 @@ impl Stage {
 
     /// Takes over a list of stops, read by a fetch of its own.
     fn list(&mut self, stops: &[Stop]) {
-        let (seq, _) = self.lanes.begin_fetch();
+        let seq = self.lanes.begin_fetch().seq;
         self.lanes.take_stops(stops, seq, &Scope { partitions: PartitionSet::ALL, ..Scope::default() });
         self.lanes.end_fetch();
     }
 
     fn is_empty(&self) -> bool {
-        self.lanes.0.table.len() == 0 && self.lanes.in_memory() == (0, 0) && self.ownership.permits_out() == 0
+        self.lanes.table.len() == 0
+            && self.lanes.in_memory() == InMemory::default()
+            && self.ownership.permits_out() == 0
     }
 }
 
@@ -175,7 +185,7 @@ async fn nothing_is_kept_of_lanes_whose_records_are_delivered() {
     let mut stage = Stage::new();
     (1..=9).for_each(|id| stage.fetch(id, if id % 2 == 0 { "a" } else { "b" }));
     stage.run(completed);
-    assert_eq!(stage.lanes.in_memory().0, 9, "they are in memory until they are durable");
+    assert_eq!(stage.lanes.in_memory().records, 9, "they are in memory until they are durable");
     stage.settle(0);
     assert!(stage.is_empty());
 }
@@ -188,11 +198,11 @@ async fn what_would_overtake_a_hold_is_missed() {
     stage.run(retried);
     stage.fetch(3, "a");
     assert_eq!(stage.waiting(), [(1, "retry"), (2, "hold"), (3, "hold")]);
-    stage.lanes.0.resume(LaneId(0), 1);
+    stage.lanes.resume(LaneId(0), 1);
     stage.wishes();
     stage.fetch(4, "a");
     assert!(missed(&mut stage), "it would be delivered before the second");
-    assert!(!stage.lanes.0.memory.knows(4));
+    assert!(!stage.lanes.memory.knows(4));
     stage.settle(0);
     assert!(stage.wishes().fetch, "the lane goes on: it is to be fetched");
     stage.fetch(4, "a");
@@ -205,11 +215,11 @@ async fn a_record_that_stops_its_lane_no_more_leaves_the_stop_of_a_later_one() {
     let mut stage = Stage::new();
     stage.fetch(1, "a");
     stage.run(retried);
-    stage.lanes.0.stop(LaneId(0), 2, StopReason::Blocked);
-    stage.lanes.0.resume(LaneId(0), 1);
-    assert_eq!(stage.lanes.0.stop_of(LaneId(0)).map(|stop| stop.record), Some(2));
-    stage.lanes.0.resume(LaneId(0), 2);
-    assert_eq!(stage.lanes.0.stop_of(LaneId(0)), None);
+    stage.lanes.stop(LaneId(0), 2, StopReason::Blocked);
+    stage.lanes.resume(LaneId(0), 1);
+    assert_eq!(stage.lanes.stop_of(LaneId(0)).map(|stop| stop.record), Some(2));
+    stage.lanes.resume(LaneId(0), 2);
+    assert_eq!(stage.lanes.stop_of(LaneId(0)), None);
 }
 
 /// Another process has released the lane meanwhile: the record that was not held is pending.
@@ -231,7 +241,7 @@ async fn a_list_without_a_durable_stop_releases_its_lane() {
     stage.fetch(1, "a");
     stage.run(retried);
     stage.list(&[]);
-    assert!(stage.lanes.0.stop_of(LaneId(0)).is_some(), "the stop is not written yet");
+    assert!(stage.lanes.stop_of(LaneId(0)).is_some(), "the stop is not written yet");
     stage.settle(0);
     stage.wishes();
     stage.list(&[]);
@@ -284,7 +294,7 @@ async fn what_waits_in_a_closed_partition_is_given_up_and_what_runs_is_not() {
     stage.fetch(2, "a");
     stage.lanes.close(|partition| partition == Partition::of("b"));
     assert_eq!(stage.ownership.permits(Partition::of("a")), 1, "of the record that runs");
-    assert!(!stage.lanes.0.memory.knows(2) && stage.lanes.0.memory.knows(3));
+    assert!(!stage.lanes.memory.knows(2) && stage.lanes.memory.knows(3));
     assert_eq!(stage.wishes().missed, [Partition::of("a")].into_iter().collect());
     drop(running);
     assert_eq!(stage.ownership.permits(Partition::of("a")), 0);
@@ -303,7 +313,7 @@ async fn what_was_on_its_way_to_be_held_when_its_lane_went_on_is_fetched_again()
     assert_eq!(stage.waiting(), [(2, "hold")]);
     stage.run(|_| Outcome::Written);
     stage.wishes();
-    let (_, left_out) = stage.lanes.begin_fetch();
+    let left_out = stage.lanes.begin_fetch().skip;
     assert_eq!(left_out, [2]);
     stage.lanes.end_fetch();
     stage.settle(0);
@@ -334,12 +344,12 @@ async fn a_resume_that_is_written_twice_leaves_the_stop_that_came_in_between() {
     stage.writes.splice(..0, stop);
     stage.settle(0);
     stage.list(&stops);
-    assert!(stage.lanes.0.table.stop_of(&stops[0].lane).is_some());
+    assert!(stage.lanes.table.stop_of(&stops[0].lane).is_some());
 }
 
 /// The records in memory, by id.
 fn in_memory(stage: &Stage) -> Vec<RecordId> {
-    let mut ids = stage.lanes.0.memory.ids();
+    let mut ids = stage.lanes.memory.ids();
     ids.sort_unstable();
     ids
 }

@@ -143,7 +143,7 @@ impl World {
             (self.closed, self.generation) = (false, self.generation + 1);
         }
         let with_stops = with_stops || self.read_for != self.generation;
-        let (seq, skip) = self.lanes.begin_fetch();
+        let FetchStart { seq, skip, .. } = self.lanes.begin_fetch();
         let of = if with_stops { PartitionSet::ALL } else { PartitionSet::EMPTY };
         let stop = |(key, record): (&&'static str, &RecordId)| Stop {
             lane: fixtures::record(*record, key).lane(),
@@ -260,7 +260,7 @@ impl World {
         assert_eq!(self.rows, BTreeMap::new(), "everything is delivered");
         self.take(Step::FetchEnds);
         self.take(Step::SettleEnds);
-        assert_eq!((self.lanes.in_memory(), self.lanes.0.table.len()), ((0, 0), 0));
+        assert_eq!((self.lanes.in_memory(), self.lanes.table.len()), (InMemory::default(), 0));
         assert_eq!(self.ownership.permits_out(), 0);
     }
 }

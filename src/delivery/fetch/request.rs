@@ -1,0 +1,130 @@
+//! What a fetch is asked to read, and what it brings.
+
+use std::{sync::Arc, time::Duration};
+
+use super::lookahead::{Found, Round};
+use crate::{
+    delivery::{outage::Search, scope::Scope},
+    handler::Groups,
+    model::{
+        instance::Generation,
+        name::Name,
+        record::{Record, RecordId, Stop},
+    },
+    partition::{Partition, PartitionSet},
+    rules::reading::Reading,
+    store::{Handlers, StoreError, Suspicion},
+};
+
+/// How a fetch finds pending records. Stops and due records are read alike by all kinds.
+pub(in crate::delivery) enum Kind {
+    /// Everything that is not hot, in id order from the low watermark.
+    All {
+        reading: Box<Reading>,
+        /// Whether this process has a reason to fetch. Without one, the fetch ends early if `version` is unchanged.
+        asked: bool,
+        /// The version of the database at the last such fetch.
+        version: Option<i64>,
+    },
+    /// A hot partition or a hot handler, each partition from its head.
+    Part,
+    /// Records behind a backlog, out of turn.
+    Lookahead(Round),
+}
+
+pub(in crate::delivery) struct FetchRequest {
+    pub(in crate::delivery) kind: Kind,
+    pub(in crate::delivery) seq: u64,
+    /// When the fetch began, on the clock. Deadlines count from here, so that none is taken as later than it is.
+    pub(in crate::delivery) began: Duration,
+    pub(in crate::delivery) partitions: PartitionSet,
+    /// The number of the partition whose turn is first, if pending records are read by partition.
+    pub(super) first: u8,
+    /// The same for due records. `None` if they are not read.
+    pub(super) first_due: Option<u8>,
+    /// The stops that are read first. Nothing is known of its partitions yet, so their suspicions are read too.
+    pub(super) stops: Scope,
+    /// The generations of the partitions in `stops`.
+    pub(super) generations: Vec<(Partition, Generation)>,
+    pub(in crate::delivery) skip: Vec<RecordId>,
+    pub(super) limit: usize,
+    /// The most payload bytes.
+    pub(super) bytes: usize,
+    /// A group goes by its first member.
+    pub(super) handlers: Handlers,
+}
+
+/// The stored handler ids whose records a fetch reads.
+pub(in crate::delivery) struct Selection {
+    /// The handlers of pending records.
+    pub(in crate::delivery) pending: Handlers,
+    /// Those of them whose due records are left out.
+    pub(in crate::delivery) not_due: Vec<Name>,
+    /// Which ids share lanes.
+    pub(in crate::delivery) groups: Arc<Groups>,
+    /// A probe of a handler that is left out, and the partitions in which to look for it.
+    pub(in crate::delivery) probe: Option<(Search, PartitionSet)>,
+}
+
+#[derive(Default)]
+pub(in crate::delivery) struct FetchResult {
+    pub(in crate::delivery) stops: Vec<Stop>,
+    /// What `stops` and `suspicions` cover. Partitions with many stops take several fetches.
+    pub(in crate::delivery) scope: Scope,
+    pub(in crate::delivery) suspicions: Vec<Suspicion>,
+    pub(in crate::delivery) records: Vec<Arc<Record>>,
+    /// The number of the handler for which a probe was sought, and the probe.
+    pub(in crate::delivery) probe: Option<(usize, Option<Arc<Record>>)>,
+    /// Whether pending records are among the records.
+    pub(super) new: bool,
+    /// Whether the limit cut the fetch short: fetch again at once.
+    pub(super) more: bool,
+    /// If it cut the due records short, the partition whose turn is next.
+    pub(super) next_due: Option<u8>,
+    pub(in crate::delivery) error: Option<StoreError>,
+    /// The number of partitions whose heads were searched for, and the time that it took.
+    pub(super) walked: Option<(usize, Duration)>,
+    /// The number of changes of the cluster, if the fetch has read it.
+    pub(in crate::delivery) cluster_changes: Option<i64>,
+    /// Where a fetch of [`Kind::All`] has ended, and the version of the database before it.
+    pub(super) reading: Option<Box<Reading>>,
+    pub(super) version: Option<i64>,
+    /// What a [`Kind::Lookahead`] has learned besides its records.
+    pub(in crate::delivery) found: Found,
+}
+
+impl FetchRequest {
+    /// The partitions in the order in which they are served.
+    pub(super) fn turns(&self) -> Vec<Partition> {
+        let mut order = Vec::from_iter(self.partitions.iter());
+        let behind = order.partition_point(|partition| partition.number() < self.first);
+        order.rotate_left(behind);
+        order
+    }
+
+    /// Whether the result has all that some hot partitions have.
+    pub(in crate::delivery) fn is_exhausted_by(&self, result: &FetchResult) -> bool {
+        matches!(self.kind, Kind::Part) && !result.more && self.handlers == Handlers::Every
+    }
+
+    /// Whether only a commit of another connection could give this fetch something to read.
+    pub(super) fn is_speculative(&self) -> bool {
+        matches!(self.kind, Kind::All { asked: false, .. })
+            && self.first_due.is_none()
+            && self.stops.is_empty()
+    }
+
+    /// The stored ids to fetch. Ids that share lanes are always fetched together, or one would overtake another.
+    pub(in crate::delivery) fn stored_handlers(&self, groups: &Groups) -> Handlers {
+        let (named, takes_named) = match &self.handlers {
+            Handlers::Every => return Handlers::Every,
+            Handlers::Only(one) => (std::slice::from_ref(one), true),
+            Handlers::AnyOf(some) => (&some[..], true),
+            Handlers::Except(others) => (&others[..], false),
+        };
+        // Ids that this build lacks cannot be named, so the side that has them is described by the other.
+        let (members, others, has_unknown) = groups.split(named);
+        let listed = if has_unknown { others } else { members };
+        if takes_named == has_unknown { Handlers::Except(listed) } else { Handlers::AnyOf(listed) }
+    }
+}

@@ -1,0 +1,226 @@
+//! The lanes: the records in memory by key and handler, and what keeps each lane in order.
+
+mod admission;
+mod fetches;
+mod intake;
+mod lane;
+mod limits;
+mod lists;
+mod memory;
+mod names;
+mod outcomes;
+mod parked;
+mod ready;
+mod releases;
+mod requeue;
+mod stop;
+mod survey;
+mod suspects;
+mod table;
+mod turns;
+mod wishes;
+
+use std::time::Duration;
+
+use tokio::time::Instant;
+
+use self::{
+    fetches::Fetches, memory::Memory, names::Names, parked::Parked, ready::Ready, releases::Releases,
+    suspects::Suspects, table::LaneTable,
+};
+pub(super) use self::{parked::REVIEWED_AT_ONCE, survey::Survey, wishes::Wishes};
+use super::{
+    outage::Review,
+    outcome::Run,
+    shares::{Shares, Vacancy},
+    work::{FetchStart, InMemory, LaneId},
+};
+use crate::{
+    handler::Groups,
+    model::record::{Change, Lane, Record, RecordId},
+    partition::{Partition, PartitionSet},
+    rules::crashes::Care,
+    store::Suspicion,
+    telemetry::Signal,
+};
+
+/// The lanes of one instance. No async, no IO, no clock: what they want of other stations becomes a wish.
+pub(super) struct Lanes {
+    /// The lanes in memory. Added by `admit` and the lists of stops, removed once idle.
+    table: LaneTable,
+    /// Which stored lanes share a lane in memory. Written from the lists of stops.
+    names: Names,
+    /// The lanes that may run. Offered whenever a lane may have become ready, popped by `next_run`.
+    ready: Ready,
+    /// The records in memory. Added by `admit`, removed when their outcome is durable or they are requeued.
+    memory: Memory,
+    /// The lanes whose rows in the fetch under way are stale. Begun and ended by the dispatcher with each
+    /// fetch.
+    fetches: Fetches,
+    /// Lanes whose held records return in steps. Written from the lists of stops, until a list lacks the
+    /// lane.
+    releases: Releases,
+    /// Records and partitions that may have crashed earlier owners. Written from the lists of suspicions.
+    suspects: Suspects,
+    /// What the lanes want of other stations. Taken by the dispatcher after each event.
+    wishes: Wishes,
+    /// Whether a record was missed because its detached lane has yet to drain. Set by `admit`, cleared by `begin_fetch`.
+    is_rejoining: bool,
+}
+
+impl Lanes {
+    /// A record that has met `max_crashes` crashes fails.
+    pub(super) fn new(max_crashes: u32, shares: Shares, groups: Groups) -> Self {
+        Self {
+            names: Names::new(groups),
+            table: LaneTable::default(),
+            memory: Memory::new(shares.limits()),
+            ready: Ready::new(shares),
+            fetches: Fetches::default(),
+            releases: Releases::default(),
+            suspects: Suspects::new(max_crashes),
+            wishes: Wishes::default(),
+            is_rejoining: false,
+        }
+    }
+
+    /// The wishes since the last call.
+    pub(super) fn take_wishes(&mut self) -> Wishes {
+        self.stop_unroutable_lanes();
+        // The next event is likely to bring about as many writes.
+        let next = Wishes { writes: Vec::with_capacity(self.wishes.writes.len()), ..Wishes::default() };
+        std::mem::replace(&mut self.wishes, next)
+    }
+
+    pub(super) fn in_memory(&self) -> InMemory {
+        InMemory { records: self.memory.records(), bytes: self.memory.bytes() }
+    }
+
+    pub(super) fn partition_of(&self, lane: LaneId) -> Option<Partition> {
+        self.table.get(lane).map(|state| state.name.partition)
+    }
+
+    pub(super) fn begin_fetch(&mut self) -> FetchStart {
+        self.is_rejoining = false;
+        FetchStart { seq: self.fetches.begin(), skip: self.memory.ids(), bytes: self.memory.bytes() }
+    }
+
+    /// The records of the fetch were admitted, or the fetch has failed.
+    pub(super) fn end_fetch(&mut self) {
+        self.fetches.end();
+    }
+
+    /// A fetch has brought all that was pending in these partitions.
+    pub(super) fn fetched_all_of(&mut self, partitions: PartitionSet) {
+        self.releases.see(partitions);
+    }
+
+    /// The partitions with lanes that are released in steps.
+    pub(super) fn releasing(&self) -> PartitionSet {
+        self.releases.partitions()
+    }
+
+    /// Takes over the suspicions of these partitions: what may have crashed their earlier owners.
+    pub(super) fn take_suspicions(&mut self, list: &[Suspicion], of: PartitionSet, now: Instant) {
+        let partitions = self.suspects.take_list(of, list, now);
+        if !partitions.is_empty() {
+            self.wishes.signals.push(Signal::CrashesSuspected { partitions });
+        }
+    }
+
+    /// Some fetched records of these partitions were not admitted.
+    pub(super) fn mark_missed(&mut self, partitions: PartitionSet) {
+        self.wishes.missed = self.wishes.missed.union(partitions);
+    }
+
+    /// The next run of a ready lane.
+    pub(super) fn next_run(&mut self, vacancy: Vacancy, now: Instant) -> Option<Run> {
+        self.ready.pass_turns_on(&mut self.table, |record| self.suspects.company(record));
+        self.ready.next_run(&mut self.table, vacancy, now)
+    }
+
+    /// When the next waiting lane may run, if only its rate delays it.
+    pub(super) fn next_start(&self) -> Option<Instant> {
+        self.ready.next_start()
+    }
+
+    /// Asks for the next steps of releases, at least `pause` after the last steps. Returns whether a lane is
+    /// released in steps.
+    pub(super) fn ask_for_steps(&mut self, pause: Duration, now: Instant) -> bool {
+        if self.releases.is_empty() {
+            return false;
+        }
+        let table = &self.table;
+        let has_few = |lane: &Lane, most| {
+            let state = table.of(lane).and_then(|lane| table.get(lane));
+            state.is_none_or(|state| state.queue.len() <= most && state.holds == 0)
+        };
+        for (lane, record) in self.releases.due(pause, now, has_few) {
+            let lane = self.table.of_or_insert(&lane);
+            self.write_lane(lane, record, Change::Release);
+        }
+        true
+    }
+
+    /// When to ask for steps again, if the pause delays one.
+    pub(super) fn next_step(&self) -> Option<Instant> {
+        self.releases.next_step()
+    }
+
+    /// Limits the runs of the handlers that ramp up, and lets blocked members of groups run only their probes.
+    pub(super) fn follow_circuits(&mut self, review: &Review) {
+        self.ready.follow_circuits(&self.table, review);
+    }
+
+    /// Lets the lane of an admitted probe run first. Returns the record that the handler will be called with, if any.
+    pub(super) fn lead_with(&mut self, probe: &Record, handler: usize) -> Option<RecordId> {
+        if !self.ready.is_blocked(handler) {
+            return Some(probe.delivery.id);
+        }
+        let lane = self.table.of(&self.names.of(&probe.lane()))?;
+        self.ready.lead_with(self.table.get(lane)?, lane, handler)
+    }
+
+    /// Whether a probe of this handler has yet to be called or to end.
+    pub(super) fn is_probing(&self, handler: usize, probe: RecordId) -> bool {
+        self.is_in_memory(probe) && self.ready.will_call(&self.table, handler, probe)
+    }
+
+    pub(super) fn is_in_memory(&self, id: RecordId) -> bool {
+        self.memory.knows(id)
+    }
+
+    /// The places in memory of the records of the handler with this number.
+    pub(super) fn of_handler(&self, number: usize) -> usize {
+        self.memory.of_handler(number)
+    }
+
+    /// Partitions that were owned for `after` without a crash. They are no longer suspected.
+    pub(super) fn calm(&mut self, after: Duration, now: Instant) -> PartitionSet {
+        let calm = self.suspects.calm(after, now);
+        if !calm.is_empty() {
+            self.review_tracking();
+        }
+        calm
+    }
+
+    /// The stops that are not at work. Another process may have changed any of them.
+    pub(super) fn parked(&mut self) -> &mut Parked {
+        &mut self.table.parked
+    }
+
+    /// Stops tracking the queued records of partitions that are no longer tracked.
+    fn review_tracking(&mut self) {
+        for state in self.table.states_mut() {
+            let care = self.suspects.care(state.name.partition, None);
+            state
+                .queue
+                .iter_mut()
+                .filter(|item| item.care == Care::Tracked)
+                .for_each(|item| item.care = care);
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests;

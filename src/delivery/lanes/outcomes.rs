@@ -1,0 +1,300 @@
+//! From the end of a run until its outcomes are durable: the writes, and the stops that they begin and end.
+
+use std::time::Duration;
+
+use super::{Lanes, stop::StopState};
+use crate::{
+    delivery::{
+        outcome::{LaneRun, Outcome, Run},
+        scope::key_of,
+        work::{Batch, Item, Items, LaneId, Origin, Write},
+    },
+    model::record::{Change, OnFailure, Record, RecordId, Settlement, StopReason},
+    partition::PartitionSet,
+    rules::lifecycle::lane_goes_on,
+    state::ownership::Permit,
+    store::Settled,
+    telemetry::Signal,
+};
+
+impl Lanes {
+    /// Takes over the outcomes of a run.
+    pub(in crate::delivery) fn land(&mut self, run: Run) {
+        self.ready.land(&run);
+        for LaneRun { lane, items, over, .. } in run.lanes {
+            let mut untried = Items::new();
+            let mut lost = false;
+            for (item, outcome) in items {
+                match outcome {
+                    Outcome::Completed => {
+                        self.write_outcome(lane, &item.record, item.permit, Change::Complete);
+                    }
+                    Outcome::Changed(change) => {
+                        self.write_outcome(lane, &item.record, item.permit, *change);
+                    }
+                    Outcome::Written => self.written_by_its_handler(lane, &item),
+                    Outcome::Untried => untried.push(item),
+                    Outcome::Lost => {
+                        self.requeue(item.id());
+                        lost = true;
+                    }
+                    Outcome::Aborted(error) => {
+                        let signal = Signal::StoreFailed { call: error.call, error: error.chain() };
+                        self.wishes.signals.push(signal);
+                        self.wishes.pause = true;
+                        self.requeue(item.id());
+                        lost = true;
+                    }
+                }
+            }
+            if over {
+                self.take_back(lane, untried, lost);
+                if let Some(state) = self.table.get_mut(lane) {
+                    state.running = false;
+                    self.ready.offer(state, lane);
+                }
+                self.table.remove_if_idle(lane);
+            }
+        }
+    }
+
+    pub(super) fn write_outcome(&mut self, lane: LaneId, record: &Record, permit: Permit, change: Change) {
+        let id = record.delivery.id;
+        if !lane_goes_on(&change) {
+            let reason = match change {
+                Change::Retry { .. } => StopReason::Retrying,
+                Change::Unroutable => StopReason::Unroutable,
+                _ => StopReason::Blocked,
+            };
+            self.stop(lane, id, reason);
+        }
+        let passes = matches!(change, Change::Retry { stop: false, .. });
+        self.write(lane, record, change, permit);
+        // The record had stopped its lane for another reason than a failure, or under other settings.
+        if passes && self.stop_of(lane).is_some_and(|stop| stop.record == id) {
+            self.write_lane(lane, id, Change::Resume);
+        }
+    }
+
+    /// The transaction of the handler has completed the record.
+    fn written_by_its_handler(&mut self, lane: LaneId, item: &Item) {
+        let id = item.id();
+        self.suspects.end(id);
+        self.end(id);
+        if item.stops_lane {
+            self.resume(lane, id);
+            self.wishes.read_stops_of(&item.record.lane());
+        }
+    }
+
+    /// Untried records return to the queue, unless their lane is stopped or abandoned.
+    fn take_back(&mut self, lane: LaneId, untried: Items, lost: bool) {
+        let Some(state) = self.table.get_mut(lane) else { return };
+        match state.stop {
+            Some(stop) => {
+                for item in untried {
+                    if item.id() == stop.record {
+                        self.requeue(stop.record);
+                        self.wishes.due = true;
+                    } else {
+                        self.hold(lane, item, stop.record);
+                    }
+                }
+            }
+            None if untried.is_empty() && !lost => {}
+            None => {
+                let given_up = lost || untried.iter().any(|item| !item.permit.is_current());
+                state.queue.insert_many(0, untried);
+                if given_up {
+                    self.abandon(lane);
+                    self.wishes.fetch = true;
+                }
+            }
+        }
+    }
+
+    /// Stops the lane at this record: the queued records are held behind it.
+    pub(super) fn stop(&mut self, lane: LaneId, record: RecordId, reason: StopReason) {
+        let Some(state) = self.table.get_mut(lane) else { return };
+        state.stop = Some(StopState::by_this_instance(record, reason));
+        let queued = std::mem::take(&mut state.queue);
+        if !self.releases.is_empty()
+            && let Some(release) = self.releases.end(&state.name)
+        {
+            self.write_lane(lane, release.record, Change::StopRelease { by: record });
+        }
+        for item in queued {
+            self.hold(lane, item, record);
+        }
+    }
+
+    fn hold(&mut self, lane: LaneId, item: Item, behind: RecordId) {
+        self.write(lane, &item.record, Change::Hold { behind }, item.permit);
+    }
+
+    pub(super) fn write(&mut self, lane: LaneId, record: &Record, change: Change, permit: Permit) {
+        let (id, event) = (record.delivery.id, Some(record.delivery.event_id));
+        self.push_write(lane, Settlement { id, event, failures: record.failures(), change }, Some(permit));
+    }
+
+    /// Writes a change of the lane alone, which is named by the record that stopped it.
+    pub(super) fn write_lane(&mut self, lane: LaneId, id: RecordId, change: Change) {
+        self.push_write(lane, Settlement { id, event: None, failures: 0, change }, None);
+    }
+
+    fn push_write(&mut self, lane: LaneId, settlement: Settlement, permit: Option<Permit>) {
+        if let Some(state) = self.table.get_mut(lane) {
+            state.writes += 1;
+            state.holds += u32::from(matches!(settlement.change, Change::Hold { .. }));
+        }
+        let origin = Origin { lane, permit, pause: Duration::ZERO };
+        self.wishes.writes.push(Write { settlement, origin });
+    }
+
+    /// Takes over the result of a settle.
+    pub(in crate::delivery) fn settled(&mut self, batch: &Batch, settled: &Settled) {
+        let pairs = batch.settlements.iter().zip(&batch.origins);
+        let holds = pairs.filter(|(settlement, _)| matches!(settlement.change, Change::Hold { .. }));
+        if settled.held < holds.clone().count() {
+            // A lane was released meanwhile. Its records are pending and will be fetched.
+            let lanes = holds.filter_map(|(_, origin)| self.table.get(origin.lane));
+            self.wishes.stops.extend(lanes.map(|state| key_of(&state.name)));
+            (self.wishes.missed, self.wishes.fetch) = (PartitionSet::ALL, true);
+        }
+        let mut of_lanes = 0;
+        for (Settlement { id, change, .. }, Origin { lane, pause, .. }) in
+            batch.settlements.iter().zip(&batch.origins)
+        {
+            let (id, lane) = (*id, *lane);
+            if change.is_of_lane() {
+                of_lanes += 1;
+            } else {
+                self.end(id);
+            }
+            self.write_ends(lane, change, !pause.is_zero());
+            self.lane_settled(lane, id, change, settled.releasing > 0);
+            self.table.remove_if_idle(lane);
+        }
+        // Some records were not in the expected state. They have left memory, so a fetch searches for them.
+        if settled.applied + settled.held < batch.len() - of_lanes {
+            self.wishes.missed = PartitionSet::ALL;
+        }
+    }
+
+    /// Applies a durable change to its lane.
+    fn lane_settled(&mut self, lane: LaneId, id: RecordId, change: &Change, releasing: bool) {
+        match change {
+            Change::Complete | Change::StopRelease { .. } => {}
+            Change::Resume | Change::CompleteAndResume | Change::Fail { lane: OnFailure::Continue, .. } => {
+                // Two lists of stops may have asked for the same resume. When the second is durable, the lane
+                // may go on already, or the record may have stopped it again, with a write that is not
+                // durable yet.
+                let came_later = |stop: StopState| stop.durable_since.is_none();
+                if let Some(state) = self.table.get(lane).filter(|_| releasing) {
+                    self.wishes.read_stops_of(&state.name);
+                }
+                if !(matches!(change, Change::Resume) && self.stop_of(lane).is_some_and(came_later)) {
+                    self.resume(lane, id);
+                }
+            }
+            Change::Release => {
+                if let Some(state) = self.table.get(lane) {
+                    self.releases.step_ends(&state.name);
+                    self.fetches.mark_stale(&state.name);
+                    self.wishes.read_stops_of(&state.name);
+                }
+            }
+            Change::Retry { delay, stop, .. } => {
+                if *stop {
+                    self.stop_is_durable(lane, id);
+                }
+                self.wishes.due_in.push(*delay);
+            }
+            Change::Fail { lane: OnFailure::Block, .. } | Change::Unroutable => {
+                self.stop_is_durable(lane, id);
+            }
+            Change::Hold { .. } => {
+                let Some(state) = self.table.get(lane) else { return };
+                self.fetches.mark_stale(&state.name);
+                // A handler's own transaction, which is no settle, has let the lane go on meanwhile. The held
+                // record is pending again, and fetches since then have left it out and may have gone past it.
+                if state.stop.is_none() {
+                    self.wishes.missed.insert(state.name.partition);
+                    self.wishes.fetch = true;
+                }
+            }
+        }
+    }
+
+    /// The database refuses a write of this lane for the first time. Until the write is durable, no record of
+    /// the lane runs, because a later record would be delivered before an earlier one is settled.
+    pub(in crate::delivery) fn refused(&mut self, lane: LaneId) {
+        if let Some(state) = self.table.get_mut(lane) {
+            state.refused += 1;
+        }
+    }
+
+    /// A refused write is given up, because another instance may own its partition.
+    pub(in crate::delivery) fn write_given_up(&mut self, Write { settlement, origin }: Write) {
+        self.write_ends(origin.lane, &settlement.change, !origin.pause.is_zero());
+        self.requeue(settlement.id);
+        self.table.remove_if_idle(origin.lane);
+    }
+
+    /// A write of the lane is durable or given up. `was_refused`: the database had refused it before.
+    fn write_ends(&mut self, lane: LaneId, change: &Change, was_refused: bool) {
+        let Some(state) = self.table.get_mut(lane) else { return };
+        state.writes = state.writes.saturating_sub(1);
+        state.holds = state.holds.saturating_sub(u32::from(matches!(change, Change::Hold { .. })));
+        state.refused = state.refused.saturating_sub(u32::from(was_refused));
+        if was_refused || state.writes == 0 {
+            self.ready.offer(state, lane);
+        }
+    }
+
+    pub(super) fn stop_of(&self, lane: LaneId) -> Option<StopState> {
+        self.table.get(lane).and_then(|state| state.stop)
+    }
+
+    fn stop_is_durable(&mut self, lane: LaneId, record: RecordId) {
+        let seq = self.fetches.seq();
+        let stop = self.table.get_mut(lane).and_then(|state| state.stop.as_mut());
+        if let Some(stop) = stop.filter(|stop| stop.record == record) {
+            stop.durable_since = Some(seq);
+        }
+    }
+
+    /// The record no longer stops its lane. Unless another record stops the lane, the lane goes on from its
+    /// head in the database.
+    fn resume(&mut self, lane: LaneId, record: RecordId) {
+        if self.stop_of(lane).is_some_and(|stop| stop.record == record) {
+            self.end_stop(lane);
+            self.wishes.fetch = true;
+        }
+    }
+
+    pub(super) fn end_stop(&mut self, lane: LaneId) {
+        match self.table.get_mut(lane) {
+            Some(state) => {
+                self.wishes.missed.insert(state.name.partition);
+                self.fetches.mark_stale(&state.name);
+                state.stop = None;
+                if self.names.is_detached(&state.name) {
+                    self.wishes.read_stops_of(&state.name);
+                }
+            }
+            None => self.wishes.missed = PartitionSet::ALL,
+        }
+        self.table.remove_if_idle(lane);
+    }
+
+    /// The outcome of the record is durable.
+    fn end(&mut self, id: RecordId) {
+        if self.suspects.end(id) {
+            self.wishes.tracks_ended.push(id);
+        }
+        if self.remove(id).is_some_and(|partition| self.suspects.settled(partition)) {
+            self.review_tracking();
+        }
+    }
+}

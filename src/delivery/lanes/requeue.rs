@@ -1,0 +1,77 @@
+//! Records that leave memory undelivered. They are still pending in the table, and are fetched again.
+
+use super::{Lanes, lane::LaneState};
+use crate::{
+    delivery::work::{Items, LaneId},
+    model::record::RecordId,
+    partition::{Partition, PartitionSet},
+};
+
+impl Lanes {
+    pub(super) fn remove(&mut self, id: RecordId) -> Option<Partition> {
+        self.wishes.fetch |= self.is_rejoining;
+        self.ready.remove(id);
+        self.memory.remove(id)
+    }
+
+    /// Removes the record from memory. The next fetch may bring it again.
+    pub(super) fn requeue(&mut self, id: RecordId) {
+        match self.remove(id) {
+            Some(partition) => self.wishes.missed.insert(partition),
+            None => self.wishes.missed = PartitionSet::ALL,
+        }
+    }
+
+    /// Requeues the queued records of a lane; they are still in the database.
+    pub(super) fn abandon(&mut self, lane: LaneId) {
+        let Some(state) = self.table.get_mut(lane) else { return };
+        self.fetches.mark_stale(&state.name);
+        let queued = std::mem::take(&mut state.queue);
+        queued.iter().for_each(|item| self.requeue(item.id()));
+        self.table.remove_if_idle(lane);
+    }
+
+    /// Cuts queues of at least `share` records to half of that. Returns their partitions.
+    pub(in crate::delivery) fn cut_queues(&mut self, share: usize) -> PartitionSet {
+        let long = self.table.iter().filter(|(_, state)| state.queue.len() >= share);
+        let long: Vec<LaneId> = long.map(|(lane, _)| lane).collect();
+        let mut cut = PartitionSet::EMPTY;
+        for lane in long {
+            let Some(state) = self.table.get_mut(lane) else { continue };
+            self.fetches.mark_stale(&state.name);
+            cut.insert(state.name.partition);
+            let rest: Items = state.queue.drain(share / 2..).collect();
+            rest.iter().for_each(|item| self.requeue(item.id()));
+        }
+        cut
+    }
+
+    /// Requeues queued records of a handler until its records take at most `share` places in memory. The lanes
+    /// with the oldest heads keep their queues, and so do those that begin with one of the `probes`.
+    pub(in crate::delivery) fn cut_handler(&mut self, number: usize, share: usize, probes: &[RecordId]) {
+        let is_of =
+            |state: &LaneState| state.entry.as_ref().is_some_and(|entry| entry.group_number == number);
+        let lanes = self.table.iter().filter(|(_, state)| is_of(state));
+        let mut lanes: Vec<_> = lanes.filter_map(|(lane, state)| Some((state.head()?, lane))).collect();
+        lanes.retain(|(head, _)| !probes.contains(head));
+        lanes.sort_unstable_by_key(|(head, _)| *head);
+        while self.memory.of_handler(number) > share
+            && let Some((_, lane)) = lanes.pop()
+        {
+            self.abandon(lane);
+        }
+    }
+
+    /// Abandons the queues, stops and suspicions of partitions that are not open.
+    pub(in crate::delivery) fn close(&mut self, is_open: impl Fn(Partition) -> bool) {
+        self.suspects.end_where(|partition| !is_open(partition));
+        self.releases.end_where(|lane| !is_open(lane.partition));
+        let closed = self.table.iter().filter(|(_, state)| !is_open(state.name.partition));
+        let closed: Vec<LaneId> = closed.map(|(lane, _)| lane).collect();
+        for lane in closed {
+            self.end_stop(lane);
+            self.abandon(lane);
+        }
+        self.table.parked.close(is_open);
+    }
+}
