@@ -45,7 +45,7 @@ pub(super) struct Plan {
 impl Findings {
     /// `period` is the age of the oldest delivery to repeat.
     pub(super) fn add(&mut self, row: &HistoryRow, table: History, period: Duration) {
-        if row.is_dead_letter {
+        if row.by_fallback {
             return;
         }
         let hash = |name: &Name| self.hasher.hash_one(name);
@@ -101,7 +101,7 @@ mod tests {
             let lane = Lane { partition: Partition::of("a"), key: "a".into(), handler: "books".into() };
             let completed = at.map(|at| (Duration::from_millis(9_000 - at), at as i64 * 1_000));
             let row =
-                HistoryRow { id, lane, event_id: Uuid::from_u128(event), completed, is_dead_letter: false };
+                HistoryRow { id, lane, event_id: Uuid::from_u128(event), completed, by_fallback: false };
             findings.add(&row, History::Archive, Duration::from_secs(8));
         }
         let Plan { records, keys_with_newer_records } = findings.plan();

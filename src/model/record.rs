@@ -308,6 +308,11 @@ pub enum Change {
     Complete,
     /// Completed, and the lane that this record had stopped goes on: its held records return.
     CompleteAndResume,
+    /// Completed by its fallback, so a replay leaves it out.
+    CompleteByFallback {
+        /// Whether the record had stopped its lane, which now resumes.
+        resume: bool,
+    },
     /// The lane that this record had stopped goes on (the record was completed by the transaction of its
     /// handler, or this build knows its handler): its held records return.
     Resume,

@@ -39,6 +39,8 @@ pub enum WarningKind {
     Policies,
     /// The tables or routines that this connection finds are not all in the expected schema.
     Location,
+    /// A migration has left an index to be rebuilt.
+    Index,
 }
 
 /// The checks that are repeated while the workers run.

@@ -142,6 +142,8 @@ pub struct ClaimOutcome {
 pub enum ClaimEnd {
     /// Completed: the row is deleted, archived or kept, as configured.
     Complete,
+    /// Completed by its fallback, so a replay leaves it out.
+    CompleteByFallback,
     /// Pending again: its handler was not called.
     Release,
     /// Another attempt follows after the delay.

@@ -115,8 +115,8 @@ pub struct HistoryRow {
     pub event_id: Uuid,
     /// The time since its completion, and that moment in microseconds, which is only compared with other rows.
     pub completed: Option<(Duration, i64)>,
-    /// Whether it was completed by moving it to the dead letters.
-    pub is_dead_letter: bool,
+    /// Whether a fallback has completed it, such as the dead letter table.
+    pub by_fallback: bool,
 }
 
 /// The cost of these calls does not grow with the backlog.

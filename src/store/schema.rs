@@ -8,8 +8,8 @@ use super::{SchemaError, StoreError};
 
 /// The versions of the schema that this build works with. The migrations of this build make the version
 /// before the last one. A migration only adds, and the build before works without the additions, so each
-/// build works with the version after its own. Version 7 has only routines for SQL producers, so workers do not need it.
-pub(crate) const SCHEMA_VERSIONS: RangeInclusive<i64> = 6..=8;
+/// build works with the version after its own. Workers need neither the routines of version 7 nor the additions of 8.
+pub(crate) const SCHEMA_VERSIONS: RangeInclusive<i64> = 6..=9;
 
 /// The calls of the schema.
 #[async_trait]

@@ -74,6 +74,7 @@ macro_rules! by_sql {
                 tables_that_differ_are_refused_with_what_they_lack
                 a_migration_that_cannot_succeed_fails_at_once
                 a_schema_one_version_ahead_is_accepted
+                fallbacks_are_marked_from_version_8_on
             }
         }
     };

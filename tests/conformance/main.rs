@@ -95,6 +95,7 @@ mod postgres {
             a_json_payload_may_have_an_escaped_nul
             routines_follow_their_schema_when_it_is_renamed
             routines_follow_their_schema_through_a_dump
+            a_large_table_gets_the_key_index_without_blocking_producers
             an_upgrade_stays_in_the_schema_of_the_tables
             an_upgrade_keeps_grants_and_a_security_definer
         }

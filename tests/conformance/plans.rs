@@ -290,5 +290,7 @@ pub(crate) async fn partitions_are_read_by_their_index_beside_a_hot_key(outbox: 
         PostgresTarget::execute(&mut tx, format!("PREPARE {name} AS {sql}")).await.unwrap();
         let plan = PostgresTarget::plan(&mut tx, &format!("EXECUTE {name} {values}")).await.join("\n");
         assert!(plan.contains("record_pending"), "{name}: {plan}");
+        let finds_key = plan.lines().any(|line| line.contains("Index Cond") && line.contains("hashtext"));
+        assert_eq!(finds_key, name == "first_passed", "{name}: {plan}");
     }
 }

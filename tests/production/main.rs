@@ -143,6 +143,7 @@ cases! {
         records_are_found_by_event_stage_and_held_count
     }
     replays {
+        a_replay_leaves_out_what_a_fallback_has_completed
         a_replay_repeats_each_kept_delivery_once_in_order
         a_replay_repeats_each_archived_delivery_once_in_order
     }

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use keylane::{
-    Completed, HandlerError,
+    Completed, HandlerError, Mode, ScheduleOptions,
     admin::{Admin, Filter},
 };
 
@@ -60,4 +60,35 @@ async fn repeats_each_delivery<T: User>(stage: &mut Stage<T>, completed: Complet
         until_idle(&admin).await;
         assert_eq!(ledger.done_of("a"), delivered.repeat(round));
     }
+}
+
+/// Event 2 expires and event 3 fails. An operator discards both dead letters.
+pub(crate) async fn a_replay_leaves_out_what_a_fallback_has_completed<T: User>(stage: &mut Stage<T>) {
+    let (ledger, mut delivered) = (Ledger::default(), 0);
+    for mode in [Mode::Partitioned, Mode::Claimed] {
+        for completed in [Completed::Keep, Completed::Archive] {
+            (stage.config.mode, stage.config.retention.completed) = (mode, completed);
+            let handler = ledger.handler("books", |event, _| match event.number {
+                3 => Err(HandlerError::permanent("no")),
+                _ => Ok(()),
+            });
+            let outbox = stage.outbox([handler.dead_letter_table()]).await;
+            let scheduled = outbox.transaction(async |tx| {
+                let expiring = ScheduleOptions::new().expires_after(Duration::from_millis(1));
+                outbox.schedule(tx, &placed("a", 1)).await?;
+                outbox.schedule_with(tx, &placed("a", 2), expiring).await?;
+                outbox.schedule(tx, &placed("a", 3)).await
+            });
+            scheduled.await.unwrap();
+            tokio::time::sleep(Duration::from_millis(10)).await;
+            let (admin, running) = (outbox.admin(), outbox.start().await.unwrap());
+            until_idle(&admin).await;
+            admin.discard_dead_letters(&Filter::all(), 0).await.unwrap();
+            delivered += 1;
+            assert_eq!(replay(&admin).await, delivered, "{mode:?}, {completed:?}");
+            until_idle(&admin).await;
+            running.shutdown().await;
+        }
+    }
+    assert_eq!(ledger.done_of("a"), [1; 14]);
 }

@@ -91,9 +91,9 @@ pub(super) async fn decide(
     context.ended(entry, record, attempt, (flight.started(), flight.queued_for(lane)));
     report(record, failures, step, &error, entry, context);
     track_wait(record, step, (waiting.unwrap_or(Waiting::Retry), &error), policy.unavailable_alarm, context);
-    // `Step::Fallback` has no change, and the block above has replaced it.
     let change = lifecycle::change(step, stops_lane, entry.lane_rules, &error);
-    Outcome::of(change.unwrap_or(Change::Complete))
+    let by_fallback = Change::CompleteByFallback { resume: stops_lane };
+    Outcome::of(change.filter(|_| attempt != Attempt::Fallback).unwrap_or(by_fallback))
 }
 
 /// Whether a call has timed out after it lost time to a suspension, which is not its failure.

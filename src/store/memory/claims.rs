@@ -135,6 +135,10 @@ impl Outbox {
         let failures = self.records.get(*id).map_or(0, |row| row.attempts);
         let written = match end {
             ClaimEnd::Complete => self.complete(*id, failures, completed, now),
+            ClaimEnd::CompleteByFallback => {
+                self.records.mark_fallback(*id);
+                self.complete(*id, failures, completed, now)
+            }
             ClaimEnd::Release => self.records.change(*id, |row| {
                 row.status = Status::Pending;
                 row.next_attempt = None;

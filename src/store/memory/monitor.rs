@@ -161,10 +161,7 @@ impl MonitorStore for MemoryStore {
                 lane: row.lane(),
                 event_id: row.new.event_id,
                 completed: at.map(|at| (now - at, micros(at))),
-                is_dead_letter: outbox
-                    .dead_letters
-                    .get(&id)
-                    .is_some_and(|of| of.row.new.event_id == row.new.event_id),
+                by_fallback: row.by_fallback,
             };
             page.map(of).collect()
         })

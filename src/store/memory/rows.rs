@@ -31,6 +31,7 @@ pub(super) struct Row {
     /// The deadline.
     pub(super) expires: Option<Instant>,
     pub(super) completed: Option<Instant>,
+    pub(super) by_fallback: bool,
     pub(super) last_error: Option<String>,
     /// The owner of the claim. The time of the next attempt is then the end of the lease.
     pub(super) lock_owner: Option<InstanceId>,
@@ -61,6 +62,7 @@ impl Row {
             next_attempt: None,
             expires: None,
             completed: None,
+            by_fallback: false,
             last_error: None,
             lock_owner: None,
             lock_token: 0,
@@ -143,6 +145,11 @@ impl Rows {
         self.journal.push(|| Written::Changed { id, status: Some(row.status), attempts: row.attempts });
         self.put(id, row);
         true
+    }
+
+    /// Notes that a fallback completes this record.
+    pub(super) fn mark_fallback(&mut self, id: RecordId) {
+        self.rows.entry(id).and_modify(|row| row.by_fallback = true);
     }
 
     /// Claims a record for this owner. Returns the token of the claim.

@@ -34,6 +34,12 @@ impl Outbox {
             let (applied, goes_on) = match change {
                 Change::Complete => (self.complete(*id, *failures, completed, now), false),
                 Change::CompleteAndResume => (self.complete(*id, *failures, completed, now), true),
+                Change::CompleteByFallback { resume } => {
+                    if self.is_open(*id, *failures) {
+                        self.records.mark_fallback(*id);
+                    }
+                    (self.complete(*id, *failures, completed, now), *resume)
+                }
                 Change::Retry { delay, error, counted, .. } => {
                     (self.retry(*id, *failures, (*delay, *counted), error, now), false)
                 }

@@ -51,6 +51,8 @@ struct FailureRow<'a> {
 struct Sorted<'a> {
     /// Completed ids per token.
     completed: BTreeMap<i64, Vec<RecordId>>,
+    /// Those of them that a fallback has completed.
+    by_fallback: Vec<RecordId>,
     /// Released ids per token.
     released: BTreeMap<i64, Vec<RecordId>>,
     failures: Vec<FailureRow<'a>>,
@@ -69,6 +71,10 @@ impl<'a> Sorted<'a> {
             };
             match end {
                 ClaimEnd::Complete => sorted.completed.entry(token).or_default().push(id),
+                ClaimEnd::CompleteByFallback => {
+                    sorted.completed.entry(token).or_default().push(id);
+                    sorted.by_fallback.push(id);
+                }
                 ClaimEnd::Release => sorted.released.entry(token).or_default().push(id),
                 ClaimEnd::Retry { delay, error, counted } => {
                     fail(Status::Delayed, Some(micros(*delay)), error, *counted);
@@ -164,7 +170,8 @@ impl<D: Driver> ClaimStore for SqlStore<D> {
 
     async fn settle_claims(&self, owner: InstanceId, outcomes: &[ClaimOutcome]) -> Result<usize, StoreError> {
         let mut sorted = Sorted::new(outcomes.iter());
-        let only_completes = sorted.released.is_empty() && sorted.failures.is_empty();
+        let only_completes =
+            sorted.released.is_empty() && sorted.failures.is_empty() && sorted.by_fallback.is_empty();
         // One statement is a transaction of its own.
         let alone =
             only_completes && sorted.completed.len() < 2 && self.settings.completed != Completed::Archive;
@@ -181,6 +188,10 @@ impl<D: Driver> ClaimStore for SqlStore<D> {
                 sorted = Sorted::new(
                     outcomes.iter().filter(|one| one.event.is_none() || one.event == event_of(one.id)),
                 );
+                // A later owner may have delivered the record.
+                sorted
+                    .by_fallback
+                    .retain(|id| found.get(id).is_some_and(|row| row.int(2) == Status::Delayed.code()));
             }
             let written = self.write_claims(&mut conn, owner, &sorted).await?;
             if (written as usize) < outcomes.len() {
@@ -216,6 +227,7 @@ impl<D: Driver> SqlStore<D> {
             sorted.events.as_deref(),
         )
         .await?;
+        self.mark_fallbacks(conn, &sorted.by_fallback).await?;
         let released = sorted
             .released
             .iter()

@@ -32,7 +32,7 @@ impl<D: Driver> KeyStore for SqlStore<D> {
         let rows = self.call("key state", async {
             let mut conn = self.poll.borrow().await?;
             let rows = if D::FAMILY == Family::MySql {
-                let literals = Vec::from_iter(keys.iter().map(|key| format!("x'{}'", hex(key)))).join(",");
+                let literals = literals(keys.iter().copied());
                 let partitions = numbers(keys.iter().map(|key| Partition::of(key)).collect());
                 let pairs =
                     keys.iter().map(|key| format!("({},x'{}')", Partition::of(key).number(), hex(key)));
@@ -64,6 +64,11 @@ impl<D: Driver> KeyStore for SqlStore<D> {
         }
         Ok(states)
     }
+}
+
+/// Keys as a list in a statement of MySQL.
+pub(super) fn literals<'a>(keys: impl Iterator<Item = &'a Name>) -> String {
+    Vec::from_iter(keys.map(|key| format!("x'{}'", hex(key)))).join(",")
 }
 
 /// A key in hexadecimal, to which no character set applies.

@@ -8,6 +8,7 @@ use super::{
     SqlStore,
     cancel::still_due,
     driver::{Driver, Kind, Row},
+    keys::literals,
     records::numbers,
     statements::{fill, list, of_handlers},
 };
@@ -60,6 +61,7 @@ impl<D: Driver> LookaheadStore for SqlStore<D> {
             ("{partitions}", numbers(picked.iter().map(|(_, lane)| lane.partition).collect())),
             ("{to}", highest.to_string()),
             ("{ids}", list(ids())),
+            ("{keys}", literals(picked.iter().map(|(_, lane)| &lane.key))),
             ("{skip}", list(ids().chain(skip.iter().copied().filter(|id| *id < highest)))),
         ];
         self.read_patiently("first passed", async {

@@ -29,6 +29,7 @@ pub(crate) mod dialect;
 pub(crate) mod driver;
 #[cfg(any(feature = "mysql", feature = "postgres"))]
 mod engine;
+mod fallbacks;
 #[cfg(any(feature = "mysql", feature = "sqlite"))]
 mod fetches;
 mod foreign;
@@ -45,6 +46,7 @@ mod lookahead;
 #[cfg(feature = "mysql")]
 mod mysql;
 mod partitions;
+mod pending_index;
 #[cfg(feature = "postgres")]
 mod postgres;
 mod probes;

@@ -28,10 +28,10 @@ use crate::{
 };
 
 /// The schema version that this build makes: the number of its last migration.
-pub(crate) const SCHEMA_VERSION: i64 = 7;
+pub(crate) const SCHEMA_VERSION: i64 = 8;
 
 /// The longest time of a migration, which may take long on a busy server.
-const MIGRATION_LIMIT: std::time::Duration = std::time::Duration::from_secs(300);
+pub(super) const MIGRATION_LIMIT: std::time::Duration = std::time::Duration::from_secs(300);
 /// The most tries of a migration that meets another one.
 const MIGRATION_TRIES: u32 = 20;
 
@@ -78,6 +78,7 @@ migrations!(
     5 "0005_claimed_mode",
     6 "0006_production",
     7 "0007_raw_events",
+    8 "0008_keys_and_fallbacks",
 );
 
 #[async_trait]
@@ -86,6 +87,7 @@ impl<D: Driver> SchemaStore for SqlStore<D> {
         self.prove().await?;
         self.upgrade().await?;
         self.fill_partitions().await?;
+        self.rebuild_pending_index().await;
         self.log_location().await;
         Ok(())
     }
@@ -183,7 +185,7 @@ impl<D: Driver> SqlStore<D> {
                     // migration.
                     Err(SchemaError::Differs { .. }) if D::FAMILY == Family::MySql => 0,
                     Err(error) => return Err(error),
-                    Ok(()) => *SCHEMA_VERSIONS.start(),
+                    Ok(version) => version,
                 },
                 Found::Version(version) if version < SCHEMA_VERSION => version,
                 Found::Version(_) => return self.fits().await,
@@ -265,16 +267,20 @@ impl<D: Driver> SqlStore<D> {
         }
     }
 
-    /// Writes the oldest version that has the shape of this build's tables. The later migrations may be repeated, and the
-    /// shape does not show whether they have run.
-    async fn take_over(&self) -> Result<(), SchemaError> {
+    /// Writes and returns the oldest version that has the shape of the tables. Migration 7 may be repeated, and the shape
+    /// does not show whether it has run.
+    async fn take_over(&self) -> Result<i64, SchemaError> {
         self.fits().await?;
-        let count = PARTITION_COUNT as i64;
-        let values = vec![(*SCHEMA_VERSIONS.start()).into(), count.into(), PARTITION_HASH.into()];
+        let version = match self.read("shape", safe(&self.sql.shape_of_8), Vec::new(), &[]).await {
+            Ok(_) => 8,
+            Err(error) if error.class == ErrorClass::Setup => *SCHEMA_VERSIONS.start(),
+            Err(error) => return Err(error.into()),
+        };
+        let values = vec![version.into(), (PARTITION_COUNT as i64).into(), PARTITION_HASH.into()];
         match self.write("write version", &self.sql.write_version, values).await {
-            // Another process has written the version first.
-            Err(StoreError { class: ErrorClass::Duplicate, .. }) => Ok(()),
-            written => Ok(written.map(drop)?),
+            // Another process may have written the version first.
+            Ok(_) | Err(StoreError { class: ErrorClass::Duplicate, .. }) => Ok(version),
+            Err(error) => Err(error.into()),
         }
     }
 

@@ -29,6 +29,8 @@ use crate::{
 pub(super) struct Batch {
     /// Completed ids per count of failures.
     completed: BTreeMap<u32, Vec<RecordId>>,
+    /// Those of them that a fallback has completed.
+    by_fallback: Vec<RecordId>,
     /// The events of the records, unless they were compared before.
     events: Option<Vec<Uuid>>,
     failures: Vec<FailureRow>,
@@ -86,6 +88,11 @@ impl Batch {
                 self.completed.entry(*failures).or_default().push(*id);
                 self.resumed.insert(*id);
             }
+            Change::CompleteByFallback { resume } => {
+                self.completed.entry(*failures).or_default().push(*id);
+                self.by_fallback.push(*id);
+                self.resumed.extend(resume.then_some(*id));
+            }
             Change::Resume => drop(self.resumed.insert(*id)),
             Change::Release => drop(self.released.insert(*id)),
             Change::StopRelease { by } => self.stopped_again.push((*id, *by)),
@@ -110,6 +117,7 @@ impl Batch {
     /// The count of failures and the ids, if the batch has only completions with one count.
     fn completes_alike(&self) -> Option<(u32, &[RecordId])> {
         let alone = self.failures.is_empty()
+            && self.by_fallback.is_empty()
             && self.unroutable.is_empty()
             && self.held.is_empty()
             && self.resumed.is_empty()
@@ -239,6 +247,7 @@ impl<D: Driver> SqlStore<D> {
         let stopping = [&batch.retrying[..], &batch.blocked, &batch.unroutable].concat();
         release_orphans::<D>(conn, &self.sql, &stopping).await?;
         let applied = self.write_outcomes(conn, batch).await?;
+        self.mark_fallbacks(conn, &batch.by_fallback).await?;
         self.stop_lanes(conn, batch).await?;
         let held = self.write_holds(conn, batch).await?;
         Ok(Settled { applied, held, ..Settled::default() })

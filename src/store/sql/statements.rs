@@ -84,7 +84,8 @@ statements! {
             count_crash count_crash_of_calls]
         "fetch/" [id_bounds ids_after list_ready stops_of_keys next_id reread_records]
         "settle/" [move_fence move_marked_fence lock_records invalidate_fence read_fence complete_delete
-            complete_keep copy_to_archive copy_to_dead_letters lowest_archived renumber_archived still_due]
+            complete_keep copy_to_archive copy_to_dead_letters lowest_archived renumber_archived still_due
+            mark_fallbacks]
         "lanes/" [reason_of_lanes stop_lanes set_aside count_held lock_lanes held_without_lane share_stops
             resume_lanes begin_release release_step stop_release return_some stops lanes_of lane_window]
         "monitor/" [counts count_lanes stopped_lanes failed failed_ids instances partitions sample event_of
@@ -102,12 +103,13 @@ statements! {
         "claimed/" [mode claimed_enter claimed_find_one claimed_take claimed_renew claimed_held claimed_delete
             claimed_keep claimed_archive claimed_release claimed_crashes]
         "schema/" [fill_partitions meta shape write_version identity count_change count_partitions probe_write
-            probe_primary];
+            probe_primary shape_of_8];
     own: publish_routes fetch_by_partition fetch_due cancel write_failures scan_by_id last_id find_head stops_by_key return_held held_of_lane track_call delete_old
         claimed_find_pending claimed_find_by_id claimed_find_due claimed_read claimed_fail read_ready census heads front history
         lock_session check_locks key_state first_passed;
     postgres: beat_and_view bystanders scan_others scan_plain settle_delete settle_archive settle_keep draw_number
-        work_delete work_archive work_keep insert_many lock_hashes id_sequence ids_ahead policies locations enter_schema;
+        work_delete work_archive work_keep insert_many lock_hashes id_sequence ids_ahead policies locations enter_schema
+        unkeyed_index;
     mysql: ahead below below_by_partition below_of_handlers pending_below crowded held_behind_stops late unlocked_keys find_cancelled claimed_lock lock_keys
         id_settings record_definition other_engines lock_routes interrupted_migrations resumed_migration;
 }

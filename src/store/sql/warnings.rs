@@ -17,6 +17,7 @@ impl<D: Driver> SqlStore<D> {
             problem: restriction(row),
             remedy: format!("run `{}`", permit_all(row)),
         }));
+        warnings.extend(self.index_warning().await?);
         Ok(warnings)
     }
 
@@ -55,7 +56,7 @@ impl<D: Driver> SqlStore<D> {
         Ok(misplaced(rows.iter().map(|row| (row.text(0), row.text(1))).collect(), &self.settings.tables))
     }
 
-    async fn read_catalog(
+    pub(super) async fn read_catalog(
         &self,
         sql: &Option<Arc<str>>,
         kinds: &'static [Kind],

@@ -52,7 +52,11 @@ async fn place(outbox: &dyn AnyOutbox) -> Option<String> {
 }
 
 pub(super) async fn warnings(admin: &Admin) -> Vec<Finding> {
-    let check = |kind| if kind == WarningKind::Policies { "policies" } else { "location" };
+    let check = |kind| match kind {
+        WarningKind::Policies => "policies",
+        WarningKind::Index => "indexes",
+        _ => "location",
+    };
     match admin.warnings().await {
         Ok(all) => {
             all.into_iter().map(|found| warn(check(found.kind), found.problem, found.remedy)).collect()

@@ -30,6 +30,7 @@ use crate::{
                 Kind::{self, Int, Text},
                 Row,
             },
+            fallbacks::has_mark,
             records::numbers,
             statements::{fill, list, safe},
         },
@@ -194,8 +195,12 @@ impl<D: Driver> MonitorStore for SqlStore<D> {
         after: RecordId,
         limit: usize,
     ) -> Result<Vec<HistoryRow>, StoreError> {
-        let (sql, values) =
-            (fill(&self.sql.history, &[table(of)]), vec![after.into(), (limit as i64).into()]);
+        let meta = self.read("history", safe(&self.sql.meta), Vec::new(), &[Int]).await?;
+        let mark = if has_mark(&meta) { "coalesce(h.by_fallback, 0)" } else { "0" };
+        let (sql, values) = (
+            fill(&self.sql.history, &[table(of), ("{given}", mark.to_owned())]),
+            vec![after.into(), (limit as i64).into()],
+        );
         let rows =
             self.read("history", sql, values, &[Int, Int, Text, Text, Kind::Uuid, Int, Int, Int]).await?;
         let row = |row: &Row| {
@@ -204,7 +209,7 @@ impl<D: Driver> MonitorStore for SqlStore<D> {
                 lane: lane(row, 1)?,
                 event_id: row.uuid(4)?,
                 completed: row.optional_int(5).map(micros).zip(row.optional_int(6)),
-                is_dead_letter: row.int(7) > 0,
+                by_fallback: row.int(7) > 0,
             })
         };
         Ok(rows.iter().filter_map(row).collect())
