@@ -296,12 +296,16 @@ async fn pacing_raises_no_outage_alarm() {
 #[tokio::test(start_paused = true)]
 async fn an_outage_of_a_group_member_leaves_the_backlog_unwritten() {
     let ledger = Ledger::default();
-    let members = || [down(&ledger, 0..45, status_500), Ledger::default().keeper("books")];
+    // Calls that are in flight when the circuit opens fail too.
+    let members = || [down(&ledger, 0..45, status_500).concurrency(4), Ledger::default().keeper("books")];
     let service = Service::start(Mode::Partitioned, 1, || members().map(|it| it.group("all")).into()).await;
     service.schedule(&dealt(1_000, 2)).await;
     sleep(s(40)).await;
     let counts = service.replicas[0].0.admin().counts().await.unwrap();
-    assert!(counts.of(Status::Delayed) + counts.of(Status::Held) < 100, "{counts:?}");
+    // Only a key that was called is written: its record, and the two behind that.
+    let failed = ledger.steps(Step::Failed).len() as u64;
+    assert!(failed < 100, "{failed}");
+    assert!(counts.of(Status::Delayed) + counts.of(Status::Held) <= 3 * failed, "{counts:?}");
     service.assert_unharmed(&ledger, 2_000).await;
     ledger.assert_in_order();
 }

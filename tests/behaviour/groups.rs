@@ -210,7 +210,7 @@ pub(crate) async fn a_member_that_is_renamed_while_its_group_is_adopted_keeps_it
     assert!(renamed.all().is_empty(), "its first record is still blocked");
     outbox.admin().retry_all(&Filter::all(), 0).await.unwrap();
     until_empty(&outbox).await;
-    assert_eq!(renamed.assert_in_order(), 3);
+    assert_eq!(renamed.done_of("k"), [1, 2, 3]);
     running.shutdown().await;
 }
 
