@@ -9,9 +9,11 @@ use crate::{
 
 mod context;
 mod failure;
+mod source;
 mod wrapped;
 
 pub use failure::Failure;
+use source::{Source, text_of};
 
 /// An error that declares how it is retried.
 ///
@@ -284,16 +286,9 @@ impl HandlerError {
         self.0.meaning.kind
     }
 
-    /// The error of a database server among the causes.
-    #[cfg(any(feature = "mysql", feature = "postgres", feature = "sqlite"))]
-    pub(crate) fn database_error(&self) -> Option<&dyn sqlx::error::DatabaseError> {
-        // The source of a `sqlx::Error` stays visible through transparent wrappers, unlike the error itself.
-        let found = self
-            .0
-            .source
-            .errors()
-            .find_map(|error| error.downcast_ref::<Box<dyn sqlx::error::DatabaseError>>());
-        found.map(AsRef::as_ref)
+    /// The error and its causes.
+    pub(crate) fn errors(&self) -> impl Iterator<Item = &(dyn Error + 'static)> {
+        self.0.source.errors()
     }
 
     pub(crate) fn is_refutable(&self) -> bool {
@@ -319,7 +314,7 @@ impl HandlerError {
 
     /// The texts of the error's sources, outermost first, without the error itself.
     pub fn chain(&self) -> Vec<String> {
-        self.0.source.errors().skip(1).map(text_of).chain(self.0.hidden_causes.iter().cloned()).collect()
+        self.errors().skip(1).map(text_of).chain(self.0.hidden_causes.iter().cloned()).collect()
     }
 
     /// The error and its sources in one line without control characters, cut to `limit` bytes.
@@ -351,36 +346,6 @@ impl Meaning {
         policy: None,
         kind: FailureKind::Error,
     };
-}
-
-/// The longest chain of causes that is read, because an error may name itself as its source.
-const CHAIN_LIMIT: usize = 32;
-
-/// An error of the user. Its text, its causes and its drop may panic.
-struct Source(Option<Box<dyn Error + Send + Sync>>);
-
-impl Source {
-    fn error(&self) -> Option<&(dyn Error + 'static)> {
-        self.0.as_deref().map(|error| error as &(dyn Error + 'static))
-    }
-
-    /// The error and its causes.
-    fn errors(&self) -> impl Iterator<Item = &(dyn Error + 'static)> {
-        let errors = std::iter::successors(self.error(), |error| caught(|| (*error).source()).ok().flatten());
-        errors.take(1 + CHAIN_LIMIT)
-    }
-}
-
-impl Drop for Source {
-    fn drop(&mut self) {
-        let error = self.0.take();
-        // The result of the drop does not matter.
-        let _ = caught(move || drop(error));
-    }
-}
-
-fn text_of(error: &(dyn Error + 'static)) -> String {
-    caught(|| error.to_string()).unwrap_or_else(|panic| format!("(the text of the error {panic})"))
 }
 
 impl<E: Error + Send + Sync + 'static> From<E> for HandlerError {

@@ -9,8 +9,8 @@ impl<DB: Database> Outbox<DB> {
     /// them. Call it after the commit, and then read what the handlers have written.
     ///
     /// It does not wait for events that are not due yet. A record is done once it is completed, by its handler or a
-    /// fallback, or has failed without blocking its key. All waiters of an outbox share one query per round, which reads
-    /// the pending records of their keys' partitions. It may return up to a second after `timeout` if the database is slow.
+    /// fallback, or has failed without blocking its key. All waiters of an outbox share one query per round.
+    /// It may return up to a second after `timeout` if the database is slow.
     ///
     /// ```
     #[doc = include_str!("../doc/outbox.txt")]

@@ -8,14 +8,12 @@ use std::{
     time::Duration,
 };
 
-use self::arrivals::Arrivals;
+use self::arrivals::{Arrivals, REMEMBERED_PROBES};
 use super::{breaker::CircuitBreaker, retry::RetryPolicy};
 use crate::model::record::RecordId;
 
 /// The places in the backlog from which probes are taken in turn, so that no part of it can hold the circuit open.
 const PLACES: [Place; 3] = [Place::Newest, Place::Front, Place::Random];
-/// How many probed records are remembered, so that they are not probed again while there are others.
-const REMEMBERED_PROBES: usize = 64;
 /// The most new records that are tried per `probe_interval`.
 const ARRIVALS_PER_INTERVAL: u32 = 10;
 /// The shortest time between two steps of a ramp.

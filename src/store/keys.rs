@@ -38,7 +38,7 @@ impl KeyStates {
     }
 }
 
-/// No index finds pending records by key, so this call reads those of the keys' partitions.
+/// This call passes over the keys' partitions in the index of pending records.
 #[async_trait]
 #[doc(hidden)]
 pub trait KeyStore: Send + Sync + 'static {

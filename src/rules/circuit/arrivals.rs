@@ -1,7 +1,9 @@
 //! Which records have arrived since a circuit opened, and have yet to be tried. They are tried from the newest down.
 
-use super::REMEMBERED_PROBES;
 use crate::model::record::RecordId;
+
+/// How many probed records are remembered, so that they are not probed again while there are others.
+pub(super) const REMEMBERED_PROBES: usize = 64;
 
 /// Only a hint: a record that it misses, such as one that commits late, is left to the other probes.
 #[derive(Debug)]

@@ -142,7 +142,7 @@ impl<D: Driver> SqlTransactional<D> {
         right: Right,
         error: HandlerError,
     ) -> Transacted {
-        let cause = error.database_error().map(D::class_of);
+        let cause = database_error(&error).map(D::class_of);
         let ended = self.has_ended(&mut conn, cause, self.settings.call_timeout).await;
         // The handler may have given up on a statement that is still waiting.
         if ended.as_ref().is_err_and(|error| error.class == ErrorClass::Reconnect) {
@@ -155,7 +155,7 @@ impl<D: Driver> SqlTransactional<D> {
             return Transacted::Ended;
         }
         let is_conflict =
-            error.database_error().is_some_and(|cause| CONFLICTS.contains(&D::code_of(cause).as_str()));
+            database_error(&error).is_some_and(|cause| CONFLICTS.contains(&D::code_of(cause).as_str()));
         // The server is asked, because the handler's error may be plain text or come from another database.
         match self.take_back(conn).await {
             Err(demoted) if demoted.class == ErrorClass::WrongNode => Transacted::Aborted(demoted),
@@ -341,4 +341,12 @@ impl<D: Driver> SqlTransactional<D> {
             Err(error) => Transacted::Unknown(error),
         }
     }
+}
+
+/// The error of a server among the causes. Unlike a `sqlx::Error`, it stays visible through transparent wrappers.
+fn database_error(error: &HandlerError) -> Option<&dyn sqlx::error::DatabaseError> {
+    error
+        .errors()
+        .find_map(|error| error.downcast_ref::<Box<dyn sqlx::error::DatabaseError>>())
+        .map(AsRef::as_ref)
 }

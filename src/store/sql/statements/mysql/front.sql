@@ -1,4 +1,4 @@
--- The first pending and delayed records of the partition {from}. No index finds pending records by key.
+-- The first pending and delayed records of the partition {from}.
 SELECT * FROM (
     SELECT o.id, o.record_key, o.handler, {int:o.status} FROM {outbox}record o FORCE INDEX ({index}record_pending)
     WHERE o.partition_no = {from} AND o.status = 0 AND o.next_attempt_at IS NULL ORDER BY o.partition_no, o.status, o.next_attempt_at, o.id LIMIT {limit}

@@ -1,4 +1,4 @@
--- The first pending and delayed records of the partition {from}. No index finds pending records by key.
+-- The first pending and delayed records of the partition {from}.
 SELECT * FROM (
     SELECT o.id, o.record_key, o.handler, {int:o.status} FROM {outbox}record o
     WHERE o.partition_no BETWEEN {from} AND {from} AND o.status = 0 ORDER BY o.partition_no, o.id LIMIT {limit}
