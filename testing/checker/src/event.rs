@@ -106,6 +106,11 @@ pub enum What {
         /// The events that were rolled back.
         events: Vec<Uuid>,
     },
+    /// `Outbox::settled`, called after the commit of this event, has returned `Ok` for its key.
+    Settled {
+        /// The event.
+        event: Uuid,
+    },
     /// A call of the user's handler begins.
     CallBegan {
         /// The number of the call, unique in the whole history.

@@ -34,6 +34,8 @@ pub struct Expect {
     pub adopts_groups: bool,
     /// Handlers with a circuit breaker, whose failures need not count, and which outlast outages.
     pub breakers: BTreeSet<String>,
+    /// Handlers whose calls share transactions. A failure counts only if its call was alone, which no event shows.
+    pub shared_transactions: BTreeSet<String>,
     /// Handlers whose lanes go on while a record waits for its next attempt (`stop_on_first_failure = false`).
     pub passes_failures: BTreeSet<String>,
     /// Handlers whose lanes go on past a record that has failed for good.
@@ -82,6 +84,7 @@ impl Default for Expect {
             groups: BTreeMap::new(),
             adopts_groups: false,
             breakers: BTreeSet::new(),
+            shared_transactions: BTreeSet::new(),
             passes_failures: BTreeSet::new(),
             passes_failed: BTreeSet::new(),
             all_stopped: false,

@@ -28,7 +28,7 @@ pub enum Invariant {
     /// lane also waits while an earlier record is in another lane. Calls of former owners are judged by
     /// [`Invariant::Lease`].
     StopOnFailure = 5,
-    /// Records of a lane complete in their order.
+    /// Records of a lane complete in their order, and before `settled` says so.
     Outcomes = 6,
     /// A successful record is called again only if its outcome may have been lost, and a new owner then
     /// begins at the first record without a durable end. Under

@@ -170,6 +170,7 @@ impl Judge {
             What::CallBegan { .. } => self.call_began(line),
             What::CallEnded { call, ends } => self.call_ended(*call, ends, line),
             What::MetOutage { .. } => Ok(()),
+            What::Settled { event } => self.judge_settled(event, line),
             What::Stored { .. } => self.stored(line),
             What::Changed { .. } => self.changed(line),
             What::Claimed { .. }

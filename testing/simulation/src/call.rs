@@ -148,7 +148,9 @@ impl Drop for UnderWay<'_> {
             let process = self.process;
             // A timeout after a suspension counts no more than a cancellation.
             let cancelled = process.lapses.load(Relaxed) > self.lapses;
-            let timed_out = !dead && !cancelled && self.began.elapsed() >= self.timeout;
+            // In real time, the library's timer has started somewhat earlier.
+            let limit = if process.world.server.is_some() { self.timeout / 2 } else { self.timeout };
+            let timed_out = !dead && !cancelled && self.began.elapsed() >= limit;
             let end = match (timed_out, self.drop_panics) {
                 // The end of a cancelled call's drop is not recorded.
                 _ if cancelled => End::Dropped,

@@ -16,7 +16,7 @@ use crate::{Plan, play};
 const ENOUGH: u64 = 500;
 /// The number of seeds between two reports of the progress.
 const PROGRESS: u64 = 10_000;
-const SOMETIMES: [&str; 60] = [
+const SOMETIMES: [&str; 61] = [
     "alias retired",
     "batch",
     "call of a forgotten record",
@@ -68,6 +68,7 @@ const SOMETIMES: [&str; 60] = [
     "savepoint left open",
     "savepoint undone",
     "server changed",
+    "settled",
     "shutdown forced",
     "takeover",
     "target unavailable",
@@ -105,14 +106,13 @@ struct State {
 
 impl Campaign {
     /// Plays seeds from `first` on, one per thread at a time, until `go_on` returns false. `go_on` is called
-    /// before each seed with the number of begun seeds. One of `twice` seeds is played twice, to check that
-    /// both runs are the same. `progress` is told the numbers of seeds and failures from time to time, and at each
-    /// failure.
+    /// before each seed with the number of begun seeds. `progress` is told the numbers of seeds and failures from time
+    /// to time, and at each failure.
     pub fn run(
         first: u64,
         threads: usize,
         most_failures: usize,
-        twice: u64,
+        judge: impl Fn(u64) -> Result<Report, String> + Sync,
         go_on: impl Fn(u64) -> bool + Sync,
         progress: impl Fn(u64, usize) + Sync,
     ) -> Self {
@@ -125,7 +125,7 @@ impl Campaign {
                         if !go_on(seed - first) {
                             return;
                         }
-                        if let Some((seeds, failures)) = campaign.seed(seed, most_failures, twice) {
+                        if let Some((seeds, failures)) = campaign.seed(seed, most_failures, &judge) {
                             progress(seeds, failures);
                         }
                     }
@@ -136,9 +136,13 @@ impl Campaign {
     }
 
     /// Plays a seed. Returns the numbers of seeds and failures if it is time to report them.
-    fn seed(&self, seed: u64, most_failures: usize, twice: u64) -> Option<(u64, usize)> {
-        let result =
-            catch_unwind(AssertUnwindSafe(|| verdict(&Plan::draw(seed), seed.is_multiple_of(twice))));
+    fn seed(
+        &self,
+        seed: u64,
+        most_failures: usize,
+        judge: impl Fn(u64) -> Result<Report, String>,
+    ) -> Option<(u64, usize)> {
+        let result = catch_unwind(AssertUnwindSafe(|| judge(seed)));
         let mut state = self.state.lock().unwrap_or_else(PoisonError::into_inner);
         state.seeds += 1;
         let failures_before = state.failures.len();
@@ -172,7 +176,11 @@ impl Campaign {
     }
 }
 
-fn verdict(plan: &Plan, twice: bool) -> Result<Report, String> {
+/// Plays a plan on the model. With `twice`, a second run must have the same history.
+///
+/// # Errors
+/// The violation.
+pub fn verdict(plan: &Plan, twice: bool) -> Result<Report, String> {
     let twice = crate::REPLAYS && twice;
     let outcome = play(plan, false, twice);
     let told = |violation: Violation| violation.to_string();

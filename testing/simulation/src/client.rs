@@ -24,7 +24,7 @@ use crate::{
 /// A client of the database.
 #[derive(Debug)]
 pub(crate) struct Client {
-    world: Arc<Shared>,
+    pub(crate) world: Arc<Shared>,
     /// The node of the client, if any. Never changes.
     node: Option<usize>,
     /// The identity of the workers that use the client, if any. Never changes.

@@ -94,6 +94,15 @@ impl Fault {
         }
     }
 
+    /// Whether the fault strikes the connections of a process.
+    #[must_use]
+    pub fn is_of_network(&self) -> bool {
+        matches!(
+            self.kind,
+            Kind::Outage(_) | Kind::Deaf(_) | Kind::Hang(_) | Kind::Flaky(..) | Kind::Slow(..)
+        )
+    }
+
     /// The name in the history.
     pub(crate) fn name(&self) -> &'static str {
         match self.kind {

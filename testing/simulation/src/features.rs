@@ -8,7 +8,7 @@ use keylane::{CircuitBreaker, Completed, OrderLevel, handler::Rate};
 use crate::{
     fault::{Fault, Kind},
     outage::{Outage, outages, quiet},
-    plan::Plan,
+    plan::{Form, Plan},
 };
 
 /// What the second build appends to the id of a handler that it renames.
@@ -32,6 +32,12 @@ pub(crate) struct Features {
     pub(crate) cancels: bool,
     /// Whether handlers tell their circuit breakers the destination of each call.
     pub(crate) names_destinations: bool,
+    /// Whether a hook wraps every call.
+    pub(crate) hooks: bool,
+    /// Whether producers wait for `settled` after their commits.
+    pub(crate) waits: bool,
+    /// The delay of half of the events. Equal delays oblige the delayed events of a key to keep their order.
+    pub(crate) usual_delay: Option<Duration>,
     pub(crate) outages: Vec<Outage>,
     /// When single calls take most of their timeout, so that some are in flight as the short lease lapses.
     pub(crate) slow: Vec<Range<Duration>>,
@@ -58,12 +64,20 @@ pub(crate) fn with_features(mut plan: Plan, dice: &mut Rng) -> Plan {
         replays: one_of(2) && is_kept && plan.config.schedule.order != OrderLevel::Strict,
         cancels: one_of(3),
         names_destinations: one_of(3),
+        hooks: one_of(3),
+        waits: one_of(3),
+        usual_delay: one_of(3).then(|| plan.config.delivery.poll_interval),
         outages: Vec::new(),
         slow: cuts.map(|cut| cut.at - Duration::from_secs(1)..cut.at + Duration::from_secs(2)).collect(),
     };
     let has_rates = one_of(4);
+    if one_of(3) {
+        plan.keys = dice.usize(9..200);
+    }
     for (number, handler) in plan.handlers.iter_mut().enumerate() {
         handler.rate = (has_rates && dice.bool()).then(|| Rate::per_second(dice.u32(15..200)));
+        let may_share = handler.form == Form::Transactional && handler.rate.is_none();
+        handler.shared_transaction = (may_share && dice.bool()).then(|| dice.usize(2..20));
         handler.breaker = (has_breakers && dice.u8(..4) > 0).then(|| breaker(dice));
         if plan.features.one_group && number > 0 {
             handler.builds = [(true, true), (true, false), (false, true)][dice.usize(..3)];

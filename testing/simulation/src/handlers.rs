@@ -8,11 +8,11 @@ use keylane::{
     BatchHandler, BatchResults, Delivery, FallbackHandler, Handler, HandlerError, OutboxEvent, Registration,
     TransactionalHandler,
     handler::{Failure, TransactionalBatchHandler},
-    memory::{Memory, MemoryConnection, MemoryPool},
 };
 use keylane_checker::{CallKind, End, What};
 
 use crate::{
+    backend::{Backend, push_within},
     call::UnderWay,
     fate::{Fate, fate},
     features::RENAMED,
@@ -20,20 +20,25 @@ use crate::{
     outage::destination_of,
     plan::{Form, Habits, HandlerPlan, Plan},
     readers,
-    stray::stray,
+    stray::Misuse,
     told::{Misreading, Moved, MovedAgain, reading},
 };
 
 /// The handlers of a process.
-pub(crate) fn of(process: &Arc<Process>, plan: &Plan, start: Start, pool: &MemoryPool) -> Vec<Registration> {
+pub(crate) fn of<DB: Backend>(
+    process: &Arc<Process>,
+    plan: &Plan,
+    start: Start,
+    pool: &DB::Pool,
+) -> Vec<Registration> {
     let there =
         |handler: &&HandlerPlan| start.all || if start.second { handler.builds.1 } else { handler.builds.0 };
     let all = plan.handlers.iter().filter(there);
     let all = all.flat_map(|handler| {
         let handler = &in_build(handler, plan, start);
         let mut both = match plan.habits.versions && start.is_latest() {
-            true => registrations(handler, act::<MovedAgain>((process, pool), plan, handler)),
-            false => registrations(handler, act::<Moved>((process, pool), plan, handler)),
+            true => registrations(handler, act::<MovedAgain, DB>((process, pool), plan, handler)),
+            false => registrations(handler, act::<Moved, DB>((process, pool), plan, handler)),
         };
         let one = both.remove(0).suspendable(!plan.features.cancels);
         both.insert(0, one.aliases(handler.id.strip_suffix(RENAMED)));
@@ -54,11 +59,11 @@ fn in_build(handler: &HandlerPlan, plan: &Plan, start: Start) -> HandlerPlan {
     declared
 }
 
-fn act<E>(
-    (process, pool): (&Arc<Process>, &MemoryPool),
+fn act<E, DB: Backend>(
+    (process, pool): (&Arc<Process>, &DB::Pool),
     plan: &Plan,
     handler: &HandlerPlan,
-) -> impl Fn(CallKind) -> Act<E> {
+) -> impl Fn(CallKind) -> Act<E, DB> {
     |kind| Act {
         in_transactions: handler.form.is_transactional(),
         process: Arc::clone(process),
@@ -66,13 +71,17 @@ fn act<E>(
         kind,
         timeout: plan.config.delivery.handler_timeout,
         stops: handler.stop_on_first_failure,
-        habits: plan.habits,
+        // A call cannot tell the history which other records fail with its transaction.
+        habits: Habits { strays: plan.habits.strays && handler.shared_transaction.is_none(), ..plan.habits },
         fails_undecodable: plan.fails_undecodable(),
         event: PhantomData,
     }
 }
 
-fn registrations<E: OutboxEvent>(plan: &HandlerPlan, act: impl Fn(CallKind) -> Act<E>) -> Vec<Registration> {
+fn registrations<E: OutboxEvent, DB: Backend>(
+    plan: &HandlerPlan,
+    act: impl Fn(CallKind) -> Act<E, DB>,
+) -> Vec<Registration> {
     let id = plan.id.as_str();
     let single = act(CallKind::Single);
     if single.habits.unreadable || single.fails_undecodable {
@@ -82,12 +91,12 @@ fn registrations<E: OutboxEvent>(plan: &HandlerPlan, act: impl Fn(CallKind) -> A
         Form::Single => Registration::typed(id, act(CallKind::Single)),
         Form::Batch(size) => Registration::batch(id, size, act(CallKind::Batch)),
         Form::MixedBatch(size) => Registration::mixed_batch(id, size, act(CallKind::Batch)),
-        Form::Transactional => Registration::transactional::<Memory, _>(id, act(CallKind::Transactional)),
+        Form::Transactional => Registration::transactional::<DB, _>(id, act(CallKind::Transactional)),
         Form::TransactionalBatch(size) => {
-            Registration::transactional_batch::<Memory, _>(id, size, act(CallKind::TransactionalBatch))
+            Registration::transactional_batch::<DB, _>(id, size, act(CallKind::TransactionalBatch))
         }
         Form::TransactionalMixedBatch(size) => {
-            Registration::transactional_mixed_batch::<Memory, _>(id, size, act(CallKind::TransactionalBatch))
+            Registration::transactional_mixed_batch::<DB, _>(id, size, act(CallKind::TransactionalBatch))
         }
     };
     let fallback = Registration::fallback(id, act(CallKind::Fallback));
@@ -101,6 +110,7 @@ fn completed(plan: &HandlerPlan, (one, fallback): (Registration, Registration)) 
         Some(calls) => one.concurrency(calls),
         None => one,
     };
+    let one = plan.shared_transaction.into_iter().fold(one, Registration::shared_transaction);
     let one = plan.rate.into_iter().fold(one, Registration::rate);
     let one = plan.breaker.clone().into_iter().fold(one, Registration::circuit_breaker);
     let one = match plan.group {
@@ -115,12 +125,12 @@ fn completed(plan: &HandlerPlan, (one, fallback): (Registration, Registration)) 
 }
 
 /// One handler.
-pub(crate) struct Act<E> {
+pub(crate) struct Act<E, DB: Backend> {
     /// Whether the handler is transactional.
     in_transactions: bool,
     process: Arc<Process>,
     /// The pool for the handler's own transactions.
-    pool: MemoryPool,
+    pool: DB::Pool,
     kind: CallKind,
     timeout: Duration,
     /// Whether the handler must stop at the first failure of a lane.
@@ -131,7 +141,7 @@ pub(crate) struct Act<E> {
     event: PhantomData<fn() -> E>,
 }
 
-impl<E> Act<E> {
+impl<E, DB: Backend> Act<E, DB> {
     /// Reads payloads, which may panic. Then it is a call whose handler panics.
     pub(crate) fn read<T>(&self, deliveries: &[&Delivery], read: impl FnOnce() -> T) -> T {
         let fate = deliveries.first().and_then(|delivery| self.reading(delivery));
@@ -171,7 +181,7 @@ impl<E> Act<E> {
     }
 }
 
-impl<E> Act<E> {
+impl<E, DB: Backend> Act<E, DB> {
     fn begin(&self, deliveries: &[&Delivery]) -> UnderWay<'_> {
         UnderWay::begin(&self.process, self.kind, (self.in_transactions, self.timeout), deliveries)
     }
@@ -246,7 +256,7 @@ impl<E> Act<E> {
     async fn work_whole(
         &self,
         deliveries: &[&Delivery],
-        conn: &mut MemoryConnection,
+        conn: &mut DB::Connection,
     ) -> Result<(), HandlerError> {
         let mut call = self.begin(deliveries);
         let (mut effects, mut strayed) = (Vec::new(), false);
@@ -254,9 +264,15 @@ impl<E> Act<E> {
             let (event, handler) =
                 self.process.world.identify(delivery.id, delivery.event_id, &delivery.handler);
             let effect = format!("{event} {handler}");
-            match self.habits.savepoints {
-                true => push_within(conn, &effect, delivery.attempt).await,
-                false => conn.push_effect(effect),
+            let pushed = match self.habits.savepoints {
+                true => push_within::<DB>(conn, &self.process, &effect, delivery.attempt).await,
+                false => DB::push_effect(conn, &self.process, &effect).await,
+            };
+            if let Err(error) = pushed {
+                call.whole(End::Failed);
+                call.end();
+                self.process.met_trouble();
+                return Err(error);
             }
             effects.push((event, handler.to_owned()));
             if let Err(refusal) = self.admit(delivery) {
@@ -266,10 +282,11 @@ impl<E> Act<E> {
             }
             let fate = self.fate(&call, delivery);
             let mut result = call.one(fate).await;
-            if let (Ok(()), Some(with)) = (&result, fate.stray) {
+            if let (Ok(()), Some(stray)) = (&result, fate.stray) {
                 strayed = true;
                 let (effects, ended) = (std::mem::take(&mut effects), &mut call.has_ended_transaction);
-                result = stray(with, &self.process, &self.pool, conn, effects, ended).await;
+                let misuse = Misuse { stray, process: &self.process, effects, has_ended_transaction: ended };
+                result = DB::stray(conn, &self.pool, misuse).await;
             }
             if let Err(error) = result {
                 // The transaction fails as a whole, with all its records.
@@ -288,23 +305,7 @@ impl<E> Act<E> {
     }
 }
 
-/// Writes an effect after a savepoint that is released, and once more after one that is rolled back to:
-/// within the first or after it.
-async fn push_within(conn: &mut MemoryConnection, effect: &str, attempt: u32) {
-    let Ok(mut released) = conn.begin().await else { return };
-    released.push_effect(effect);
-    if attempt.is_multiple_of(2)
-        && let Ok(mut within) = released.begin().await
-    {
-        within.push_effect(effect);
-    }
-    drop(released.commit().await);
-    if let Ok(mut undone) = conn.begin().await {
-        undone.push_effect(effect);
-    }
-}
-
-impl<E: OutboxEvent> Handler for Act<E> {
+impl<E: OutboxEvent, DB: Backend> Handler for Act<E, DB> {
     type Event = E;
 
     async fn handle(&self, _: E, delivery: &Delivery) -> Result<(), HandlerError> {
@@ -312,7 +313,7 @@ impl<E: OutboxEvent> Handler for Act<E> {
     }
 }
 
-impl<E: OutboxEvent> BatchHandler for Act<E> {
+impl<E: OutboxEvent, DB: Backend> BatchHandler for Act<E, DB> {
     type Event = E;
 
     async fn handle(&self, _: Vec<E>, deliveries: &[&Delivery]) -> BatchResults {
@@ -320,33 +321,28 @@ impl<E: OutboxEvent> BatchHandler for Act<E> {
     }
 }
 
-impl<E: OutboxEvent> TransactionalHandler<Memory> for Act<E> {
+impl<E: OutboxEvent, DB: Backend> TransactionalHandler<DB> for Act<E, DB> {
     type Event = E;
 
-    async fn handle(
-        &self,
-        _: E,
-        conn: &mut MemoryConnection,
-        delivery: &Delivery,
-    ) -> Result<(), HandlerError> {
+    async fn handle(&self, _: E, conn: &mut DB::Connection, delivery: &Delivery) -> Result<(), HandlerError> {
         self.work_whole(&[delivery], conn).await
     }
 }
 
-impl<E: OutboxEvent> TransactionalBatchHandler<Memory> for Act<E> {
+impl<E: OutboxEvent, DB: Backend> TransactionalBatchHandler<DB> for Act<E, DB> {
     type Event = E;
 
     async fn handle(
         &self,
         _: Vec<E>,
-        conn: &mut MemoryConnection,
+        conn: &mut DB::Connection,
         deliveries: &[&Delivery],
     ) -> Result<(), HandlerError> {
         self.work_whole(deliveries, conn).await
     }
 }
 
-impl<E: OutboxEvent> FallbackHandler for Act<E> {
+impl<E: OutboxEvent, DB: Backend> FallbackHandler for Act<E, DB> {
     type Event = E;
 
     async fn handle(&self, _: E, failure: &Failure) -> Result<(), HandlerError> {

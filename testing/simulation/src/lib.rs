@@ -10,8 +10,10 @@
 //!   and operators, and the content of the database after each step.
 //!
 //! The library is the real one, from the dispatcher to the rules. Only the database is a model
-//! (`keylane::memory`). `tests/conformance` shows that it behaves as the real ones.
+//! (`keylane::memory`). `tests/conformance` shows that it behaves as the real ones, and the feature `sql` plays the
+//! same plans on those, in real time.
 
+mod backend;
 mod call;
 mod campaign;
 mod client;
@@ -29,6 +31,8 @@ mod recorder;
 mod settings;
 mod shared;
 mod shrink;
+#[cfg(feature = "sql")]
+pub mod sql;
 mod stray;
 mod takeover;
 mod time;
@@ -37,7 +41,7 @@ mod weather;
 mod world;
 mod writer;
 
-pub use campaign::{Campaign, Failure};
+pub use campaign::{Campaign, Failure, verdict};
 pub use fault::{Fault, Kind};
 pub use plan::Plan;
 pub use shrink::shrink;

@@ -9,7 +9,8 @@ use std::{
 };
 
 use clap::Parser;
-use keylane_simulation::{Campaign, Failure, Plan, REPLAYS, play, shrink};
+use keylane_checker::Report;
+use keylane_simulation::{Campaign, Failure, Plan, REPLAYS, play, shrink, verdict};
 
 /// Plays seeds of the simulation.
 #[derive(Debug, Parser)]
@@ -45,16 +46,26 @@ struct Options {
     /// Threads; default: one per processor.
     #[arg(long)]
     threads: Option<usize>,
+    /// Plays in real time on this database of dev/services. A failing seed leaves its history in a temporary file.
+    #[cfg(feature = "sql")]
+    #[arg(long, conflicts_with = "replay")]
+    database: Option<keylane_simulation::sql::Engine>,
 }
 
 fn main() -> ExitCode {
     let options = Options::parse();
+    #[cfg(feature = "sql")]
+    if let Some(engine) = options.database {
+        return campaign(&options, false, |seed| engine.verdict(seed));
+    }
     if !REPLAYS {
         println!("note: built without --cfg tokio_unstable, so a seed is not played the same way twice");
     }
     match options.replay {
         Some(seed) => replay(seed, &options),
-        None => campaign(&options),
+        None => {
+            campaign(&options, true, |seed| verdict(&Plan::draw(seed), seed.is_multiple_of(options.twice)))
+        }
     }
 }
 
@@ -87,7 +98,12 @@ fn replay(seed: u64, options: &Options) -> ExitCode {
     }
 }
 
-fn campaign(options: &Options) -> ExitCode {
+/// Only the model repeats a run exactly, and shows all the states that a campaign must reach.
+fn campaign(
+    options: &Options,
+    is_model: bool,
+    judge: impl Fn(u64) -> Result<Report, String> + Sync,
+) -> ExitCode {
     let counted = || fs::read_to_string(&options.counted_in).ok()?.trim().parse().ok();
     let limit = options.minutes.map(|minutes| Duration::from_secs(60 * minutes));
     let first = limit.and_then(|_| counted()).unwrap_or(options.first_seed);
@@ -99,15 +115,20 @@ fn campaign(options: &Options) -> ExitCode {
         None => begun < options.seeds,
     };
     let progress = |seeds, failures| eprintln!("{seeds} seeds, {failures} failures");
-    let campaign = Campaign::run(first, threads, options.failures, options.twice, go_on, progress);
-    let vacuous = campaign.vacuous();
+    let campaign = Campaign::run(first, threads, options.failures, judge, go_on, progress);
+    let vacuous = campaign.vacuous().filter(|_| is_model);
     let (seeds, report, failures) = campaign.into_parts();
     let (took, events) = (began.elapsed().as_secs_f64(), report.events);
     println!("{seeds} seeds from {first} on in {took:.1} s on {threads} threads, {events} events; judged:");
     report.judged.iter().for_each(|(invariant, count)| println!("  {invariant}: {count}"));
     println!("reached:");
     report.reached.iter().for_each(|(what, count)| println!("  {what}: {count}"));
-    failures.iter().for_each(tell);
+    for failure in &failures {
+        println!("\nseed {}: {}", failure.seed, failure.what);
+        if is_model {
+            tell(failure);
+        }
+    }
     if let Some(vacuous) = &vacuous {
         println!("{vacuous}");
     }
@@ -124,9 +145,8 @@ fn campaign(options: &Options) -> ExitCode {
     ExitCode::SUCCESS
 }
 
-/// Prints the problem, the faults it needs, and the command that plays the seed again.
+/// Prints the faults that a failure needs, and the command that plays the seed again.
 fn tell(failure: &Failure) {
-    println!("\nseed {}: {}", failure.seed, failure.what);
     let plan = Plan::draw(failure.seed);
     let needed = shrink(&plan);
     for place in &needed {

@@ -10,13 +10,16 @@ use std::{
 
 use fastrand::Rng;
 use futures::future::join_all;
-use keylane::{Observer, Outbox, Running, Signal, rules::lease};
+use keylane::{HandlerError, Observer, Outbox, Running, Signal, handler::HandlerCall, rules::lease};
 use keylane_checker::{Invariant, Violation, What};
 use tokio::{runtime::Runtime, time::Instant};
 
 use crate::{
-    client::Client, handlers, panics::panicking, plan::Plan, shared::Shared, stray::Kept, time::TRUE, writer,
+    backend::Backend, client::Client, handlers, panics::panicking, plan::Plan, shared::Shared, stray::Kept,
+    time::TRUE, writer,
 };
+
+pub(crate) const TROUBLE: &str = "failed statement or lapsed lease";
 
 /// The present identity of a process's workers, and the end of their lease.
 #[derive(Debug, Default)]
@@ -121,14 +124,32 @@ impl Start {
 
 impl Process {
     pub(crate) fn note(&self, what: What) {
-        if !self.dead.load(Relaxed) {
-            self.world.recorder.note(&self.name, what);
+        if self.dead.load(Relaxed) {
+            return;
+        }
+        let precedes_write = matches!(what, What::CallEnded { .. } | What::Committing { .. });
+        self.world.recorder.note(&self.name, what);
+        // SQLite rounds times down, and the write must not seem to come first.
+        if precedes_write && self.world.server.as_ref().is_some_and(|server| server.is_file) {
+            std::thread::sleep(Duration::from_millis(1));
+        }
+    }
+
+    /// How faults name the process. In real time its instance is known only afterward.
+    pub(crate) fn label(&self) -> String {
+        if self.world.server.is_some() { self.name.clone() } else { self.identity.instance() }
+    }
+
+    /// Notes a fault that no plan has drawn: real servers and busy machines cause their own.
+    pub(crate) fn met_trouble(&self) {
+        if self.world.server.is_some() {
+            self.note(What::Saw { what: TROUBLE.to_owned() });
         }
     }
 }
 
 impl Node {
-    pub(crate) fn start(world: &Arc<Shared>, plan: &Plan, start: Start) -> Self {
+    pub(crate) fn start<DB: Backend>(world: &Arc<Shared>, plan: &Plan, start: Start) -> Self {
         let Start { node, count, .. } = start;
         let name = node.map_or_else(|| "producer".to_owned(), |node| format!("node-{node}.{count}"));
         let process = Arc::new(Process {
@@ -145,9 +166,9 @@ impl Node {
             calls: Default::default(),
             kept: Mutex::default(),
         });
-        let runtime = runtime(world.seed_of(&process.name));
+        let runtime = runtime(world.seed_of(&process.name), world.server.is_none());
         let plan = plan.clone();
-        runtime.spawn(run(Arc::clone(&process), plan, start));
+        runtime.spawn(run::<DB>(Arc::clone(&process), plan, start));
         Self {
             process,
             runtime,
@@ -165,6 +186,9 @@ impl Node {
         if self.frozen {
             self.missed += time;
             return;
+        }
+        if self.process.world.server.is_some() {
+            return self.runtime.block_on(async { tokio::time::sleep(time).await });
         }
         let (rate, missed) = (self.process.rate, std::mem::take(&mut self.missed));
         let (clock, begun) = (&self.process.world.time, self.due);
@@ -226,28 +250,34 @@ impl Node {
     }
 }
 
-pub(crate) fn runtime(seed: u64) -> Runtime {
+pub(crate) fn runtime(seed: u64, is_paused: bool) -> Runtime {
     let mut builder = tokio::runtime::Builder::new_current_thread();
-    builder.enable_time().start_paused(true);
+    if is_paused {
+        builder.enable_time().start_paused(true)
+    } else {
+        builder.enable_all()
+    };
     #[cfg(tokio_unstable)]
     builder.rng_seed(tokio::runtime::RngSeed::from_bytes(&seed.to_le_bytes()));
     let _ = seed;
-    #[expect(clippy::expect_used, reason = "a runtime without threads and drivers needs nothing")]
+    #[expect(clippy::expect_used, reason = "nothing can be played without it")]
     builder.build().expect("a runtime")
 }
 
 /// Runs the `main` of a process.
-async fn run(process: Arc<Process>, plan: Plan, start: Start) {
+async fn run<DB: Backend>(process: Arc<Process>, plan: Plan, start: Start) {
     let world = &process.world;
     let dice = |what: &str| Rng::with_seed(world.seed_of(&format!("{} {what}", process.name)));
-    let own = world.pool.under(Client::new(world, start.node, None, dice("writes")));
+    let own = DB::pool(Client::new(world, start.node, None, dice("writes")));
     let workers = Client::new(world, start.node, Some(Arc::clone(&process.identity)), dice("works"));
-    let workers = world.pool.under(workers);
-    let handling = world.pool.under(Client::new(world, start.node, None, dice("handles")));
-    let handlers = start.node.map(|_| handlers::of(&process, &plan, start, &handling)).unwrap_or_default();
+    let workers = DB::pool(workers);
+    let handling = DB::pool(Client::new(world, start.node, None, dice("handles")));
+    let handlers =
+        start.node.map(|_| handlers::of::<DB>(&process, &plan, start, &handling)).unwrap_or_default();
     let stale = plan.config.cluster.stale_instance_timeout;
     let has_one_group = plan.features.one_group && (start.is_latest() || !plan.features.adopts);
     let builder = Outbox::builder(workers);
+    let builder = if plan.features.hooks { builder.around(hook::<DB>) } else { builder };
     let built = if has_one_group { builder.group_handlers("group") } else { builder }
         .config(plan.config.clone())
         .handlers(handlers)
@@ -279,6 +309,10 @@ async fn run(process: Arc<Process>, plan: Plan, start: Start) {
     }
 }
 
+async fn hook<DB: Backend>(call: HandlerCall<'_, DB>) -> Result<(), HandlerError> {
+    call.run().await
+}
+
 /// Writes the signals of the workers to the history.
 struct Watch {
     process: Arc<Process>,
@@ -291,15 +325,24 @@ impl Observer for Watch {
     fn on(&self, signal: &Signal) {
         let process = &self.process;
         let saw = |what: &str| process.note(What::Saw { what: what.to_owned() });
+        let is_real = process.world.server.is_some();
         match signal {
+            Signal::StoreFailed { .. } => process.met_trouble(),
             Signal::Joined { instance } => process.identity.is_now(instance.to_string()),
             // In claimed mode it says only that the database answers again.
-            Signal::BeatAnswered if !self.claims => {
+            Signal::BeatAnswered if !self.claims && !is_real => {
                 let trusted = lease::trusted_until(Duration::ZERO, self.stale) * TRUE / process.rate;
                 let sent = process.identity.beat_sent.load(Relaxed);
                 // Nodes take turns, so their clocks can be apart by one turn.
                 let until = sent + (trusted + process.world.turn).as_nanos() as u64;
                 process.note(What::LeaseUntil { instance: process.identity.instance(), until });
+            }
+            // When a heartbeat was sent is not known, so the history has only the end of a lease.
+            Signal::LeaseLapsed if is_real => {
+                for until in [0, u64::MAX] {
+                    process.note(What::LeaseUntil { instance: process.identity.instance(), until });
+                }
+                process.met_trouble();
             }
             Signal::LeaseLapsed => {
                 process.lapses.fetch_add(1, Relaxed);
@@ -308,7 +351,7 @@ impl Observer for Watch {
             Signal::Evicted { .. } => saw("evicted"),
             Signal::ClaimsLost { .. } => saw("claims lost"),
             Signal::ServerChanged { .. } => saw("server changed"),
-            Signal::PeerEvicted { silent_for: Some(time), instance } if *time < self.stale => {
+            Signal::PeerEvicted { silent_for: Some(time), instance } if *time < self.stale && !is_real => {
                 lock(&process.world.evicted_early).push(instance.to_string());
                 saw("early eviction");
             }

@@ -3,19 +3,15 @@
 use std::{sync::Arc, time::Duration};
 
 use fastrand::Rng;
-use keylane::{
-    Outbox,
-    admin::{Admin, FailedRecord, Filter, Status},
-    memory::Memory,
-};
+use keylane::admin::{Admin, FailedRecord, Filter, Status};
 use keylane_checker::What;
 use tokio::time::sleep;
 
 use crate::{node::Process, plan::Plan};
 
 /// Repairs at times; after the faults, repairs until nothing is left.
-pub(crate) async fn operate(process: Arc<Process>, outbox: Outbox<Memory>, plan: Plan, mut dice: Rng) {
-    let (admin, mut replays) = (outbox.admin(), if plan.features.replays { 2 } else { 0 });
+pub(crate) async fn operate(process: Arc<Process>, admin: Admin, plan: Plan, mut dice: Rng) {
+    let mut replays = if plan.features.replays { 2 } else { 0 };
     loop {
         let pause = if process.world.is_settling() { 300..301 } else { 200..3_000 };
         sleep(Duration::from_millis(dice.u64(pause))).await;

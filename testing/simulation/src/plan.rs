@@ -1,7 +1,10 @@
 //! The plan of a seed: settings, handlers, load and faults. Each seed has another mix of kinds (swarm
 //! testing: a run with few kinds of faults reaches states that a run with all kinds never does).
 
-use std::{collections::BTreeSet, time::Duration};
+use std::{
+    collections::BTreeSet,
+    time::{Duration, SystemTime},
+};
 
 use fastrand::Rng;
 use keylane::{
@@ -50,6 +53,21 @@ pub struct Plan {
     pub(crate) features: Features,
     /// Whether the cluster is watched at rest after the faults.
     pub(crate) rests: bool,
+    /// The real database, if the plan is not played on the model.
+    pub(crate) server: Option<Server>,
+}
+
+/// A real database. Time is then real too, and the history is judged at the end.
+#[derive(Clone, Debug)]
+#[cfg_attr(not(feature = "sql"), expect(dead_code, reason = "only that feature connects"))]
+pub(crate) struct Server {
+    pub(crate) url: String,
+    /// What precedes the name of each table.
+    pub(crate) qualifier: String,
+    /// Whether it is SQLite, which has one writer, no network and a clock of milliseconds.
+    pub(crate) is_file: bool,
+    /// The time at which the history begins.
+    pub(crate) epoch: SystemTime,
 }
 
 /// The longest times of changes.
@@ -100,6 +118,7 @@ pub(crate) struct HandlerPlan {
     pub(crate) stop_on_first_failure: bool,
     pub(crate) on_failure: OnFailure,
     pub(crate) concurrency: Option<usize>,
+    pub(crate) shared_transaction: Option<usize>,
     pub(crate) rate: Option<Rate>,
     pub(crate) breaker: Option<CircuitBreaker>,
     pub(crate) group: Option<&'static str>,
@@ -160,6 +179,7 @@ impl Plan {
             habits,
             features: Features::default(),
             rests,
+            server: None,
         };
         if dice.u8(..5) == 0 {
             plan = plan.claimed(&mut dice);
@@ -281,6 +301,7 @@ impl Plan {
             passes_failed: ids(&|plan| !self.is_claimed() && plan.on_failure == OnFailure::Continue),
             transactional: ids(&|plan| plan.form.is_transactional()),
             breakers: ids(&|plan| plan.breaker.is_some()),
+            shared_transactions: ids(&|plan| plan.shared_transaction.is_some()),
             adopts_groups: self.features.adopts,
             // A suspended call is open until its instance learns of the eviction. `judge_evictions` sees that it rests.
             excusing: Expect::default().excusing.into_iter().chain(["cut".to_owned()]).collect(),
@@ -317,6 +338,7 @@ impl HandlerPlan {
             stop_on_first_failure,
             on_failure: if goes_on { OnFailure::Continue } else { OnFailure::Block },
             concurrency: (dice.u8(..5) == 0).then(|| dice.usize(1..4)),
+            shared_transaction: None,
             rate: None,
             breaker: None,
             group: None,

@@ -7,22 +7,22 @@ use keylane::{
         BatchCall, BoxFuture, Call, Context, DecodedBatch, Failure, FallbackCall, RecordTypes, States,
         TransactionalBatchCall, TransactionalBatchHandler, TransactionalCall,
     },
-    memory::{Memory, MemoryConnection},
 };
 use keylane_checker::CallKind;
 
 use crate::{
+    backend::Backend,
     handlers::Act,
     plan::{Form, HandlerPlan},
 };
 
 /// A handler that reads payloads itself.
-struct Reads<E>(Act<E>);
+struct Reads<E, DB: Backend>(Act<E, DB>);
 
 /// The handler of a plan, and its fallback.
-pub(crate) fn registrations<E: OutboxEvent>(
+pub(crate) fn registrations<E: OutboxEvent, DB: Backend>(
     plan: &HandlerPlan,
-    act: impl Fn(CallKind) -> Act<E>,
+    act: impl Fn(CallKind) -> Act<E, DB>,
 ) -> (Registration, Registration) {
     let (id, takes, act) = (plan.id.as_str(), RecordTypes::event::<E>(), |kind| Reads(act(kind)));
     let batches = CallKind::TransactionalBatch;
@@ -31,19 +31,19 @@ pub(crate) fn registrations<E: OutboxEvent>(
         Form::Batch(size) => Registration::batch_call(id, takes, size, false, act(CallKind::Batch)),
         Form::MixedBatch(size) => Registration::batch_call(id, takes, size, true, act(CallKind::Batch)),
         Form::Transactional => {
-            Registration::transactional_call::<Memory>(id, takes, act(CallKind::Transactional))
+            Registration::transactional_call::<DB>(id, takes, act(CallKind::Transactional))
         }
         Form::TransactionalBatch(size) => {
-            Registration::transactional_batch_call::<Memory>(id, takes, size, false, act(batches))
+            Registration::transactional_batch_call::<DB>(id, takes, size, false, act(batches))
         }
         Form::TransactionalMixedBatch(size) => {
-            Registration::transactional_batch_call::<Memory>(id, takes, size, true, act(batches))
+            Registration::transactional_batch_call::<DB>(id, takes, size, true, act(batches))
         }
     };
     (one, Registration::fallback_call(Some(id.to_owned()), act(CallKind::Fallback)))
 }
 
-impl<E: OutboxEvent> Reads<E> {
+impl<E: OutboxEvent, DB: Backend> Reads<E, DB> {
     fn one(&self, context: Context<'_>) -> Result<E, HandlerError> {
         let deliveries = [context.delivery()];
         self.0.read(&deliveries, || context.event()).inspect_err(|_| self.0.cannot_read(&deliveries))
@@ -55,13 +55,13 @@ impl<E: OutboxEvent> Reads<E> {
     }
 }
 
-impl<E: OutboxEvent> Call for Reads<E> {
+impl<E: OutboxEvent, DB: Backend> Call for Reads<E, DB> {
     fn call<'a>(&'a self, context: Context<'a>) -> BoxFuture<'a, Result<(), HandlerError>> {
         Box::pin(async move { Handler::handle(&self.0, self.one(context)?, context.delivery()).await })
     }
 }
 
-impl<E: OutboxEvent> BatchCall for Reads<E> {
+impl<E: OutboxEvent, DB: Backend> BatchCall for Reads<E, DB> {
     fn call<'a>(&'a self, records: &'a [&'a Record], _: &'a States) -> BoxFuture<'a, BatchResults> {
         Box::pin(async move {
             let batch = self.several(records);
@@ -73,11 +73,11 @@ impl<E: OutboxEvent> BatchCall for Reads<E> {
     }
 }
 
-impl<E: OutboxEvent> TransactionalCall<Memory> for Reads<E> {
+impl<E: OutboxEvent, DB: Backend> TransactionalCall<DB> for Reads<E, DB> {
     fn call<'a>(
         &'a self,
         context: Context<'a>,
-        tx: &'a mut MemoryConnection,
+        tx: &'a mut DB::Connection,
     ) -> BoxFuture<'a, Result<(), HandlerError>> {
         Box::pin(async move {
             let event = self.one(context)?;
@@ -86,12 +86,12 @@ impl<E: OutboxEvent> TransactionalCall<Memory> for Reads<E> {
     }
 }
 
-impl<E: OutboxEvent> TransactionalBatchCall<Memory> for Reads<E> {
+impl<E: OutboxEvent, DB: Backend> TransactionalBatchCall<DB> for Reads<E, DB> {
     fn call<'a>(
         &'a self,
         records: &'a [&'a Record],
         _: &'a States,
-        tx: &'a mut MemoryConnection,
+        tx: &'a mut DB::Connection,
     ) -> BoxFuture<'a, Result<(), HandlerError>> {
         Box::pin(async move {
             let batch = self.several(records);
@@ -105,7 +105,7 @@ impl<E: OutboxEvent> TransactionalBatchCall<Memory> for Reads<E> {
     }
 }
 
-impl<E: OutboxEvent> FallbackCall for Reads<E> {
+impl<E: OutboxEvent, DB: Backend> FallbackCall for Reads<E, DB> {
     fn call<'a>(
         &'a self,
         context: Context<'a>,

@@ -16,7 +16,8 @@ pub(crate) struct Recorder {
 
 #[derive(Debug)]
 struct Inner {
-    judge: Judge,
+    /// `None` if the history lacks the writes of the database, and is judged later.
+    judge: Option<Judge>,
     violation: Option<Violation>,
     last: u64,
     count: u64,
@@ -39,9 +40,9 @@ pub(crate) enum Keep {
 }
 
 impl Recorder {
-    pub(crate) fn new(time: Arc<Time>, expect: Expect, keep: Keep) -> Self {
+    pub(crate) fn new(time: Arc<Time>, expect: Option<Expect>, keep: Keep) -> Self {
         let inner = Inner {
-            judge: Judge::new(expect),
+            judge: expect.map(Judge::new),
             violation: None,
             last: 0,
             count: 0,
@@ -71,12 +72,11 @@ impl Recorder {
 
     /// Ends the history.
     pub(crate) fn finish(&self) -> Finished {
-        let judge = Judge::new(Expect::default());
-        let ended = Inner { judge, violation: None, last: 0, count: 0, hash: None, events: None };
+        let ended = Inner { judge: None, violation: None, last: 0, count: 0, hash: None, events: None };
         let inner = std::mem::replace(&mut *self.inner(), ended);
         let verdict = match inner.violation {
             Some(violation) => Err(violation),
-            None => inner.judge.finish(),
+            None => inner.judge.map_or_else(|| Ok(Report::default()), Judge::finish),
         };
         Finished { verdict, count: inner.count, hash: inner.hash, events: inner.events.unwrap_or_default() }
     }
@@ -105,7 +105,8 @@ impl Inner {
             events.push(event.clone());
         }
         if self.violation.is_none()
-            && let Err(violation) = self.judge.take(event)
+            && let Some(judge) = &mut self.judge
+            && let Err(violation) = judge.take(event)
         {
             self.violation = Some(violation);
         }

@@ -18,7 +18,7 @@ use crate::{
     features::{Features, first_id},
     node::lock,
     outage::{Outage, destination_of},
-    plan::Plan,
+    plan::{Plan, Server},
     recorder::{Keep, Recorder},
     time::Time,
     weather::Weather,
@@ -34,6 +34,7 @@ pub(crate) struct Shared {
     pub(crate) time: Arc<Time>,
     pub(crate) recorder: Recorder,
     pub(crate) pool: MemoryPool,
+    pub(crate) server: Option<Server>,
     pub(crate) weather: Mutex<Weather>,
     /// The instances that were evicted before their stale timeout in this turn.
     pub(crate) evicted_early: Mutex<Vec<String>>,
@@ -60,13 +61,15 @@ pub(crate) struct Shared {
 
 impl Shared {
     pub(crate) fn new(plan: &Plan, keep: Keep) -> Self {
-        let (time, pool) = (Arc::new(Time::new()), MemoryPool::new());
+        let (time, pool) =
+            (Arc::new(Time::new(plan.server.as_ref().map(|server| server.epoch))), MemoryPool::new());
         pool.use_up_between(plan.ids_between);
         Self {
             seed: plan.seed,
-            recorder: Recorder::new(Arc::clone(&time), plan.expect(), keep),
+            recorder: Recorder::new(Arc::clone(&time), plan.server.is_none().then(|| plan.expect()), keep),
             time,
             pool,
+            server: plan.server.clone(),
             weather: Mutex::default(),
             evicted_early: Mutex::default(),
             latency: plan.latency,

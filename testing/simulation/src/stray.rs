@@ -18,36 +18,44 @@ pub(crate) struct Kept {
     effects: Vec<(Uuid, String)>,
 }
 
-/// Misuses the transaction, with these effects written so far.
-pub(crate) async fn stray(
-    stray: Stray,
-    process: &Process,
-    pool: &MemoryPool,
-    conn: &mut MemoryConnection,
-    effects: Vec<(Uuid, String)>,
-    has_ended_transaction: &mut bool,
-) -> Result<(), HandlerError> {
-    if stray == Stray::LeavesOpen {
-        std::mem::forget(conn.begin().await);
-        process.note(What::Saw { what: "savepoint left open".to_owned() });
-        return Ok(());
-    }
-    let mut tx = pool.begin().await.map_err(HandlerError::new)?;
-    std::mem::swap(conn, &mut tx);
-    *has_ended_transaction = true;
-    process.note(What::Saw { what: "transaction replaced".to_owned() });
-    let given = Kept { tx, effects };
-    match stray {
-        Stray::Commits => given.commit(process).await,
-        Stray::Keeps => {
-            let before = lock(&process.kept).replace(given);
-            if let Some(before) = before {
-                before.commit(process).await;
-            }
+/// What a handler is about to do to its transaction.
+pub(crate) struct Misuse<'a> {
+    pub(crate) stray: Stray,
+    pub(crate) process: &'a Process,
+    /// The effects that it has written so far.
+    pub(crate) effects: Vec<(Uuid, String)>,
+    pub(crate) has_ended_transaction: &'a mut bool,
+}
+
+impl Misuse<'_> {
+    pub(crate) async fn in_memory(
+        self,
+        pool: &MemoryPool,
+        conn: &mut MemoryConnection,
+    ) -> Result<(), HandlerError> {
+        let Self { stray, process, effects, has_ended_transaction } = self;
+        if stray == Stray::LeavesOpen {
+            std::mem::forget(conn.begin().await);
+            process.note(What::Saw { what: "savepoint left open".to_owned() });
+            return Ok(());
         }
-        Stray::RollsBack | Stray::LeavesOpen => drop(given),
+        let mut tx = pool.begin().await.map_err(HandlerError::new)?;
+        std::mem::swap(conn, &mut tx);
+        *has_ended_transaction = true;
+        process.note(What::Saw { what: "transaction replaced".to_owned() });
+        let given = Kept { tx, effects };
+        match stray {
+            Stray::Commits => given.commit(process).await,
+            Stray::Keeps => {
+                let before = lock(&process.kept).replace(given);
+                if let Some(before) = before {
+                    before.commit(process).await;
+                }
+            }
+            Stray::RollsBack | Stray::LeavesOpen => drop(given),
+        }
+        Ok(())
     }
-    Ok(())
 }
 
 impl Kept {

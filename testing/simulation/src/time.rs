@@ -5,7 +5,7 @@ use std::{
         Mutex, PoisonError,
         atomic::{AtomicU64, Ordering::Relaxed},
     },
-    time::Duration,
+    time::{Duration, SystemTime},
 };
 
 use tokio::time::Instant;
@@ -16,6 +16,8 @@ pub(crate) const TRUE: u32 = 1000;
 /// The one true clock, of the database and of the history. Nodes have separate clocks.
 #[derive(Debug)]
 pub(crate) struct Time {
+    /// The start of a world that runs in real time.
+    epoch: Option<SystemTime>,
     base: Instant,
     /// The nanoseconds from the begin of the world to the begin of the turn.
     elapsed: AtomicU64,
@@ -26,8 +28,9 @@ pub(crate) struct Time {
 }
 
 impl Time {
-    pub(crate) fn new() -> Self {
+    pub(crate) fn new(epoch: Option<SystemTime>) -> Self {
         Self {
+            epoch,
             base: Instant::now(),
             elapsed: AtomicU64::new(0),
             turn: Mutex::new(None),
@@ -37,6 +40,9 @@ impl Time {
 
     /// The nanoseconds since the begin of the world.
     pub(crate) fn now(&self) -> u64 {
+        if let Some(epoch) = self.epoch {
+            return epoch.elapsed().unwrap_or_default().as_nanos() as u64;
+        }
         let turn = *self.turn.lock().unwrap_or_else(PoisonError::into_inner);
         let of_turn = turn.map_or(Duration::ZERO, |(began, rate)| began.elapsed() * TRUE / rate);
         let now = self.elapsed.load(Relaxed) + of_turn.as_nanos() as u64;

@@ -5,6 +5,7 @@ mod ending;
 
 use std::{
     collections::{BTreeMap, BTreeSet, VecDeque},
+    marker::PhantomData,
     sync::Arc,
     time::Duration,
 };
@@ -12,13 +13,13 @@ use std::{
 use fastrand::Rng;
 use keylane::{
     Outbox,
-    database::Database as _,
-    inner::{StoreSettings, conditions::Moment},
+    inner::{StoreSettings, Tables, conditions::Moment},
     memory::Memory,
 };
 use keylane_checker::{Event, Invariant, Report, Violation, What};
 
 use crate::{
+    backend::Backend,
     client::Client,
     fault::{Fault, Kind},
     node::{Node, Start, lock},
@@ -49,13 +50,18 @@ pub fn play(plan: &Plan, keep_history: bool, hash: bool) -> Outcome {
         (false, true) => Keep::Hash,
         (false, false) => Keep::Verdict,
     };
-    panics::watch();
     keylane::inner::seed_identities(plan.seed);
-    let Finished { verdict, count, hash, events } = World::new(plan, keep).play();
+    play_on::<Memory>(plan, keep)
+}
+
+pub(crate) fn play_on<DB: Backend>(plan: &Plan, keep: Keep) -> Outcome {
+    panics::watch();
+    let Finished { verdict, count, hash, events } = World::<DB>::new(plan, keep).play();
     Outcome { verdict, events: count, hash, history: events }
 }
 
-struct World<'a> {
+struct World<'a, DB> {
+    database: PhantomData<DB>,
     plan: &'a Plan,
     shared: Arc<Shared>,
     dice: Rng,
@@ -76,12 +82,13 @@ struct World<'a> {
     second: bool,
 }
 
-impl<'a> World<'a> {
+impl<'a, DB: Backend> World<'a, DB> {
     fn new(plan: &'a Plan, keep: Keep) -> Self {
         let shared = Arc::new(Shared::new(plan, keep));
         let start = Start { node: None, count: 1, second: false, all: false, writers: 1 };
-        let producer = Node::start(&shared, plan, start);
+        let producer = Node::start::<DB>(&shared, plan, start);
         let mut world = Self {
+            database: PhantomData,
             plan,
             dice: Rng::with_seed(shared.seed_of("the world")),
             shared,
@@ -105,11 +112,11 @@ impl<'a> World<'a> {
     fn hire_operator(&self) {
         let (world, process) = (&self.shared, Arc::clone(&self.producer.process));
         let dice = |what: &str| Rng::with_seed(world.seed_of(what));
-        let pool = world.pool.under(Client::of_operator(world, dice("the operator's calls")));
+        let client = Client::of_operator(world, dice("the operator's calls"));
         let (dice, plan) = (dice("the operator"), self.plan.clone());
         self.producer.spawn(async move {
-            if let Ok(outbox) = Outbox::builder(pool).config(plan.config.clone()).build().await {
-                operator::operate(process, outbox, plan, dice).await;
+            if let Ok(outbox) = Outbox::builder(DB::pool(client)).config(plan.config.clone()).build().await {
+                operator::operate(process, outbox.admin(), plan, dice).await;
             }
         });
     }
@@ -128,10 +135,23 @@ impl<'a> World<'a> {
         self.end()
     }
 
-    /// Gives all nodes a turn, in random order.
+    /// Gives all nodes a turn.
     fn turns(&mut self) {
         let most = self.plan.turn.as_millis() as u64;
         let turn = Duration::from_millis(self.dice.u64(1..=most));
+        if self.plan.server.is_some() {
+            self.turns_at_once(turn)
+        } else {
+            self.turns_in_order(turn)
+        }
+        crate::takeover::judge_evictions(&self.shared, &self.nodes, self.plan.features.cancels);
+        if self.second && self.nodes.iter().flatten().all(|node| node.is_latest) {
+            self.shared.roll_out();
+        }
+        judge_panics(&self.shared);
+    }
+
+    fn turns_in_order(&mut self, turn: Duration) {
         let mut order: Vec<usize> = (0..=self.nodes.len()).collect();
         self.dice.shuffle(&mut order);
         for place in order {
@@ -140,15 +160,21 @@ impl<'a> World<'a> {
                 None => self.producer.turn(turn),
             }
         }
-        crate::takeover::judge_evictions(&self.shared, &self.nodes, self.plan.features.cancels);
-        if self.second && self.nodes.iter().flatten().all(|node| node.is_latest) {
-            self.shared.roll_out();
-        }
         self.now += turn;
         self.shared.time.pass(turn);
-        if let Some(text) = panics::take() {
-            self.shared.recorder.object(Violation { invariant: Invariant::Crash, text, excerpt: Vec::new() });
-        }
+    }
+
+    /// In real time. Faults still begin between turns, when no process runs.
+    fn turns_at_once(&mut self, turn: Duration) {
+        std::thread::scope(|scope| {
+            for node in self.nodes.iter_mut().flatten().chain([&mut self.producer]) {
+                scope.spawn(move || {
+                    node.turn(turn);
+                    judge_panics(&node.process.world);
+                });
+            }
+        });
+        self.now = Duration::from_nanos(self.shared.time.now());
     }
 
     fn start(&mut self, node: usize) {
@@ -156,7 +182,7 @@ impl<'a> World<'a> {
         let writers = self.plan.writers.div_ceil(self.nodes.len());
         let all = self.shared.is_settling() && !self.plan.has_equal_builds();
         let start = Start { node: Some(node), count: self.starts[node], second: self.second, all, writers };
-        self.nodes[node] = Some(Node::start(&self.shared, self.plan, start));
+        self.nodes[node] = Some(Node::start::<DB>(&self.shared, self.plan, start));
     }
 
     fn faults_begin(&mut self) {
@@ -173,7 +199,7 @@ impl<'a> World<'a> {
         if fault.node().is_some() && struck.is_none() {
             return; // The process is away.
         }
-        let instance = struck.map(|node| node.process.identity.instance());
+        let instance = struck.map(|node| node.process.label());
         let name = fault.name().to_owned();
         let at =
             self.shared.recorder.note("world", What::FaultBegan { fault: name, instance: instance.clone() });
@@ -256,18 +282,21 @@ impl<'a> World<'a> {
     fn evict(&self, node: usize) {
         let Some(victim) = &self.nodes[node] else { return };
         let Ok(instance) = victim.process.identity.instance().parse() else { return };
+        let config = &self.plan.config;
+        let Ok(tables) = Tables::new(config.schema.as_deref(), &config.table_prefix) else { return };
         let settings = StoreSettings {
+            tables,
             completed: self.plan.config.retention.completed,
             call_timeout: self.shared.call_timeout,
             ..StoreSettings::default()
         };
         let dice = Rng::with_seed(self.dice.clone().u64(..));
-        let pool = self.shared.pool.under(Client::new(&self.shared, None, None, dice));
-        if let Ok(store) = Memory::open(&pool, settings) {
-            self.producer.spawn(async move {
+        let client = Client::new(&self.shared, None, None, dice);
+        self.producer.spawn(async move {
+            if let Ok(store) = DB::open(&DB::pool(client), settings) {
                 let _ = store.evict(instance, None).await;
-            });
-        }
+            }
+        });
     }
 
     /// Removes processes that have shut down. A deploy starts the next build at once.
@@ -292,5 +321,11 @@ impl<'a> World<'a> {
         let Self { shared, nodes, producer, .. } = self;
         nodes.into_iter().flatten().chain([producer]).for_each(Node::kill);
         shared.recorder.finish()
+    }
+}
+
+fn judge_panics(world: &Shared) {
+    if let Some(text) = panics::take() {
+        world.recorder.object(Violation { invariant: Invariant::Crash, text, excerpt: Vec::new() });
     }
 }

@@ -5,16 +5,13 @@ use std::{panic::AssertUnwindSafe, sync::Arc, time::Duration};
 
 use fastrand::Rng;
 use futures::FutureExt;
-use keylane::{
-    Outbox, OutboxEvent, ScheduleError, ScheduleOptions, Scheduled,
-    inner::ErrorClass,
-    memory::{Memory, MemoryConnection, MemoryPool, MemoryTransaction},
-};
+use keylane::{Outbox, OutboxEvent, ScheduleError, ScheduleOptions, Scheduled, inner::ErrorClass};
 use keylane_checker::What;
 use tokio::time::sleep;
 use uuid::Uuid;
 
 use crate::{
+    backend::Backend,
     node::{Process, Start},
     plan::Plan,
     told::{Moved, MovedAgain, Writing},
@@ -25,15 +22,16 @@ const DEDUP_KEYS: u32 = 60;
 const LONGEST_SLEEP: Duration = Duration::from_secs(3);
 
 /// Runs one transaction after another until the faults are over.
-pub(crate) async fn write(
+pub(crate) async fn write<DB: Backend>(
     process: Arc<Process>,
-    outbox: Outbox<Memory>,
-    pool: MemoryPool,
+    outbox: Outbox<DB>,
+    pool: DB::Pool,
     plan: Plan,
     start: Start,
     dice: Rng,
 ) {
-    let mut writer = Writer { process, outbox, plan, start, dice, delayed: Vec::new() };
+    let mut writer =
+        Writer { process, outbox, plan, start, dice, delayed: Vec::new(), last: None, has_failed: false };
     loop {
         // Opened before the check, so that the run does not count as done while a producer is about to begin.
         let _open = writer.process.world.opens();
@@ -47,7 +45,7 @@ pub(crate) async fn write(
             pause = pause.saturating_sub(LONGEST_SLEEP);
         }
         if !writer.process.world.has_enough()
-            && let Ok(tx) = pool.begin().await
+            && let Ok(tx) = DB::begin(&pool).await
         {
             writer.transaction(tx).await;
         }
@@ -55,42 +53,44 @@ pub(crate) async fn write(
 }
 
 /// Schedules single events while the cluster rests.
-pub(crate) async fn trickle(
+pub(crate) async fn trickle<DB: Backend>(
     process: Arc<Process>,
-    outbox: Outbox<Memory>,
-    pool: MemoryPool,
+    outbox: Outbox<DB>,
+    pool: DB::Pool,
     plan: Plan,
     dice: Rng,
 ) {
     let start = Start { node: None, count: 0, second: true, all: true, writers: 0 };
-    let mut writer = Writer { process, outbox, plan, start, dice, delayed: Vec::new() };
+    let mut writer =
+        Writer { process, outbox, plan, start, dice, delayed: Vec::new(), last: None, has_failed: false };
     loop {
         writer.rest(Duration::from_millis(1_500)).await;
         if !writer.process.world.is_resting() {
             return;
         }
         let _open = writer.process.world.opens();
-        let Ok(mut tx) = pool.begin().await else { continue };
+        let Ok(mut tx) = DB::begin(&pool).await else { continue };
         let (number, key) = (writer.process.world.number(), writer.dice.usize(..writer.plan.keys));
         writer.schedule(&mut tx, number, &format!("key-{key}")).await;
         writer.commit(tx, number).await;
     }
 }
 
-/// Schedules two events for each key after everything has drained, and then ends the time of rest.
-pub(crate) async fn revisit(
+/// Schedules two events for each of the first keys after everything has drained, and then ends the time of rest.
+pub(crate) async fn revisit<DB: Backend>(
     process: Arc<Process>,
-    outbox: Outbox<Memory>,
-    pool: MemoryPool,
+    outbox: Outbox<DB>,
+    pool: DB::Pool,
     plan: Plan,
     dice: Rng,
 ) {
     let start = Start { node: None, count: 0, second: true, all: true, writers: 0 };
-    let mut writer = Writer { process, outbox, plan, start, dice, delayed: Vec::new() };
+    let mut writer =
+        Writer { process, outbox, plan, start, dice, delayed: Vec::new(), last: None, has_failed: false };
     // The operator may be about to find that all is done.
     sleep(Duration::from_millis(500)).await;
-    if let Ok(mut tx) = pool.begin().await {
-        let (number, keys) = (writer.process.world.number(), writer.plan.keys);
+    if let Ok(mut tx) = DB::begin(&pool).await {
+        let (number, keys) = (writer.process.world.number(), writer.plan.keys.min(24));
         for key in (0..keys).chain(0..keys) {
             writer.schedule(&mut tx, number, &format!("key-{key}")).await;
         }
@@ -99,25 +99,29 @@ pub(crate) async fn revisit(
     writer.process.world.rested();
 }
 
-struct Writer {
+struct Writer<DB: Backend> {
     process: Arc<Process>,
-    outbox: Outbox<Memory>,
+    outbox: Outbox<DB>,
     plan: Plan,
     start: Start,
     dice: Rng,
     /// Events that can be cancelled if they are not due, with their transactions and keys.
     delayed: Vec<(u64, Uuid, String)>,
+    /// The last event of the open transaction, and its key.
+    last: Option<(Uuid, String)>,
+    /// Whether a statement of the open transaction has failed.
+    has_failed: bool,
 }
 
-impl Writer {
-    async fn transaction(&mut self, mut tx: MemoryTransaction) {
+impl<DB: Backend> Writer<DB> {
+    async fn transaction(&mut self, mut tx: DB::Transaction) {
         let number = self.process.world.number();
         // At times, more records of one key than its share of the memory.
         let burst = (self.dice.u8(..15) == 0).then(|| self.dice.usize(..self.plan.keys));
         let count = if burst.is_some() { self.dice.usize(20..60) } else { self.dice.usize(1..5) };
         for _ in 0..count {
             // Producers that deadlock on keys wait a long time for each, and would not finish before the end.
-            if self.process.world.is_settling() {
+            if self.process.world.is_settling() || self.is_aborted() {
                 break;
             }
             let key = burst.unwrap_or_else(|| self.dice.usize(..self.plan.keys));
@@ -134,6 +138,7 @@ impl Writer {
             }
         }
         match self.dice.u8(..30) {
+            _ if self.plan.server.as_ref().is_some_and(|server| server.is_file) => {}
             0 => self.rest(Duration::from_secs(6)).await,
             1..=5 => self.rest(Duration::from_millis(500)).await,
             _ => {}
@@ -145,13 +150,23 @@ impl Writer {
         self.commit(tx, number).await;
     }
 
-    async fn commit(&mut self, tx: MemoryTransaction, number: u64) {
+    async fn commit(&mut self, tx: DB::Transaction, number: u64) {
+        if self.is_aborted() {
+            drop(tx);
+            return self.rolled_back(number);
+        }
         self.process.note(What::Committing { tx: number });
-        match tx.commit().await {
+        let last = self.last.take();
+        match DB::commit(tx).await {
             Ok(()) => {
                 self.process.note(What::Committed { tx: number });
                 if self.dice.u8(..4) > 0 {
                     self.outbox.wake();
+                }
+                if let Some((event, key)) = last.filter(|_| self.plan.features.waits && self.dice.bool())
+                    && self.outbox.settled(&key, Duration::from_millis(700)).await.is_ok()
+                {
+                    self.process.note(What::Settled { event });
                 }
             }
             // A savepoint was left open.
@@ -160,21 +175,30 @@ impl Writer {
         }
     }
 
+    /// A server may have ended the transaction after an error, whereas the model never does.
+    fn is_aborted(&self) -> bool {
+        self.has_failed && self.plan.server.is_some()
+    }
+
     fn rolled_back(&mut self, number: u64) {
+        (self.last, self.has_failed) = (None, false);
         self.delayed.retain(|(tx, ..)| *tx != number);
         self.process.note(What::RolledBack { tx: number });
     }
 
     /// Schedules some events after a savepoint, which is mostly released or rolled back to.
-    async fn within(&mut self, conn: &mut MemoryConnection, number: u64, key: &str) {
-        let Ok(mut savepoint) = conn.begin().await else { return };
+    async fn within(&mut self, conn: &mut DB::Connection, number: u64, key: &str) {
+        let Some(mut savepoint) = DB::savepoint(conn).await else {
+            self.has_failed = true;
+            return;
+        };
         let mut events = Vec::new();
         for _ in 0..self.dice.u8(1..4) {
             events.extend(self.schedule(&mut savepoint, number, key).await);
         }
         match self.dice.u8(..40) {
-            0 => std::mem::forget(savepoint),
-            1..20 => drop(savepoint.commit().await),
+            0 if self.plan.server.is_none() => std::mem::forget(savepoint),
+            1..20 => self.has_failed |= !DB::release(savepoint).await,
             _ => {
                 drop(savepoint);
                 self.undone(number, events);
@@ -188,30 +212,36 @@ impl Writer {
     }
 
     /// Cancels a delayed event, if it is not due yet.
-    async fn cancel(&mut self, conn: &mut MemoryConnection, number: u64) {
-        if self.delayed.is_empty() {
+    async fn cancel(&mut self, conn: &mut DB::Connection, number: u64) {
+        if self.delayed.is_empty() || self.is_aborted() {
             return;
         }
         let (of, event, key) = self.delayed.swap_remove(self.dice.usize(..self.delayed.len()));
         match self.outbox.cancel(conn, &key, event).await {
-            Ok(0) | Err(_) => {}
+            Ok(0) => {}
+            Err(_) => self.has_failed = true,
             Ok(_) if of == number => self.undone(number, vec![event]),
             Ok(_) => self.process.note(What::Cancelled { tx: number, event }),
         }
     }
 
     /// Returns the event, unless it is certain that nothing was written.
-    async fn schedule(&mut self, conn: &mut MemoryConnection, number: u64, key: &str) -> Option<Uuid> {
+    async fn schedule(&mut self, conn: &mut DB::Connection, number: u64, key: &str) -> Option<Uuid> {
+        if self.is_aborted() {
+            return None;
+        }
         let (process, habits) = (Arc::clone(&self.process), self.plan.habits);
         process.world.scheduled();
         let event = Uuid::from_u128(self.dice.u128(..));
         let call = process.world.number();
-        let delayed = self.dice.u8(..15) == 0 || habits.takes_back && self.dice.u8(..4) == 0;
+        let usual_delay = self.plan.features.usual_delay.filter(|_| self.dice.bool());
+        let delayed =
+            usual_delay.is_some() || self.dice.u8(..15) == 0 || habits.takes_back && self.dice.u8(..4) == 0;
         let mut options = ScheduleOptions::new().event_id(event);
         let (of, handlers) = (key.to_owned(), Vec::new());
         process.note(What::Scheduling { call, tx: number, event, key: of, handlers, delayed });
         if delayed {
-            let delay = Duration::from_millis(self.dice.u64(1..3_000));
+            let delay = usual_delay.unwrap_or_else(|| Duration::from_millis(self.dice.u64(1..3_000)));
             options = options.after(delay);
             process.note(What::Delaying { call, delay: delay.as_nanos() as u64 });
         }
@@ -232,6 +262,8 @@ impl Writer {
             Some(Err(_)) | None => What::ScheduleFailed { call },
         };
         let written = matches!(told, What::Scheduled { .. } | What::ScheduleUnknown { .. });
+        self.has_failed |= matches!(told, What::ScheduleUnknown { .. });
+        self.last = Some((event, key.to_owned()));
         process.note(told);
         if written && delayed {
             self.delayed.push((number, event, key.to_owned()));
@@ -242,7 +274,7 @@ impl Writer {
     /// Schedules in one of the versions of the event. Returns `None` if the serializer panics.
     async fn tell(
         &mut self,
-        conn: &mut MemoryConnection,
+        conn: &mut DB::Connection,
         key: &str,
         writing: Writing,
         options: ScheduleOptions,
@@ -258,7 +290,7 @@ impl Writer {
 
     async fn schedule_one<E: OutboxEvent>(
         &self,
-        conn: &mut MemoryConnection,
+        conn: &mut DB::Connection,
         event: &E,
         options: ScheduleOptions,
     ) -> Option<Result<Scheduled, ScheduleError>> {

@@ -55,6 +55,23 @@ impl Judge {
         Ok(())
     }
 
+    /// Judges that the records of an event are completed, or have failed without blocking their key.
+    pub(super) fn judge_settled(&mut self, event: &uuid::Uuid, line: &Line) -> Result<(), Violation> {
+        self.reach("settled");
+        let scheduled = self.writers.events.get(event).filter(|event| !event.delayed);
+        let mut left = scheduled
+            .into_iter()
+            .flat_map(|event| &event.records)
+            .filter_map(|(_, id)| self.records.get(*id));
+        let is_passed = |record: &Record| record.exempt || self.expect.claimed && record.was_failed;
+        // A failover may have undone what the waiter read.
+        let Some(record) = left.find(|record| !is_passed(record) && !record.turned_back) else {
+            return Ok(());
+        };
+        let text = format!("its key is reported as settled, but record {} has no end", record.number());
+        Err(violation(Invariant::Outcomes, text, record.lines().into_iter().chain([Some(line)])))
+    }
+
     /// Whether a record should have an end and has none.
     fn is_left(&self, record: &Record) -> bool {
         let failed = match self.has_rows() {

@@ -59,6 +59,8 @@ pub(super) struct Record {
     /// Instances whose calls have succeeded.
     pub(super) succeeded: Vec<Name>,
     pub(super) by_fallback: bool,
+    /// Whether it has ever had the status failed.
+    pub(super) was_failed: bool,
     /// Whether its last call also had an earlier record of its lane.
     pub(super) follows_in_call: bool,
     /// Whether it is scheduled for later and was not called yet: it then has no place in the order.
@@ -105,6 +107,7 @@ impl Record {
             retries_since_claim: 0,
             succeeded: Vec::new(),
             by_fallback: false,
+            was_failed: false,
             follows_in_call: false,
             delayed: status == Status::Delayed,
             later: status == Status::Delayed,

@@ -141,6 +141,7 @@ impl Judge {
         let fails_with_another = record.follows_in_call && record.end == Some(crate::End::Refused);
         record.exempt |=
             *status == Status::Failed && (fails_with_another || passes_failed.contains(&record.handler));
+        record.was_failed |= *status == Status::Failed;
         (record.status, record.attempts) = (*status, *attempts);
         record.changed = Some(Arc::clone(line));
         let (lane, is_untried) = (record.lane, record.state == State::New);

@@ -229,6 +229,7 @@ impl Judge {
         self.has_rows()
             && counts
             && !self.expect.breakers.contains(&called.handler)
+            && !self.expect.shared_transactions.contains(&called.handler)
             && same
             && record.state == State::Failed
             && self.faults.is_calm_since(ended)

@@ -160,8 +160,9 @@ fn a_refused_success_counts_if_the_database_has_answered() {
         stored.then(What::Committed { tx: 1 }).begin(1, "a", 1, 1).end(1, End::Refused)
     };
     let changed = |status, attempts| What::Changed { id: 1, status, attempts, by: Some("a".to_owned()) };
-    let again = refused().called(2, "a", 1, 1).then(changed(Status::Gone, 0));
-    assert!(again.judged(rows()).is_ok());
+    let again = |script: Script| script.called(2, "a", 1, 1).then(changed(Status::Gone, 0)).judged(rows());
+    assert!(again(refused().fault("outage", "a")).is_ok());
+    assert_eq!(again(refused()).expect_err("its effects may have committed").invariant, Invariant::Effects);
     let counted = |attempts| refused().then(changed(Status::Failed, attempts));
     let expect = || Expect { may_fail: true, ..rows() };
     assert!(counted(1).judged(expect()).is_ok());
@@ -280,4 +281,17 @@ fn a_new_record_beside_a_release_is_counted() {
     assert!(counted(release(open(held()))));
     assert!(!counted(open(release(held()))), "scheduled after it");
     assert!(!counted(open(held())), "nothing was released");
+}
+
+#[test]
+fn a_key_is_settled_only_after_its_records_have_ended() {
+    let called = || {
+        let stored = Script::default().scheduling(1).then(What::Committing { tx: 1 }).stored(1);
+        stored.then(What::Committed { tx: 1 }).called(1, "a", 1, 1)
+    };
+    let gone = || What::Changed { id: 1, status: Status::Gone, attempts: 0, by: Some("a".to_owned()) };
+    let settled = || What::Settled { event: Uuid::from_u128(1) };
+    assert!(called().then(gone()).then(settled()).judged(rows()).is_ok());
+    let early = called().then(settled()).then(gone()).judged(rows()).expect_err("not durable yet");
+    assert_eq!(early.invariant, Invariant::Outcomes);
 }

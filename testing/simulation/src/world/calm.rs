@@ -4,21 +4,19 @@
 use std::{sync::Arc, time::Duration};
 
 use fastrand::Rng;
-use keylane::{
-    Outbox,
-    memory::{Memory, MemoryPool},
-};
+use keylane::Outbox;
 use keylane_checker::What;
 
 use super::World;
 use crate::{
+    backend::Backend,
     client::Client,
     node::{Node, Process},
     plan::Plan,
     writer,
 };
 
-impl World<'_> {
+impl<DB: Backend> World<'_, DB> {
     /// Waits until shares are equal. Then a node leaves and comes back.
     pub(super) fn rest(&mut self) {
         self.shared.recorder.note("world", What::Settling);
@@ -45,15 +43,16 @@ impl World<'_> {
     }
 
     /// Starts a writer of few events.
-    fn hire_writer<F>(&self, write: fn(Arc<Process>, Outbox<Memory>, MemoryPool, Plan, Rng) -> F)
+    fn hire_writer<F>(&self, write: fn(Arc<Process>, Outbox<DB>, DB::Pool, Plan, Rng) -> F)
     where
         F: Future<Output = ()> + Send + 'static,
     {
         let (world, process) = (&self.shared, Arc::clone(&self.producer.process));
         let dice = |what: &str| Rng::with_seed(world.seed_of(what));
-        let pool = world.pool.under(Client::new(world, None, None, dice("the trickler's calls")));
+        let client = Client::new(world, None, None, dice("the trickler's calls"));
         let (dice, plan) = (dice("the trickler"), self.plan.clone());
         self.producer.spawn(async move {
+            let pool = DB::pool(client);
             if let Ok(outbox) = Outbox::builder(pool.clone()).config(plan.config.clone()).build().await {
                 write(process, outbox, pool, plan, dice).await;
             }

@@ -5,12 +5,12 @@ use std::time::Duration;
 use keylane_checker::{Invariant, Violation, What};
 
 use super::World;
-use crate::node::Node;
+use crate::{backend::Backend, node::Node};
 
 /// The longest time until the world is at rest after the faults.
 const TO_REST: Duration = Duration::from_secs(180);
 
-impl World<'_> {
+impl<DB: Backend> World<'_, DB> {
     /// Ends the faults. All builds get all handlers, so that no record is left over.
     pub(super) fn settle(&mut self) {
         while !self.leaving.is_empty() || !self.to_deploy.is_empty() {
