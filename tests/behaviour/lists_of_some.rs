@@ -74,6 +74,7 @@ macro_rules! on_servers {
             }
             transaction_ends {
                 a_call_that_waits_for_a_lock_fails_no_other
+                a_timeout_in_a_nested_begin_fails_no_other
                 a_cancelled_call_releases_its_locks
                 a_deadlock_in_the_handler_counts_no_attempt
                 a_deadlock_reported_as_text_is_an_ordinary_failure

@@ -26,6 +26,7 @@ enum Act {
     Fail,
     Panic,
     Hang,
+    HangInNestedBegin,
 }
 
 /// Acts as its script says for the number of the event.
@@ -58,6 +59,11 @@ impl<T: User + SqlTarget, F: Fn(u32) -> Vec<Act> + Send + Sync + 'static> Transa
                 Act::Fail => return Err(HandlerError::new("refused")),
                 Act::Panic => std::panic::resume_unwind(Box::new("as the script says")),
                 Act::Hang => std::future::pending().await,
+                Act::HangInNestedBegin => {
+                    let mut begin = std::pin::pin!(T::nest(tx));
+                    let _ = futures::poll!(&mut begin);
+                    std::future::pending::<()>().await;
+                }
             }
         }
         Ok(())
@@ -207,4 +213,16 @@ pub(crate) async fn a_deadlock_reported_as_text_is_an_ordinary_failure<T: User +
     stage: &Stage<T>,
 ) {
     assert!(attempts_after_a_deadlock(stage, Act::CreditOrText).await > 0);
+}
+
+/// If a nested `begin` is cancelled, sqlx rolls the outer transaction back, so nothing can have committed.
+pub(crate) async fn a_timeout_in_a_nested_begin_fails_no_other<T: User + SqlTarget>(stage: &Stage<T>) {
+    let bank = Bank::open(stage, 2).await;
+    let teller = bank.teller(|id| vec![if id == 2 { Act::HangInNestedBegin } else { Act::Credit(id) }]);
+    let outbox = stage.outbox([teller.shared_transaction(2).timeout(Duration::from_secs(2))]).await;
+    stage.schedule(&outbox, &credits(2, 1)).await;
+    let running = outbox.start().await.unwrap();
+    let (_, attempts, _) = stage.signals.failed().await;
+    running.shutdown().await;
+    assert_eq!((attempts, bank.balances().await), (2, vec![1, 0]));
 }

@@ -49,6 +49,9 @@ pub trait SqlTarget: Target<Db: SqlDatabase> {
     ) -> impl Future<Output = Result<u64, sqlx::Error>> + Send;
     /// A separate connection outside of a transaction.
     fn connection(pool: &Pool<Self>) -> impl Future<Output = Connection<Self>>;
+    /// Begins a nested transaction, and drops it.
+    fn nest(conn: &mut Connection<Self>) -> impl Future<Output = ()> + Send;
+
     /// Reads one number.
     fn number(conn: &mut Connection<Self>, sql: String) -> impl Future<Output = i64>;
     /// Reads a list of numbers.
@@ -302,6 +305,10 @@ macro_rules! by_sql {
 
             async fn connection(pool: &Pool<Self>) -> Connection<Self> {
                 pool.acquire().await.unwrap().detach()
+            }
+
+            async fn nest(conn: &mut Connection<Self>) {
+                drop(sqlx::Connection::begin(conn).await);
             }
 
             async fn number(conn: &mut Connection<Self>, sql: String) -> i64 {
