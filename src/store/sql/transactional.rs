@@ -175,7 +175,11 @@ impl<D: Driver> SqlTransactional<D> {
         right: Right,
         error: HandlerError,
     ) -> Transacted {
-        let ended = self.has_ended(&mut conn, None, LAST_ANSWER.min(self.settings.call_timeout)).await;
+        let mut ended = self.has_ended(&mut conn, None, LAST_ANSWER.min(self.settings.call_timeout)).await;
+        // If a nested `begin` is cancelled, sqlx itself rolls the outer transaction back.
+        if matches!(ended, Ok(true)) && matches!(D::depth(&mut conn).await, Ok(0)) {
+            ended = Ok(false);
+        }
         drop(conn);
         // A session that has answered notices the end of its connection by itself.
         if ended.is_ok() {
