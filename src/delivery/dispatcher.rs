@@ -364,7 +364,11 @@ impl Dispatcher {
 mod tests {
     use super::*;
     use crate::{
-        delivery::{fetch::Step, fixtures},
+        delivery::{
+            fetch::{FetchRequest, FetchResult, Kind},
+            fixtures,
+            work::InMemory,
+        },
         model::{
             instance::Generation,
             record::{Stop, StopReason},
@@ -375,7 +379,7 @@ mod tests {
     };
 
     /// The answer to a fetch that brings no records.
-    async fn answer(dispatcher: &mut Dispatcher) -> FetchResult {
+    async fn answer(dispatcher: &mut Dispatcher) -> (FetchRequest, FetchResult) {
         dispatcher.planner.want();
         let mut fetching = dispatcher.start_fetch();
         result_of(&mut fetching).await.unwrap()
@@ -386,8 +390,8 @@ mod tests {
         let mut dispatcher = fixtures::dispatcher();
         dispatcher.admit(Arc::new(fixtures::record(1, "a")), Duration::ZERO);
         assert_eq!(dispatcher.lanes.in_memory().records, 0);
-        let answer = answer(&mut dispatcher).await;
-        dispatcher.fetched(answer);
+        let (request, answer) = answer(&mut dispatcher).await;
+        dispatcher.fetched(&request, answer);
         dispatcher.admit(Arc::new(fixtures::record(1, "a")), Duration::ZERO);
         assert_eq!(dispatcher.lanes.in_memory().records, 1);
     }
@@ -396,13 +400,13 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn stops_that_were_read_in_an_earlier_generation_are_not_known() {
         let mut dispatcher = fixtures::dispatcher();
-        let first = answer(&mut dispatcher).await;
-        dispatcher.fetched(first);
+        let (request, first) = answer(&mut dispatcher).await;
+        dispatcher.fetched(&request, first);
         dispatcher.outside.ownership.grant(&[(Partition::of("a"), Generation(9))]);
         dispatcher.admit(Arc::new(fixtures::record(1, "a")), Duration::ZERO);
         assert_eq!(dispatcher.lanes.in_memory().records, 0);
-        let second = answer(&mut dispatcher).await;
-        dispatcher.fetched(second);
+        let (request, second) = answer(&mut dispatcher).await;
+        dispatcher.fetched(&request, second);
         dispatcher.admit(Arc::new(fixtures::record(1, "a")), Duration::ZERO);
         assert_eq!(dispatcher.lanes.in_memory().records, 1);
     }
@@ -414,7 +418,7 @@ mod tests {
         let of_a: PartitionSet = [Partition::of("a")].into_iter().collect();
         for (gone, writes) in [(PartitionSet::EMPTY, 1), (of_a, 0)] {
             let mut dispatcher = fixtures::dispatcher();
-            let mut answer = answer(&mut dispatcher).await;
+            let (request, mut answer) = answer(&mut dispatcher).await;
             answer.stops = vec![Stop {
                 lane: fixtures::record(1, "a").lane(),
                 reason: StopReason::Blocked,
@@ -423,7 +427,7 @@ mod tests {
                 released_to: 0,
             }];
             dispatcher.outside.ownership.clear(gone);
-            dispatcher.fetched(answer);
+            dispatcher.fetched(&request, answer);
             assert_eq!(dispatcher.queue.next_batch().map_or(0, |batch| batch.len()), writes);
             assert_eq!(dispatcher.outside.ownership.permits_out(), 0);
         }
@@ -432,7 +436,7 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn polls_that_no_fetch_follows_do_not_add_up_their_reviews() {
         let mut dispatcher = fixtures::dispatcher();
-        let mut first = answer(&mut dispatcher).await;
+        let (request, mut first) = answer(&mut dispatcher).await;
         let stop = |id| Stop {
             lane: fixtures::record(id, &format!("key-{id}")).lane(),
             reason: StopReason::Blocked,
@@ -441,21 +445,21 @@ mod tests {
             released_to: 0,
         };
         first.stops = (1..=5_000).map(stop).collect();
-        dispatcher.fetched(first);
+        dispatcher.fetched(&request, first);
         for _ in 0..5 {
             tokio::time::advance(DeliveryConfig::default().poll_interval * 2).await;
             dispatcher.timer_fired();
         }
-        assert_eq!(answer(&mut dispatcher).await.request.stops.keys.len(), 1_000);
+        assert_eq!(dispatcher.planner.stops_to_read(), 1_000);
     }
 
     #[tokio::test(start_paused = true)]
     async fn what_a_fetch_has_brought_is_run_and_settled() {
         let mut dispatcher = fixtures::dispatcher();
-        let mut answer = answer(&mut dispatcher).await;
+        let (request, mut answer) = answer(&mut dispatcher).await;
         let record = |id| Arc::new(fixtures::record(id, &format!("key-{}", id % 7)));
         answer.records = (1..=100).map(record).collect();
-        dispatcher.fetched(answer);
+        dispatcher.fetched(&request, answer);
         assert_eq!(dispatcher.lanes.in_memory().records, 100);
         let mut written = 0;
         while written < 100 {
@@ -469,7 +473,7 @@ mod tests {
             let settled = crate::store::Settled { applied: batch.len(), ..Default::default() };
             dispatcher.settled(batch, &Written { settled, refused: Vec::new() });
         }
-        assert_eq!(dispatcher.lanes.in_memory(), (0, 0));
+        assert_eq!(dispatcher.lanes.in_memory(), InMemory::default());
         assert_eq!(dispatcher.outside.ownership.permits_out(), 0);
     }
 
@@ -477,21 +481,15 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn after_a_fetch_that_failed_the_head_is_asked_for_again() {
         let mut dispatcher = fixtures::dispatcher();
-        let first = answer(&mut dispatcher).await;
-        dispatcher.fetched(first);
-        let known = answer(&mut dispatcher).await;
-        let error = StoreError::new("scan by id", ErrorClass::Reconnect, "gone");
-        dispatcher.fetched(FetchResult { error: Some(error), ..known });
+        let (request, first) = answer(&mut dispatcher).await;
+        dispatcher.fetched(&request, first);
+        let (request, mut failed) = answer(&mut dispatcher).await;
+        failed.error = Some(StoreError::new("scan by id", ErrorClass::Reconnect, "gone"));
+        dispatcher.fetched(&request, failed);
         assert!(dispatcher.start_fetch().is_none(), "not at once");
         tokio::time::advance(crate::delivery::ERROR_PAUSE).await;
-        let Step::Fetch(begin) =
-            dispatcher.planner.next((0, 0), |_| 0, &dispatcher.outside.ownership, Instant::now())
-        else {
-            panic!("it is to be fetched again")
-        };
-        let request =
-            dispatcher.planner.begin(begin, (9, Vec::new()), &dispatcher.outside.ownership, Instant::now());
+        let (request, _) = result_of(&mut dispatcher.start_fetch()).await.unwrap();
         let fresh = Readings::default().begin(PartitionSet::ALL, PartitionSet::EMPTY, false);
-        assert_eq!(request.reading, fresh);
+        assert!(matches!(request.kind, Kind::All { reading, .. } if *reading == fresh));
     }
 }

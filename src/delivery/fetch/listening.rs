@@ -51,10 +51,17 @@ impl Listening {
         std::mem::take(&mut self.asked)
     }
 
-    /// The fetch has ended; `found`: it has brought new records that this process had not asked for.
-    pub(super) fn end(&mut self, found: bool, version: Option<i64>, poll_interval: Duration, now: Instant) {
+    /// The fetch has ended; `found`: it has brought new records.
+    pub(super) fn end(
+        &mut self,
+        asked: bool,
+        found: bool,
+        version: Option<i64>,
+        poll_interval: Duration,
+        now: Instant,
+    ) {
         self.version = version;
-        if found && !self.listen_state.is_listening() {
+        if found && !asked && !self.listen_state.is_listening() {
             self.found_at = Some(now);
         }
         let pause = self.found_at.map(|at| pacing::pause_of_silence(now - at, poll_interval));
@@ -83,7 +90,7 @@ mod tests {
 
     /// The pause after a fetch. `asked`: this process has asked for it; `found`: it has brought new records.
     fn pause_after(listening: &mut Listening, asked: bool, found: bool) -> Option<Duration> {
-        listening.end((asked, found), None, INTERVAL, Instant::now());
+        listening.end(asked, found, None, INTERVAL, Instant::now());
         Some(listening.next? - Instant::now())
     }
 

@@ -269,7 +269,7 @@ impl Lanes {
 
     /// The record no longer stops its lane. Unless another record stops the lane, the lane goes on from its
     /// head in the database.
-    fn resume(&mut self, lane: LaneId, record: RecordId) {
+    pub(super) fn resume(&mut self, lane: LaneId, record: RecordId) {
         if self.stop_of(lane).is_some_and(|stop| stop.record == record) {
             self.end_stop(lane);
             self.wishes.fetch = true;

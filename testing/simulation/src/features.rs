@@ -66,7 +66,7 @@ pub(crate) fn with_features(mut plan: Plan, dice: &mut Rng) -> Plan {
         names_destinations: one_of(3),
         hooks: one_of(3),
         waits: one_of(3),
-        usual_delay: one_of(3).then(|| plan.config.delivery.poll_interval),
+        usual_delay: one_of(3).then_some(plan.config.delivery.poll_interval),
         outages: Vec::new(),
         slow: cuts.map(|cut| cut.at - Duration::from_secs(1)..cut.at + Duration::from_secs(2)).collect(),
     };

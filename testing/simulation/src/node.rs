@@ -131,6 +131,10 @@ impl Process {
         self.world.recorder.note(&self.name, what);
         // SQLite rounds times down, and the write must not seem to come first.
         if precedes_write && self.world.server.as_ref().is_some_and(|server| server.is_file) {
+            #[expect(
+                clippy::disallowed_methods,
+                reason = "a call also ends in its drop, which cannot await"
+            )]
             std::thread::sleep(Duration::from_millis(1));
         }
     }

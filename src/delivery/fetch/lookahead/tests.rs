@@ -31,7 +31,7 @@ impl Stage {
             let need = |(id, _): &Listed| if self.slow.contains(id) { Need::Later } else { Need::Now };
             if let Some(round) = self.lookahead.begin(PartitionSet::ALL, 50, &groups, need, self.now) {
                 self.table.retain(|row| !round.picked.contains(row));
-                picked.extend(Found::default().picked.iter().map(|(id, _)| *id));
+                picked.extend(round.picked.iter().map(|(id, _)| *id));
                 let listings = round.pages.map(|page| {
                     let page = page?;
                     let rows = self.table.iter().filter(|(id, _)| Some(*id) > page.after).take(PAGE);
@@ -94,6 +94,6 @@ fn rounds_leave_most_of_the_time_to_other_fetches() {
     assert!(lookahead.is_due(true, now));
     lookahead.begin(PartitionSet::ALL, 1, &groups, |_| Need::Now, now).unwrap();
     let second = Duration::from_secs(1);
-    lookahead.end(round, &groups, now + second);
+    lookahead.end(Found::default(), &groups, now + second);
     assert_eq!(lookahead.next_round(), Some(now + 4 * second));
 }

@@ -43,8 +43,10 @@ impl<DB: Backend> World<'_, DB> {
     }
 
     /// Starts a writer of few events.
-    fn hire_writer<F>(&self, write: fn(Arc<Process>, Outbox<DB>, DB::Pool, Plan, Rng) -> F)
-    where
+    fn hire_writer<F>(
+        &self,
+        write: impl FnOnce(Arc<Process>, Outbox<DB>, DB::Pool, Plan, Rng) -> F + Send + 'static,
+    ) where
         F: Future<Output = ()> + Send + 'static,
     {
         let (world, process) = (&self.shared, Arc::clone(&self.producer.process));
