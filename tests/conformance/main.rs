@@ -111,6 +111,7 @@ mod mariadb {
     from_sql!(MariaDbTarget);
     raw_events!(MariaDbTarget);
     late_below!(MariaDbTarget);
+    stamp! { MariaDbTarget; plans { heads_are_found_without_a_sort } }
     stamp! { MariaDbTarget;
         raw_events {
             the_limit_on_nesting_is_named
@@ -128,6 +129,7 @@ mod mysql {
     from_sql!(MySqlTarget);
     raw_events!(MySqlTarget);
     late_below!(MySqlTarget);
+    stamp! { MySqlTarget; plans { heads_are_found_without_a_sort } }
 }
 
 mod sqlite {

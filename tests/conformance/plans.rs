@@ -294,3 +294,20 @@ pub(crate) async fn partitions_are_read_by_their_index_beside_a_hot_key(outbox: 
         assert_eq!(finds_key, name == "first_passed", "{name}: {plan}");
     }
 }
+
+/// A sort would read the whole backlog to find its first records.
+pub(crate) async fn heads_are_found_without_a_sort<T: Server<Db = sqlx::MySql>>(outbox: &Outbox<T>) {
+    let keys = Vec::from_iter((0..256).map(|number| format!("key-{number}")));
+    outbox.schedule_keys(&Vec::from_iter(keys.iter().map(String::as_str))).await;
+    double(outbox, 5).await;
+    let (mut tx, statements) = (outbox.begin().await, outbox.store.statements());
+    for name in ["find_head", "heads", "fetch_by_partition"] {
+        let (_, sql) = statements.iter().find(|(of, _)| *of == name).unwrap();
+        let explain =
+            format!("EXPLAIN FORMAT=TRADITIONAL {}", filled(name, sql, 0).replace("{handlers}", ""));
+        for row in sqlx::raw_sql(sqlx::AssertSqlSafe(explain)).fetch_all(&mut *tx).await.unwrap() {
+            let extra: Option<String> = sqlx::Row::get_unchecked(&row, "Extra");
+            assert!(!extra.unwrap_or_default().contains("filesort"), "{name}");
+        }
+    }
+}

@@ -4,4 +4,4 @@ SELECT {ids}, h.id, EXISTS (
     WHERE l.partition_no = h.partition_no AND l.record_key = h.record_key AND l.handler = h.handler AND l.record_id IN ({ids}))
 FROM {outbox}record h FORCE INDEX ({index}record_pending)
 WHERE h.partition_no IN ({partitions}) AND h.status = 3 AND h.next_attempt_at IS NULL AND h.id > {from}
-ORDER BY h.partition_no, h.status, h.next_attempt_at, h.id LIMIT {limit}
+ORDER BY h.partition_no, h.id LIMIT {limit}
