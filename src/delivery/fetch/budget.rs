@@ -1,11 +1,8 @@
 //! The budget of the next fetch: memory is shared so that slow lanes do not take all of it.
 //!
-//! If the records of a lane come faster than its handler takes them, they fill the memory. Once memory is
-//! full, the queue of the lane is cut to a share, the rest is requeued, and the partition becomes *hot*:
-//! fetches of all partitions leave it out, which the watermark allows, and it is fetched by itself whenever
-//! half of its share is used up. Once such a fetch brings all that the partition has, the partition is no
-//! longer hot. A handler whose many lanes fill memory is fetched by itself in the same way, see
-//! [`HotHandlers`]. What such backlogs still hide is found by the lookahead, for which an eighth of memory is kept.
+//! When memory stays full, long queues are cut and their partitions become *hot*. Other fetches leave a hot partition
+//! out. It is fetched by itself whenever half of its share is used up, until it has no more. [`HotHandlers`] are treated
+//! alike. The lookahead finds what such backlogs still hide.
 
 use std::time::Duration;
 
@@ -80,10 +77,12 @@ pub(super) struct Budget {
     /// by `fire`.
     has_early_news: bool,
     /// Hot partitions with a released lane: their next fetch does not wait until their share is used up.
-    /// Added by `released` and `releasing`, removed by `begin`.
+    /// Added by `released` and `releasing`, removed by `next_step`.
     released: PartitionSet,
     /// Handlers that are fetched by themselves.
     handlers: HotHandlers,
+    /// Whether the last fetch was of a part. Parts can stay hungry indefinitely, so they take turns with the rest.
+    was_part: bool,
 }
 
 impl Budget {
@@ -92,6 +91,7 @@ impl Budget {
             sizing: Sizing::new(&config),
             handlers: HotHandlers::new(config.memory().max_in_flight),
             full_since: None,
+            was_part: false,
             hot: PartitionSet::EMPTY,
             exhausted: PartitionSet::EMPTY,
             between_steps: PartitionSet::EMPTY,
@@ -201,12 +201,6 @@ impl Budget {
         self.hot = self.hot.iter().filter(|partition| is_open(*partition)).collect();
     }
 
-    /// A fetch of these partitions and handlers begins.
-    pub(super) fn begin(&mut self, partitions: PartitionSet, handlers: &Handlers) {
-        self.handlers.begin(handlers);
-        self.released = self.released.without(partitions);
-    }
-
     /// What to fetch next. `of_handler` gives the places in memory of a handler by its number.
     pub(super) fn next_step(
         &mut self,
@@ -216,32 +210,21 @@ impl Budget {
         ownership: &Ownership,
         now: Instant,
     ) -> Step {
-        let batch_size = self.sizing.limits().batch_size;
         self.sizing.follow(in_memory.records);
-        let share = self.share();
-        // If memory is too full for a hungry partition, the other checks go on, because other lanes may fill
-        // memory.
-        if let Some(partition) = self.hungry(share / 2, ownership) {
-            let partitions = [partition].into_iter().collect();
-            let (handlers, limit) = (Handlers::Every, self.sizing.of_part(share, 1, in_memory));
-            if limit > 0 {
-                return some(Step::FetchPart, FetchBudget { partitions, handlers, limit });
-            }
-        }
-        if let Some((handlers, wants)) = self.handlers.hungry(is_wanted, &of_handler) {
-            let (partitions, limit) =
-                (self.common(ownership), self.sizing.of_part(wants.min(batch_size), 1, in_memory));
-            if limit > 0 {
-                return some(Step::FetchPart, FetchBudget { partitions, handlers, limit });
-            }
-        }
-        if !is_wanted {
-            return Step::Wait;
-        }
-        if let Some(limit) = self.room_for_all(in_memory, of_handler) {
+        let room = self.room_for_all(in_memory, &of_handler).filter(|_| is_wanted);
+        if room.is_some() {
             self.full_since = None;
-            let (partitions, handlers) = (self.common(ownership), self.handlers.others());
-            return some(Step::FetchAll, FetchBudget { partitions, handlers, limit });
+        }
+        let all = room.and_then(|limit| unless_empty(self.common(ownership), self.handlers.others(), limit));
+        let part =
+            self.hungry_part(in_memory, of_handler, ownership).filter(|_| all.is_none() || !self.was_part);
+        self.was_part = part.is_some();
+        if let Some(next) = part.or(all) {
+            self.released = self.released.without(next.partitions);
+            return if self.was_part { Step::FetchPart(next) } else { Step::FetchAll(next) };
+        }
+        if !is_wanted || room.is_some() {
+            return Step::Wait;
         }
         // Memory that is full of outcomes waits for the database, not for a slow lane.
         if self.sizing.waits_for_database(in_memory.records) {
@@ -249,9 +232,23 @@ impl Budget {
         } else if now - *self.full_since.get_or_insert(now) >= self.sizing.busy_for() {
             self.full_since = None;
             self.sizing.shrink();
-            return Step::CutQueues(share);
+            return Step::CutQueues(self.share());
         }
         Step::Wait
+    }
+
+    fn hungry_part(
+        &self,
+        in_memory: InMemory,
+        of_handler: impl Fn(usize) -> usize,
+        ownership: &Ownership,
+    ) -> Option<FetchBudget> {
+        let fitting = |wanted| self.sizing.of_part(wanted, 1, in_memory);
+        if let Some(partition) = self.hungry(self.share() / 2, ownership) {
+            return unless_empty([partition].into_iter().collect(), Handlers::Every, fitting(self.share()));
+        }
+        let (handlers, wanted) = self.handlers.hungry(of_handler)?;
+        unless_empty(self.common(ownership), handlers, fitting(wanted.min(self.sizing.limits().batch_size)))
     }
 
     /// Where records may be hidden by a backlog, if anywhere. The arguments are those of [`Budget::next_step`].
@@ -262,14 +259,10 @@ impl Budget {
         is_wanted: bool,
     ) -> Option<Blocked> {
         let is_full = is_wanted && self.room_for_all(in_memory, of_handler).is_none();
-        let (hot, hot_handlers, limit) =
-            (self.hot, self.handlers.ids(), self.sizing.of_part(self.share(), 0, in_memory));
-        (is_full || !hot.is_empty() || !hot_handlers.is_empty()).then_some(Blocked {
-            is_full,
-            hot,
-            hot_handlers,
-            limit,
-        })
+        let (hot, hot_handlers) = (self.hot, self.handlers.ids());
+        let is_blocked = is_full || !hot.is_empty() || !hot_handlers.is_empty();
+        let limit = self.sizing.of_part(self.share(), 0, in_memory);
+        is_blocked.then_some(Blocked { is_full, hot, hot_handlers, limit })
     }
 
     /// The limit of a fetch of all partitions, if one is worthwhile now.
@@ -304,8 +297,8 @@ impl Budget {
     }
 }
 
-fn some(fetch: fn(FetchBudget) -> Step, budget: FetchBudget) -> Step {
-    if budget.limit == 0 || budget.partitions.is_empty() { Step::Wait } else { fetch(budget) }
+fn unless_empty(partitions: PartitionSet, handlers: Handlers, limit: usize) -> Option<FetchBudget> {
+    (limit > 0 && !partitions.is_empty()).then_some(FetchBudget { partitions, handlers, limit })
 }
 
 #[cfg(test)]
@@ -349,7 +342,7 @@ mod tests {
         let (mut budget, ownership, hot) = with_a_hot_one();
         assert_eq!(fetched(&mut budget, &ownership), hot, "by itself, and first");
         budget.exhausted(hot, &Handlers::Every);
-        assert_eq!(fetched(&mut budget, &ownership), PartitionSet::ALL.without(hot));
+        assert_eq!([(); 2].map(|()| fetched(&mut budget, &ownership)), [PartitionSet::ALL.without(hot); 2]);
         budget.news();
         assert_eq!(fetched(&mut budget, &ownership), hot);
     }
@@ -367,8 +360,7 @@ mod tests {
         budget.exhausted(hot, &Handlers::Every);
         budget.released(hot);
         assert_eq!(fetched(&mut budget, &ownership), hot);
-        budget.begin(hot, &Handlers::Every);
-        assert_eq!(fetched(&mut budget, &ownership), others, "once");
+        assert_eq!([(); 2].map(|()| fetched(&mut budget, &ownership)), [others; 2], "once");
         drop(permits);
         assert_eq!(fetched(&mut budget, &ownership), hot, "its share is used up");
     }
@@ -397,7 +389,7 @@ mod tests {
         assert_eq!((fetched(&mut budget, &ownership), budget.next_news()), (hot, None));
         budget.cool(hot, hot, Instant::now());
         budget.stops_change(hot);
-        assert_eq!(fetched(&mut budget, &ownership), hot, "the next step");
+        assert_eq!([(); 2].map(|()| fetched(&mut budget, &ownership)), [others, hot], "the next step");
     }
 
     #[tokio::test(start_paused = true)]

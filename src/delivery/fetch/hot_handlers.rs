@@ -38,16 +38,13 @@ pub(super) struct HotHandlers {
     max_in_flight: usize,
     /// Added by `add`, removed by `cool`, cleared by `walked`.
     hot: Vec<Hot>,
-    /// Whether the last fetch was of a hot handler, so that the next one is of the others. Set by `begin`,
-    /// cleared by `hungry`.
-    turn_of_others: bool,
     /// No handler becomes hot before this time. Set by `walked` after a read that took too long.
     not_before: Option<Instant>,
 }
 
 impl HotHandlers {
     pub(super) fn new(max_in_flight: usize) -> Self {
-        Self { max_in_flight, hot: Vec::new(), turn_of_others: false, not_before: None }
+        Self { max_in_flight, hot: Vec::new(), not_before: None }
     }
 
     /// The most records in memory per hot handler.
@@ -101,25 +98,12 @@ impl HotHandlers {
         }
     }
 
-    /// A hot handler that has used up half of its share, and how many records fit into it. If
-    /// `others_wait`, never twice in a row.
-    pub(super) fn hungry(
-        &mut self,
-        others_wait: bool,
-        in_memory: impl Fn(usize) -> usize,
-    ) -> Option<(Handlers, usize)> {
-        if std::mem::take(&mut self.turn_of_others) && others_wait {
-            return None;
-        }
+    /// A hot handler that has used up half of its share, and how many records fit into it.
+    pub(super) fn hungry(&self, in_memory: impl Fn(usize) -> usize) -> Option<(Handlers, usize)> {
         let share = self.share();
         let wants = |hot: &&Hot| !hot.exhausted && in_memory(hot.number) <= share / 2;
         let hot = self.hot.iter().filter(wants).min_by_key(|hot| in_memory(hot.number))?;
         Some((Handlers::Only(hot.id.clone()), share - in_memory(hot.number)))
-    }
-
-    /// A fetch of these handlers begins.
-    pub(super) fn begin(&mut self, handlers: &Handlers) {
-        self.turn_of_others = matches!(handlers, Handlers::Only(_));
     }
 
     /// There is news: records that could not be admitted may be admitted now.
@@ -183,20 +167,15 @@ mod tests {
     }
 
     #[test]
-    fn a_hot_handler_is_fetched_when_half_of_its_share_is_used_up_and_not_twice_in_a_row() {
+    fn a_hot_handler_is_fetched_when_half_of_its_share_is_used_up() {
         let mut handlers = HotHandlers::new(4_000);
         handlers.add(HANDLERS.into_iter(), |_| 3_000, Instant::now());
-        assert_eq!(handlers.hungry(true, |_| 1_001), None);
-        assert_eq!(handlers.hungry(true, |_| 1_000), Some((only("c"), 1_000)));
-        handlers.begin(&only("c"));
-        assert_eq!(handlers.hungry(true, |_| 0), None, "it is the others' turn");
-        assert_eq!(handlers.hungry(true, |_| 0), Some((only("c"), 2_000)), "they had it");
-        handlers.begin(&only("c"));
-        assert_eq!(handlers.hungry(false, |_| 0), Some((only("c"), 2_000)), "they want none");
+        assert_eq!(handlers.hungry(|_| 1_001), None);
+        assert_eq!(handlers.hungry(|_| 1_000), Some((only("c"), 1_000)));
         handlers.exhausted(&only("c"));
-        assert_eq!(handlers.hungry(false, |_| 0), None);
+        assert_eq!(handlers.hungry(|_| 0), None);
         handlers.news();
-        assert!(handlers.hungry(false, |_| 0).is_some());
+        assert!(handlers.hungry(|_| 0).is_some());
     }
 
     #[test]

@@ -27,8 +27,7 @@ pub(super) const PAGE: usize = 4_096;
 const PER_LANE: usize = 32;
 /// The most lanes that are remembered as passed over. Further ones cost a check each time they are listed.
 const MOST_PASSED: usize = 262_144;
-/// Other fetches wait for a round, so the pause after it is this many times as long.
-const PAUSE_PER_ROUND: u32 = 3;
+/// Other fetches wait for a round, so the pause after it is as long as the round, and at least this.
 const LEAST_PAUSE: Duration = Duration::from_millis(1);
 /// The pause between two sweeps, in multiples of the time that the last one took.
 const PAUSE_PER_SWEEP: u32 = 20;
@@ -198,7 +197,7 @@ impl Lookahead {
     /// The fetch of a round has ended, with or without an error.
     pub(in crate::delivery) fn end(&mut self, found: Found, groups: &Groups, now: Instant) {
         let took = now - self.began;
-        self.next_round = now + (took * PAUSE_PER_ROUND).max(LEAST_PAUSE);
+        self.next_round = now + took.max(LEAST_PAUSE);
         found.passed.iter().for_each(|(id, lane)| self.pass_over(hash(groups, lane), *id));
         for (pass, listing) in self.passes.iter_mut().zip(found.listings) {
             let Some(pass) = pass else { continue };

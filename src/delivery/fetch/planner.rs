@@ -40,7 +40,7 @@ pub(in crate::delivery) struct Planner {
     budget: Budget,
     /// The low watermark: the id from which pending records are read. Moved on by fetches and settles.
     readings: Readings,
-    /// The partitions whose stops are known. Written by `request`, `answered` and `read_stops_again`.
+    /// The partitions whose stops are known. Written by `begin_part`, `answered` and `read_stops_again`.
     stop_reads: StopReads,
     /// When a fetch is due by itself. Written by `due_in`, `pause` and `fire`.
     timers: Timers,
@@ -233,17 +233,6 @@ impl Planner {
         request
     }
 
-    /// No other fetch covers a part, so this one brings its due records too.
-    pub(in crate::delivery) fn begin_part(
-        &mut self,
-        budget: FetchBudget,
-        start: FetchStart,
-        ownership: &Ownership,
-    ) -> FetchRequest {
-        self.budget.begin(budget.partitions, &budget.handlers);
-        self.request(budget, start, ownership)
-    }
-
     pub(in crate::delivery) fn begin_round(
         &mut self,
         round: Round,
@@ -252,10 +241,16 @@ impl Planner {
         ownership: &Ownership,
     ) -> FetchRequest {
         let first_due = round.reads_due().then_some(self.due_turns[1]);
-        FetchRequest { kind: Kind::Lookahead(round), first_due, ..self.request(budget, start, ownership) }
+        FetchRequest { kind: Kind::Lookahead(round), first_due, ..self.begin_part(budget, start, ownership) }
     }
 
-    fn request(&mut self, budget: FetchBudget, start: FetchStart, ownership: &Ownership) -> FetchRequest {
+    /// No other fetch covers a part, so this one brings its due records too. The other kinds build on it.
+    pub(in crate::delivery) fn begin_part(
+        &mut self,
+        budget: FetchBudget,
+        start: FetchStart,
+        ownership: &Ownership,
+    ) -> FetchRequest {
         let stops = self.stop_reads.begin(budget.partitions, ownership);
         self.mark_missed(stops.partitions);
         FetchRequest {

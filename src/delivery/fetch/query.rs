@@ -171,9 +171,10 @@ async fn behind_the_watermark(
     pick: Pick<'_>,
     walked: &mut Option<(usize, Duration)>,
 ) -> Result<(Vec<Arc<Record>>, bool), StoreError> {
-    let partitions = request.partitions;
+    let (partitions, list) = (request.partitions, reading.listed(pick.limit));
     loop {
-        match reading.next() {
+        let (statement, mut scan) = (reading.next(), None);
+        match statement {
             Statement::DrawNumber => reading.drew(store.draw_number().await?),
             Statement::FindBystanders(of) => reading.bystanders_found(store.find_bystanders(&of).await?),
             Statement::FindHead(of) => {
@@ -182,38 +183,25 @@ async fn behind_the_watermark(
                 *walked = Some((of.len(), began.elapsed()));
                 reading.head_found(&head);
             }
-            Statement::ScanById { from, reach, open, lists, ahead } => {
-                let (within, list) = (&[][..], if lists { reading.listed(pick.limit) } else { 0 });
-                let ahead = ahead.as_deref();
-                let scan = IdScan { partitions, from, reach, within, list, open: &open, ahead, pick };
-                if let Some(scanned) = scan_by_id(store, reading, scan).await? {
-                    return Ok(scanned);
-                }
-            }
-            Statement::ScanOthers { within, open } => {
-                let (from, list) =
-                    (within.first().map_or(0, |(first, _)| *first), reading.listed(pick.limit));
-                let reach = within.last().map_or(0, |(_, last)| last.saturating_add(1) - from);
-                let scan =
-                    IdScan { partitions, from, reach, within: &within, list, open: &open, ahead: None, pick };
-                if let Some(scanned) = scan_by_id(store, reading, scan).await? {
-                    return Ok(scanned);
-                }
-            }
             Statement::FetchByPartition => return by_partition(store, request, pick, walked).await,
+            Statement::ScanById { from, reach, ref open, lists, ref ahead } => {
+                let (list, ahead) = (if lists { list } else { 0 }, ahead.as_deref());
+                scan = Some(IdScan { partitions, from, reach, within: &[], list, open, ahead, pick });
+            }
+            Statement::ScanOthers { ref within, ref open } => {
+                let from = within.first().map_or(0, |(first, _)| *first);
+                let reach = within.last().map_or(0, |(_, last)| last.saturating_add(1) - from);
+                scan = Some(IdScan { partitions, from, reach, within, list, open, ahead: None, pick });
+            }
+        }
+        let Some(scan) = scan else { continue };
+        let (records, horizon) = store.scan_by_id(scan).await?;
+        let found = (records.len(), records.last().map(|record| record.delivery.id));
+        // A scan that has begun too late is discarded.
+        if let Some(more) = reading.scanned(pick.limit, found, &horizon) {
+            return Ok((records, more));
         }
     }
-}
-
-/// The records of a scan, and whether there may be more. `None` if the scan has begun too late.
-async fn scan_by_id(
-    store: &dyn Store,
-    reading: &mut Reading,
-    scan: IdScan<'_>,
-) -> Result<Option<(Vec<Arc<Record>>, bool)>, StoreError> {
-    let (records, horizon) = store.scan_by_id(scan).await?;
-    let found = (records.len(), records.last().map(|record| record.delivery.id));
-    Ok(reading.scanned(scan.pick.limit, found, &horizon).map(|more| (records, more)))
 }
 
 /// Pending records of each partition from its head, and whether there may be more.

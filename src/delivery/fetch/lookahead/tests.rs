@@ -87,7 +87,7 @@ fn a_pick_counts_only_below_the_first_record_that_it_would_pass() {
 }
 
 #[test]
-fn rounds_leave_most_of_the_time_to_other_fetches() {
+fn rounds_leave_half_of_the_time_to_other_fetches() {
     let (now, groups) = (Instant::now(), Groups::default());
     let mut lookahead = Lookahead::new(now);
     assert!(!lookahead.is_due(false, now) && lookahead.next_round().is_none());
@@ -95,5 +95,5 @@ fn rounds_leave_most_of_the_time_to_other_fetches() {
     lookahead.begin(PartitionSet::ALL, 1, &groups, |_| Need::Now, now).unwrap();
     let second = Duration::from_secs(1);
     lookahead.end(Found::default(), &groups, now + second);
-    assert_eq!(lookahead.next_round(), Some(now + 4 * second));
+    assert_eq!(lookahead.next_round(), Some(now + 2 * second));
 }

@@ -177,6 +177,7 @@ async fn a_hot_partition_is_fetched_by_itself_until_it_has_no_more() {
     let (mut stage, (one, others)) = (Stage::new(), one_and_others());
     stage.planner.queues_cut(one);
     stage.fetch_of(one, &["a"], (1, true));
+    stage.fetch_of(others, &[], (0, false));
     stage.fetch_of(one, &["a"], (1, false));
     stage.fetch_of(PartitionSet::ALL, &[], (0, false));
     assert!(stage.begin().is_none(), "nothing is wanted");
@@ -288,8 +289,8 @@ async fn a_lane_that_is_released_in_steps_is_fetched_by_itself() {
     stage.planner.answered(&request, &result, one, stage.now);
     stage.planner.admitted(&request, &result, 0, 0..0, stage.now);
     stage.fetch_of(one, &["a"], (1, true));
-    stage.fetch_of(one, &["a"], (0, true));
     stage.fetch_of(others, &[], (0, false));
+    stage.fetch_of(one, &["a"], (0, true));
     stage.planner.close(|_| false);
     stage.planner.want();
     stage.fetch_of(PartitionSet::ALL, &[], (0, false));
