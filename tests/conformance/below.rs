@@ -2,7 +2,7 @@
 
 use keylane::{
     Completed, RecordId,
-    inner::{Change, IdScan, NewRecord, Pick},
+    inner::{Change, Handlers, IdScan, NewRecord, Pick},
     partition::PartitionSet,
 };
 
@@ -133,5 +133,28 @@ pub(crate) async fn what_is_below_thousands_of_rows_is_added<T: SqlTarget>(outbo
         assert_eq!(scan(outbox, from, &low[1..], ALL).await, low[..1], "below {rows} rows");
         assert_eq!(scan(outbox, from, &[], 1).await, low[..1], "below {rows} rows");
         assert!(scan(outbox, from, &low, ALL).await.is_empty(), "below {rows} rows");
+    }
+}
+
+/// Otherwise, passing the backlog would take quadratic time.
+pub(crate) async fn only_the_last_step_through_an_excluded_backlog_reads_below<T: Target>(
+    outbox: &Outbox<T>,
+) {
+    let paused = || NewRecord { handler: "paused".into(), ..record("order-2") };
+    let late = outbox.schedule_keys(&["order-1"]).await[0];
+    outbox.schedule(&[paused(), paused()]).await;
+    let pick = Pick { handlers: &Handlers::Except(vec!["paused".into()]), ..Pick::new(&[], 10) };
+    for (from, found) in [(late + 1, vec![]), (late + 2, vec![late])] {
+        let scan = IdScan {
+            partitions: PartitionSet::ALL,
+            from,
+            reach: 1,
+            within: &[],
+            list: 0,
+            open: &[],
+            ahead: None,
+            pick,
+        };
+        assert_eq!(ids(&outbox.store.scan_by_id(scan).await.unwrap().0), found);
     }
 }

@@ -229,6 +229,7 @@ macro_rules! late_below {
         stamp! { $target;
             below {
                 a_scan_adds_what_is_below_its_first_id
+                only_the_last_step_through_an_excluded_backlog_reads_below
                 what_is_below_comes_first_within_the_limit
                 only_what_is_pending_and_owned_is_added
                 what_is_below_thousands_of_rows_is_added

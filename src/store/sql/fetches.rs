@@ -168,6 +168,11 @@ macro_rules! sqlx_fetches {
                 else {
                     return Ok((records, horizon));
                 };
+                let all = *scan.pick.handlers == crate::store::Handlers::Every;
+                // Each step through an excluded backlog would read all of it below. An empty scan overtakes nothing.
+                if !all && records.is_empty() && scan.from.saturating_add(scan.reach) <= last_id {
+                    return Ok((records, horizon));
+                }
                 let ids = |rows: &[_]| -> Result<Vec<i64>, sqlx::Error> {
                     rows.iter().filter_map(|row| get(row, 0).transpose()).collect()
                 };
@@ -178,7 +183,6 @@ macro_rules! sqlx_fetches {
                 }
                 // This read follows the others, so it sees all commits before those that the others have seen.
                 let (lists, most) = fetches::below_lists(&scan);
-                let all = *scan.pick.handlers == crate::store::Handlers::Every;
                 let first = if all { below } else { crate::store::sql::statements::here(&sql.pending_below)? };
                 let mut rows = sqlx::raw_sql(fill(first, &lists)).fetch_all(&mut *conn).await?;
                 let mut is_incomplete = !all || rows.len() >= most;
