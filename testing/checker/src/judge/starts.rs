@@ -99,6 +99,16 @@ impl Judge {
             if may_be_due_later && !self.is_under_way(first, generation) {
                 continue;
             }
+            // That one came due later, and its failure has rolled back their shared transaction, which is repeated in parts.
+            let is_rolled_back = first.state == State::Failed
+                && first.changed.as_ref().map(|it| it.position) < first.ended.as_ref().map(|it| it.position);
+            if may_be_due_later
+                && is_rolled_back
+                && !record.succeeded.is_empty()
+                && self.expect.shared_transactions.contains(self.names.text(record.handler))
+            {
+                continue;
+            }
             // It may have expired, which shows only once that is durable. A call of a former owner does not prevent that.
             let is_running = first.state == State::Running && first.generation == generation;
             if first.expires && !is_running && self.passes_failed.contains(&first.handler) {
