@@ -304,7 +304,7 @@ async fn an_outage_of_a_group_member_leaves_the_backlog_unwritten() {
     let counts = service.replicas[0].0.admin().counts().await.unwrap();
     // Only a key that was called is written: its record, and the two behind that.
     let failed = ledger.steps(Step::Failed).len() as u64;
-    assert!(failed < 100, "{failed}");
+    assert!(failed <= 20 + 10 * 40, "at most ten new records per second are probes: {failed}");
     assert!(counts.of(Status::Delayed) + counts.of(Status::Held) <= 3 * failed, "{counts:?}");
     service.assert_unharmed(&ledger, 2_000).await;
     ledger.assert_in_order();

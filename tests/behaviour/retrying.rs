@@ -334,3 +334,23 @@ pub(crate) async fn a_payload_that_does_not_fit_fails_at_once<T: User>(stage: &S
     assert!(ledger.all().is_empty());
     running.shutdown().await;
 }
+
+#[test]
+fn an_error_of_the_work_keeps_its_meaning_outside_its_transaction() {
+    #[derive(Debug, thiserror::Error)]
+    #[error("refused")]
+    struct Refused;
+
+    impl ClassifiedError for Refused {
+        fn class(&self) -> Option<&'static str> {
+            Some("refused")
+        }
+
+        fn is_permanent(&self) -> bool {
+            true
+        }
+    }
+
+    let error = HandlerError::classified(keylane::TransactionError::Work(Refused));
+    assert_eq!((error.fault().class, error.fault().permanent), (Some("refused"), true));
+}

@@ -254,13 +254,17 @@ mod tests {
         (calls.load(SeqCst) == 1, outcome)
     }
 
+    fn is_completed(ended: (bool, Outcome)) -> bool {
+        matches!(ended, (true, Outcome::Changed(it)) if *it == Change::CompleteByFallback { resume: false })
+    }
+
     fn drain(ownership: &Ownership) {
         ownership.drain(PartitionSet::from_iter([Partition::of("a")]));
     }
 
     #[tokio::test(start_paused = true)]
     async fn a_fallback_begins_under_a_good_lease_only() {
-        assert!(matches!(fallback_after(1, |_| {}).await, (true, Outcome::Completed)));
+        assert!(is_completed(fallback_after(1, |_| {}).await));
         assert!(matches!(fallback_after(1, Ownership::lose).await, (false, Outcome::Lost)));
         let moved = |ownership: &Ownership| {
             ownership.grant(&[(Partition::of("a"), Generation(9))]);
@@ -271,9 +275,9 @@ mod tests {
     /// The timeout of the fallback is 1 s, and the longest hold of a partition is 55 s.
     #[tokio::test(start_paused = true)]
     async fn a_fallback_goes_with_its_handler_unless_others_would_wait_too_long() {
-        assert!(matches!(fallback_after(54, drain).await, (true, Outcome::Completed)));
+        assert!(is_completed(fallback_after(54, drain).await));
         assert!(matches!(fallback_after(55, drain).await, (false, Outcome::Lost)));
-        assert!(matches!(fallback_after(55, |_| {}).await, (true, Outcome::Completed)), "nobody waits");
+        assert!(is_completed(fallback_after(55, |_| {}).await), "nobody waits");
     }
 
     #[tokio::test(start_paused = true)]

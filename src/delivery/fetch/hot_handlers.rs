@@ -23,9 +23,8 @@ const NOBODY_IS_HOT_FOR: Duration = Duration::from_secs(60);
 
 /// A handler that is fetched by itself.
 struct Hot {
-    /// The number of the handler in the registry. Never changes.
+    /// The number of the handler in the registry.
     number: usize,
-    /// The id of the handler. Never changes.
     id: Name,
     /// Whether the last fetch of the handler brought no record that was admitted. Set by `exhausted`, cleared
     /// by `news`.
@@ -34,7 +33,6 @@ struct Hot {
 
 /// The hot handlers of one instance.
 pub(super) struct HotHandlers {
-    /// The most records in memory. Never changes.
     max_in_flight: usize,
     /// Added by `add`, removed by `cool`, cleared by `walked`.
     hot: Vec<Hot>,
