@@ -205,6 +205,8 @@ pub(crate) async fn a_member_that_is_renamed_while_its_group_is_adopted_keeps_it
     let (outbox, running) = stage.run(members.map(|member| member.group("orders"))).await;
     assert!(outbox.admin().retire_handler("old").await.unwrap());
     stage.schedule(&stage.outbox([]).await, &run_of("k", 3)[1..]).await;
+    // The worker must see both stops. A single one would block the whole group.
+    until_count(&outbox, Status::Held, 4).await;
     outbox.admin().retry_all(&Filter::all().handler("first"), 0).await.unwrap();
     first.until_done(3).await;
     assert!(renamed.all().is_empty(), "its first record is still blocked");
