@@ -116,6 +116,10 @@ impl Rebalancer {
     ) {
         let mut changed = false;
         loop {
+            // The others must see that this instance leaves before they see that its partitions are free.
+            if *self.draining.borrow() {
+                return;
+            }
             let ownership = self.ownership.clone();
             tokio::select! {
                 () = tokio::time::sleep_until(next) => return,

@@ -47,6 +47,18 @@ pub trait TransactionalBatchCall<DB: Database>: Send + Sync + 'static {
         states: &'a States,
         tx: &'a mut DB::Connection,
     ) -> BoxFuture<'a, Result<(), HandlerError>>;
+
+    /// The same, for an implementation that makes several calls and can stop between them.
+    #[doc(hidden)]
+    fn call_while<'a>(
+        &'a self,
+        _may_continue: &'a (dyn Fn() -> bool + Sync),
+        records: &'a [&'a Record],
+        states: &'a States,
+        tx: &'a mut DB::Connection,
+    ) -> BoxFuture<'a, Result<(), HandlerError>> {
+        self.call(records, states, tx)
+    }
 }
 
 /// A fallback handler, object-safe.

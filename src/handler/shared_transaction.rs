@@ -24,12 +24,26 @@ impl<DB: Database> TransactionalBatchCall<DB> for OneByOne<DB> {
         states: &'a States,
         tx: &'a mut DB::Connection,
     ) -> BoxFuture<'a, Result<(), HandlerError>> {
+        self.call_while(&|| true, records, states, tx)
+    }
+
+    fn call_while<'a>(
+        &'a self,
+        may_continue: &'a (dyn Fn() -> bool + Sync),
+        records: &'a [&'a Record],
+        states: &'a States,
+        tx: &'a mut DB::Connection,
+    ) -> BoxFuture<'a, Result<(), HandlerError>> {
         // The span of the transaction is that of its only record.
         if records.len() == 1 {
             return self.0.call(records, states, tx);
         }
         Box::pin(async move {
             for record in records.iter().map(slice::from_ref) {
+                if !may_continue() {
+                    // The failure of several records counts for none of them.
+                    return Err(HandlerError::new("the lease has expired"));
+                }
                 let tx = &mut *tx;
                 traced(record, move || self.0.call(record, states, tx)).await?;
             }

@@ -81,11 +81,12 @@ impl Routes {
             // From now on, retiring a former id passes its routes on. An earlier retirement shows in this read.
             published = store.routes().await?;
         }
-        // Writing a former id again would undo a retirement since the read, and list the handler twice.
-        let is_former =
-            |route: &Route| self.aliases.0.contains_key(&route.handler) && published.contains(route);
-        let routes =
-            self.aliases.resolve(&self.own, &published).into_iter().filter(|route| !is_former(route));
+        // If a retirement has been made or lost since the read, writing a listed id again would list the handler twice.
+        let routes = self
+            .aliases
+            .resolve(&self.own, &published)
+            .into_iter()
+            .filter(|route| !published.contains(route));
         let routes = Vec::from_iter(routes);
         store.publish_routes(&routes).await?;
         for (alias, id) in &self.aliases.0 {

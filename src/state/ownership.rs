@@ -358,7 +358,11 @@ pub(crate) struct Ticket {
 impl Ticket {
     /// Whether a handler call may start now, as [`Permit::may_start`] does.
     pub(crate) fn may_start(&self) -> bool {
-        self.is_current() && self.shared.trusted_now().is_some()
+        self.is_current() && self.lease_holds()
+    }
+
+    pub(crate) fn lease_holds(&self) -> bool {
+        self.shared.trusted_now().is_some()
     }
 
     /// Whether only the limit keeps calls from starting. The next check of the session lock lifts or enforces it.

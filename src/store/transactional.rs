@@ -54,6 +54,8 @@ pub struct Work<'a> {
     pub timeout: Duration,
     /// Whether the call may start. Asked when the transaction is open, directly before the call.
     pub may_start: &'a (dyn Fn() -> bool + Sync),
+    /// Whether the lease still holds. Asked before each call of a shared transaction.
+    pub may_continue: &'a (dyn Fn() -> bool + Sync),
 }
 
 /// Runs a transactional handler.

@@ -328,3 +328,27 @@ mod on_the_paused_clock {
         assert!(error.contains("exceeds delivery.circuit_breaker.max_probe_interval (10s)"), "{error}");
     }
 }
+
+/// The records of a group stay in memory behind an open circuit. If no member can take more, nothing else is fetched.
+pub(crate) async fn a_probe_needs_no_free_memory<T: User>(stage: &Stage<T>) {
+    let (target, is_up) = (Target::default(), Arc::new(AtomicBool::new(true)));
+    let first = Target { ledger: Ledger::default(), is_up };
+    let mut config = stage.config.clone();
+    (config.delivery.batch_size, config.delivery.max_in_flight) = (16, 64);
+    let members =
+        [first.single("books"), target.single("mailer")].map(|it| it.circuit_breaker(breaker().keys(2)));
+    let outbox =
+        stage.builder().await.config(config).handlers(members).group_handlers("all").build().await.unwrap();
+    let running = outbox.start().await.unwrap();
+    let is_opened = |signal: &Signal| matches!(signal, Signal::CircuitOpened { .. });
+    stage.schedule(&outbox, &[placed("a", 1), placed("b", 1)]).await;
+    stage.signals.at_least(1, "an open circuit", is_opened).await;
+    first.is_up.store(false, SeqCst);
+    stage.schedule(&outbox, &dealt(KEYS, 1)).await;
+    stage.signals.at_least(2, "two open circuits", is_opened).await;
+    first.until_probed(stage).await;
+    [&first, &target].iter().for_each(|it| it.is_up.store(true, SeqCst));
+    until_empty(&outbox).await;
+    running.shutdown().await;
+    assert_eq!(target.ledger.steps(Step::Done).len(), KEYS as usize + 2);
+}

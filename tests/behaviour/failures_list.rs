@@ -32,6 +32,7 @@ macro_rules! failures {
                 an_outage_in_claimed_mode_ends_by_itself
                 an_outage_of_a_transactional_handler_leaves_each_effect_once
                 an_open_circuit_stops_only_its_own_keys_of_a_group
+                a_probe_needs_no_free_memory
                 one_tenant_cannot_hold_the_circuit_open
                 errors_of_the_records_do_not_open_the_circuit
                 attempts_count_again_after_max_unavailable

@@ -89,7 +89,14 @@ async fn run_on(
     let tried = records.iter().filter(|record| record.delivery.attempt > 1);
     let stopping: Vec<RecordId> = tried.map(|record| record.delivery.id).collect();
     let states = States::default();
-    let work = Work { records, stopping: &stopping, states: &states, timeout, may_start: &|| true };
+    let work = Work {
+        records,
+        stopping: &stopping,
+        states: &states,
+        timeout,
+        may_continue: &|| true,
+        may_start: &|| true,
+    };
     runner.run(fence, &work).await
 }
 
@@ -149,7 +156,14 @@ pub(crate) async fn nothing_is_called_when_the_right_to_it_has_gone<T: Target>(o
     let (records, timeout) = ([&*record], Duration::from_secs(10));
     let runner = runner(outbox, Then::Panic, Completed::Delete);
     let states = States::default();
-    let work = Work { records: &records, stopping: &[], states: &states, timeout, may_start: &|| false };
+    let work = Work {
+        records: &records,
+        stopping: &[],
+        states: &states,
+        timeout,
+        may_continue: &|| true,
+        may_start: &|| false,
+    };
     let done = runner.run(fence(&worker, 0), &work).await;
     assert!(matches!(done, Transacted::Untried), "{done:?}");
     assert_eq!(outbox.pending().await.len(), 1);
@@ -338,7 +352,14 @@ pub(crate) async fn a_transaction_completes_what_is_claimed_and_nothing_else<T: 
     let runs_on = async |server, who, then, records: &[Arc<Record>]| {
         let records: Vec<&Record> = records.iter().map(Arc::as_ref).collect();
         let timeout = Duration::from_millis(if then == Then::Hang { 200 } else { 10_000 });
-        let work = Work { records: &records, stopping: &[], states: &states, timeout, may_start: &|| true };
+        let work = Work {
+            records: &records,
+            stopping: &[],
+            states: &states,
+            timeout,
+            may_continue: &|| true,
+            may_start: &|| true,
+        };
         runner(outbox, then, Completed::Delete).run_claimed(FenceRow::of_settler(who, server), &work).await
     };
     let runs = async |who, then, records: &[Arc<Record>]| runs_on(here, who, then, records).await;

@@ -8,17 +8,20 @@ use super::{Dispatcher, Outside};
 use crate::{
     delivery::{
         background::Task,
-        fetch::{FetchRequest, FetchResult, Kind, Selection, Step, fetch},
+        fetch::{FetchBudget, FetchRequest, FetchResult, Kind, Selection, Step, fetch},
     },
     model::record::Record,
+    partition::PartitionSet,
+    store::Handlers,
     telemetry::Signal,
 };
 
 impl Dispatcher {
     pub(super) fn start_fetch(&mut self) -> Option<Task<(FetchRequest, FetchResult)>> {
         let now = Instant::now();
-        let (request, not_due) =
-            self.next_round(now).or_else(|| Some((self.next_request(now)?, Vec::new())))?;
+        let (request, not_due) = self
+            .next_round(now)
+            .or_else(|| Some((self.next_request(now).or_else(|| self.probe_request(now))?, Vec::new())))?;
         let Outside { store, groups, circuits, ownership, .. } = &self.outside;
         let selection = Selection {
             pending: self.paused.exclude_from(request.stored_handlers(groups)),
@@ -50,6 +53,25 @@ impl Dispatcher {
                 }
             }
         }
+    }
+
+    /// A fetch of nothing but a probe. The records that fill memory may all be waiting for it.
+    fn probe_request(&mut self, now: Instant) -> Option<FetchRequest> {
+        if !self.paused.circuits.wants_probe || !self.planner.may_fetch(now) {
+            return None;
+        }
+        if self.lanes.in_memory().records >= self.outside.max_in_flight {
+            let review = &self.paused.circuits;
+            for entry in
+                self.outside.registry.entries().filter(|entry| review.blocked.contains(&entry.number))
+            {
+                let kept = self.lanes.of_handler(entry.group_number).saturating_sub(1);
+                self.lanes.cut_handler(entry.group_number, kept, &review.probes);
+            }
+            self.follow_wishes();
+        }
+        let nothing = FetchBudget { partitions: PartitionSet::EMPTY, handlers: Handlers::Every, limit: 0 };
+        Some(self.planner.begin_part(nothing, self.lanes.begin_fetch(), &self.outside.ownership))
     }
 
     /// Memory is full: cuts the long queues. If there are none, cuts the many short queues of one handler.

@@ -268,7 +268,14 @@ mod tests {
 
     async fn run(slot: &mut Slot, call: &dyn TransactionalRun) -> Transacted {
         let (states, timeout) = (States::default(), Duration::MAX);
-        let work = Work { records: &[], stopping: &[], states: &states, timeout, may_start: &|| true };
+        let work = Work {
+            records: &[],
+            stopping: &[],
+            states: &states,
+            timeout,
+            may_continue: &|| true,
+            may_start: &|| true,
+        };
         slot.run(call, &work).await
     }
 

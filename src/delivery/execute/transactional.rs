@@ -123,6 +123,7 @@ async fn run_part(
         states: &context.states,
         timeout: entry.timeout,
         may_start: &|| may_start(entry, part, context),
+        may_continue: &|| first.ticket.lease_holds(),
     };
     let transacted = match flight.wait(slot.run(&**call, &work)).await {
         Transacted::Ended if rest.is_empty() => Transacted::Failed(HandlerError::permanent(ENDED)),

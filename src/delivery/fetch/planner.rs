@@ -185,6 +185,10 @@ impl Planner {
         self.stop_reads.are_read(partition, generation)
     }
 
+    pub(in crate::delivery) fn may_fetch(&self, now: Instant) -> bool {
+        self.timers.may_fetch(now)
+    }
+
     /// What to do next. `of_handler` gives the places in memory of a handler by its number.
     pub(in crate::delivery) fn next(
         &mut self,

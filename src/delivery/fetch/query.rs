@@ -27,6 +27,7 @@ pub(in crate::delivery) async fn fetch(
     let filled = async {
         fill(store, request, selection, &mut result).await?;
         if let Some((search, partitions)) = &selection.probe
+            && !partitions.is_empty()
             && let Some(id) = search.run(store, *partitions).await?
         {
             result.probe = Some((search.handler, store.first_of_key(id, &search.members).await?));

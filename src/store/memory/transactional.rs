@@ -98,7 +98,7 @@ impl TransactionalRun for MemoryTransactional {
 
 impl MemoryTransactional {
     async fn run_under(&self, right: Right, work: &Work<'_>) -> Transacted {
-        let Work { records, states, timeout, may_start, .. } = *work;
+        let Work { records, states, timeout, may_start, may_continue, .. } = *work;
         let mut tx = match self.pool.begin().await {
             Ok(tx) => tx,
             Err(error) => return Transacted::Aborted(error),
@@ -108,7 +108,10 @@ impl MemoryTransactional {
             return Transacted::Untried;
         }
         let mark = tx.mark();
-        let called = guarded(timeout, || traced(records, || self.call.call(records, states, &mut tx))).await;
+        let called = guarded(timeout, || {
+            traced(records, || self.call.call_while(may_continue, records, states, &mut tx))
+        })
+        .await;
         match called {
             _ if !tx.bears(&mark) => return Transacted::Ended,
             Err(error) | Ok(Err(error)) => return Transacted::Failed(error),

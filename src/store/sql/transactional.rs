@@ -298,7 +298,7 @@ impl<D: Driver> TransactionalRun for SqlTransactional<D> {
 
 impl<D: Driver> SqlTransactional<D> {
     async fn run_under(&self, right: Right, work: &Work<'_>) -> Transacted {
-        let Work { records, states, timeout, may_start, .. } = *work;
+        let Work { records, states, timeout, may_start, may_continue, .. } = *work;
         let (mut conn, mut guard) = match self.open().await {
             Ok(opened) => opened,
             Err(error) => return Transacted::Aborted(error),
@@ -309,7 +309,11 @@ impl<D: Driver> SqlTransactional<D> {
             drop(self.take_back(conn).await);
             return Transacted::Untried;
         }
-        match guarded(timeout, || traced(records, || self.call.call(records, states, &mut conn))).await {
+        match guarded(timeout, || {
+            traced(records, || self.call.call_while(may_continue, records, states, &mut conn))
+        })
+        .await
+        {
             Ok(Ok(())) => {}
             Ok(Err(error)) => return self.failed(conn, guard, right, error).await,
             Err(error) => return self.cut_off(conn, guard, right, error).await,

@@ -142,7 +142,7 @@ impl Judge {
         if let Some(count) = self.completed.get_mut(&(record.event, record.handler)) {
             *count = count.saturating_sub(1);
         }
-        record.state = State::Done;
+        (record.state, record.turned_back) = (State::Done, true);
         if let Some(event) = self.writers.events.get_mut(&record.event) {
             event.open += 1;
         }

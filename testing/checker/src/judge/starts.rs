@@ -104,7 +104,6 @@ impl Judge {
                 && first.changed.as_ref().map(|it| it.position) < first.ended.as_ref().map(|it| it.position);
             if may_be_due_later
                 && is_rolled_back
-                && !record.succeeded.is_empty()
                 && self.expect.shared_transactions.contains(self.names.text(record.handler))
             {
                 continue;
