@@ -1,5 +1,27 @@
 -- Version 8 changes nothing that builds of version 7 rely on, so they keep running during a rollout.
 
+-- As wake_in, with a partition as the text of the notification.
+CREATE OR REPLACE FUNCTION {outbox}wake_key_in(record_key {outbox}text) RETURNS void
+LANGUAGE plpgsql SET search_path = pg_catalog AS $$
+DECLARE
+    path CONSTANT text := set_config('search_path', (pg_identify_object('pg_type'::regclass, pg_typeof(record_key), 0)).schema, true);
+    key_partition CONSTANT text := {index}xxh3_hash(record_key) & 255;
+BEGIN
+    PERFORM pg_notify('keylane_' || lpad(to_hex({index}xxh3_hash(current_schema() || '.{index}')), 16, '0'), key_partition);
+    IF '{outbox}' = '{index}' THEN
+        PERFORM pg_notify('{channel}', key_partition);
+    END IF;
+END
+$$;
+
+-- Wakes the owner of a key. An overload of wake would make existing grants ambiguous.
+CREATE OR REPLACE FUNCTION {outbox}wake_key(record_key text) RETURNS void
+LANGUAGE sql
+RETURN {outbox}wake_key_in(record_key::{outbox}text);
+
+-- They run with the caller's privileges, so existing grants stay sufficient.
+GRANT EXECUTE ON FUNCTION {outbox}wake_key, {outbox}wake_key_in TO PUBLIC;
+
 -- 1 if a fallback has completed the record, so that a replay leaves it out.
 ALTER TABLE {outbox}record ADD COLUMN by_fallback smallint;
 ALTER TABLE {outbox}archive ADD COLUMN by_fallback smallint;

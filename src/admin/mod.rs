@@ -379,7 +379,7 @@ impl Admin {
     fn tell_workers(&self) {
         self.wake.nudge();
         if let Some(announcer) = &self.announcer {
-            announcer.announce();
+            announcer.announce(crate::partition::PartitionSet::ALL);
         }
     }
 }

@@ -13,7 +13,7 @@ use tokio::{sync::watch, task::JoinHandle, time::Instant};
 
 use super::{
     ClusterConfig,
-    takeover::{EarlyTakeover, Evicted, Peers},
+    takeover::{EarlyTakeover, Evicted, Holder, Peers},
 };
 use crate::{
     model::instance::{ClusterView, InstanceId},
@@ -68,7 +68,7 @@ impl ViewSnapshot {
 /// The task of the heartbeat.
 pub(crate) struct HeartbeatTask {
     store: Arc<dyn Store>,
-    me: InstanceId,
+    holder: Holder,
     config: ClusterConfig,
     ownership: Ownership,
     observers: Observers,
@@ -85,7 +85,7 @@ impl Heartbeat {
     /// The system cannot start a runtime or a thread.
     pub(crate) fn start(
         store: &Arc<dyn Store>,
-        me: InstanceId,
+        holder: Holder,
         config: &ClusterConfig,
         ownership: &Ownership,
         observers: &Observers,
@@ -97,7 +97,7 @@ impl Heartbeat {
         let peers = Peers::default();
         let task = HeartbeatTask {
             store: store.for_heartbeat(),
-            me,
+            holder,
             config: config.clone(),
             ownership: ownership.clone(),
             observers: observers.clone(),
@@ -152,7 +152,7 @@ impl HeartbeatTask {
     async fn run(self, stopped: watch::Receiver<bool>) {
         let takeover = EarlyTakeover {
             store: Arc::clone(&self.store),
-            me: self.me,
+            holder: self.holder.clone(),
             config: self.config.clone(),
             ownership: self.ownership.clone(),
             observers: self.observers.clone(),
@@ -197,7 +197,7 @@ impl HeartbeatTask {
     /// Sends one beat. Returns the pause until the next, or `None` if this instance has been evicted.
     async fn beat(&self) -> Option<Duration> {
         let sent_at = self.ownership.clock().now();
-        match self.store.beat(self.me).await {
+        match self.store.beat(self.holder.me).await {
             Ok(Some(view)) => {
                 // The clock is read after the reply: a window of silence must not begin before the reading of
                 // the beat that opens it.
@@ -261,7 +261,7 @@ mod tests {
         let seen = views.subscribe();
         let task = HeartbeatTask {
             store,
-            me,
+            holder: Holder { me, server: Default::default(), is_suspendable: true, wake: None },
             config: ClusterConfig::default(),
             ownership: Ownership::new(Clock::pausable()),
             observers: Observers::default(),

@@ -27,6 +27,7 @@ mod takeover;
 
 pub(crate) use heartbeat::{Heartbeat, Pulse};
 pub(crate) use rebalancer::{Departure, Rebalancer};
+pub(crate) use takeover::Holder;
 
 /// The settings of the cluster: heartbeats, takeover and shutdown.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
@@ -45,8 +46,8 @@ pub struct ClusterConfig {
     #[serde(with = "crate::support::duration::stale_instance_timeout")]
     pub stale_instance_timeout: Duration,
     /// Whether a crashed instance is taken over about three seconds after its database session ends, instead of
-    /// after the stale timeout. Default true. It costs one connection, and running calls are suspended or
-    /// cancelled if the database is unresponsive for 1 to 1.8 s. Applies to clusters of 2 to 128 instances whose
+    /// after the stale timeout. Default true. Running calls are suspended or
+    /// cancelled if the database is unresponsive for 1 to 1.8 s. Applies to clusters of up to 128 instances whose
     /// [`stale_instance_timeout`](field@Self::stale_instance_timeout) exceeds 4 s.
     pub early_takeover: bool,
     /// The longest time between two checks of cluster membership. Default 10 s. Normally each heartbeat

@@ -2,6 +2,8 @@
 //!
 //! While a lock is declared, the lease is [limited](crate::rules::takeover) by the last check of it. After any
 //! failure the instance withdraws the lock, which returns it to the heartbeat lease, and later takes a new one.
+//!
+//! The task also listens for notifications, so that both need only one connection.
 
 use std::{future::pending, sync::Arc, time::Duration};
 
@@ -15,11 +17,13 @@ use super::ClusterConfig;
 use crate::{
     model::instance::InstanceId,
     rules::{
+        horizon::Server,
         liveness::Suspect,
         takeover::{self, LockObservations, SLOW_CHECK, WINDOW},
     },
-    state::ownership::Ownership,
-    store::{SessionLock, Store},
+    state::{notifications::listen, ownership::Ownership},
+    store::{Notifier, SessionLock, Store},
+    support::commit_wake::CommitWake,
     telemetry::{Observers, Signal},
 };
 
@@ -35,10 +39,21 @@ pub(crate) struct Peers {
     pub(super) crashed: watch::Sender<Vec<Suspect>>,
 }
 
+/// The instance that takes the locks.
+#[derive(Clone)]
+pub(crate) struct Holder {
+    pub(crate) me: InstanceId,
+    pub(crate) server: Server,
+    /// Whether no handler has opted out of being suspended.
+    pub(crate) is_suspendable: bool,
+    /// What notifications wake, if they are enabled.
+    pub(crate) wake: Option<CommitWake>,
+}
+
 /// The task, which runs on the heartbeat's thread.
 pub(super) struct EarlyTakeover {
     pub(super) store: Arc<dyn Store>,
-    pub(super) me: InstanceId,
+    pub(super) holder: Holder,
     pub(super) config: ClusterConfig,
     pub(super) ownership: Ownership,
     pub(super) observers: Observers,
@@ -51,16 +66,25 @@ pub(super) struct Evicted;
 impl EarlyTakeover {
     /// Holds one lock after another, in `session`, so that the caller can close it after cancelling this.
     pub(super) async fn run(&self, session: &mut Option<Box<dyn SessionLock>>) -> Evicted {
-        // Positive, with room to count up.
-        let mut key = (xxh3_64(self.me.as_uuid().as_bytes()) >> 2) as i64;
-        let mut reported = false;
+        let mut key = takeover::first_key(xxh3_64(self.holder.me.as_uuid().as_bytes()), self.holder.server);
+        // Later sessions follow a fault, after which peers are more likely to be reconnecting than dead.
+        let mut seen = LockObservations::of_newcomer(key);
+        let (mut reported, mut pause) = (false, Duration::ZERO);
         loop {
-            self.until_applies(true).await;
+            let without_lock = async {
+                if !pause.is_zero() {
+                    sleep(pause).await;
+                }
+                self.until_applies(true).await;
+            };
+            self.listening(self.store.notifier(), without_lock).await;
             key += 2;
-            let pause = match self.store.lock_session(key).await {
+            pause = match self.store.lock_session(key).await {
                 Ok(lock) => {
                     reported = false;
-                    let Ok(pause) = self.hold(&mut **session.insert(lock), key).await else { return Evicted };
+                    let notifier = lock.notifier();
+                    let holding = self.hold(&mut **session.insert(lock), key, std::mem::take(&mut seen));
+                    let Ok(pause) = self.listening(notifier, holding).await else { return Evicted };
                     self.close(session).await;
                     pause
                 }
@@ -75,7 +99,15 @@ impl EarlyTakeover {
                     }
                 }
             };
-            sleep(pause).await;
+        }
+    }
+
+    async fn listening<T>(&self, notifier: Option<Arc<dyn Notifier>>, work: impl Future<Output = T>) -> T {
+        let Some(wake) = &self.holder.wake else { return work.await };
+        tokio::select! {
+            biased;
+            done = work => done,
+            never = listen(notifier, wake, &self.ownership, &self.observers) => match never {},
         }
     }
 
@@ -87,12 +119,20 @@ impl EarlyTakeover {
 
     async fn until_applies(&self, wanted: bool) {
         let ClusterConfig { early_takeover, stale_instance_timeout, .. } = self.config;
-        let applies = |members| early_takeover && takeover::applies(members, stale_instance_timeout);
+        // A sole instance expects its own successor, unless a lock would make stalls of the database repeat its calls.
+        let least = if self.holder.is_suspendable { 2 } else { 0 };
+        let applies =
+            |members: usize| early_takeover && takeover::applies(members.max(least), stale_instance_timeout);
         drop(self.peers.members.subscribe().wait_for(|members| applies(*members) == wanted).await);
     }
 
     /// Declares the lock, checks it, and withdraws it in the end. Returns the pause before the next one.
-    async fn hold(&self, lock: &mut dyn SessionLock, key: i64) -> Result<Duration, Evicted> {
+    async fn hold(
+        &self,
+        lock: &mut dyn SessionLock,
+        key: i64,
+        seen: LockObservations,
+    ) -> Result<Duration, Evicted> {
         // No peer knows the key yet, so no window can have started before now.
         let since = self.now();
         self.ownership.limit(Some(takeover::trusted_until(since)));
@@ -112,15 +152,17 @@ impl EarlyTakeover {
         };
         let failed = tokio::select! {
             withdrawn = while_useful => withdrawn.map(|()| None)?,
-            failed = self.keep_checking(lock, since, &slow) => Some(failed),
+            failed = self.keep_checking(lock, seen, since, &slow) => Some(failed),
         };
         self.peers.crashed.send_if_modified(|crashed| !std::mem::take(crashed).is_empty());
         let mut cancelled = false;
         if let Some((error, cancel_at)) = failed {
             self.observers.emit(Signal::SessionLockUnavailable { error });
+            // No peer is waiting for the row locks of a sole instance, so its transactions can stay open.
+            let keeps_transactions = *self.peers.members.borrow() <= 1 && !lock.has_one_writer();
             let cancelling = async {
                 sleep(cancel_at.saturating_sub(self.now())).await;
-                cancelled = self.ownership.revoke();
+                cancelled = self.ownership.revoke(keeps_transactions);
                 pending().await
             };
             tokio::select! {
@@ -137,7 +179,7 @@ impl EarlyTakeover {
     async fn declare(&self, key: i64) -> Result<(), Evicted> {
         let urgent_until = self.now() + WINDOW;
         loop {
-            match self.store.declare_lock(self.me, key).await {
+            match self.store.declare_lock(self.holder.me, key).await {
                 Ok(live) => return live.then_some(()).ok_or(Evicted),
                 Err(_) => sleep(takeover::check_interval(self.now() < urgent_until) / 2).await,
             }
@@ -149,10 +191,11 @@ impl EarlyTakeover {
     async fn keep_checking(
         &self,
         lock: &mut dyn SessionLock,
+        mut seen: LockObservations,
         since: Duration,
         slow: &Notify,
     ) -> (String, Duration) {
-        let (mut seen, mut members) = (LockObservations::default(), Vec::new());
+        let mut members = Vec::new();
         let (mut confirmed_at, mut due, mut changed_at) = (since, since, since);
         loop {
             let sent_at = self.now();
@@ -178,7 +221,7 @@ impl EarlyTakeover {
             present.sort_unstable();
             let changed = std::mem::replace(&mut members, present) != members;
             changed_at = if changed { now } else { changed_at };
-            locks.retain(|lock| lock.instance != self.me);
+            locks.retain(|lock| lock.instance != self.holder.me);
             let suspects = seen.observe(&locks, now, WINDOW);
             self.peers.crashed.send_if_modified(|crashed| {
                 *crashed = suspects;

@@ -348,7 +348,7 @@ impl Dispatcher {
         if self.calls != Calls::Cancelled && calls == Calls::Cancelled {
             self.executor.cancel_all();
         }
-        self.executor.suspend(calls == Calls::Suspended);
+        self.executor.suspend(calls == Calls::Suspended, ownership.keeps_transactions());
         self.calls = calls;
         self.planner.close(|partition| ownership.is_open(partition));
         self.lanes.close(|partition| ownership.is_open(partition));

@@ -86,7 +86,7 @@ pub(crate) struct Entry {
     pub(crate) concurrency: Option<usize>,
     pub(crate) rate: Option<Rate>,
     pub(crate) circuit_breaker: Option<CircuitBreaker>,
-    /// Whether its calls survive a lapse of the short lease.
+    /// Whether its calls may survive a lapse of the short lease.
     pub(crate) suspendable: bool,
     pub(crate) lane_rules: LaneRules,
     pub(crate) fallback: Option<Arc<dyn FallbackCall>>,
@@ -227,7 +227,7 @@ fn entry(id: String, takes: RecordTypes, form: Form, options: Options, defaults:
         id,
         number: 0,
         takes,
-        suspendable: options.suspendable.unwrap_or(true) && !form.is_transactional(),
+        suspendable: options.suspendable.unwrap_or(true),
         form,
         retry: options.retry.unwrap_or_else(|| defaults.retry.clone()),
         timeout: options.timeout.unwrap_or(defaults.timeout),

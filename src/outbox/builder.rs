@@ -365,16 +365,14 @@ impl<DB: Database> OutboxBuilder<DB> {
             routes: Arc::new(Routes::new(registry.routes(), registry.aliases.clone())),
             store: Arc::clone(&store),
             named: DB::names_statements(&pool),
+            written: Default::default(),
         };
         observers.insert(0, Arc::new(LogObserver::named(config.monitoring.name.as_deref())));
         let observers =
             Observers::new(observers.into_iter().chain(export::observer(config.label())).collect());
         let notifier = store.notifier().filter(|_| config.database.notifications);
-        let owned = Owned::default();
-        // In claimed mode no process owns a partition, so every process is notified.
-        let alone = if ordered { Arc::clone(&owned) } else { Owned::default() };
-        let announce = |notifier| Announcer::start(notifier, alone, observers.clone());
-        let announcer = notifier.clone().and_then(announce).map(Arc::new);
+        let announce = |notifier| Announcer::start(notifier, observers.clone());
+        let announcer = notifier.and_then(announce).map(Arc::new);
         Ok(this.set(Parts {
             pool,
             config,
@@ -384,9 +382,8 @@ impl<DB: Database> OutboxBuilder<DB> {
             scheduler,
             wake: CommitWake::default(),
             waiters: Waiters::default(),
-            notifier,
             announcer,
-            owned,
+            owned: Owned::default(),
             observers,
             shutdown: self.shutdown,
             started: AtomicBool::new(false),

@@ -23,6 +23,7 @@ use crate::{
     model::record::{Named, OutboxEvent},
     runtime::{claiming, partitioned, parts::Parts, readiness::StartError, running::Running},
     schedule::{Caller, RawEvent, ScheduleError, ScheduleOptions, Scheduled},
+    state::ownership::Ownership,
     store::{Mode, StoreError},
 };
 
@@ -294,6 +295,9 @@ impl<DB: Database> Outbox<DB> {
     /// Wakes the workers of this process and, with `database.notifications`, those of other processes,
     /// because there may be work. The call is cheap: many calls count as one.
     ///
+    /// Call it in the task that has scheduled, and only the owners of those keys fetch. From any other task it wakes all
+    /// workers.
+    ///
     /// ```
     #[doc = include_str!("../doc/outbox.txt")]
     /// let mut tx = pool.begin().await?;
@@ -304,11 +308,18 @@ impl<DB: Database> Outbox<DB> {
     /// # }
     /// ```
     pub fn wake(&self) {
+        let Parts { scheduler, owned, config, announcer, wake, .. } = &*self.inner;
+        let written = scheduler.written.take();
+        // In claimed mode, any process may deliver any record.
+        let own = owned.borrow().as_ref().filter(|_| config.mode == Mode::Partitioned).map(Ownership::owned);
+        let of_others = written.without(own.unwrap_or_default());
         // What is woken last runs first on this thread.
-        if let Some(announcer) = &self.inner.announcer {
-            announcer.announce();
+        if let Some(announcer) = announcer {
+            announcer.announce(of_others);
         }
-        self.inner.wake.nudge();
+        if own.is_none() || of_others != written {
+            wake.nudge();
+        }
     }
 
     /// Joins the cluster, unless the mode is claimed, and starts to deliver. If the database is unreachable, waits

@@ -84,6 +84,11 @@ pub fn pause_of_silence(silence: Duration, poll_interval: Duration) -> Duration 
     (silence / PART).max(SHORTEST).min(poll_interval)
 }
 
+/// The shortest such pause for an owner of this many partitions, so that a cluster fetches no more often than one instance.
+pub(crate) fn shortest_pause(partitions: usize) -> Duration {
+    SHORTEST * (PARTITION_COUNT / partitions.max(1)) as u32
+}
+
 /// The pause between two steps of releases while other lanes are busy, and the part of memory above which
 /// they count as busy.
 const STEP_PAUSE: Duration = Duration::from_millis(200);

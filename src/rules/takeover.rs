@@ -7,7 +7,9 @@
 
 use std::{collections::BTreeMap, time::Duration};
 
-use super::{lease, liveness::Suspect};
+use xxhash_rust::xxh3::xxh3_64;
+
+use super::{horizon::Server, lease, liveness::Suspect};
 use crate::model::instance::{DeclaredLock, InstanceId};
 
 /// How long a lock must have been free before its instance is evicted. Not a setting, because safety depends
@@ -54,25 +56,50 @@ pub fn after_pause(cancel_at: Duration, wake_at: Duration, now: Duration) -> Opt
     (now > cancel_at.max(wake_at + GRACE)).then_some(now + GRACE)
 }
 
+/// The low bits of a key, which tell instances apart and count up. The others identify the server.
+const INSTANCE_BITS: u32 = 40;
+
+/// The key from which an instance counts. Even keys are locked, and odd ones withdraw them. Bit 62 sets these keys apart
+/// from those of earlier versions, which say neither that nor their server.
+pub fn first_key(random: u64, server: Server) -> i64 {
+    let server = xxh3_64(&server.0.to_le_bytes()) >> (INSTANCE_BITS + 2);
+    (1 << 62 | server << INSTANCE_BITS | random >> (66 - INSTANCE_BITS) << 1).cast_signed()
+}
+
 /// The locks that an observer has seen held in its current session, each with the time it was first seen free.
 ///
 /// A lock that was never seen held is no evidence: its instance may have declared none, may be connected to
 /// another node, or may be reconnecting after a restart of the database.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
-pub struct LockObservations(BTreeMap<(InstanceId, i64), Option<Duration>>);
+pub struct LockObservations {
+    seen: BTreeMap<(InstanceId, i64), Option<Duration>>,
+    /// The own key of an observer that has just joined.
+    newcomer: Option<i64>,
+}
 
 impl LockObservations {
+    /// For an instance that could not watch its predecessors. It also counts a lock whose key shows that it was taken on
+    /// the same server and is not withdrawn, because its instance is then bound by the window.
+    pub fn of_newcomer(key: i64) -> Self {
+        Self { seen: BTreeMap::new(), newcomer: Some(key) }
+    }
+
     /// Observes the locks of the live peers in a reply that arrived at `now`. Returns those to evict.
     pub fn observe(&mut self, locks: &[DeclaredLock], now: Duration, window: Duration) -> Vec<Suspect> {
-        let before = std::mem::take(&mut self.0);
+        let before = std::mem::take(&mut self.seen);
         let mut suspects = Vec::new();
         for &DeclaredLock { instance, beat, key, held } in locks {
             let free_since = match before.get(&(instance, key)) {
                 _ if held => None,
                 Some(since) => Some(since.unwrap_or(now)),
+                None if key % 2 == 0
+                    && self.newcomer.is_some_and(|own| (own ^ key) >> INSTANCE_BITS == 0) =>
+                {
+                    Some(now)
+                }
                 None => continue,
             };
-            self.0.insert((instance, key), free_since);
+            self.seen.insert((instance, key), free_since);
             let free_for = free_since.map(|since| now.saturating_sub(since)).filter(|time| *time >= window);
             suspects.extend(free_for.map(|silent_for| Suspect { id: instance, beat, silent_for }));
         }
@@ -81,7 +108,7 @@ impl LockObservations {
 
     /// The next end of a window after `now`.
     pub fn next_expiry(&self, now: Duration, window: Duration) -> Option<Duration> {
-        self.0.values().flatten().map(|since| *since + window).filter(|end| *end > now).min()
+        self.seen.values().flatten().map(|since| *since + window).filter(|end| *end > now).min()
     }
 }
 
@@ -118,5 +145,17 @@ mod tests {
         assert_eq!(after_pause(ms(1_800), ms(1_150), ms(9_000)), Some(ms(9_500)));
         assert_eq!(after_pause(ms(1_800), ms(1_150), ms(1_700)), None, "there is still time");
         assert_eq!(after_pause(ms(1_800), ms(1_800), ms(1_810)), None, "the timer was only late");
+    }
+
+    #[test]
+    fn a_newcomer_counts_only_locks_that_are_declared_on_its_server() {
+        let key = first_key(u64::MAX, Server(1));
+        let others = [key + 1, first_key(u64::MAX, Server(2)), key & !(1 << 62), 0];
+        for (key, suspects) in others.map(|key| (key, 0)).into_iter().chain([(key, 1), (key + 2_000, 1)]) {
+            let mut seen = LockObservations::of_newcomer(first_key(0, Server(1)));
+            let locks = [DeclaredLock { instance: InstanceId::generate(), beat: 0, key, held: false }];
+            assert!(seen.observe(&locks, WINDOW, WINDOW).is_empty());
+            assert_eq!(seen.observe(&locks, WINDOW * 2, WINDOW).len(), suspects, "{key:x}");
+        }
     }
 }

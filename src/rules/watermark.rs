@@ -22,6 +22,8 @@ const LEAST_REACH: i64 = 4_096;
 const MOST_REACH: i64 = 65_536;
 /// If a scan finds fewer records than one per this many ids, a fetch by partition is cheaper.
 const LEAN: i64 = 16;
+/// So it is during a backlog for the owner of at most this many partitions, whose scans mostly pass the records of others.
+const SMALL_SHARE: usize = 8;
 /// The number of fetches by partition after such a scan, before a scan is tried again.
 const BY_PARTITION_FETCHES: u32 = 16;
 /// If the newest witness is this many ids old, a fetch draws another.
@@ -323,21 +325,18 @@ impl LowWatermark {
         let again = complete_to < self.furthest;
         self.complete(from, complete_to, horizon);
         let cut = end < horizon.last_id;
-        if full || !cut {
+        let is_lean = if full || !cut {
             self.reach = if full && (last - from) < reach / 4 { reach / 2 } else { reach }.min(MOST_REACH);
-            return full;
-        }
-        self.reach = (reach * 2).min(MOST_REACH);
-        if !self.is_held_back()
-            && !self.leaves_out
-            && !again
-            && reach >= MOST_REACH
-            && i64::try_from(found).unwrap_or(i64::MAX) < reach / LEAN
-        {
+            full && self.covers.len() <= SMALL_SHARE
+        } else {
+            self.reach = (reach * 2).min(MOST_REACH);
+            reach >= MOST_REACH && i64::try_from(found).unwrap_or(i64::MAX) < reach / LEAN
+        };
+        if is_lean && !self.is_held_back() && !self.leaves_out && !again {
             (self.by_partition, self.reach) = (BY_PARTITION_FETCHES, 0);
             self.unknown();
         }
-        true
+        full || cut
     }
 
     /// All pending records from `from` to `complete_to` were read at this horizon.

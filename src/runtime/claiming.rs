@@ -19,7 +19,7 @@ use crate::{
         readiness::{StartError, prepare},
         running::{Finished, Running, ShutdownReport},
     },
-    state::ownership::Ownership,
+    state::{notifications::listen, ownership::Ownership},
     store::{FenceRow, Store},
     support::clock::Clock,
     telemetry::Signal,
@@ -84,7 +84,7 @@ impl Worker {
             () = self.housekeeping(&*store) => None,
             () = monitor.run() => None,
             () = keep_auditing(&self.0, &*store, &ownership) => None,
-            () = self.0.listen_to_others(ownership.vitals().listen_state()) => None,
+            _ = listen(self.0.notifier_of(&*store), &self.0.wake, &ownership, &self.0.observers) => None,
         };
         self.0.owned.send_replace(None);
         let cancelled = claimer.held();

@@ -17,7 +17,7 @@ pub(crate) struct Membership {
     /// The store, bound to the server on which the instance has joined.
     pub(crate) store: Arc<dyn Store>,
     pub(crate) ownership: Ownership,
-    server: Server,
+    pub(crate) server: Server,
 }
 
 impl Membership {
@@ -29,8 +29,8 @@ impl Membership {
         tried: &mut Option<Server>,
     ) -> Result<Self, StoreError> {
         let server = store.server().await?;
-        store.close_idle(Duration::ZERO).await;
-        let store = store.bound_to(server);
+        let (unbound, store) = (store, store.bound_to(server));
+        unbound.close_idle(Duration::ZERO).await;
         if tried.is_some_and(|before| before != server) {
             // An identity belongs to one server. This server may have a copy of the rows of the earlier try.
             store.leave(instance.id).await?;

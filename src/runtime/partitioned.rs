@@ -8,7 +8,7 @@ use tokio::{
 };
 
 use crate::{
-    cluster::{Departure, Heartbeat, Pulse, Rebalancer},
+    cluster::{Departure, Heartbeat, Holder, Pulse, Rebalancer},
     database::Database,
     delivery::{Dispatcher, Ended, Setup},
     model::instance::{InstanceId, default_name},
@@ -93,9 +93,15 @@ impl Worker {
         let me = *me;
         let _ = self.parts.announce.send(me);
         let (pulse, evicted) = (Pulse::default(), Wake::default());
+        let holder = Holder {
+            me,
+            server: member.server,
+            is_suspendable: self.parts.registry.entries().all(|entry| entry.suspendable),
+            wake: self.parts.config.database.notifications.then(|| self.parts.wake.clone()),
+        };
         let started = Heartbeat::start(
             store,
-            me,
+            holder,
             &self.parts.config.cluster,
             ownership,
             &self.parts.observers,
@@ -149,7 +155,7 @@ impl Worker {
         evicted: &Wake,
     ) -> Session {
         let Membership { me, store, ownership, .. } = member;
-        let vitals = ownership.vitals();
+        let (vitals, _notifier) = (ownership.vitals(), self.parts.notifier_of(&**store));
         let dispatcher = Dispatcher::new(Setup {
             store: Arc::clone(store),
             registry: Arc::clone(&self.parts.registry),
@@ -201,7 +207,6 @@ impl Worker {
             () = pulse.keep(self.parts.config.cluster.heartbeat_interval) => Session::Evicted,
             () = self.housekeeping(&**store, ownership) => Session::Evicted,
             () = keep_auditing(&self.parts, &**store, ownership) => Session::Evicted,
-            () = self.parts.listen_to_others(vitals.listen_state()) => Session::Evicted,
             () = heartbeat.report_unowned(vitals) => Session::Evicted,
             () = self.stop_when_drained() => Session::Evicted,
         }

@@ -22,8 +22,7 @@ use crate::{
     runtime::running::Controls,
     schedule::{Routes, Scheduler},
     state::{
-        notifications::{Announcer, Owned, listen},
-        vitals::ListenState,
+        notifications::{Announcer, Owned},
         waiters::Waiters,
     },
     store::{Notifier, PURGED_AT_ONCE, Store, StoreError},
@@ -41,8 +40,7 @@ pub(crate) struct Parts<DB: Database> {
     pub(crate) scheduler: Scheduler<DB>,
     pub(crate) wake: CommitWake,
     pub(crate) waiters: Waiters,
-    /// The notifier for commits of other processes, if notifications are enabled.
-    pub(crate) notifier: Option<Arc<dyn Notifier>>,
+    /// Tells other processes of commits, if notifications are enabled.
     pub(crate) announcer: Option<Arc<Announcer>>,
     pub(crate) owned: Owned,
     pub(crate) observers: Observers,
@@ -66,7 +64,7 @@ pub(crate) struct WorkerParts {
     pub(crate) routes: Arc<Routes>,
     pub(crate) config: Config,
     pub(crate) wake: CommitWake,
-    pub(crate) notifier: Option<Arc<dyn Notifier>>,
+    announcer: Option<Arc<Announcer>>,
     pub(crate) owned: Owned,
     pub(crate) observers: Observers,
     /// Turns true when the workers are to shut down.
@@ -94,7 +92,7 @@ impl<DB: Database> Parts<DB> {
             routes: Arc::clone(&self.scheduler.routes),
             config: self.config.clone(),
             wake: self.wake.clone(),
-            notifier: self.notifier.clone(),
+            announcer: self.announcer.clone(),
             owned: Arc::clone(&self.owned),
             observers: self.observers.clone(),
             stopped,
@@ -115,12 +113,11 @@ impl<DB: Database> Parts<DB> {
 }
 
 impl WorkerParts {
-    /// Fetches when another process notifies of a commit. Never ends.
-    pub(crate) async fn listen_to_others(&self, listen_state: &ListenState) {
-        match &self.notifier {
-            Some(notifier) => listen(&**notifier, &self.wake, listen_state, &self.observers).await,
-            None => std::future::pending().await,
-        }
+    /// The notifier of a session, through which commits are announced for as long as it is kept.
+    pub(crate) fn notifier_of(&self, session: &dyn Store) -> Option<Arc<dyn Notifier>> {
+        let (announcer, notifier) = (self.announcer.as_ref()?, session.notifier()?);
+        announcer.prefer(&notifier);
+        Some(notifier)
     }
 
     /// Returns when a shutdown has exceeded its time limit.
@@ -140,14 +137,12 @@ impl WorkerParts {
     /// Closes all connections. The outbox may live on and schedule.
     pub(crate) async fn close_all(&self) {
         self.store.close_idle(Duration::ZERO).await;
-        if let Some(notifier) = &self.notifier {
-            notifier.close_idle(Duration::ZERO).await;
-        }
     }
 
     /// The pause before a round of housekeeping.
     pub(crate) fn housekeeping_pause(&self, is_first: bool) -> Duration {
-        let pause = self.config.schedule.route_refresh / 2;
+        // A round confirms the list as of the round before. If that got too old, producers would open a connection to read it.
+        let pause = self.config.schedule.route_refresh * 2 / 5;
         if is_first { pause.min(FIRST_HOUSEKEEPING) } else { pause }
     }
 

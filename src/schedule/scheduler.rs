@@ -19,6 +19,7 @@ use crate::{
         record::{Cancel, Due, Headers, KEY_LIMIT_BYTES, NAME_LIMIT_BYTES, Named, NewRecord},
     },
     partition::Partition,
+    state::written::Written,
     store::Store,
     support::naming::with_names,
     telemetry::trace,
@@ -58,6 +59,7 @@ pub(crate) struct Scheduler<DB: Database> {
     pub(crate) store: Arc<dyn Store>,
     /// Whether the server may keep named statements of the pool's connections.
     pub(crate) named: bool,
+    pub(crate) written: Written,
 }
 
 impl<DB: Database> Scheduler<DB> {
@@ -141,6 +143,7 @@ impl<DB: Database> Scheduler<DB> {
             scheduled.push(Scheduled { event_id, records: handlers.len(), duplicate: false });
             add_records(&mut records, event, event_id, &handlers, options);
         }
+        self.written.note(records.iter().map(|record| record.partition).collect());
         self.on_first_event.0.call_once(&self.on_first_event.1);
         Ok((scheduled, records))
     }

@@ -5,3 +5,4 @@ pub(crate) mod ownership;
 pub(crate) mod targets;
 pub(crate) mod vitals;
 pub(crate) mod waiters;
+pub(crate) mod written;

@@ -3,13 +3,17 @@
 //! A notification is sent outside of the user's transactions: inside, their commits would wait for one
 //! another.
 
-use std::{sync::Arc, time::Duration};
+use std::{
+    convert::Infallible,
+    sync::{Arc, Mutex, MutexGuard, PoisonError, Weak},
+    time::Duration,
+};
 
 use tokio::sync::watch;
 
 use crate::{
     partition::PartitionSet,
-    state::{ownership::Ownership, vitals::ListenState},
+    state::ownership::Ownership,
     store::{ErrorClass, Notifier, StoreError},
     support::{commit_wake::CommitWake, wake::unhindered},
     telemetry::{Observers, Signal},
@@ -27,24 +31,31 @@ const UNUSED_FOR: Duration = Duration::from_secs(10);
 /// The ownership of this process's workers. Set at each join, `None` while they are not in the cluster.
 pub(crate) type Owned = Arc<watch::Sender<Option<Ownership>>>;
 
-/// Whether this process owns all partitions, so that no other process delivers. A process that claims a
-/// partition later fetches from it at once.
-fn is_alone(owned: &Owned) -> bool {
-    owned.borrow().as_ref().is_some_and(|ownership| ownership.owned() == PartitionSet::ALL)
-}
-
 /// Notifies other processes from a separate task. After the announcer is dropped, the task still sends the
 /// last notification.
 pub(crate) struct Announcer {
     committed: watch::Sender<()>,
-    owned: Owned,
+    next: Arc<Mutex<Next>>,
+}
+
+#[derive(Default)]
+struct Next {
+    written: PartitionSet,
+    /// The notifier of running workers, which needs no connection of its own.
+    of_workers: Option<Weak<dyn Notifier>>,
+}
+
+fn locked(next: &Mutex<Next>) -> MutexGuard<'_, Next> {
+    next.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
 impl Announcer {
     /// Starts the task. Returns `None` outside of a runtime.
-    pub(crate) fn start(notifier: Arc<dyn Notifier>, owned: Owned, observers: Observers) -> Option<Self> {
+    pub(crate) fn start(notifier: Arc<dyn Notifier>, observers: Observers) -> Option<Self> {
         let runtime = tokio::runtime::Handle::try_current().ok()?;
         let (committed, mut commits) = watch::channel(());
+        let announcer = Self { committed, next: Arc::default() };
+        let next = Arc::clone(&announcer.next);
         runtime.spawn(unhindered(async move {
             let mut absence = Absence::default();
             loop {
@@ -56,33 +67,49 @@ impl Announcer {
                         continue;
                     }
                 }
-                let pause = match notifier.notify().await {
+                let written = std::mem::take(&mut locked(&next).written);
+                if written.is_empty() {
+                    continue;
+                }
+                let of_workers = locked(&next).of_workers.as_ref().and_then(Weak::upgrade);
+                if of_workers.is_some() {
+                    notifier.close_idle(Duration::ZERO).await;
+                }
+                let pause = match of_workers.unwrap_or_else(|| Arc::clone(&notifier)).notify(written).await {
                     Ok(()) => absence.over(),
                     Err(error) => absence.report(&observers, &error),
                 };
                 tokio::time::sleep(pause).await;
             }
         }));
-        Some(Self { committed, owned })
+        Some(announcer)
     }
 
     /// Announces a commit. The first of several commits is notified at once, the others together.
-    pub(crate) fn announce(&self) {
-        // If no other process delivers, the task is not woken: it would compete with the workers for a
-        // thread.
-        if !is_alone(&self.owned) {
+    pub(crate) fn announce(&self, written: PartitionSet) {
+        // Waking the task in vain would make it compete with the workers for a thread.
+        if !written.is_empty() {
+            let mut next = locked(&self.next);
+            next.written = next.written.union(written);
             self.committed.send_replace(());
         }
     }
+
+    /// Uses this notifier for as long as the caller keeps it.
+    pub(crate) fn prefer(&self, notifier: &Arc<dyn Notifier>) {
+        locked(&self.next).of_workers = Some(Arc::downgrade(notifier));
+    }
 }
 
-/// Nudges `wake` for each notification of another process. Never ends.
+/// Nudges `wake` for each notification about an owned partition. Never ends.
 pub(crate) async fn listen(
-    notifier: &dyn Notifier,
+    notifier: Option<Arc<dyn Notifier>>,
     wake: &CommitWake,
-    listen_state: &ListenState,
+    ownership: &Ownership,
     observers: &Observers,
-) {
+) -> Infallible {
+    let Some(notifier) = notifier else { return std::future::pending().await };
+    let listen_state = ownership.vitals().listen_state();
     let mut absence = Absence::default();
     loop {
         let failed = async {
@@ -92,7 +119,7 @@ pub(crate) async fn listen(
             loop {
                 // The nudge also precedes the first notification: a commit may have been announced meanwhile.
                 wake.nudge();
-                listener.recv().await?;
+                while !listener.recv().await?.iter().any(|partition| ownership.is_open(partition)) {}
             }
         };
         let failed: Result<(), StoreError> = failed.await;
@@ -138,19 +165,16 @@ mod tests {
     use async_trait::async_trait;
 
     use super::*;
-    use crate::{
-        model::instance::Generation, partition::Partition, store::Listener, support::clock::Clock,
-        telemetry::Observer,
-    };
+    use crate::{partition::Partition, store::Listener, support::clock::Clock, telemetry::Observer};
 
-    /// Counts how often it notifies.
+    /// Lists what it notifies.
     #[derive(Default)]
-    struct Counting(AtomicUsize);
+    struct Listing(Mutex<Vec<PartitionSet>>);
 
     #[async_trait]
-    impl Notifier for Counting {
-        async fn notify(&self) -> Result<(), StoreError> {
-            self.0.fetch_add(1, Relaxed);
+    impl Notifier for Listing {
+        async fn notify(&self, written: PartitionSet) -> Result<(), StoreError> {
+            self.0.lock().unwrap().push(written);
             Ok(())
         }
 
@@ -162,27 +186,16 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn who_delivers_everything_tells_nobody() {
-        let (notifier, owned) = (Arc::new(Counting::default()), Owned::default());
-        let announcer = Announcer::start(notifier.clone(), Arc::clone(&owned), Observers::default()).unwrap();
-        let notified = async || {
-            announcer.announce();
-            tokio::time::sleep(2 * GAP).await;
-            notifier.0.load(Relaxed)
-        };
-        assert_eq!(notified().await, 1, "no workers");
-        let ownership = Ownership::new(Clock::pausable());
-        let all: Vec<_> = Partition::all().map(|partition| (partition, Generation(1))).collect();
-        ownership.grant(&all);
-        ownership.renew(ownership.clock().now(), Duration::from_secs(10));
-        owned.send_replace(Some(ownership.clone()));
-        assert_eq!(notified().await, 1, "it owns all");
-        ownership.drain(PartitionSet::from_iter([Partition::of("a")]));
-        assert_eq!(notified().await, 2, "it is about to give one away");
-        ownership.grant(&[(Partition::of("a"), Generation(2))]);
-        assert_eq!(notified().await, 2, "it has it again");
-        tokio::time::sleep(Duration::from_secs(10)).await;
-        assert_eq!(notified().await, 3, "others may have evicted it");
+    async fn commits_within_the_gap_share_a_notification() {
+        let notifier = Arc::new(Listing::default());
+        let announcer = Announcer::start(notifier.clone(), Observers::default()).unwrap();
+        let [a, b, c] = ["a", "b", "c"].map(|key| PartitionSet::from_iter([Partition::of(key)]));
+        for written in [PartitionSet::EMPTY, a, b, c] {
+            announcer.announce(written);
+            tokio::time::sleep(GAP / 3).await;
+        }
+        tokio::time::sleep(2 * GAP).await;
+        assert_eq!(*notifier.0.lock().unwrap(), [a, b.union(c)]);
     }
 
     /// A server on which nobody can notify or listen, until a person changes that.
@@ -200,7 +213,7 @@ mod tests {
 
     #[async_trait]
     impl Notifier for Refusing {
-        async fn notify(&self) -> Result<(), StoreError> {
+        async fn notify(&self, _: PartitionSet) -> Result<(), StoreError> {
             self.refused("notify")
         }
 
@@ -226,17 +239,20 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn who_cannot_listen_or_notify_says_so_once() {
-        let (told, refusing, state) =
-            (Arc::new(Told::default()), Arc::new(Refusing::default()), ListenState::default());
+        let (told, refusing, ownership) =
+            (Arc::new(Told::default()), Arc::new(Refusing::default()), Ownership::new(Clock::pausable()));
         let observers = Observers::new(vec![told.clone()]);
         let wake = CommitWake::default();
-        let listening = listen(&*refusing, &wake, &state, &observers);
+        let listening = listen(Some(refusing.clone()), &wake, &ownership, &observers);
         assert!(tokio::time::timeout(5 * LONG_PAUSE, listening).await.is_err(), "it tries again for ever");
-        assert!(state.is_absent() && (5..=6).contains(&refusing.tries.swap(0, Relaxed)));
+        assert!(
+            ownership.vitals().listen_state().is_absent()
+                && (5..=6).contains(&refusing.tries.swap(0, Relaxed))
+        );
         assert_eq!(told.0.lock().unwrap().len(), 1);
-        let announcer = Announcer::start(refusing.clone(), Owned::default(), observers).unwrap();
+        let announcer = Announcer::start(refusing.clone(), observers).unwrap();
         for _ in 0..5 {
-            announcer.announce();
+            announcer.announce(PartitionSet::ALL);
             tokio::time::sleep(LONG_PAUSE).await;
         }
         assert!((4..=5).contains(&refusing.tries.load(Relaxed)));

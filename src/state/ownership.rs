@@ -66,6 +66,8 @@ struct Lease {
     limit: AtomicU64,
     /// Whether running calls are to be suspended because of the limit. Set by `revoke`, cleared by `limit`.
     revoked: AtomicBool,
+    /// Whether transactional calls are then suspended too, instead of cancelled.
+    keeps_transactions: AtomicBool,
     /// Both clocks at the last renewal, in microseconds. Set by `renew`.
     wall_at: AtomicU64,
     clock_at: AtomicU64,
@@ -86,6 +88,7 @@ impl Ownership {
                 trusted_until: AtomicU64::new(0),
                 limit: AtomicU64::new(u64::MAX),
                 revoked: AtomicBool::new(false),
+                keeps_transactions: AtomicBool::new(false),
                 wall_at: AtomicU64::new(clock.wall().as_micros() as u64),
                 clock_at: AtomicU64::new(clock.now().as_micros() as u64),
             }),
@@ -160,12 +163,17 @@ impl Ownership {
 
     /// Starts no further call and suspends those that run, until the next `limit`. Returns whether records were in
     /// flight.
-    pub(crate) fn revoke(&self) -> bool {
+    pub(crate) fn revoke(&self, keeps_transactions: bool) -> bool {
+        self.0.lease.keeps_transactions.store(keeps_transactions, SeqCst);
         self.0.lease.limit.store(0, SeqCst);
         let busy = self.permits_out() > 0;
         self.0.lease.revoked.store(busy, SeqCst);
         self.0.changed.nudge();
         busy
+    }
+
+    pub(crate) fn keeps_transactions(&self) -> bool {
+        self.0.lease.keeps_transactions.load(SeqCst)
     }
 
     /// Whether the heartbeats are recent enough, regardless of a limit.

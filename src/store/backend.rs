@@ -48,7 +48,7 @@ pub trait Store:
     }
     /// Closes connections that were not used for this long. They are opened again when needed.
     async fn close_idle(&self, _: Duration) {}
-    /// The notifier that tells other processes of commits, over separate connections. `None` if the database
+    /// The notifier that tells other processes of commits, over the connection that settles. `None` if the database
     /// has no notifications.
     fn notifier(&self) -> Option<Arc<dyn Notifier>> {
         None

@@ -5,13 +5,14 @@ use std::time::Duration;
 use async_trait::async_trait;
 
 use super::StoreError;
+use crate::partition::PartitionSet;
 
 /// Tells other processes that there may be work. A notification is a hint: polls find the work as well.
 #[async_trait]
 #[doc(hidden)]
 pub trait Notifier: Send + Sync + 'static {
-    /// Notifies all listeners of other processes.
-    async fn notify(&self) -> Result<(), StoreError>;
+    /// Tells all listeners that these partitions have new records.
+    async fn notify(&self, written: PartitionSet) -> Result<(), StoreError>;
     /// Begins to listen.
     ///
     /// # Errors
@@ -25,6 +26,6 @@ pub trait Notifier: Send + Sync + 'static {
 #[async_trait]
 #[doc(hidden)]
 pub trait Listener: Send {
-    /// Returns when another process has notified, or may have while there was no listener.
-    async fn recv(&mut self) -> Result<(), StoreError>;
+    /// Waits for a notification. Returns its partitions, or all if it names none.
+    async fn recv(&mut self) -> Result<PartitionSet, StoreError>;
 }

@@ -1,8 +1,10 @@
 //! Locks that end with their database session, by which peers notice a crash.
 
+use std::sync::Arc;
+
 use async_trait::async_trait;
 
-use super::{ErrorClass, StoreError};
+use super::{ErrorClass, Notifier, StoreError};
 use crate::model::instance::{DeclaredLock, InstanceId};
 
 /// The calls of early takeover.
@@ -24,6 +26,14 @@ pub trait SessionLock: Send {
     /// The locks of all live instances. Fails unless this session still holds its own. Has no time limit, and must
     /// not be called again after a failure or cancellation.
     async fn check(&mut self) -> Result<Vec<DeclaredLock>, StoreError>;
+    /// A notifier that listens on this session between its checks, if the database has notifications.
+    fn notifier(&self) -> Option<Arc<dyn Notifier>> {
+        None
+    }
+    /// Whether an open transaction of a handler would keep the lock from being withdrawn.
+    fn has_one_writer(&self) -> bool {
+        false
+    }
     /// Ends the session and tells the server, which would otherwise log an aborted connection.
     async fn close(self: Box<Self>) {}
 }

@@ -6,7 +6,7 @@ use keylane::{Outbox, Running, Signal};
 use sqlx::{AssertSqlSafe, Row};
 
 use crate::{
-    ledger::{Ledger, run_of},
+    ledger::{Ledger, dealt, run_of},
     recorder::eventually,
     stage::{Stage, until_empty},
     target::{MariaDbTarget, MySqlTarget, Pool, PostgresTarget},
@@ -177,5 +177,48 @@ pub(crate) async fn new_credentials_of_the_pool_are_taken_up<T: Doorman>(stage: 
     until_empty(&outbox).await;
     assert!(running.shutdown().await.graceful);
     drop((outbox, pool));
+    T::dismiss(&stage.pool, &user).await;
+}
+
+pub(crate) async fn a_busy_worker_needs_four_connections<T: Doorman>(stage: &Stage<T>) {
+    let (ledger, user) = (Ledger::default(), format!("u{}", stage.unique()));
+    let (_peer, peer) = stage.run([ledger.keeper("bookkeeper")]).await;
+    let mut config = stage.config.clone();
+    config.cluster.early_takeover = true;
+    let builder = Outbox::builder(T::pool_of(&stage.pool, &user).await).config(config);
+    let outbox =
+        builder.observer(stage.signals.clone()).handler(ledger.keeper("bookkeeper")).build().await.unwrap();
+    let running = outbox.start().await.unwrap();
+    stage.signals.at_least(1, "a lock", |signal| matches!(signal, Signal::SessionLockHeld)).await;
+    let mut held = Vec::new();
+    for round in 1..=21 {
+        stage.schedule(&outbox, &dealt(20, 1)).await;
+        ledger.until_done(20 * round).await;
+        held.push(T::connections(&stage.pool, &user).await);
+    }
+    // The server lists a closed connection for a moment longer.
+    held.sort_unstable();
+    assert!(held[held.len() / 2] <= 4, "{held:?}");
+    running.shutdown().await;
+    peer.shutdown().await;
+    T::dismiss(&stage.pool, &user).await;
+}
+
+pub(crate) async fn delivery_continues_when_connections_are_refused<T: Doorman>(stage: &Stage<T>) {
+    let (ledger, user) = (Ledger::default(), format!("u{}", stage.unique()));
+    let pool = T::pool_of(&stage.pool, &user).await;
+    let limit = match <T::Db as keylane::database::Database>::NAME {
+        "PostgreSQL" => {
+            "ALTER ROLE {user} NOSUPERUSER CONNECTION LIMIT 2; GRANT pg_read_all_data, pg_write_all_data TO {user}"
+        }
+        _ => "ALTER USER {user} WITH MAX_USER_CONNECTIONS 2",
+    };
+    T::order(&stage.pool, &user, limit).await;
+    let (outbox, running) = run_on(stage, pool, &ledger).await;
+    stage.schedule(&outbox, &dealt(20, 3)).await;
+    ledger.until_done(60).await;
+    until_empty(&outbox).await;
+    assert!(running.shutdown().await.graceful);
+    assert_eq!(ledger.assert_in_order(), 60);
     T::dismiss(&stage.pool, &user).await;
 }

@@ -6,15 +6,16 @@ use std::{
 };
 
 use keylane::{
-    Config, Registration, Running, Signal,
+    Config, Delivery, HandlerError, Registration, Running, Signal, TransactionalHandler,
     inner::conditions::{Conditions, Passage, Written},
-    memory::Fault,
+    memory::{Fault, Memory},
 };
 use tokio::time::{Instant, sleep};
 
 use crate::{
     leases::{Paused, s},
-    ledger::{Ledger, Step, dealt, typed},
+    ledger::{Ledger, Placed, Step, dealt, typed},
+    target::{Connection, MemoryTarget},
 };
 
 const KEYS: usize = 32;
@@ -241,10 +242,72 @@ async fn a_timeout_during_a_stall_counts_no_attempt() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn the_last_instance_gives_up_its_lock() {
-    let pair = Pair::start(true).await;
+async fn the_last_instance_gives_up_its_lock_if_a_stall_would_cancel_its_calls() {
+    let pair = Pair::start_with(true, |handler| handler.suspendable(false)).await;
     assert_eq!(pair.locks_taken(), 2);
     pair.first.shutdown().await;
     sleep(s(5)).await;
     assert!(!pair.stage.pool.cut_session(pair.second.instance()));
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_restart_of_all_instances_is_a_takeover() {
+    for instances in [1, 3] {
+        let (stage, ledger) = (Paused { config: Config::default(), ..Paused::new() }, Ledger::default());
+        let mut cluster = Vec::new();
+        for _ in 0..instances {
+            cluster.push(stage.run([ledger.keeper("h")]).await);
+        }
+        sleep(s(10)).await;
+        stage.pool.fail_next("leave", 1_000, Fault::NotApplied);
+        drop(cluster);
+        let killed_at = Instant::now();
+        sleep(Duration::from_millis(10)).await;
+        let (outbox, _running) = stage.run([ledger.keeper("h")]).await;
+        stage.schedule(&outbox, &dealt(KEYS as u32, 1)).await;
+        ledger.until_done(KEYS).await;
+        assert!((s(2)..=s(3)).contains(&killed_at.elapsed()), "{:?}", killed_at.elapsed());
+    }
+}
+
+struct SlowInTransaction(Ledger);
+
+impl TransactionalHandler<Memory> for SlowInTransaction {
+    type Event = Placed;
+
+    async fn handle(
+        &self,
+        event: Placed,
+        _: &mut Connection<MemoryTarget>,
+        delivery: &Delivery,
+    ) -> Result<(), HandlerError> {
+        self.0.push(Step::Began, &event, delivery);
+        sleep(s(3)).await;
+        self.0.push(Step::Done, &event, delivery);
+        Ok(())
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_stall_repeats_no_call_of_a_sole_instance() {
+    for suspendable in [true, false] {
+        let (mut stage, ledger) = (Paused { config: Config::default(), ..Paused::new() }, Ledger::default());
+        let next_check = Arc::new(NextCheck::default());
+        stage.pool = stage.pool.under(next_check.clone());
+        let handler = Registration::transactional("slow", SlowInTransaction(ledger.clone()));
+        let (outbox, _running) = stage.run([handler.suspendable(suspendable)]).await;
+        sleep(s(1)).await;
+        stage.schedule(&outbox, &dealt(1, 1)).await;
+        ledger.until(Step::Began, None, 1).await;
+        *next_check.0.lock().unwrap() = Some(Passage { before: s(3_600), ..Passage::default() });
+        stage.pool.fail_next("declare lock", 30, Fault::NotApplied);
+        sleep(s(5)).await;
+        assert_eq!(
+            ledger.steps(Step::Done).is_empty(),
+            suspendable,
+            "only with a lock could it have a successor"
+        );
+        ledger.until_done(1).await;
+        assert_eq!(ledger.steps(Step::Began).len(), 1);
+    }
 }

@@ -185,7 +185,8 @@ async fn an_instance_that_cannot_beat_has_stopped_before_it_is_evicted() {
 
 #[tokio::test(start_paused = true)]
 async fn partitions_are_taken_over_after_the_stale_timeout_and_not_before() {
-    let stage = Paused::new();
+    let mut stage = Paused::new();
+    stage.config.cluster.early_takeover = false;
     let (first, second) = (Ledger::default(), Ledger::default());
     let (outbox, running) = stage.run([first.keeper("bookkeeper")]).await;
     sleep(s(5)).await;

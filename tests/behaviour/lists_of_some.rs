@@ -66,6 +66,8 @@ macro_rules! on_servers {
             connections {
                 a_shutdown_closes_its_connections
                 an_idle_process_holds_few_connections
+                a_busy_worker_needs_four_connections
+                delivery_continues_when_connections_are_refused
                 new_credentials_of_the_pool_are_taken_up
             }
             mistakes {

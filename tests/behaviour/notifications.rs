@@ -9,7 +9,7 @@ use std::{
     time::Duration,
 };
 
-use keylane::{Config, Mode, Outbox, Signal, health::Degradation};
+use keylane::{Config, Mode, Outbox, Signal, health::Degradation, partition::Partition};
 use sqlx::{PgPool, Row, postgres::PgSslMode};
 use tokio::{
     io::{AsyncReadExt, AsyncWriteExt},
@@ -19,7 +19,7 @@ use tokio::{
 
 use crate::{
     health::until_degraded,
-    ledger::{Ledger, dealt, placed},
+    ledger::{Ledger, Step, dealt, placed},
     recorder::eventually,
     stage::{Stage, until_empty},
     target::PostgresTarget,
@@ -313,5 +313,58 @@ async fn postgres_a_connection_lost_during_its_test_is_tested_again() {
     let absent = |signal: &Signal| matches!(signal, Signal::NotificationsAbsent { .. });
     running.shutdown().await;
     assert_eq!(stage.signals.count(absent), 0);
+    stage.erase().await;
+}
+
+/// A record that nobody has announced shows whether its owner has fetched.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[cfg_attr(not(feature = "server-tests"), ignore = "needs a server")]
+async fn postgres_only_the_owner_of_a_written_partition_fetches() {
+    let (stage, ledger) = (PgStage::open().await.unwrap(), Ledger::default());
+    let mut cluster = Vec::new();
+    for _ in 0..2 {
+        let worker = stage.builder().await.config(config(&stage)).handler(ledger.keeper("bookkeeper"));
+        let worker = worker.build().await.unwrap();
+        cluster.push((worker.start().await.unwrap(), worker));
+        stage
+            .signals
+            .at_least(cluster.len(), "a share", |it| matches!(it, Signal::PartitionsGranted { .. }))
+            .await;
+    }
+    let half = |signal: &Signal| match signal {
+        Signal::PartitionsGranted { partitions } if partitions.len() == 128 => Some(*partitions),
+        _ => None,
+    };
+    let of_second = stage.signals.first("half of the partitions", half).await;
+    let key = |second| {
+        (0..100)
+            .map(|n| format!("key-{n}"))
+            .find(|key| of_second.contains(Partition::of(key)) == second)
+            .unwrap()
+    };
+    let (quiet, busy, silent) = (key(false), key(true), producer(&stage).await);
+    let mut number = 0;
+    // The fetches that follow the handover may find the first ones.
+    eventually("a record that is left alone", async || {
+        number += 3;
+        let mut tx = stage.pool.begin().await.unwrap();
+        silent.schedule(&mut tx, &placed(&quiet, number)).await.unwrap();
+        silent.schedule(&mut tx, &placed(&busy, number - 2)).await.unwrap();
+        tx.commit().await.unwrap();
+        stage.execute(&format!("SELECT {{outbox}}wake_key('{busy}')")).await;
+        ledger.until(Step::Done, Some(&busy), number as usize - 2).await;
+        for ((_, worker), number) in cluster.iter().zip(number - 1..) {
+            stage.schedule(worker, &[placed(&busy, number)]).await;
+            ledger.until(Step::Done, Some(&busy), number as usize).await;
+        }
+        (!ledger.done_of(&quiet).contains(&number)).then_some(())
+    })
+    .await;
+    // As earlier versions notify, without partitions.
+    stage.execute("SELECT {outbox}wake()").await;
+    until_empty(&silent).await;
+    for (running, _) in cluster {
+        running.shutdown().await;
+    }
     stage.erase().await;
 }

@@ -4,18 +4,20 @@
 //! visible with one commit, and every instance is notified of it. So the figures have neither the start of the cluster
 //! nor its balancing nor the poll interval.
 
-use std::{num::NonZeroUsize, sync::Arc, time::Duration};
+use std::{num::NonZeroUsize, ops::Range, sync::Arc, time::Duration};
 
 use clap::Args;
 use keylane::{Config, Outbox, Registration, Running};
 
 use super::{
     Result,
+    arrivals::Arrivals,
     engine::Engine,
     handler::{Count, HANDLER},
     meter::{Figure, Meter},
     options::{Load, Show, Tuning},
     plot::Curve,
+    quantile::quantile,
     report::Report,
     stage::{CHUNK, Stage},
     tally::{Event, Tally},
@@ -24,6 +26,9 @@ use super::{
 
 /// The time between two counts of the sessions that wait for a lock.
 const SAMPLE_INTERVAL: Duration = Duration::from_millis(50);
+
+/// For how long traffic is measured, after a quarter as long to warm up.
+const SECONDS: usize = 10;
 
 /// Options of `bench cluster`.
 #[derive(Clone, Debug, Args)]
@@ -34,6 +39,9 @@ pub(crate) struct Options {
     /// The numbers of instances, one after another.
     #[arg(long, value_delimiter = ',', default_value = "1,2,4,8")]
     instances: Vec<NonZeroUsize>,
+    /// Instead of a backlog, commits this many events per second for ten seconds, by each instance in turn.
+    #[arg(long)]
+    rate: Option<NonZeroUsize>,
     #[command(flatten)]
     load: Load,
     #[command(flatten)]
@@ -55,19 +63,31 @@ pub(super) async fn run<E: Engine>(stage: &Stage<E>, options: &Options) -> Resul
         let mut rates = Vec::new();
         for instances in &turn {
             stage.bar.set_message(format!("run {run} of {runs}: {instances} instances"));
-            let (figures, curve) = measure(stage, options, *instances).await?;
+            let figures = match options.rate {
+                Some(rate) => measure_traffic(stage, options, *instances, rate.get()).await?,
+                None => {
+                    let (figures, curve) = measure(stage, options, *instances).await?;
+                    report.curve(curve);
+                    figures
+                }
+            };
             report.add_all(&instances.to_string(), &figures);
-            report.curve(curve);
-            rates.push((*instances, figures[0]));
+            rates.push((*instances, figures));
         }
         let one = rates.iter().find(|(instances, _)| *instances == least);
-        for (instances, rate) in rates.iter().filter(|(instances, _)| *instances > least) {
-            report.add_all(&format!("{instances} / {least}"), one.map(|(_, one)| rate.over(one)).as_slice());
+        for (instances, figures) in rates.iter().filter(|(instances, _)| *instances > least) {
+            // The rate, and the CPU time of both sides.
+            let pairs = figures.iter().zip(one.iter().flat_map(|(_, one)| one)).take(3);
+            report.add_all(
+                &format!("{instances} / {least}"),
+                &Vec::from_iter(pairs.map(|(own, one)| own.over(one))),
+            );
         }
         turn.rotate_left(1);
     }
     let Load { keys, payload_bytes } = options.load;
-    report.note(format!("{} records of {payload_bytes} bytes, {keys} keys", options.records));
+    let records = options.rate.map_or(options.records.get(), |rate| rate.get() * SECONDS);
+    report.note(format!("{records} records of {payload_bytes} bytes, {keys} keys"));
     Ok(report)
 }
 
@@ -116,6 +136,49 @@ async fn measure<E: Engine>(
     let mut figures = cost.per_record(records).to_vec();
     figures.extend([times("deadlocks", deadlocks), times("lock waits over 100 ms", waits)]);
     Ok((figures, Curve { label: instances.to_string(), unit: "records/s", points: rates(&course) }))
+}
+
+/// The server's time includes that of the commits.
+async fn measure_traffic<E: Engine>(
+    stage: &Stage<E>,
+    options: &Options,
+    instances: usize,
+    rate: usize,
+) -> Result<Vec<Figure>> {
+    stage.set_up().await?;
+    let (warm_up, counted) = (rate * SECONDS / 4, rate * SECONDS);
+    let (arrivals, mut cluster) = (Arrivals::new(warm_up + counted, options.load), Vec::new());
+    for _ in 0..instances {
+        let outbox = arrivals.outbox(stage, options.tuning.applied_to(stage.config.clone())).build().await?;
+        cluster.push((outbox.start().await?, [outbox]));
+    }
+    stage.balanced(instances).await?;
+    let meter = Meter::<E>::open(&stage.pool).await?;
+    let send = async |numbers: Range<usize>| -> Result<()> {
+        let mut ticks = tokio::time::interval(Duration::from_secs(1).div_f64(rate as f64));
+        for number in numbers {
+            ticks.tick().await;
+            arrivals.commit(&cluster[number % instances].1, number).await?;
+        }
+        Ok(())
+    };
+    send(0..warm_up).await?;
+    let clocks = meter.start().await?;
+    send(warm_up..warm_up + counted).await?;
+    arrivals.all_entered().await?;
+    let mut figures = meter.stop(clocks).await?.per_record(counted).to_vec();
+    let sessions = E::sessions(&mut E::connect(&stage.pool).await?).await?;
+    futures::future::join_all(cluster.into_iter().map(|(running, _)| running.shutdown())).await;
+    let entries = arrivals.entries().filter(|entry| entry.number >= warm_up);
+    let mut millis = Vec::from_iter(entries.map(|entry| entry.waited.as_secs_f64() * 1e3));
+    millis.sort_by(f64::total_cmp);
+    figures.extend([("p50", 0.5), ("p99", 0.99)].map(|(name, share)| Figure {
+        name,
+        unit: "ms",
+        value: quantile(&millis, share),
+    }));
+    figures.push(Figure { name: "sessions", unit: "count", value: sessions.map(|all| all.len() as f64) });
+    Ok(figures)
 }
 
 /// Starts the instances and lets them share out the partitions, which they do in a second or two.

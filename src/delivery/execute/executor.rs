@@ -183,7 +183,8 @@ impl Executor {
     }
 
     /// Suspends or resumes the runs. Those that are not suspendable are cancelled.
-    pub(in crate::delivery) fn suspend(&self, on: bool) {
+    pub(in crate::delivery) fn suspend(&self, on: bool, keeps_transactions: bool) {
+        self.context.suspension.keep_transactions(keeps_transactions);
         self.context.suspension.set(on, self.context.clock.now());
     }
 

@@ -2,7 +2,7 @@
 //!
 //! A future that is not polled does no more than one that was dropped, and it can continue if the instance turns out to
 //! own its partitions still. A run whose calls do something when they are dropped is dropped instead: a transaction
-//! would keep its locks, and a client with a queue of its own would keep sending.
+//! would keep its locks from the peers, and a client with a queue of its own would keep sending.
 
 use std::{
     future::{Future, poll_fn},
@@ -22,6 +22,7 @@ pub(super) struct Suspension {
     changes: watch::Sender<bool>,
     /// When the last suspension began, in microseconds on the clock; 0 if there was none.
     began: AtomicU64,
+    keeps_transactions: AtomicBool,
 }
 
 impl Suspension {
@@ -39,6 +40,10 @@ impl Suspension {
         });
     }
 
+    pub(super) fn keep_transactions(&self, keeps: bool) {
+        self.keeps_transactions.store(keeps, SeqCst);
+    }
+
     /// Whether a call that started at this time has been suspended.
     pub(super) fn has_met(&self, started: Duration) -> bool {
         Duration::from_micros(self.began.load(SeqCst)) > started
@@ -46,21 +51,28 @@ impl Suspension {
 
     /// Polls a run except during suspensions. If it is not `suspendable`, the first one ends the wait, and the caller
     /// drops the run.
-    pub(super) async fn attend(&self, mut run: Pin<&mut impl Future<Output = ()>>, suspendable: bool) {
-        let mut change = None;
+    pub(super) async fn attend(
+        &self,
+        mut run: Pin<&mut impl Future<Output = ()>>,
+        suspendable: bool,
+        is_transactional: bool,
+    ) {
+        let (mut begin, mut end) = (None, None);
         poll_fn(|context| {
-            while self.is_on.load(SeqCst) {
-                if !suspendable {
-                    return Poll::Ready(());
+            loop {
+                while self.is_on.load(SeqCst) {
+                    if !suspendable || is_transactional && !self.keeps_transactions.load(SeqCst) {
+                        return Poll::Ready(());
+                    }
+                    ready!(end.get_or_insert_with(|| self.until(false)).as_mut().poll(context));
+                    end = None;
                 }
-                ready!(change.get_or_insert_with(|| self.until(false)).as_mut().poll(context));
-                change = None;
-            }
-            match run.as_mut().poll(context) {
-                Poll::Pending if !suspendable => {
-                    change.get_or_insert_with(|| self.until(true)).as_mut().poll(context)
+                let polled = run.as_mut().poll(context);
+                if polled.is_ready() || suspendable && !is_transactional {
+                    return polled;
                 }
-                polled => polled,
+                ready!(begin.get_or_insert_with(|| self.until(true)).as_mut().poll(context));
+                begin = None;
             }
         })
         .await;

@@ -77,7 +77,7 @@ pub(super) async fn one(taken: Taken) -> Taken {
         let entry = flight.entry();
         // A flight that waits beside others is woken by itself.
         let flown = pin!(unhindered(run(&mut flight, entry, &runs.context)));
-        runs.context.suspension.attend(flown, entry.suspendable).await;
+        runs.context.suspension.attend(flown, entry.suspendable, entry.form.is_transactional()).await;
     }
     taken
 }

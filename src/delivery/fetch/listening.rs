@@ -58,13 +58,16 @@ impl Listening {
         found: bool,
         version: Option<i64>,
         poll_interval: Duration,
+        partitions: usize,
         now: Instant,
     ) {
         self.version = version;
         if found && !asked && !self.listen_state.is_listening() {
             self.found_at = Some(now);
         }
-        let pause = self.found_at.map(|at| pacing::pause_of_silence(now - at, poll_interval));
+        let pause = self.found_at.map(|at| {
+            pacing::pause_of_silence(now - at, poll_interval).max(pacing::shortest_pause(partitions))
+        });
         self.next = pause.filter(|pause| *pause < poll_interval).map(|pause| now + pause);
         if self.next.is_none() {
             self.found_at = None;
@@ -90,7 +93,7 @@ mod tests {
 
     /// The pause after a fetch. `asked`: this process has asked for it; `found`: it has brought new records.
     fn pause_after(listening: &mut Listening, asked: bool, found: bool) -> Option<Duration> {
-        listening.end(asked, found, None, INTERVAL, Instant::now());
+        listening.end(asked, found, None, INTERVAL, 256, Instant::now());
         Some(listening.next? - Instant::now())
     }
 

@@ -13,6 +13,7 @@ use super::{
     release::resume_repaired,
     shrinking::in_parts,
     statements::{fill, list, safe},
+    wire::{Native, Wire},
 };
 use crate::{
     handler::Route,
@@ -133,13 +134,16 @@ impl<D: Driver> AdminStore for SqlStore<D> {
             let mut conn = self.control.borrow().await?;
             let listed = D::query_text(&mut conn, safe(&self.sql.routes), &[Kind::Text; 2]).await?;
             let listed: BTreeSet<Route> = listed.iter().map(route).collect();
-            begin::<D>(&mut conn).await?;
-            if !routes.iter().all(|route| listed.contains(route)) {
+            let is_new = !routes.iter().all(|route| listed.contains(route));
+            if is_new {
+                begin::<D>(&mut conn).await?;
                 self.lock_routes(&mut conn).await?;
                 D::execute(&mut conn, safe(&self.sql.publish_routes), vec![json?.into()]).await?;
             }
             D::execute(&mut conn, safe(&self.sql.count_change), Vec::new()).await?;
-            commit::<D>(&mut conn).await?;
+            if is_new {
+                commit::<D>(&mut conn).await?;
+            }
             conn.keep();
             Ok(())
         })
@@ -228,7 +232,8 @@ impl<D: Driver> SqlStore<D> {
         let read = || {
             self.call(name, async {
                 let mut conn = self.control.borrow().await?;
-                let rows = query::<D>(&mut conn, safe(&sql.0), values.clone(), kinds).await?;
+                // Preparing a statement takes a round trip of its own.
+                let rows = Native::<D>(&mut conn).query(Arc::clone(&sql.0), values.clone(), kinds).await?;
                 conn.keep();
                 Ok(rows)
             })

@@ -11,7 +11,7 @@ use uuid::Uuid;
 
 use super::{
     SqlStore,
-    connection::call::{begin, commit, execute_each, query},
+    connection::call::{begin, commit, execute_each},
     driver::{Driver, Kind},
     ignored,
     ranges::among,
@@ -95,7 +95,7 @@ impl<D: Driver> ClaimStore for SqlStore<D> {
     async fn enter(&self, wanted: Mode) -> Result<Mode, StoreError> {
         self.call("enter", async {
             let mut conn = self.control.borrow().await?;
-            let rows = query::<D>(&mut conn, safe(&self.sql.mode), Vec::new(), &[Kind::Text]).await?;
+            let rows = D::query_text(&mut conn, safe(&self.sql.mode), &[Kind::Text]).await?;
             let is_claimed = rows.first().is_some_and(|row| row.text(0) == Mode::Claimed.as_str());
             let entered = is_claimed
                 || wanted == Mode::Claimed

@@ -6,12 +6,9 @@ use async_trait::async_trait;
 
 use super::{
     SqlStore,
-    connection::{
-        call::{begin, commit, query},
-        link::answering,
-    },
+    connection::call::{begin, commit, query},
     driver::{Driver, Kind, Row, Value},
-    statements::{fill, list, safe},
+    statements::{fill, filled, list, safe, together},
 };
 use crate::{
     model::instance::{Claim, ClusterView, Generation, InstanceId, Member},
@@ -63,7 +60,7 @@ impl<D: Driver> ClusterStore for SqlStore<D> {
     async fn server(&self) -> Result<Server, StoreError> {
         self.call("server", async {
             let mut conn = self.control.borrow().await?;
-            let server = answering::<D>(&mut conn).await?;
+            let server = conn.server().await?;
             conn.keep();
             Ok(server)
         })
@@ -80,11 +77,10 @@ impl<D: Driver> ClusterStore for SqlStore<D> {
             let rows = Vec::from_iter(
                 (0..instance.fence_rows).map(|slot| format!("('{}', {slot}, 0)", instance.id)),
             );
-            if !rows.is_empty() {
-                D::script(&mut conn, fill(&self.sql.join_fence, &[("{rows}", rows.join(", "))])).await?;
-            }
-            D::execute(&mut conn, safe(&self.sql.count_change), Vec::new()).await?;
-            commit::<D>(&mut conn).await?;
+            let fences =
+                (!rows.is_empty()).then(|| filled(&self.sql.join_fence, &[("{rows}", rows.join(", "))]));
+            let rest = [self.sql.count_change.to_string(), "COMMIT".to_owned()];
+            D::script(&mut conn, together(fences.into_iter().chain(rest))).await?;
             conn.keep();
             Ok(())
         })

@@ -149,8 +149,17 @@ pub(crate) trait Driver: Database {
         Box::pin(async { Ok(None) })
     }
     /// The notifier that tells other processes of commits. `None` if the database has no notifications.
-    fn notifier(_: &Self::Pool, _: &StoreSettings) -> Option<Arc<dyn Notifier>> {
+    fn notifier(_: &Self::Pool, _: &StoreSettings, _: Arc<dyn Outlet>) -> Option<Arc<dyn Notifier>> {
         None
+    }
+    /// Opens a connection that lasts for as long as a session lock.
+    fn open_lasting<'c>(
+        pool: &'c Self::Pool,
+        settings: &'c StoreSettings,
+        _: Arc<dyn Outlet>,
+    ) -> DriverResult<'c, Box<dyn Lasting<Self>>> {
+        let session = Session { role: Role::Poll, timeout: settings.call_timeout, async_commit: false };
+        Box::pin(async move { Ok(Box::new(Unshared::<Self>(Self::open_session(pool, session).await?)) as _) })
     }
     /// The code of an error of the server, as the server's manual lists it.
     fn code_of(error: &dyn sqlx::error::DatabaseError) -> String {
@@ -278,4 +287,34 @@ pub(crate) struct Session {
     pub(crate) timeout: std::time::Duration,
     /// Whether commits do not wait for the disk, on servers that offer it.
     pub(crate) async_commit: bool,
+}
+
+/// Sends a statement on a connection that has other work too.
+pub(crate) trait Outlet: Send + Sync {
+    #[cfg_attr(not(feature = "postgres"), expect(dead_code, reason = "only PostgreSQL notifies"))]
+    fn send(&self, sql: String) -> DriverResult<'_, ()>;
+    #[cfg_attr(not(feature = "postgres"), expect(dead_code, reason = "only PostgreSQL notifies"))]
+    fn close_unused(&self, unused_for: std::time::Duration) -> BoxFuture<'_, ()>;
+}
+
+/// A connection that is never replaced, and may listen while it is not borrowed.
+pub(crate) trait Lasting<D: Driver>: Send {
+    fn borrow(&mut self) -> DriverResult<'_, &mut D::Connection>;
+    fn release(&mut self) {}
+    fn notifier(&self) -> Option<Arc<dyn Notifier>> {
+        None
+    }
+    fn close(self: Box<Self>) -> DriverResult<'static, ()>;
+}
+
+struct Unshared<D: Driver>(D::Connection);
+
+impl<D: Driver> Lasting<D> for Unshared<D> {
+    fn borrow(&mut self) -> DriverResult<'_, &mut D::Connection> {
+        Box::pin(async { Ok(&mut self.0) })
+    }
+
+    fn close(self: Box<Self>) -> DriverResult<'static, ()> {
+        D::close(self.0)
+    }
 }

@@ -102,10 +102,10 @@ macro_rules! sqlx_driver {
             Box::pin(sqlx::Connection::close(conn))
         }
 
-        type Lent = crate::store::sql::connection::link::Lent<$database>;
+        type Lent = crate::store::sql::connection::lent::Lent<$database>;
 
         fn lend(pool: &sqlx::Pool<$database>) -> crate::store::sql::driver::DriverResult<'_, Self::Lent> {
-            Box::pin(async { pool.acquire().await.map(crate::store::sql::connection::link::Lent::new) })
+            Box::pin(async { pool.acquire().await.map(crate::store::sql::connection::lent::Lent::new) })
         }
 
         fn return_connection(lent: Self::Lent) {
@@ -224,7 +224,7 @@ macro_rules! sqlx_database {
             const NAME: &'static str = $name;
             type Pool = sqlx::Pool<$database>;
             type Connection = $connection;
-            type Transaction = crate::store::sql::connection::link::OpenTransaction<$database>;
+            type Transaction = crate::store::sql::connection::lent::OpenTransaction<$database>;
             type Producer = crate::store::sql::Producer;
 
             fn producer(tables: &crate::store::Tables) -> Self::Producer {
@@ -239,7 +239,7 @@ macro_rules! sqlx_database {
                     let begun = async {
                         let mut lent = <Self as crate::store::sql::driver::Driver>::lend(pool).await?;
                         crate::store::sql::connection::work::begin::<$database>(&mut lent).await?;
-                        Ok(crate::store::sql::connection::link::OpenTransaction::on(lent))
+                        Ok(crate::store::sql::connection::lent::OpenTransaction::on(lent))
                     };
                     begun.await.map_err(|error| crate::store::sql::store_error::<$database>("begin", error))
                 })

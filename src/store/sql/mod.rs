@@ -8,7 +8,7 @@ use std::{future::Future, sync::Arc, time::Duration};
 use async_trait::async_trait;
 
 use self::{
-    connection::{call::within, link::Link, patience::Patience, proof::Proof},
+    connection::{call::within, link::Link, patience::Patience, places::Places, proof::Proof},
     driver::{Driver, Role, Session},
     letters::Letters,
     ranges::AtOnce,
@@ -106,6 +106,7 @@ pub(crate) struct SqlStore<D: Driver> {
     orphans: window::Window,
     unroutable: window::Window,
     proof: Proof,
+    places: Arc<Places<D>>,
     /// The server that the store is bound to, if any. Never changes.
     home: Option<HomeServer>,
 }
@@ -113,7 +114,7 @@ pub(crate) struct SqlStore<D: Driver> {
 impl<D: Driver> SqlStore<D> {
     pub(crate) fn new(pool: D::Pool, settings: StoreSettings) -> Self {
         let sql = Arc::new(Statements::render(&D::DIALECT, D::FAMILY, &settings.tables));
-        Self::over(pool, settings, sql, Proof::default(), None)
+        Self::over(pool, settings, sql, Proof::default(), None, Arc::default())
     }
 
     fn over(
@@ -122,16 +123,30 @@ impl<D: Driver> SqlStore<D> {
         sql: Arc<Statements>,
         proof: Proof,
         home: Option<HomeServer>,
+        places: Arc<Places<D>>,
     ) -> Self {
         let link = |role, async_commit| {
             let session = Session { role, timeout: settings.call_timeout, async_commit };
-            Link::new(pool.clone(), session, Arc::clone(&settings.on_connect), proof.clone(), home.clone())
+            Link::new(
+                pool.clone(),
+                session,
+                Arc::clone(&settings.on_connect),
+                proof.clone(),
+                home.clone(),
+                Arc::clone(&places),
+            )
+        };
+        let control = link(Role::Control, false);
+        // A worker has little to control. SQLite's connections cost no server anything, and are set up as they are opened.
+        let settle = match home.is_some() && D::FAMILY != dialect::Family::Sqlite {
+            true => control.shared(Role::Settle, settings.async_settle),
+            false => link(Role::Settle, settings.async_settle),
         };
         Self {
             poll: link(Role::Poll, false),
-            settle: link(Role::Settle, settings.async_settle),
+            settle,
             claims: link(Role::Claim, settings.async_settle),
-            control: link(Role::Control, false),
+            control,
             plain: link(Role::Plain, false),
             patience: Patience::default(),
             letters: Letters::default(),
@@ -143,14 +158,22 @@ impl<D: Driver> SqlStore<D> {
             sql,
             pool,
             proof,
+            places,
             home,
         }
     }
 
     /// Another store on the same database, with separate connections.
-    fn beside(&self, home: Option<HomeServer>) -> Arc<dyn Store> {
+    fn beside(&self, home: Option<HomeServer>) -> Arc<Self> {
         let (pool, sql) = (self.pool.clone(), Arc::clone(&self.sql));
-        Arc::new(Self::over(pool, self.settings.clone(), sql, self.proof.clone(), home))
+        Arc::new(Self::over(
+            pool,
+            self.settings.clone(),
+            sql,
+            self.proof.clone(),
+            home,
+            Arc::clone(&self.places),
+        ))
     }
 
     /// The only way to the database: runs `work` within the time limit. `work` borrows a connection from a
@@ -187,7 +210,9 @@ impl<D: Driver> Store for SqlStore<D> {
     }
 
     fn bound_to(&self, server: Server) -> Arc<dyn Store> {
-        self.beside(Some(HomeServer::new(server)))
+        let bound = self.beside(Some(HomeServer::new(server)));
+        bound.control.inherit(&self.control);
+        bound
     }
 
     async fn server_changed(&self) {
@@ -214,6 +239,6 @@ impl<D: Driver> Store for SqlStore<D> {
     }
 
     fn notifier(&self) -> Option<Arc<dyn Notifier>> {
-        D::notifier(&self.pool, &self.settings)
+        D::notifier(&self.pool, &self.settings, Arc::new(self.settle.shared(Role::Plain, false)))
     }
 }

@@ -2,7 +2,6 @@
 
 use super::{
     SqlStore,
-    connection::call::query,
     driver::{Driver, Kind},
     statements::{fill, safe},
 };
@@ -17,9 +16,9 @@ impl<D: Driver> SqlStore<D> {
         let (meta, counted) = self
             .call("meta", async {
                 let mut conn = self.control.borrow().await?;
-                let meta = query::<D>(&mut conn, safe(&self.sql.meta), Vec::new(), KINDS).await?;
+                let meta = D::query_text(&mut conn, safe(&self.sql.meta), KINDS).await?;
                 let counted =
-                    query::<D>(&mut conn, safe(&self.sql.count_partitions), Vec::new(), &[Kind::Int]).await?;
+                    D::query_text(&mut conn, safe(&self.sql.count_partitions), &[Kind::Int]).await?;
                 conn.keep();
                 Ok((meta, counted))
             })

@@ -9,7 +9,7 @@ use self::{arrays::bind_columns, notifier::PgNotifier};
 use super::{
     decode::{RecordRow, record, records, records_and_changes},
     dialect::{Dialect, Family, Mark},
-    driver::{AFTER_RECORD, Driver, DriverResult, Session, Value},
+    driver::{AFTER_RECORD, Driver, DriverResult, Lasting, Outlet, Session, Value},
     engine,
     glue::{sqlx_codec, sqlx_database, sqlx_driver},
     insert::{Insert, Producer, extra_values, fill_extras},
@@ -93,8 +93,20 @@ impl Driver for Postgres {
         Box::pin(sessions::find_pooler(pool))
     }
 
-    fn notifier(pool: &sqlx::PgPool, settings: &StoreSettings) -> Option<Arc<dyn Notifier>> {
-        Some(PgNotifier::shared(pool, settings))
+    fn notifier(
+        pool: &sqlx::PgPool,
+        settings: &StoreSettings,
+        outlet: Arc<dyn Outlet>,
+    ) -> Option<Arc<dyn Notifier>> {
+        Some(Arc::new(PgNotifier::new(pool, settings, outlet)))
+    }
+
+    fn open_lasting<'c>(
+        pool: &'c sqlx::PgPool,
+        settings: &'c StoreSettings,
+        outlet: Arc<dyn Outlet>,
+    ) -> DriverResult<'c, Box<dyn Lasting<Self>>> {
+        Box::pin(PgNotifier::new(pool, settings, outlet).with_session())
     }
 
     fn class_of(error: &dyn sqlx::error::DatabaseError) -> ErrorClass {

@@ -107,7 +107,7 @@ impl<D: Driver> SchemaStore for SqlStore<D> {
             Found::Version(found) if found < *SCHEMA_VERSIONS.start() => {
                 return Err(SchemaError::Older { found, needed: *SCHEMA_VERSIONS.start() });
             }
-            Found::Version(_) => self.fits().await?,
+            Found::Version(_) => self.fits_as(found).await?,
         }
         self.check_partitions().await?;
         self.check_server().await?;
@@ -239,7 +239,7 @@ impl<D: Driver> SqlStore<D> {
         const KINDS: &[Kind] = &[Kind::Int, Kind::Int, Kind::Text];
         let found = self.call("meta", async {
             let mut conn = self.control.borrow().await?;
-            match query::<D>(&mut conn, safe(&self.sql.meta), Vec::new(), KINDS).await {
+            match D::query_text(&mut conn, safe(&self.sql.meta), KINDS).await {
                 Ok(rows) => {
                     conn.keep();
                     Ok(rows.first().map_or(Found::NoVersion, |row| Found::Version(row.int(0))))
@@ -253,7 +253,11 @@ impl<D: Driver> SqlStore<D> {
 
     /// Checks that the tables have what this build needs. Tables of a newer version may have more.
     async fn fits(&self) -> Result<(), SchemaError> {
-        if let Found::Version(found) = self.found().await?
+        self.fits_as(self.found().await?).await
+    }
+
+    async fn fits_as(&self, found: Found) -> Result<(), SchemaError> {
+        if let Found::Version(found) = found
             && found > *SCHEMA_VERSIONS.end()
         {
             return Err(SchemaError::Newer { found, known: *SCHEMA_VERSIONS.end() });

@@ -8,17 +8,17 @@ use super::{
     SqlStore,
     connection::call::store_error,
     dialect::Family,
-    driver::{Driver, Kind, Value},
+    driver::{Driver, Kind, Lasting, Role, Value},
     lock_file::LockFile,
     statements::{fill, safe},
 };
 use crate::{
     model::instance::{DeclaredLock, InstanceId},
-    store::{ErrorClass, SessionLock, SessionLockStore, StoreError, session_lock::not_held},
+    store::{ErrorClass, Notifier, SessionLock, SessionLockStore, StoreError, session_lock::not_held},
 };
 
 struct SqlSessionLock<D: Driver> {
-    conn: D::Connection,
+    session: Box<dyn Lasting<D>>,
     check: Arc<str>,
     holder: Holder,
 }
@@ -38,17 +38,21 @@ impl<D: Driver> SessionLockStore for SqlStore<D> {
         }
         let sql = fill(&self.sql.lock_session, &[("{key}", key.to_string())]);
         let locking = self.call("lock session", async {
+            let outlet = Arc::new(self.settle.shared(Role::Plain, false));
+            let mut session = D::open_lasting(&self.pool, &self.settings, outlet).await?;
+            let conn = session.borrow().await?;
             // Unlike the others, a polling connection has no idle timeout, which would end it during a freeze.
-            let mut conn = self.poll.open_another().await?;
+            self.poll.adopt(conn).await?;
             let holder = if D::FAMILY == Family::Sqlite {
-                let rows = D::query_text(&mut conn, sql, &[Kind::Text]).await?;
+                let rows = D::query_text(conn, sql, &[Kind::Text]).await?;
                 rows.first().map(|row| LockFile::create(row.text(0), key)).transpose()?.map(Holder::File)
             } else {
-                let rows = D::query_text(&mut conn, sql, &[Kind::Int]).await?;
+                let rows = D::query_text(conn, sql, &[Kind::Int]).await?;
                 rows.first().and_then(|row| row.optional_int(0)).map(Holder::Server)
             };
+            session.release();
             let check = Arc::clone(&self.sql.check_locks);
-            Ok(holder.map(|holder| SqlSessionLock::<D> { conn, check, holder }))
+            Ok(holder.map(|holder| SqlSessionLock::<D> { session, check, holder }))
         });
         Ok(Box::new(locking.await?.ok_or_else(|| not_held("lock session"))?))
     }
@@ -81,7 +85,9 @@ impl<D: Driver> SqlSessionLock<D> {
         };
         let kinds = &[Kind::Text, Kind::Int, Kind::Int, Kind::Int];
         let mut locks = Vec::new();
-        for row in D::query(&mut self.conn, safe(&self.check), values, kinds).await? {
+        let rows = D::query(self.session.borrow().await?, safe(&self.check), values, kinds).await?;
+        self.session.release();
+        for row in rows {
             let (Ok(instance), key) = (row.text(0).parse(), row.int(2)) else { continue };
             let held = match &self.holder {
                 Holder::Server(_) => row.int(3) == 1,
@@ -100,9 +106,17 @@ impl<D: Driver> SessionLock for SqlSessionLock<D> {
         if locks.is_empty() { Err(not_held("check locks")) } else { Ok(locks) }
     }
 
+    fn notifier(&self) -> Option<Arc<dyn Notifier>> {
+        self.session.notifier()
+    }
+
+    fn has_one_writer(&self) -> bool {
+        D::FAMILY == Family::Sqlite
+    }
+
     async fn close(self: Box<Self>) {
-        let Self { conn, holder, .. } = *self;
+        let Self { session, holder, .. } = *self;
         drop(holder);
-        drop(D::close(conn).await);
+        drop(session.close().await);
     }
 }

@@ -13,7 +13,7 @@ use crate::{
 };
 
 /// The same plan with a stale timeout under which early takeover applies. Sessions are cut, mostly just as their
-/// node becomes unable to notice it or to withdraw its lock.
+/// node becomes unable to notice it or to withdraw its lock. At times all nodes are killed and restarted together.
 pub(crate) fn with_early_takeover(mut plan: Plan, dice: &mut Rng) -> Plan {
     plan.config.cluster.stale_instance_timeout = Duration::from_millis(dice.u64(4_500..9_000));
     for _ in 0..dice.usize(..4) {
@@ -25,6 +25,10 @@ pub(crate) fn with_early_takeover(mut plan: Plan, dice: &mut Rng) -> Plan {
             [Kind::Outage(whom), Kind::Hang(whom), Kind::Deaf(whom), Kind::Pause(node), Kind::Hang(None)];
         let lasts = Duration::from_millis(dice.u64(500..5_000));
         plan.faults.extend(hindrances.get(dice.usize(..6)).map(|kind| Fault { at, lasts, kind: *kind }));
+    }
+    if dice.u8(..3) == 0 {
+        let (at, lasts) = (plan.run / 2, Duration::from_millis(dice.u64(20..500)));
+        plan.faults.extend((0..plan.rates.len()).map(|node| Fault { at, lasts, kind: Kind::Crash(node) }));
     }
     plan.faults.sort_by_key(|fault| fault.at);
     plan
@@ -40,9 +44,10 @@ pub(crate) fn judge_evictions(world: &Shared, nodes: &[Option<Node>], cancels: b
         for Node { process, .. } in nodes.iter().flatten().filter(is_evicted) {
             process.evicted_at.store(world.time.now(), Relaxed);
             let [plain, transactional] = process.calls.each_ref().map(|calls| calls.running() > 0);
-            if transactional || plain && cancels {
+            // A sole instance suspends its transactional calls too. `judge_progress` sees that they do not continue.
+            if (transactional || plain) && cancels {
                 object(world, format!("{instance} was evicted early while it had calls running"));
-            } else if plain {
+            } else if transactional || plain {
                 process.note(What::Saw { what: "eviction of a suspended call".to_owned() });
             }
         }

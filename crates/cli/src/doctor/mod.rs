@@ -81,6 +81,7 @@ impl Command {
             limited("routines", setup::routines(outbox, config)).await,
             limited("privileges", setup::privileges(outbox, config)).await,
             limited("durability", server::durability(outbox)).await,
+            limited("connections", server::connections(outbox)).await,
             limited("transactions", server::transactions(outbox, self.max_transaction)).await,
             limited("bloat", space::bloat(outbox, config, self.max_bloat)).await,
             limited("retention", space::retention(outbox, config)).await,

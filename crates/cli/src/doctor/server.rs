@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use keylane::sqlx;
 use tokio::time::timeout;
 
 use super::{
@@ -24,6 +25,30 @@ pub(super) async fn durability(outbox: &dyn AnyOutbox) -> Checked {
         Family::Sqlite => return Ok(ok("durability", "not applicable: each SQLite connection sets its own")),
     };
     Ok(judge("durability", &outbox.texts(sql.to_owned()).await?, "commits are flushed to disk", remedy))
+}
+
+/// The workers' pools are unknown, so each counts with one connection.
+pub(super) async fn connections(outbox: &dyn AnyOutbox) -> Checked {
+    const PER_WORKER: usize = 5;
+    let sql = match outbox.family() {
+        Family::Postgres => {
+            "SELECT least(current_setting('max_connections')::int - current_setting('superuser_reserved_connections')::int, \
+                 nullif(rolconnlimit, -1), nullif(datconnlimit, -1))::text \
+             FROM pg_roles, pg_database WHERE rolname = session_user AND datname = current_database()"
+        }
+        Family::MySql => {
+            "SELECT CAST(LEAST(@@max_connections, IF(@@max_user_connections > 0, @@max_user_connections, @@max_connections)) AS CHAR)"
+        }
+        Family::Sqlite => return Ok(ok("connections", "not applicable: SQLite has no limit")),
+    };
+    let limit = outbox.texts(sql.to_owned()).await?.concat();
+    let limit: usize = limit.parse().map_err(|error| sqlx::Error::Decode(Box::new(error)))?;
+    let overview =
+        outbox.admin().overview().await.map_err(|error| sqlx::Error::Io(std::io::Error::other(error)))?;
+    let needed = (overview.workers.len() + 1) * PER_WORKER;
+    let message = format!("the workers and one more for a deploy need at least {needed} of {limit}");
+    let remedy = "raise max_connections, or the limit of the user or database: each worker needs four besides its pool";
+    Ok(if needed <= limit { ok("connections", message) } else { warn("connections", message, remedy) })
 }
 
 /// Only a warning: the coordinator is safe, and no session can see where the producers connect.

@@ -111,7 +111,14 @@ impl Planner {
             Kind::Part if in_vain => self.budget.exhausted(request.partitions, &request.handlers),
             Kind::Part => {}
             Kind::All { asked, .. } => {
-                self.listening.end(asked, result.new && !in_vain, result.version, self.poll_interval, now);
+                self.listening.end(
+                    asked,
+                    result.new && !in_vain,
+                    result.version,
+                    self.poll_interval,
+                    request.partitions.len(),
+                    now,
+                );
                 match result.more {
                     true => {
                         self.budget.sizing.measured(request.partitions.len(), now - self.began, grown, now)

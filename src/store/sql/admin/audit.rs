@@ -111,7 +111,7 @@ impl<D: Driver> SqlStore<D> {
 
     /// An idle worker keeps its fetch connection open anyway.
     pub(in crate::store::sql) fn audit_link(&self) -> &Link<D> {
-        if self.poll.is_open() { &self.poll } else { &self.control }
+        if self.home.is_some() || self.poll.is_open() { &self.poll } else { &self.control }
     }
 
     /// On PostgreSQL, ids follow the order of inserts only as the migrations have set up their sequence.

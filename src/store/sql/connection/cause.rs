@@ -19,6 +19,19 @@ pub(crate) fn lacks_table<D: Driver>(error: &sqlx::Error) -> bool {
         .is_some_and(|server| is_missing_table(D::FAMILY, &D::code_of(server), server.message()))
 }
 
+/// The text for a refused connection.
+const CONNECTIONS: &str = "each worker needs four connections besides its pool: raise max_connections or the user's \
+                           limit, or use smaller pools";
+
+/// Whether the server, or a pooler, has reached a limit of connections.
+pub(crate) fn lacks_connections<D: Driver>(error: &sqlx::Error) -> bool {
+    error.as_database_error().is_some_and(|server| match (D::FAMILY, &*D::code_of(server)) {
+        (Family::Postgres, "53300") | (Family::MySql, "1040" | "1203") => true,
+        (Family::Postgres, "08P01") | (Family::MySql, "1226") => server.message().contains("connections"),
+        _ => false,
+    })
+}
+
 /// Whether the server says that this user lacks a right.
 pub(crate) fn lacks_right<D: Driver>(error: &StoreError) -> bool {
     let server = error.cause.downcast_ref().and_then(sqlx::Error::as_database_error);
@@ -33,6 +46,9 @@ pub(crate) fn line<D: Driver>(error: &sqlx::Error) -> String {
             let (family, code, text) = (D::FAMILY, D::code_of(&**server), server.message());
             if is_missing_table(family, &code, text) {
                 return format!("{text} (code {code}); {MIGRATE}");
+            }
+            if lacks_connections::<D>(error) {
+                return format!("{text} (code {code}); {CONNECTIONS}");
             }
             if let Some(remedy) = remedy(family, &code) {
                 return format!("{remedy} (code {code})");

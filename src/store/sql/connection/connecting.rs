@@ -24,18 +24,26 @@ pub(crate) async fn connect<D: Driver>(
     on_connect: &[String],
 ) -> Result<D::Connection, sqlx::Error> {
     let mut conn = D::open_session(pool, session).await?;
+    set_up::<D>(&mut conn, session, on_connect).await?;
+    Ok(conn)
+}
+
+pub(super) async fn set_up<D: Driver>(
+    conn: &mut D::Connection,
+    session: Session,
+    on_connect: &[String],
+) -> Result<(), sqlx::Error> {
     for (place, statement) in on_connect.iter().enumerate() {
-        run::<D>(&mut conn, statement).await.map_err(|error| at(place, error))?;
+        run::<D>(conn, statement).await.map_err(|error| at(place, error))?;
     }
     if let Some(last) = on_connect.len().checked_sub(1) {
         // Within a transaction of the user nothing that the workers write would be committed.
-        let open = D::in_transaction(&mut conn).await;
+        let open = D::in_transaction(conn).await;
         if open.map_err(|error| sqlx::Error::Io(std::io::Error::other(error)))? {
             return Err(at(last, Failure::Mistake(LEFT_OPEN.to_owned())));
         }
     }
-    D::set_up(&mut conn, session).await?;
-    Ok(conn)
+    D::set_up(conn, session).await
 }
 
 /// Why a statement has not run.

@@ -6,22 +6,28 @@ use std::{
     time::Duration,
 };
 
-use sqlx::{AssertSqlSafe, pool::PoolConnection};
+use futures::future::BoxFuture;
+use sqlx::AssertSqlSafe;
 use tokio::{
-    sync::{Mutex, MutexGuard},
+    sync::{Mutex, OwnedMutexGuard},
     time::Instant,
 };
 
-use super::{connecting::connect, proof::Proof};
+use super::{
+    cause,
+    connecting::{connect, set_up},
+    places::{Open, Place, Places},
+    proof::Proof,
+};
 use crate::{
     rules::horizon::Server,
     store::{
         ErrorClass, HomeServer, OTHER_SERVER, StoreError,
-        sql::driver::{Driver, Kind, Role, Session},
+        sql::driver::{Driver, DriverResult, Kind, Outlet, Role, Session},
     },
 };
 
-/// The place of one connection.
+/// One use of a connection. Links that share a connection set it up anew whenever they take it from each other.
 pub(crate) struct Link<D: Driver> {
     pool: D::Pool,
     session: Session,
@@ -31,22 +37,8 @@ pub(crate) struct Link<D: Driver> {
     proof: Proof,
     /// The only server to which the connection may lead. `None` if the store is bound to no server.
     home: Option<HomeServer>,
-    place: Mutex<Place<D>>,
-}
-
-/// The idle connection, and when it was put back. Written by `open_anew`, `discard`, `close_idle` and the
-/// borrower.
-struct Place<D: Driver> {
-    idle: Option<D::Connection>,
-    used_at: Instant,
-}
-
-impl<D: Driver> Place<D> {
-    /// Takes the idle connection, unless it has rested for longer than this.
-    fn take(&mut self, longest_rest: Duration) -> Option<D::Connection> {
-        let rested = self.used_at.elapsed();
-        self.idle.take().filter(|_| rested <= longest_rest)
-    }
+    place: Arc<Mutex<Place<D>>>,
+    places: Arc<Places<D>>,
 }
 
 impl<D: Driver> Link<D> {
@@ -56,19 +48,72 @@ impl<D: Driver> Link<D> {
         on_connect: Arc<[String]>,
         proof: Proof,
         home: Option<HomeServer>,
+        places: Arc<Places<D>>,
     ) -> Self {
-        let place = Mutex::new(Place { idle: None, used_at: Instant::now() });
-        Self { pool, session, on_connect, proof, home, place }
+        Self { pool, session, on_connect, proof, home, place: places.add(), places }
     }
 
-    /// Borrows the connection. If there is none, opens it.
-    pub(crate) async fn borrow(&self) -> Result<Borrowed<'_, D>, sqlx::Error> {
-        let mut place = self.place.lock().await;
-        let conn = match place.take(D::longest_rest(self.session.role)) {
-            Some(conn) => conn,
-            None => self.open(self.session).await?,
+    /// Another use of the same connection. A plain one takes it as it is, and opens it without the user's statements.
+    pub(crate) fn shared(&self, role: Role, async_commit: bool) -> Self {
+        Self {
+            pool: self.pool.clone(),
+            session: Session { role, async_commit, ..self.session },
+            on_connect: if role == Role::Plain { Arc::default() } else { Arc::clone(&self.on_connect) },
+            proof: self.proof.clone(),
+            home: self.home.clone(),
+            place: Arc::clone(&self.place),
+            places: Arc::clone(&self.places),
+        }
+    }
+
+    /// Takes the idle connection of another link, which saves opening one.
+    pub(crate) fn inherit(&self, other: &Self) {
+        if let (Ok(mut own), Ok(mut other)) = (self.place.try_lock(), other.place.try_lock()) {
+            std::mem::swap(&mut *own, &mut *other);
+        }
+    }
+
+    /// Borrows the connection. If there is none, opens it. If the server has no more, borrows another link's.
+    pub(crate) async fn borrow(&self) -> Result<Borrowed<D>, sqlx::Error> {
+        let mut place = Arc::clone(&self.place).lock_owned().await;
+        let (place, mut open) = match place.take(self.session.role) {
+            Some(open) => (place, open),
+            None => Box::pin(self.open_or_share(place)).await?,
         };
-        Ok(Borrowed { place, conn: Some(conn) })
+        if self.session.role != Role::Plain {
+            if open.session.role != self.session.role {
+                D::set_up(&mut open.conn, self.session).await?;
+                open.session = self.session;
+            }
+            self.check_home(&mut open.conn, &mut open.server).await?;
+        }
+        Ok(Borrowed { place, open })
+    }
+
+    async fn open_or_share(
+        &self,
+        mut place: OwnedMutexGuard<Place<D>>,
+    ) -> Result<(OwnedMutexGuard<Place<D>>, Open<D>), sqlx::Error> {
+        if place.was_just_refused() {
+            drop(place);
+            if let Some(other) = self.places.any(self.session.role).await {
+                return Ok(other);
+            }
+            place = Arc::clone(&self.place).lock_owned().await;
+        }
+        let error = match self.open(self.session).await {
+            Err(error) if cause::lacks_connections::<D>(&error) => error,
+            opened => {
+                place.refused_at = None;
+                return Ok((place, opened?));
+            }
+        };
+        if place.refused_at.replace(Instant::now()).is_none() {
+            let error = cause::line::<D>(&error);
+            tracing::warn!(target: "keylane", error, "the database has refused a connection, so the open ones are shared");
+        }
+        drop(place);
+        self.places.any(self.session.role).await.ok_or(error)
     }
 
     /// Runs a read, and repeats it once if it has failed on a connection that was already open. The server may have
@@ -88,14 +133,20 @@ impl<D: Driver> Link<D> {
     /// Opens the connection for the next borrower. The server cancels its statements after `timeout`.
     pub(crate) async fn open_anew(&self, timeout: Duration) -> Result<(), sqlx::Error> {
         let mut place = self.place.lock().await;
-        let conn = self.open(Session { timeout, ..self.session }).await?;
-        *place = Place { idle: Some(conn), used_at: Instant::now() };
+        place.idle = None;
+        place.idle = match self.open(Session { timeout, ..self.session }).await {
+            Err(error) if cause::lacks_connections::<D>(&error) => None,
+            opened => Some(opened?),
+        };
+        place.used_at = Instant::now();
         Ok(())
     }
 
-    /// Opens a further connection of the same kind, which belongs to the caller.
-    pub(crate) async fn open_another(&self) -> Result<D::Connection, sqlx::Error> {
-        self.open(self.session).await
+    /// Sets up a new connection of the caller like that of this link.
+    pub(crate) async fn adopt(&self, conn: &mut D::Connection) -> Result<(), sqlx::Error> {
+        self.proof.of::<D>(&self.pool).await?;
+        set_up::<D>(conn, self.session, &self.on_connect).await?;
+        self.check_home(conn, &mut None).await
     }
 
     /// Whether the connection is open, idle or in use.
@@ -108,20 +159,24 @@ impl<D: Driver> Link<D> {
         self.place.lock().await.idle = None;
     }
 
-    /// Opens a connection. A connection leads to the same process of a server until its end, so only this
-    /// function asks for the server.
-    async fn open(&self, session: Session) -> Result<D::Connection, sqlx::Error> {
-        if session.role == Role::Plain {
-            return connect::<D>(&self.pool, session, &self.on_connect).await;
+    async fn open(&self, session: Session) -> Result<Open<D>, sqlx::Error> {
+        if session.role != Role::Plain {
+            self.proof.of::<D>(&self.pool).await?;
         }
-        self.proof.of::<D>(&self.pool).await?;
-        let mut conn = connect::<D>(&self.pool, session, &self.on_connect).await?;
-        if let Some(home) = &self.home
-            && !home.is(answering::<D>(&mut conn).await?)
-        {
-            return Err(sqlx::Error::Io(std::io::Error::other(OTHER_SERVER)));
-        }
-        Ok(conn)
+        Ok(Open { conn: connect::<D>(&self.pool, session, &self.on_connect).await?, session, server: None })
+    }
+
+    async fn check_home(
+        &self,
+        conn: &mut D::Connection,
+        known: &mut Option<Server>,
+    ) -> Result<(), sqlx::Error> {
+        let Some(home) = &self.home else { return Ok(()) };
+        let server = match *known {
+            Some(server) => server,
+            None => *known.insert(answering::<D>(conn).await?),
+        };
+        if home.is(server) { Ok(()) } else { Err(sqlx::Error::Io(std::io::Error::other(OTHER_SERVER))) }
     }
 
     /// Closes the connection if it was not used for this long. The next borrower opens another one.
@@ -132,10 +187,25 @@ impl<D: Driver> Link<D> {
         }
         let idle = place.idle.take();
         drop(place);
-        if let Some(conn) = idle {
+        if let Some(Open { conn, .. }) = idle {
             // The connection is dropped either way, so an error of closing does not matter.
             drop(D::close(conn).await);
         }
+    }
+}
+
+impl<D: Driver> Outlet for Link<D> {
+    fn send(&self, sql: String) -> DriverResult<'_, ()> {
+        Box::pin(async move {
+            let mut conn = self.borrow().await?;
+            D::script(&mut conn, AssertSqlSafe(sql.into())).await?;
+            conn.keep();
+            Ok(())
+        })
+    }
+
+    fn close_unused(&self, unused_for: Duration) -> BoxFuture<'_, ()> {
+        Box::pin(self.close_idle(unused_for))
     }
 }
 
@@ -148,98 +218,33 @@ pub(crate) async fn answering<D: Driver>(conn: &mut D::Connection) -> Result<Ser
 
 /// A borrowed connection. Only [`keep`](Self::keep) puts it back. After an error, a timeout or a cancelled
 /// call it is closed, with all that was open on it.
-pub(crate) struct Borrowed<'a, D: Driver> {
-    place: MutexGuard<'a, Place<D>>,
-    conn: Option<D::Connection>,
+pub(crate) struct Borrowed<D: Driver> {
+    open: Open<D>,
+    place: OwnedMutexGuard<Place<D>>,
 }
 
-impl<D: Driver> Borrowed<'_, D> {
+impl<D: Driver> Borrowed<D> {
     /// Puts the connection back: the work is done and the connection is clean.
     pub(crate) fn keep(mut self) {
-        *self.place = Place { idle: self.conn.take(), used_at: Instant::now() };
+        (self.place.idle, self.place.used_at) = (Some(self.open), Instant::now());
+    }
+
+    /// Asks which server the connection leads to.
+    pub(crate) async fn server(&mut self) -> Result<Server, sqlx::Error> {
+        Ok(*self.open.server.insert(answering::<D>(&mut self.open.conn).await?))
     }
 }
 
-#[expect(clippy::expect_used, reason = "the connection is there until `keep` takes the guard by value")]
-impl<D: Driver> Deref for Borrowed<'_, D> {
+impl<D: Driver> Deref for Borrowed<D> {
     type Target = D::Connection;
-
     fn deref(&self) -> &D::Connection {
-        self.conn.as_ref().expect("borrowed connection")
+        &self.open.conn
     }
 }
 
-#[expect(clippy::expect_used, reason = "as above")]
-impl<D: Driver> DerefMut for Borrowed<'_, D> {
+impl<D: Driver> DerefMut for Borrowed<D> {
     fn deref_mut(&mut self) -> &mut D::Connection {
-        self.conn.as_mut().expect("borrowed connection")
-    }
-}
-
-/// A connection lent by the pool of the user. Dropping it takes it out of the pool and closes it, because a
-/// call that was cut off may have left anything open on it.
-pub(crate) struct Lent<DB: sqlx::Database>(Option<PoolConnection<DB>>);
-
-impl<DB: sqlx::Database> Lent<DB> {
-    pub(crate) fn new(conn: PoolConnection<DB>) -> Self {
-        Self(Some(conn))
-    }
-
-    /// Returns the connection to the pool: the work is done and the connection is clean.
-    pub(crate) fn keep(mut self) {
-        drop(self.0.take());
-    }
-}
-
-impl<DB: sqlx::Database> Drop for Lent<DB> {
-    fn drop(&mut self) {
-        drop(self.0.take().map(PoolConnection::detach));
-    }
-}
-
-#[expect(clippy::expect_used, reason = "the connection is there until `keep` takes the guard by value")]
-impl<DB: sqlx::Database> Deref for Lent<DB> {
-    type Target = DB::Connection;
-
-    fn deref(&self) -> &DB::Connection {
-        self.0.as_ref().expect("lent connection")
-    }
-}
-
-#[expect(clippy::expect_used, reason = "as above")]
-impl<DB: sqlx::Database> DerefMut for Lent<DB> {
-    fn deref_mut(&mut self) -> &mut DB::Connection {
-        self.0.as_mut().expect("lent connection")
-    }
-}
-
-/// A transaction of [`Outbox::transaction`](crate::Outbox::transaction). Dropping it closes its connection,
-/// which ends the transaction.
-pub struct OpenTransaction<DB: sqlx::Database>(Lent<DB>);
-
-impl<DB: sqlx::Database> OpenTransaction<DB> {
-    /// Takes a connection that has a transaction open.
-    pub(crate) fn on(lent: Lent<DB>) -> Self {
-        Self(lent)
-    }
-
-    /// Returns the connection after the commit.
-    pub(crate) fn keep(self) {
-        self.0.keep();
-    }
-}
-
-impl<DB: sqlx::Database> Deref for OpenTransaction<DB> {
-    type Target = DB::Connection;
-
-    fn deref(&self) -> &DB::Connection {
-        &self.0
-    }
-}
-
-impl<DB: sqlx::Database> DerefMut for OpenTransaction<DB> {
-    fn deref_mut(&mut self) -> &mut DB::Connection {
-        &mut self.0
+        &mut self.open.conn
     }
 }
 
@@ -253,7 +258,14 @@ mod tests {
     fn link() -> Link<Sqlite> {
         let session = Session { role: Role::Control, timeout: Duration::from_secs(5), async_commit: false };
         let options = SqliteConnectOptions::new().in_memory(true);
-        Link::new(SqlitePool::connect_lazy_with(options), session, Arc::default(), Proof::default(), None)
+        Link::new(
+            SqlitePool::connect_lazy_with(options),
+            session,
+            Arc::default(),
+            Proof::default(),
+            None,
+            Arc::default(),
+        )
     }
 
     /// The server closes a connection that rests, and a statement on it would fail.
@@ -264,10 +276,10 @@ mod tests {
         let mut place = link.place.lock().await;
         let longest = Duration::from_secs(15);
         place.used_at = Instant::now() - longest + Duration::from_secs(2);
-        place.idle = place.take(longest);
+        place.idle = place.take_within(|_| longest);
         assert!(place.idle.is_some(), "it has rested for 13 s");
         place.used_at -= Duration::from_secs(3);
-        assert!(place.take(longest).is_none(), "it has rested for 16 s");
+        assert!(place.take_within(|_| longest).is_none(), "it has rested for 16 s");
         assert!(place.idle.is_none(), "and is closed");
     }
 

@@ -6,7 +6,9 @@ pub(crate) mod cause;
 pub(crate) mod connecting;
 #[cfg(any(feature = "mysql", feature = "postgres"))]
 pub(crate) mod files;
+pub(crate) mod lent;
 pub(crate) mod link;
 pub(crate) mod patience;
+pub(crate) mod places;
 pub(crate) mod proof;
 pub(crate) mod work;

@@ -1,24 +1,25 @@
-//! Notifications of PostgreSQL.
+//! Notifications of PostgreSQL. Their text lists partitions, as in `3,17`. Any other text, such as that of an earlier
+//! version, stands for all of them.
 
 use std::{sync::Arc, time::Duration};
 
 use async_trait::async_trait;
 use sqlx::{
-    AssertSqlSafe, PgPool, Postgres,
+    Acquire, PgConnection, PgPool, Postgres,
     postgres::{PgListener, PgPoolOptions},
 };
+use tokio::sync::{Mutex, Notify, OwnedMutexGuard};
 use uuid::Uuid;
 
 use super::sessions;
-use crate::store::{
-    ErrorClass, Listener, Notifier, StoreError, StoreSettings,
-    sql::{
-        connection::{
-            call::{store_error, within},
-            link::Link,
-            proof::Proof,
+use crate::{
+    partition::{Partition, PartitionSet},
+    store::{
+        ErrorClass, Listener, Notifier, StoreError, StoreSettings,
+        sql::{
+            connection::call::{store_error, within},
+            driver::{DriverResult, Lasting, Outlet},
         },
-        driver::{Role, Session},
     },
 };
 
@@ -28,128 +29,156 @@ const NOTHING_ARRIVES: &str = "notifications do not arrive, as behind a pooler i
                                the workers a direct address, or set database.notifications to false";
 
 /// The notifier of one set of tables.
+#[derive(Clone)]
 pub(super) struct PgNotifier {
     channel: String,
-    /// The text that this process sends, by which its listener skips its own notifications.
-    sender: String,
     timeout: Duration,
-    notifying: Link<Postgres>,
+    outlet: Arc<dyn Outlet>,
+    pool: PgPool,
+    /// The session of a lock. Without one, each listener opens its own.
+    session: Option<Session>,
+}
+
+/// A connection that can listen.
+#[derive(Clone)]
+struct Session {
+    listener: Arc<Mutex<PgListener>>,
+    /// Makes the listener give way to a statement.
+    wanted: Arc<Notify>,
     pool: PgPool,
 }
 
-struct PgNotifyListener {
-    listener: PgListener,
-    sender: String,
-}
-
 impl PgNotifier {
-    pub(super) fn shared(pool: &PgPool, settings: &StoreSettings) -> Arc<dyn Notifier> {
-        let timeout = settings.call_timeout;
-        let session = Session { role: Role::Plain, timeout, async_commit: false };
-        Arc::new(Self {
+    pub(super) fn new(pool: &PgPool, settings: &StoreSettings, outlet: Arc<dyn Outlet>) -> Self {
+        Self {
             channel: settings.tables.channel(),
-            sender: Uuid::now_v7().to_string(),
-            timeout,
-            notifying: Link::new(pool.clone(), session, Arc::default(), Proof::default(), None),
+            timeout: settings.call_timeout,
+            outlet,
             pool: pool.clone(),
-        })
-    }
-}
-
-impl PgNotifier {
-    /// A pool of one connection, which is closed with its listener. The listener waits without limit, so its
-    /// statements have no time limit.
-    fn listening(&self) -> PgPool {
-        let options = PgPoolOptions::new().max_connections(1).acquire_timeout(self.timeout);
-        options.connect_lazy_with(sessions::options(&self.pool))
-    }
-
-    /// Sends as text, which any pooler passes on. `NOTIFY` needs no plan and no right, unlike `pg_notify`. Channel and
-    /// text consist of hexadecimal digits and a word.
-    async fn send(&self, text: &str) -> Result<(), sqlx::Error> {
-        let mut conn = self.notifying.borrow().await?;
-        let notify = AssertSqlSafe(format!("NOTIFY {}, '{text}'", self.channel));
-        sqlx::raw_sql(notify).execute(&mut *conn).await?;
-        conn.keep();
-        Ok(())
-    }
-}
-
-async fn recv_probe(listener: &mut PgListener, probe: &str) -> Result<(), StoreError> {
-    loop {
-        match listener.try_recv().await {
-            Ok(Some(notification)) if notification.payload() == probe => return Ok(()),
-            Ok(Some(_)) => {}
-            // The probe may have been sent while nobody listened.
-            Ok(None) => {
-                return Err(StoreError::new("listen", ErrorClass::Reconnect, "the connection was lost"));
-            }
-            Err(error) => return Err(store_error::<Postgres>("listen", error)),
+            session: None,
         }
+    }
+
+    pub(super) async fn with_session(self) -> Result<Box<dyn Lasting<Postgres>>, sqlx::Error> {
+        Ok(Box::new(LockSession { session: self.open().await?, notifier: self, borrowed: None }))
+    }
+
+    async fn open(&self) -> Result<Session, sqlx::Error> {
+        let options = PgPoolOptions::new().max_connections(1).acquire_timeout(self.timeout);
+        let pool = options.connect_lazy_with(sessions::options(&self.pool));
+        let mut listener = PgListener::connect_with(&pool).await?;
+        listener.ignore_pool_close_event(true);
+        listener.eager_reconnect(false);
+        // A closed pool keeps the listener from reconnecting: the new session would lack the lock.
+        drop(pool.close());
+        Ok(Session { listener: Arc::new(Mutex::new(listener)), wanted: Arc::default(), pool })
+    }
+
+    /// Sends as text, which any pooler passes on. `NOTIFY` needs no plan and no privilege, unlike `pg_notify`. Neither the
+    /// channel nor the text comes from a user.
+    async fn send(&self, text: &str) -> Result<(), StoreError> {
+        let notify = self.outlet.send(format!("NOTIFY {}, '{text}'", self.channel));
+        within::<Postgres, _>("notify", self.timeout, notify).await
     }
 }
 
 #[async_trait]
 impl Notifier for PgNotifier {
-    async fn notify(&self) -> Result<(), StoreError> {
-        within::<Postgres, _>("notify", self.timeout, self.send(&self.sender)).await
+    async fn notify(&self, written: PartitionSet) -> Result<(), StoreError> {
+        self.send(&Vec::from_iter(written.iter().map(|partition| partition.number().to_string())).join(","))
+            .await
     }
 
     async fn listen(&self) -> Result<Box<dyn Listener>, StoreError> {
-        let mut listener = within::<Postgres, _>("listen", self.timeout, async {
-            let mut listener = PgListener::connect_with(&self.listening()).await?;
-            listener.listen(&self.channel).await?;
-            Ok(listener)
+        let session = within::<Postgres, _>("listen", self.timeout, async {
+            let session = match &self.session {
+                Some(session) => session.clone(),
+                None => self.open().await?,
+            };
+            session.listener.lock().await.listen(&self.channel).await?;
+            Ok(session)
         })
         .await?;
         // A pooler in transaction mode accepts the LISTEN, but no notification arrives.
         let probe = format!("{PROBE}{}", Uuid::now_v7());
-        within::<Postgres, _>("notify", self.timeout, self.send(&probe)).await?;
-        match tokio::time::timeout(self.timeout, recv_probe(&mut listener, &probe)).await {
-            Ok(received) => received?,
-            Err(_) => return Err(StoreError::new("listen", ErrorClass::Setup, NOTHING_ARRIVES)),
-        }
-        // A process that only delivers does not need the notifying connection again.
-        self.close_idle(Duration::ZERO).await;
-        Ok(Box::new(PgNotifyListener { listener, sender: self.sender.clone() }))
+        self.send(&probe).await?;
+        let arrival = async {
+            while session.next_text().await? != probe {}
+            Ok(())
+        };
+        let lost = |_| Err(StoreError::new("listen", ErrorClass::Setup, NOTHING_ARRIVES));
+        tokio::time::timeout(self.timeout, arrival).await.unwrap_or_else(lost)?;
+        Ok(Box::new(session))
     }
 
     async fn close_idle(&self, unused_for: Duration) {
-        let closing = async {
-            self.notifying.close_idle(unused_for).await;
-            Ok(())
+        // The connection is dropped either way.
+        let _ = tokio::time::timeout(self.timeout, self.outlet.close_unused(unused_for)).await;
+    }
+}
+
+impl Session {
+    async fn next_text(&self) -> Result<String, StoreError> {
+        let received = loop {
+            let mut listener = self.listener.lock().await;
+            tokio::select! {
+                biased;
+                () = self.wanted.notified() => {}
+                received = listener.try_recv() => break received,
+            }
         };
-        // The connection is dropped either way, so an error of closing does not matter.
-        drop(within::<Postgres, ()>("close", self.timeout, closing).await);
+        match received {
+            Ok(Some(notification)) => Ok(notification.payload().to_owned()),
+            Ok(None) => Err(StoreError::new("listen", ErrorClass::Reconnect, "the connection was lost")),
+            Err(error) => Err(store_error::<Postgres>("listen", error)),
+        }
     }
 }
 
 #[async_trait]
-impl Listener for PgNotifyListener {
-    async fn recv(&mut self) -> Result<(), StoreError> {
+impl Listener for Session {
+    async fn recv(&mut self) -> Result<PartitionSet, StoreError> {
         loop {
-            match self.listener.try_recv().await {
-                Ok(Some(received))
-                    if received.payload() == self.sender || received.payload().starts_with(PROBE) => {}
-                // `None`: the connection was lost and will be opened again.
-                Ok(_) => return Ok(()),
-                Err(error) => return Err(store_error::<Postgres>("listen", error)),
+            let text = self.next_text().await?;
+            if !text.starts_with(PROBE) {
+                let named = text.split(',').map(|number| Partition::new(number.parse().ok()?));
+                return Ok(named.collect::<Option<_>>().unwrap_or(PartitionSet::ALL));
             }
         }
     }
 }
 
-#[cfg(test)]
-mod tests {
-    use crate::store::Tables;
+struct LockSession {
+    session: Session,
+    notifier: PgNotifier,
+    borrowed: Option<OwnedMutexGuard<PgListener>>,
+}
 
-    #[test]
-    fn channels_are_short_and_of_one_set_of_tables() {
-        let of = |schema, prefix| Tables::new(schema, prefix).unwrap().channel();
-        let long = "a".repeat(32);
-        assert!(of(Some("billing"), &long).len() < 64, "the limit of PostgreSQL");
-        assert_ne!(of(None, "a_"), of(None, "b_"));
-        assert_ne!(of(Some("a"), "outbox_"), of(Some("b"), "outbox_"));
-        assert_eq!(of(Some("a"), "outbox_"), of(Some("a"), "outbox_"));
+impl Lasting<Postgres> for LockSession {
+    fn borrow(&mut self) -> DriverResult<'_, &mut PgConnection> {
+        Box::pin(async {
+            self.borrowed = None;
+            // The mutex is fair, so joining its queue before the listener gives way makes this the next holder.
+            let locking = tokio::task::unconstrained(Arc::clone(&self.session.listener).lock_owned());
+            let (listener, ()) = futures::join!(locking, async { self.session.wanted.notify_one() });
+            (&mut **self.borrowed.insert(listener)).acquire().await
+        })
+    }
+
+    fn release(&mut self) {
+        self.borrowed = None;
+    }
+
+    fn notifier(&self) -> Option<Arc<dyn Notifier>> {
+        Some(Arc::new(PgNotifier { session: Some(self.session.clone()), ..self.notifier.clone() }))
+    }
+
+    fn close(self: Box<Self>) -> DriverResult<'static, ()> {
+        let pool = self.session.pool.clone();
+        drop(self);
+        Box::pin(async move {
+            pool.close().await;
+            Ok(())
+        })
     }
 }

@@ -7,7 +7,7 @@ use crate::{
         horizon::{Bystanders, Server},
         witnesses::{Snapshot, Witness},
     },
-    store::sql::statements::{Statements, safe},
+    store::sql::statements::{Statements, safe, together},
 };
 
 /// Reads the last id, then draws a number. `None` if two different servers have answered.
@@ -16,8 +16,11 @@ pub(super) async fn draw_number(
     sql: &Statements,
 ) -> Result<Option<(Witness, Server)>, sqlx::Error> {
     let Some(draw) = &sql.draw_number else { return Ok(None) };
-    let (last_id, before): (i64, i64) = sqlx::query_as(safe(&sql.last_id)).fetch_one(&mut *conn).await?;
-    let (number, server): (i64, i64) = sqlx::query_as(safe(draw)).fetch_one(conn).await?;
+    // The server runs them in order, so the id is read before the number is assigned.
+    let rows = sqlx::raw_sql(together([sql.last_id.to_string(), draw.to_string()])).fetch_all(conn).await?;
+    let [last, drawn] = &rows[..] else { return Err(sqlx::Error::RowNotFound) };
+    let (last_id, before): (i64, i64) = sqlx::FromRow::from_row(last)?;
+    let (number, server): (i64, i64) = sqlx::FromRow::from_row(drawn)?;
     Ok((before == server).then_some((Witness { last_id, number }, Server(server))))
 }
 

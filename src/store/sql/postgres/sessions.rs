@@ -5,6 +5,7 @@
 //! that made it. No statement tells whether there is such a pooler, so it is found by its behaviour.
 
 use sqlx::{AssertSqlSafe, ConnectOptions, PgConnection, PgPool, Row, postgres::PgConnectOptions};
+use tokio::time::Instant;
 use uuid::Uuid;
 
 use crate::store::{
@@ -76,22 +77,20 @@ fn settings(session: Session) -> String {
         "SET statement_timeout = {timeout}; SET idle_in_transaction_session_timeout = {timeout}; \
          SET default_transaction_isolation = 'read committed'; "
     );
-    if session.role != Role::Control {
-        // The statistics of a queue table are always wrong: read the index in order in spite of them, plan
-        // once, and never compile.
-        sql.push_str(
-            "SET plan_cache_mode = force_generic_plan; SET enable_seqscan = off; \
-             SET enable_bitmapscan = off; SET enable_sort = off; SET jit = off; ",
-        );
+    // The statistics of a queue table are always wrong: read the index in order in spite of them, plan
+    // once, and never compile.
+    let switches = ["enable_seqscan", "enable_bitmapscan", "enable_sort", "jit"].map(|name| (name, "off"));
+    for (name, value) in switches.into_iter().chain([("plan_cache_mode", "force_generic_plan")]) {
+        sql += &format!("SET {name} = {}; ", if session.role == Role::Control { "DEFAULT" } else { value });
     }
+    // A connection may change its role, so the configured durability is saved. Claims and evictions must not be lost, even
+    // if it is off.
+    sql += "SELECT set_config('keylane.commit', replace(current_setting('synchronous_commit'), 'off', 'on'), false) \
+            WHERE coalesce(current_setting('keylane.commit', true), '') = ''; ";
     sql.push_str(match session.role {
         Role::Poll => "SELECT pg_is_in_recovery()",
         Role::Settle | Role::Claim if session.async_commit => "SET synchronous_commit = off",
-        // Claims and evictions must not be lost, so this does not depend on the server's default.
-        _ => {
-            "SELECT set_config('synchronous_commit', 'on', false) \
-              WHERE current_setting('synchronous_commit') = 'off'"
-        }
+        _ => "SELECT set_config('synchronous_commit', current_setting('keylane.commit'), false)",
     });
     sql
 }
@@ -100,9 +99,11 @@ fn settings(session: Session) -> String {
 /// sessions are kept, each connection stays on the same process of the server. The test makes no setting that
 /// other clients could find.
 pub(super) async fn find_pooler(pool: &PgPool) -> Result<Option<SchemaError>, sqlx::Error> {
-    let options = options(pool);
+    let (options, began) = (options(pool), Instant::now());
     let (mut one, mut other) = futures::try_join!(open(&options), open(&options))?;
-    let mode = match stay(&mut one, &mut other).await {
+    // A pooler that had to start both processes has no others to lend, so one round shows it.
+    let (is_new, is_other_new) = futures::join!(is_younger(&mut one, began), is_younger(&mut other, began));
+    let mode = match stay(&mut one, &mut other, if is_new && is_other_new { 1 } else { ROUNDS }).await {
         Ok(stayed) => (!stayed).then_some("transaction"),
         Err(sqlx::Error::Database(refusal)) if refusal.message().contains(NO_TRANSACTIONS) => {
             Some("statement")
@@ -118,7 +119,7 @@ pub(super) async fn find_pooler(pool: &PgPool) -> Result<Option<SchemaError>, sq
 
 /// Whether both connections stay on the processes of the server that they had first. The order of begins and
 /// ends is random, because other clients of the pooler could move in step with a fixed order.
-async fn stay(one: &mut PgConnection, other: &mut PgConnection) -> Result<bool, sqlx::Error> {
+async fn stay(one: &mut PgConnection, other: &mut PgConnection, rounds: usize) -> Result<bool, sqlx::Error> {
     let home = ask(one, BACKEND).await?;
     let others_home = ask(other, BEGIN).await?;
     if others_home == home {
@@ -132,8 +133,8 @@ async fn stay(one: &mut PgConnection, other: &mut PgConnection) -> Result<bool, 
         chance >>= 1;
         chance & 1 == 1
     };
-    let began = tokio::time::Instant::now();
-    for _ in (0..ROUNDS).take_while(|round| *round == 0 || began.elapsed() < ROUNDS_WITHIN) {
+    let began = Instant::now();
+    for _ in (0..rounds).take_while(|round| *round == 0 || began.elapsed() < ROUNDS_WITHIN) {
         if toss() {
             pair.reverse();
         }
@@ -150,6 +151,13 @@ async fn stay(one: &mut PgConnection, other: &mut PgConnection) -> Result<bool, 
         }
     }
     Ok(true)
+}
+
+/// Whether the server's process has started since then.
+async fn is_younger(conn: &mut PgConnection, than: Instant) -> bool {
+    const AGE: &str = "SELECT floor(least(extract(epoch FROM now() - backend_start), 3600) * 1000)::int4 \
+                       FROM pg_stat_get_activity(pg_backend_pid())";
+    ask(conn, AGE).await.is_ok_and(|millis| u128::from(millis.unsigned_abs()) <= than.elapsed().as_millis())
 }
 
 async fn ask(conn: &mut PgConnection, sql: &'static str) -> Result<i32, sqlx::Error> {

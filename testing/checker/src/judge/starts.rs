@@ -101,7 +101,9 @@ impl Judge {
             }
             // That one came due later, and its failure has rolled back their shared transaction, which is repeated in parts.
             let is_rolled_back = first.state == State::Failed
-                && first.changed.as_ref().map(|it| it.position) < first.ended.as_ref().map(|it| it.position);
+                && (first.status == Status::Held
+                    || first.changed.as_ref().map(|it| it.position)
+                        < first.ended.as_ref().map(|it| it.position));
             if may_be_due_later
                 && is_rolled_back
                 && self.expect.shared_transactions.contains(self.names.text(record.handler))

@@ -71,6 +71,23 @@ pub(crate) async fn a_killed_worker_is_taken_over_early<T: Target>(store: &str) 
     kill_one(Cluster::<T>::new(&format!("erly{}", &store[..2]), "early").await, Build::This).await;
 }
 
+pub(crate) async fn a_restart_of_all_workers_is_a_takeover<T: Target>(store: &str) {
+    let mut cluster = Cluster::<T>::new(&format!("rsta{}", &store[..2]), "early").await;
+    let mut workers = cluster.workers(2).await;
+    for _ in 0..2 {
+        cluster.wait_for_locks(workers.len()).await;
+        cluster.schedule(100).await;
+        for worker in workers {
+            cluster.kill(worker).await;
+        }
+        workers = vec![cluster.worker().await];
+    }
+    cluster.feed(100, 0.5).await;
+    cluster.verdict_of(&["crash"], &["eviction", "takeover"]).await;
+    stop_all(workers).await;
+    cluster.erase().await;
+}
+
 pub(crate) async fn a_mixed_cluster_takes_over_early<T: Target>(store: &str) {
     kill_one(Cluster::<T>::new(&format!("mixd{}", &store[..2]), "early").await, Build::Next).await;
 }

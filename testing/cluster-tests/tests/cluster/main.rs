@@ -30,6 +30,7 @@ use crate::{
     early::{
         a_cut_connection_and_a_short_pause_keep_the_order, a_database_restart_evicts_nobody_early,
         a_killed_worker_is_taken_over_early, a_mixed_cluster_takes_over_early,
+        a_restart_of_all_workers_is_a_takeover,
     },
     frozen::a_worker_frozen_in_its_transaction_holds_nobody_up,
     upgrade::an_upgrade_and_its_rollback_lose_and_repeat_nothing,
@@ -57,6 +58,7 @@ macro_rules! cases {
 cases! {
     a_killed_worker_is_taken_over_in_time: postgres super::Postgres, mariadb super::MariaDb, mysql super::MySql, sqlite super::Sqlite;
     a_killed_worker_is_taken_over_early: postgres super::Postgres, mariadb super::MariaDb, mysql super::MySql, sqlite super::Sqlite;
+    a_restart_of_all_workers_is_a_takeover: postgres super::Postgres, mariadb super::MariaDb, mysql super::MySql, sqlite super::Sqlite;
     a_mixed_cluster_takes_over_early: postgres super::Postgres, mariadb super::MariaDb, mysql super::MySql, sqlite super::Sqlite;
     a_cut_connection_and_a_short_pause_keep_the_order: postgres super::Postgres, mariadb super::MariaDb, mysql super::MySql, sqlite super::Sqlite;
     a_database_restart_evicts_nobody_early: postgres super::Postgres, mariadb super::MariaDb, mysql super::MySql;

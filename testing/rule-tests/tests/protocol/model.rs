@@ -150,7 +150,7 @@ impl Model for Cluster {
             Action::Release => rows.released = true,
             Action::Cut => rows.lock_held = false,
             Action::Restart => (rows.lock_held, peer.locks, peer.reply) = Default::default(),
-            Action::Join => peer.joined = true,
+            Action::Join => (peer.joined, peer.locks) = (true, takeover::LockObservations::of_newcomer(KEY)),
             Action::ReadBeat => {
                 let first = peer.beat.filter(|(beat, _)| *beat == rows.beat).unwrap_or((rows.beat, *now));
                 peer.beat = Some(first);
