@@ -9,7 +9,10 @@ use crate::{
         record::{Cancel, NewRecord},
         statement::Statement,
     },
-    store::{Store, StoreError, StoreSettings, Tables, TransactionalRun},
+    store::{
+        Script, Store, StoreError, StoreSettings, Tables, TransactionalRun,
+        location::{Elsewhere, Location},
+    },
 };
 
 pub use crate::store::{BadName, ErrorClass, OpenError};
@@ -125,6 +128,10 @@ pub trait SqlDatabase: Database {
     #[doc(hidden)]
     fn writer<'a>(producer: &'a Self::Producer, client: &'a mut dyn AnyClient) -> Box<dyn Writer + 'a>;
 
+    /// A script for these tables.
+    #[doc(hidden)]
+    fn script_of(tables: &Tables, wanted: Script) -> String;
+
     /// A pool that has not connected yet.
     #[doc(hidden)]
     fn pool_of(url: &str) -> Result<Self::Pool, OpenError>;
@@ -133,6 +140,13 @@ pub trait SqlDatabase: Database {
 /// The writes of a producer in the user's transaction, whatever its client. [`Database`] describes each method.
 #[doc(hidden)]
 pub trait Writer: Send {
+    /// Where the connection leads, unless it is to the workers' tables.
+    fn locate<'a>(
+        &'a mut self,
+        _workers: &'a Location,
+    ) -> BoxFuture<'a, Result<Option<Elsewhere>, StoreError>> {
+        Box::pin(async { Ok(None) })
+    }
     fn in_transaction(&mut self) -> BoxFuture<'_, Result<bool, StoreError>>;
     fn insert<'a>(&'a mut self, records: &'a [NewRecord]) -> BoxFuture<'a, Result<(), StoreError>>;
     fn insert_dedup_key<'a>(&'a mut self, dedup_key: &'a str) -> BoxFuture<'a, Result<bool, StoreError>>;
@@ -149,7 +163,8 @@ pub trait Pool: sealed::Sealed {
 /// A connection whose type names its database, so that a transactional handler only names its connection.
 #[diagnostic::on_unimplemented(
     message = "`{Self}` is not a connection of an outbox database",
-    note = "take a connection such as `&mut sqlx::PgConnection`, `&mut sqlx::MySqlConnection` or `&mut sqlx::SqliteConnection`"
+    note = "take a connection such as `&mut sqlx::PgConnection`, `&mut sqlx::MySqlConnection` or `&mut sqlx::SqliteConnection`",
+    note = "with another client, write a plain handler and call `once_for` or `once_on` of keylane-adapters"
 )]
 pub trait HasDatabase: sealed::Sealed {
     /// The database of the connection.

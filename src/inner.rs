@@ -15,3 +15,4 @@ pub use crate::{
     },
     store::{memory::conditions, *},
 };
+pub use crate::{outbox::companion::with_companion, store::Companion};

@@ -23,8 +23,10 @@
 
 use uuid::Uuid;
 
+mod migrations;
 mod through;
 
+pub use migrations::{Migrations, ScriptError};
 pub use through::Through;
 
 use crate::{

@@ -19,8 +19,33 @@ CREATE OR REPLACE FUNCTION {outbox}wake_key(record_key text) RETURNS void
 LANGUAGE sql
 RETURN {outbox}wake_key_in(record_key::{outbox}text);
 
+-- JSON with the options of schedule_raw, whichever type the driver binds it as.
+CREATE OR REPLACE FUNCTION {outbox}schedule_json(
+    record_type text, record_key text, payload text, headers jsonb DEFAULT NULL, event_id uuid DEFAULT NULL,
+    delay interval DEFAULT NULL, expires_after interval DEFAULT NULL, dedup_key text DEFAULT NULL
+) RETURNS integer
+LANGUAGE sql
+RETURN {outbox}write_event($1::{outbox}text, $2, convert_to($3::json::text, 'UTF8'), 'application/json', $4, $5, $6, $7, $8);
+
+CREATE OR REPLACE FUNCTION {outbox}schedule_json(
+    record_type text, record_key text, payload json, headers jsonb DEFAULT NULL, event_id uuid DEFAULT NULL,
+    delay interval DEFAULT NULL, expires_after interval DEFAULT NULL, dedup_key text DEFAULT NULL
+) RETURNS integer
+LANGUAGE sql
+RETURN {outbox}write_event($1::{outbox}text, $2, convert_to($3::json::text, 'UTF8'), 'application/json', $4, $5, $6, $7, $8);
+
+CREATE OR REPLACE FUNCTION {outbox}schedule_json(
+    record_type text, record_key text, payload jsonb, headers jsonb DEFAULT NULL, event_id uuid DEFAULT NULL,
+    delay interval DEFAULT NULL, expires_after interval DEFAULT NULL, dedup_key text DEFAULT NULL
+) RETURNS integer
+LANGUAGE sql
+RETURN {outbox}write_event($1::{outbox}text, $2, convert_to($3::json::text, 'UTF8'), 'application/json', $4, $5, $6, $7, $8);
+
 -- They run with the caller's privileges, so existing grants stay sufficient.
-GRANT EXECUTE ON FUNCTION {outbox}wake_key, {outbox}wake_key_in TO PUBLIC;
+GRANT EXECUTE ON FUNCTION {outbox}wake_key, {outbox}wake_key_in,
+    {outbox}schedule_json(text, text, text, jsonb, uuid, interval, interval, text),
+    {outbox}schedule_json(text, text, json, jsonb, uuid, interval, interval, text),
+    {outbox}schedule_json(text, text, jsonb, jsonb, uuid, interval, interval, text) TO PUBLIC;
 
 -- 1 if a fallback has completed the record, so that a replay leaves it out.
 ALTER TABLE {outbox}record ADD COLUMN by_fallback smallint;

@@ -327,8 +327,10 @@ impl HandlerError {
 fn one_line(error: &str, chain: &[String], limit: usize) -> String {
     let mut text = error.to_owned();
     for cause in chain {
-        text.push_str(": ");
-        text.push_str(cause);
+        // Many errors print their source themselves.
+        if !text.ends_with(&format!(": {cause}")) {
+            text.extend([": ", cause]);
+        }
     }
     let mut text: String = text.chars().map(|c| if c.is_control() { ' ' } else { c }).collect();
     text.truncate(text.floor_char_boundary(limit));

@@ -71,6 +71,7 @@ pub struct OutboxBuilder<DB: Database> {
     shutdown: CancellationToken,
     default_headers: Option<DefaultHeaders>,
     pub(super) around: Around<DB>,
+    pub(super) companion: Option<super::companion::Attach<DB>>,
 }
 
 impl<DB: Database> Outbox<DB> {
@@ -96,6 +97,7 @@ impl<DB: Database> OutboxBuilder<DB> {
         Self {
             pool,
             worker_pool: None,
+            companion: None,
             config: Config::default(),
             circuit_breaker: None,
             registrations: Vec::new(),
@@ -340,6 +342,7 @@ impl<DB: Database> OutboxBuilder<DB> {
             tracing::warn!("{warning}");
         }
         let pool = self.pool.into_pool()?;
+        let companion = self.companion.and_then(|attach| attach(&pool, &config, &mut states));
         let settings = config.store_settings();
         let defaults = defaults::defaults(&config, grouping);
         let ordered = defaults.ordered;
@@ -366,6 +369,8 @@ impl<DB: Database> OutboxBuilder<DB> {
             store: Arc::clone(&store),
             named: DB::names_statements(&pool),
             written: Default::default(),
+            has_checked_client: AtomicBool::new(false),
+            on_early_deadline: Once::new(),
         };
         observers.insert(0, Arc::new(LogObserver::named(config.monitoring.name.as_deref())));
         let observers =
@@ -378,6 +383,7 @@ impl<DB: Database> OutboxBuilder<DB> {
             config,
             store,
             own,
+            companion,
             registry: Arc::new(registry),
             scheduler,
             wake: CommitWake::default(),

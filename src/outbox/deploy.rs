@@ -24,7 +24,12 @@ impl<DB: Database> Outbox<DB> {
     /// [`SchemaError`]. Each migration is done as a whole or not at all; on MySQL it may be half done, and
     /// running it again goes on.
     pub async fn migrate(&self) -> Result<(), SchemaError> {
-        self.inner.store.migrate().await
+        self.inner.check_pool().await?;
+        self.inner.store.migrate().await?;
+        if let Some(companion) = &self.inner.companion {
+            companion.migrate().await?;
+        }
+        Ok(())
     }
 
     /// The versions of the schema that this build works with, the oldest and the newest. The migrations of

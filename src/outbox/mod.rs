@@ -1,6 +1,7 @@
 //! The outbox: the value that a service holds.
 
 pub(crate) mod builder;
+pub(crate) mod companion;
 mod deploy;
 mod hooks;
 mod settled;
@@ -173,9 +174,32 @@ impl<DB: Database> Outbox<DB> {
         conn: &mut DB::Connection,
         events: impl IntoIterator<Item = &'e E>,
     ) -> Result<Vec<Scheduled>, ScheduleError> {
+        self.schedule_all_with(conn, events, ScheduleOptions::new()).await
+    }
+
+    /// Schedules many events with the same options. A dedup key stands for the whole call.
+    ///
+    /// ```
+    #[doc = include_str!("../doc/outbox.txt")]
+    /// let orders = [OrderPlaced { id: 1 }, OrderPlaced { id: 2 }];
+    /// let later = ScheduleOptions::new().after(Duration::from_secs(60));
+    /// outbox.transaction(async |tx| outbox.schedule_all_with(tx, &orders, later).await).await?;
+    /// assert_eq!(outbox.admin().counts().await?.of(keylane::admin::Status::Delayed), 2);
+    /// # Ok(())
+    /// # }
+    /// ```
+    ///
+    /// # Errors
+    /// Those of [`schedule_all`](Self::schedule_all), and [`ScheduleError::SharedEventId`].
+    pub async fn schedule_all_with<'e, E: OutboxEvent>(
+        &self,
+        conn: &mut DB::Connection,
+        events: impl IntoIterator<Item = &'e E>,
+        options: ScheduleOptions,
+    ) -> Result<Vec<Scheduled>, ScheduleError> {
         let events = events.into_iter().map(RawEvent::encode).collect::<Result<Vec<_>, _>>()?;
         let scheduler = &self.inner.scheduler;
-        scheduler.schedule(&mut scheduler.on(conn), events, &ScheduleOptions::new(), Caller::Async).await
+        scheduler.schedule(&mut scheduler.on(conn), events, &options, Caller::Async).await
     }
 
     /// Schedules an encoded event.

@@ -8,7 +8,7 @@ impl<DB: Database> Outbox<DB> {
     /// Waits until the records of this key that were committed before the call are done, whichever replica delivers
     /// them. Call it after the commit, and then read what the handlers have written.
     ///
-    /// It does not wait for events that are not due yet. A record is done once it is completed, by its handler or a
+    /// It does not wait for events that are not due yet, or that a handler schedules meanwhile. A record is done once it is completed, by its handler or a
     /// fallback, or has failed without blocking its key. All waiters of an outbox share one query per round.
     /// It may return up to a second after `timeout` if the database is slow.
     ///

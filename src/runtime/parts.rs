@@ -25,7 +25,7 @@ use crate::{
         notifications::{Announcer, Owned},
         waiters::Waiters,
     },
-    store::{Notifier, PURGED_AT_ONCE, Store, StoreError},
+    store::{Companion, Notifier, PURGED_AT_ONCE, SchemaError, Store, StoreError, location},
     support::commit_wake::CommitWake,
     telemetry::{Observers, Signal},
 };
@@ -36,6 +36,7 @@ pub(crate) struct Parts<DB: Database> {
     pub(crate) store: Arc<dyn Store>,
     /// The store over the outbox's pool, if the workers have another pool. Both must lead to the same tables.
     pub(crate) own: Option<Arc<dyn Store>>,
+    pub(crate) companion: Option<Arc<dyn Companion>>,
     pub(crate) registry: Arc<Registry>,
     pub(crate) scheduler: Scheduler<DB>,
     pub(crate) wake: CommitWake,
@@ -60,6 +61,7 @@ const FIRST_HOUSEKEEPING: Duration = Duration::from_secs(1);
 /// What the workers of both modes work with.
 pub(crate) struct WorkerParts {
     pub(crate) store: Arc<dyn Store>,
+    pub(crate) companion: Option<Arc<dyn Companion>>,
     pub(crate) registry: Arc<Registry>,
     pub(crate) routes: Arc<Routes>,
     pub(crate) config: Config,
@@ -78,6 +80,10 @@ pub(crate) struct WorkerParts {
 }
 
 impl<DB: Database> Parts<DB> {
+    pub(crate) async fn check_pool(&self) -> Result<(), SchemaError> {
+        location::check_pool(self.own.as_deref().unwrap_or(&*self.store), &*self.store).await
+    }
+
     /// The parts of workers, and what controls the workers.
     pub(crate) fn for_workers(self: &Arc<Self>, paused: BTreeSet<Name>) -> (WorkerParts, Controls) {
         // What runs in paused time, which only a runtime of one thread has, is repeatable without threads only.
@@ -88,6 +94,7 @@ impl<DB: Database> Parts<DB> {
         let (announce, instance) = watch::channel(InstanceId::generate());
         let parts = WorkerParts {
             store: Arc::clone(&self.store),
+            companion: self.companion.clone(),
             registry: Arc::clone(&self.registry),
             routes: Arc::clone(&self.scheduler.routes),
             config: self.config.clone(),
@@ -153,6 +160,9 @@ impl WorkerParts {
             Ok(purged) if purged >= PURGED_AT_ONCE => return began,
             Ok(_) => {}
             Err(error) => self.report(&error),
+        }
+        if let Some(companion) = &self.companion {
+            companion.purge().await.unwrap_or_else(|error| self.report(&error));
         }
         began + retention.purge_interval
     }

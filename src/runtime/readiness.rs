@@ -38,8 +38,12 @@ pub(crate) async fn prepare<DB: Database>(inner: &Arc<Parts<DB>>) -> Result<BTre
     // After a request to shut down, the workers start and end at once: their service sees one kind of end.
     while !inner.shutdown.is_cancelled() {
         let ready = async {
-            inner.store.check().await?;
+            match inner.store.check().await {
+                Err(SchemaError::Missing) => return inner.check_pool().await.and(Err(SchemaError::Missing)),
+                checked => checked?,
+            }
             compare(&*inner.store, inner.own.as_deref()).await?;
+            inner.check_pool().await?;
             // Releasing many lanes may take too long. The periodic audit repeats it.
             match inner.store.release_orphans(PartitionSet::ALL).await {
                 Err(error) if error.class.may_pass() => {

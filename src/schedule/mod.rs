@@ -111,9 +111,15 @@ pub enum ScheduleError {
     },
     /// The connection is in no transaction.
     #[error(
-        "the connection is in no transaction, so the event would be kept even if the business change is not: begin one (pool.begin() in sqlx) and schedule on it, use Outbox::transaction, or set schedule.require_transaction to false"
+        "the connection is in no transaction, so the event would be kept even if the business change is not: begin one (pool.begin() or Outbox::transaction with sqlx, conn.transaction() with Diesel) and schedule on it, or set schedule.require_transaction to false"
     )]
     NoTransaction,
+    /// One event id was given for several events.
+    #[error("{events} events would have the same event id: leave it out, or schedule them one by one")]
+    SharedEventId {
+        /// The number of events in the call.
+        events: usize,
+    },
     /// Too many distinct keys for one call at the strict order level.
     #[error(
         "{keys} distinct keys in one call, the limit is 4096 with schedule.order = \"strict\": split the call"

@@ -149,7 +149,9 @@ impl Routes {
         if caller == Caller::Blocking {
             let mut failed_at = self.reading_blocked.lock().unwrap_or_else(PoisonError::into_inner);
             return match self.is_read_due(max_age, *failed_at) {
-                true => self.after_read(self.refresh_on_thread(store), &mut failed_at),
+                true => {
+                    self.after_read(on_thread(store, async |store| self.refresh(store).await), &mut failed_at)
+                }
                 false => Ok(()),
             };
         }
@@ -180,33 +182,9 @@ impl Routes {
             Caller::Async => self.refresh(store).await,
             Caller::Blocking => {
                 let _one_at_a_time = self.reading_blocked.lock().unwrap_or_else(PoisonError::into_inner);
-                self.refresh_on_thread(store)
+                on_thread(store, async |store| self.refresh(store).await)
             }
         }
-    }
-
-    /// Reads the list on a new thread, with a runtime and a connection of its own. Waiting for the outbox's runtime
-    /// could deadlock, and starting one on the caller's thread could panic.
-    fn refresh_on_thread(&self, store: &dyn Store) -> Result<(), StoreError> {
-        let failed = |error: std::io::Error| StoreError::new("routes", ErrorClass::Resource, error);
-        let read = || {
-            let runtime =
-                tokio::runtime::Builder::new_current_thread().enable_all().build().map_err(failed)?;
-            let read = runtime.block_on(async {
-                let store = store.for_heartbeat();
-                let read = self.refresh(&*store).await;
-                store.close_idle(Duration::ZERO).await;
-                read
-            });
-            // A lookup of the host may outlast the time limit of the read.
-            runtime.shutdown_background();
-            read
-        };
-        std::thread::scope(|scope| {
-            let thread = std::thread::Builder::new().name("keylane-routes".to_owned());
-            let ended = thread.spawn_scoped(scope, read).map_err(failed)?.join();
-            ended.unwrap_or_else(|_| Err(failed(std::io::Error::other("the thread of the read panicked"))))
-        })
     }
 
     /// All handlers that events are scheduled for.
@@ -232,6 +210,32 @@ impl Routes {
     fn read(&self) -> RwLockReadGuard<'_, Published> {
         self.published.read().unwrap_or_else(PoisonError::into_inner)
     }
+}
+
+/// Reads on a new thread, with a runtime and a connection of its own. Waiting for the outbox's runtime
+/// could deadlock, and starting one on the caller's thread could panic.
+pub(super) fn on_thread<T: Send>(
+    store: &dyn Store,
+    work: impl AsyncFnOnce(&dyn Store) -> Result<T, StoreError> + Send,
+) -> Result<T, StoreError> {
+    let failed = |error: std::io::Error| StoreError::new("routes", ErrorClass::Resource, error);
+    let read = || {
+        let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().map_err(failed)?;
+        let read = runtime.block_on(async {
+            let store = store.for_heartbeat();
+            let read = work(&*store).await;
+            store.close_idle(Duration::ZERO).await;
+            read
+        });
+        // A lookup of the host may outlast the time limit of the read.
+        runtime.shutdown_background();
+        read
+    };
+    std::thread::scope(|scope| {
+        let thread = std::thread::Builder::new().name("keylane-routes".to_owned());
+        let ended = thread.spawn_scoped(scope, read).map_err(failed)?.join();
+        ended.unwrap_or_else(|_| Err(failed(std::io::Error::other("the thread of the read panicked"))))
+    })
 }
 
 fn by_type<'a>(routes: impl Iterator<Item = &'a Route>) -> HashMap<String, Arc<[Name]>> {

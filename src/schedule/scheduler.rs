@@ -3,7 +3,10 @@
 use std::{
     borrow::Cow,
     collections::BTreeSet,
-    sync::{Arc, Once},
+    sync::{
+        Arc, Once,
+        atomic::{AtomicBool, Ordering::Relaxed},
+    },
     time::{Duration, SystemTime, UNIX_EPOCH},
 };
 
@@ -16,11 +19,11 @@ use crate::{
     handler::{inherited_headers, is_valid_name},
     model::{
         name::Name,
-        record::{Cancel, Due, Headers, KEY_LIMIT_BYTES, NAME_LIMIT_BYTES, Named, NewRecord},
+        record::{Cancel, Deadline, Due, Headers, KEY_LIMIT_BYTES, NAME_LIMIT_BYTES, Named, NewRecord},
     },
     partition::Partition,
     state::written::Written,
-    store::Store,
+    store::{ErrorClass, Store, StoreError},
     support::naming::with_names,
     telemetry::trace,
 };
@@ -60,12 +63,42 @@ pub(crate) struct Scheduler<DB: Database> {
     /// Whether the server may keep named statements of the pool's connections.
     pub(crate) named: bool,
     pub(crate) written: Written,
+    /// Whether another client has been found to lead to tables that are delivered.
+    pub(crate) has_checked_client: AtomicBool,
+    pub(crate) on_early_deadline: Once,
 }
 
 impl<DB: Database> Scheduler<DB> {
     /// The writes on a connection of the outbox's own driver.
     pub(crate) fn on<'a>(&'a self, conn: &'a mut DB::Connection) -> OwnDriver<'a, DB> {
         OwnDriver { conn, producer: &self.producer }
+    }
+
+    /// Fails if another client would write to tables that no worker has ever used. Only its first success costs statements.
+    pub(crate) async fn check_client(
+        &self,
+        client: &mut dyn Writer,
+        caller: Caller,
+    ) -> Result<(), StoreError> {
+        if self.has_checked_client.load(Relaxed) {
+            return Ok(());
+        }
+        let home = match caller {
+            Caller::Async => self.store.location().await,
+            Caller::Blocking => super::routes::on_thread(&*self.store, async |store| store.location().await),
+        };
+        // Scheduling does not need the workers' connection while the list of handlers is known.
+        if let Ok(home) = home
+            && let Some(other) = client.locate(&home).await?
+        {
+            let error = other.error("the client", &home);
+            if !other.is_served() {
+                return Err(StoreError::new("locate tables", ErrorClass::Setup, error));
+            }
+            tracing::warn!(target: "keylane", "{error}");
+        }
+        self.has_checked_client.store(true, Relaxed);
+        Ok(())
     }
 
     /// Checks the events, resolves their handlers and inserts their records in the given order.
@@ -202,6 +235,19 @@ impl<DB: Database> Scheduler<DB> {
         if bytes > limit {
             return Err(ScheduleError::HeadersTooLarge { bytes, limit });
         }
+        if events.len() > 1 && options.event_id.is_some() {
+            return Err(ScheduleError::SharedEventId { events: events.len() });
+        }
+        if let Some(event) = events.first().filter(|_| expires_before_due(options)) {
+            self.on_early_deadline.call_once(|| {
+                tracing::warn!(
+                    target: "keylane",
+                    record_type = ?event.record_type.as_str(),
+                    "an event expires before it is due, so it fails without a call and may block its key: a deadline \
+                     counts from scheduling, so add the delay to it (logged only once)"
+                );
+            });
+        }
         options.dedup_key.as_deref().map_or(Ok(()), check_dedup_key)?;
         events.iter().try_for_each(|event| self.check_event(event))?;
         Ok(events)
@@ -279,6 +325,22 @@ fn add_records(
     };
     records.extend(others.iter().map(|handler| NewRecord { handler: handler.clone(), ..record.clone() }));
     records.push(record);
+}
+
+fn expires_before_due(options: &ScheduleOptions) -> bool {
+    let Some(deadline) = options.deadline else { return false };
+    let now = SystemTime::now();
+    let delay = match options.due {
+        Due::Now => Duration::ZERO,
+        Due::After(delay) => delay,
+        Due::At(time) => time.duration_since(now).unwrap_or_default(),
+    };
+    !delay.is_zero()
+        && delay
+            >= match deadline {
+                Deadline::After(time) => time,
+                Deadline::At(time) => time.duration_since(now).unwrap_or_default(),
+            }
 }
 
 fn check_dedup_key(dedup_key: &str) -> Result<(), ScheduleError> {

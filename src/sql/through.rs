@@ -82,8 +82,20 @@ impl<DB: SqlDatabase, C: Client> Through<'_, DB, C> {
         &mut self,
         events: impl IntoIterator<Item = &'e E>,
     ) -> Result<Vec<Scheduled>, ScheduleError> {
+        self.schedule_all_with(events, ScheduleOptions::new()).await
+    }
+
+    /// See [`Outbox::schedule_all_with`].
+    ///
+    /// # Errors
+    /// The same.
+    pub async fn schedule_all_with<'e, E: OutboxEvent>(
+        &mut self,
+        events: impl IntoIterator<Item = &'e E>,
+        options: ScheduleOptions,
+    ) -> Result<Vec<Scheduled>, ScheduleError> {
         let events = events.into_iter().map(RawEvent::encode).collect::<Result<Vec<_>, _>>()?;
-        self.write(events, &ScheduleOptions::new()).await
+        self.write(events, &options).await
     }
 
     /// See [`Outbox::schedule_raw`].
@@ -116,6 +128,7 @@ impl<DB: SqlDatabase, C: Client> Through<'_, DB, C> {
     ) -> Result<Vec<Scheduled>, ScheduleError> {
         let scheduler = &self.outbox.inner.scheduler;
         let mut writer = DB::writer(&scheduler.producer, &mut self.client);
+        scheduler.check_client(&mut *writer, Self::CALLER).await?;
         scheduler.schedule(&mut *writer, events, options, Self::CALLER).await
     }
 

@@ -67,7 +67,8 @@ pub struct StoreError {
 
 impl StoreError {
     /// An error whose text may be shown.
-    pub(crate) fn new(
+    #[doc(hidden)]
+    pub fn new(
         call: &'static str,
         class: ErrorClass,
         cause: impl Into<Box<dyn Error + Send + Sync>>,
@@ -236,6 +237,14 @@ pub enum SchemaError {
         pool: String,
         /// The identity of the tables of the worker pool.
         worker_pool: String,
+    },
+    /// The pool, or another client, leads to other tables than the workers' own connections.
+    #[error("{problem}: {remedy}")]
+    Location {
+        /// Both places.
+        problem: String,
+        /// How to make them one.
+        remedy: String,
     },
     /// Ids would not follow the order of inserts.
     #[error(

@@ -3,13 +3,28 @@
 use std::ops::RangeInclusive;
 
 use async_trait::async_trait;
+use futures::future::BoxFuture;
 
-use super::{SchemaError, StoreError};
+use super::{
+    SchemaError, StoreError,
+    location::{Elsewhere, Location},
+};
 
 /// The versions of the schema that this build works with. The migrations of this build make the version
 /// before the last one. A migration only adds, and the build before works without the additions, so each
 /// build works with the version after its own. Workers need neither the routines of version 7 nor the additions of 8.
 pub(crate) const SCHEMA_VERSIONS: RangeInclusive<i64> = 6..=9;
+
+/// The schema version that this build makes: the number of its last migration.
+pub(crate) const SCHEMA_VERSION: i64 = 8;
+
+/// A script that is run without Keylane.
+#[derive(Clone, Copy, Debug)]
+#[doc(hidden)]
+pub enum Script {
+    Up { from: i64, to: i64, for_shell: bool },
+    Down,
+}
 
 /// The calls of the schema.
 #[async_trait]
@@ -21,6 +36,14 @@ pub trait SchemaStore: Send + Sync + 'static {
     async fn check(&self) -> Result<(), SchemaError>;
     /// A text that identifies these tables among all databases. Works behind any pooler.
     async fn identity(&self) -> Result<String, StoreError>;
+    /// Where the workers' connections find the tables.
+    async fn location(&self) -> Result<Location, StoreError> {
+        Ok(Location::default())
+    }
+    /// Where a connection of the pool finds them, unless it is the same place.
+    async fn locate_pool(&self, _workers: &Location) -> Result<Option<Elsewhere>, StoreError> {
+        Ok(None)
+    }
     /// The statements that give these rights to the database user `to`.
     fn grants(&self, rights: Rights, to: &str) -> String;
     /// The statements that `migrate` would run on tables of version `from`, for a DBA. Version 0 means no
@@ -38,4 +61,11 @@ pub enum Rights {
     Worker,
     /// Reads lists, and repairs, purges and retires as [`Outbox`](crate::Outbox) offers it.
     Admin,
+}
+
+/// Tables of another crate that an outbox migrates and purges with its own.
+#[doc(hidden)]
+pub trait Companion: Send + Sync + 'static {
+    fn migrate(&self) -> BoxFuture<'_, Result<(), StoreError>>;
+    fn purge(&self) -> BoxFuture<'_, Result<(), StoreError>>;
 }

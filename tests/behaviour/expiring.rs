@@ -254,3 +254,19 @@ async fn memory_retries_end_at_the_deadline() {
     assert_eq!(began, [0, 1, 2, 3, 4, 5]);
     running.shutdown().await;
 }
+
+#[tokio::test]
+async fn a_deadline_before_the_end_of_the_delay_is_warned_of() {
+    let stage = Stage::<crate::target::MemoryTarget>::open().await.unwrap();
+    let (log, _guard) = keylane_testkit::log::Log::begin();
+    let outbox = stage.outbox([Ledger::default().keeper("h")]).await;
+    for (seconds, warnings) in [(61, 0), (59, 1), (59, 1)] {
+        let options =
+            ScheduleOptions::new().after(Duration::from_secs(60)).expires_after(Duration::from_secs(seconds));
+        outbox
+            .transaction(async |tx| outbox.schedule_with(tx, &placed("k", 1), options).await)
+            .await
+            .unwrap();
+        assert_eq!(log.lines_with("expires before it is due").len(), warnings);
+    }
+}

@@ -83,6 +83,7 @@ macro_rules! on_servers {
             }
             on_connect {
                 workers_run_what_the_pool_runs_after_it_has_connected
+                a_pool_that_leads_elsewhere_is_reported
                 a_statement_that_cannot_run_is_told_at_the_start
             }
             rights {

@@ -101,3 +101,29 @@ async fn sqlite_has_options_for_its_pragmas() {
     assert_eq!(error.to_string(), told);
     stage.erase().await;
 }
+
+/// Only the pool enters the namespace, in which another tool may have made the tables.
+pub(crate) async fn a_pool_that_leads_elsewhere_is_reported<T: Namespaces>(stage: &Stage<T>) {
+    let name = format!("e{}", stage.unique());
+    stage.execute(&T::CREATE.replace("{name}", &name)).await;
+    let pool = T::pool_with(&stage.pool, &T::ENTER.replace("{name}", &name));
+    let outbox = async |schema: Option<&String>, has_worker_pool: bool| {
+        let mut config = stage.config.clone().table_prefix(format!("{name}_"));
+        config.schema = schema.cloned();
+        let builder = Outbox::builder(pool.clone()).config(config).handler(Ledger::default().keeper("h"));
+        if has_worker_pool { builder.worker_pool(pool.clone()) } else { builder }.build().await.unwrap()
+    };
+    let remedy = format!("schema = \"{name}\"");
+    for _ in 0..2 {
+        for outbox in [outbox(None, false).await, outbox(None, true).await] {
+            let errors = [
+                outbox.migrate().await.unwrap_err().to_string(),
+                outbox.start().await.err().unwrap().to_string(),
+            ];
+            assert!(errors.iter().all(|error| error.contains(&remedy)), "{errors:?}");
+        }
+        outbox(Some(&name), false).await.migrate().await.unwrap();
+    }
+    assert!(outbox(Some(&name), true).await.start().await.unwrap().shutdown().await.graceful);
+    stage.execute(&T::DROP.replace("{name}", &name)).await;
+}

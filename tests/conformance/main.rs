@@ -93,6 +93,7 @@ mod postgres {
             the_order_of_handlers_ignores_the_collation
             a_wake_up_from_sql_reaches_the_workers
             a_json_payload_may_have_an_escaped_nul
+            json_with_options_keeps_its_backslashes
             routines_follow_their_schema_when_it_is_renamed
             routines_follow_their_schema_through_a_dump
             a_large_table_gets_the_key_index_without_blocking_producers

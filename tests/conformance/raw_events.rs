@@ -148,30 +148,40 @@ pub(crate) async fn the_documented_trigger_feeds_the_outbox_from_a_debezium_tabl
     outbox: &Outbox<T>,
 ) {
     const ID: &str = "0190163d-8694-739b-aea5-966c26f8ad91";
-    let (start, [id, json]) = match T::Db::NAME {
-        "PostgreSQL" => ("CREATE FUNCTION", ["uuid", "jsonb"]),
-        _ => ("CREATE TRIGGER", ["CHAR(36)", "JSON"]),
+    let (start, mut types) = match T::Db::NAME {
+        "PostgreSQL" => ("CREATE FUNCTION", vec![["uuid", "jsonb"], ["uuid", "json"]]),
+        _ => ("CREATE TRIGGER", vec![["CHAR(36)", "JSON"], ["BINARY(16)", "JSON"]]),
     };
-    let (_, recipe) = include_str!("../../docs/debezium.md").split_once(&format!("```sql\n{start}")).unwrap();
-    let recipe = format!("{start}{}", recipe.split_once("```").unwrap().0)
-        .replace("outbox_schedule", "{outbox}schedule")
-        .replace("outboxevent", "{outbox}debezium")
-        .replace("forward_event", "{outbox}forward")
-        .replace("TRIGGER keylane", &format!("TRIGGER {}trigger", outbox.tables.prefix()));
+    types.extend([["VARCHAR(255)", "VARCHAR(8000)"], ["VARCHAR(36)", "TEXT"]]);
+    let mut blocks =
+        include_str!("../../docs/debezium.md").split("```").filter_map(|it| it.strip_prefix("sql"));
+    let recipe =
+        blocks.find(|block| block.trim_start_matches("\nBEGIN;").trim_start().starts_with(start)).unwrap();
     list_handlers(outbox).await;
-    let text = "VARCHAR(255)";
-    let columns = format!("id {id}, aggregatetype {text}, aggregateid {text}, type {text}, payload {json}");
-    outbox.execute(&format!("CREATE TABLE {{outbox}}debezium ({columns})")).await;
-    outbox.execute(&recipe).await;
-    let insert =
-        format!("INSERT INTO {{outbox}}debezium VALUES ('{ID}', 'Order', '42', 'OrderCreated', '[7]')");
-    outbox.execute(&format!("{insert}; DELETE FROM {{outbox}}debezium")).await;
-    let records = outbox.pending().await;
-    let [record] = &records[..] else { panic!("{records:?}") };
-    let delivery = &record.delivery;
-    assert_eq!((delivery.event_id.to_string().as_str(), &*record.payload), (ID, &b"[7]"[..]));
-    assert_eq!((delivery.key.as_str(), delivery.record_type.as_str()), ("42", "OrderCreated"));
-    assert_eq!(delivery.headers["aggregatetype"], "Order");
+    for (number, [id, json]) in types.into_iter().enumerate() {
+        let literal =
+            if id == "BINARY(16)" { format!("x'{}'", ID.replace('-', "")) } else { format!("'{ID}'") };
+        let (table, text) = (format!("{{outbox}}debezium{number}"), "VARCHAR(255)");
+        let recipe = recipe
+            .replace("public.", "")
+            .replace("outbox_schedule", "{outbox}schedule")
+            .replace("outboxevent", &table)
+            .replace("forward_event", &format!("{table}_forward"))
+            .replace("TRIGGER keylane", &format!("TRIGGER {}trigger{number}", outbox.tables.prefix()))
+            .replace(&format!("'{ID}'"), &literal);
+        let columns =
+            format!("id {id}, aggregatetype {text}, aggregateid {text}, type {text}, payload {json}");
+        outbox.execute(&format!("DELETE FROM {{outbox}}record; CREATE TABLE {table} ({columns})")).await;
+        outbox.execute(&recipe).await;
+        let insert = format!("INSERT INTO {table} VALUES ({literal}, 'Order', '42', 'OrderCreated', '[7]')");
+        outbox.execute(&format!("{insert}; DELETE FROM {table}")).await;
+        let records = outbox.pending().await;
+        let [record] = &records[..] else { panic!("{records:?}") };
+        let delivery = &record.delivery;
+        assert_eq!((delivery.event_id.to_string().as_str(), &*record.payload), (ID, &b"[7]"[..]));
+        assert_eq!((delivery.key.as_str(), delivery.record_type.as_str()), ("42", "OrderCreated"));
+        assert_eq!(delivery.headers["aggregatetype"], "Order");
+    }
 }
 
 pub(crate) async fn the_limit_on_nesting_is_named(outbox: &Outbox<MariaDbTarget>) {

@@ -224,3 +224,19 @@ pub(crate) async fn a_large_table_gets_the_key_index_without_blocking_producers(
     .await;
     assert_eq!(older.number(staged).await, 0);
 }
+
+pub(crate) async fn json_with_options_keeps_its_backslashes(outbox: &Outbox<Pg>) {
+    const PAYLOAD: &str = r#"["C:\\new \"x\""]"#;
+    list_handlers(outbox).await;
+    for cast in ["", "::text", "::varchar", "::json", "::jsonb"].repeat(2) {
+        outbox
+            .execute(&format!(
+                "SELECT {{outbox}}schedule_json('t', 'k', '{PAYLOAD}'{cast}, dedup_key => 'as{cast}')"
+            ))
+            .await;
+    }
+    outbox.execute("SELECT {outbox}schedule_json('t', 'k', '{}', delay => '1 hour')").await;
+    let records = outbox.pending().await;
+    assert_eq!(Vec::from_iter(records.iter().map(|record| &*record.payload)), [PAYLOAD.as_bytes(); 5]);
+    assert_eq!(outbox.number("SELECT count(*) FROM {outbox}record WHERE status = 4").await, 1);
+}

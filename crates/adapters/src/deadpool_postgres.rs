@@ -38,6 +38,16 @@ pub trait InboxExt {
         group: &str,
         work: impl AsyncFnOnce(&Transaction<'_>) -> Result<T, E>,
     ) -> Result<Once<T>, OnceError<E>>;
+
+    /// The same in a handler: the event id and the handler's id identify the effect.
+    async fn once_for<T, E>(
+        &self,
+        tx: &Transaction<'_>,
+        delivery: &keylane::Delivery,
+        work: impl AsyncFnOnce(&Transaction<'_>) -> Result<T, E>,
+    ) -> Result<Once<T>, OnceError<E>> {
+        self.once_on(tx, &delivery.event_id.to_string(), &delivery.handler, work).await
+    }
 }
 
 impl InboxExt for Inbox<Postgres> {

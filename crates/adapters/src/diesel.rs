@@ -41,6 +41,16 @@ pub trait InboxExt {
         group: &str,
         work: impl FnOnce(&mut C) -> Result<T, E>,
     ) -> Result<Once<T>, OnceError<E>>;
+
+    /// The same in a handler: the event id and the handler's id identify the effect.
+    fn once_for<C: LoadConnection<Backend: AnyBackend>, T, E>(
+        &self,
+        tx: &mut C,
+        delivery: &keylane::Delivery,
+        work: impl FnOnce(&mut C) -> Result<T, E>,
+    ) -> Result<Once<T>, OnceError<E>> {
+        self.once_on(tx, &delivery.event_id.to_string(), &delivery.handler, work)
+    }
 }
 
 impl<DB: InboxDatabase> InboxExt for Inbox<DB> {
@@ -99,6 +109,15 @@ impl<DB: SqlDatabase, C: LoadConnection<Backend: AnyBackend>> Blocking<'_, DB, C
         events: impl IntoIterator<Item = &'e E>,
     ) -> Result<Vec<Scheduled>, ScheduleError> {
         finish(self.0.schedule_all(events))
+    }
+
+    /// See [`Outbox::schedule_all_with`].
+    pub fn schedule_all_with<'e, E: OutboxEvent>(
+        &mut self,
+        events: impl IntoIterator<Item = &'e E>,
+        options: ScheduleOptions,
+    ) -> Result<Vec<Scheduled>, ScheduleError> {
+        finish(self.0.schedule_all_with(events, options))
     }
 
     /// See [`Outbox::schedule_raw`].

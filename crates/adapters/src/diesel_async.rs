@@ -42,6 +42,16 @@ pub trait InboxExt {
         group: &str,
         work: impl AsyncFnOnce(&mut C) -> Result<T, E>,
     ) -> Result<Once<T>, OnceError<E>>;
+
+    /// The same in a handler: the event id and the handler's id identify the effect.
+    async fn once_for<C: AsyncConnection<Backend: AnyBackend>, T, E>(
+        &self,
+        tx: &mut C,
+        delivery: &keylane::Delivery,
+        work: impl AsyncFnOnce(&mut C) -> Result<T, E>,
+    ) -> Result<Once<T>, OnceError<E>> {
+        self.once_on(tx, &delivery.event_id.to_string(), &delivery.handler, work).await
+    }
 }
 
 impl<DB: InboxDatabase> InboxExt for Inbox<DB> {

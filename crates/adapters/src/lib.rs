@@ -2,7 +2,7 @@
 //!
 //! Enable the feature of your database (`postgres`, `mysql` or `sqlite`) and that of your client, and import the two
 //! traits of the client's module. `outbox.on(transaction)` then schedules and cancels, and
-//! `inbox.once_on(transaction, …)` makes an effect happen exactly once.
+//! `inbox.once_for(transaction, delivery, …)` makes an effect happen exactly once.
 //!
 //! | Client | Feature | Module |
 //! | --- | --- | --- |
@@ -22,6 +22,7 @@
     reason = "the traits are not used generically, so callers see that their futures are Send"
 )]
 
+mod builder;
 #[cfg(any(
     feature = "sea-orm",
     feature = "sea-orm-1",
@@ -50,6 +51,7 @@ pub mod sqlx_0_8;
 #[cfg(feature = "tokio-postgres")]
 pub mod tokio_postgres;
 
+pub use builder::BuilderExt;
 pub use inbox::once;
 pub use keylane_inbox::{Inbox, InboxDatabase, InboxError, Once, OnceError};
 

@@ -33,6 +33,16 @@ macro_rules! sea_adapter {
                 group: &str,
                 work: impl AsyncFnOnce(&DatabaseTransaction) -> Result<T, E>,
             ) -> Result<Once<T>, OnceError<E>>;
+
+            /// The same in a handler: the event id and the handler's id identify the effect.
+            async fn once_for<T, E>(
+                &self,
+                tx: &DatabaseTransaction,
+                delivery: &keylane::Delivery,
+                work: impl AsyncFnOnce(&DatabaseTransaction) -> Result<T, E>,
+            ) -> Result<Once<T>, OnceError<E>> {
+                self.once_on(tx, &delivery.event_id.to_string(), &delivery.handler, work).await
+            }
         }
 
         impl<DB: InboxDatabase> InboxExt for Inbox<DB> {

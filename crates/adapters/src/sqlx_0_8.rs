@@ -31,6 +31,16 @@ pub trait InboxExt {
         group: &str,
         work: impl AsyncFnOnce(&mut Self::Connection) -> Result<T, E>,
     ) -> Result<Once<T>, OnceError<E>>;
+
+    /// The same in a handler: the event id and the handler's id identify the effect.
+    async fn once_for<T, E>(
+        &self,
+        tx: &mut Self::Connection,
+        delivery: &keylane::Delivery,
+        work: impl AsyncFnOnce(&mut Self::Connection) -> Result<T, E>,
+    ) -> Result<Once<T>, OnceError<E>> {
+        self.once_on(tx, &delivery.event_id.to_string(), &delivery.handler, work).await
+    }
 }
 
 /// A connection of sqlx 0.8 as a [`Client`].

@@ -64,7 +64,6 @@ pub(crate) trait AnyOutbox: Send + Sync {
     fn family(&self) -> Family;
     fn config(&self) -> &Config;
     fn admin(&self) -> Admin;
-    fn migration_script(&self, from: i64) -> String;
     fn grant_script(&self, rights: Rights, to: &str) -> String;
     /// Finds the primary and follows it from then on. Must succeed before any other call that connects.
     async fn follow(&self) -> Result<(), FailoverError>;
@@ -182,10 +181,6 @@ macro_rules! on_each {
 
             fn config(&self) -> &Config {
                 self.outbox.config()
-            }
-
-            fn migration_script(&self, from: i64) -> String {
-                self.outbox.migration_script(from)
             }
 
             fn grant_script(&self, rights: Rights, to: &str) -> String {

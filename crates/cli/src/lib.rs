@@ -22,6 +22,7 @@ mod primary;
 mod relay;
 mod repair;
 mod rights;
+mod script;
 mod settings;
 mod signals;
 mod suggestions;
@@ -94,18 +95,7 @@ struct Arguments {
 #[derive(Debug, Subcommand)]
 enum Command {
     /// Creates the tables or upgrades them to the current schema version.
-    Migrate {
-        /// Prints the statements for a DBA to run, and does not connect. Without a URL, --database names the
-        /// database.
-        #[arg(long)]
-        print: bool,
-        /// The schema version of the existing tables, from outbox_meta. Without it, the whole schema is printed.
-        #[arg(long, default_value_t = 0, requires = "print")]
-        from: i64,
-        /// postgres, mysql (MariaDB too) or sqlite.
-        #[arg(long, requires = "print", value_parser = ["postgres", "mysql", "sqlite"])]
-        database: Option<String>,
-    },
+    Migrate(script::Options),
     /// Prints the statements that give a database user the privileges of a role, for a DBA to run, and does not connect.
     /// Without a URL, --database names the database.
     Grants {
@@ -252,10 +242,10 @@ async fn dispatch(arguments: Arguments) -> Result<ExitCode, Box<dyn Error + Send
             };
             print!("{}", offline(database).await?.outbox.grant_script(rights, &to));
         }
-        Command::Migrate { print: true, from, database } => {
-            print!("{}", offline(database).await?.outbox.migration_script(from));
+        Command::Migrate(options) if options.print => {
+            print!("{}", options.render(&*offline(options.database.clone()).await?.outbox)?);
         }
-        Command::Migrate { print: false, .. } => {
+        Command::Migrate(_) => {
             let settings = settings()?;
             return Ok(migrate::run(&settings, &shards(&settings, &choice)?).await);
         }

@@ -2,7 +2,7 @@
 
 use std::{fmt, sync::Arc, time::Duration};
 
-use keylane_sql::{Lent, Placement, Schema, SqlDatabase, Tables, Value};
+use keylane_sql::{Lent, Migrations, Placement, Schema, SqlDatabase, Tables, Value};
 
 use crate::{
     core::{LONGEST_GROUP, Shared},
@@ -164,6 +164,11 @@ impl<DB: InboxDatabase> Inbox<DB> {
             true => Ok(()),
             false => Err(InboxError::Schema { found, needed: SCHEMA_VERSION }),
         }
+    }
+
+    /// The SQL of fixed versions, for your own migration tool.
+    pub fn migrations() -> Migrations {
+        Migrations::new::<DB>("inbox", Templates::of::<DB>().migration)
     }
 
     /// The statements of [`migrate`](Self::migrate), for a DBA to run by hand. No connection is opened, so a pool of

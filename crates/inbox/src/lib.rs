@@ -53,7 +53,7 @@ pub use error::{InboxError, OnceError};
 #[doc(hidden)]
 pub use foreign::OpenMessage;
 pub use inbox::{Inbox, InboxBuilder, InboxDatabase};
-pub use keylane_sql::{BadName, SqlError};
+pub use keylane_sql::{BadName, Migrations, ScriptError, SqlError};
 pub use once::Once;
 pub use overview::GroupOverview;
 #[cfg(feature = "redis")]

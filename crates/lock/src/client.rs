@@ -6,7 +6,7 @@ use std::{
     time::Duration,
 };
 
-use keylane_sql::{Kind, Placement, Schema, Tables, Value};
+use keylane_sql::{Kind, Migrations, Placement, Schema, Tables, Value};
 
 use crate::{
     database::{LockDatabase, Wake},
@@ -243,6 +243,11 @@ impl<DB: LockDatabase> LockClient<DB> {
             true => Ok(()),
             false => Err(LockError::Schema { found, needed: SCHEMA_VERSION }),
         }
+    }
+
+    /// The SQL of fixed versions, for your own migration tool.
+    pub fn migrations() -> Migrations {
+        Migrations::new::<DB>("lock", Templates::of::<DB>().migration)
     }
 
     /// The statements of [`migrate`](Self::migrate), for a DBA to run by hand. No connection is opened, so a pool of

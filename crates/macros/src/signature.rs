@@ -146,6 +146,15 @@ impl Given {
             };
         };
         match bare(&reference.elem) {
+            ty if ["DatabaseTransaction", "AsyncPgConnection", "AsyncMysqlConnection"]
+                .iter()
+                .any(|name| named(ty, name)) =>
+            {
+                refuse(
+                    "`transactional` needs a connection of sqlx: write a plain handler, begin the transaction in it, and call \
+                 `once_for` or `once_on` of keylane-adapters",
+                )
+            }
             ty if reference.mutability.is_some() && named(ty, "Transaction") => {
                 refuse("take the connection that the transaction holds, such as `&mut sqlx::PgConnection`")
             }

@@ -20,7 +20,10 @@ impl SqlError {
             sqlx::Error::Database(answer) => refusal::<DB>(&**answer),
             // The text may quote the value that could not be decoded.
             sqlx::Error::ColumnDecode { index, .. } => format!("column {index} could not be decoded"),
-            sqlx::Error::Decode(_) => "a value could not be decoded".to_owned(),
+            sqlx::Error::Tls(cause) if cause.to_string().contains("built without TLS") => {
+            "the URL requires TLS, but this build has none: enable the feature `tls-rustls` of keylane or sqlx".to_owned()
+        }
+        sqlx::Error::Decode(_) => "a value could not be decoded".to_owned(),
             other => other.to_string(),
         };
         Self { full, line }
@@ -49,6 +52,13 @@ impl std::error::Error for SqlError {}
 
 fn refusal<DB: SqlDatabase>(answer: &dyn DatabaseError) -> String {
     let code = DB::code_of(answer);
+    // These texts hold only the table's name.
+    if matches!(&*code, "42P01" | "1146") || code == "1" && answer.message().starts_with("no such table") {
+        return format!(
+            "{} (code {code}): call `migrate`, or run the SQL of `migrations()`; if the table is in another schema, set `schema`",
+            answer.message()
+        );
+    }
     match DB::constraint_of(answer) {
         Some(constraint) => format!("the server refused it: code {code}, constraint {constraint}"),
         None => format!("the server refused it: code {code}"),

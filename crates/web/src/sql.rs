@@ -5,7 +5,7 @@ mod statements;
 use std::{fmt, sync::Arc, time::Duration};
 
 use futures::{FutureExt, future::BoxFuture};
-use keylane_sql::{Executed, Kind, Lent, Placement, Row, Schema, SqlDatabase, SqlError, Value};
+use keylane_sql::{Executed, Kind, Lent, Migrations, Placement, Row, Schema, SqlDatabase, SqlError, Value};
 use sqlx_core::transaction::TransactionManager;
 use statements::{Statements, migration};
 
@@ -169,6 +169,11 @@ impl<DB: SqlDatabase> SqlStore<DB> {
             SCHEMA_VERSION => Ok(()),
             found => Err(StoreError::Schema { found, needed: SCHEMA_VERSION }),
         }
+    }
+
+    /// The SQL of fixed versions, for your own migration tool.
+    pub fn migrations() -> Migrations {
+        Migrations::new::<DB>("web", statements::migration::<DB>())
     }
 
     /// The statements of [`migrate`](Self::migrate), for a DBA to run by hand. No connection is opened.

@@ -161,6 +161,9 @@ pub(crate) trait Driver: Database {
         let session = Session { role: Role::Poll, timeout: settings.call_timeout, async_commit: false };
         Box::pin(async move { Ok(Box::new(Unshared::<Self>(Self::open_session(pool, session).await?)) as _) })
     }
+    /// Whether the pool has no connection.
+    fn is_unused(pool: &Self::Pool) -> bool;
+    fn close_lent(lent: Self::Lent) -> BoxFuture<'static, ()>;
     /// The code of an error of the server, as the server's manual lists it.
     fn code_of(error: &dyn sqlx::error::DatabaseError) -> String {
         error.code().unwrap_or_default().into_owned()

@@ -21,6 +21,7 @@ use crate::{
         record::{Cancel, NewRecord},
     },
     store::StoreError,
+    store::location::{Elsewhere, Location},
     support::naming,
 };
 
@@ -38,6 +39,18 @@ impl<'a, D> Foreign<'a, D> {
 }
 
 impl<D: Driver> Writer for Foreign<'_, D> {
+    fn locate<'a>(
+        &'a mut self,
+        workers: &'a Location,
+    ) -> BoxFuture<'a, Result<Option<Elsewhere>, StoreError>> {
+        Box::pin(async move {
+            let Producer { tables, sql, .. } = self.producer;
+            super::location::compare::<D>(self, tables, sql, workers)
+                .await
+                .map_err(failed::<D>("locate tables"))
+        })
+    }
+
     fn in_transaction(&mut self) -> BoxFuture<'_, Result<bool, StoreError>> {
         Box::pin(std::future::ready(Ok(self.client.in_transaction())))
     }

@@ -108,6 +108,14 @@ macro_rules! sqlx_driver {
             Box::pin(async { pool.acquire().await.map(crate::store::sql::connection::lent::Lent::new) })
         }
 
+        fn is_unused(pool: &sqlx::Pool<$database>) -> bool {
+            pool.size() == 0
+        }
+
+        fn close_lent(lent: Self::Lent) -> futures::future::BoxFuture<'static, ()> {
+            Box::pin(lent.close())
+        }
+
         fn return_connection(lent: Self::Lent) {
             lent.keep();
         }
@@ -202,6 +210,10 @@ macro_rules! sqlx_database {
                 strict: bool,
             ) -> Result<Vec<crate::model::statement::Statement>, crate::store::StoreError> {
                 crate::store::sql::statements_of::<$database>(producer, records, dedup_key, strict)
+            }
+
+            fn script_of(tables: &crate::store::Tables, wanted: crate::store::Script) -> String {
+                crate::store::sql::script::<$database>(tables, wanted)
             }
 
             fn writer<'a>(

@@ -19,10 +19,6 @@ use crate::{
 
 /// What the calls on the user's connection know of an outbox, made once per outbox.
 pub struct Producer {
-    #[cfg_attr(
-        not(feature = "postgres"),
-        expect(dead_code, reason = "only the locks of PostgreSQL hash the names of the tables")
-    )]
     pub(super) tables: Tables,
     pub(super) sql: Statements,
     pub(super) unchecked: Unchecked,

@@ -41,6 +41,7 @@ mod insert;
 mod interrupted;
 mod keys;
 mod letters;
+mod location;
 mod lock_file;
 mod lookahead;
 #[cfg(feature = "mysql")]
@@ -82,6 +83,7 @@ pub use sqlite::class_of_code;
 pub(crate) use connection::call::store_error;
 pub(crate) use insert::Producer;
 pub(crate) use producer::{insert, statements_of};
+pub(crate) use schema::script;
 pub(crate) use transactional::SqlTransactional;
 
 /// A store on one sqlx database, over separate connections.

@@ -18,17 +18,19 @@ use super::{
     },
     dialect::Family,
     driver::{Driver, Kind},
-    grants, interrupted,
-    script::guarded,
+    grants, interrupted, location,
+    script::{for_driver, guarded, removal},
     statements::{fill, safe},
+    wire::Native,
+};
+use crate::store::{
+    SCHEMA_VERSION, Script,
+    location::{Elsewhere, Location},
 };
 use crate::{
     partition::{PARTITION_COUNT, PARTITION_HASH},
     store::{AuditStore, ErrorClass, Rights, SCHEMA_VERSIONS, SchemaError, SchemaStore, StoreError},
 };
-
-/// The schema version that this build makes: the number of its last migration.
-pub(crate) const SCHEMA_VERSION: i64 = 8;
 
 /// The longest time of a migration, which may take long on a busy server.
 pub(super) const MIGRATION_LIMIT: std::time::Duration = std::time::Duration::from_secs(300);
@@ -142,20 +144,65 @@ impl<D: Driver> SchemaStore for SqlStore<D> {
         .await
     }
 
+    async fn location(&self) -> Result<Location, StoreError> {
+        self.call("locate tables", async {
+            let mut conn = if self.proof.is_given() { &self.control } else { &self.plain }.borrow().await?;
+            let found = location::locate::<D>(&mut Native::<D>(&mut conn), &self.settings.tables).await?;
+            conn.keep();
+            Ok(found)
+        })
+        .await
+    }
+
+    async fn locate_pool(&self, workers: &Location) -> Result<Option<Elsewhere>, StoreError> {
+        self.plain.close_idle(std::time::Duration::ZERO).await;
+        // No callback can change the database of a connection, except on MySQL, where that is the schema.
+        if D::FAMILY == Family::Sqlite || self.settings.tables.schema().is_some() {
+            return Ok(None);
+        }
+        self.call("locate tables", async {
+            let (is_unused, mut conn) = (D::is_unused(&self.pool), D::lend(&self.pool).await?);
+            let found = location::compare::<D>(
+                &mut Native::<D>(&mut conn),
+                &self.settings.tables,
+                &self.sql,
+                workers,
+            )
+            .await?;
+            if is_unused {
+                D::close_lent(conn).await
+            } else {
+                D::return_connection(conn)
+            }
+            Ok(found)
+        })
+        .await
+    }
+
     fn grants(&self, rights: Rights, to: &str) -> String {
         grants::script(D::FAMILY, rights, &self.settings.tables, to)
     }
 
     fn script(&self, from: i64) -> String {
-        let tables = &self.settings.tables;
-        let mut script = String::new();
-        for (number, name, text) in migrations(D::FAMILY).into_iter().filter(|(number, ..)| *number > from) {
-            script.push_str(&format!("-- {name}\n"));
-            script.push_str(&named::<D>(&guarded(D::FAMILY, number, text, self.enter_schema()), tables));
-            script.push('\n');
-        }
-        script
+        script::<D>(&self.settings.tables, Script::Up { from, to: SCHEMA_VERSION, for_shell: true })
     }
+}
+
+pub(crate) fn script<D: Driver>(tables: &crate::store::Tables, wanted: Script) -> String {
+    let all = migrations(D::FAMILY);
+    let Script::Up { from, to, for_shell } = wanted else {
+        return named::<D>(&removal(D::FAMILY, all.iter().map(|(.., text)| *text)), tables);
+    };
+    let enter = super::Statements::render(&D::DIALECT, D::FAMILY, tables)
+        .enter_schema
+        .filter(|_| tables.schema().is_none());
+    let mut script = String::new();
+    for (number, name, text) in all.into_iter().filter(|(number, ..)| from < *number && *number <= to) {
+        let guarded = guarded(D::FAMILY, number, text, enter.as_deref());
+        let guarded = if for_shell { guarded } else { for_driver(number, &guarded) };
+        script += &format!("-- {name}\n{}\n", named::<D>(&guarded, tables));
+    }
+    script
 }
 
 /// The state of the tables.

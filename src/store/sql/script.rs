@@ -35,6 +35,44 @@ pub(super) fn guarded(family: Family, number: i64, migration: &str, enter_schema
     filled(&template, &values)
 }
 
+/// A guarded migration for a migration tool. Its driver knows no `DELIMITER`, and it may redo a step that it cannot revert.
+pub(super) fn for_driver(number: i64, guarded: &str) -> String {
+    let check = "IF (SELECT schema_version FROM {outbox}meta)";
+    let guarded = guarded.replacen(check, &format!("{check} >= {number} THEN RETURN; END IF;\n{check}"), 1);
+    guarded.replace("DELIMITER //\n", "").replace("END//\nDELIMITER ;", "END;")
+}
+
+/// Drops whatever these migrations create, and their history.
+pub(super) fn removal<'a>(family: Family, migrations: impl Iterator<Item = &'a str>) -> String {
+    let created = |line: &'a str| {
+        let (words, rest) = line.trim_start().strip_prefix("CREATE ")?.split_once("{outbox}")?;
+        let kind = words.split(' ').find(|word| ["TABLE", "VIEW", "PROCEDURE", "FUNCTION"].contains(word))?;
+        Some((kind, rest.split([' ', '(']).next()?))
+    };
+    let mut objects = Vec::from_iter(migrations.flat_map(str::lines).filter_map(created));
+    objects.push(("TABLE", "migration"));
+    if family != Family::Postgres {
+        let mut seen = std::collections::HashSet::new();
+        objects.retain(|object| seen.insert(*object));
+        return objects
+            .iter()
+            .rev()
+            .map(|(kind, name)| format!("DROP {kind} IF EXISTS {{outbox}}{name};\n"))
+            .collect();
+    }
+    objects.sort_unstable();
+    objects.dedup();
+    let names = |wanted| {
+        let names =
+            objects.iter().filter(|(kind, _)| *kind == wanted).map(|(_, name)| format!("'{{index}}{name}'"));
+        Vec::from_iter(names).join(", ")
+    };
+    filled(
+        include_str!("scripts/postgres_removal.sql"),
+        &[("{functions}", names("FUNCTION")), ("{tables}", names("TABLE"))],
+    )
+}
+
 /// The last line of a migration sets its version, except in the first one of a database with transactional DDL.
 fn split_off_version(migration: &str) -> (&str, &str) {
     let last = migration.trim_end().rsplit_once('\n');

@@ -14,6 +14,7 @@ on_every_database! {
     #[cfg_attr(not(feature = "server-tests"), ignore = "needs the sqlite3 shell")]
     a_script_checks_the_version
     migrate_restores_the_partitions
+    a_tool_can_migrate_in_fixed_steps_and_remove_everything
 }
 
 const VERSION: &str = "SELECT schema_version FROM outbox_meta";
@@ -111,4 +112,39 @@ async fn migrate_restores_the_partitions(url: &str) {
         assert_eq!(sql(url, "SELECT count(*) FROM outbox_partition").await, ["256"]);
     }
     assert_eq!(sql(url, "SELECT count(*) FROM outbox_partition WHERE generation = 7").await, ["10"]);
+}
+
+async fn a_tool_can_migrate_in_fixed_steps_and_remove_everything(url: &str) {
+    let shell = Shell::new(url);
+    let apply = async |flags: &str| {
+        let printed =
+            shell.command(&format!("keylane migrate --print --for-tool {flags}")).output().await.unwrap();
+        assert!(printed.status.success(), "{printed:?}");
+        sql(url, &String::from_utf8(printed.stdout).unwrap()).await;
+    };
+    let objects = match url.split_once(':').unwrap().0 {
+        "postgres" => "SELECT 'object' FROM pg_depend WHERE refobjid = 'public'::regnamespace",
+        "sqlite" => "SELECT name FROM sqlite_schema WHERE name <> 'sqlite_sequence'",
+        _ => {
+            "SELECT 'table' FROM information_schema.tables WHERE table_schema = DATABASE() \
+              UNION ALL SELECT 'routine' FROM information_schema.routines WHERE routine_schema = DATABASE()"
+        }
+    };
+    apply("--to 7").await;
+    assert_eq!(sql(url, "SELECT 'seven' FROM outbox_meta WHERE schema_version = 7").await, ["seven"]);
+    apply("--from 7 --to 8").await;
+    shell.run("keylane migrate").await.has(0, "up to date");
+    apply("--down").await;
+    for tables in [
+        "inbox",
+        "lock",
+        #[cfg(feature = "web")]
+        "idempotency",
+    ] {
+        apply(&format!("--tables {tables} --to 1")).await;
+        assert!(!sql(url, objects).await.is_empty());
+        apply(&format!("--tables {tables} --down")).await;
+    }
+    assert_eq!(sql(url, objects).await, [""; 0]);
+    shell.run("keylane migrate --print --to 99").await.has(1, "from 0 to 8");
 }

@@ -69,6 +69,10 @@ pub(crate) fn line<D: Driver>(error: &sqlx::Error) -> String {
         }
         // The text may quote the value that could not be decoded.
         sqlx::Error::ColumnDecode { index, .. } => format!("column {index} could not be decoded"),
+        sqlx::Error::Tls(cause) if cause.to_string().contains("built without TLS") => {
+            "the URL requires TLS, but this build has none: enable the feature `tls-rustls` of keylane"
+                .to_owned()
+        }
         sqlx::Error::Decode(_) => "a value could not be decoded".to_owned(),
         other => other.to_string(),
     }

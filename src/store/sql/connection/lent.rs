@@ -13,6 +13,12 @@ impl<DB: sqlx::Database> Lent<DB> {
         Self(Some(conn))
     }
 
+    pub(crate) async fn close(mut self) {
+        if let Some(conn) = self.0.take() {
+            drop(conn.close().await);
+        }
+    }
+
     /// Returns the connection to the pool: the work is done and the connection is clean.
     pub(crate) fn keep(mut self) {
         drop(self.0.take());
