@@ -7,6 +7,7 @@ pub use crate::store::sql::class_of_code;
 pub use crate::store::sql::class_of_number;
 #[cfg(feature = "postgres")]
 pub use crate::store::sql::class_of_state;
+pub use crate::{model::record::Undelivered, outbox::companion::with_companion, store::Companion};
 pub use crate::{
     model::{
         codec::{DecodeError, EncodeError, decode, encode},
@@ -15,4 +16,3 @@ pub use crate::{
     },
     store::{memory::conditions, *},
 };
-pub use crate::{outbox::companion::with_companion, store::Companion};

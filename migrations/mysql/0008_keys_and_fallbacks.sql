@@ -3,8 +3,14 @@
 -- With the key in this index, a search for a key reads no other key's rows. InnoDB builds it without blocking writes.
 ALTER TABLE {outbox}record DROP KEY {index}record_pending, ADD KEY {index}record_pending (partition_no, status, next_attempt_at, id, record_key);
 
--- 1 if a fallback has completed the record, so that a replay leaves it out.
-ALTER TABLE {outbox}record ADD COLUMN by_fallback TINYINT;
-ALTER TABLE {outbox}archive ADD COLUMN by_fallback TINYINT;
+-- What operators have asked of the workers, as JSON.
+ALTER TABLE {outbox}meta ADD COLUMN requests TEXT;
+
+-- When a delayed record first failed or was held, or an operator retried a failed one. Alarms count from then.
+ALTER TABLE {outbox}record ADD COLUMN waiting_since DATETIME(6);
+
+-- 1 if a fallback has completed the record, so that a replay leaves it out, and 2 if its handler has skipped it.
+ALTER TABLE {outbox}record ADD COLUMN undelivered TINYINT;
+ALTER TABLE {outbox}archive ADD COLUMN undelivered TINYINT;
 
 UPDATE {outbox}meta SET schema_version = 8 WHERE id = 1;

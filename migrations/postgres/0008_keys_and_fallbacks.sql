@@ -47,9 +47,15 @@ GRANT EXECUTE ON FUNCTION {outbox}wake_key, {outbox}wake_key_in,
     {outbox}schedule_json(text, text, json, jsonb, uuid, interval, interval, text),
     {outbox}schedule_json(text, text, jsonb, jsonb, uuid, interval, interval, text) TO PUBLIC;
 
--- 1 if a fallback has completed the record, so that a replay leaves it out.
-ALTER TABLE {outbox}record ADD COLUMN by_fallback smallint;
-ALTER TABLE {outbox}archive ADD COLUMN by_fallback smallint;
+-- What operators have asked of the workers, as JSON.
+ALTER TABLE {outbox}meta ADD COLUMN requests text;
+
+-- When a delayed record first failed or was held, or an operator retried a failed one. Alarms count from then.
+ALTER TABLE {outbox}record ADD COLUMN waiting_since timestamptz;
+
+-- 1 if a fallback has completed the record, so that a replay leaves it out, and 2 if its handler has skipped it.
+ALTER TABLE {outbox}record ADD COLUMN undelivered smallint;
+ALTER TABLE {outbox}archive ADD COLUMN undelivered smallint;
 
 -- With the key's hash in this index, a search for a key reads no other key's rows. Producers wait for this transaction,
 -- so the index of a large table is built concurrently afterward.

@@ -15,7 +15,7 @@ use crate::{
         record::{RecordId, Status},
     },
     partition::Partition,
-    store::{EventRow, FailureSummary, Filter, Mode, NO_HANDLER, RecordState, StoreError},
+    store::{EventRow, FailureSummary, Filter, History, Mode, NO_HANDLER, RecordState, StoreError},
 };
 
 /// How many pending and delayed records of a partition are searched for a key.
@@ -25,6 +25,7 @@ const LISTED: usize = 100;
 /// In claimed mode, a record can stay set aside for up to this long after the worker that did it has stopped.
 const SET_ASIDE_FOR: Duration = Duration::from_secs(60);
 
+const SKIPPED: &str = "It was skipped: no route has accepted it, or its handler had nothing to send.";
 const DELIVERED: &str = "It was delivered.";
 
 /// Why a record is where it is.
@@ -59,6 +60,8 @@ pub enum Reason {
     DeadLetter,
     /// The partition has too many records to search for the key.
     Unknown,
+    /// Its handler has completed it without sending it, as a route's filter does.
+    Skipped,
 }
 
 impl Reason {
@@ -78,6 +81,7 @@ impl Reason {
             Self::Queued => "queued",
             Self::Delivered => "delivered",
             Self::DeadLetter => "dead_letter",
+            Self::Skipped => "skipped",
             Self::Unknown => "unknown",
         }
     }
@@ -115,8 +119,10 @@ pub struct Explanation {
 }
 
 impl Explanation {
-    pub(super) fn of_archived(EventRow { id, lane, age }: EventRow) -> Self {
-        let delivered = Self::bare(lane.key, Reason::Delivered, DELIVERED.to_owned());
+    pub(super) fn of_archived(EventRow { id, lane, age }: EventRow, skipped: &[RecordId]) -> Self {
+        let (reason, message) =
+            if skipped.contains(&id) { (Reason::Skipped, SKIPPED) } else { (Reason::Delivered, DELIVERED) };
+        let delivered = Self::bare(lane.key, reason, message.to_owned());
         Self { record: Some(id), handler: Some(lane.handler), age: Some(age), ..delivered }
     }
 
@@ -209,14 +215,23 @@ impl Admin {
         let stoppers = Vec::from_iter(records.iter().filter_map(|record| record.stopped_by));
         let stops = self.store.holdups(&stoppers).await?;
         let stoppers = self.store.record_states(&stoppers).await?;
+        let completed = records
+            .iter()
+            .filter(|record| record.status == Status::Completed)
+            .map(|record| record.summary.id);
+        let skipped = self.store.skipped(History::Kept, &Vec::from_iter(completed)).await?;
         let explain = |record: &RecordState| {
             let waits =
                 !matches!(record.status, Status::Failed | Status::Completed) && record.due_in.is_none();
             let cause =
                 stoppers.iter().find(|stopper| waits && record.stopped_by == Some(stopper.summary.id));
             let cause = cause.unwrap_or(record);
-            let found =
-                describe(reason(record, cause, fleet), &record.summary, &cause.summary, cause.due_in, fleet);
+            let reason = if skipped.contains(&record.summary.id) {
+                Reason::Skipped
+            } else {
+                reason(record, cause, fleet)
+            };
+            let found = describe(reason, &record.summary, &cause.summary, cause.due_in, fleet);
             let stop = stops.iter().find(|stop| found.blocked_by == Some(stop.record));
             Explanation {
                 held: stop.map_or(0, |stop| stop.held),
@@ -318,11 +333,12 @@ fn wording(reason: Reason, cause: &FailureSummary, due_in: Duration, mode: Mode)
             format!("A worker has claimed it. Unless renewed, the claim expires in {due_in}.")
         }
         Reason::Queued | Reason::Unknown => "Nothing blocks it: it is queued or in flight.".to_owned(),
+        Reason::Skipped => SKIPPED.to_owned(),
         Reason::Delivered => DELIVERED.to_owned(),
         Reason::DeadLetter => "It failed permanently and is in the dead letter table.".to_owned(),
     };
     let remedy = match reason {
-        Reason::Failed | Reason::BehindFailed => Some(format!("failed retry {id}")),
+        Reason::Failed | Reason::BehindFailed | Reason::Retrying => Some(format!("failed retry {id}")),
         Reason::Paused => resume(handler),
         Reason::Unroutable => Some("doctor".to_owned()),
         Reason::Undecodable => Some(format!("held replace {id} --payload FILE")),

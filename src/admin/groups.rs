@@ -81,6 +81,21 @@ fn masked(error: &str, varying: u64, mask: &str) -> String {
     pieces(error).into_iter().map(|(piece, bit)| if bit & varying == 0 { piece } else { mask }).collect()
 }
 
+/// The length of the address or name at the start of this text, if it is that of a destination. `before` precedes it.
+fn destination(before: &str, text: &str) -> usize {
+    let name = text.split(|c: char| !is_in_word(c) && !"._:".contains(c)).next().unwrap_or_default();
+    let has_port = name.split_once(':').is_some_and(|(host, port)| {
+        (host.contains('.') || host == "localhost") && port.starts_with(|c: char| c.is_ascii_digit())
+    });
+    let label = before.trim_end_matches([' ', '"', '\'', '`']).rsplit(' ').next().unwrap_or_default();
+    let is_labelled = ["host", "port", "queue", "topic", "exchange", "subject"].contains(&label);
+    if has_port || is_labelled || before.trim_end_matches(['[', ':']).ends_with("://") {
+        name.len()
+    } else {
+        0
+    }
+}
+
 fn is_in_word(character: char) -> bool {
     character.is_alphanumeric() || character == '-'
 }
@@ -89,12 +104,15 @@ fn is_in_word(character: char) -> bool {
 /// and later ones share the last. Other pieces have none.
 fn pieces(mut error: &str) -> Vec<(&str, u64)> {
     let (mut pieces, mut previous, mut number) = (Vec::new(), "", 0);
+    let (whole, mut fixed_to) = (error, 0);
     while !error.is_empty() {
+        let at = whole.len() - error.len();
+        fixed_to = fixed_to.max(at + destination(&whole[..at], error));
         let is_word = error.starts_with(is_in_word);
         let (piece, rest) = error.split_at(error.find(|c| is_in_word(c) != is_word).unwrap_or(error.len()));
         let follows_label = BEFORE_CODES.iter().any(|label| previous.eq_ignore_ascii_case(label));
         let has_digit = piece.contains(|c: char| c.is_ascii_digit());
-        let may_vary = has_digit && !follows_label;
+        let may_vary = has_digit && !follows_label && at >= fixed_to;
         pieces.push((piece, u64::from(may_vary) << number.min(63)));
         number += u32::from(may_vary);
         // The version in `HTTP/1.1 503` stands between the label and the code.

@@ -25,6 +25,7 @@
 //! ```
 
 mod dead_letters;
+mod erase;
 mod explain;
 pub(crate) mod fleet;
 mod groups;
@@ -69,7 +70,7 @@ pub use crate::{
         record::{Lane, Status, StopReason},
     },
     store::{
-        Counts, DeadLetter, FailedRecord, FailureSummary, Filter, Instance, PartitionOwner, Rights,
+        Counts, DeadLetter, Erased, FailedRecord, FailureSummary, Filter, Instance, PartitionOwner, Rights,
         StoppedLane, Warning, WarningKind,
     },
     telemetry::{
@@ -209,7 +210,8 @@ impl Admin {
     }
 
     /// Delivers a failed record again, from attempt 1. If the record blocks its lane, the lane goes on after
-    /// it. An unroutable or undecodable record is tried again, too. Returns false if no such record has this id.
+    /// it. An unroutable or undecodable record is tried again, too, and one that waits for a retry or its due time becomes
+    /// due now. Every retry also ends the pauses of sinks, and has open circuits probed. Returns false if no such record has this id.
     ///
     /// ```
     #[doc = include_str!("../doc/failed.txt")]
@@ -221,7 +223,7 @@ impl Admin {
         self.repair(record, Repair::Retry).await
     }
 
-    /// Deletes a failed, unroutable or undecodable record. If the record blocks its lane, the lane continues
+    /// Deletes a failed, waiting, delayed, unroutable or undecodable record. If the record blocks its lane, the lane continues
     /// without it. Returns false if no such record has this id.
     ///
     /// ```
@@ -358,8 +360,11 @@ impl Admin {
     }
 
     async fn repair(&self, record: RecordId, repair: Repair) -> Result<bool, StoreError> {
+        self.announce(&repair).await?;
         let repaired = self.store.repair(record, &repair).await?
-            || self.store.repair_held(&[record], Held::Unroutable, &repair).await? == 1;
+            || self.store.repair_held(&[record], Held::Unroutable, &repair).await? == 1
+            || !matches!(repair, Repair::Replace(_))
+                && self.store.repair_waiting(&[record], repair == Repair::Discard).await? == 1;
         self.tell_workers();
         Ok(repaired)
     }
@@ -371,9 +376,23 @@ impl Admin {
         repair: &Repair,
     ) -> Result<Step, StoreError> {
         let ids = self.store.failed_ids(filter, after, STEP).await?;
-        let changed = if ids.is_empty() { 0 } else { self.store.repair_all(&ids, repair).await? };
+        let changed = if ids.is_empty() {
+            0
+        } else {
+            self.announce(repair).await?;
+            self.store.repair_all(&ids, repair).await?
+        };
         self.tell_workers();
         Ok(Step { changed, next: next_of(ids.into_iter()) })
+    }
+
+    /// A retry says that the target works again. Workers must know that before they meet its records.
+    async fn announce(&self, repair: &Repair) -> Result<(), StoreError> {
+        if *repair == Repair::Discard {
+            Ok(())
+        } else {
+            self.store.request(&|requests| requests.retries = requests.retries.wrapping_add(1)).await
+        }
     }
 
     fn tell_workers(&self) {

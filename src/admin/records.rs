@@ -11,7 +11,7 @@ const LARGEST_PAGE: usize = 10_000;
 /// Where failures are stored.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Failures {
-    /// Failed records, which are still in their lanes.
+    /// Failed records, which are still in their lanes. Repairs by id also reach waiting and delayed ones.
     Records,
     /// The dead letter table.
     DeadLetters,
@@ -101,13 +101,20 @@ impl Admin {
     ) -> Result<usize, StoreError> {
         let (mut ids, mut changed) = (ids.to_vec(), 0);
         ids.sort_unstable();
+        self.announce(repair).await?;
         for ids in ids.chunks(STEP) {
             changed += match of {
-                Failures::Records => self.store.repair_all(ids, repair).await?,
+                Failures::Records => {
+                    // In this order, a record that fails again at once is not counted twice.
+                    self.store.repair_waiting(ids, *repair == Repair::Discard).await?
+                        + self.store.repair_all(ids, repair).await?
+                }
                 Failures::DeadLetters => self.store.take_dead_letters(ids, *repair == Repair::Retry).await?,
             };
             self.tell_workers();
         }
+        // A circuit may have looked for its probe before the records were due.
+        self.announce(repair).await?;
         Ok(changed)
     }
 }

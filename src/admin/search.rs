@@ -7,7 +7,7 @@ use uuid::Uuid;
 use super::{Admin, Explanation, FailureSummary, Filter, Reason, Stage, StoppedLane};
 use crate::{
     model::record::RecordId,
-    store::{EventTable, RANKED, SEARCHED_FOR_EVENT, StoreError},
+    store::{EventTable, History, RANKED, SEARCHED_FOR_EVENT, StoreError},
 };
 
 /// The most results of one search, and the most ids in one statement.
@@ -41,7 +41,9 @@ impl Admin {
         let fleet = self.fleet_with_claims().await?;
         let mut items = self.explain(&Vec::from_iter(records.iter().map(|row| row.id)), &fleet).await?;
         let (archived, has_all_archived) = self.store.find_event(EventTable::Archive, event).await?;
-        items.extend(archived.into_iter().map(Explanation::of_archived));
+        let skipped =
+            self.store.skipped(History::Archive, &Vec::from_iter(archived.iter().map(|row| row.id))).await?;
+        items.extend(archived.into_iter().map(|row| Explanation::of_archived(row, &skipped)));
         let (letters, _) = self.store.find_event(EventTable::DeadLetters, event).await?;
         // A record that has become a dead letter is stored like a delivered one.
         let ids = Vec::from_iter(letters.iter().map(|letter| letter.id));

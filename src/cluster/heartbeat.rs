@@ -287,7 +287,7 @@ mod tests {
     async fn a_beat_of_the_evicted_ends_the_lease() {
         let (task, _views) = late().await;
         task.beat().await;
-        task.store.evict(task.me, None).await.unwrap();
+        task.store.evict(task.holder.me, None).await.unwrap();
         assert!(task.ownership.lease_holds());
         assert_eq!(task.beat().await, None);
         assert!(!task.ownership.lease_holds());

@@ -21,7 +21,7 @@ use crate::{
     handler::Registry,
     model::{instance::InstanceId, record::RecordId},
     partition::PartitionSet,
-    state::ownership::Ownership,
+    state::{ownership::Ownership, requests},
     store::{ClaimOutcome, Claimed, Claiming, FenceRow, Handlers, Source, Store, StoreError},
     support::commit_wake::CommitWake,
     telemetry::{Observers, Signal},
@@ -228,7 +228,20 @@ impl Claimer {
         };
         let (store, sent) = (Arc::clone(&self.store), self.ownership.clock().now());
         self.claim_sent = Some(sent);
-        Some(Task::start(async move { (wanted, sent, claim_what_fits(&*store, claim, probe).await) }))
+        let ownership = self.ownership.clone();
+        Some(Task::start(async move {
+            let answer = claim_what_fits(&*store, claim, probe).await;
+            if let Ok(Claimed { records, .. }) = &answer {
+                requests::stamp(
+                    &*store,
+                    &ownership,
+                    records,
+                    records.len() < wanted.limit && requests::may_be_retried(records),
+                )
+                .await;
+            }
+            (wanted, sent, answer)
+        }))
     }
 
     fn claimed(&mut self, (wanted, sent, answer): Answer) {

@@ -22,6 +22,12 @@ pub(crate) fn behind<F: Future>(circuits: Arc<dyn Admit>, calls: F) -> impl Futu
 }
 
 impl Delivery {
+    /// A number that grows whenever an operator retries any record. A handler that backs off from a destination by itself
+    /// should try it again once this has grown.
+    pub fn operator_retries(&self) -> u64 {
+        self.destination.retries()
+    }
+
     /// Names the destination of this call, such as a tenant, queue or URL. Each destination has its own
     /// [circuit](crate::CircuitBreaker), and only its own successes are evidence that it works. Call this before sending,
     /// in the task of the handler. The sinks do so for you.

@@ -176,6 +176,15 @@ pub struct Delivery {
     pub(crate) destination: DestinationCell,
 }
 
+/// How a record was completed without a delivery. The numbers are stored.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Undelivered {
+    /// By its fallback, so a replay leaves it out.
+    Fallback = 1,
+    /// Its handler has sent nothing.
+    Skipped = 2,
+}
+
 impl Delivery {
     /// The trace id given at scheduling, if any.
     pub fn trace_id(&self) -> Option<&str> {
@@ -308,8 +317,10 @@ pub enum Change {
     Complete,
     /// Completed, and the lane that this record had stopped goes on: its held records return.
     CompleteAndResume,
-    /// Completed by its fallback, so a replay leaves it out.
-    CompleteByFallback {
+    /// Completed without a delivery.
+    CompleteUndelivered {
+        /// What happened instead.
+        how: Undelivered,
         /// Whether the record had stopped its lane, which now resumes.
         resume: bool,
     },

@@ -252,6 +252,12 @@ impl Circuit {
         Ok(())
     }
 
+    pub(crate) fn probe_now(&mut self, now: Duration) {
+        if let State::Open(Open { scheduled: Probe::Due(at), .. }) = &mut self.state {
+            *at = now;
+        }
+    }
+
     /// Records may have been committed since the last search for a new one.
     pub(crate) fn expect_arrivals(&mut self) {
         if let State::Open(open) = &mut self.state {

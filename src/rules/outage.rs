@@ -66,6 +66,7 @@ pub(crate) struct Target {
     /// The named circuits that are worth an alarm, by the time at which they opened.
     alarming: BTreeSet<(Duration, Destination)>,
     purged_at: Duration,
+    retries: u64,
 }
 
 impl Target {
@@ -78,6 +79,7 @@ impl Target {
             named: HashMap::new(),
             alarming: BTreeSet::new(),
             purged_at: Duration::ZERO,
+            retries: 0,
         }
     }
 
@@ -108,6 +110,16 @@ impl Target {
     ) -> Result<(), Refusal> {
         let Some((circuit, error)) = self.named.get_mut(&destination) else { return Ok(()) };
         circuit.admit(id, timeout, now).map_err(|delay| Refusal { delay, last_error: error.clone() })
+    }
+
+    /// Takes the count of retries by operators. A new one makes every probe due.
+    pub(crate) fn follow_retries(&mut self, retries: u64, now: Duration) {
+        if std::mem::replace(&mut self.retries, retries) != retries {
+            self.whole
+                .iter_mut()
+                .chain(self.named.values_mut())
+                .for_each(|(circuit, _)| circuit.probe_now(now));
+        }
     }
 
     pub(crate) fn served(&mut self, destination: Destination, began: Duration, now: Duration) {

@@ -2,6 +2,7 @@
 
 use std::{collections::BTreeSet, time::Duration};
 
+use futures::TryFutureExt;
 use tokio::time::{Instant, sleep, timeout};
 
 use super::parts::WorkerParts;
@@ -12,7 +13,7 @@ use crate::{
         name::Name,
     },
     partition::Partition,
-    state::ownership::Ownership,
+    state::{ownership::Ownership, requests},
     store::{Mode, NewInstance, Store, StoreError},
     telemetry::{
         Signal,
@@ -129,14 +130,14 @@ impl<'a> Monitor<'a> {
 }
 
 impl Session<'_> {
-    /// Polls show when the pauses may have changed. Without polls, as in claimed mode, they are read regularly.
+    /// Polls show when the pauses and requests may have changed. Without polls, as in claimed mode, they are read regularly.
     async fn follow_pauses(self, report: &Report) {
         let Self { parts, store, ownership } = self;
         let mut changes = ownership.changes();
         let mut outdated = *changes.borrow_and_update() != 0;
         loop {
             if outdated {
-                match store.switches().await {
+                match requests::follow(store, ownership).and_then(|()| store.switches()).await {
                     Ok((_, paused)) => {
                         outdated = false;
                         parts.paused.send_replace(paused);

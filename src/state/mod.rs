@@ -2,6 +2,7 @@
 
 pub(crate) mod notifications;
 pub(crate) mod ownership;
+pub(crate) mod requests;
 pub(crate) mod targets;
 pub(crate) mod vitals;
 pub(crate) mod waiters;

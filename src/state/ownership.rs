@@ -55,6 +55,7 @@ struct Shared {
     changes: watch::Sender<i64>,
     /// The time of the delivery wing's last poll, in microseconds on the clock. Set by `publish_changes`.
     polled_at: AtomicU64,
+    retries: AtomicU64,
     vitals: Vitals,
 }
 
@@ -98,6 +99,7 @@ impl Ownership {
             changed: Wake::default(),
             changes: watch::Sender::new(0),
             polled_at: AtomicU64::new(0),
+            retries: AtomicU64::new(0),
             vitals: Vitals::default(),
         }))
     }
@@ -126,6 +128,20 @@ impl Ownership {
     /// The count of the cluster's changes. The receiver wakes when it changes.
     pub(crate) fn changes(&self) -> watch::Receiver<i64> {
         self.0.changes.subscribe()
+    }
+
+    /// The count of retries by operators, as last read.
+    pub(crate) fn retries(&self) -> u64 {
+        self.0.retries.load(SeqCst)
+    }
+
+    /// Takes that count, and has these partitions released.
+    pub(crate) fn follow(&self, retries: u64, release: PartitionSet) {
+        self.0.retries.fetch_max(retries, SeqCst);
+        if !release.is_empty() {
+            self.drain(release);
+            self.0.returned.notify_one();
+        }
     }
 
     /// Whether the delivery wing has polled since this time of the clock.

@@ -6,7 +6,8 @@ use async_trait::async_trait;
 
 use super::{
     AdminStore, AuditStore, ClaimStore, ClusterStore, DeadLetterStore, HeldStore, KeyStore, LookaheadStore,
-    MonitorStore, Notifier, RecordStore, SchemaStore, SearchStore, SessionLockStore, TestingStore,
+    MonitorStore, Notifier, OperatorStore, RecordStore, SchemaStore, SearchStore, SessionLockStore,
+    TestingStore,
 };
 use crate::rules::horizon::Server;
 
@@ -20,6 +21,7 @@ pub trait Store:
     + ClaimStore
     + AdminStore
     + AuditStore
+    + OperatorStore
     + HeldStore
     + DeadLetterStore
     + KeyStore

@@ -12,7 +12,7 @@ use super::{Handlers, StoreError};
 use crate::{
     model::{
         instance::InstanceId,
-        record::{Record, RecordId},
+        record::{Record, RecordId, Undelivered},
     },
     rules::claim::Reading,
 };
@@ -142,8 +142,8 @@ pub struct ClaimOutcome {
 pub enum ClaimEnd {
     /// Completed: the row is deleted, archived or kept, as configured.
     Complete,
-    /// Completed by its fallback, so a replay leaves it out.
-    CompleteByFallback,
+    /// Completed without a delivery.
+    CompleteUndelivered(Undelivered),
     /// Pending again: its handler was not called.
     Release,
     /// Another attempt follows after the delay.

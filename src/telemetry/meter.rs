@@ -25,13 +25,16 @@ pub(crate) enum Attempt {
     Fallback,
     Undecodable,
     Failed,
+    Skipped,
 }
 
-const OUTCOMES: [&str; 6] = ["delivered", "retry", "unavailable", "fallback", "undecodable", "failed"];
+const OUTCOMES: [&str; 7] =
+    ["delivered", "retry", "unavailable", "fallback", "undecodable", "failed", "skipped"];
 
 /// The calls of one handler since the last report.
 pub(crate) struct Meter {
     delivered: AtomicU64,
+    skipped: AtomicU64,
     errors: AtomicU64,
     calls: AtomicU64,
     total_us: AtomicU64,
@@ -41,9 +44,10 @@ pub(crate) struct Meter {
 
 impl Meter {
     pub(crate) fn new(outbox: &str, handler: &str) -> Self {
-        let [delivered, errors, calls, total_us, max_us] = Default::default();
+        let [delivered, skipped, errors, calls, total_us, max_us] = Default::default();
         Self {
             delivered,
+            skipped,
             errors,
             calls,
             total_us,
@@ -68,6 +72,8 @@ impl Meter {
         if attempt == Attempt::Delivered {
             self.delivered.fetch_add(1, Relaxed);
             self.exported.delivered(record.delivery.age.saturating_add(queued_for));
+        } else if attempt == Attempt::Skipped {
+            self.skipped.fetch_add(1, Relaxed);
         } else {
             self.errors.fetch_add(1, Relaxed);
         }
@@ -75,9 +81,9 @@ impl Meter {
     }
 
     pub(crate) fn take(&self) -> Tally {
-        let [delivered, errors, calls, total_us, max_us] =
-            [&self.delivered, &self.errors, &self.calls, &self.total_us, &self.max_us]
+        let [delivered, skipped, errors, calls, total_us, max_us] =
+            [&self.delivered, &self.skipped, &self.errors, &self.calls, &self.total_us, &self.max_us]
                 .map(|sum| sum.swap(0, Relaxed));
-        Tally { delivered, errors, calls, total_us, max_us }
+        Tally { delivered, skipped, errors, calls, total_us, max_us }
     }
 }

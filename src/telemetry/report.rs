@@ -20,6 +20,8 @@ pub struct Activity {
     pub errors_per_second: f64,
     /// Records delivered in the last five minutes.
     pub delivered: u64,
+    /// The records that were completed in that time without being sent, as by a route's filter.
+    pub skipped: u64,
     /// Unsuccessful attempts in the last five minutes.
     pub errors: u64,
     /// The average duration of a call in the last five minutes.
@@ -85,6 +87,7 @@ pub(crate) struct HandlerReport {
 #[serde(default)]
 pub(crate) struct Tally {
     pub(crate) delivered: u64,
+    pub(crate) skipped: u64,
     pub(crate) errors: u64,
     pub(crate) calls: u64,
     pub(crate) total_us: u64,
@@ -94,6 +97,7 @@ pub(crate) struct Tally {
 impl Tally {
     fn add(&mut self, other: &Self) {
         self.delivered = self.delivered.saturating_add(other.delivered);
+        self.skipped = self.skipped.saturating_add(other.skipped);
         self.errors = self.errors.saturating_add(other.errors);
         self.calls = self.calls.saturating_add(other.calls);
         self.total_us = self.total_us.saturating_add(other.total_us);
@@ -161,7 +165,15 @@ impl Activity {
         }
         let average = sum.total_us.checked_div(sum.calls).map(Duration::from_micros);
         let max = average.map(|_| Duration::from_micros(sum.max_us));
-        Self { per_second, errors_per_second, delivered: sum.delivered, errors: sum.errors, average, max }
+        Self {
+            per_second,
+            errors_per_second,
+            delivered: sum.delivered,
+            skipped: sum.skipped,
+            errors: sum.errors,
+            average,
+            max,
+        }
     }
 }
 
@@ -172,7 +184,7 @@ mod tests {
     #[test]
     fn calls_leave_the_window_without_another_report() {
         let (mut report, minute) = (HandlerReport::default(), Duration::from_secs(60));
-        let call = |us| Tally { delivered: 1, errors: 0, calls: 1, total_us: us, max_us: us };
+        let call = |us| Tally { delivered: 1, skipped: 0, errors: 0, calls: 1, total_us: us, max_us: us };
         let outdated = [call(30), call(10), Tally::default(), Tally::default()]
             .map(|tally| report.advance(minute, tally));
         assert_eq!(outdated, [true, true, true, false]);

@@ -37,6 +37,12 @@ macro_rules! failures {
                 errors_of_the_records_do_not_open_the_circuit
                 attempts_count_again_after_max_unavailable
             }
+            operating {
+                waiting_and_delayed_records_are_retried_or_discarded_now
+                no_call_starts_after_an_erasure_during_a_drain
+                a_retry_probes_an_open_circuit
+                a_record_that_was_not_sent_is_reported_as_skipped
+            }
             crowds {
                 repairs_are_noticed_among_many_blocked_keys
             }

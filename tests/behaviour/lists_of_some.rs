@@ -81,6 +81,7 @@ macro_rules! on_servers {
                 a_deadlock_in_the_handler_counts_no_attempt
                 a_deadlock_reported_as_text_is_an_ordinary_failure
             }
+            operating { ages_do_not_count_from_scheduling }
             on_connect {
                 workers_run_what_the_pool_runs_after_it_has_connected
                 a_pool_that_leads_elsewhere_is_reported

@@ -53,6 +53,7 @@ mod mistakes;
 mod nested;
 mod notifications;
 mod on_connect;
+mod operating;
 mod options;
 mod ordering;
 mod outages;

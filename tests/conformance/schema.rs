@@ -219,7 +219,17 @@ pub(crate) async fn fallbacks_are_marked_from_version_8_on<T: SqlTarget>(outbox:
     let older = made_by_hand(outbox, 7).await;
     let mut worker = older.join().await.over(older.store_that(Completed::Archive));
     for (id, marked) in older.schedule_keys(&["a", "b"]).await.into_iter().zip([false, true]) {
-        assert_eq!(worker.settle([(id, 0, Change::CompleteByFallback { resume: false })]).await.applied, 1);
+        assert_eq!(
+            worker
+                .settle([(
+                    id,
+                    0,
+                    Change::CompleteUndelivered { how: keylane::inner::Undelivered::Fallback, resume: false }
+                )])
+                .await
+                .applied,
+            1
+        );
         assert_eq!(older.store.history(History::Archive, id - 1, 1).await.unwrap()[0].by_fallback, marked);
         older.store.migrate().await.unwrap();
     }

@@ -90,6 +90,7 @@ pub(crate) struct Opened {
     pub(crate) token: CancellationToken,
     /// The database, if it is SQLite.
     pub(crate) file: Option<PathBuf>,
+    pub(crate) has_password_source: bool,
 }
 
 struct On<DB: Database> {
@@ -123,7 +124,13 @@ impl Opened {
                 Arc::new(on((pool, None), config, handlers, &token).await?)
             }
         };
-        Ok(Self { shard: shard.name.clone(), outbox, token, file })
+        Ok(Self {
+            shard: shard.name.clone(),
+            outbox,
+            token,
+            file,
+            has_password_source: shard.password.is_some(),
+        })
     }
 
     /// An outbox without handlers that follows the primary.

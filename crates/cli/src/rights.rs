@@ -1,7 +1,7 @@
 //! Checks the tables of an outbox: whether the user has the rights of workers, by statements that change nothing, and
 //! which handlers are listed.
 
-use keylane::{Config, sqlx};
+use keylane::{Config, admin::Rights, sqlx};
 #[cfg(feature = "relay")]
 use keylane_message::Route;
 
@@ -36,24 +36,55 @@ const HASH_FUNCTIONS: &[&str] = &[
 ///
 /// # Errors
 /// A statement has failed for another reason, which granting would not fix.
-pub(crate) async fn missing(outbox: &dyn AnyOutbox, config: &Config) -> Result<Option<String>, sqlx::Error> {
-    for (table, column) in TABLES {
-        let table = name(outbox, config, table);
-        let statements = [
-            format!("SELECT {column} FROM {table} WHERE 1 = 0"),
-            format!("INSERT INTO {table} SELECT * FROM {table} WHERE 1 = 0"),
-            format!("UPDATE {table} SET {column} = {column} WHERE 1 = 0"),
-            format!("DELETE FROM {table} WHERE 1 = 0"),
-        ];
-        for statement in statements {
-            let verb: String = statement.chars().take_while(|c| *c != ' ').collect();
-            match outbox.try_statement(statement).await {
-                Err(error) if is_denied(&error) => return Ok(Some(format!("{verb} on {table}: {error}"))),
-                tried => tried?,
+pub(crate) async fn missing(outbox: &dyn AnyOutbox, config: &Config) -> Result<Option<Missing>, sqlx::Error> {
+    let (grants, mut optional) = (outbox.grant_script(Rights::Worker, ""), None);
+    let lines = grants
+        .lines()
+        .filter_map(|line| line.strip_prefix("GRANT ")?.split(" TO ").next()?.split_once(" ON "));
+    let privileges = lines.flat_map(|(verbs, objects)| {
+        objects.split(", ").flat_map(move |object| verbs.split(", ").map(move |verb| (verb, object)))
+    });
+    for (verb, object) in Vec::from_iter(privileges) {
+        let own_name = object.rsplit([' ', '.']).next().unwrap_or_default();
+        let short = own_name.strip_prefix(&config.table_prefix).unwrap_or_default();
+        let (table, listed) = (name(outbox, config, short), TABLES.iter().find(|(table, _)| *table == short));
+        let column = listed.map_or(if short == "key" { "record_key" } else { "id" }, |(_, column)| column);
+        let kind = object.split_once(' ').map(|(kind, _)| kind);
+        // The queries return a row if the privilege is missing. The other statements fail then.
+        let trial = match (kind, verb) {
+            (Some("SCHEMA"), _) => {
+                format!("SELECT '' WHERE NOT has_schema_privilege('{own_name}', '{verb}')")
             }
+            (Some("SEQUENCE"), _) => {
+                format!("SELECT '' WHERE NOT has_sequence_privilege('{table}', '{verb}')")
+            }
+            (Some(_), _) => format!(
+                "SELECT '' FROM DUAL WHERE NOT EXISTS (SELECT 1 FROM information_schema.routines WHERE routine_name = '{own_name}')"
+            ),
+            (None, "SELECT") => format!("SELECT {column} FROM {table} WHERE 1 = 0"),
+            (None, "INSERT") => format!("INSERT INTO {table} SELECT * FROM {table} WHERE 1 = 0"),
+            (None, "UPDATE") => format!("UPDATE {table} SET {column} = {column} WHERE 1 = 0"),
+            (None, _) => format!("DELETE FROM {table} WHERE 1 = 0"),
+        };
+        let text = match outbox.texts(trial).await {
+            Err(error) if is_denied(&error) => format!("{verb} on {table}: {error}"),
+            Ok(rows) if rows.is_empty() => continue,
+            Ok(_) => format!("{verb} on {object}"),
+            Err(error) => return Err(error),
+        };
+        if listed.is_some() {
+            return Ok(Some(Missing { text, stops_workers: true }));
         }
+        optional.get_or_insert(Missing { text, stops_workers: false });
     }
-    Ok(None)
+    Ok(optional)
+}
+
+/// A privilege that `keylane grants worker` prints, and this user lacks.
+pub(crate) struct Missing {
+    pub(crate) text: String,
+    /// Otherwise only some features need it, or the checks at the start have already failed.
+    pub(crate) stops_workers: bool,
 }
 
 fn is_denied(error: &sqlx::Error) -> bool {

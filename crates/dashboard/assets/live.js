@@ -77,3 +77,6 @@ async function poll(toggle, warning) {
 const button = document.getElementById("live");
 const offline = document.getElementById("offline");
 if (button && offline) void poll(button, offline);
+
+// On a narrow screen the tabs scroll, and the current one may be out of view.
+document.querySelector("#tabs [aria-current]")?.scrollIntoView({ block: "nearest", inline: "center" });

@@ -93,6 +93,7 @@ impl Page {
             "failures": format::count(overview.backlog.failed),
             "dead_letters": format::count(overview.dead_letters),
         }));
+        view["frame"]["handlers"] = overview.handlers.iter().map(|handler| handler.id.as_str()).collect();
         templates::render(template, &view)
     }
 

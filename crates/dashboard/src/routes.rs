@@ -14,7 +14,7 @@ use axum::{
 };
 
 use crate::{
-    actions::{bulk, cluster, repair, replace},
+    actions::{bulk, cluster, erase, repair, replace},
     page::{App, Page},
     pages::{failures, keys, record, records, status},
     problem::Problem,
@@ -52,6 +52,7 @@ pub(crate) fn router(app: Arc<App>) -> Router {
         .route("/repair", get(repair::confirm).post(repair::apply))
         .route("/replace", get(replace::edit).post(replace::apply))
         .route("/bulk", get(bulk::confirm).post(bulk::apply))
+        .route("/erase", get(erase::confirm).post(erase::apply))
         .route("/pause", get(cluster::confirm_pause).post(cluster::pause))
         .route("/drain", get(cluster::confirm_drain).post(cluster::drain))
         .route("/style.css", asset("text/css; charset=utf-8", STYLE))

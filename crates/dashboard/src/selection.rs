@@ -2,7 +2,7 @@
 
 use keylane::{
     RecordId,
-    admin::{Admin, DeadLetter, FailureSummary, Failures, Filter, RecordDetail},
+    admin::{Admin, DeadLetter, FailureSummary, Failures, Filter, RecordDetail, Stage},
 };
 use serde::{Deserialize, Serialize};
 
@@ -27,6 +27,8 @@ pub(crate) struct Selection {
     pub(crate) handler: String,
     key: String,
     group: String,
+    /// A state of the page Records. Without one, failures are meant.
+    pub(crate) state: String,
 }
 
 impl Selection {
@@ -50,9 +52,35 @@ impl Selection {
         format!("dead={}&handler={}&key={}", self.dead, query_value(&self.handler), query_value(&self.key))
     }
 
+    /// The page that lists these records.
+    pub(crate) fn list(&self) -> String {
+        match &*self.state {
+            "" => format!("failures?{}", self.query()),
+            state => format!("records?state={}&{}", query_value(state), self.query()),
+        }
+    }
+
     /// Returns the matching failures in id order, and whether the read reached [`MAX_FAILURES`].
     pub(crate) async fn failures(&self, admin: &Admin) -> Result<(Vec<FailureSummary>, bool), Problem> {
-        let mut failures = admin.failures(self.table(), &self.filter(), 0, MAX_FAILURES).await?;
+        self.failures_after(admin, 0).await
+    }
+
+    pub(crate) async fn failures_after(
+        &self,
+        admin: &Admin,
+        after: RecordId,
+    ) -> Result<(Vec<FailureSummary>, bool), Problem> {
+        let waiting =
+            [Stage::Retrying, Stage::Scheduled].into_iter().find(|stage| stage.as_str() == self.state);
+        let mut failures = match waiting {
+            Some(stage) if !self.dead => {
+                admin.records(stage, &self.filter(), after, MAX_FAILURES).await?.items
+            }
+            None if ["", "failed"].contains(&&*self.state) => {
+                admin.failures(self.table(), &self.filter(), after, MAX_FAILURES).await?
+            }
+            _ => return Err(Problem::invalid("The state must be failed, retrying or scheduled.")),
+        };
         let capped = failures.len() == MAX_FAILURES;
         failures.retain(|failure| self.group.is_empty() || failure.is_in_group(&self.group));
         Ok((failures, capped))

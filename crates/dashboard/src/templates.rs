@@ -23,6 +23,7 @@ static ENVIRONMENT: LazyLock<Result<Environment<'static>, Error>> = LazyLock::ne
     });
     let sources = embed![
         "bulk.html",
+        "erase.html",
         "drain.html",
         "event.html",
         "failures.html",

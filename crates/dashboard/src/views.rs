@@ -23,6 +23,7 @@ pub(crate) fn activity(activity: &Activity) -> Value {
     json!({
         "per_second": format::rate(activity.per_second),
         "errors_per_second": format::rate(activity.errors_per_second),
+        "skipped": format::number(activity.skipped),
         "delivered": format::number(activity.delivered),
         "errors": format::number(activity.errors),
         "average": activity.average.map(format::duration),
@@ -34,32 +35,35 @@ pub(crate) fn activity(activity: &Activity) -> Value {
 pub(crate) fn explanation(explanation: &Explanation, options: &str) -> Value {
     let reason = explanation.reason;
     let repairable = matches!(reason, Reason::Failed | Reason::Unroutable | Reason::Undecodable);
+    let waits = reason == Reason::Delayed
+        || reason == Reason::Retrying && explanation.blocked_by == explanation.record;
     json!({
-        "record": explanation.record,
-        "handler": explanation.handler.as_deref(),
-        "reason": reason.as_str().replace('_', " "),
-        "tone": match reason {
-            _ if repairable => "bad",
-            Reason::NoOwner | Reason::DeadLetter => "bad",
-            Reason::BehindFailed | Reason::Retrying | Reason::Rollout | Reason::Paused => "warn",
-            Reason::Delivered => "good",
-            _ => "info",
-        },
-        "repairable": repairable && explanation.blocked_by == explanation.record,
-        "blocked_by": explanation.blocked_by,
-        "error": explanation.error,
-        "message": explanation.message,
-        "remedy": explanation.remedy.as_ref().map(|remedy| format!("{remedy}{options}")),
-        "key": &*explanation.key,
-        "held": explanation.held,
-        "scheduled_at": explanation.age.map(format::time_ago),
-        "blocked_since": explanation.blocked_for.map(format::time_ago),
-        "link": match reason {
-            // An archived record has no page.
-            Reason::Delivered => None,
-            _ => explanation.record.map(|id| format!("record?id={id}&dead={}", reason == Reason::DeadLetter)),
-        },
-    })
+    "waits": waits,
+           "record": explanation.record,
+           "handler": explanation.handler.as_deref(),
+           "reason": reason.as_str().replace('_', " "),
+           "tone": match reason {
+               _ if repairable => "bad",
+               Reason::NoOwner | Reason::DeadLetter => "bad",
+               Reason::BehindFailed | Reason::Retrying | Reason::Rollout | Reason::Paused => "warn",
+               Reason::Delivered => "good",
+               _ => "info",
+           },
+           "repairable": waits || repairable && explanation.blocked_by == explanation.record,
+           "blocked_by": explanation.blocked_by,
+           "error": explanation.error,
+           "message": explanation.message,
+           "remedy": explanation.remedy.as_ref().map(|remedy| format!("{remedy}{options}")),
+           "key": &*explanation.key,
+           "held": explanation.held,
+           "scheduled_at": explanation.age.map(format::time_ago),
+           "blocked_since": explanation.blocked_for.map(format::time_ago),
+           "link": match reason {
+               // An archived record has no page.
+               Reason::Delivered => None,
+               _ => explanation.record.map(|id| format!("record?id={id}&dead={}", reason == Reason::DeadLetter)),
+           },
+       })
 }
 
 pub(crate) fn group(group: &ErrorGroup) -> Value {

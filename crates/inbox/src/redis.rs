@@ -142,6 +142,15 @@ impl<C: ConnectionLike + Clone> RedisInbox<C> {
     ) -> Result<(String, u64), RedisError> {
         let (mut call, mut connection) = (STEP.key(key), self.connection.clone());
         call.arg(step).arg(token).arg(ttl.as_millis().to_string());
-        timeout(self.lease / 3, call.invoke_async(&mut connection)).await.map_err(std::io::Error::from)?
+        let result = timeout(self.lease / 3, call.invoke_async(&mut connection))
+            .await
+            .map_err(std::io::Error::from)?;
+        // A manager would stay on a demoted primary until that hangs up. Other connections might never reconnect.
+        let is_demoted =
+            result.as_ref().is_err_and(|error: &RedisError| error.to_string().contains("read only replica"));
+        if is_demoted && std::any::type_name::<C>() == std::any::type_name::<ConnectionManager>() {
+            drop(timeout(self.lease / 3, redis::cmd("QUIT").exec_async(&mut connection)).await);
+        }
+        result
     }
 }

@@ -1,10 +1,18 @@
 //! The region, the endpoint and the credentials.
 
-use std::fmt;
+use std::{
+    fmt,
+    time::{Duration, SystemTime},
+};
 
 use aws_config::{BehaviorVersion, Region, SdkConfig, retry::RetryConfig};
+use aws_credential_types::provider::{error::CredentialsError, future};
 use aws_sdk_sqs::config::{Credentials, ProvideCredentials, SharedCredentialsProvider, SharedHttpClient};
-use aws_smithy_http_client::tls::{Provider, rustls_provider::CryptoMode};
+use aws_smithy_http_client::{
+    Connector,
+    proxy::ProxyConfig,
+    tls::{Provider, rustls_provider::CryptoMode},
+};
 use keylane_sink::{ConfigError, SendError};
 
 use crate::fault::chain;
@@ -30,7 +38,7 @@ impl fmt::Debug for Aws {
 
 impl Aws {
     /// Uses the SDK's default chains for the region and the credentials: environment variables, profiles, web identity,
-    /// and the container's or instance's role. They are read on first use.
+    /// and the container's or instance's role. Credentials without an expiry are read again twice a minute.
     pub fn from_env() -> Self {
         Self::default()
     }
@@ -74,7 +82,14 @@ impl Aws {
         };
         let mut config = base.to_builder().retry_config(RetryConfig::disabled());
         config.set_region(self.region.clone().or_else(|| base.region().cloned()));
-        config.set_credentials_provider(self.credentials.clone().or_else(|| base.credentials_provider()));
+        let chain = match self.given {
+            Some(_) => base.credentials_provider(),
+            None => Some(SharedCredentialsProvider::new(Reloaded(Self {
+                region: base.region().cloned(),
+                ..self.clone()
+            }))),
+        };
+        config.set_credentials_provider(self.credentials.clone().or(chain));
         config.set_http_client(Some(base.http_client().unwrap_or_else(https)));
         // A client panics without one.
         config.set_behavior_version(Some(base.behavior_version().unwrap_or_else(BehaviorVersion::latest)));
@@ -104,8 +119,37 @@ impl Aws {
     }
 }
 
+/// The default chain reads its files only once, so it is built anew whenever the credentials have expired.
+#[derive(Debug)]
+struct Reloaded(Aws);
+
+/// For credentials without an expiry. The SDK asks again up to ten seconds earlier.
+const ASSUMED_LIFETIME: Duration = Duration::from_secs(30);
+
+impl ProvideCredentials for Reloaded {
+    fn provide_credentials<'a>(&'a self) -> future::ProvideCredentials<'a>
+    where
+        Self: 'a,
+    {
+        future::ProvideCredentials::new(async {
+            let chain = self.0.load_chains().await.credentials_provider();
+            let mut credentials =
+                chain.ok_or_else(CredentialsError::not_loaded_no_source)?.provide_credentials().await?;
+            credentials.expiry_mut().get_or_insert_with(|| SystemTime::now() + ASSUMED_LIFETIME);
+            Ok(credentials)
+        })
+    }
+}
+
+/// Only a connector takes the proxy variables.
 fn https() -> SharedHttpClient {
-    aws_smithy_http_client::Builder::new().tls_provider(Provider::Rustls(CryptoMode::Ring)).build_https()
+    aws_smithy_http_client::Builder::new().build_with_connector_fn(|settings, components| {
+        let mut connector = Connector::builder().proxy_config(ProxyConfig::from_env());
+        connector
+            .set_connector_settings(settings.cloned())
+            .set_sleep_impl(components.and_then(|it| it.sleep_impl()));
+        connector.tls_provider(Provider::Rustls(CryptoMode::Ring)).build()
+    })
 }
 
 /// Whether the chain yields credentials. Only a request shows whether they are valid.

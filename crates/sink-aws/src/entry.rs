@@ -25,7 +25,7 @@ pub(crate) struct Entry {
 impl Entry {
     pub(crate) fn of(
         position: usize,
-        Outgoing { record, message, .. }: &Outgoing<'_>,
+        outgoing @ Outgoing { record, message, .. }: &Outgoing<'_>,
     ) -> Result<Self, SendError> {
         let is_fifo = message.target.ends_with(".fifo");
         let content_type = message.headers.iter().find(|(name, _)| name == "content-type");
@@ -35,7 +35,7 @@ impl Entry {
             body: body(&message.body, content_type)?,
             attributes: attributes(message.headers.iter().map(|(name, value)| (&**name, &**value))),
             group: is_fifo.then(|| group(&message.key)),
-            deduplication_id: is_fifo.then(|| record.delivery.event_id.to_string()),
+            deduplication_id: is_fifo.then(|| outgoing.deduplication_id()),
         };
         match entry.size() {
             ..=MESSAGE_BYTES => Ok(entry),

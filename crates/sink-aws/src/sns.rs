@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use aws_config::SdkConfig;
 use aws_sdk_sns::{
-    Client,
+    Client, config,
     error::BuildError,
     types::{MessageAttributeValue, PublishBatchRequestEntry},
 };
@@ -83,11 +83,26 @@ impl Connection for SnsConnection {
     }
 
     async fn probe(&mut self, topic: &str) -> Result<String, SendError> {
-        let found = self.shared.client.get_topic_attributes().topic_arn(topic).send().await;
+        let found = self
+            .shared
+            .client
+            .get_topic_attributes()
+            .topic_arn(topic)
+            .customize()
+            .config_override(in_region(topic))
+            .send()
+            .await;
         found.map_err(|error| Fault::from(error).classify(true))?;
         Ok(if topic.ends_with(".fifo") { "a FIFO topic" } else { "a standard topic, which keeps no order" }
             .to_owned())
     }
+}
+
+fn in_region(topic: &str) -> config::Builder {
+    let region = topic.split(':').nth(3).filter(|region| !region.is_empty());
+    region
+        .into_iter()
+        .fold(config::Builder::new(), |config, region| config.region(config::Region::new(region.to_owned())))
 }
 
 fn request_entry(entry: &Entry) -> Result<PublishBatchRequestEntry, BuildError> {
@@ -113,7 +128,12 @@ impl Service for Shared {
     async fn send(&self, topic: &str, entries: &[Entry]) -> Result<Outcomes, Fault> {
         let entries = entries.iter().map(request_entry).collect::<Result<_, _>>()?;
         let request = self.client.publish_batch().topic_arn(topic);
-        let response = request.set_publish_batch_request_entries(Some(entries)).send().await?;
+        let response = request
+            .set_publish_batch_request_entries(Some(entries))
+            .customize()
+            .config_override(in_region(topic))
+            .send()
+            .await?;
         let sent = response.successful().iter().filter_map(|entry| Some((entry.id.clone()?, Ok(()))));
         let failed = response.failed().iter();
         let failed = failed.map(|entry| {

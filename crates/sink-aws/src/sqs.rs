@@ -7,7 +7,7 @@ use std::{
 
 use aws_config::SdkConfig;
 use aws_sdk_sqs::{
-    Client,
+    Client, config,
     error::BuildError,
     types::{MessageAttributeValue, SendMessageBatchRequestEntry},
 };
@@ -97,7 +97,12 @@ impl Connection for SqsConnection {
     async fn probe(&mut self, queue: &str) -> Result<String, SendError> {
         let (account, name) = parse(queue);
         let request = self.shared.client.get_queue_url().queue_name(name);
-        let found = request.set_queue_owner_aws_account_id(account.map(str::to_owned)).send().await;
+        let found = request
+            .set_queue_owner_aws_account_id(account.map(str::to_owned))
+            .customize()
+            .config_override(in_region(queue))
+            .send()
+            .await;
         found.map_err(|error| Fault::from(error).classify(true))?;
         Ok(if name.ends_with(".fifo") { "a FIFO queue" } else { "a standard queue, which keeps no order" }
             .to_owned())
@@ -115,6 +120,21 @@ fn request_entry(entry: &Entry) -> Result<SendMessageBatchRequestEntry, BuildErr
         built = built.message_attributes(name, value);
     }
     built.build()
+}
+
+/// SQS ignores the host of a queue's URL, and would use the queue of that name in the region of the request.
+fn in_region(queue: &str) -> config::Builder {
+    let host = queue.split_once("://").and_then(|(_, rest)| rest.split('/').next()).unwrap_or_default();
+    let region = Vec::from_iter(host.split('.')).windows(3).find_map(|labels| match *labels {
+        ["sqs" | "sqs-fips", region, "amazonaws" | "api" | "vpce"] | [region, "queue", "amazonaws"] => {
+            Some(region)
+        }
+        ["queue", "amazonaws", "com"] => Some("us-east-1"),
+        _ => None,
+    });
+    region
+        .into_iter()
+        .fold(config::Builder::new(), |config, region| config.region(config::Region::new(region.to_owned())))
 }
 
 /// The account and the name in a queue's URL, or a bare name.
@@ -159,7 +179,8 @@ impl Service for Shared {
     async fn send(&self, queue: &str, entries: &[Entry]) -> Result<Outcomes, Fault> {
         let entries = entries.iter().map(request_entry).collect::<Result<_, _>>()?;
         let request = self.client.send_message_batch().queue_url(self.url(queue).await?);
-        let response = request.set_entries(Some(entries)).send().await?;
+        let response =
+            request.set_entries(Some(entries)).customize().config_override(in_region(queue)).send().await?;
         let sent = response.successful().iter().map(|entry| (entry.id.clone(), Ok(())));
         let failed = response.failed().iter();
         let failed = failed.map(|entry| {

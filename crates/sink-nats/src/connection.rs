@@ -160,7 +160,7 @@ impl Connection for NatsConnection {
     }
 }
 
-fn headers(Outgoing { record, message, .. }: &Outgoing<'_>) -> Result<HeaderMap, SendError> {
+fn headers(outgoing @ Outgoing { message, .. }: &Outgoing<'_>) -> Result<HeaderMap, SendError> {
     let mut headers = HeaderMap::new();
     for (name, value) in &message.headers {
         // These are commands to the server: `Nats-Rollup`, for one, purges a stream.
@@ -170,7 +170,7 @@ fn headers(Outgoing { record, message, .. }: &Outgoing<'_>) -> Result<HeaderMap,
         }
     }
     // A stream deduplicates across its subjects, and would drop an event that is also routed to a second one.
-    headers.insert(NATS_MESSAGE_ID, format!("{}:{}", record.delivery.event_id, message.target));
+    headers.insert(NATS_MESSAGE_ID, format!("{}:{}", outgoing.deduplication_id(), message.target));
     Ok(headers)
 }
 

@@ -3,7 +3,10 @@
 use std::{
     collections::HashMap,
     hash::{BuildHasher, RandomState},
-    sync::{Mutex, MutexGuard, PoisonError},
+    sync::{
+        Mutex, MutexGuard, PoisonError,
+        atomic::{AtomicU64, Ordering::SeqCst},
+    },
 };
 
 use tokio::time::Instant;
@@ -25,9 +28,18 @@ pub(crate) struct Pauses {
     by_url: Mutex<HashMap<u64, Pause>>,
     /// URLs are kept as hashes, which bounds their size.
     hasher: RandomState,
+    retries: AtomicU64,
 }
 
 impl Pauses {
+    /// An operator's retry ends all pauses.
+    pub(crate) fn follow_retries(&self, retries: u64) {
+        let mut by_url = self.by_url();
+        if self.retries.fetch_max(retries, SeqCst) < retries {
+            by_url.clear();
+        }
+    }
+
     pub(crate) fn of(&self, url: &str, now: Instant) -> Option<Pause> {
         self.by_url().get(&self.hasher.hash_one(url)).filter(|pause| pause.until > now).cloned()
     }

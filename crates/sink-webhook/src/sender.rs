@@ -50,6 +50,7 @@ impl Sender {
         message: Message<'_>,
         found: Option<&Endpoint>,
     ) -> Result<Prepared, HandlerError> {
+        self.pauses.follow_retries(record.delivery.operator_retries());
         let rejected = |error: SendError| error.told(Duration::ZERO);
         let (url, secrets, headers) = match found {
             Some(Endpoint { url, secrets, headers }) => (url.clone(), secrets, headers),

@@ -64,6 +64,19 @@ pub struct Outgoing<'a> {
 }
 
 impl<'a> Outgoing<'a> {
+    /// The id for a broker's deduplication: that of the event. A replay or a dead letter is no repeat of its event, so
+    /// its id also names its record.
+    pub fn deduplication_id(&self) -> String {
+        let delivery = &self.record.delivery;
+        if self.message.headers.iter().any(|(name, _)| name == "keylane-error") {
+            format!("{}:{}:failed", delivery.event_id, delivery.id)
+        } else if delivery.headers.contains_key("keylane-replay") {
+            format!("{}:{}", delivery.event_id, delivery.id)
+        } else {
+            delivery.event_id.to_string()
+        }
+    }
+
     /// Pairs a message with its record.
     pub fn new(record: &'a Record, message: Message<'a>) -> Self {
         Self { record, message }

@@ -12,6 +12,7 @@ use crate::{
     },
     model::record::Record,
     partition::PartitionSet,
+    state::requests,
     store::Handlers,
     telemetry::Signal,
 };
@@ -29,9 +30,17 @@ impl Dispatcher {
             groups: Arc::clone(groups),
             probe: circuits.seek(|id| self.paused.is_by_operator(id)).map(|it| (it, ownership.owned())),
         };
-        let store = Arc::clone(store);
+        let (store, ownership, known) = (Arc::clone(store), ownership.clone(), self.changes);
         Some(Task::start(async move {
             let result = fetch(&*store, &request, &selection).await;
+            let is_outdated = match result.cluster_changes {
+                Some(changes) => known.is_some_and(|known| known != changes),
+                None => result.records.len() < request.limit && requests::may_be_retried(&result.records),
+            };
+            requests::stamp(&*store, &ownership, &result.records, is_outdated).await;
+            if let Some((_, Some(probe))) = &result.probe {
+                probe.delivery.destination.set_retries(ownership.retries());
+            }
             (request, result)
         }))
     }

@@ -15,7 +15,7 @@ use crate::{
         signals::{ERROR_LIMIT_BYTES, failed},
     },
     handler::{Entry, Failure, FailureKind, HandlerError},
-    model::record::{Change, Record},
+    model::record::{Change, Record, Undelivered},
     rules::{
         lease,
         lifecycle::{self, Step},
@@ -81,6 +81,7 @@ pub(super) async fn decide(
         }
     }
     let attempt = match step {
+        Step::Complete if result.is_ok() && record.delivery.destination.get().is_none() => Attempt::Skipped,
         Step::Complete if result.is_ok() => Attempt::Delivered,
         Step::Complete | Step::Fallback => Attempt::Fallback,
         Step::Retry { .. } => Attempt::Retry,
@@ -92,8 +93,9 @@ pub(super) async fn decide(
     report(record, failures, step, &error, entry, context);
     track_wait(record, step, (waiting.unwrap_or(Waiting::Retry), &error), policy.unavailable_alarm, context);
     let change = lifecycle::change(step, stops_lane, entry.lane_rules, &error);
-    let by_fallback = Change::CompleteByFallback { resume: stops_lane };
-    Outcome::of(change.filter(|_| attempt != Attempt::Fallback).unwrap_or(by_fallback))
+    let how = if attempt == Attempt::Skipped { Undelivered::Skipped } else { Undelivered::Fallback };
+    let change = change.filter(|_| !matches!(attempt, Attempt::Fallback | Attempt::Skipped));
+    Outcome::of(change.unwrap_or(Change::CompleteUndelivered { how, resume: stops_lane }))
 }
 
 /// Whether a call has timed out after it lost time to a suspension, which is not its failure.
@@ -255,7 +257,7 @@ mod tests {
     }
 
     fn is_completed(ended: (bool, Outcome)) -> bool {
-        matches!(ended, (true, Outcome::Changed(it)) if *it == Change::CompleteByFallback { resume: false })
+        matches!(ended, (true, Outcome::Changed(it)) if *it == Change::CompleteUndelivered { how: Undelivered::Fallback, resume: false })
     }
 
     fn drain(ownership: &Ownership) {

@@ -77,7 +77,7 @@ impl ExecContext {
         }
         if matches!(attempt, Attempt::Fallback | Attempt::Failed) {
             self.circuits.forget(entry, record);
-        } else if attempt == Attempt::Delivered {
+        } else if matches!(attempt, Attempt::Delivered | Attempt::Skipped) {
             self.circuits.succeeded(entry, record, started);
             // The subscriber is the user's code.
             let _ = caught(|| {

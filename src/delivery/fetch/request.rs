@@ -47,7 +47,7 @@ pub(in crate::delivery) struct FetchRequest {
     /// The generations of the partitions in `stops`.
     pub(super) generations: Vec<(Partition, Generation)>,
     pub(in crate::delivery) skip: Vec<RecordId>,
-    pub(super) limit: usize,
+    pub(in crate::delivery) limit: usize,
     /// The most payload bytes.
     pub(super) bytes: usize,
     /// A group goes by its first member.

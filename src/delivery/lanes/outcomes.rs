@@ -184,10 +184,12 @@ impl Lanes {
     /// Applies a durable change to its lane.
     fn lane_settled(&mut self, lane: LaneId, id: RecordId, change: &Change, releasing: bool) {
         match change {
-            Change::Complete | Change::CompleteByFallback { resume: false } | Change::StopRelease { .. } => {}
+            Change::Complete
+            | Change::CompleteUndelivered { resume: false, .. }
+            | Change::StopRelease { .. } => {}
             Change::Resume
             | Change::CompleteAndResume
-            | Change::CompleteByFallback { resume: true }
+            | Change::CompleteUndelivered { resume: true, .. }
             | Change::Fail { lane: OnFailure::Continue, .. } => {
                 // Two lists of stops may have asked for the same resume. When the second is durable, the lane
                 // may go on already, or the record may have stopped it again, with a write that is not

@@ -64,6 +64,7 @@ struct Breaker {
     observers: Observers,
     alarms: Targets,
     clock: Clock,
+    ownership: Ownership,
 }
 
 /// Identifies a record even if its id is given out again.
@@ -94,6 +95,7 @@ impl Circuits {
                 observers: observers.clone(),
                 alarms: ownership.vitals().targets().clone(),
                 clock: ownership.clock(),
+                ownership: ownership.clone(),
             })
         };
         Self(registry.entries().map(breaker).collect())
@@ -224,6 +226,7 @@ impl Breaker {
         };
         let (now, before) = (self.clock.now(), outage(target));
         target.purge(now);
+        target.follow_retries(self.ownership.retries(), now);
         let result = change(target, now);
         self.is_clean.store(target.is_clean(), Relaxed);
         self.is_at_rest.store(target.is_at_rest(), Relaxed);

@@ -26,21 +26,33 @@ impl Destination {
 /// The destination of a record's latest call, or `None` if that has not sent it. The handler writes it through a shared
 /// reference.
 #[derive(Default)]
-pub(crate) struct DestinationCell(AtomicU64);
+pub(crate) struct DestinationCell {
+    destination: AtomicU64,
+    /// The count of retries by operators when the record was fetched.
+    retries: AtomicU64,
+}
 
 impl DestinationCell {
+    pub(crate) fn retries(&self) -> u64 {
+        self.retries.load(Relaxed)
+    }
+
+    pub(crate) fn set_retries(&self, retries: u64) {
+        self.retries.store(retries, Relaxed);
+    }
+
     pub(crate) fn get(&self) -> Option<Destination> {
-        Some(self.0.load(Relaxed)).filter(|value| *value != NOT_SENT).map(Destination)
+        Some(self.destination.load(Relaxed)).filter(|value| *value != NOT_SENT).map(Destination)
     }
 
     pub(crate) fn set(&self, destination: Option<Destination>) {
-        self.0.store(destination.map_or(NOT_SENT, |destination| destination.0), Relaxed);
+        self.destination.store(destination.map_or(NOT_SENT, |destination| destination.0), Relaxed);
     }
 }
 
 impl Clone for DestinationCell {
     fn clone(&self) -> Self {
-        Self(self.0.load(Relaxed).into())
+        Self { destination: self.destination.load(Relaxed).into(), retries: self.retries().into() }
     }
 }
 

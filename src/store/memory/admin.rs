@@ -122,11 +122,12 @@ impl AdminStore for MemoryStore {
     }
 
     async fn repair_all(&self, ids: &[RecordId], repair: &Repair) -> Result<usize, StoreError> {
-        self.call("repair", |outbox, _| {
+        self.call("repair", |outbox, now| {
             let mut repaired = 0;
             for id in ids {
                 let failed = outbox.records.get(*id).is_some_and(|row| row.status == Status::Failed);
                 if failed && apply(outbox, *id, repair) {
+                    outbox.records.restart_wait(*id, now);
                     outbox.starts.remove(id);
                     outbox.resume_lane(*id);
                     repaired += 1;

@@ -135,8 +135,8 @@ impl Outbox {
         let failures = self.records.get(*id).map_or(0, |row| row.attempts);
         let written = match end {
             ClaimEnd::Complete => self.complete(*id, failures, completed, now),
-            ClaimEnd::CompleteByFallback => {
-                self.records.mark_fallback(*id);
+            ClaimEnd::CompleteUndelivered(how) => {
+                self.records.mark_undelivered(*id, *how);
                 self.complete(*id, failures, completed, now)
             }
             ClaimEnd::Release => self.records.change(*id, |row| {

@@ -21,6 +21,7 @@ mod letters;
 mod locks;
 mod lookahead;
 mod monitor;
+mod operator;
 mod outbox;
 mod pool;
 mod records;

@@ -13,7 +13,7 @@ use crate::{
     model::{
         instance::InstanceState,
         name::Name,
-        record::{Lane, RecordId, Status, StopReason},
+        record::{Lane, RecordId, Status, StopReason, Undelivered},
     },
     partition::Partition,
     store::{
@@ -44,7 +44,7 @@ impl MonitorStore for MemoryStore {
             for (_, row) in outbox.records.all().filter(|(_, row)| row.status != Status::Completed) {
                 let overdue = row.next_attempt.and_then(|at| now.checked_duration_since(at));
                 census.add(&row.new.handler, stage(row, overdue.is_some()), 1, overdue);
-                let age = now.saturating_duration_since(row.created);
+                let age = now.saturating_duration_since(row.waiting_since);
                 if row.status == Status::Pending {
                     census.add_head(&row.lane(), age);
                 } else if row.status == Status::Delayed && is_held(row) {
@@ -161,7 +161,7 @@ impl MonitorStore for MemoryStore {
                 lane: row.lane(),
                 event_id: row.new.event_id,
                 completed: at.map(|at| (now - at, micros(at))),
-                by_fallback: row.by_fallback,
+                by_fallback: row.undelivered == Some(Undelivered::Fallback),
             };
             page.map(of).collect()
         })
@@ -178,6 +178,7 @@ impl MonitorStore for MemoryStore {
                 };
                 let Some(mut new) = row.map(|row| row.new.clone()) else { continue };
                 new.dedup_key = None;
+                new.headers.insert("keylane-replay".to_owned(), "true".to_owned());
                 let id = outbox.draw_id();
                 outbox.records.insert(id, Row::pending(new, now));
                 count += 1;
@@ -204,9 +205,12 @@ fn add_undelivered(census: &mut Census, outbox: &Outbox, now: Instant) {
     for (id, row) in outbox.records.all() {
         if row.status == Status::Held {
             let stop = outbox.stopped_by.get(&row.lane());
-            oldest_held.entry(stop).or_insert(now.saturating_duration_since(row.created));
+            oldest_held.entry(stop).or_insert(now.saturating_duration_since(row.waiting_since));
         } else if row.status == Status::Delayed && row.attempts > 0 && !is_held(row) {
-            census.add_undelivered(state(outbox, id, now).and_then(|state| state.stall_without_lane()));
+            census.add_undelivered(state(outbox, id, now).and_then(|mut state| {
+                state.summary.age = now.saturating_duration_since(row.waiting_since);
+                state.stall_without_lane()
+            }));
         }
     }
     for (id, stop) in &outbox.lanes {

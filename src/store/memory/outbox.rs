@@ -68,6 +68,7 @@ pub(super) struct Outbox {
     /// How the records are delivered. Set by a process that starts in claimed mode.
     pub(super) mode: Mode,
     pub(super) paused: BTreeSet<Name>,
+    pub(super) requests: crate::store::Requests,
     /// The origin of times that are reported as numbers.
     pub(super) created: Instant,
     /// The last report of each worker, and the times of its first and last one.
@@ -114,6 +115,7 @@ impl Outbox {
             server,
             journal: Journal::default(),
             last_id: 0,
+            requests: Default::default(),
             paused: BTreeSet::new(),
             created: Instant::now(),
             reports: BTreeMap::new(),

@@ -13,7 +13,7 @@ use super::journal::{Journal, Written};
 use crate::{
     model::{
         instance::{Generation, InstanceId},
-        record::{Delivery, Lane, NewRecord, Record, RecordId, Status},
+        record::{Delivery, Lane, NewRecord, Record, RecordId, Status, Undelivered},
     },
     partition::{Partition, PartitionSet},
     store::RETURNED_BY_A_STEP,
@@ -31,7 +31,9 @@ pub(super) struct Row {
     /// The deadline.
     pub(super) expires: Option<Instant>,
     pub(super) completed: Option<Instant>,
-    pub(super) by_fallback: bool,
+    pub(super) undelivered: Option<Undelivered>,
+    /// From when alarms count.
+    pub(super) waiting_since: Instant,
     pub(super) last_error: Option<String>,
     /// The owner of the claim. The time of the next attempt is then the end of the lease.
     pub(super) lock_owner: Option<InstanceId>,
@@ -62,7 +64,8 @@ impl Row {
             next_attempt: None,
             expires: None,
             completed: None,
-            by_fallback: false,
+            undelivered: None,
+            waiting_since: created,
             last_error: None,
             lock_owner: None,
             lock_token: 0,
@@ -141,15 +144,21 @@ impl Rows {
     /// Changes a row and updates the indexes. Returns false if there is no such row.
     pub(super) fn change(&mut self, id: RecordId, change: impl FnOnce(&mut Row)) -> bool {
         let Some(mut row) = self.take(id) else { return false };
+        if let Some(due) = row.next_attempt.filter(|_| row.last_error.is_none() && row.lock_owner.is_none()) {
+            row.waiting_since = due.max(row.created);
+        }
         change(&mut row);
         self.journal.push(|| Written::Changed { id, status: Some(row.status), attempts: row.attempts });
         self.put(id, row);
         true
     }
 
-    /// Notes that a fallback completes this record.
-    pub(super) fn mark_fallback(&mut self, id: RecordId) {
-        self.rows.entry(id).and_modify(|row| row.by_fallback = true);
+    pub(super) fn mark_undelivered(&mut self, id: RecordId, how: Undelivered) {
+        self.rows.entry(id).and_modify(|row| row.undelivered = Some(how));
+    }
+
+    pub(super) fn restart_wait(&mut self, id: RecordId, now: Instant) {
+        self.rows.entry(id).and_modify(|row| row.waiting_since = now);
     }
 
     /// Claims a record for this owner. Returns the token of the claim.

@@ -34,9 +34,9 @@ impl Outbox {
             let (applied, goes_on) = match change {
                 Change::Complete => (self.complete(*id, *failures, completed, now), false),
                 Change::CompleteAndResume => (self.complete(*id, *failures, completed, now), true),
-                Change::CompleteByFallback { resume } => {
+                Change::CompleteUndelivered { how, resume } => {
                     if self.is_open(*id, *failures) {
-                        self.records.mark_fallback(*id);
+                        self.records.mark_undelivered(*id, *how);
                     }
                     (self.complete(*id, *failures, completed, now), *resume)
                 }

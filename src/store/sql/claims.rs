@@ -22,7 +22,7 @@ use super::{
 use crate::{
     model::{
         instance::InstanceId,
-        record::{RecordId, Status},
+        record::{RecordId, Status, Undelivered},
     },
     partition::{PARTITION_COUNT, Partition},
     rules::claim::Reading,
@@ -52,7 +52,7 @@ struct Sorted<'a> {
     /// Completed ids per token.
     completed: BTreeMap<i64, Vec<RecordId>>,
     /// Those of them that a fallback has completed.
-    by_fallback: Vec<RecordId>,
+    undelivered: Vec<(RecordId, Undelivered)>,
     /// Released ids per token.
     released: BTreeMap<i64, Vec<RecordId>>,
     failures: Vec<FailureRow<'a>>,
@@ -71,9 +71,9 @@ impl<'a> Sorted<'a> {
             };
             match end {
                 ClaimEnd::Complete => sorted.completed.entry(token).or_default().push(id),
-                ClaimEnd::CompleteByFallback => {
+                ClaimEnd::CompleteUndelivered(how) => {
                     sorted.completed.entry(token).or_default().push(id);
-                    sorted.by_fallback.push(id);
+                    sorted.undelivered.push((id, *how));
                 }
                 ClaimEnd::Release => sorted.released.entry(token).or_default().push(id),
                 ClaimEnd::Retry { delay, error, counted } => {
@@ -171,7 +171,7 @@ impl<D: Driver> ClaimStore for SqlStore<D> {
     async fn settle_claims(&self, owner: InstanceId, outcomes: &[ClaimOutcome]) -> Result<usize, StoreError> {
         let mut sorted = Sorted::new(outcomes.iter());
         let only_completes =
-            sorted.released.is_empty() && sorted.failures.is_empty() && sorted.by_fallback.is_empty();
+            sorted.released.is_empty() && sorted.failures.is_empty() && sorted.undelivered.is_empty();
         // One statement is a transaction of its own.
         let alone =
             only_completes && sorted.completed.len() < 2 && self.settings.completed != Completed::Archive;
@@ -190,8 +190,8 @@ impl<D: Driver> ClaimStore for SqlStore<D> {
                 );
                 // A later owner may have delivered the record.
                 sorted
-                    .by_fallback
-                    .retain(|id| found.get(id).is_some_and(|row| row.int(2) == Status::Delayed.code()));
+                    .undelivered
+                    .retain(|(id, _)| found.get(id).is_some_and(|row| row.int(2) == Status::Delayed.code()));
             }
             let written = self.write_claims(&mut conn, owner, &sorted).await?;
             if (written as usize) < outcomes.len() {
@@ -227,7 +227,8 @@ impl<D: Driver> SqlStore<D> {
             sorted.events.as_deref(),
         )
         .await?;
-        self.mark_fallbacks(conn, &sorted.by_fallback).await?;
+        self.mark_waiting(conn, sorted.failures.iter().map(|row| row.id).collect()).await?;
+        self.mark_undelivered(conn, &sorted.undelivered).await?;
         let released = sorted
             .released
             .iter()

@@ -3,7 +3,11 @@
 //! A database is one [`Driver`](driver::Driver). Each statement is a file in `statements/`, with tokens for
 //! the differences between databases ([`dialect`]) and for the values of each call ([`statements`]).
 
-use std::{future::Future, sync::Arc, time::Duration};
+use std::{
+    future::Future,
+    sync::{Arc, atomic::AtomicBool},
+    time::Duration,
+};
 
 use async_trait::async_trait;
 
@@ -29,7 +33,6 @@ pub(crate) mod dialect;
 pub(crate) mod driver;
 #[cfg(any(feature = "mysql", feature = "postgres"))]
 mod engine;
-mod fallbacks;
 #[cfg(any(feature = "mysql", feature = "sqlite"))]
 mod fetches;
 mod foreign;
@@ -44,6 +47,7 @@ mod letters;
 mod location;
 mod lock_file;
 mod lookahead;
+mod marks;
 #[cfg(feature = "mysql")]
 mod mysql;
 mod partitions;
@@ -109,6 +113,8 @@ pub(crate) struct SqlStore<D: Driver> {
     unroutable: window::Window,
     proof: Proof,
     places: Arc<Places<D>>,
+    /// Whether schema 8 has been seen.
+    has_8: AtomicBool,
     /// The server that the store is bound to, if any. Never changes.
     home: Option<HomeServer>,
 }
@@ -154,6 +160,7 @@ impl<D: Driver> SqlStore<D> {
             letters: Letters::default(),
             orphans: Default::default(),
             unroutable: Default::default(),
+            has_8: AtomicBool::new(false),
             sentinel: Sentinel::default(),
             at_once: sql.settle_at_once(settings.completed).map(AtOnce::new),
             settings,

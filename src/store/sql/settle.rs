@@ -20,7 +20,7 @@ use super::{
     statements::{Statements, fill, filled, list, safe, together},
 };
 use crate::{
-    model::record::{Change, OnFailure, RecordId, Settlement, Status, StopReason},
+    model::record::{Change, OnFailure, RecordId, Settlement, Status, StopReason, Undelivered},
     store::{Completed, FenceRow, SettleError, Settled, StoreError},
 };
 
@@ -30,7 +30,7 @@ pub(super) struct Batch {
     /// Completed ids per count of failures.
     completed: BTreeMap<u32, Vec<RecordId>>,
     /// Those of them that a fallback has completed.
-    by_fallback: Vec<RecordId>,
+    undelivered: Vec<(RecordId, Undelivered)>,
     /// The events of the records, unless they were compared before.
     events: Option<Vec<Uuid>>,
     failures: Vec<FailureRow>,
@@ -88,9 +88,9 @@ impl Batch {
                 self.completed.entry(*failures).or_default().push(*id);
                 self.resumed.insert(*id);
             }
-            Change::CompleteByFallback { resume } => {
+            Change::CompleteUndelivered { how, resume } => {
                 self.completed.entry(*failures).or_default().push(*id);
-                self.by_fallback.push(*id);
+                self.undelivered.push((*id, *how));
                 self.resumed.extend(resume.then_some(*id));
             }
             Change::Resume => drop(self.resumed.insert(*id)),
@@ -117,7 +117,7 @@ impl Batch {
     /// The count of failures and the ids, if the batch has only completions with one count.
     fn completes_alike(&self) -> Option<(u32, &[RecordId])> {
         let alone = self.failures.is_empty()
-            && self.by_fallback.is_empty()
+            && self.undelivered.is_empty()
             && self.unroutable.is_empty()
             && self.held.is_empty()
             && self.resumed.is_empty()
@@ -246,8 +246,10 @@ impl<D: Driver> SqlStore<D> {
     async fn write_batch(&self, conn: &mut D::Connection, batch: &Batch) -> Result<Settled, sqlx::Error> {
         let stopping = [&batch.retrying[..], &batch.blocked, &batch.unroutable].concat();
         release_orphans::<D>(conn, &self.sql, &stopping).await?;
+        let waiting = batch.failures.iter().map(|row| row.id).chain(batch.held.values().flatten().copied());
+        self.mark_waiting(conn, waiting.chain(batch.unroutable.iter().copied()).collect()).await?;
         let applied = self.write_outcomes(conn, batch).await?;
-        self.mark_fallbacks(conn, &batch.by_fallback).await?;
+        self.mark_undelivered(conn, &batch.undelivered).await?;
         self.stop_lanes(conn, batch).await?;
         let held = self.write_holds(conn, batch).await?;
         Ok(Settled { applied, held, ..Settled::default() })

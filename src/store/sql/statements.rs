@@ -85,7 +85,7 @@ statements! {
         "fetch/" [id_bounds ids_after list_ready stops_of_keys next_id reread_records]
         "settle/" [move_fence move_marked_fence lock_records invalidate_fence read_fence complete_delete
             complete_keep copy_to_archive copy_to_dead_letters lowest_archived renumber_archived still_due
-            mark_fallbacks]
+            mark_undelivered]
         "lanes/" [reason_of_lanes stop_lanes set_aside count_held lock_lanes held_without_lane share_stops
             resume_lanes begin_release release_step stop_release return_some stops lanes_of lane_window]
         "monitor/" [counts count_lanes stopped_lanes failed failed_ids instances partitions sample event_of
@@ -94,7 +94,8 @@ statements! {
             event_records event_dead_letters stops_of_records most_held in_stage many_of_status]
         "repair/" [lock_failed repair_retry repair_replace repair_discard end_tracking_of lock_held
             discard_held replace_held retry_held lock_dead_letters schedule_dead_letters delete_dead_letters
-            history_end replay]
+            history_end replay mark_waiting skipped requests set_requests lock_waiting make_due rows_of_key
+            erased_links delete_records delete_archived erase_lanes dedup_page delete_dedup_keys]
         "purge/" [old_completed old_archived old_dedup]
         "testing/" [testing_unfinished testing_has_work testing_skip_backoff]
         "routes/" [routes retire_handler publish_successor successor_of other_successors inherit_routes
@@ -111,7 +112,7 @@ statements! {
         work_delete work_archive work_keep insert_many lock_hashes id_sequence ids_ahead policies locations enter_schema
         unkeyed_index;
     mysql: ahead below below_by_partition below_of_handlers pending_below crowded held_behind_stops late unlocked_keys find_cancelled claimed_lock lock_keys
-        id_settings record_definition other_engines lock_routes interrupted_migrations resumed_migration;
+        id_settings record_definition other_engines erase_key lock_routes interrupted_migrations resumed_migration;
 }
 
 impl Statements {

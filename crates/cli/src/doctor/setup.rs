@@ -159,6 +159,9 @@ pub(super) async fn routines(outbox: &dyn AnyOutbox, config: &Config) -> Checked
 pub(super) async fn privileges(outbox: &dyn AnyOutbox, config: &Config) -> Checked {
     Ok(match rights::missing(outbox, config).await? {
         None => ok("privileges", "this user can run workers"),
-        Some(missing) => warn("privileges", format!("this user cannot run workers: {missing}"), GRANT),
+        Some(missing) if missing.stops_workers => {
+            warn("privileges", format!("this user cannot run workers: {}", missing.text), GRANT)
+        }
+        Some(missing) => warn("privileges", format!("this user lacks {}", missing.text), GRANT),
     })
 }

@@ -18,7 +18,7 @@ pub(super) fn as_json(mut shards: Vec<Value>) -> Value {
         let value: u64 = values(key).filter_map(|count| count["value"].as_u64()).sum();
         all[key] = json!({ "value": value, "capped": is_partial || values(key).any(|count| count["capped"] == true) });
     }
-    for key in ["delivered", "errors"] {
+    for key in ["delivered", "skipped", "errors"] {
         all[key] = values(key).filter_map(Value::as_u64).sum::<u64>().into();
     }
     for key in ["oldest_ready_seconds", "max_cost_seconds"] {

@@ -1,6 +1,7 @@
 //! The commands that show and steer a running outbox.
 
 mod combined;
+mod erase;
 mod explain;
 mod instances;
 mod keys;
@@ -42,6 +43,8 @@ pub(crate) enum Command {
     },
     /// Delivers archived or kept records again, in order per key.
     Replay(replay::Replay),
+    /// Deletes a key from every table, and waits until no worker can deliver its records.
+    Erase(erase::Erase),
 }
 
 #[derive(Debug, Subcommand)]
@@ -73,6 +76,7 @@ impl Command {
         let admin = &outbox.admin();
         match self {
             Self::Explain(explain) => explain.run(admin, suggestions).await?,
+            Self::Erase(erase) => erase.run(admin).await?,
             Self::Keys(keys) => keys.run(admin).await?,
             Self::Replay(replay) => replay.run(admin).await?,
             Self::Partitions(format) => {

@@ -6,7 +6,7 @@ use serde_json::{Value, json};
 use crate::output::{plain, seconds, time_ago};
 
 pub(super) const BACKLOG: &str = "pending retrying scheduled held failed oldest_ready_seconds";
-pub(super) const ACTIVITY: &str = "per_second errors avg_cost_seconds max_cost_seconds";
+pub(super) const ACTIVITY: &str = "per_second skipped errors avg_cost_seconds max_cost_seconds";
 pub(super) const INSTANCES: &str =
     "instance name state version partitions heartbeat_seconds uptime_seconds per_second";
 pub(super) const CONSUMERS: &str =
@@ -100,6 +100,7 @@ fn with_backlog(mut row: Value, backlog: Backlog) -> Value {
 
 fn with_activity(mut row: Value, activity: Activity) -> Value {
     row["per_second"] = json!(activity.per_second);
+    row["skipped"] = json!(activity.skipped);
     row["delivered"] = json!(activity.delivered);
     row["errors"] = json!(activity.errors);
     row["avg_cost_seconds"] = json!(seconds(activity.average));

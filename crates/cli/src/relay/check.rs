@@ -80,7 +80,13 @@ async fn database(plan: &Plan, opened: &Opened, suggestions: &Suggestions, repor
         }
         Ok(Some(missing)) => {
             let fix = suggestions.apply("run what `keylane grants worker --to USER` prints");
-            report.bad("rights", &format!("{}; {fix}", plan.secrets.redact(&missing)));
+            let text = format!("{}; {fix}", plan.secrets.redact(&missing.text));
+            if missing.stops_workers {
+                report.bad("rights", &text);
+            } else {
+                report.warning("rights", &text);
+                routines(plan, opened, suggestions, report).await;
+            }
         }
     }
     let others = rights::other_handlers(outbox, &plan.config, &plan.relay.handlers()).await;

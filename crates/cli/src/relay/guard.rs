@@ -59,7 +59,7 @@ async fn denial(opened: &Opened) -> Option<String> {
         }
         match timeout(INTERVAL, opened.outbox.connect()).await {
             Ok(Err(FailoverError::Pool(sqlx::Error::Database(error))))
-                if is_about_login(error.code().as_deref()) =>
+                if is_about_login(error.code().as_deref(), error.message()) =>
             {
                 cause = Some(error);
             }
@@ -67,12 +67,20 @@ async fn denial(opened: &Opened) -> Option<String> {
             _ => return None,
         }
     }
+    if opened.has_password_source {
+        // A restart would read the same password.
+        let error = cause?.to_string();
+        tracing::warn!(target: "keylane_relay", error, "the database rejects new connections; waiting for the password's source to change");
+        return None;
+    }
     let remedy =
         "restart the relay with the current password, or set relay.password_file or relay.password_command";
     cause.map(|error| format!("the database rejects new connections ({error}): {remedy}"))
 }
 
-/// The SQLSTATE class of invalid authorization, on PostgreSQL and MySQL alike.
-fn is_about_login(code: Option<&str>) -> bool {
-    code.is_some_and(|code| code.starts_with("28"))
+/// Class 28 is invalid authorization, on PostgreSQL and MySQL alike. PgBouncer has one code for all its errors.
+fn is_about_login(code: Option<&str>, message: &str) -> bool {
+    code.is_some_and(|code| {
+        code.starts_with("28") || code == "08P01" && message.contains("authentication failed")
+    })
 }

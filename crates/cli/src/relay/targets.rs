@@ -17,6 +17,8 @@
 pub(super) mod broker;
 #[cfg(feature = "kafka")]
 pub(super) mod kafka;
+#[cfg(feature = "kafka")]
+mod token;
 mod webhook;
 
 /// A file with a table for Kafka stays readable.

@@ -25,7 +25,8 @@ pub(crate) enum Failed {
     List(Page),
     /// Groups failed records by handler and error, the largest group first.
     Groups(Groups),
-    /// Delivers failed records again, from attempt 1. A lane that such a record blocks resumes after it.
+    /// Delivers failed records again, from attempt 1. A lane that such a record blocks resumes after it. Waiting and
+    /// delayed records, given by id or with --state, become due now.
     Retry(Selection),
     /// Gives one failed record another payload and delivers it again.
     Replace(Replace),

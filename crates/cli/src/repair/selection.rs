@@ -1,6 +1,9 @@
 //! Selects failed records or dead letters: by ids, by a filter, or all of them on purpose.
 
-use keylane::{RecordId, StoreError, admin::Admin};
+use keylane::{
+    RecordId, StoreError,
+    admin::{Admin, Stage},
+};
 
 use super::{
     Answer,
@@ -25,6 +28,9 @@ pub(crate) struct Selection {
     /// Selects all.
     #[arg(long, conflicts_with_all = CONDITIONS)]
     all: bool,
+    /// For `failed`: selects the records that wait for a retry, or for their due time, instead.
+    #[arg(long, value_parser = ["retrying", "scheduled"])]
+    state: Option<String>,
     /// Changes at most this many: those with the lowest ids.
     #[arg(long, value_parser = clap::value_parser!(u32).range(1..))]
     limit: Option<u32>,
@@ -43,13 +49,13 @@ struct Progress {
 impl Selection {
     /// Delivers them again.
     pub(super) async fn retry(self, admin: &Admin, target: Target) -> Answer {
-        self.check()?;
+        let target = self.check(target)?;
         self.repair(admin, target, Repair::Retry).await
     }
 
     /// Deletes them. A selection by a filter is only counted, unless `yes` is given.
     pub(super) async fn discard(self, admin: &Admin, target: Target, yes: bool) -> Answer {
-        self.check()?;
+        let target = self.check(target)?;
         if yes || !self.ids.is_empty() {
             return self.repair(admin, target, Repair::Discard).await;
         }
@@ -63,10 +69,18 @@ impl Selection {
         Err(format!("this would delete {counted}{more} permanently{behind}: add --yes to do it").into())
     }
 
-    fn check(&self) -> Result<(), &'static str> {
+    fn check(&self, mut target: Target) -> Result<Target, &'static str> {
+        if let Some(stage) =
+            Stage::ALL.into_iter().find(|stage| self.state.as_deref() == Some(stage.as_str()))
+        {
+            if target != Target::Failed {
+                return Err("--state is only for `failed retry` and `failed discard`");
+            }
+            target = Target::Waiting(stage);
+        }
         let names_some = !self.ids.is_empty() || self.all || !self.filters.is_empty();
         names_some
-            .then_some(())
+            .then_some(target)
             .ok_or("nothing is selected: give ids, --handler, --key or --partition, or --all for all of them")
     }
 

@@ -4,7 +4,7 @@ use std::fmt;
 
 use keylane::{
     RecordId, StoreError,
-    admin::{Admin, FailureSummary, Failures, Filter},
+    admin::{Admin, FailureSummary, Failures, Filter, Stage},
 };
 
 use super::listed::Listed;
@@ -18,6 +18,8 @@ pub(super) enum Target {
     Held,
     /// Records that were moved into the table of dead letters.
     DeadLetters,
+    /// Records that wait for a retry or their due time. Only repairs select them.
+    Waiting(Stage),
 }
 
 /// What the command does with them.
@@ -40,7 +42,9 @@ impl Target {
     ) -> Result<Vec<Listed>, StoreError> {
         Ok(match self {
             Self::Held => admin.held(filter, after, limit).await?.into_iter().map(Listed::from).collect(),
-            Self::Failed => admin.failed(filter, after, limit).await?.into_iter().map(Listed::from).collect(),
+            Self::Failed | Self::Waiting(_) => {
+                admin.failed(filter, after, limit).await?.into_iter().map(Listed::from).collect()
+            }
             Self::DeadLetters => {
                 admin.dead_letters(filter, after, limit).await?.into_iter().map(Listed::from).collect()
             }
@@ -50,9 +54,9 @@ impl Target {
     /// Changes one of them. Returns false if the id does not exist.
     pub(super) async fn one(self, admin: &Admin, id: RecordId, repair: Repair) -> Result<bool, StoreError> {
         match (self, repair) {
-            (Self::Failed | Self::Held, Repair::Retry) => admin.retry(id).await,
+            (Self::Failed | Self::Waiting(_) | Self::Held, Repair::Retry) => admin.retry(id).await,
             (Self::Held, Repair::Discard) => admin.discard_held(id).await,
-            (Self::Failed, Repair::Discard) => admin.discard(id).await,
+            (Self::Failed | Self::Waiting(_), Repair::Discard) => admin.discard(id).await,
             (Self::DeadLetters, Repair::Retry) => admin.retry_dead_letter(id).await,
             (Self::DeadLetters, Repair::Discard) => admin.discard_dead_letter(id).await,
         }
@@ -86,6 +90,11 @@ impl Target {
         after: RecordId,
         limit: usize,
     ) -> Result<Vec<FailureSummary>, StoreError> {
+        if let Self::Waiting(stage) = self {
+            let found = admin.records(stage, filter, after, limit).await?;
+            found.limitation.iter().filter(|_| after == 0).for_each(|limitation| eprintln!("{limitation}"));
+            return Ok(found.items);
+        }
         match self.table() {
             Some(table) => admin.failures(table, filter, after, limit).await,
             None => Ok(admin
@@ -99,12 +108,12 @@ impl Target {
 
     /// The records that wait behind these. A dead letter holds none, and held records may be among the selected ones.
     pub(super) async fn held_behind(self, admin: &Admin, ids: &[RecordId]) -> Result<u64, StoreError> {
-        if self == Self::Failed { admin.held_behind(ids).await } else { Ok(0) }
+        if self.table() == Some(Failures::Records) { admin.held_behind(ids).await } else { Ok(0) }
     }
 
     fn table(self) -> Option<Failures> {
         match self {
-            Self::Failed => Some(Failures::Records),
+            Self::Failed | Self::Waiting(_) => Some(Failures::Records),
             Self::DeadLetters => Some(Failures::DeadLetters),
             Self::Held => None,
         }
@@ -115,6 +124,8 @@ impl Target {
         let noun = match (self, count) {
             (Self::Failed, 1) => "failed record",
             (Self::Failed, _) => "failed records",
+            (Self::Waiting(_), 1) => "waiting record",
+            (Self::Waiting(_), _) => "waiting records",
             (Self::Held, 1) => "held record",
             (Self::Held, _) => "held records",
             (Self::DeadLetters, 1) => "dead letter",

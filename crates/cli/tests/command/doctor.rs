@@ -163,3 +163,49 @@ async fn faults_are_found_on_sqlite() {
         finds(url, options, check, text).await;
     }
 }
+
+#[tokio::test]
+#[cfg_attr(not(feature = "server-tests"), ignore = "needs a server")]
+async fn every_privilege_that_grants_prints_is_checked() {
+    use crate::scene::{Shell, sql};
+    let revoke_each = async |url: &str| {
+        let (shell, (scheme, rest)) = (Shell::new(url), url.split_once("://").unwrap());
+        let (user, is_postgres) = (rest.rsplit('/').next().unwrap(), scheme == "postgres");
+        shell.run("keylane migrate").await.has(0, "up to date");
+        let grants = shell.run(&format!("keylane grants worker --to {user}")).await.out;
+        sql(url, &format!("DROP USER IF EXISTS {user}; CREATE USER {user}; {grants}")).await;
+        // Without workers, doctor waits for a rebalance interval.
+        shell.write("quick.toml", "cluster.rebalance_interval = '10ms'");
+        let doctor = format!(
+            "keylane doctor --config quick.toml --database-url {scheme}://{user}@{}",
+            rest.rsplit('@').next().unwrap()
+        );
+        assert!(shell.run(&doctor).await.out.contains("ok    privileges"));
+        for (verbs, objects) in grants
+            .lines()
+            .filter_map(|line| line.strip_prefix("GRANT ")?.split(" TO ").next()?.split_once(" ON "))
+        {
+            for privilege in verbs
+                .split(", ")
+                .flat_map(|verb| objects.split(", ").map(move |object| format!("{verb} ON {object}")))
+            {
+                sql(url, &format!("REVOKE {privilege} FROM {user}")).await;
+                let said = shell.run(&doctor).await.out;
+                assert!(
+                    said.contains("privileges") && !said.contains("ok    privileges"),
+                    "{privilege}: {said}"
+                );
+                sql(url, &format!("GRANT {privilege} TO {user}")).await;
+            }
+        }
+        sql(
+            url,
+            &format!(
+                "{} DROP USER {user}",
+                if is_postgres { format!("DROP OWNED BY {user};") } else { String::new() }
+            ),
+        )
+        .await;
+    };
+    tokio::join!(on_postgres("revoked", revoke_each), on_mariadb("revoked", revoke_each));
+}

@@ -30,8 +30,15 @@ pub(crate) async fn confirm(
     Operator(page): Operator,
     Query(verb): Query<Verb>,
     Query(selection): Query<Selection>,
+    Query(fields): Query<Vec<(String, String)>>,
 ) -> Rendered {
-    let (failures, capped) = selection.failures(page.admin()).await?;
+    let ticked: Vec<RecordId> =
+        fields.iter().filter(|(name, _)| name == "id").filter_map(|(_, id)| id.parse().ok()).collect();
+    if ticked.is_empty() && fields.iter().any(|(name, _)| name == "ticked") {
+        return Err(Problem::invalid("Select at least one record."));
+    }
+    let (mut failures, capped) = selection.failures_after(page.admin(), before(&ticked)).await?;
+    failures.retain(|failure| ticked.is_empty() || ticked.contains(&failure.id));
     if failures.is_empty() {
         return Err(Problem::not_found("No record matches this filter any more."));
     }
@@ -40,10 +47,10 @@ pub(crate) async fn confirm(
     let view = json!({
         "verb": verb.as_str(),
         "selection": selection,
-        "query": selection.query(),
+        "list": selection.list(),
         "held": selection.held_behind(page.admin(), &ids).await?,
         "ids": ids,
-        "cap": capped.then_some(MAX_FAILURES),
+        "cap": (capped && ticked.is_empty()).then_some(MAX_FAILURES),
         "groups": groups.iter().take(GROUPS).map(views::group).collect::<Value>(),
         "others": groups.iter().skip(GROUPS).map(|group| group.records.len()).sum::<usize>(),
     });
@@ -62,13 +69,14 @@ pub(crate) async fn apply(
             "The form must list 1 to {MAX_FAILURES} record ids. Reload it and try again."
         ))
     })?;
-    let (requested, (matching, _)) = (ids.len(), selection.failures(operator.0.admin()).await?);
+    let (requested, (matching, _)) =
+        (ids.len(), selection.failures_after(operator.0.admin(), before(&ids)).await?);
     ids.retain(|id| matching.binary_search_by_key(id, |failure| failure.id).is_ok());
     let action = Action {
         name: verb.as_str(),
         subject: format!("{} {ids:?}", if selection.dead { "dead letters" } else { "records" }),
         requested,
-        next: format!("failures?{}", selection.query()),
+        next: selection.list(),
     };
     operator
         .perform(action, |admin| async move {
@@ -78,4 +86,8 @@ pub(crate) async fn apply(
             }
         })
         .await
+}
+
+fn before(ids: &[RecordId]) -> RecordId {
+    ids.iter().min().map_or(0, |first| first.saturating_sub(1))
 }

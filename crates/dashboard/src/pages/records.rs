@@ -6,6 +6,7 @@ use serde::Deserialize;
 use serde_json::{Value, json};
 
 use crate::{
+    format,
     page::{Page, Rendered},
     problem::Problem,
     selection::{Cursor, PAGE_SIZE, Selection},
@@ -31,11 +32,16 @@ pub(crate) async fn list(
         )));
     };
     let found = page.admin().records(stage, &selection.filter(), after, PAGE_SIZE + 1).await?;
-    let is_claimed = page.sample().await?.overview.mode == Mode::Claimed;
-    let states = Stage::ALL.into_iter().filter(|stage| is_claimed || *stage != Stage::Claimed);
+    let overview = &page.sample().await?.overview;
+    let of_handler = overview.handlers.iter().find(|handler| handler.id.as_str() == selection.handler);
+    let backlog = of_handler.map_or(overview.backlog, |handler| handler.backlog);
+    let states = backlog
+        .counts()
+        .into_iter()
+        .filter(|(name, _)| overview.mode == Mode::Claimed || *name != Stage::Claimed.as_str());
     let view = json!({
         "state": state,
-        "states": states.map(Stage::as_str).collect::<Value>(),
+        "states": states.map(|(name, count)| json!([name, format::count(count)])).collect::<Value>(),
         "selection": selection,
         "query": selection.query(),
         "unknown": page.unknown(&selection.handler).await?.filter(|_| found.items.is_empty()),

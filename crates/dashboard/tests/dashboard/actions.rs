@@ -168,3 +168,38 @@ async fn an_invalid_payload_can_be_forced() {
     client.post(&path, "base64=false&text=").await.shows(422, "name=\"force\"");
     client.submit(&path, "base64=false&text=&force=true").await.shows(200, "Payload replaced.");
 }
+
+#[tokio::test]
+async fn only_the_ticked_records_are_discarded() {
+    let shop = Shop::open().await;
+    let mut ids = Vec::new();
+    for key in ["order-1", "order-2", "order-3"] {
+        ids.push(shop.fail(key, "cup", "out of stock").await);
+    }
+    let client = shop.operator().await;
+    let list = client.get("records?state=failed").await;
+    for part in [
+        r#"Failed <span class="badge">3</span>"#,
+        "<datalist",
+        r#"type="checkbox""#,
+        "<bdi>order-1</bdi></a>",
+    ] {
+        list.shows(200, part);
+    }
+    client.get("bulk?verb=discard&state=failed&ticked=true").await.shows(400, "Select at least one");
+    let path = format!("bulk?verb=discard&state=failed&ticked=true&id={}&id={}", ids[0], ids[2]);
+    client.get(&path).await.shows(200, "Discard 2 failed records");
+    client.submit(&path, &format!("ids={},{}", ids[0], ids[2])).await.shows(200, "Discarded 2 records.");
+    assert_eq!(shop.failed().await, [ids[1]]);
+}
+
+#[tokio::test]
+async fn a_key_is_erased_after_a_confirmation() {
+    let shop = Shop::open().await;
+    shop.fail("order-1", "cup", "out of stock").await;
+    let other = shop.fail("order-2", "cup", "out of stock").await;
+    let client = shop.operator().await;
+    client.get("erase?key=order-1").await.shows(200, "Erase this key?");
+    client.submit("erase?key=order-1", "").await.shows(200, "Key erased.");
+    assert_eq!(shop.failed().await, [other]);
+}

@@ -112,3 +112,38 @@ async fn a_route_has_its_own_number_of_retries() {
     assert_eq!(server.rest().await.len(), 6);
     stage.end().await;
 }
+
+#[tokio::test]
+async fn an_operators_retry_ends_the_pause_after_a_410() {
+    use keylane::admin::{self, Failures, Filter};
+    let is_gone = std::sync::atomic::AtomicBool::new(true);
+    let status = move || if is_gone.swap(false, std::sync::atomic::Ordering::SeqCst) { 410 } else { 200 };
+    let server = Server::start(move |_| answer(status()).body("".into()).ok()).await;
+    let route = Route::to(server.url("/")).retry(RetryPolicy::standard_webhooks());
+    let mut stage = Stage::of(WebhookSink::new(config()).unwrap().route(route)).await;
+    stage.schedule_one("{}").await;
+    stage.failure().await;
+    stage.schedule((0..5).map(|key| (key.to_string(), "{}".to_owned()))).await;
+    let (admin, mut ids) = (stage.outbox.admin(), Vec::new());
+    for _ in 0..60 {
+        if ids.len() == 6 {
+            break;
+        }
+        tokio::time::sleep(Duration::from_secs(1)).await;
+        ids.clear();
+        for state in [admin::Stage::Failed, admin::Stage::Retrying] {
+            ids.extend(
+                admin
+                    .records(state, &Filter::all(), 0, 9)
+                    .await
+                    .unwrap()
+                    .items
+                    .iter()
+                    .map(|record| record.id),
+            );
+        }
+    }
+    assert_eq!(admin.retry_records(Failures::Records, &ids).await.unwrap(), 6);
+    stage.until_idle().await;
+    assert_eq!(server.rest().await.len(), 7);
+}

@@ -52,7 +52,7 @@ impl Claims {
             Change::Fail { error, counted, .. } => self.end(record, ClaimEnd::Fail { error, counted }),
             Change::Unroutable => self.wait_for_another_build(record),
             Change::Complete | Change::CompleteAndResume => self.end(record, ClaimEnd::Complete),
-            Change::CompleteByFallback { .. } => self.end(record, ClaimEnd::CompleteByFallback),
+            Change::CompleteUndelivered { how, .. } => self.end(record, ClaimEnd::CompleteUndelivered(how)),
             // Changes of lanes, of which claimed mode has none.
             Change::Resume | Change::Release | Change::StopRelease { .. } | Change::Hold { .. } => {}
         }

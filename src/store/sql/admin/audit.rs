@@ -157,6 +157,20 @@ impl<D: Driver> SqlStore<D> {
                 format!("SELECT setval('{sequence}', greatest({highest}, nextval('{sequence}')))"),
             );
         }
+        // `GRANT ALL ON ALL TABLES` leaves it out. Claimed mode does not read it.
+        if is_readable == 0
+            && D::query_text(conn, safe(&self.sql.mode), &[Kind::Text])
+                .await?
+                .iter()
+                .all(|row| row.text(0) != "claimed")
+        {
+            findings.push(Finding {
+                problem: format!(
+                    "this user lacks the privileges on the sequence {sequence}, so no record can be fetched"
+                ),
+                repair: format!("GRANT USAGE, SELECT ON SEQUENCE {sequence} TO the_user"),
+            });
+        }
         Ok(findings)
     }
 

@@ -15,7 +15,7 @@ use crate::{
     model::{
         instance::InstanceState,
         name::Name,
-        record::{Lane, RecordId, Status},
+        record::{Lane, RecordId, Status, Undelivered},
     },
     partition::{Partition, PartitionSet},
     store::{
@@ -25,12 +25,13 @@ use crate::{
         sql::{
             SqlStore,
             connection::call::{begin, commit},
+            dialect::Family,
             driver::{
                 Driver,
                 Kind::{self, Int, Text},
                 Row,
             },
-            fallbacks::has_mark,
+            marks::has_mark,
             records::numbers,
             statements::{fill, list, safe},
         },
@@ -78,9 +79,13 @@ impl<D: Driver> MonitorStore for SqlStore<D> {
 
     async fn census(&self, cap: u64) -> Result<Census, StoreError> {
         let tokens = [("{partitions}", numbers(PartitionSet::ALL)), ("{limit}", cap.to_string())];
-        let rows = self
-            .by_index("census", fill(&self.sql.census, &tokens), &[Text, Text, Int, Int, Text, Int, Int])
-            .await?;
+        let (mut counts, mut states) = (self.sql.census.to_string(), self.sql.record_states.to_string());
+        if self.is_of_8().await? {
+            counts = counts.replace(", created_at", ", coalesce(waiting_since, created_at) AS created_at");
+            states = states.replace("r.created_at", "coalesce(r.waiting_since, r.created_at)");
+        }
+        let rows =
+            self.by_index("census", fill(&counts, &tokens), &[Text, Text, Int, Int, Text, Int, Int]).await?;
         let read = |range: &str| {
             let value = rows.iter().filter(|row| row.text(4) == range).map(|row| row.int(2) as u64).sum();
             Count { value, capped: value >= cap }
@@ -103,11 +108,11 @@ impl<D: Driver> MonitorStore for SqlStore<D> {
         if read("pending").value > 0 {
             let heads = self.by_index("census", safe(&self.sql.heads), &[Int]).await?;
             let ids = Vec::from_iter(heads.iter().filter_map(|row| row.optional_int(0)));
-            for head in self.record_states(&ids).await? {
+            for head in self.read_states(&states, &ids).await? {
                 census.add_head(&head.summary.lane, head.summary.age);
             }
         }
-        self.add_undelivered(&mut census, &rows, cap).await?;
+        self.add_undelivered(&mut census, &rows, cap, &states).await?;
         Ok(census)
     }
 
@@ -129,18 +134,7 @@ impl<D: Driver> MonitorStore for SqlStore<D> {
     }
 
     async fn record_states(&self, ids: &[RecordId]) -> Result<Vec<RecordState>, StoreError> {
-        let sql = fill(&self.sql.record_states, &[("{ids}", list(ids.iter().copied()))]);
-        let rows = self.by_index("record states", sql, STATE).await?;
-        let states = rows.iter().filter_map(|row| {
-            Some(RecordState {
-                summary: summary(row)?,
-                status: Status::from_code(row.int(8))?,
-                due_in: (row.int(9) < 0).then(|| micros(row.int(9).saturating_neg())),
-                claimed: row.optional_text(10).is_some(),
-                stopped_by: row.optional_int(11),
-            })
-        });
-        Ok(states.collect())
+        self.read_states(&self.sql.record_states, ids).await
     }
 
     async fn dead_letter_summaries(&self, ids: &[RecordId]) -> Result<Vec<FailureSummary>, StoreError> {
@@ -196,7 +190,7 @@ impl<D: Driver> MonitorStore for SqlStore<D> {
         limit: usize,
     ) -> Result<Vec<HistoryRow>, StoreError> {
         let meta = self.read("history", safe(&self.sql.meta), Vec::new(), &[Int]).await?;
-        let mark = if has_mark(&meta) { "coalesce(h.by_fallback, 0)" } else { "0" };
+        let mark = if has_mark(&meta) { "coalesce(h.undelivered, 0)" } else { "0" };
         let (sql, values) = (
             fill(&self.sql.history, &[table(of), ("{given}", mark.to_owned())]),
             vec![after.into(), (limit as i64).into()],
@@ -209,7 +203,7 @@ impl<D: Driver> MonitorStore for SqlStore<D> {
                 lane: lane(row, 1)?,
                 event_id: row.uuid(4)?,
                 completed: row.optional_int(5).map(micros).zip(row.optional_int(6)),
-                by_fallback: row.int(7) > 0,
+                by_fallback: row.int(7) == Undelivered::Fallback as i64,
             })
         };
         Ok(rows.iter().filter_map(row).collect())
@@ -219,17 +213,35 @@ impl<D: Driver> MonitorStore for SqlStore<D> {
         let positions = ids.iter().enumerate().map(|(position, id)| format!("WHEN {id} THEN {position} "));
         let tokens = [table(of), ("{ids}", list(ids.iter().copied())), ("{positions}", positions.collect())];
         let sql = fill(&self.sql.replay, &tokens);
+        let find = if D::FAMILY == Family::Postgres { "strpos" } else { "instr" };
+        let sql = fill(&sql.0, &[("{from}", format!("{find}(headers, '{{')"))]);
         self.write("replay", &sql.0, Vec::new()).await
     }
 }
 
 impl<D: Driver> SqlStore<D> {
+    async fn read_states(&self, sql: &str, ids: &[RecordId]) -> Result<Vec<RecordState>, StoreError> {
+        let sql = fill(sql, &[("{ids}", list(ids.iter().copied()))]);
+        let rows = self.by_index("record states", sql, STATE).await?;
+        let states = rows.iter().filter_map(|row| {
+            Some(RecordState {
+                summary: summary(row)?,
+                status: Status::from_code(row.int(8))?,
+                due_in: (row.int(9) < 0).then(|| micros(row.int(9).saturating_neg())),
+                claimed: row.optional_text(10).is_some(),
+                stopped_by: row.optional_int(11),
+            })
+        });
+        Ok(states.collect())
+    }
+
     /// Reads the few records per handler that have waited longest. `counted` are the rows of the census.
     async fn add_undelivered(
         &self,
         census: &mut Census,
         counted: &[Row],
         cap: u64,
+        states: &str,
     ) -> Result<(), StoreError> {
         let retried = counted.iter().filter(|row| row.text(0) != Stage::Held.as_str());
         let mut ids = Vec::from_iter(retried.filter_map(|row| row.optional_int(6)));
@@ -242,7 +254,7 @@ impl<D: Driver> SqlStore<D> {
         let lanes =
             self.by_index("census", fill(&self.sql.stalled_lanes, &tokens), &[Text, Int, Int]).await?;
         ids.extend(lanes.iter().map(|lane| lane.int(1)));
-        for state in self.record_states(&ids).await? {
+        for state in self.read_states(states, &ids).await? {
             census.add_undelivered(state.stall_without_lane());
             for lane in lanes.iter().filter(|lane| lane.int(1) == state.summary.id) {
                 census.add_undelivered(
@@ -254,7 +266,7 @@ impl<D: Driver> SqlStore<D> {
     }
 
     /// Reads on the fetch connection, whose plans use indexes whatever the statistics say.
-    pub(super) async fn by_index(
+    pub(in crate::store::sql) async fn by_index(
         &self,
         name: &'static str,
         sql: AssertSqlSafe<Arc<str>>,
@@ -278,7 +290,7 @@ fn paused_in(rows: &[Row]) -> BTreeSet<Name> {
     text.split_whitespace().filter(|id| is_valid_name(id)).map(Name::from).collect()
 }
 
-fn table(of: History) -> (&'static str, String) {
+pub(super) fn table(of: History) -> (&'static str, String) {
     ("{table}", if of == History::Archive { "archive" } else { "record" }.to_owned())
 }
 

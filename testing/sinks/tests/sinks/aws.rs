@@ -133,3 +133,27 @@ async fn a_rejected_request_fails_only_the_message_that_causes_it() {
     worker.schedule(numbered(25, 0..2)).await;
     assert_eq!(worker.finish(1).await.len(), 1);
 }
+
+#[tokio::test(flavor = "multi_thread")]
+#[cfg_attr(not(feature = "server-tests"), ignore = "needs a server")]
+async fn a_queue_or_topic_is_reached_in_its_own_region() {
+    let (_lock, queue, topic) = (shared("moto").await, Queue::create().await, Topic::create().await);
+    let aws = || at(keylane_sink_tests::variable("KEYLANE_TEST_MOTO").parse().unwrap()).region("eu-west-1");
+    let name = queue.target().rsplit('/').next().unwrap().to_owned();
+    let url = format!("https://sqs.us-east-1.amazonaws.com/123456789012/{name}");
+    for sink in [
+        handler(
+            SqsSink::new(aws().sqs(), SinkConfig::default()).unwrap(),
+            [Route::to(url).without_circuit_breaker()],
+        ),
+        handler(
+            keylane_aws::SnsSink::new(aws().sns(), SinkConfig::default()).unwrap(),
+            [Route::to(topic.target()).without_circuit_breaker()],
+        ),
+    ] {
+        let worker = Worker::start(sink).await;
+        worker.schedule(numbered(1, 0..1)).await;
+        worker.drain().await;
+    }
+    assert_eq!((queue.read().await.len(), topic.read().await.len()), (1, 1));
+}

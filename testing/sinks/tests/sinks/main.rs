@@ -4,6 +4,7 @@
 
 mod aws;
 mod contract;
+mod deduplication;
 mod nats;
 mod nats_clusters;
 mod rabbitmq;

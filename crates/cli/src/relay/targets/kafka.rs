@@ -1,16 +1,14 @@
-//! Kafka, and its OAUTHBEARER token.
+//! Kafka as a target.
 
-use std::{
-    error::Error,
-    time::{Duration, UNIX_EPOCH},
-};
+use std::time::Duration;
 
 use async_trait::async_trait;
 use keylane::{Config, Registration};
 pub(crate) use keylane_kafka::KafkaConfig;
-use keylane_kafka::{KafkaSink, OAuthToken};
+use keylane_kafka::KafkaSink;
 use keylane_message::Route;
 
+use super::token::Tokens;
 use crate::{
     relay::{report::Report, target::Target},
     settings::Password,
@@ -24,22 +22,12 @@ pub(in crate::relay) fn target(
     token: Option<Password>,
 ) -> Result<Box<dyn Target>, String> {
     Ok(Box::new(match token {
-        Some(source) => config.clone().oauth_token(move || read_token(&source)),
+        Some(source) => {
+            let tokens = Tokens::new(source);
+            config.clone().oauth_token(move || tokens.current())
+        }
         None => config.clone(),
     }))
-}
-
-fn read_token(source: &Password) -> Result<OAuthToken, Box<dyn Error + Send + Sync>> {
-    // The client calls this on a thread of its own, or on a blocking thread of the runtime.
-    let token =
-        tokio::runtime::Builder::new_current_thread().enable_all().build()?.block_on(source.read())?;
-    // The client asks again after 80% of the lifetime.
-    let expiry = UNIX_EPOCH.elapsed()? + source.refresh * 5 / 4;
-    Ok(OAuthToken {
-        token,
-        principal_name: "keylane".to_owned(),
-        lifetime_ms: expiry.as_millis().try_into()?,
-    })
 }
 
 #[async_trait]

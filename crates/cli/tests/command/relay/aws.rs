@@ -88,3 +88,48 @@ async fn boto3_reads_5000_records_in_order_after_a_kill_from_sns() {
     let _lock = exclusive("moto").await;
     relay_to(Topic::create().await, "sns", 200, 25).await;
 }
+
+/// The proxy takes each request and hangs up. The endpoint never responds.
+#[tokio::test]
+#[cfg_attr(not(feature = "server-tests"), ignore = "needs a server")]
+async fn requests_use_the_proxy_and_a_rotated_credentials_file() {
+    use tokio::{io::AsyncReadExt, net::TcpListener};
+    on_postgres("relay_aws_rotated", async |url| {
+        let (proxy, endpoint) = (
+            TcpListener::bind("127.0.0.1:0").await.unwrap(),
+            TcpListener::bind("127.0.0.1:0").await.unwrap(),
+        );
+        let text = settings(url, "sqs", "orders")
+            .replace(&variable("KEYLANE_TEST_MOTO"), &endpoint.local_addr().unwrap().to_string());
+        let file = Settings::new("rotated", &text);
+        file.printed(&["migrate"]).await;
+        Producer::connect(url).await.schedule("t", 1, 0, 1).await;
+        let (path, mut relay) = (file.path().with_file_name("credentials"), None);
+        for key in ["FIRST", "SECOND"] {
+            std::fs::write(
+                &path,
+                format!("[default]\naws_access_key_id = {key}\naws_secret_access_key = x\n"),
+            )
+            .unwrap();
+            relay.get_or_insert_with(|| {
+                let mut command = file.command();
+                for name in ["AWS_ACCESS_KEY_ID", "AWS_PROFILE", "NO_PROXY", "no_proxy", "http_proxy"] {
+                    command.env_remove(name);
+                }
+                command
+                    .env("AWS_SHARED_CREDENTIALS_FILE", &path)
+                    .env("HTTP_PROXY", format!("http://{}", proxy.local_addr().unwrap()));
+                Settings::spawned(command)
+            });
+            let signed = async {
+                let mut request = Vec::new();
+                while !String::from_utf8_lossy(&request).contains(&format!("Credential={key}/")) {
+                    request.reserve(8_192);
+                    proxy.accept().await.unwrap().0.read_buf(&mut request).await.unwrap();
+                }
+            };
+            timeout(Duration::from_secs(120), signed).await.expect(key);
+        }
+    })
+    .await;
+}

@@ -83,11 +83,13 @@ async fn a_rotated_password_is_read_from_its_source() {
                 &stream.settings(&format!("database_url = '{}'\n{source}", user.url(""))),
             );
             file.printed(&["migrate"]).await;
-            let relay = file.start().await;
+            let mut relay = file.start().await;
             stream.flows(url, 0..3).await;
-            fs::write(&path, "p@ss/#2\n").unwrap();
             user.set_password("p@ss/#2").await;
             sql(url, &format!("KILL USER {}", user.name)).await;
+            // The source follows late.
+            relay.says("the database rejects new connections").await;
+            fs::write(&path, "p@ss/#2\n").unwrap();
             stream.flows(url, 3..6).await;
             relay.signal("TERM").await;
             assert_eq!(relay.ended().await, Some(0));
@@ -104,7 +106,7 @@ async fn a_rotated_password_is_read_from_its_source() {
 #[tokio::test]
 #[cfg(feature = "kafka-ssl")]
 #[cfg_attr(not(feature = "server-tests"), ignore = "needs a server")]
-async fn a_kafka_token_is_read_again_after_it_has_expired() {
+async fn a_slow_kafka_token_is_read_again_after_it_has_expired() {
     use base64::{Engine, prelude::BASE64_URL_SAFE_NO_PAD};
 
     use super::{away::BROKER, broker, stage};
@@ -124,7 +126,7 @@ async fn a_kafka_token_is_read_again_after_it_has_expired() {
     on_postgres("relay_token", async |url| {
         let topic = broker::topic().await;
         let secure = format!(
-            "{}'\npatience = '2s'\nproperties.'ssl.ca.location' = '{}'\n[relay.kafka_token]\npassword_refresh = '1s'\npassword_file = '{}",
+            "{}'\npatience = '2s'\nproperties.'ssl.ca.location' = '{}'\n[relay.kafka_token]\npassword_refresh = '1s'\npassword_command = ['sh', '-c', 'sleep 4; cat {}'] #",
             variable("KEYLANE_TEST_KAFKA_TLS"),
             variable("KEYLANE_TEST_KAFKA_CA"),
             path.display()

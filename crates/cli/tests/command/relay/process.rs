@@ -69,7 +69,7 @@ impl Settings {
         relay
     }
 
-    fn spawned(mut command: Command) -> Relay {
+    pub(crate) fn spawned(mut command: Command) -> Relay {
         command.arg("relay").stdout(Stdio::null()).stderr(Stdio::piped());
         let mut child = tokio::process::Command::from(command).kill_on_drop(true).spawn().unwrap();
         let mut lines = BufReader::new(child.stderr.take().unwrap()).lines();
@@ -89,7 +89,7 @@ impl Settings {
         relay
     }
 
-    fn command(&self) -> Command {
+    pub(crate) fn command(&self) -> Command {
         let mut command = Command::new(env!("CARGO_BIN_EXE_keylane"));
         command.arg("--config").arg(self.path()).env_remove("DATABASE_URL").env_remove("RUST_LOG");
         command.env("RELAY_PASSWORD", "hunter2").env("AWS_EC2_METADATA_DISABLED", "true");

@@ -9,5 +9,5 @@ GRANT SELECT, DELETE ON {outbox}start TO {to};
 GRANT SELECT, DELETE ON {outbox}key TO {to};
 GRANT SELECT, UPDATE ON {outbox}meta TO {to};
 GRANT SELECT, UPDATE ON {outbox}instance TO {to};
-GRANT SELECT ON {outbox}fence TO {to};
+GRANT SELECT, UPDATE ON {outbox}fence TO {to};
 GRANT SELECT ON {outbox}partition TO {to};

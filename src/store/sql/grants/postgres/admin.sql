@@ -5,5 +5,5 @@ GRANT UPDATE, DELETE ON {outbox}record, {outbox}lane, {outbox}dead_letter TO {to
 GRANT INSERT ON {outbox}record TO {to};
 GRANT USAGE ON SEQUENCE {outbox}record_id_seq TO {to};
 GRANT DELETE ON {outbox}archive, {outbox}dedup, {outbox}handler, {outbox}start TO {to};
-GRANT UPDATE ON {outbox}meta, {outbox}instance TO {to};
+GRANT UPDATE ON {outbox}meta, {outbox}instance, {outbox}fence TO {to};
 GRANT INSERT, UPDATE ON {outbox}handler TO {to};

@@ -1,0 +1,33 @@
+//! `keylane erase`.
+
+use keylane::admin::{Admin, Erased};
+
+use super::Outcome;
+
+#[derive(Debug, clap::Args)]
+pub(crate) struct Erase {
+    /// The exact record key.
+    key: String,
+    /// Deletes the rows. Without --yes they are only counted.
+    #[arg(long)]
+    yes: bool,
+    /// Only counts, and exits with 0.
+    #[arg(long, conflicts_with = "yes")]
+    dry_run: bool,
+}
+
+impl Erase {
+    pub(super) async fn run(self, admin: &Admin) -> Outcome {
+        let Erased { records, archived, dead_letters, dedup_keys, .. } =
+            admin.erase_key(&self.key, !self.yes).await?;
+        let done = if self.yes { "erased" } else { "would erase" };
+        println!(
+            "{done} records: {records}, archived records: {archived}, dead letters: {dead_letters}, dedup keys: {dedup_keys}"
+        );
+        if self.yes || self.dry_run {
+            Ok(())
+        } else {
+            Err("this cannot be undone: add --yes to do it".into())
+        }
+    }
+}

@@ -1,0 +1,42 @@
+//! Follows what operators have asked of the workers.
+
+use std::{sync::Arc, time::Duration};
+
+use super::ownership::Ownership;
+use crate::{
+    model::record::Record,
+    partition::Partition,
+    store::{Store, StoreError},
+};
+
+pub(crate) async fn follow(store: &dyn Store, ownership: &Ownership) -> Result<(), StoreError> {
+    let requests = store.requests().await?.unwrap_or_default();
+    let is_asked = |partition: &Partition| {
+        ownership
+            .generation(*partition)
+            .is_some_and(|own| requests.releases.get(&partition.number()) == Some(&own.0))
+    };
+    ownership.follow(requests.retries, Partition::all().filter(is_asked).collect());
+    Ok(())
+}
+
+/// Whether an operator has had the time to retry one of these. The steady flow of new records needs no read of the requests.
+pub(crate) fn may_be_retried(records: &[Arc<Record>]) -> bool {
+    records.iter().any(|record| record.delivery.age > Duration::from_secs(1))
+}
+
+/// Tells fetched records of the retries so far. A retried record must not meet the pause that its retry has ended, so
+/// the requests are read first if they may be outdated.
+pub(crate) async fn stamp(
+    store: &dyn Store,
+    ownership: &Ownership,
+    records: &[Arc<Record>],
+    is_outdated: bool,
+) {
+    if is_outdated && !records.is_empty() {
+        // The monitor reads them too, and reports its failures.
+        drop(follow(store, ownership).await);
+    }
+    let retries = ownership.retries();
+    records.iter().for_each(|record| record.delivery.destination.set_retries(retries));
+}

@@ -1,0 +1,85 @@
+//! Requests to the workers, repairs of waiting records, and erasure.
+
+use async_trait::async_trait;
+
+use super::{outbox::Outbox, rows::Row, store::MemoryStore};
+use crate::{
+    model::record::{RecordId, Status, Undelivered},
+    store::{Erased, History, OperatorStore, Requests, StoreError, operator::mentions},
+};
+
+#[async_trait]
+impl OperatorStore for MemoryStore {
+    async fn requests(&self) -> Result<Option<Requests>, StoreError> {
+        self.call("requests", |outbox, _| Some(outbox.requests.clone())).await
+    }
+
+    async fn request(&self, change: &(dyn for<'r> Fn(&'r mut Requests) + Sync)) -> Result<(), StoreError> {
+        self.call("request", |outbox, _| {
+            change(&mut outbox.requests);
+            outbox.cluster_changes += 1;
+        })
+        .await
+    }
+
+    async fn repair_waiting(&self, ids: &[RecordId], discard: bool) -> Result<usize, StoreError> {
+        self.call("repair", |outbox, now| {
+            let waits = |row: &Row| row.status == Status::Delayed && row.lock_owner.is_none();
+            let ids = Vec::from_iter(ids.iter().filter(|id| outbox.records.get(**id).is_some_and(waits)));
+            for id in &ids {
+                if discard {
+                    delete(outbox, **id);
+                } else {
+                    outbox.records.change(**id, |row| row.next_attempt = row.next_attempt.min(Some(now)));
+                }
+            }
+            ids.len()
+        })
+        .await
+    }
+
+    async fn erase(&self, key: &str, dry_run: bool) -> Result<Erased, StoreError> {
+        self.call("erase", |outbox, now| {
+            let (ids, rows): (Vec<_>, Vec<_>) =
+                outbox.records.all().filter(|(_, row)| row.new.key == key).unzip();
+            let linked = Vec::from_iter(rows.iter().filter_map(|row| row.new.dedup_key.clone()));
+            let is_meant = |found: &String| linked.contains(found) || mentions(found, key);
+            let claims =
+                rows.iter().filter(|row| row.lock_owner.is_some()).filter_map(|row| row.next_attempt);
+            let erased = Erased {
+                records: ids.len() as u64,
+                archived: outbox.archive.values().filter(|(row, _)| row.new.key == key).count() as u64,
+                dead_letters: outbox.dead_letters.values().filter(|letter| letter.row.new.key == key).count()
+                    as u64,
+                dedup_keys: outbox.dedup_keys.keys().filter(|found| is_meant(found)).count() as u64,
+                claimed_for: claims.max().unwrap_or(now).saturating_duration_since(now),
+            };
+            if !dry_run {
+                ids.into_iter().rev().for_each(|id| delete(outbox, id));
+                outbox.archive.retain(|_, (row, _)| row.new.key != key);
+                outbox.dead_letters.retain(|_, letter| letter.row.new.key != key);
+                outbox.dedup_keys.retain(|found, _| !is_meant(found));
+            }
+            erased
+        })
+        .await
+    }
+
+    async fn skipped(&self, of: History, ids: &[RecordId]) -> Result<Vec<RecordId>, StoreError> {
+        self.call("skipped", |outbox, _| {
+            let mark = |id| match of {
+                History::Kept => outbox.records.get(id)?.undelivered,
+                History::Archive => outbox.archive.get(&id)?.0.undelivered,
+            };
+            ids.iter().copied().filter(|id| mark(*id) == Some(Undelivered::Skipped)).collect()
+        })
+        .await
+    }
+}
+
+fn delete(outbox: &mut Outbox, id: RecordId) {
+    outbox.records.remove(id);
+    outbox.starts.remove(&id);
+    outbox.resume_lane(id);
+    outbox.cluster_changes += 1;
+}

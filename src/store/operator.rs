@@ -1,0 +1,59 @@
+//! Changes by an operator to records that workers may be about to deliver, and what the workers must do about them.
+
+use std::{collections::BTreeMap, time::Duration};
+
+use async_trait::async_trait;
+use serde::{Deserialize, Serialize};
+
+use super::{History, StoreError};
+use crate::model::record::RecordId;
+
+/// What operators have asked of the workers. Following a request twice is harmless, so none is ever removed.
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+#[serde(default)]
+pub struct Requests {
+    /// Counts retries. Each ends the pauses of sinks, and has open circuits probed.
+    pub(crate) retries: u64,
+    /// Partitions and generations whose owners must release them, and thereby forget their records.
+    pub(crate) releases: BTreeMap<u8, i64>,
+}
+
+/// The rows that [`Admin::erase_key`](crate::admin::Admin::erase_key) has deleted, or would delete.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct Erased {
+    /// Records of any status.
+    pub records: u64,
+    /// Archived records.
+    pub archived: u64,
+    /// Dead letters.
+    pub dead_letters: u64,
+    /// Dedup keys.
+    pub dedup_keys: u64,
+    /// The longest time left of a claim on one of the records.
+    pub(crate) claimed_for: Duration,
+}
+
+#[async_trait]
+#[doc(hidden)]
+pub trait OperatorStore: Send + Sync + 'static {
+    /// `None` before schema 8.
+    async fn requests(&self) -> Result<Option<Requests>, StoreError>;
+    /// Changes the requests, unless the schema has none.
+    async fn request(&self, change: &(dyn for<'r> Fn(&'r mut Requests) + Sync)) -> Result<(), StoreError>;
+    /// Makes those records due, or deletes them, that wait for a retry or their due time. Returns their number.
+    async fn repair_waiting(&self, ids: &[RecordId], discard: bool) -> Result<usize, StoreError>;
+    /// Deletes the rows of a key, the newest first, so that no held record is released.
+    async fn erase(&self, key: &str, dry_run: bool) -> Result<Erased, StoreError>;
+    /// Those of the completed records that their handlers have skipped.
+    async fn skipped(&self, of: History, ids: &[RecordId]) -> Result<Vec<RecordId>, StoreError>;
+}
+
+/// Whether a dedup key contains the record key, other than as a part of a longer word or number.
+pub(super) fn mentions(dedup_key: &str, key: &str) -> bool {
+    let is_whole = |(at, _)| {
+        !dedup_key[..at].ends_with(char::is_alphanumeric)
+            && !dedup_key[at + key.len()..].starts_with(char::is_alphanumeric)
+    };
+    !key.is_empty() && dedup_key.match_indices(key).any(is_whole)
+}

@@ -1,0 +1,134 @@
+//! Deletes a key from every table. No index finds its finished rows, so the tables are read in windows of ids.
+
+use std::{collections::BTreeSet, time::Duration};
+
+use crate::{
+    model::record::RecordId,
+    partition::Partition,
+    store::{
+        Erased, ErrorClass, StoreError,
+        operator::mentions,
+        sql::{
+            SqlStore,
+            connection::call::{begin, commit},
+            driver::{
+                Driver,
+                Kind::{Int, Text},
+            },
+            statements::{fill, list},
+        },
+    },
+};
+
+const WINDOW: usize = 25_000;
+const DELETED_AT_ONCE: usize = 500;
+/// A settle locks the same records in another order, so the two can deadlock.
+const TRIES: usize = 6;
+
+impl<D: Driver> SqlStore<D> {
+    pub(super) async fn erase_rows(&self, key: &str, dry_run: bool) -> Result<Erased, StoreError> {
+        let (mut erased, mut dedup_keys) = (Erased::default(), BTreeSet::new());
+        // Records move on to the other tables, so in this order none escapes.
+        let records = self.ids_of("record", key).await?;
+        for ids in records.chunks(DELETED_AT_ONCE) {
+            let mut tries = 1;
+            let claimed_for = loop {
+                match self.erase_records(ids, &mut dedup_keys, dry_run).await {
+                    Err(error) if error.class == ErrorClass::Retry && tries < TRIES => tries += 1,
+                    done => break done?,
+                }
+            };
+            erased.claimed_for = erased.claimed_for.max(claimed_for);
+        }
+        erased.records = records.len() as u64;
+        for (table, delete, count) in [
+            ("archive", &self.sql.delete_archived, &mut erased.archived),
+            ("dead_letter", &self.sql.delete_dead_letters, &mut erased.dead_letters),
+        ] {
+            let ids = self.ids_of(table, key).await?;
+            *count = ids.len() as u64;
+            for ids in ids.chunks(DELETED_AT_ONCE).filter(|_| !dry_run) {
+                self.write("erase", &fill(delete, &[("{ids}", list(ids.iter().copied()))]).0, Vec::new())
+                    .await?;
+            }
+        }
+        erased.dedup_keys = self
+            .erase_dedup_keys(|found| dedup_keys.contains(found) || mentions(found, key), dry_run)
+            .await?;
+        if !dry_run {
+            let lanes =
+                fill(&self.sql.erase_lanes, &[("{partitions}", Partition::of(key).number().to_string())]);
+            self.write("erase", &lanes.0, vec![key.into(), key.into()]).await?;
+            if let Some(lock_row) = &self.sql.erase_key {
+                self.write("erase", lock_row, vec![key.into()]).await?;
+            }
+        }
+        Ok(erased)
+    }
+
+    /// The newest first.
+    async fn ids_of(&self, table: &str, key: &str) -> Result<Vec<RecordId>, StoreError> {
+        let (mut ids, mut to) = (Vec::new(), RecordId::MAX);
+        loop {
+            let mut bounds = vec![
+                ("{table}", table.to_owned()),
+                ("{to}", to.to_string()),
+                ("{limit}", WINDOW.to_string()),
+            ];
+            let window = self.by_index("erase", fill(&self.sql.event_window, &bounds), &[Int, Int]).await?;
+            let Some(from) = window.first().and_then(|row| row.optional_int(1)) else { return Ok(ids) };
+            bounds.push(("{from}", from.to_string()));
+            let rows =
+                self.read("erase", fill(&self.sql.rows_of_key, &bounds), vec![key.into()], &[Int]).await?;
+            ids.extend(rows.iter().map(|row| row.int(0)));
+            let Some(below) = from.checked_sub(1) else { return Ok(ids) };
+            to = below;
+        }
+    }
+
+    /// Collects their dedup keys, and returns the longest time left of their claims.
+    async fn erase_records(
+        &self,
+        ids: &[RecordId],
+        dedup_keys: &mut BTreeSet<String>,
+        dry_run: bool,
+    ) -> Result<Duration, StoreError> {
+        self.call("erase", async {
+            let mut conn = self.control.borrow().await?;
+            begin::<D>(&mut conn).await?;
+            let lock = fill(&self.sql.erased_links, &[("{ids}", list(ids.iter().copied()))]);
+            let rows = D::query_text(&mut conn, lock, &[Text, Text, Int]).await?;
+            if !dry_run {
+                self.delete_locked(&mut conn, &ids.iter().copied().collect()).await?;
+            }
+            commit::<D>(&mut conn).await?;
+            conn.keep();
+            dedup_keys.extend(rows.iter().filter_map(|row| row.optional_text(0)));
+            let ages = rows.iter().filter(|row| row.optional_text(1).is_some()).map(|row| row.int(2));
+            Ok(Duration::from_micros(ages.fold(0, i64::min).unsigned_abs()))
+        })
+        .await
+    }
+
+    async fn erase_dedup_keys(
+        &self,
+        is_meant: impl Fn(&str) -> bool,
+        dry_run: bool,
+    ) -> Result<u64, StoreError> {
+        let (mut count, mut after) = (0, String::new());
+        loop {
+            let page = fill(&self.sql.dedup_page, &[("{limit}", WINDOW.to_string())]);
+            let page = self.read("erase", page, vec![after.into()], &[Text]).await?;
+            let meant = Vec::from_iter(page.iter().map(|row| row.text(0)).filter(|found| is_meant(found)));
+            count += meant.len() as u64;
+            for keys in meant.chunks(DELETED_AT_ONCE).filter(|_| !dry_run) {
+                let parameters =
+                    Vec::from_iter((1..=keys.len()).map(|place| D::DIALECT.parameter(place))).join(", ");
+                let delete = fill(&self.sql.delete_dedup_keys, &[("{rows}", parameters)]);
+                self.write("erase", &delete.0, keys.iter().map(|key| key.as_str().into()).collect()).await?;
+            }
+            let Some(last) = page.get(WINDOW - 1) else { return Ok(count) };
+            after = last.text(0);
+        }
+    }
+}

@@ -1,0 +1,102 @@
+//! Requests to the workers, and repairs of waiting records.
+
+use std::collections::BTreeSet;
+
+use async_trait::async_trait;
+
+use crate::{
+    model::record::RecordId,
+    store::{
+        Erased, History, OperatorStore, Requests, StoreError,
+        sql::{
+            SqlStore,
+            connection::call::{begin, commit},
+            driver::{Driver, Kind, Row},
+            release::resume_repaired,
+            statements::{fill, list, safe},
+        },
+    },
+};
+
+fn requests_in(rows: &[Row]) -> Requests {
+    rows.first().and_then(|row| serde_json::from_str(&row.text(0)).ok()).unwrap_or_default()
+}
+
+#[async_trait]
+impl<D: Driver> OperatorStore for SqlStore<D> {
+    async fn requests(&self) -> Result<Option<Requests>, StoreError> {
+        if !self.is_of_8().await? {
+            return Ok(None);
+        }
+        Ok(Some(requests_in(&self.by_index("requests", safe(&self.sql.requests), &[Kind::Text]).await?)))
+    }
+
+    async fn request(&self, change: &(dyn for<'r> Fn(&'r mut Requests) + Sync)) -> Result<(), StoreError> {
+        self.call("request", async {
+            let mut conn = self.control.borrow().await?;
+            if self.has_marks(&mut conn).await? {
+                begin::<D>(&mut conn).await?;
+                D::script(&mut conn, safe(&self.sql.count_change)).await?;
+                let mut requests =
+                    requests_in(&D::query_text(&mut conn, safe(&self.sql.requests), &[Kind::Text]).await?);
+                change(&mut requests);
+                let json =
+                    serde_json::to_string(&requests).map_err(|error| sqlx::Error::Encode(error.into()))?;
+                D::execute(&mut conn, safe(&self.sql.set_requests), vec![json.into()]).await?;
+                commit::<D>(&mut conn).await?;
+            }
+            conn.keep();
+            Ok(())
+        })
+        .await
+    }
+
+    async fn repair_waiting(&self, ids: &[RecordId], discard: bool) -> Result<usize, StoreError> {
+        self.call("repair", async {
+            let mut conn = self.control.borrow().await?;
+            begin::<D>(&mut conn).await?;
+            let lock = fill(&self.sql.lock_waiting, &[("{ids}", list(ids.iter().copied()))]);
+            let ids = BTreeSet::from_iter(
+                D::query_text(&mut conn, lock, &[Kind::Int]).await?.iter().map(|row| row.int(0)),
+            );
+            match discard {
+                _ if ids.is_empty() => {}
+                true => self.delete_locked(&mut conn, &ids).await?,
+                false => {
+                    D::script(&mut conn, fill(&self.sql.make_due, &[("{ids}", list(ids.iter().copied()))]))
+                        .await?
+                }
+            }
+            commit::<D>(&mut conn).await?;
+            conn.keep();
+            Ok(ids.len())
+        })
+        .await
+    }
+
+    async fn erase(&self, key: &str, dry_run: bool) -> Result<Erased, StoreError> {
+        self.erase_rows(key, dry_run).await
+    }
+
+    async fn skipped(&self, of: History, ids: &[RecordId]) -> Result<Vec<RecordId>, StoreError> {
+        if ids.is_empty() || !self.is_of_8().await? {
+            return Ok(Vec::new());
+        }
+        let sql = fill(&self.sql.skipped, &[super::monitor::table(of), ("{ids}", list(ids.iter().copied()))]);
+        Ok(self.by_index("skipped", sql, &[Kind::Int]).await?.iter().map(|row| row.int(0)).collect())
+    }
+}
+
+impl<D: Driver> SqlStore<D> {
+    /// Deletes records, and resumes the lanes that they have stopped.
+    pub(super) async fn delete_locked(
+        &self,
+        conn: &mut D::Connection,
+        ids: &BTreeSet<RecordId>,
+    ) -> Result<(), sqlx::Error> {
+        for sql in [&self.sql.delete_records, &self.sql.end_tracking_of] {
+            D::script(conn, fill(sql, &[("{ids}", list(ids.iter().copied()))])).await?;
+        }
+        resume_repaired::<D>(conn, &self.sql, ids).await
+    }
+}

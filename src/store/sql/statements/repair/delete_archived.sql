@@ -1,0 +1,2 @@
+-- Deletes archived records.
+{delete:archive by PRIMARY} WHERE id IN ({ids})

@@ -1,0 +1,2 @@
+-- {rows} are parameters.
+DELETE FROM {outbox}dedup WHERE dedup_key IN ({rows})
