@@ -236,15 +236,17 @@ impl Judge {
             true => record.generation + 1 == called.generation && self.claims.is_handed_over(called.id),
             false => record.instance == instance && record.generation == called.generation,
         };
-        let Some(ended) = record.ended.as_ref().map(|ended| ended.event.at) else { return false };
+        // As the guarantees say, a timeout that a stall during the call has caused counts no attempt.
+        let since = if record.end == Some(End::TimedOut) { &record.began } else { &record.ended };
+        let Some(since) = since.as_ref().map(|line| line.event.at) else { return false };
         self.has_rows()
             && counts
             && !self.expect.breakers.contains(&called.handler)
             && !self.expect.shared_transactions.contains(&called.handler)
             && same
             && record.state == State::Failed
-            && self.faults.is_calm_since(ended)
-            && !self.has_lapsed(instance, ended)
+            && self.faults.is_calm_since(since)
+            && !self.has_lapsed(instance, since)
     }
 
     /// The number of attempts that may have been counted.
