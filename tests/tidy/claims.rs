@@ -28,20 +28,12 @@ fn claims_of(page: &str, head: &str) -> Vec<(String, Vec<String>)> {
     parsed.collect()
 }
 
-const BEHAVIOUR: &[&str] = &[
-    "tests/behaviour/main.rs",
-    "tests/behaviour/claimed_list.rs",
-    "tests/behaviour/failures_list.rs",
-    "tests/behaviour/lists_of_some.rs",
-    "tests/behaviour/workloads_list.rs",
-];
 const CONFORMANCE: &[&str] =
     &["tests/conformance/lists.rs", "tests/conformance/lists_of_some.rs", "tests/conformance/main.rs"];
 
 /// The file of a module of a suite, and the files that list the tests that run on several stores.
 fn place(suite: &str, module: &str) -> Option<(String, &'static [&'static str])> {
     match suite {
-        "behaviour" => Some((format!("tests/behaviour/{module}.rs"), BEHAVIOUR)),
         "conformance" => Some((format!("tests/conformance/{module}.rs"), CONFORMANCE)),
         "production" => Some((format!("tests/production/{module}.rs"), &["tests/production/main.rs"])),
         "cluster" => Some((
@@ -109,6 +101,10 @@ fn every_test_that_a_claim_names_exists() {
         for test in tests {
             let parts: Vec<&str> = test.split("::").collect();
             let found = match parts[..] {
+                ["behaviour", page, module, name] => {
+                    let file = |module: &str| text(&format!("tests/behaviour/{page}/{module}.rs"));
+                    is_test(name, &file(module), &file("mod"))
+                }
                 [suite, module, name] => place(suite, module).is_some_and(|(file, list)| {
                     is_test(name, &text(&file), &list.iter().map(|path| text(path)).collect::<String>())
                 }),
@@ -126,16 +122,19 @@ fn every_test_that_a_claim_names_exists() {
 fn every_module_of_tests_belongs_to_a_claim() {
     let named: BTreeSet<String> = claims().into_iter().flat_map(|(_, tests)| tests).collect();
     let mut problems = Vec::new();
-    for (suite, lists) in [("behaviour", BEHAVIOUR), ("conformance", CONFORMANCE)] {
-        let list: String = lists.iter().map(|path| text(path)).collect();
+    for suite in ["behaviour", "conformance"] {
         for (file, content) in files(&format!("tests/{suite}"), "rs") {
-            let module = file.rsplit('/').next().unwrap_or_default().trim_end_matches(".rs");
+            let (folder, module) = file.trim_end_matches(".rs").rsplit_once('/').unwrap_or_default();
+            let (list, parent) = match folder.strip_prefix("tests/behaviour/") {
+                Some(page) => (text(&format!("{folder}/mod.rs")), format!("{suite}::{page}")),
+                None => (CONFORMANCE.iter().map(|path| text(path)).collect(), suite.to_owned()),
+            };
             let listed = list.lines().any(|line| line.trim() == format!("{module} {{"));
             let alone = content.contains("#[test]") || content.contains("#[tokio::test");
-            if matches!(module, "main" | "lists" | "lists_of_some") || !(listed || alone) {
+            if matches!(module, "main" | "cases" | "lists" | "lists_of_some") || !(listed || alone) {
                 continue;
             }
-            if !named.iter().any(|test| test.starts_with(&format!("{suite}::{module}::"))) {
+            if !named.iter().any(|test| test.starts_with(&format!("{parent}::{module}::"))) {
                 problems.push(format!("no claim in tests/README.md names a test of {file}"));
             }
         }

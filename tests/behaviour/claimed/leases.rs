@@ -6,7 +6,7 @@ use keylane::{Mode, Signal, memory::Fault};
 use tokio::time::{Instant, sleep};
 
 use crate::{
-    leases::{Paused, s},
+    guarantees::leases::{Paused, s},
     ledger::{Ledger, Placed, Step, run_of, typed},
     stage::until_empty,
 };

@@ -1,0 +1,313 @@
+//! Early takeover with the default settings, on a paused clock.
+
+use std::{
+    sync::{Arc, Mutex},
+    time::Duration,
+};
+
+use keylane::{
+    Config, Delivery, HandlerError, Registration, Running, Signal, TransactionalHandler,
+    inner::conditions::{Conditions, Passage, Written},
+    memory::{Fault, Memory},
+};
+use tokio::time::{Instant, sleep};
+
+use crate::{
+    guarantees::leases::{Paused, s},
+    ledger::{Ledger, Placed, Step, dealt, typed},
+    target::{Connection, MemoryTarget},
+};
+
+const KEYS: usize = 32;
+
+/// Delays one lock check on request.
+#[derive(Debug, Default)]
+struct NextCheck(Mutex<Option<Passage>>);
+
+impl NextCheck {
+    /// Returns when the delayed check is in flight.
+    async fn delay(&self, before: Duration, after: Duration) {
+        *self.0.lock().unwrap() = Some(Passage { before, fault: None, after });
+        while self.0.lock().unwrap().is_some() {
+            sleep(Duration::from_millis(1)).await;
+        }
+    }
+}
+
+impl Conditions for NextCheck {
+    fn meet(&self, call: &'static str) -> Passage {
+        self.0.lock().unwrap().take_if(|_| call == "check locks").unwrap_or_default()
+    }
+
+    fn now(&self) -> Instant {
+        Instant::now()
+    }
+
+    fn wrote(&self, _: Vec<Written>) {}
+}
+
+/// Two instances, each in the middle of calls that take 20 s.
+struct Pair {
+    stage: Paused,
+    ledger: Ledger,
+    first: Running,
+    second: Running,
+    /// Of the first instance.
+    next_check: Arc<NextCheck>,
+}
+
+impl Pair {
+    /// Only the first instance has this setting.
+    async fn start(early_takeover: bool) -> Self {
+        Self::start_with(early_takeover, |handler| handler).await
+    }
+
+    async fn start_with(early_takeover: bool, options: impl Fn(Registration) -> Registration) -> Self {
+        let (mut stage, ledger) = (Paused { config: Config::default(), ..Paused::new() }, Ledger::default());
+        let slow = || {
+            let ledger = ledger.clone();
+            typed("slow", move |event, delivery| {
+                let ledger = ledger.clone();
+                async move {
+                    ledger.push(Step::Began, &event, &delivery);
+                    sleep(s(20)).await;
+                    ledger.push(Step::Done, &event, &delivery);
+                    Ok(())
+                }
+            })
+        };
+        let (outbox, second) = stage.run([options(slow())]).await;
+        stage.config.cluster.early_takeover = early_takeover;
+        let next_check = Arc::new(NextCheck::default());
+        stage.pool = stage.pool.under(next_check.clone());
+        let (_, first) = stage.run([options(slow())]).await;
+        sleep(s(10)).await;
+        stage.schedule(&outbox, &dealt(KEYS as u32, 1)).await;
+        ledger.until(Step::Began, None, KEYS).await;
+        Self { stage, ledger, first, second, next_check }
+    }
+
+    fn evictions(&self) -> usize {
+        self.stage.signals.count(|signal| matches!(signal, Signal::PeerEvicted { .. }))
+    }
+
+    fn locks_taken(&self) -> usize {
+        self.stage.signals.count(|signal| matches!(signal, Signal::SessionLockHeld))
+    }
+
+    async fn time_to_take_over(self) -> Duration {
+        self.stage.pool.fail_next("leave", 1_000, Fault::NotApplied);
+        drop(self.first);
+        let crashed_at = Instant::now();
+        self.ledger.until(Step::Began, None, KEYS + 1).await;
+        crashed_at.elapsed()
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_crash_is_taken_over_just_after_the_window() {
+    let took = Pair::start(true).await.time_to_take_over().await;
+    assert!((s(2)..=s(3)).contains(&took), "{took:?}");
+}
+
+#[tokio::test(start_paused = true)]
+async fn an_instance_without_a_lock_is_evicted_only_by_timeout() {
+    let took = Pair::start(false).await.time_to_take_over().await;
+    assert!(took >= s(25), "{took:?}");
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_lost_lock_is_replaced_without_disturbing_calls() {
+    let pair = Pair::start(true).await;
+    assert!(pair.stage.pool.cut_session(pair.first.instance()));
+    pair.ledger.until_done(KEYS).await;
+    assert_eq!((pair.ledger.steps(Step::Began).len(), pair.evictions(), pair.locks_taken()), (KEYS, 0, 3));
+}
+
+#[tokio::test(start_paused = true)]
+async fn an_instance_that_cannot_withdraw_its_lock_stops_calls_before_it_is_evicted() {
+    let pair = Pair::start(true).await;
+    pair.stage.pool.fail_next("declare lock", 40, Fault::NotApplied);
+    assert!(pair.stage.pool.cut_session(pair.first.instance()));
+    sleep(Duration::from_millis(1_900)).await;
+    let lapses = pair.stage.signals.count(|signal| matches!(signal, Signal::LeaseLapsed));
+    assert_eq!((lapses, pair.evictions()), (1, 0));
+    sleep(s(60)).await;
+    assert_eq!((pair.evictions(), pair.ledger.steps(Step::Done).len()), (1, KEYS));
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_loss_of_all_sessions_evicts_nobody_and_keeps_instances_ready() {
+    let pair = Pair::start(true).await;
+    pair.stage.pool.fail_next("declare lock", 60, Fault::NotApplied);
+    for running in [&pair.first, &pair.second] {
+        assert!(pair.stage.pool.cut_session(running.instance()));
+    }
+    sleep(s(4)).await;
+    assert!(pair.first.health().ready);
+    pair.ledger.until_done(KEYS).await;
+    assert_eq!((pair.evictions(), pair.locks_taken()), (0, 2), "calls resume without the short lease");
+    sleep(s(60)).await;
+    assert_eq!(pair.locks_taken(), 4);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_pause_longer_than_the_window_repeats_nothing() {
+    let pair = Pair::start(true).await;
+    sleep(Duration::from_millis(10)).await;
+    tokio::time::advance(s(8)).await;
+    pair.ledger.until_done(KEYS).await;
+    assert_eq!((pair.ledger.steps(Step::Began).len(), pair.evictions(), pair.locks_taken()), (KEYS, 0, 2));
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_pause_during_a_check_repeats_nothing() {
+    let round_trip = Duration::from_millis(200);
+    // The response arrives during the pause, or after it.
+    for before in [Duration::ZERO, Duration::from_millis(10)] {
+        for pause in [s(2), s(8)] {
+            let pair = Pair::start(true).await;
+            sleep(s(1)).await;
+            pair.next_check.delay(before, round_trip).await;
+            tokio::time::advance(pause).await;
+            pair.ledger.until_done(KEYS).await;
+            let began = pair.ledger.steps(Step::Began).len();
+            assert_eq!((began, pair.evictions()), (KEYS, 0), "{before:?}, {pause:?}");
+        }
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn an_unresponsive_lock_connection_is_replaced_without_disturbing_calls() {
+    let pair = Pair::start(true).await;
+    sleep(s(1)).await;
+    pair.next_check.delay(s(3_600), Duration::ZERO).await;
+    // Two failures stand for a withdrawal that takes 250 ms.
+    pair.stage.pool.fail_next("declare lock", 2, Fault::NotApplied);
+    pair.ledger.until_done(KEYS).await;
+    assert_eq!((pair.ledger.steps(Step::Began).len(), pair.evictions(), pair.locks_taken()), (KEYS, 0, 3));
+}
+
+#[tokio::test(start_paused = true)]
+async fn an_unresponsive_database_stops_calls_within_the_window() {
+    let pair = Pair::start(true).await;
+    sleep(s(1)).await;
+    pair.next_check.delay(s(3_600), Duration::ZERO).await;
+    pair.stage.pool.fail_next("declare lock", 40, Fault::NotApplied);
+    // The last successful check was sent 250 ms ago.
+    sleep(Duration::from_millis(1_650)).await;
+    assert_eq!(pair.stage.signals.count(|signal| matches!(signal, Signal::LeaseLapsed)), 1);
+}
+
+impl Pair {
+    /// The database does not respond to the first instance for about as long. Returns once its lease has lapsed.
+    async fn stall(&self, lasts: Duration) {
+        self.next_check.delay(s(3_600), Duration::ZERO).await;
+        // A withdrawal is tried eight times per second at first, and then more than twice.
+        self.stage.pool.fail_next("declare lock", 16 + 2 * lasts.as_secs() as usize, Fault::NotApplied);
+        let lapsed = |signal: &Signal| matches!(signal, Signal::LeaseLapsed).then_some(());
+        self.stage.signals.first("the lease to lapse", lapsed).await;
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_stall_suspends_calls_and_repeats_none() {
+    let pair = Pair::start(true).await;
+    sleep(s(17)).await;
+    pair.stall(s(5)).await;
+    sleep(s(3)).await;
+    let done = pair.ledger.steps(Step::Done).len();
+    assert!((1..KEYS).contains(&done), "only the calls of the other instance have ended: {done}");
+    pair.ledger.until_done(KEYS).await;
+    assert_eq!((pair.ledger.steps(Step::Began).len(), pair.evictions()), (KEYS, 0));
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_stall_cancels_the_calls_that_are_not_suspendable() {
+    let pair = Pair::start_with(true, |handler| handler.suspendable(false)).await;
+    pair.stall(s(1)).await;
+    pair.ledger.until_done(KEYS).await;
+    let began = pair.ledger.steps(Step::Began);
+    assert!(began.len() > KEYS && began.iter().all(|call| call.delivery.attempt == 1), "{}", began.len());
+}
+
+/// The call sleeps for longer than its timeout, which it reaches while it is suspended.
+#[tokio::test(start_paused = true)]
+async fn a_timeout_during_a_stall_counts_no_attempt() {
+    let pair = Pair::start_with(true, |handler| handler.timeout(s(4))).await;
+    pair.stall(s(4)).await;
+    sleep(s(10)).await;
+    let first_attempts = pair.ledger.steps(Step::Began).into_iter().filter(|call| call.delivery.attempt == 1);
+    assert!(first_attempts.count() > KEYS);
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_last_instance_gives_up_its_lock_if_a_stall_would_cancel_its_calls() {
+    let pair = Pair::start_with(true, |handler| handler.suspendable(false)).await;
+    assert_eq!(pair.locks_taken(), 2);
+    pair.first.shutdown().await;
+    sleep(s(5)).await;
+    assert!(!pair.stage.pool.cut_session(pair.second.instance()));
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_restart_of_all_instances_is_a_takeover() {
+    for instances in [1, 3] {
+        let (stage, ledger) = (Paused { config: Config::default(), ..Paused::new() }, Ledger::default());
+        let mut cluster = Vec::new();
+        for _ in 0..instances {
+            cluster.push(stage.run([ledger.keeper("h")]).await);
+        }
+        sleep(s(10)).await;
+        stage.pool.fail_next("leave", 1_000, Fault::NotApplied);
+        drop(cluster);
+        let killed_at = Instant::now();
+        sleep(Duration::from_millis(10)).await;
+        let (outbox, _running) = stage.run([ledger.keeper("h")]).await;
+        stage.schedule(&outbox, &dealt(KEYS as u32, 1)).await;
+        ledger.until_done(KEYS).await;
+        assert!((s(2)..=s(3)).contains(&killed_at.elapsed()), "{:?}", killed_at.elapsed());
+    }
+}
+
+struct SlowInTransaction(Ledger);
+
+impl TransactionalHandler<Memory> for SlowInTransaction {
+    type Event = Placed;
+
+    async fn handle(
+        &self,
+        event: Placed,
+        _: &mut Connection<MemoryTarget>,
+        delivery: &Delivery,
+    ) -> Result<(), HandlerError> {
+        self.0.push(Step::Began, &event, delivery);
+        sleep(s(3)).await;
+        self.0.push(Step::Done, &event, delivery);
+        Ok(())
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_stall_repeats_no_call_of_a_sole_instance() {
+    for suspendable in [true, false] {
+        let (mut stage, ledger) = (Paused { config: Config::default(), ..Paused::new() }, Ledger::default());
+        let next_check = Arc::new(NextCheck::default());
+        stage.pool = stage.pool.under(next_check.clone());
+        let handler = Registration::transactional("slow", SlowInTransaction(ledger.clone()));
+        let (outbox, _running) = stage.run([handler.suspendable(suspendable)]).await;
+        sleep(s(1)).await;
+        stage.schedule(&outbox, &dealt(1, 1)).await;
+        ledger.until(Step::Began, None, 1).await;
+        *next_check.0.lock().unwrap() = Some(Passage { before: s(3_600), ..Passage::default() });
+        stage.pool.fail_next("declare lock", 30, Fault::NotApplied);
+        sleep(s(5)).await;
+        assert_eq!(
+            ledger.steps(Step::Done).is_empty(),
+            suspendable,
+            "only with a lock could it have a successor"
+        );
+        ledger.until_done(1).await;
+        assert_eq!(ledger.steps(Step::Began).len(), 1);
+    }
+}

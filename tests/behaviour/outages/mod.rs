@@ -1,0 +1,24 @@
+//! Outages of a handler's target: `docs/outages.md`.
+
+mod breaker;
+mod evidence;
+mod unavailable;
+
+cases! { everywhere;
+    breaker {
+        an_outage_costs_few_calls_and_ends_by_itself
+        an_outage_of_a_batch_handler_ends_by_itself
+        an_outage_in_claimed_mode_ends_by_itself
+        an_outage_of_a_transactional_handler_leaves_each_effect_once
+        an_open_circuit_stops_only_its_own_keys_of_a_group
+        a_probe_needs_no_free_memory
+        one_tenant_cannot_hold_the_circuit_open
+        errors_of_the_records_do_not_open_the_circuit
+        attempts_count_again_after_max_unavailable
+    }
+    unavailable {
+        an_unavailable_target_counts_no_attempt
+        a_target_that_is_away_for_long_raises_an_alarm_until_it_is_back
+        an_unavailable_target_counts_after_a_limit
+    }
+}
