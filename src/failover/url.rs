@@ -3,7 +3,7 @@
 
 use std::{net::Ipv6Addr, time::Duration};
 
-use sqlx_core::percent_encoding::{NON_ALPHANUMERIC, percent_decode_str, utf8_percent_encode};
+use percent_encoding::{NON_ALPHANUMERIC, percent_decode_str, utf8_percent_encode};
 
 const MAX_HOSTS: usize = 16;
 const DEFAULT_TIMEOUT: Duration = Duration::from_secs(5);

@@ -125,3 +125,16 @@ fn the_command_reaches_servers_that_want_tls_or_passwords() {
 fn names(list: &toml::Value) -> Vec<&str> {
     list.as_array().into_iter().flatten().filter_map(toml::Value::as_str).collect()
 }
+
+/// They use each other's unstable modules, which any release may change.
+#[test]
+fn our_crates_require_each_other_exactly() {
+    let mut manifests = crate::files("crates", "toml");
+    manifests.push(("Cargo.toml".to_owned(), crate::docs::page("Cargo.toml")));
+    let exact = format!("version = \"={}\"", env!("CARGO_PKG_VERSION"));
+    for (file, text) in manifests {
+        for line in text.lines().filter(|line| line.starts_with("keylane") && line.contains("version =")) {
+            assert!(line.contains(&exact), "{file}: {line}");
+        }
+    }
+}

@@ -2,8 +2,8 @@
 
 use std::{collections::HashMap, time::Duration};
 
+use keylane_sql::TransactionManager;
 use sqlx::Connection;
-use sqlx_core::transaction::TransactionManager;
 use tokio::time::Instant;
 
 use crate::{

@@ -2,8 +2,8 @@
 
 use std::time::Duration;
 
+use keylane_sql::TransactionManager;
 use keylane_sql::{Family, Kind, SqlDatabase, Value};
-use sqlx_core::transaction::TransactionManager;
 
 use crate::statements::Statements;
 

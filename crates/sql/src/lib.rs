@@ -44,6 +44,9 @@ pub use error::SqlError;
 pub use lent::Lent;
 pub use migrations::{Migrations, ScriptError};
 pub use schema::Schema;
+// sqlx-core is exempt from semver, so the other companion crates reach it only through this one.
+#[doc(hidden)]
+pub use sqlx_core::transaction::TransactionManager;
 pub use tables::{BadName, Placement, Tables};
 pub use value::{Cell, Executed, Kind, Row, Value, fill};
 pub use wire::Wire;

@@ -5,8 +5,8 @@ mod statements;
 use std::{fmt, sync::Arc, time::Duration};
 
 use futures::{FutureExt, future::BoxFuture};
+use keylane_sql::TransactionManager;
 use keylane_sql::{Executed, Kind, Lent, Migrations, Placement, Row, Schema, SqlDatabase, SqlError, Value};
-use sqlx_core::transaction::TransactionManager;
 use statements::{Statements, migration};
 
 use crate::{

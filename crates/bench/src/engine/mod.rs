@@ -165,14 +165,14 @@ macro_rules! by_sqlx {
         }
 
         async fn begin_work(conn: &mut Self::Connection) -> Result<()> {
+            use keylane_sql::TransactionManager;
             use sqlx::SqlSafeStr;
-            use sqlx_core::transaction::TransactionManager;
             let begin = Some(Self::BEGIN.into_sql_str());
             Ok(<Self as sqlx::Database>::TransactionManager::begin(conn, begin).await?)
         }
 
         async fn commit_work(conn: &mut Self::Connection) -> Result<()> {
-            use sqlx_core::transaction::TransactionManager;
+            use keylane_sql::TransactionManager;
             Ok(<Self as sqlx::Database>::TransactionManager::commit(conn).await?)
         }
 
