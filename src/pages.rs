@@ -30,5 +30,6 @@ pub struct Recipes;
 #[doc = include_str!("../docs/hosted.md")]
 pub struct Hosted;
 
-#[doc = include_str!("../docs/operations.md")]
-pub struct Operations;
+/// `dev/tutorial.py` compiles the later steps.
+#[doc = include_str!("../docs/tutorial.md")]
+pub struct Tutorial;

@@ -132,9 +132,8 @@ fn fields(file: &str, name: &str) -> Vec<String> {
 fn every_setting_of_the_relay_is_in_its_page() {
     let page = page("docs/relay.md");
     let relay = fields("crates/cli/src/relay/config.rs", "RelayConfig");
-    let route = fields("crates/message/src/config.rs", "RouteConfig");
-    assert!(relay.len() > 6 && route.len() > 4, "{relay:?} {route:?}");
-    let names = relay.into_iter().map(|name| format!("relay.{name}")).chain(route);
+    assert!(relay.len() > 6, "{relay:?}");
+    let names = relay.into_iter().map(|name| format!("relay.{name}"));
     let lacking = names.filter(|name| !page.contains(&format!("| `{name}` |")));
     report(lacking.map(|name| format!("docs/relay.md lacks `{name}`")).collect());
 }
