@@ -1,12 +1,18 @@
 //! A database that is a long round trip from its workers.
 
-use std::time::Duration;
+use std::{sync::Arc, time::Duration};
 
-use keylane::{HandlerError, Outbox, Registration, Signal, admin::Filter};
+use keylane::{
+    HandlerError, Outbox, Registration, Signal,
+    admin::Filter,
+    inner::conditions::{Conditions, Passage, Written},
+};
+use tokio::time::Instant;
 
 use crate::{
     databases::unreachable::Remote,
     delay::DelayProxy,
+    guarantees::leases::Paused,
     ledger::{Ledger, Step, dealt, run_of},
     stage::{Stage, until_empty},
     target::SqlTarget,
@@ -71,23 +77,39 @@ pub(crate) async fn many_keys_resume_without_a_round_trip_each<T: Remote>(stage:
     running.shutdown().await;
 }
 
-pub(crate) async fn fetches_grow_with_distance_unless_their_size_is_set<T: Remote>(_: &Stage<T>) {
+/// Delays the answers to the calls whose names start with this text.
+#[derive(Debug)]
+pub(crate) struct LateAnswers(pub(crate) &'static str, pub(crate) Duration);
+
+impl Conditions for LateAnswers {
+    fn meet(&self, call: &'static str) -> Passage {
+        let after = if call.starts_with(self.0) { self.1 } else { Duration::ZERO };
+        Passage { after, ..Passage::default() }
+    }
+
+    fn now(&self) -> Instant {
+        Instant::now()
+    }
+
+    fn wrote(&self, _: Vec<Written>) {}
+}
+
+/// Fetches grow only while the database is slower than the handler. The paused clock makes that so on any machine.
+#[tokio::test(start_paused = true)]
+async fn fetches_grow_with_distance_unless_their_size_is_set() {
     for batch_size in [None, Some(1_000)] {
-        let (mut stage, ledger) = (Stage::<T>::open().await.unwrap(), Ledger::default());
+        let (mut stage, ledger) = (Paused::new(), Ledger::default());
         stage.config.delivery.batch_size = batch_size.unwrap_or(stage.config.delivery.batch_size);
         stage.config.delivery.poll_interval = Duration::from_secs(30);
         let near = stage.outbox([ledger.keeper("h")]).await;
         stage.schedule(&near, &dealt(1_000, 12)).await;
-        let (outbox, proxy) = distant(&stage, 0, ledger.keeper("h")).await;
-        let running = outbox.start().await.unwrap();
-        // Long enough that a busy machine still waits for the database rather than for the handler.
-        proxy.set_rtt(Duration::from_millis(200));
+        stage.pool = stage.pool.under(Arc::new(LateAnswers("", Duration::from_millis(200))));
+        let (_, running) = stage.run([ledger.keeper("h")]).await;
         until_empty(&near).await;
         running.shutdown().await;
         assert_eq!(ledger.assert_in_order(), 12_000);
         let large = stage.signals.count(|signal| matches!(signal, Signal::Fetched { records: 1_001.., .. }));
         assert_eq!(large > 0, batch_size.is_none(), "{large} large fetches with {batch_size:?}");
-        stage.erase().await;
     }
 }
 

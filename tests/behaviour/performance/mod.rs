@@ -1,6 +1,6 @@
 //! Backlogs, large payloads and distant databases: `docs/performance.md`.
 
-mod distance;
+pub(crate) mod distance;
 mod isolation;
 mod large;
 pub(crate) mod sharing;
@@ -26,7 +26,6 @@ cases! { on_servers;
         migrate_and_start_work_at_200_ms
         delivery_after_two_crashes_takes_no_round_trip_per_record
         many_keys_resume_without_a_round_trip_each
-        fetches_grow_with_distance_unless_their_size_is_set
         a_burst_of_dead_letters_repeats_no_call
     }
 }
