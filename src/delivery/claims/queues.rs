@@ -115,15 +115,18 @@ impl Queues {
         Some(self.start + starts.min()?)
     }
 
-    /// Drops these records.
-    pub(super) fn remove(&mut self, records: &[RecordId]) {
+    /// Drops these records, and returns how many of them were waiting.
+    pub(super) fn remove(&mut self, records: &[RecordId]) -> usize {
+        let mut removed = 0;
         for queue in self.queues.values_mut() {
             queue.items.retain(|item| {
                 let stays = !records.contains(&item.id());
                 queue.places -= if stays { 0 } else { self.shares.places_of(item) };
+                removed += usize::from(!stays);
                 stays
             });
         }
+        removed
     }
 
     /// Takes the waiting records of a handler.

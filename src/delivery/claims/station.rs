@@ -262,18 +262,21 @@ impl Claims {
         self.renew_at = self.renew_at.map(|_| now + ERROR_PAUSE);
     }
 
-    /// These claims have ended: they are settled, or have newer owners. Returns how many have newer owners. A record
-    /// may have been settled and claimed again by this instance since: that claim has another token, and stays.
+    /// These claims have ended: they are settled, or have newer owners. A record may have been settled and claimed again by
+    /// this instance since: that claim has another token, and stays.
+    ///
+    /// Returns how many were still waiting for a call. The others may have been completed by this instance's own write,
+    /// which reports them if they were lost.
     pub(in crate::delivery) fn lost(&mut self, claims: impl Iterator<Item = (RecordId, i64)>) -> usize {
         let held = claims.filter(|(id, token)| self.holds(*id, *token));
         let records: Vec<RecordId> = held.map(|(id, _)| id).collect();
-        self.waiting.remove(&records);
+        let uncalled = self.waiting.remove(&records);
         for id in &records {
             self.suspects.end(*id);
         }
         let lost = records.iter().filter_map(|id| self.held.remove(id));
         self.bytes = self.bytes.saturating_sub(lost.map(|held| held.bytes).sum());
-        records.len()
+        uncalled
     }
 
     /// The lease has lapsed: other instances may have claimed the records. Known outcomes are still written,

@@ -1,6 +1,6 @@
 //! Leases of claims, on tokio's paused clock: with the store in memory, a long outage takes no time.
 
-use std::time::Duration;
+use std::{sync::Arc, time::Duration};
 
 use keylane::{Mode, Signal, memory::Fault};
 use tokio::time::{Instant, sleep};
@@ -8,6 +8,7 @@ use tokio::time::{Instant, sleep};
 use crate::{
     guarantees::leases::{Paused, s},
     ledger::{Ledger, Placed, Step, run_of, typed},
+    performance::distance::LateAnswers,
     stage::until_empty,
 };
 
@@ -50,4 +51,19 @@ async fn a_lapse_cancels_what_runs_and_nothing_is_called_without_a_claim() {
     assert_eq!(again, [(3, 2), (4, 2)], "the third call was cancelled, and the fourth did not begin");
     let began: Vec<Duration> = ledger.steps(Step::Began).iter().map(|entry| entry.at - since).collect();
     assert!(began[3] >= s(10), "the first claims had to end: {began:?}");
+}
+
+/// The settle commits at once but is answered after the renewal, which finds its records gone.
+#[tokio::test(start_paused = true)]
+async fn a_renewal_that_overlaps_a_settle_reports_no_lost_claim() {
+    let (mut stage, ledger) = (Paused::new(), Ledger::default());
+    (stage.config.mode, stage.config.delivery.claim_lease) = (Mode::Claimed, s(10));
+    stage.pool = stage.pool.under(Arc::new(LateAnswers("settle", s(6))));
+    let outbox = stage.outbox([ledger.keeper("h")]).await;
+    stage.schedule(&outbox, &run_of("k", 3)).await;
+    let running = outbox.start().await.unwrap();
+    sleep(s(20)).await;
+    running.shutdown().await;
+    assert_eq!(ledger.steps(Step::Done).len(), 3);
+    assert_eq!(stage.signals.count(|signal| matches!(signal, Signal::ClaimsOutlived { .. })), 0);
 }
