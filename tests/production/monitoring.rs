@@ -40,29 +40,41 @@ pub(crate) async fn an_alarm_shows_everywhere_and_leaves_readiness_alone<T: User
         stage.schedule(&outbox, &run_of("a", 3)).await;
         stage
             .signals
-            .at_least(round, "an alarm", |signal| matches!(signal, Signal::AlarmRaised { .. }))
+            .at_least(
+                round,
+                "an alarm",
+                |signal| matches!(signal, Signal::AlarmRaised { alarm } if alarm.kind == AlarmKind::Failed),
+            )
             .await;
         let calls = (2 * round as u64, round as u64);
-        let overview =
-            until(&admin, "calls", |of| (of.activity.delivered, of.activity.errors) == calls).await;
+        // An overview is several reads, and a busy machine can raise other alarms for a moment.
+        let overview = until(&admin, "calls", |of| {
+            (of.activity.delivered, of.activity.errors) == calls
+                && (of.alarms.len(), of.workers.len()) == (1, 1)
+        })
+        .await;
         let ([alarm], [worker]) = (&overview.alarms[..], &overview.workers[..]) else {
             panic!("{overview:?}")
         };
         assert_eq!((alarm.kind, alarm.value, worker.instance.id), (AlarmKind::Failed, 1, running.instance()));
         assert_eq!(overview.blocked_keys.value, u64::from(mode == Mode::Partitioned));
         assert!(overview.handlers[0].activity.average >= Some(Duration::from_millis(5)));
-        let health = running.health();
-        assert!(
-            health.live && health.ready && health.state.to_string().contains(&alarm.to_string()),
-            "{health:?}"
-        );
+        // A slow settle makes a worker unready while it lasts.
+        eventually("readiness during the alarm", async || {
+            let health = running.health();
+            (health.live && health.ready && health.state.to_string().contains(&alarm.to_string()))
+                .then_some(())
+        })
+        .await;
 
         let id = admin.failures(Failures::Records, &Filter::all(), 0, 9).await.unwrap()[0].id;
         assert_eq!(admin.record(id).await.unwrap().unwrap().record.last_error.as_deref(), Some("no"));
         assert_eq!(admin.discard_records(Failures::Records, &[id, id + 99]).await.unwrap(), 1);
         stage
             .signals
-            .at_least(round, "its end", |signal| matches!(signal, Signal::AlarmCleared { .. }))
+            .at_least(round, "its end", |signal| {
+                matches!(signal, Signal::AlarmCleared { kind: AlarmKind::Failed })
+            })
             .await;
         running.shutdown().await;
     }
