@@ -33,6 +33,13 @@ mod checks;
 mod defaults;
 pub(super) mod pool;
 
+/// Adds a companion's state, and returns its tables.
+pub(super) type Attach<DB> = Box<
+    dyn FnOnce(&<DB as Database>::Pool, &Config, &mut States) -> Option<Arc<dyn crate::store::Companion>>
+        + Send
+        + Sync,
+>;
+
 /// Why an outbox was not built.
 #[derive(thiserror::Error)]
 #[non_exhaustive]
@@ -71,7 +78,7 @@ pub struct OutboxBuilder<DB: Database> {
     shutdown: CancellationToken,
     default_headers: Option<DefaultHeaders>,
     pub(super) around: Around<DB>,
-    pub(super) companion: Option<super::companion::Attach<DB>>,
+    pub(super) companion: Option<Attach<DB>>,
 }
 
 impl<DB: Database> Outbox<DB> {

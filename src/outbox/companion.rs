@@ -3,11 +3,7 @@
 use std::sync::Arc;
 
 use super::builder::OutboxBuilder;
-use crate::{config::Config, database::Database, handler::States, store::Companion};
-
-pub(super) type Attach<DB> = Box<
-    dyn FnOnce(&<DB as Database>::Pool, &Config, &mut States) -> Option<Arc<dyn Companion>> + Send + Sync,
->;
+use crate::{config::Config, database::Database, store::Companion};
 
 /// `make` gets the final pool and settings. It returns a value for handlers to take as state, and its tables.
 #[doc(hidden)]

@@ -61,9 +61,9 @@ const INSTANCE_BITS: u32 = 40;
 
 /// The key from which an instance counts. Even keys are locked, and odd ones withdraw them. Bit 62 sets these keys apart
 /// from those of earlier versions, which say neither that nor their server.
-pub fn first_key(random: u64, server: Server) -> i64 {
+pub fn first_key(entropy: u64, server: Server) -> i64 {
     let server = xxh3_64(&server.0.to_le_bytes()) >> (INSTANCE_BITS + 2);
-    (1 << 62 | server << INSTANCE_BITS | random >> (66 - INSTANCE_BITS) << 1).cast_signed()
+    (1 << 62 | server << INSTANCE_BITS | entropy >> (66 - INSTANCE_BITS) << 1).cast_signed()
 }
 
 /// The locks that an observer has seen held in its current session, each with the time it was first seen free.

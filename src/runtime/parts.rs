@@ -25,7 +25,7 @@ use crate::{
         notifications::{Announcer, Owned},
         waiters::Waiters,
     },
-    store::{Companion, Notifier, PURGED_AT_ONCE, SchemaError, Store, StoreError, location},
+    store::{Companion, Notifier, PURGED_AT_ONCE, SchemaError, Store, StoreError, location_check},
     support::commit_wake::CommitWake,
     telemetry::{Observers, Signal},
 };
@@ -81,7 +81,7 @@ pub(crate) struct WorkerParts {
 
 impl<DB: Database> Parts<DB> {
     pub(crate) async fn check_pool(&self) -> Result<(), SchemaError> {
-        location::check_pool(self.own.as_deref().unwrap_or(&*self.store), &*self.store).await
+        location_check::check_pool(self.own.as_deref().unwrap_or(&*self.store), &*self.store).await
     }
 
     /// The parts of workers, and what controls the workers.

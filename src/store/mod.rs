@@ -33,6 +33,7 @@ mod held;
 mod home;
 mod keys;
 pub(crate) mod location;
+pub(crate) mod location_check;
 mod lookahead;
 pub(crate) mod memory;
 mod monitor;

@@ -37,15 +37,17 @@ pub(super) fn guarded(family: Family, number: i64, migration: &str, enter_schema
 
 /// A guarded migration for a migration tool. Its driver knows no `DELIMITER`, and it may redo a step that it cannot revert.
 pub(super) fn for_driver(number: i64, guarded: &str) -> String {
-    let check = "IF (SELECT schema_version FROM {outbox}meta)";
-    let guarded = guarded.replacen(check, &format!("{check} >= {number} THEN RETURN; END IF;\n{check}"), 1);
+    let check = "IF (SELECT schema_version ";
+    let skip = include_str!("scripts/postgres_redo.sql").replace("{number}", &number.to_string());
+    let guarded = guarded.replacen(check, &(skip + check), 1);
     guarded.replace("DELIMITER //\n", "").replace("END//\nDELIMITER ;", "END;")
 }
 
 /// Drops whatever these migrations create, and their history.
 pub(super) fn removal<'a>(family: Family, migrations: impl Iterator<Item = &'a str>) -> String {
     let created = |line: &'a str| {
-        let (words, rest) = line.trim_start().strip_prefix("CREATE ")?.split_once("{outbox}")?;
+        // The name follows the token for its prefix.
+        let (words, rest) = line.trim_start().strip_prefix("CREATE ")?.split_once('}')?;
         let kind = words.split(' ').find(|word| ["TABLE", "VIEW", "PROCEDURE", "FUNCTION"].contains(word))?;
         Some((kind, rest.split([' ', '(']).next()?))
     };
@@ -57,7 +59,9 @@ pub(super) fn removal<'a>(family: Family, migrations: impl Iterator<Item = &'a s
         return objects
             .iter()
             .rev()
-            .map(|(kind, name)| format!("DROP {kind} IF EXISTS {{outbox}}{name};\n"))
+            .map(|(kind, name)| {
+                include_str!("scripts/drop.sql").replace("{kind}", kind).replace("{name}", name)
+            })
             .collect();
     }
     objects.sort_unstable();

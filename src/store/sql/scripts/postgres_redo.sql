@@ -1,0 +1,1 @@
+IF (SELECT schema_version FROM {outbox}meta) >= {number} THEN RETURN; END IF;
