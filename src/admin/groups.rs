@@ -167,7 +167,8 @@ mod tests {
     fn a_label_is_true_of_every_member() {
         let hosts =
             ["https://eu1.example.com:8443 returned 500", "https://us2.example.com:8443 returned 500"];
-        assert_eq!(labels(&hosts), ["https://*.example.com:8443 returned 500"]);
+        assert_eq!(labels(&hosts), hosts);
+        assert_eq!(labels(&["order a1 is unknown", "order b2 is unknown"]), ["order * is unknown"]);
         for distinct in
             [["HTTP/1.1 503", "HTTP/1.1 400"], ["status: 429", "status: 401"], ["a < 5", "a > 5"], ["", "ü1"]]
         {

@@ -86,6 +86,21 @@ const STEP: usize = 100;
 
 /// The administration of an outbox: see the [module](self). It needs no handlers and no workers and is cheap
 /// to clone. A method is one call to the database unless its doc says otherwise.
+///
+/// | Subject | Methods |
+/// | --- | --- |
+/// | overview | `overview`, `counts`, `instances`, `partitions`, `stopped_lanes`, `waiting_lanes`, `most_held` |
+/// | one failed, unroutable or undecodable record | `retry`, `discard`, `replace_payload` |
+/// | failed records | `failed`, `retry_records`, `discard_records`; `retry_all`, `discard_all` and `replace_all` change 100 per call |
+/// | held records | `held`, `replace_held_payload`, `discard_held`, `discard_all_held`; `discard_all_held_with` reports progress |
+/// | dead letters | `dead_letters`, `retry_dead_letter`, `retry_dead_letters`, `discard_dead_letter`, `discard_dead_letters` |
+/// | diagnosis | `explain_key`, `explain_record`, `explain_event`, `record`, `records`, `failures`, `held_behind`, `warnings`, `unpublished` |
+/// | maintenance | `pause_handler`, `resume_handler`, `replay`, `drain`, `retire_handler`, `publish_handler`, `purge`, `erase_key` |
+///
+/// Lists are ordered by record id: pass the last id, or a bulk call's `next`, as `after`. Only `waiting_lanes`
+/// pages by a cursor. Filters by key or
+/// partition use an index. A filter by handler alone scans all failed records or stopped lanes. `counts` scans
+/// the whole record table, so poll `overview` instead.
 #[derive(Clone)]
 pub struct Admin {
     pub(crate) store: Arc<dyn Store>,

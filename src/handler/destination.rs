@@ -30,7 +30,7 @@ impl Delivery {
 
     /// Names the destination of this call, such as a tenant, queue or URL. Each destination has its own
     /// [circuit](crate::CircuitBreaker), and only its own successes are evidence that it works. Call this before sending,
-    /// in the task of the handler. The sinks do so for you.
+    /// in the task of the handler and not on a clone. The sinks do so for you.
     ///
     /// The last name of a call applies. The empty name, which is the default, stands for what all destinations share, such
     /// as the connection to a broker.
@@ -55,7 +55,8 @@ impl Delivery {
     }
 
     /// Declares that this call does not contact the target, for example because it filters the record out. Its success is
-    /// then no evidence that the target works, and [`HandlerError::unavailable`] is no sign of an outage.
+    /// then no evidence that the target works, and [`HandlerError::unavailable`] is no sign of an outage. It has no effect
+    /// on a clone.
     pub fn sends_nothing(&self) {
         self.destination.set(None);
     }

@@ -25,8 +25,9 @@ use crate::{
     telemetry::Signal,
 };
 
-/// The generation of all partitions: no other instance owns one.
-const GENERATION: Generation = Generation(1);
+/// The generation of all partitions: no other instance owns one. No stored claim has it, so a request to release a
+/// partition that remains from the other mode matches nothing.
+const GENERATION: Generation = Generation(i64::MAX);
 
 /// Checks the schema, publishes the handlers, and returns with the workers running.
 pub(crate) async fn start<DB: Database>(inner: &Arc<Parts<DB>>) -> Result<Running, StartError> {

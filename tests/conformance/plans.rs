@@ -48,6 +48,8 @@ fn filled(name: &str, sql: &str, home: i64) -> String {
         .replace("{extra_columns}", "")
         .replace("{extra}", "")
         .replace("{named}", "dedup_key")
+        .replace("dedup_key IN ({rows})", "dedup_key IN ('1', '2')")
+        .replace("undelivered = {given}", "undelivered = 1")
         .replace("{rows}", if name == "track_call" { "(1, 1, '1', NULL)" } else { "(1, 1)" })
         .replace("{table}", "record")
         .replace("{key}", "id")

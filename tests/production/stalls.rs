@@ -135,6 +135,8 @@ pub(crate) async fn one_failure_of_an_old_record_is_no_alarm<T: User + SqlTarget
         stage.execute(&format!("UPDATE {{outbox}}record SET created_at = {}", long_ago::<T>())).await;
         assert_eq!(outbox.admin().overview().await.unwrap().stalls, []);
         stage.execute("UPDATE {outbox}record SET attempts = 2").await;
+        assert_eq!(outbox.admin().overview().await.unwrap().stalls, []);
+        stage.execute("UPDATE {outbox}record SET waiting_since = created_at").await;
         assert_eq!(outbox.admin().overview().await.unwrap().stalls.len(), usize::from(mode == Mode::Claimed));
         running.shutdown().await;
         stage.execute("DELETE FROM {outbox}record").await;

@@ -59,6 +59,7 @@ const TOKENS: &[&str] = &[
     "column",
     "given",
     "matching",
+    "open",
 ];
 
 fn body(text: &str) -> String {

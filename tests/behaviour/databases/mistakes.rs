@@ -116,6 +116,7 @@ async fn postgres_a_right_that_joining_needs_is_told() {
     stage
         .execute(&format!(
             "ALTER ROLE {user} NOSUPERUSER; GRANT USAGE ON SCHEMA {schema} TO {user}; \
+             GRANT ALL ON ALL SEQUENCES IN SCHEMA {schema} TO {user}; \
              GRANT ALL ON ALL TABLES IN SCHEMA {schema} TO {user}; REVOKE INSERT ON {{outbox}}instance FROM {user}"
         ))
         .await;

@@ -3,13 +3,14 @@
 use std::time::Duration;
 
 use keylane::{
-    CircuitBreaker, Completed, HandlerError, Mode, RetryPolicy, ScheduleOptions, Signal,
+    CircuitBreaker, Completed, Delivery, Handler, HandlerError, Mode, Registration, RetryPolicy,
+    ScheduleOptions, Signal,
     admin::{self, Admin, Failures, Filter, Status},
     partition::Partition,
 };
 
 use crate::{
-    ledger::{Ledger, Step, dealt, placed, run_of},
+    ledger::{Ledger, Placed, Step, dealt, placed, run_of},
     recorder::eventually,
     stage::{Stage, until_count, until_empty},
     user::User,
@@ -83,16 +84,25 @@ pub(crate) async fn a_retry_probes_an_open_circuit<T: User>(stage: &Stage<T>) {
     }
 }
 
+struct SkipsFirst(Ledger);
+
+impl Handler for SkipsFirst {
+    type Event = Placed;
+
+    async fn handle(&self, event: Placed, delivery: &Delivery) -> Result<(), HandlerError> {
+        if event.number == 1 {
+            delivery.sends_nothing();
+        }
+        self.0.push(Step::Done, &event, delivery);
+        Ok(())
+    }
+}
+
 pub(crate) async fn a_record_that_was_not_sent_is_reported_as_skipped<T: User>(stage: &Stage<T>) {
     for (mode, completed) in [(Mode::Partitioned, Completed::Keep), (Mode::Claimed, Completed::Archive)] {
         let (ledger, mut config) = (Ledger::default(), stage.config.clone());
         (config.mode, config.retention.completed) = (mode, completed);
-        let handler = ledger.handler(mode.as_str(), |event, delivery| {
-            if event.number == 1 {
-                delivery.sends_nothing();
-            }
-            Ok(())
-        });
+        let handler = Registration::typed(mode.as_str(), SkipsFirst(ledger.clone()));
         let outbox = stage.builder().await.config(config).handler(handler).build().await.unwrap();
         stage.schedule(&outbox, &run_of("k", 2)).await;
         let (running, admin) = (outbox.start().await.unwrap(), outbox.admin());
@@ -135,7 +145,8 @@ pub(crate) async fn ages_do_not_count_from_scheduling<T: User + crate::target::S
     running.shutdown().await;
     assert_eq!(admin.retry_all(&Filter::all(), 0).await.unwrap().changed, 1);
     let overview = admin.overview().await.unwrap();
-    assert!(overview.alarms.is_empty() && overview.stalls.is_empty(), "{:?}", overview.alarms);
+    assert_eq!(Vec::from_iter(overview.alarms.iter().map(|alarm| alarm.kind)), [admin::AlarmKind::NoWorkers]);
+    assert!(overview.stalls.is_empty(), "{:?}", overview.stalls);
 }
 
 #[tokio::test]

@@ -214,7 +214,7 @@ impl<D: Driver> MonitorStore for SqlStore<D> {
         let tokens = [table(of), ("{ids}", list(ids.iter().copied())), ("{positions}", positions.collect())];
         let sql = fill(&self.sql.replay, &tokens);
         let find = if D::FAMILY == Family::Postgres { "strpos" } else { "instr" };
-        let sql = fill(&sql.0, &[("{from}", format!("{find}(headers, '{{')"))]);
+        let sql = fill(&sql.0, &[("{from}", format!("{find}(headers, '{{')")), ("{open}", "{".to_owned())]);
         self.write("replay", &sql.0, Vec::new()).await
     }
 }

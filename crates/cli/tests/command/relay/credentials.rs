@@ -103,6 +103,55 @@ async fn a_rotated_password_is_read_from_its_source() {
     );
 }
 
+/// PgBouncer denies a login with the code that it has for every error.
+#[tokio::test]
+#[cfg(unix)]
+#[cfg_attr(not(feature = "server-tests"), ignore = "needs a server")]
+async fn a_password_that_pgbouncer_denies_is_read_again() {
+    use std::{net::TcpListener, os::unix::fs::MetadataExt, time::Duration};
+
+    crate::keylane::on_postgres("relay_bouncer", async |url| {
+        let (mut stream, folder) = (Stream::new().await, File::new("bouncer"));
+        let (server, database) = url.rsplit(':').next().unwrap().split_once('/').unwrap();
+        let port = TcpListener::bind("127.0.0.1:0").unwrap().local_addr().unwrap().port();
+        // It refuses to run as root.
+        let user = if fs::metadata(&folder.0).unwrap().uid() == 0 { "user = nobody" } else { "" };
+        let settings = format!(
+            "[databases]\n* = host=127.0.0.1 port={server}\n[pgbouncer]\nlisten_addr = 127.0.0.1\n\
+             listen_port = {port}\nunix_socket_dir =\nauth_type = scram-sha-256\nauth_file = users\n\
+             ignore_startup_parameters = extra_float_digits\n{user}\n"
+        );
+        fs::write(folder.0.join("settings"), settings).unwrap();
+        let start = async |password: &str| {
+            fs::write(folder.0.join("users"), format!("\"postgres\" \"{password}\"\n")).unwrap();
+            let mut command = tokio::process::Command::new("sh");
+            command.args(["-c", "PATH=$PATH:/usr/sbin exec pgbouncer --quiet settings"]);
+            let mut pooler = command.current_dir(&folder.0).kill_on_drop(true).spawn().unwrap();
+            while tokio::net::TcpStream::connect(("127.0.0.1", port)).await.is_err() {
+                assert_eq!(pooler.try_wait().unwrap(), None, "PgBouncer has exited");
+                tokio::time::sleep(Duration::from_millis(20)).await;
+            }
+            pooler
+        };
+        let (mut pooler, path) = (start("first").await, folder.0.join("password"));
+        fs::write(&path, "first").unwrap();
+        let access = format!(
+            "database_url = 'postgres://postgres@127.0.0.1:{port}/{database}'\n\
+             password_file = '{}'\npassword_refresh = '24h'",
+            path.display()
+        );
+        let file = Settings::new("bouncer", &stream.settings(&access));
+        file.printed(&["migrate"]).await;
+        let mut relay = file.start().await;
+        pooler.kill().await.unwrap();
+        let _pooler = start("second").await;
+        relay.says("the database rejects new connections").await;
+        fs::write(&path, "second").unwrap();
+        stream.flows(url, 0..3).await;
+    })
+    .await;
+}
+
 #[tokio::test]
 #[cfg(feature = "kafka-ssl")]
 #[cfg_attr(not(feature = "server-tests"), ignore = "needs a server")]
