@@ -15,7 +15,7 @@ use crate::{
     model::{
         instance::InstanceState,
         name::Name,
-        record::{Lane, RecordId, Status, Undelivered},
+        record::{Lane, RecordId, Status},
     },
     partition::{Partition, PartitionSet},
     store::{
@@ -190,7 +190,7 @@ impl<D: Driver> MonitorStore for SqlStore<D> {
         limit: usize,
     ) -> Result<Vec<HistoryRow>, StoreError> {
         let meta = self.read("history", safe(&self.sql.meta), Vec::new(), &[Int]).await?;
-        let mark = if has_mark(&meta) { "coalesce(h.undelivered, 0)" } else { "0" };
+        let mark = if has_mark(&meta) { "CASE h.undelivered WHEN 1 THEN 1 ELSE 0 END" } else { "0" };
         let (sql, values) = (
             fill(&self.sql.history, &[table(of), ("{given}", mark.to_owned())]),
             vec![after.into(), (limit as i64).into()],
@@ -203,7 +203,7 @@ impl<D: Driver> MonitorStore for SqlStore<D> {
                 lane: lane(row, 1)?,
                 event_id: row.uuid(4)?,
                 completed: row.optional_int(5).map(micros).zip(row.optional_int(6)),
-                by_fallback: row.int(7) == Undelivered::Fallback as i64,
+                by_fallback: row.int(7) > 0,
             })
         };
         Ok(rows.iter().filter_map(row).collect())
