@@ -80,6 +80,7 @@ fn tls(config: &WebhookConfig) -> Result<ClientConfig, ConfigError> {
         let problem = found.errors.first().map_or("there are none".to_owned(), ToString::to_string);
         return Err(ConfigError::Roots { problem });
     }
+    #[allow(deprecated, reason = "rustls prefers aws-lc, which needs more build tools than ring")]
     let config = ClientConfig::builder_with_provider(Arc::new(ring::default_provider()))
         .with_safe_default_protocol_versions()
         .map_err(|error| ConfigError::Tls(error.to_string()))?;

@@ -46,6 +46,7 @@ impl Tls {
         if roots.is_empty() {
             return Err(ConfigError::new("tls", "no root certificate was found: set ca_file to a PEM file"));
         }
+        #[allow(deprecated, reason = "rustls prefers aws-lc, which needs more build tools than ring")]
         let builder = ClientConfig::builder_with_provider(Arc::new(rustls::crypto::ring::default_provider()))
             .with_safe_default_protocol_versions()
             .map_err(|error| ConfigError::new("tls", error))?

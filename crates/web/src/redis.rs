@@ -59,6 +59,7 @@ impl Redis {
         let info = url.into_connection_info().map_err(|_| SettingError::Address)?;
         if matches!(info.addr(), ConnectionAddr::TcpTls { .. }) {
             // The client panics if rustls has two providers and no default. An installed default stays.
+            #[allow(deprecated, reason = "rustls prefers aws-lc, which needs more build tools than ring")]
             let _ = rustls::crypto::ring::default_provider().install_default();
         } else if asks_for_tls(url) {
             return Err(SettingError::Unencrypted);
