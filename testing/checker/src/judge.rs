@@ -183,6 +183,9 @@ impl Judge {
             What::Retried { id } | What::Discarded { id } | What::Replaced { id } => {
                 self.reach("repair");
                 self.person(*id, line);
+                if let Some(record) = self.records.get_mut(*id) {
+                    record.repaired_at = Some(line.event.at);
+                }
                 Ok(())
             }
             What::Effect { event, handler } => {

@@ -51,6 +51,8 @@ pub(super) struct Record {
     pub(super) ended: Option<Line>,
     /// Whether a failover has undone a change since its last call began: a retry then follows an earlier failure.
     pub(super) turned_back: bool,
+    /// When an operator last acted on it, which ends a backoff.
+    pub(super) repaired_at: Option<u64>,
     pub(super) failures: u32,
     pub(super) unavailable: u32,
     pub(super) crashes: u32,
@@ -101,6 +103,7 @@ impl Record {
             began: None,
             ended: None,
             turned_back: false,
+            repaired_at: None,
             failures: 0,
             unavailable: 0,
             crashes: 0,

@@ -272,7 +272,8 @@ impl Judge {
         let (Some(backoff), Some(ended), true) = (backoff, &record.ended, again) else { return Ok(false) };
         let nth = |pauses: &[u64]| pauses.get(record.attempt as usize - 1).or(pauses.last()).copied();
         let pause = line.event.at.saturating_sub(ended.event.at);
-        let early = nth(&backoff.least).is_some_and(|least| pause < least);
+        let early = record.repaired_at.is_none_or(|at| at < ended.event.at)
+            && nth(&backoff.least).is_some_and(|least| pause < least);
         let calm = self.waits.since.is_some_and(|since| since <= ended.event.at);
         let late = calm && nth(&backoff.most).is_some_and(|most| pause > most);
         if early || late {
