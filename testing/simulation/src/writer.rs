@@ -30,8 +30,17 @@ pub(crate) async fn write<DB: Backend>(
     start: Start,
     dice: Rng,
 ) {
-    let mut writer =
-        Writer { process, outbox, plan, start, dice, delayed: Vec::new(), last: None, has_failed: false };
+    let mut writer = Writer {
+        process,
+        outbox,
+        plan,
+        start,
+        dice,
+        delayed: Vec::new(),
+        last: None,
+        has_failed: false,
+        cancel_failed: false,
+    };
     loop {
         // Opened before the check, so that the run does not count as done while a producer is about to begin.
         let _open = writer.process.world.opens();
@@ -61,8 +70,17 @@ pub(crate) async fn trickle<DB: Backend>(
     dice: Rng,
 ) {
     let start = Start { node: None, count: 0, second: true, all: true, writers: 0 };
-    let mut writer =
-        Writer { process, outbox, plan, start, dice, delayed: Vec::new(), last: None, has_failed: false };
+    let mut writer = Writer {
+        process,
+        outbox,
+        plan,
+        start,
+        dice,
+        delayed: Vec::new(),
+        last: None,
+        has_failed: false,
+        cancel_failed: false,
+    };
     loop {
         writer.rest(Duration::from_millis(1_500)).await;
         if !writer.process.world.is_resting() {
@@ -85,8 +103,17 @@ pub(crate) async fn revisit<DB: Backend>(
     dice: Rng,
 ) {
     let start = Start { node: None, count: 0, second: true, all: true, writers: 0 };
-    let mut writer =
-        Writer { process, outbox, plan, start, dice, delayed: Vec::new(), last: None, has_failed: false };
+    let mut writer = Writer {
+        process,
+        outbox,
+        plan,
+        start,
+        dice,
+        delayed: Vec::new(),
+        last: None,
+        has_failed: false,
+        cancel_failed: false,
+    };
     // The operator may be about to find that all is done.
     sleep(Duration::from_millis(500)).await;
     if let Ok(mut tx) = DB::begin(&pool).await {
@@ -111,6 +138,8 @@ struct Writer<DB: Backend> {
     last: Option<(Uuid, String)>,
     /// Whether a statement of the open transaction has failed.
     has_failed: bool,
+    /// A failed cancellation may have deleted its records, so the transaction must roll back on any store.
+    cancel_failed: bool,
 }
 
 impl<DB: Backend> Writer<DB> {
@@ -177,11 +206,11 @@ impl<DB: Backend> Writer<DB> {
 
     /// A server may have ended the transaction after an error, whereas the model never does.
     fn is_aborted(&self) -> bool {
-        self.has_failed && self.plan.server.is_some()
+        self.cancel_failed || self.has_failed && self.plan.server.is_some()
     }
 
     fn rolled_back(&mut self, number: u64) {
-        (self.last, self.has_failed) = (None, false);
+        (self.last, self.has_failed, self.cancel_failed) = (None, false, false);
         self.delayed.retain(|(tx, ..)| *tx != number);
         self.process.note(What::RolledBack { tx: number });
     }
@@ -219,7 +248,7 @@ impl<DB: Backend> Writer<DB> {
         let (of, event, key) = self.delayed.swap_remove(self.dice.usize(..self.delayed.len()));
         match self.outbox.cancel(conn, &key, event).await {
             Ok(0) => {}
-            Err(_) => self.has_failed = true,
+            Err(_) => self.cancel_failed = true,
             Ok(_) if of == number => self.undone(number, vec![event]),
             Ok(_) => self.process.note(What::Cancelled { tx: number, event }),
         }
