@@ -30,17 +30,7 @@ pub(crate) async fn write<DB: Backend>(
     start: Start,
     dice: Rng,
 ) {
-    let mut writer = Writer {
-        process,
-        outbox,
-        plan,
-        start,
-        dice,
-        delayed: Vec::new(),
-        last: None,
-        has_failed: false,
-        cancel_failed: false,
-    };
+    let mut writer = Writer::new(process, outbox, plan, start, dice);
     loop {
         // Opened before the check, so that the run does not count as done while a producer is about to begin.
         let _open = writer.process.world.opens();
@@ -70,17 +60,7 @@ pub(crate) async fn trickle<DB: Backend>(
     dice: Rng,
 ) {
     let start = Start { node: None, count: 0, second: true, all: true, writers: 0 };
-    let mut writer = Writer {
-        process,
-        outbox,
-        plan,
-        start,
-        dice,
-        delayed: Vec::new(),
-        last: None,
-        has_failed: false,
-        cancel_failed: false,
-    };
+    let mut writer = Writer::new(process, outbox, plan, start, dice);
     loop {
         writer.rest(Duration::from_millis(1_500)).await;
         if !writer.process.world.is_resting() {
@@ -103,17 +83,7 @@ pub(crate) async fn revisit<DB: Backend>(
     dice: Rng,
 ) {
     let start = Start { node: None, count: 0, second: true, all: true, writers: 0 };
-    let mut writer = Writer {
-        process,
-        outbox,
-        plan,
-        start,
-        dice,
-        delayed: Vec::new(),
-        last: None,
-        has_failed: false,
-        cancel_failed: false,
-    };
+    let mut writer = Writer::new(process, outbox, plan, start, dice);
     // The operator may be about to find that all is done.
     sleep(Duration::from_millis(500)).await;
     if let Ok(mut tx) = DB::begin(&pool).await {
@@ -143,6 +113,20 @@ struct Writer<DB: Backend> {
 }
 
 impl<DB: Backend> Writer<DB> {
+    fn new(process: Arc<Process>, outbox: Outbox<DB>, plan: Plan, start: Start, dice: Rng) -> Self {
+        Self {
+            process,
+            outbox,
+            plan,
+            start,
+            dice,
+            delayed: Vec::new(),
+            last: None,
+            has_failed: false,
+            cancel_failed: false,
+        }
+    }
+
     async fn transaction(&mut self, mut tx: DB::Transaction) {
         let number = self.process.world.number();
         // At times, more records of one key than its share of the memory.
