@@ -1,6 +1,12 @@
 //! Crowds of stopped keys, and batches that time out: the work of each statement stays bounded.
 
-use std::time::Duration;
+use std::{
+    sync::{
+        Arc,
+        atomic::{AtomicUsize, Ordering::Relaxed},
+    },
+    time::Duration,
+};
 
 use keylane::{
     HandlerError, Mode, RetryPolicy, Signal,
@@ -87,7 +93,8 @@ async fn a_poll_reads_a_bounded_number_of_rows() {
     stage.erase().await;
 }
 
-/// InnoDB has no index of the held records of one lane. All keys share a partition, as 4,000 of a million would.
+/// InnoDB has no index of the held records of one lane, and a pass for each would read millions of rows. All keys share a
+/// partition, as 4,000 of a million would.
 #[cfg_attr(not(feature = "server-tests"), ignore = "needs a server")]
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn many_keys_of_a_group_resume_at_once() {
@@ -95,27 +102,37 @@ async fn many_keys_of_a_group_resume_at_once() {
     let stage = Stage::<MariaDbTarget>::open().await.unwrap();
     let keys = (0..).map(|number| format!("{number}")).filter(|key| Partition::of(key) == Partition::of("0"));
     let events: Vec<Placed> = keys.take(KEYS).map(|key| placed(&key, 1)).collect();
-    let group = |is_up: bool| {
-        ["a", "b", "c"].map(|id| {
-            let result = move || if is_up { Ok(()) } else { Err(HandlerError::unavailable(s(60))) };
-            typed(id, move |_, _| std::future::ready(result())).group("orders")
-        })
-    };
-    let (outbox, running) = stage.run(group(false)).await;
+    let (members, calls) = (["a", "b", "c"], Arc::new(AtomicUsize::new(0)));
+    let down = |id| typed(id, |_, _| std::future::ready(Err(HandlerError::unavailable(s(600)))));
+    let (outbox, running) = stage.run(members.map(|id| down(id).group("orders"))).await;
     stage.schedule(&outbox, &events).await;
     until_count(&outbox, Status::Held, 2 * KEYS as u64).await;
     running.shutdown().await;
     stage.execute("UPDATE {outbox}record SET next_attempt_at = created_at WHERE status = 4").await;
-    let (outbox, running) = stage.run(group(true)).await;
-    let failed = stage.signals.first("a failure", |signal| match signal {
-        Signal::StoreFailed { call: "settle", error } => Some(error.clone()),
-        _ => None,
-    });
-    tokio::select! {
-        () = until_empty(&outbox) => {}
-        error = failed => panic!("{error}"),
-    }
+    stage.execute("SET GLOBAL userstat = 1").await;
+    let rows_read = async || {
+        let query = format!(
+            "SELECT CAST(coalesce(sum(rows_read), 0) AS SIGNED) FROM information_schema.table_statistics \
+             WHERE table_name = '{}record'",
+            stage.tables.prefix()
+        );
+        MariaDbTarget::number(&mut MariaDbTarget::connection(&stage.pool).await, query).await as usize
+    };
+    let before = rows_read().await;
+    let up = |id| {
+        let calls = Arc::clone(&calls);
+        typed(id, move |_, _| {
+            calls.fetch_add(1, Relaxed);
+            std::future::ready(Ok(()))
+        })
+    };
+    let (outbox, running) = stage.run(members.map(|id| up(id).group("orders"))).await;
+    // Polling the table all along would add to the count.
+    eventually("all calls", async || (calls.load(Relaxed) >= members.len() * KEYS).then_some(())).await;
+    until_empty(&outbox).await;
     running.shutdown().await;
+    let per_key = (rows_read().await - before) / KEYS;
+    assert!((members.len()..KEYS / 8).contains(&per_key), "{per_key} rows were read per key");
     stage.erase().await;
 }
 
