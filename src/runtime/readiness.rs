@@ -51,13 +51,16 @@ pub(crate) async fn prepare<DB: Database>(inner: &Arc<Parts<DB>>) -> Result<BTre
                 }
                 released => drop(released?),
             }
-            enter(&*inner.store, inner.config.mode).await?;
+            let (mode, paused) = inner.store.switches().await?;
+            if mode != inner.config.mode {
+                enter(&*inner.store, inner.config.mode).await?;
+            }
             inner.scheduler.routes.publish(&*inner.store).await?;
             inner.scheduler.routes.refresh(&*inner.store).await?;
-            Ok::<_, SchemaError>(inner.store.switches().await?)
+            Ok::<_, SchemaError>(paused)
         };
         match ready.await {
-            Ok((_, paused)) => return Ok(paused),
+            Ok(paused) => return Ok(paused),
             Err(SchemaError::Store(error)) if error.class.may_pass() => {
                 inner.observers.emit(Signal::StoreFailed { call: error.call, error: error.chain() });
             }

@@ -138,13 +138,13 @@ impl<D: Driver> ClusterStore for SqlStore<D> {
         me: InstanceId,
         wanted: &[(Partition, Generation)],
     ) -> Result<Vec<(Partition, Generation)>, StoreError> {
-        let sql = fill(&self.sql.claim, &claim_lists(wanted));
+        let [partitions, claims] = claim_lists(wanted);
+        let values = [partitions, claims, ("{instance}", format!("'{me}'"))];
+        let sql = together([&self.sql.claim, &self.sql.owned].map(|sql| filled(sql, &values)));
         let rows = self
             .call("claim", async {
                 let mut conn = self.control.borrow().await?;
-                D::execute(&mut conn, sql, vec![id(me), id(me)]).await?;
-                let owned = safe(&self.sql.owned);
-                let rows = query::<D>(&mut conn, owned, vec![id(me)], &[Kind::Int, Kind::Int]).await?;
+                let rows = D::query_text(&mut conn, sql, &[Kind::Int, Kind::Int]).await?;
                 conn.keep();
                 Ok(rows)
             })

@@ -13,22 +13,13 @@ use crate::{
 impl<D: Driver> SqlStore<D> {
     pub(super) async fn check_partitions(&self) -> Result<(), SchemaError> {
         const KINDS: &[Kind] = &[Kind::Int, Kind::Int, Kind::Text];
-        let (meta, counted) = self
-            .call("meta", async {
-                let mut conn = self.control.borrow().await?;
-                let meta = D::query_text(&mut conn, safe(&self.sql.meta), KINDS).await?;
-                let counted =
-                    D::query_text(&mut conn, safe(&self.sql.count_partitions), &[Kind::Int]).await?;
-                conn.keep();
-                Ok((meta, counted))
-            })
-            .await?;
+        let meta = self.read("meta", safe(&self.sql.count_partitions), Vec::new(), KINDS).await?;
         let expected = format!("{PARTITION_HASH} % {PARTITION_COUNT}");
         let found = meta.first().map(|row| format!("{} % {}", row.text(2), row.int(1))).unwrap_or_default();
         if found != expected {
             return Err(SchemaError::Hash { found, expected });
         }
-        match counted.first().map_or(0, |row| row.int(0)) {
+        match meta.first().map_or(0, |row| row.int(0)) {
             256 => Ok(()),
             found => Err(SchemaError::Partitions { found }),
         }

@@ -119,12 +119,10 @@ impl Driver for Postgres {
 
     fn check_server(conn: &mut PgConnection) -> DriverResult<'_, Option<SchemaError>> {
         Box::pin(async move {
-            let (name, version, read_only): (String, String, bool) = sqlx::query_as(
-                "SELECT version(), current_setting('server_version_num'), \
-                 pg_is_in_recovery() OR current_setting('transaction_read_only') = 'on'",
-            )
-            .fetch_one(conn)
-            .await?;
+            let facts = "SELECT version(), current_setting('server_version_num'), \
+                         pg_is_in_recovery() OR current_setting('transaction_read_only') = 'on'";
+            let row = sqlx::raw_sql(facts).fetch_all(conn).await?.pop().ok_or(sqlx::Error::RowNotFound)?;
+            let (name, version, read_only): (String, String, bool) = sqlx::FromRow::from_row(&row)?;
             if let Some(refusal) = engine::refusal(&name) {
                 return Ok(Some(refusal));
             }

@@ -10,6 +10,7 @@ use super::{
     keys::hex,
     records::numbers,
     statements::{fill, safe},
+    wire::{Native, Wire},
 };
 use crate::{
     model::{
@@ -68,9 +69,8 @@ impl<D: Driver> SqlStore<D> {
         };
         self.read_patiently("stops", async {
             let mut conn = self.poll.borrow().await?;
-            let rows =
-                query::<D>(&mut conn, fill(&self.sql.stops, &lists), Vec::from_iter(from.map(key)), KINDS)
-                    .await?;
+            let (sql, values) = (fill(&self.sql.stops, &lists).0, Vec::from_iter(from.map(key)));
+            let rows = Native::<D>(&mut conn).query(sql, values, KINDS).await?;
             conn.keep();
             Ok(rows)
         })
