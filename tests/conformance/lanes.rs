@@ -174,6 +174,13 @@ pub(crate) async fn resume_alone_lets_the_lane_go_on<T: Target>(outbox: &Outbox<
     assert!(outbox.stops().await.is_empty());
 }
 
+/// The resume was decided when an earlier record with this id was found to be gone.
+pub(crate) async fn a_resume_does_not_end_a_stop_of_the_same_settle<T: Target>(outbox: &Outbox<T>) {
+    let head = outbox.schedule_keys(&["order-1"]).await[0];
+    outbox.join().await.settle([(head, 0, Change::Resume), (head, 0, stop())]).await;
+    assert_eq!(Vec::from_iter(outbox.stops().await.iter().map(|stop| stop.record)), [head]);
+}
+
 pub(crate) async fn resuming_one_lane_leaves_its_neighbours_alone<T: Target>(outbox: &Outbox<T>) {
     let (one, other) = neighbours();
     let heads = outbox.schedule_keys(&[&one, &other]).await;

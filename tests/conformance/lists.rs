@@ -267,6 +267,7 @@ macro_rules! everywhere {
                 a_hundred_held_records_come_back_in_order
                 held_records_keep_their_attempts
                 resume_alone_lets_the_lane_go_on
+                a_resume_does_not_end_a_stop_of_the_same_settle
                 resuming_one_lane_leaves_its_neighbours_alone
                 several_lanes_go_on_in_one_settle
                 a_failure_blocks_its_lane

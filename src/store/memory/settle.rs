@@ -57,6 +57,7 @@ impl Outbox {
             resumed.extend((applied && goes_on).then_some(*id));
             stopped.extend(reason(change).filter(|_| applied).map(|reason| (reason, *id)));
         }
+        resumed.retain(|id| stopped.iter().all(|(_, stopping)| stopping != id));
         // If several records stop one lane, the stop names the first record of the first reason.
         stopped.sort_unstable();
         stopped.into_iter().for_each(|(reason, id)| self.stop_lane(id, reason, now));

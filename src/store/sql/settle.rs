@@ -66,6 +66,10 @@ impl Batch {
         for settlement in settlements {
             batch.add(settlement);
         }
+        // A resume that is written with a stop of the same id was meant for an earlier stop, as after a `TRUNCATE`.
+        for id in batch.retrying.iter().chain(&batch.blocked).chain(&batch.unroutable) {
+            batch.resumed.remove(id);
+        }
         batch
     }
 
