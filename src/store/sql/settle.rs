@@ -67,10 +67,15 @@ impl Batch {
             batch.add(settlement);
         }
         // A resume that is written with a stop of the same id was meant for an earlier stop, as after a `TRUNCATE`.
-        for id in batch.retrying.iter().chain(&batch.blocked).chain(&batch.unroutable) {
-            batch.resumed.remove(id);
+        for id in batch.stopping() {
+            batch.resumed.remove(&id);
         }
         batch
+    }
+
+    /// The records that stop their lanes.
+    fn stopping(&self) -> Vec<RecordId> {
+        [&self.retrying[..], &self.blocked, &self.unroutable].concat()
     }
 
     fn add(&mut self, Settlement { id, failures, change, .. }: &Settlement) {
@@ -248,8 +253,7 @@ impl<D: Driver> SqlStore<D> {
 
     /// Writes outcomes, stops and holds.
     async fn write_batch(&self, conn: &mut D::Connection, batch: &Batch) -> Result<Settled, sqlx::Error> {
-        let stopping = [&batch.retrying[..], &batch.blocked, &batch.unroutable].concat();
-        release_orphans::<D>(conn, &self.sql, &stopping).await?;
+        release_orphans::<D>(conn, &self.sql, &batch.stopping()).await?;
         let waiting = batch.failures.iter().map(|row| row.id).chain(batch.held.values().flatten().copied());
         self.mark_waiting(conn, waiting.chain(batch.unroutable.iter().copied()).collect()).await?;
         let applied = self.write_outcomes(conn, batch).await?;
