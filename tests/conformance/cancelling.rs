@@ -128,6 +128,40 @@ pub(crate) async fn an_event_is_cancelled_where_it_was_scheduled<T: Target>(outb
     assert_eq!(cancel_alone(outbox, &record).await, 0);
 }
 
+/// The records of an event fall due one after another, because the database reads its clock for each insert.
+fn due_in_turn(first_after: Duration) -> [NewRecord; 2] {
+    let first = later("order-1", first_after);
+    let second = NewRecord { handler: "mail".into(), due: Due::After(LONG), ..first.clone() };
+    [first, second]
+}
+
+pub(crate) async fn an_event_with_a_due_record_is_cancelled_for_no_handler<T: Target>(outbox: &Outbox<T>) {
+    let (committed, own) = (due_in_turn(Duration::from_millis(1)), due_in_turn(Duration::from_millis(1)));
+    outbox.schedule(&committed).await;
+    let mut tx = outbox.begin().await;
+    outbox.insert(&mut tx, &own).await;
+    a_moment().await;
+    assert_eq!(cancel_event(outbox, &mut tx, &committed[0]).await, 0);
+    assert_eq!(cancel_event(outbox, &mut tx, &own[0]).await, 0);
+    drop(tx);
+}
+
+pub(crate) async fn an_event_that_falls_due_during_a_cancel_is_cancelled_for_no_handler<T: Target>(
+    outbox: &Outbox<T>,
+) {
+    in_time(outbox, async |outbox, due_after| {
+        let records = due_in_turn(due_after);
+        let (first, counts) = begin_cancel(outbox, &records, &[&records[0]], due_after).await?;
+        assert_eq!(counts, [2]);
+        let mut second = Box::pin(cancel_alone(outbox, &records[0]));
+        assert!(tokio::time::timeout(2 * due_after, &mut second).await.is_err(), "it waits for the first");
+        drop(first);
+        assert_eq!(promptly(second).await, 0);
+        Some(())
+    })
+    .await;
+}
+
 pub(crate) async fn only_what_is_not_due_and_never_tried_is_cancelled<T: Target>(outbox: &Outbox<T>) {
     let names = ["pending", "retried", "unavailable", "failed", "unroutable", "completed"];
     let records = names.map(record);

@@ -36,6 +36,7 @@ macro_rules! everywhere {
                 what_is_cancelled_never_becomes_due
                 a_cancel_that_is_rolled_back_cancels_nothing
                 an_event_is_cancelled_where_it_was_scheduled
+                an_event_with_a_due_record_is_cancelled_for_no_handler
                 only_what_is_not_due_and_never_tried_is_cancelled
                 a_cancelled_dedup_key_is_free_again
                 a_cancel_leaves_a_dedup_key_that_another_event_has_got

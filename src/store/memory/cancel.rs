@@ -1,6 +1,9 @@
 //! Cancelling records that are not due yet, in a user's transaction.
 
+use std::collections::HashSet;
+
 use tokio::time::Instant;
+use uuid::Uuid;
 
 use super::{connection::MemoryConnection, locks::Lock, rows::Row};
 use crate::{
@@ -20,7 +23,8 @@ impl MemoryConnection {
             self.on_this_server(data, "cancel")?;
             let mut count = self.cancel_own(tables, cancel, &mut freed);
             let outbox = data.outbox(tables);
-            let found = outbox.records.all().filter(|(_, row)| is_cancelled(row, cancel, now));
+            let due = due_events(outbox.records.all().map(|(_, row)| row), now);
+            let found = outbox.records.all().filter(|(_, row)| is_cancelled(row, cancel, &due));
             let found: Vec<(RecordId, Option<(String, Instant)>)> =
                 found.map(|(id, row)| (id, to_free(row))).collect();
             for (id, dedup_key) in found {
@@ -43,8 +47,9 @@ impl MemoryConnection {
     /// Cancels records that the same transaction has scheduled.
     fn cancel_own(&mut self, tables: &Tables, cancel: &Cancel, freed: &mut Vec<(String, Instant)>) -> u64 {
         let (before, now) = (self.writes.inserted.len(), self.client.now());
+        let due = due_events(self.writes.inserted.iter().map(|(_, _, row)| row), now);
         self.writes.inserted.retain(|(of, _, row)| {
-            let goes = of == tables && is_cancelled(row, cancel, now);
+            let goes = of == tables && is_cancelled(row, cancel, &due);
             if goes {
                 freed.extend(to_free(row));
             }
@@ -60,8 +65,14 @@ fn to_free(row: &Row) -> Option<(String, Instant)> {
     Some((row.new.dedup_key.clone()?, row.created))
 }
 
-/// Whether the record matches, was never tried, and is not due.
-fn is_cancelled(row: &Row, cancel: &Cancel, now: Instant) -> bool {
+/// The events that have a due record.
+fn due_events<'a>(rows: impl Iterator<Item = &'a Row>, now: Instant) -> HashSet<Uuid> {
+    let due = rows.filter(|row| row.status == Status::Delayed && row.next_attempt.is_none_or(|at| at <= now));
+    due.map(|row| row.new.event_id).collect()
+}
+
+/// Whether the record matches and was never tried, and its event is not due.
+fn is_cancelled(row: &Row, cancel: &Cancel, due: &HashSet<Uuid>) -> bool {
     let named = match &cancel.named {
         Named::Event(event_id) => row.new.event_id == *event_id,
         Named::DedupKey(dedup_key) => row.new.dedup_key.as_ref() == Some(dedup_key),
@@ -72,5 +83,5 @@ fn is_cancelled(row: &Row, cancel: &Cancel, now: Instant) -> bool {
         && row.attempts == 0
         && row.last_error.is_none()
         && row.lock_owner.is_none()
-        && row.next_attempt.is_some_and(|at| at > now)
+        && !due.contains(&row.new.event_id)
 }

@@ -3,6 +3,8 @@
 //! A cancel locks the records first and then reads the clock. A fetch reads the clock first and then leaves
 //! out locked records ([`still_due`]). If the time of a record comes meanwhile, either the cancel finds the
 //! record due, or the fetch finds it locked until the end of the cancelling transaction.
+//!
+//! The due times of an event's records differ, because each insert reads the clock. The earliest decides for all.
 
 use std::{
     collections::{BTreeMap, HashSet},
