@@ -239,7 +239,7 @@ impl Admin {
     }
 
     /// Deletes a failed, waiting, delayed, unroutable or undecodable record. If the record blocks its lane, the lane continues
-    /// without it. Returns false if no such record has this id.
+    /// without it. A record that is already due may still be delivered once. Returns false if no such record has this id.
     ///
     /// ```
     #[doc = include_str!("../doc/failed.txt")]

@@ -54,6 +54,8 @@ pub(super) struct Calls {
     left_behind: HashSet<Name>,
     /// The time at which an instance had a lease again after a lapse. What the instance knew before is lost.
     lapses: HashMap<Name, u64>,
+    /// Records that a person discarded while they waited, each with whether its handler was called since.
+    pub(super) discarded: HashMap<i64, bool>,
 }
 
 impl Judge {
@@ -93,7 +95,7 @@ impl Judge {
         }
         let (mut found, mut former) = (Vec::with_capacity(records.len()), false);
         for called in records {
-            let id = self.judge_called(called, instance, line)?;
+            let id = self.judge_called(called, (instance, *kind), line)?;
             let standing = self.standing(called, instance, line)?;
             let lane = self.lane_of(called);
             self.judge_overlap((*call, lane), (instance, standing), called, line)?;
@@ -139,7 +141,7 @@ impl Judge {
     fn judge_called(
         &mut self,
         called: &Called,
-        instance: Name,
+        (instance, kind): (Name, CallKind),
         line: &Line,
     ) -> Result<Option<i64>, Violation> {
         self.count(Invariant::NoGhost);
@@ -167,7 +169,7 @@ impl Judge {
             return Ok(None);
         }
         if self.has_rows() && (self.gone.contains(called.id) || self.kept.contains(called.id)) {
-            return self.judge_finished(called, instance, line).map(|()| None);
+            return self.judge_finished(called, (instance, kind), line).map(|()| None);
         }
         if !self.expect.writers && !self.has_rows() {
             return Ok(None);
@@ -181,9 +183,22 @@ impl Judge {
         ))
     }
 
-    /// A record that has ended is not called again by its owner.
-    fn judge_finished(&mut self, called: &Called, instance: Name, line: &Line) -> Result<(), Violation> {
+    /// A record that has ended is not called again by its owner, except once if a person has discarded it while it
+    /// waited: the owner may have read it before.
+    fn judge_finished(
+        &mut self,
+        called: &Called,
+        (instance, kind): (Name, CallKind),
+        line: &Line,
+    ) -> Result<(), Violation> {
         self.count(Invariant::Replays);
+        // A fallback belongs to its call. A transaction is repeated while it is bisected, and must leave no effect.
+        let counts = matches!(kind, CallKind::Single | CallKind::Batch);
+        if let Some(was_called) = self.calls.discarded.get_mut(&called.id)
+            && !(counts && std::mem::replace(was_called, true))
+        {
+            return Ok(());
+        }
         if (self.expect.ownership || self.expect.claimed)
             && self.standing(called, instance, line)? == Standing::Former
         {

@@ -261,6 +261,8 @@ impl Judge {
         }
         if delivered {
             self.judge_outcomes(record, line)?;
+        } else if record.status == Status::Delayed && !cancelled {
+            self.calls.discarded.insert(id, false);
         }
         self.count(Invariant::AtLeastOnce);
         self.count(Invariant::Outcomes);

@@ -295,3 +295,16 @@ fn a_key_is_settled_only_after_its_records_have_ended() {
     let early = called().then(settled()).then(gone()).judged(rows()).expect_err("not durable yet");
     assert_eq!(early.invariant, Invariant::Outcomes);
 }
+
+#[test]
+fn a_discarded_record_is_called_once_at_most_and_only_if_it_was_waiting() {
+    let caught = |status: Status, calls: u64| {
+        let stored = Script::default().scheduling(1).then(What::Committing { tx: 1 }).stored(1);
+        let failed = stored.then(What::Committed { tx: 1 }).begin(1, "a", 1, 1).end(1, End::Failed);
+        let gone = failed.changed(1, status).then(What::Discarded { id: 1 }).changed(1, Status::Gone);
+        let called = (2..2 + calls).fold(gone, |script, call| script.called(call, "a", 1, 1));
+        called.judged(rows()).err().map(|violation| violation.invariant)
+    };
+    assert_eq!([1, 2].map(|calls| caught(Status::Delayed, calls)), [None, Some(Invariant::Replays)]);
+    assert_eq!([0, 1].map(|calls| caught(Status::Failed, calls)), [None, Some(Invariant::Replays)]);
+}
