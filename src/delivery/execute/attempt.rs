@@ -110,7 +110,7 @@ fn may_fall_back(flight: &Flight<'_>, lane: usize, entry: &Entry, context: &Exec
     let took = context.clock.now().saturating_sub(flight.started());
     let fits = lease::fallback_fits(took, entry.timeout, context.longest_hold);
     let permit = &flight.next(lane)?.permit;
-    let may_start = if fits { permit.may_go_on() } else { permit.may_start() };
+    let may_start = if fits { permit.may_go_on() } else { flight.may_start() };
     may_start.then_some(took)
 }
 
@@ -146,12 +146,10 @@ pub(super) async fn end_expired(
     lane: usize,
     context: &ExecContext,
 ) -> bool {
-    let Some(item) = flight.next(lane).filter(|item| item.expires.is_some()) else { return false };
-    let Some(started) = item.permit.starts_at() else {
+    let started = context.clock.now();
+    let Some(item) = flight.next(lane).filter(|item| item.has_expired(started)) else { return false };
+    if !flight.may_start() {
         flight.stop(lane);
-        return false;
-    };
-    if !item.has_expired(started) {
         return false;
     }
     let record = Arc::clone(&item.record);
@@ -218,7 +216,11 @@ mod tests {
 
     use super::*;
     use crate::{
-        delivery::fixtures,
+        delivery::{
+            fixtures,
+            outcome::{LaneRun, Run},
+            work::LaneId,
+        },
         handler::{BoxFuture, Context, FallbackCall},
         model::instance::Generation,
         partition::{Partition, PartitionSet},
@@ -237,6 +239,13 @@ mod tests {
         }
     }
 
+    /// A run with a record of key `a`, and one of `b`.
+    fn beside_another_key(ownership: &Ownership) -> Run {
+        let mut run = fixtures::run(ownership, 1);
+        run.lanes.push(LaneRun::new(LaneId(9), [fixtures::item(ownership, fixtures::record(2, "b"))]));
+        run
+    }
+
     /// The handler fails for good after `took` seconds, then `meanwhile` runs. Returns whether the fallback
     /// was called, and the outcome of the record.
     async fn fallback_after(took: u64, meanwhile: impl Fn(&Ownership)) -> (bool, Outcome) {
@@ -244,7 +253,7 @@ mod tests {
         let mut entry = fixtures::entry();
         Arc::get_mut(&mut entry).unwrap().fallback = Some(Arc::new(Counts(Arc::clone(&calls))));
         let (done, context) = (unbounded_channel().0, fixtures::context(&ownership));
-        let mut run = fixtures::run(&ownership, 1);
+        let mut run = beside_another_key(&ownership);
         let mut flight = Flight::new(&mut run, None, &done);
         flight.begin(0, 1, context.clock.now());
         tokio::time::advance(Duration::from_secs(took)).await;
@@ -280,6 +289,17 @@ mod tests {
         assert!(is_completed(fallback_after(54, drain).await));
         assert!(matches!(fallback_after(55, drain).await, (false, Outcome::Lost)));
         assert!(is_completed(fallback_after(55, |_| {}).await), "nobody waits");
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn no_fallback_delays_the_handover_of_another_lane_of_its_run() {
+        let drain = |ownership: &Ownership| ownership.drain(PartitionSet::from_iter([Partition::of("b")]));
+        assert!(matches!(fallback_after(55, drain).await, (false, Outcome::Lost)));
+        let (ownership, done) = (fixtures::owning_all(), unbounded_channel().0);
+        let (context, mut run) = (fixtures::context(&ownership), beside_another_key(&ownership));
+        run.lanes[0].items[0].0.expires = Some(context.clock.now());
+        drain(&ownership);
+        assert!(!end_expired(&mut Flight::new(&mut run, None, &done), &fixtures::entry(), 0, &context).await);
     }
 
     #[tokio::test(start_paused = true)]

@@ -100,6 +100,14 @@ impl<'a> Flight<'a> {
         self.lanes[lane].rest()
     }
 
+    /// Whether a call may start in any lane. The run holds the permits of all, so a call in one lane would delay the
+    /// handover of another.
+    pub(super) fn may_start(&self) -> bool {
+        let mut permits = self.lanes.iter().flat_map(LaneRun::rest).map(|item| &item.permit);
+        // The lease is the same for all, and checking it reads two clocks.
+        permits.next().is_none_or(|first| first.may_start()) && permits.all(|permit| permit.is_current())
+    }
+
     /// A call with the next `count` records of a lane begins. If the call is cut off, its effect is unknown
     /// and the records are lost.
     pub(super) fn begin(&mut self, lane: usize, count: usize, started: Duration) {

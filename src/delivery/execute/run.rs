@@ -67,8 +67,7 @@ async fn run_batch(flight: &mut Flight<'_>, entry: &Entry, call: &dyn BatchCall,
         while !stop_if_open(flight, entry, lane, context) && end_expired(flight, entry, lane, context).await {
         }
     }
-    let may_start = |flight: &Flight<'_>, lane| flight.rest(lane).all(|item| item.permit.may_start());
-    if !lanes.clone().all(|lane| may_start(flight, lane)) {
+    if !flight.may_start() {
         return lanes.for_each(|lane| flight.stop(lane));
     }
     let started = context.clock.now();

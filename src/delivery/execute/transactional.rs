@@ -24,7 +24,6 @@ struct PartRecord {
     /// The index of its lane in the flight.
     lane: usize,
     record: Arc<Record>,
-    ticket: Ticket,
     /// Whether the record was tried before, so that its lane may have a stop. An uncounted attempt leaves no
     /// failure.
     stops_lane: bool,
@@ -48,6 +47,9 @@ pub(super) async fn run_in_transactions(
 ) {
     let mut parts = parts(flight);
     while let Some(mut part) = parts.pop() {
+        if !flight.may_start() {
+            return (0..flight.lanes()).for_each(|lane| flight.stop(lane));
+        }
         part.retain(|item| {
             !stop_if_open(flight, entry, item.lane, context) && flight.next(item.lane).is_some()
         });
@@ -77,7 +79,6 @@ fn parts(flight: &Flight<'_>) -> Vec<Vec<PartRecord>> {
         records.extend(flight.rest(lane).map(|item| PartRecord {
             lane,
             record: Arc::clone(&item.record),
-            ticket: item.permit.ticket(),
             stops_lane: item.stops_lane || item.record.failures() > 0,
             expires: item.expires,
         }));
@@ -94,9 +95,10 @@ fn stopping(part: &[PartRecord]) -> Vec<RecordId> {
 }
 
 /// The last check before the call, which may have waited for a connection.
-fn may_start(entry: &Entry, part: &[PartRecord], context: &ExecContext) -> bool {
+fn may_start(entry: &Entry, part: &[PartRecord], tickets: &[Ticket], context: &ExecContext) -> bool {
     !context.vitals.is_paused(&entry.id)
-        && part.iter().all(|item| item.ticket.may_start() && !item.has_expired(context))
+        && tickets.iter().all(Ticket::may_start)
+        && !part.iter().any(|item| item.has_expired(context))
 }
 
 /// Tries some records in one transaction. Returns whether the halves are to be tried instead.
@@ -117,13 +119,15 @@ async fn run_part(
     for of_lane in part.chunk_by(|one, next| one.lane == next.lane) {
         flight.begin(of_lane[0].lane, of_lane.len(), started);
     }
+    let rest_of_run = (0..flight.lanes()).flat_map(|lane| flight.rest(lane));
+    let tickets: Vec<Ticket> = rest_of_run.map(|item| item.permit.ticket()).collect();
     let work = Work {
         records: &Vec::from_iter(part.iter().map(|item| &*item.record)),
         stopping: &stopping(part),
         states: &context.states,
         timeout: entry.timeout,
-        may_start: &|| may_start(entry, part, context),
-        may_continue: &|| first.ticket.lease_holds(),
+        may_start: &|| may_start(entry, part, &tickets, context),
+        may_continue: &|| tickets.first().is_some_and(Ticket::lease_holds),
     };
     let transacted = match flight.wait(slot.run(&**call, &work)).await {
         Transacted::Ended if rest.is_empty() => Transacted::Failed(HandlerError::permanent(ENDED)),
@@ -352,6 +356,26 @@ mod tests {
         assert_eq!(ended, [(1, "written"), (2, "changed"), (3, "untried"), (4, "written")]);
     }
 
+    /// The run has the permits of all its lanes, and each further try could take a whole timeout.
+    #[tokio::test(start_paused = true)]
+    async fn nothing_is_tried_again_once_any_lane_is_to_be_handed_over() {
+        let conflict = || Ran::Conflict(HandlerError::new("deadlock"));
+        for (drains_at, end) in [(1, failed as fn() -> Ran), (2, conflict)] {
+            let (ownership, calls) = (fixtures::owning_all(), Arc::new(Mutex::new(0)));
+            let lanes = vec![items(&ownership, "a", &[1]), items(&ownership, "b", &[2])];
+            let (owner, count) = (ownership.clone(), Arc::clone(&calls));
+            let drains = move |ids: &[RecordId]| {
+                *count.lock().unwrap() += 1;
+                if *count.lock().unwrap() == drains_at {
+                    owner.drain([crate::partition::Partition::of("b")].into_iter().collect());
+                }
+                if ids.len() > 1 { failed() } else { end() }
+            };
+            let (_, ended) = run(&ownership, lanes, drains).await;
+            assert_eq!((*calls.lock().unwrap(), ended), (drains_at, vec![(1, "untried"), (2, "untried")]));
+        }
+    }
+
     #[tokio::test(start_paused = true)]
     async fn what_has_failed_before_is_tried_by_itself() {
         let ownership = fixtures::owning_all();
@@ -382,6 +406,7 @@ mod tests {
         let ownership = fixtures::owning_all();
         let lane = items(&ownership, "a", &[1, 2]);
         ownership.lose();
+        ownership.renew(ownership.clock().now(), Duration::from_millis(1));
         let (tried, ended) = run(&ownership, vec![lane], |_| Ran::Committed).await;
         assert_eq!(tried.len(), 1);
         assert_eq!(ended, [(1, "untried"), (2, "untried")]);
