@@ -1,46 +1,16 @@
 //! Setters of settings: one line per field of a struct. Code outside of the crate cannot write such a struct
 //! as a literal, because the struct may get more fields.
 
-/// A number for a setter: anything that converts into `T`, or a literal without a suffix, which the compiler takes for an
-/// `i32`. `Kind` only keeps the two implementations apart, and is inferred.
-#[diagnostic::on_unimplemented(message = "`{Self}` does not convert into `{T}`")]
-pub trait Number<T, Kind> {
-    /// A negative number becomes 0.
-    fn get(self) -> T;
-}
-
-/// See [`Number`].
-pub enum Lossless {}
-/// See [`Number`].
-pub enum Literal {}
-
-impl<T, N: Into<T>> Number<T, Lossless> for N {
-    fn get(self) -> T {
-        self.into()
-    }
-}
-
-macro_rules! literals {
-    ($($type:ty),*) => {$(
-        impl Number<$type, Literal> for i32 {
-            fn get(self) -> $type {
-                self.try_into().unwrap_or(0)
-            }
-        }
-    )*};
-}
-
-literals!(usize, u32, u64);
-
-/// Setters of numbers, as those of [`setters`].
+/// Setters of numbers. `TryInto` admits everything that `Into` does, and also a literal without a suffix, which the
+/// compiler takes for an `i32`.
 macro_rules! number_setters {
     ($config:ident { $($field:ident: $type:ty),* $(,)? }) => {
         impl $config {$(
             #[doc = concat!("Sets [`", stringify!($field), "`](field@Self::", stringify!($field), "). ")]
-            #[doc = concat!("Takes a literal, or anything that converts into `", stringify!($type), "`.")]
+            #[doc = concat!("A number outside the range of `", stringify!($type), "` becomes 0.")]
             #[must_use]
-            pub fn $field<Kind>(mut self, value: impl $crate::support::setters::Number<$type, Kind>) -> Self {
-                self.$field = value.get();
+            pub fn $field(mut self, value: impl TryInto<$type>) -> Self {
+                self.$field = value.try_into().unwrap_or(0);
                 self
             }
         )*}
@@ -72,3 +42,24 @@ macro_rules! setters {
 }
 
 pub(crate) use {number_setters, setters};
+
+#[cfg(test)]
+mod tests {
+    use std::num::NonZeroUsize;
+
+    struct Limits {
+        size: usize,
+    }
+
+    number_setters! { Limits { size: usize } }
+
+    #[test]
+    fn a_number_setter_takes_literals_and_whatever_converts() {
+        fn forwarded(value: impl Into<usize>) -> usize {
+            Limits { size: 9 }.size(value).size
+        }
+        assert_eq!(Limits { size: 9 }.size(2).size, 2);
+        assert_eq!(Limits { size: 9 }.size(-1).size, 0);
+        assert_eq!((forwarded(3_u8), forwarded(NonZeroUsize::MIN)), (3, 1));
+    }
+}
