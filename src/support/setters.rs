@@ -44,6 +44,7 @@ macro_rules! setters {
 pub(crate) use {number_setters, setters};
 
 #[cfg(test)]
+#[expect(unreachable_pub, reason = "the macro writes public setters")]
 mod tests {
     use std::num::NonZeroUsize;
 
