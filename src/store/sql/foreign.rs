@@ -147,9 +147,9 @@ fn with_casts<'a>(family: Family, sql: &'a str, values: &[Value]) -> Cow<'a, str
     let mut parts = sql.split('$');
     let mut text = String::with_capacity(sql.len() + 3 * values.len());
     text.push_str(parts.next().unwrap_or_default());
-    for (place, part) in parts.enumerate() {
+    for part in parts {
         let (number, rest) = part.split_at(part.bytes().take_while(u8::is_ascii_digit).count());
-        let cast = match values.get(place) {
+        let cast = match number.parse().ok().and_then(|number: usize| values.get(number.checked_sub(1)?)) {
             Some(Value::Uuid(_)) => "::text::uuid",
             Some(Value::SmallInt(_)) => "::int8",
             _ => "",
@@ -172,5 +172,19 @@ fn failed<D: Driver>(call: &'static str) -> impl Fn(sqlx::Error) -> StoreError {
             Err(other) => other,
         };
         error
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_parameter_is_cast_wherever_it_occurs() {
+        let values = [Value::SmallInt(7), Value::Uuid(uuid::Uuid::nil()), Value::Int(1)];
+        assert_eq!(
+            with_casts(Family::Postgres, "$2 $1 $3 '$.a' $1 $2", &values),
+            "$2::text::uuid $1::int8 $3 '$.a' $1::int8 $2::text::uuid"
+        );
     }
 }
