@@ -1,7 +1,9 @@
 -- Version 8 changes nothing that builds of version 7 rely on, so they keep running during a rollout.
 
 -- With the key in this index, a search for a key reads no other key's rows. InnoDB builds it without blocking writes.
-ALTER TABLE {outbox}record DROP KEY {index}record_pending, ADD KEY {index}record_pending (partition_no, status, next_attempt_at, id, record_key);
+-- OceanBase cannot drop and add one name in a statement. The swap is one statement, because running workers name the index.
+ALTER TABLE {outbox}record ADD KEY {index}record_keyed (partition_no, status, next_attempt_at, id, record_key);
+ALTER TABLE {outbox}record DROP KEY {index}record_pending, RENAME KEY {index}record_keyed TO {index}record_pending;
 
 -- What operators have asked of the workers, as JSON.
 ALTER TABLE {outbox}meta ADD COLUMN requests TEXT;
