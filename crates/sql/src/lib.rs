@@ -33,6 +33,7 @@ mod dialect;
 mod error;
 mod lent;
 mod migrations;
+mod outcome;
 mod schema;
 mod tables;
 mod value;
