@@ -58,6 +58,7 @@ cases! {
         data_of_schema_5_opens_whole
         data_of_schema_6_opens_whole
         data_of_schema_7_opens_whole
+        data_of_schema_8_opens_whole
     }
     retention {
         a_start_does_not_postpone_the_purge

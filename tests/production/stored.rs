@@ -21,6 +21,7 @@ const SCHEMA_2: &str = include_str!("../golden/schema-2.sql");
 const SCHEMA_5: &str = include_str!("../golden/schema-5.sql");
 const SCHEMA_6: &str = include_str!("../golden/schema-6.sql");
 const SCHEMA_7: &str = include_str!("../golden/schema-7.sql");
+const SCHEMA_8: &str = include_str!("../golden/schema-8.sql");
 
 pub(crate) async fn data_of_schema_2_opens_whole<T: SqlTarget>(stage: &mut Stage<T>) {
     let (outbox, ledger) = upgraded(stage, 2, SCHEMA_2).await;
@@ -73,6 +74,18 @@ pub(crate) async fn data_of_schema_7_opens_whole<T: SqlTarget>(stage: &mut Stage
         let cancelled = outbox.transaction(async |tx| outbox.cancel_dedup_key(tx, key, dedup_key).await);
         assert_eq!(cancelled.await.unwrap(), 1);
     }
+    assert_rows_of_schema_2(stage, &outbox, &ledger).await;
+}
+
+pub(crate) async fn data_of_schema_8_opens_whole<T: SqlTarget>(stage: &mut Stage<T>) {
+    let (outbox, ledger) = upgraded(stage, 8, &[SCHEMA_2, SCHEMA_8].concat()).await;
+    let skipped = outbox.admin().explain_event(uuid::Uuid::from_u128(0x103)).await.unwrap().items;
+    assert_eq!(skipped[0].reason.as_str(), "skipped");
+    let requests = serde_json::to_value(stage.store().requests().await.unwrap()).unwrap();
+    assert_eq!((&requests["retries"], &requests["releases"]["118"]), (&3.into(), &1.into()));
+    let waiting = "UPDATE {outbox}record SET attempts = attempts WHERE id = 2 AND waiting_since IS NOT NULL";
+    assert_eq!(stage.execute(waiting).await, 1);
+    assert_eq!(stage.execute("DELETE FROM {outbox}archive WHERE id = 102 AND undelivered = 1").await, 1);
     assert_rows_of_schema_2(stage, &outbox, &ledger).await;
 }
 
