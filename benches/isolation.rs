@@ -1,10 +1,10 @@
-//! The latency of quiet keys beside a backlog that does not fit into memory, with default settings.
+//! The latency of quiet keys beside a backlog, an import or a handover, with default settings.
 //!
 //! ```sh
-//! cargo bench --bench isolation -- postgres://… [RECORDS]
+//! cargo bench --bench isolation -- postgres://… [RECORDS [WORKLOAD...]]
 //! ```
 //!
-//! Each run starts a new worker. The tables have the prefix `keylane_isolation_` and stay in the database.
+//! Each run starts new workers. The tables have the prefix `keylane_isolation_` and stay in the database.
 
 #![allow(clippy::print_stdout, reason = "it reports its figures")]
 
@@ -28,6 +28,11 @@ const RUNS: usize = 3;
 const QUIET: usize = 800;
 const APART: Duration = Duration::from_millis(10);
 const CALL: Duration = Duration::from_millis(5);
+const LONG_CALL: Duration = Duration::from_secs(10);
+/// Beside long calls, orders arrive twice as fast and for 20 s.
+const BESIDE_LONG_CALLS: usize = 4_000;
+const AFTER_IMPORT: Duration = Duration::from_secs(8);
+const OPEN_RECORDS: usize = 300_000;
 const HOT_KEYS: usize = 20;
 const HOT_RECORDS: usize = 200_000;
 
@@ -41,6 +46,14 @@ enum Backlog {
     PausedHandler,
     /// They have few keys, one after another.
     HotKeys,
+    /// Like `ThrottledMember`, but they arrive while the worker runs.
+    Import,
+    /// Their transaction is still open.
+    OpenImport,
+    /// Three replicas start ten long calls per second.
+    LongCalls,
+    /// The same while a fourth joins.
+    Join,
 }
 
 #[derive(Serialize, Deserialize, OutboxEvent)]
@@ -50,13 +63,15 @@ struct Mail {
 }
 
 /// Reports when a call begins, with the number of its key if that is a quiet one.
-struct Handler(mpsc::UnboundedSender<(Option<usize>, Instant)>);
+struct Handler(mpsc::UnboundedSender<Call>, Duration);
+
+type Call = (Option<usize>, Instant);
 
 impl GenericHandler for Handler {
     async fn handle(&self, record: &Record) -> Result<(), HandlerError> {
         let number = record.delivery.key.strip_prefix("quiet-").map(str::parse).transpose()?;
         self.0.send((number, Instant::now()))?;
-        sleep(CALL).await;
+        sleep(self.1).await;
         Ok(())
     }
 }
@@ -69,73 +84,97 @@ async fn main() -> anyhow::Result<()> {
         return Ok(());
     };
     let size: usize = arguments.next().map_or(Ok(200_000), |text| text.parse())?;
+    let named = Vec::from_iter(arguments);
     let many_keys = [Backlog::ThrottledMember, Backlog::ThrottledHandler, Backlog::PausedHandler];
-    let tables: [(&[Backlog], usize, usize); 3] = [
-        (&[Backlog::None], 0, 1),
+    let tables: [(&[Backlog], usize, usize); 5] = [
+        (&[Backlog::None, Backlog::LongCalls, Backlog::Join], 0, 1),
         (&[Backlog::HotKeys], HOT_RECORDS, HOT_RECORDS / HOT_KEYS),
         (&many_keys, size, 1),
+        (&[Backlog::Import], size, 1),
+        (&[Backlog::OpenImport], OPEN_RECORDS, 1),
     ];
     for (backlogs, size, per_key) in tables {
         let mails = Vec::from_iter((0..size).map(|number| Mail { key: number / per_key }));
-        // The first run has no table to empty.
-        let empty = sqlx::raw_sql("TRUNCATE keylane_isolation_record");
-        if url.starts_with("postgres") {
-            let pool = sqlx::PgPool::connect(&url).await?;
-            drop(empty.execute(&pool).await);
-            report::<Postgres>(&pool, backlogs, &mails).await?;
-        } else {
-            let pool = sqlx::MySqlPool::connect(&url).await?;
-            drop(empty.execute(&pool).await);
-            report::<MySql>(&pool, backlogs, &mails).await?;
+        let mut is_filled = false;
+        for backlog in backlogs.iter().filter(|it| named.is_empty() || named.contains(&format!("{it:?}"))) {
+            let mut runs = Vec::new();
+            for _ in 0..RUNS {
+                runs.push(on_database(&url, *backlog, (!is_filled).then_some(&mails)).await?);
+                is_filled = many_keys.contains(backlog) || *backlog == Backlog::HotKeys;
+            }
+            let [p50, p99, rate] = [0, 1, 2].map(|figure| {
+                runs.sort_unstable_by_key(|run| run[figure]);
+                format!("{} ({}–{})", runs[RUNS / 2][figure], runs[0][figure], runs[RUNS - 1][figure])
+            });
+            println!("{backlog:?}: p50 {p50} ms, p99 {p99} ms, {rate} mails/s");
         }
     }
     Ok(())
 }
 
-async fn report<DB: Database>(
+/// Without `mails`, it runs on the table of the previous run.
+async fn on_database(url: &str, backlog: Backlog, mails: Option<&[Mail]>) -> anyhow::Result<[u128; 3]> {
+    // The first run has no table to empty.
+    let empty = sqlx::raw_sql(if mails.is_some() { "TRUNCATE keylane_isolation_record" } else { "SELECT 1" });
+    if url.starts_with("postgres") {
+        let pool = sqlx::PgPool::connect(url).await?;
+        drop(empty.execute(&pool).await);
+        run::<Postgres>(&pool, backlog, mails.unwrap_or_default()).await
+    } else {
+        let pool = sqlx::MySqlPool::connect(url).await?;
+        drop(empty.execute(&pool).await);
+        run::<MySql>(&pool, backlog, mails.unwrap_or_default()).await
+    }
+}
+
+async fn replica<DB: Database>(
     pool: &DB::Pool,
-    backlogs: &[Backlog],
-    mut mails: &[Mail],
-) -> anyhow::Result<()> {
-    for backlog in backlogs {
-        let mut runs = Vec::new();
-        for _ in 0..RUNS {
-            runs.push(run::<DB>(pool, *backlog, std::mem::take(&mut mails)).await?);
-        }
-        let [p50, p99, rate] = [0, 1, 2].map(|figure| {
-            runs.sort_unstable_by_key(|run| run[figure]);
-            format!("{} ({}–{})", runs[RUNS / 2][figure], runs[0][figure], runs[RUNS - 1][figure])
-        });
-        println!("{backlog:?}: p50 {p50} ms, p99 {p99} ms, {rate} mails/s");
-    }
-    Ok(())
-}
-
-/// The median and the 99th percentile of the milliseconds from an order's commit to its call, and the mails per second.
-async fn run<DB: Database>(pool: &DB::Pool, backlog: Backlog, mails: &[Mail]) -> anyhow::Result<[u128; 3]> {
-    let (sender, mut calls) = mpsc::unbounded_channel();
-    let [order, mail] = ["order", "mail"]
-        .map(|id| Registration::generic(id, RecordTypes::types([id]), Handler(sender.clone())));
+    backlog: Backlog,
+    calls: &mpsc::UnboundedSender<Call>,
+) -> anyhow::Result<Outbox<DB>> {
+    let handler =
+        |id, takes| Registration::generic(id, RecordTypes::types([id]), Handler(calls.clone(), takes));
+    let [order, mail] = ["order", "mail"].map(|id| handler(id, CALL));
     let handlers = match backlog {
-        Backlog::ThrottledMember => [order.group("all"), mail.group("all").rate(Rate::per_second(50))],
+        Backlog::ThrottledMember | Backlog::Import => {
+            [order.group("all"), mail.group("all").rate(Rate::per_second(50))]
+        }
         Backlog::ThrottledHandler => [order, mail.rate(Rate::per_second(50))],
-        Backlog::PausedHandler => [order, mail],
+        Backlog::PausedHandler | Backlog::OpenImport => [order, mail],
         Backlog::None | Backlog::HotKeys => [order.group("all"), mail.group("all")],
+        Backlog::LongCalls | Backlog::Join => [order, handler("mail", LONG_CALL)],
     };
     let builder = Outbox::builder(pool.clone()).config(Config::default().table_prefix("keylane_isolation_"));
-    let outbox = builder.handlers(handlers).build().await?;
-    outbox.migrate().await?;
-    outbox.publish_handlers().await?;
-    for mails in mails.chunks(50_000) {
+    Ok(builder.handlers(handlers).build().await?)
+}
+
+async fn import<DB: Database>(outbox: &Outbox<DB>, mails: &[Mail]) -> anyhow::Result<()> {
+    for mails in mails.chunks(100_000) {
         outbox.transaction(async |tx| outbox.schedule_all(tx, mails).await).await?;
     }
-    outbox.admin().resume_handler("mail").await?;
-    if backlog == Backlog::PausedHandler {
-        outbox.admin().pause_handler("mail").await?;
+    Ok(())
+}
+
+async fn start_long_calls<DB: Database>(
+    outbox: &Outbox<DB>,
+    keys: std::ops::Range<usize>,
+) -> anyhow::Result<()> {
+    let mut ticks = interval(Duration::from_millis(100));
+    for key in keys {
+        ticks.tick().await;
+        import(outbox, &[Mail { key }]).await?;
     }
-    let running = outbox.start().await?;
-    let (began, mut ticks, mut committed) = (Instant::now(), interval(APART), Vec::new());
-    for number in 0..QUIET {
+    Ok(())
+}
+
+/// Returns when each order was committed.
+async fn order<DB: Database>(
+    outbox: &Outbox<DB>,
+    count: usize,
+    apart: Duration,
+) -> anyhow::Result<Vec<Instant>> {
+    let (mut ticks, mut committed) = (interval(apart), Vec::new());
+    for number in 0..count {
         ticks.tick().await;
         let order = RawEvent::new("order", format!("quiet-{number}"), "{}");
         outbox
@@ -143,15 +182,51 @@ async fn run<DB: Database>(pool: &DB::Pool, backlog: Backlog, mails: &[Mail]) ->
             .await?;
         committed.push(Instant::now());
     }
+    Ok(committed)
+}
+
+/// The median and the 99th percentile of the milliseconds from an order's commit to its call, and the mails per second.
+async fn run<DB: Database>(pool: &DB::Pool, backlog: Backlog, mails: &[Mail]) -> anyhow::Result<[u128; 3]> {
+    let (sender, mut calls) = mpsc::unbounded_channel();
+    let outbox = replica::<DB>(pool, backlog, &sender).await?;
+    outbox.migrate().await?;
+    outbox.publish_handlers().await?;
+    if !matches!(backlog, Backlog::Import | Backlog::OpenImport) {
+        import(&outbox, mails).await?;
+    }
+    outbox.admin().resume_handler("mail").await?;
+    if backlog == Backlog::PausedHandler {
+        outbox.admin().pause_handler("mail").await?;
+    }
+    let (mut running, began, mut open) = (vec![outbox.start().await?], Instant::now(), None);
+    if backlog == Backlog::Import {
+        import(&outbox, mails).await?;
+        sleep(AFTER_IMPORT).await;
+    } else if backlog == Backlog::OpenImport {
+        let tx: &mut DB::Transaction = open.insert(DB::begin(pool).await?);
+        outbox.schedule_all(tx, mails).await?;
+    }
+    let committed = if matches!(backlog, Backlog::LongCalls | Backlog::Join) {
+        let join = async || anyhow::Ok(replica::<DB>(pool, backlog, &sender).await?.start().await?);
+        running.extend([join().await?, join().await?]);
+        sleep(Duration::from_secs(5)).await;
+        start_long_calls(&outbox, 0..100).await?;
+        if backlog == Backlog::Join {
+            running.push(join().await?);
+        }
+        tokio::try_join!(order(&outbox, BESIDE_LONG_CALLS, APART / 2), start_long_calls(&outbox, 100..300))?.0
+    } else {
+        order(&outbox, QUIET, APART).await?
+    };
     let (mut waits, mut sent) = (Vec::new(), 0);
-    while waits.len() < QUIET
+    while waits.len() < committed.len()
         && let Some((number, called)) = calls.recv().await
     {
         waits.extend(number.map(|number| called.saturating_duration_since(committed[number]).as_millis()));
         sent += u128::from(number.is_none());
     }
     let rate = sent * 1_000 / began.elapsed().as_millis();
-    running.shutdown().await;
+    futures::future::join_all(running.into_iter().map(keylane::Running::shutdown)).await;
     waits.sort_unstable();
-    Ok([waits[QUIET / 2], waits[QUIET * 99 / 100 - 1], rate])
+    Ok([waits[waits.len() / 2], waits[waits.len() * 99 / 100 - 1], rate])
 }
