@@ -3,17 +3,23 @@
 
 #![allow(clippy::unwrap_used, clippy::expect_used, clippy::panic, reason = "a case fails by panicking")]
 
+mod dedup_keys;
 mod demoted;
+mod erasure;
+mod handover;
 mod health;
 mod held;
 mod ids;
 mod ignored;
 mod malformed;
+mod migrating;
 mod monitoring;
 mod mysql_family;
+mod pool;
 mod postgres_server;
 #[cfg(unix)]
 mod private_mariadb;
+mod repairs;
 mod replays;
 mod retention;
 mod searches;
@@ -60,6 +66,16 @@ cases! {
         data_of_schema_7_opens_whole
         data_of_schema_8_opens_whole
     }
+    pool {
+        scheduling_and_cancelling_work_with_a_pool_of_one
+    }
+    dedup_keys {
+        sql_producers_store_the_owner_of_a_dedup_key
+        a_running_producer_stores_owners_after_the_migration
+    }
+    erasure {
+        an_erasure_evicts_a_silent_owner
+    }
     retention {
         a_start_does_not_postpone_the_purge
     }
@@ -83,6 +99,10 @@ cases! {
 
 cases! {
     [postgres: PostgresTarget, mariadb: MariaDbTarget, mysql: MySqlTarget]
+    pool {
+        a_failed_transaction_returns_its_connection
+        dropped_transactions_stay_within_the_pool
+    }
     demoted {
         a_read_only_connection_costs_no_attempt
         a_read_only_connection_costs_no_claimed_attempt
@@ -108,6 +128,16 @@ cases! {
     [postgres: PostgresTarget]
     ignored {
         row_level_security_enabled_later_degrades_health
+    }
+    migrating {
+        a_migration_waits_for_a_database_that_wakes_up
+    }
+}
+
+cases! {
+    [mariadb: MariaDbTarget]
+    migrating {
+        index_builds_are_bounded
     }
 }
 
@@ -139,6 +169,18 @@ cases! {
         every_reason_is_explained_in_claimed_mode
         a_replay_merges_kept_and_archived_records_in_order
         an_event_scheduled_by_a_handler_inherits_its_trace
+    }
+    dedup_keys {
+        an_erasure_deletes_only_the_dedup_keys_of_its_key
+        a_shared_dedup_key_is_freed_with_its_last_event
+    }
+    erasure {
+        erasures_evict_no_live_worker
+        a_handler_erases_any_key_but_its_own
+    }
+    repairs {
+        bulk_repairs_reach_an_undecodable_record
+        discarded_records_leave_the_memory_of_their_worker
     }
     searches {
         records_are_found_by_event_stage_and_held_count

@@ -126,7 +126,7 @@ async fn upgraded<T: SqlTarget>(stage: &mut Stage<T>, version: i64, rows: &str) 
     (outbox, ledger)
 }
 
-async fn downgrade<T: SqlTarget>(stage: &mut Stage<T>, version: i64, rows: &str) {
+pub(crate) async fn downgrade<T: SqlTarget>(stage: &mut Stage<T>, version: i64, rows: &str) {
     std::mem::replace(stage, Stage::bare().await.unwrap()).erase().await;
     if let Some(schema) = stage.tables.schema() {
         stage.execute(&format!("CREATE SCHEMA {schema}")).await;

@@ -240,3 +240,29 @@ async fn a_rolled_back_canary_raises_an_alarm_whose_command_clears_it() {
     assert_eq!(delivered.fetch_one(pool).await.unwrap(), 10);
     assert_eq!(run(url, "status --check").await.0, 0);
 }
+
+#[tokio::test]
+async fn repairs_name_the_real_state_and_list_shows_their_selection() {
+    let (_file, url, pool) = &database("states");
+    service(pool.clone(), &["mail"]).await.publish_handlers().await.unwrap();
+    schedule(pool, "a", 4).await;
+    let states =
+        "UPDATE outbox_record SET status = 4, next_attempt_at = (unixepoch() + 86400) * 1000000 WHERE id < 3;
+                  UPDATE outbox_record SET attempts = 1, last_error = 'down' WHERE id IN (2, 3);
+                  UPDATE outbox_record SET status = 2 WHERE id = 3";
+    execute(pool, states).await;
+    for (options, expected) in [
+        ("--state scheduled --all", &["scheduled"][..]),
+        ("--state retrying --error down", &["retrying"]),
+        ("--key a", &["failed"]),
+        ("1 2 3 4", &["scheduled", "retrying", "failed"]),
+    ] {
+        let listed = json(url, &format!("failed list {options}")).await;
+        assert_eq!(Vec::from_iter(listed.iter().map(|row| row["state"].as_str().unwrap())), expected);
+        assert!(listed.iter().all(|row| row["due_at"].is_string() == (row["state"] != "failed")));
+    }
+    assert_eq!(run(url, "failed discard --state retrying 1").await.0, 1);
+    assert_eq!(run(url, "failed discard 1").await, (0, "1 scheduled record deleted\n".to_owned()));
+    let both = "1 failed record deleted\n1 retrying record deleted\n";
+    assert_eq!(run(url, "failed discard 2 3").await, (0, both.to_owned()));
+}

@@ -71,3 +71,21 @@ async fn the_overview_charts_errors() {
     client.get("overview").await.shows(200, "errors&#x2f;s");
     until("a rate", async || !client.get("overview").await.body.contains(">0</strong> errors&#x2f;s")).await;
 }
+
+#[tokio::test]
+async fn a_scheduled_record_shows_its_due_time_and_is_delivered_early() {
+    let shop = Shop::open().await;
+    let (event, due) = (RawEvent::new("order.placed", "later", "{}"), Duration::from_secs(4_102_488_000));
+    let options = ScheduleOptions::new().at(std::time::UNIX_EPOCH + due);
+    shop.outbox.transaction(async |tx| shop.outbox.schedule_raw(tx, event, options).await).await.unwrap();
+    let client = shop.operator().await;
+    for path in ["records?state=scheduled", "record?id=1"] {
+        let page = client.get(path).await;
+        page.shows(200, "2100-01-01");
+        page.shows(200, "Deliver now");
+        assert!(!page.body.contains("Delayed") && !page.body.contains("Retry "), "{}", page.body);
+    }
+    for path in ["bulk?verb=retry&state=scheduled", "repair?verb=retry&id=1"] {
+        client.get(path).await.shows(200, " early?");
+    }
+}

@@ -1,0 +1,107 @@
+//! A dedup key belongs to the events that were scheduled with it.
+
+use std::time::Duration;
+
+use keylane::{Outbox, ScheduleOptions, Scheduled, database::Database, partition::Partition};
+
+use crate::{
+    ledger::{Ledger, placed},
+    recorder::eventually,
+    stage::Stage,
+    stored::downgrade,
+    target::{SqlTarget, Target},
+};
+
+async fn remind<DB: Database>(outbox: &Outbox<DB>, keys: &[&str], dedup_key: &str) -> Vec<Scheduled> {
+    let events = Vec::from_iter(keys.iter().map(|key| placed(key, 1)));
+    let options = ScheduleOptions::new().after(Duration::from_secs(3_600)).dedup_key(dedup_key);
+    outbox.transaction(async |tx| outbox.schedule_all_with(tx, &events, options).await).await.unwrap()
+}
+
+pub(crate) async fn an_erasure_deletes_only_the_dedup_keys_of_its_key<T: Target>(stage: &mut Stage<T>) {
+    let outbox = stage.outbox([Ledger::default().keeper("mail")]).await;
+    let calls = [
+        (&["12"][..], "welcome", false),
+        (&["12", "12"], "two reminders", false),
+        (&["7"], "invoice-7-2026-12", true),
+        (&["12 "], "12", true),
+        (&["12", "7"], "newsletter", true),
+    ];
+    for (keys, dedup_key, _) in calls {
+        remind(&outbox, keys, dedup_key).await;
+    }
+    for dry_run in [true, false] {
+        assert_eq!(outbox.admin().erase_key("12", dry_run).await.unwrap().dedup_keys, 2);
+    }
+    for (keys, dedup_key, stays) in calls {
+        assert_eq!(remind(&outbox, keys, dedup_key).await[0].duplicate, stays, "{dedup_key}");
+    }
+}
+
+pub(crate) async fn a_shared_dedup_key_is_freed_with_its_last_event<T: Target>(stage: &mut Stage<T>) {
+    let ledger = Ledger::default();
+    let outbox = stage.outbox([ledger.keeper("mail"), ledger.keeper("sms")]).await;
+    let other_process = stage.outbox([]).await;
+    for keys in [["a", "b", "c"], ["a", "a", "a"]] {
+        let dedup_key = &keys.concat();
+        for (key, event) in keys.iter().zip(remind(&outbox, &keys, dedup_key).await) {
+            assert!(remind(&outbox, &keys, dedup_key).await[0].duplicate, "{dedup_key}, before {key}");
+            let cancelled =
+                outbox.transaction(async |tx| other_process.cancel(tx, key, event.event_id).await);
+            assert_eq!(cancelled.await.unwrap(), 2);
+        }
+        assert!(!remind(&outbox, &keys, dedup_key).await[0].duplicate);
+    }
+}
+
+pub(crate) async fn sql_producers_store_the_owner_of_a_dedup_key<T: SqlTarget>(stage: &mut Stage<T>) {
+    let outbox = stage.outbox([Ledger::default().keeper("mail")]).await;
+    outbox.publish_handlers().await.unwrap();
+    let mut conn = T::connection(&stage.pool).await;
+    let options = ScheduleOptions::new().dedup_key("printed");
+    for statement in outbox.statements(&placed("k", 1), options).await.unwrap().statements {
+        T::run(&mut conn, &statement).await.unwrap();
+    }
+    assert_eq!(outbox.admin().erase_key("k", false).await.unwrap().dedup_keys, 1);
+
+    let rest = "'1', 'text/plain', NULL, NULL, NULL, NULL, 'once'";
+    let call = |name| format!("CALL {{outbox}}{name}('order.placed', 'k', {rest}, @scheduled)");
+    let calls = match T::Db::NAME {
+        "PostgreSQL" => vec![format!("SELECT {{outbox}}schedule_raw('order.placed', 'k', {rest})")],
+        "SQLite" => {
+            let partition = Partition::of("k").number();
+            vec![format!(
+                "INSERT INTO {{outbox}}schedule_raw VALUES ('order.placed', 'k', {partition}, {rest})"
+            )]
+        }
+        _ if T::number(&mut conn, "SELECT version() LIKE '%MariaDB%'".to_owned()).await == 1 => {
+            vec![call("schedule_raw"), call("schedule_event")]
+        }
+        _ => vec![call("schedule_event")],
+    };
+    for call in calls {
+        stage.execute(&format!("{call}; {call}")).await;
+        let erased = outbox.admin().erase_key("k", false).await.unwrap();
+        assert_eq!((erased.records, erased.dedup_keys), (1, 1), "{call}");
+    }
+}
+
+pub(crate) async fn a_running_producer_stores_owners_after_the_migration<T: SqlTarget>(stage: &mut Stage<T>) {
+    downgrade(stage, 8, "SELECT 1").await;
+    stage.config.schedule.route_refresh = Duration::from_millis(200);
+    let (outbox, running) = stage.run([Ledger::default().keeper("mail")]).await;
+    remind(&outbox, &["k"], "before-k").await;
+    outbox.transaction(async |tx| outbox.cancel_dedup_key(tx, "k", "before-k").await).await.unwrap();
+    assert!(!remind(&outbox, &["k"], "before-k").await[0].duplicate);
+    assert_eq!(outbox.admin().erase_key("k", false).await.unwrap().dedup_keys, 0);
+
+    stage.outbox([]).await.migrate().await.unwrap();
+    eventually("an owner", async || {
+        remind(&outbox, &["k"], &uuid::Uuid::now_v7().to_string()).await;
+        (outbox.admin().erase_key("k", true).await.unwrap().dedup_keys == 1).then_some(())
+    })
+    .await;
+    assert_eq!(outbox.admin().erase_key("k", false).await.unwrap().dedup_keys, 1);
+    assert!(remind(&outbox, &["k"], "before-k").await[0].duplicate);
+    running.shutdown().await;
+}
