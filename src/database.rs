@@ -49,6 +49,10 @@ pub trait Database: sealed::Sealed + Send + Sync + Sized + 'static {
     #[doc(hidden)]
     fn commit(tx: Self::Transaction) -> BoxFuture<'static, Result<(), StoreError>>;
 
+    /// Rolls back without waiting for the server, and returns the connection to its pool if it is clean.
+    #[doc(hidden)]
+    fn roll_back(_: Self::Transaction) {}
+
     /// Whether the connection has an open transaction. The answer costs nothing for a transaction of sqlx,
     /// else a round trip.
     #[doc(hidden)]

@@ -304,13 +304,20 @@ impl<DB: Database> Outbox<DB> {
     /// (not `Box<dyn Error>`), `?` works on the result.
     ///
     /// # Cancel safety
-    /// If it is dropped before the commit, nothing is written, and the connection is closed, never reused.
+    /// If it is dropped before the commit, nothing is written. Its connection counts against the pool's limit until the
+    /// statement in flight has ended, for at most a minute, and is then closed.
     pub async fn transaction<T, E>(
         &self,
         work: impl AsyncFnOnce(&mut DB::Connection) -> Result<T, E>,
     ) -> Result<T, TransactionError<E>> {
         let mut tx = DB::begin(&self.inner.pool).await.map_err(TransactionError::Begin)?;
-        let done = work(&mut tx).await.map_err(TransactionError::Work)?;
+        let done = match work(&mut tx).await {
+            Ok(done) => done,
+            Err(error) => {
+                DB::roll_back(tx);
+                return Err(TransactionError::Work(error));
+            }
+        };
         DB::commit(tx).await.map_err(TransactionError::Commit)?;
         self.wake();
         Ok(done)

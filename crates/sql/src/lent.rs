@@ -1,18 +1,26 @@
 //! A connection of the user's pool for one call.
 
-use sqlx::{Pool, SqlSafeStr, pool::PoolConnection};
+use std::{sync::Arc, time::Duration};
+
+use sqlx::{Connection, Pool, SqlSafeStr, pool::PoolConnection};
 use sqlx_core::transaction::TransactionManager;
 
-use crate::{database::SqlDatabase, dialect::Family};
+use crate::{database::SqlDatabase, dialect::Family, value::Kind};
+
+/// How long a server may take to finish an abandoned statement. It exceeds InnoDB's default lock timeout.
+const LONGEST_WAIT_SECONDS: u32 = 60;
 
 /// A connection that is lent from a pool, with or without a transaction.
 ///
 /// [`commit`](Self::commit) and [`roll_back`](Self::roll_back) return it. If it is dropped instead, the connection is
-/// taken out of the pool and closed, because a call that was cut off may have left a transaction open.
+/// closed, because a call that was cut off may have left a transaction open. It keeps its slot in the pool until the statement
+/// in flight has ended, for at most a minute.
 pub struct Lent<DB: SqlDatabase> {
     conn: Option<PoolConnection<DB>>,
     /// Whether all statements on the connection are one transaction.
     is_transaction: bool,
+    /// `None` if a drop closes the socket at once.
+    pool: Option<Pool<DB>>,
 }
 
 impl<DB: SqlDatabase> Lent<DB> {
@@ -23,7 +31,8 @@ impl<DB: SqlDatabase> Lent<DB> {
     /// # Errors
     /// The database's.
     pub async fn from(pool: &Pool<DB>, named: bool) -> Result<Self, sqlx::Error> {
-        let mut lent = Self { conn: Some(pool.acquire().await?), is_transaction: !named };
+        let mut lent =
+            Self { conn: Some(pool.acquire().await?), is_transaction: !named, pool: Some(pool.clone()) };
         if lent.is_transaction {
             DB::TransactionManager::begin(lent.conn(), None).await?;
         }
@@ -35,7 +44,8 @@ impl<DB: SqlDatabase> Lent<DB> {
     /// # Errors
     /// The database's.
     pub async fn begin(pool: &Pool<DB>, statement: &'static str) -> Result<Self, sqlx::Error> {
-        let mut lent = Self { conn: Some(pool.acquire().await?), is_transaction: true };
+        let mut lent =
+            Self { conn: Some(pool.acquire().await?), is_transaction: true, pool: Some(pool.clone()) };
         DB::TransactionManager::begin(lent.conn(), Some(statement.into_sql_str())).await?;
         Ok(lent)
     }
@@ -72,16 +82,66 @@ impl<DB: SqlDatabase> Lent<DB> {
         Ok(())
     }
 
-    /// Rolls back. If the rollback has certainly left the connection clean, it returns to the pool.
+    /// Rolls back. The connection returns to the pool if it is certainly clean, and its server accepts writes.
     pub async fn roll_back(mut self) {
-        if self.depth() == 1 && DB::TransactionManager::rollback(self.conn()).await.is_ok() {
+        if self.depth() == usize::from(self.is_transaction) && matches!(self.reset().await, Ok(true)) {
             drop(self.conn.take());
+        }
+    }
+
+    /// Makes a drop close the socket at once. Use it if the server then ends the session even during a statement.
+    pub fn disconnect_on_drop(&mut self) {
+        self.pool = None;
+    }
+
+    /// Returns whether the session accepts writes: a demoted primary keeps its connections open.
+    async fn reset(&mut self) -> Result<bool, sqlx::Error> {
+        DB::TransactionManager::rollback(self.conn()).await?;
+        match DB::DIALECT.family {
+            Family::Sqlite => Ok(true),
+            // A script is one message, so it works behind any pooler. This one fails in a read-only session.
+            Family::Postgres => {
+                let probe = "SELECT 1; SET LOCAL transaction_read_only = off";
+                DB::script(self.conn(), probe).await.map(|()| true)
+            }
+            Family::MySql => {
+                if !self.is_transaction {
+                    // The session may have autocommit off.
+                    DB::script(self.conn(), "ROLLBACK AND NO CHAIN NO RELEASE").await?;
+                }
+                let probe = "SHOW VARIABLES WHERE value <> 'OFF' AND variable_name IN \
+                             ('read_only', 'innodb_read_only', 'tx_read_only', 'transaction_read_only')";
+                Ok(DB::query(self.conn(), probe, Vec::new(), &[Kind::Text], true).await?.is_empty())
+            }
+        }
+    }
+}
+
+/// Returns once no response is expected any more: the pool is closed, has moved to another server, or has waited too long.
+async fn given_up<DB: SqlDatabase>(pool: Pool<DB>) {
+    let options = pool.connect_options();
+    for _ in 0..LONGEST_WAIT_SECONDS {
+        tokio::time::sleep(Duration::from_secs(1)).await;
+        if pool.is_closed() || !Arc::ptr_eq(&options, &pool.connect_options()) {
+            return;
         }
     }
 }
 
 impl<DB: SqlDatabase> Drop for Lent<DB> {
     fn drop(&mut self) {
-        drop(self.conn.take().map(PoolConnection::detach));
+        let Some(mut conn) = self.conn.take() else { return };
+        let Some((pool, runtime)) = self.pool.take().zip(tokio::runtime::Handle::try_current().ok()) else {
+            return drop(conn.detach());
+        };
+        // The server then releases its locks even if its replies can no longer be parsed.
+        DB::TransactionManager::start_rollback(&mut conn);
+        let mut lent = Self { conn: Some(conn), is_transaction: false, pool: None };
+        runtime.spawn(async move {
+            tokio::select! {
+                _ = lent.conn().ping() => {}
+                () = given_up(pool) => {}
+            }
+        });
     }
 }

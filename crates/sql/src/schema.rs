@@ -1,6 +1,6 @@
 //! The tables as a whole. One script creates them, and a table of its own has their version.
 
-use sqlx::{Connection, Pool};
+use sqlx::Pool;
 
 use crate::{database::SqlDatabase, lent::Lent, tables::Tables, value::Kind};
 
@@ -33,10 +33,9 @@ impl Schema {
     pub async fn migrate<DB: SqlDatabase>(&self, pool: &Pool<DB>) -> Result<(), sqlx::Error> {
         let (before, after) = DB::DIALECT.alone;
         let before = before.replace('@', &self.number.to_string());
-        // After a failure the connection is dropped, not returned, because a transaction may be open on it.
-        let mut conn = pool.acquire().await?.detach();
-        DB::script(&mut conn, &format!("{before}\n{}\n{after}", self.script)).await?;
-        conn.close().await
+        // The connection is closed afterward, because the script changes settings of its session.
+        let mut lent = Lent::from(pool, true).await?;
+        DB::script(lent.conn(), &format!("{before}\n{}\n{after}", self.script)).await
     }
 
     /// The version of the tables; 0 if there are none.
@@ -51,7 +50,10 @@ impl Schema {
                 lent.commit().await?;
                 Ok(rows.first().and_then(|row| row.int(0)).unwrap_or(0))
             }
-            Err(error) if DB::is_refusal(&error) => Ok(0),
+            Err(error) if DB::is_refusal(&error) => {
+                lent.roll_back().await;
+                Ok(0)
+            }
             Err(error) => Err(error),
         }
     }

@@ -136,6 +136,8 @@ pub(crate) trait Driver: Database {
     type Lent: DerefMut<Target = Self::Connection> + Send;
     /// Borrows a connection from the pool of the user.
     fn lend(pool: &Self::Pool) -> DriverResult<'_, Self::Lent>;
+    /// Makes a drop close the connection without waiting for a statement in flight.
+    fn disconnect_on_drop(lent: &mut Self::Lent);
     /// Returns a clean connection to the pool.
     fn return_connection(lent: Self::Lent);
     /// Closes the connection and tells the server.

@@ -105,7 +105,11 @@ macro_rules! sqlx_driver {
         type Lent = crate::store::sql::connection::lent::Lent<$database>;
 
         fn lend(pool: &sqlx::Pool<$database>) -> crate::store::sql::driver::DriverResult<'_, Self::Lent> {
-            Box::pin(async { pool.acquire().await.map(crate::store::sql::connection::lent::Lent::new) })
+            Box::pin(crate::store::sql::connection::lent::Lent::from(pool))
+        }
+
+        fn disconnect_on_drop(lent: &mut Self::Lent) {
+            lent.disconnect_on_drop();
         }
 
         fn is_unused(pool: &sqlx::Pool<$database>) -> bool {
@@ -264,10 +268,16 @@ macro_rules! sqlx_database {
                 Box::pin(async move {
                     work::check::<$database>(&mut tx).await?;
                     let committed = <$database as Driver>::commit_work(&mut tx).await;
-                    committed.map_err(|error| store_error::<$database>("commit", error))?;
-                    tx.keep();
-                    Ok(())
+                    match committed {
+                        Ok(()) => tx.keep(),
+                        Err(_) => Self::roll_back(tx),
+                    }
+                    committed.map_err(|error| store_error::<$database>("commit", error))
                 })
+            }
+
+            fn roll_back(tx: Self::Transaction) {
+                tx.end_with(crate::store::sql::connection::work::roll_back::<$database>);
             }
 
             fn in_transaction(

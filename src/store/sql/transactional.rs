@@ -95,6 +95,9 @@ impl<D: Driver> SqlTransactional<D> {
                 self.settings.call_timeout,
             )
             .await?;
+            if guard.statement.is_some() || D::FAMILY == Family::Sqlite {
+                D::disconnect_on_drop(&mut conn);
+            }
             begin_marked::<D>(&mut conn, guard.statement.as_deref()).await?;
             Ok((conn, guard))
         })

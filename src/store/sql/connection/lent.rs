@@ -1,16 +1,28 @@
 //! Connections of the user's pool, which return to it only if they are clean.
 
-use std::ops::{Deref, DerefMut};
+use std::{
+    ops::{Deref, DerefMut},
+    sync::Arc,
+    time::Duration,
+};
 
-use sqlx::pool::PoolConnection;
+use futures::future::BoxFuture;
+use sqlx::{Connection, Pool, pool::PoolConnection};
+use sqlx_core::transaction::TransactionManager;
 
-/// A connection lent by the pool of the user. Dropping it takes it out of the pool and closes it, because a
-/// call that was cut off may have left anything open on it.
-pub(crate) struct Lent<DB: sqlx::Database>(Option<PoolConnection<DB>>);
+/// How long a server may take to finish an abandoned statement. It exceeds InnoDB's default lock timeout.
+const LONGEST_WAIT_SECONDS: u32 = 60;
+
+/// Finishes what is in flight on a connection, and returns whether it may be reused.
+type Finish<DB> = for<'c> fn(&'c mut <DB as sqlx::Database>::Connection) -> BoxFuture<'c, bool>;
+
+/// A connection lent by the pool of the user. Dropping it closes it, because a call that was cut off may have left anything
+/// open on it. A server does not notice that during a statement, so the connection keeps its slot until the server responds.
+pub(crate) struct Lent<DB: sqlx::Database>(Option<PoolConnection<DB>>, Option<(Pool<DB>, Finish<DB>)>);
 
 impl<DB: sqlx::Database> Lent<DB> {
-    pub(crate) fn new(conn: PoolConnection<DB>) -> Self {
-        Self(Some(conn))
+    pub(crate) async fn from(pool: &Pool<DB>) -> Result<Self, sqlx::Error> {
+        Ok(Self(Some(pool.acquire().await?), Some((pool.clone(), abandon::<DB>))))
     }
 
     pub(crate) async fn close(mut self) {
@@ -23,11 +35,50 @@ impl<DB: sqlx::Database> Lent<DB> {
     pub(crate) fn keep(mut self) {
         drop(self.0.take());
     }
+
+    /// Makes a drop close the socket at once. The caller sees to the end of the session.
+    pub(crate) fn disconnect_on_drop(&mut self) {
+        self.1 = None;
+    }
+}
+
+fn abandon<DB: sqlx::Database>(conn: &mut DB::Connection) -> BoxFuture<'_, bool> {
+    // The server then releases its locks even if its replies can no longer be parsed.
+    DB::TransactionManager::start_rollback(conn);
+    Box::pin(async {
+        drop(conn.ping().await);
+        false
+    })
+}
+
+/// Returns once no response is expected any more: the pool is closed, has moved to another server, or has waited too long.
+async fn given_up<DB: sqlx::Database>(pool: Pool<DB>) {
+    let options = pool.connect_options();
+    for _ in 0..LONGEST_WAIT_SECONDS {
+        tokio::time::sleep(Duration::from_secs(1)).await;
+        if pool.is_closed() || !Arc::ptr_eq(&options, &pool.connect_options()) {
+            return;
+        }
+    }
 }
 
 impl<DB: sqlx::Database> Drop for Lent<DB> {
     fn drop(&mut self) {
-        drop(self.0.take().map(PoolConnection::detach));
+        let Some(conn) = self.0.take() else { return };
+        let Some(((pool, finish), runtime)) = self.1.take().zip(tokio::runtime::Handle::try_current().ok())
+        else {
+            return drop(conn.detach());
+        };
+        let mut lent = Self(Some(conn), None);
+        runtime.spawn(async move {
+            let is_clean = tokio::select! {
+                is_clean = finish(&mut lent) => is_clean,
+                () = given_up(pool) => false,
+            };
+            if is_clean {
+                lent.keep();
+            }
+        });
     }
 }
 
@@ -60,6 +111,11 @@ impl<DB: sqlx::Database> OpenTransaction<DB> {
     /// Returns the connection after the commit.
     pub(crate) fn keep(self) {
         self.0.keep();
+    }
+
+    /// Ends the transaction in the background, because the work may have given up on a statement that is still waiting.
+    pub(crate) fn end_with(mut self, finish: Finish<DB>) {
+        self.0.1 = self.0.1.take().map(|(pool, _)| (pool, finish));
     }
 }
 

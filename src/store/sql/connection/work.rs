@@ -65,6 +65,27 @@ pub(crate) async fn check<D: Driver>(conn: &mut D::Connection) -> Result<(), Sto
     Err(StoreError::new("commit", ErrorClass::Setup, problem))
 }
 
+/// Rolls back. Returns whether the connection is clean and accepts writes: a demoted primary keeps its connections open.
+pub(crate) fn roll_back<D: Driver>(conn: &mut D::Connection) -> futures::future::BoxFuture<'_, bool> {
+    // A producer has no privilege for a probing write.
+    let read_only = match D::FAMILY {
+        Family::Postgres => "SELECT '', current_setting('transaction_read_only')",
+        Family::MySql => {
+            "SHOW VARIABLES WHERE variable_name IN ('read_only', 'innodb_read_only', 'tx_read_only', 'transaction_read_only')"
+        }
+        Family::Sqlite => "SELECT '', 'off'",
+    };
+    Box::pin(async move {
+        let is_outermost = matches!(D::depth(conn).await, Ok(1));
+        if D::roll_back_work(conn).await.is_err() || !is_outermost {
+            return false;
+        }
+        let settings =
+            D::query_text(conn, safe(&read_only.into()), &[Kind::Text; 2]).await.unwrap_or_default();
+        !settings.is_empty() && settings.iter().all(|setting| setting.text(1).eq_ignore_ascii_case("off"))
+    })
+}
+
 /// Whether code of the user has ended the marked transaction by a statement. Removes the mark, if a statement
 /// does.
 pub(crate) async fn take_mark<D: Driver>(conn: &mut D::Connection) -> Result<Option<Fence>, sqlx::Error> {
