@@ -6,7 +6,7 @@ use crate::{
     handler::{BoxFuture, TransactionalBatchCall},
     model::{
         client::AnyClient,
-        record::{Cancel, NewRecord},
+        record::{Cancel, DedupKey, NewRecord},
         statement::Statement,
     },
     store::{
@@ -73,7 +73,7 @@ pub trait Database: sealed::Sealed + Send + Sync + Sized + 'static {
     fn insert_dedup_key<'a>(
         conn: &'a mut Self::Connection,
         producer: &'a Self::Producer,
-        dedup_key: &'a str,
+        dedup_key: DedupKey<'a>,
     ) -> BoxFuture<'a, Result<bool, StoreError>>;
 
     /// Takes the locks of the strict order level for these keys, which are sorted and distinct.
@@ -124,7 +124,7 @@ pub trait SqlDatabase: Database {
     fn statements(
         producer: &Self::Producer,
         records: &[NewRecord],
-        dedup_key: Option<&str>,
+        dedup_key: Option<DedupKey<'_>>,
         strict: bool,
     ) -> Result<Vec<Statement>, StoreError>;
 
@@ -153,7 +153,8 @@ pub trait Writer: Send {
     }
     fn in_transaction(&mut self) -> BoxFuture<'_, Result<bool, StoreError>>;
     fn insert<'a>(&'a mut self, records: &'a [NewRecord]) -> BoxFuture<'a, Result<(), StoreError>>;
-    fn insert_dedup_key<'a>(&'a mut self, dedup_key: &'a str) -> BoxFuture<'a, Result<bool, StoreError>>;
+    fn insert_dedup_key<'a>(&'a mut self, dedup_key: DedupKey<'a>)
+    -> BoxFuture<'a, Result<bool, StoreError>>;
     fn lock_keys<'a>(&'a mut self, keys: &'a [&'a str]) -> BoxFuture<'a, Result<(), StoreError>>;
     fn cancel<'a>(&'a mut self, cancel: &'a Cancel) -> BoxFuture<'a, Result<u64, StoreError>>;
 }

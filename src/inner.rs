@@ -12,7 +12,7 @@ pub use crate::{
     model::{
         codec::{DecodeError, EncodeError, decode, encode},
         instance::{Claim, ClusterView, DeclaredLock, Member, seed_identities},
-        record::{BoxedError, Cancel, Change, Deadline, Due, Named, NewRecord, Settlement, Stop},
+        record::{BoxedError, Cancel, Change, Deadline, DedupKey, Due, Named, NewRecord, Settlement, Stop},
     },
     store::{memory::conditions, *},
 };

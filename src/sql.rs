@@ -108,7 +108,8 @@ impl<DB: SqlDatabase> Outbox<DB> {
         let records = scheduler.records_of(event, &options).await?;
         let partition = Partition::of(records.first().map_or("", |record| &record.key));
         let strict = scheduler.config.order == OrderLevel::Strict;
-        let statements = DB::statements(&scheduler.producer, &records, options.dedup_key_given(), strict)?;
+        let statements =
+            DB::statements(&scheduler.producer, &records, scheduler.dedup_key(&options, &records), strict)?;
         let event_id = records.first().map_or_else(Uuid::nil, |record| record.event_id);
         Ok(Statements { event_id, partition, records: records.len(), statements })
     }

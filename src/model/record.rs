@@ -11,7 +11,7 @@ mod scheduled;
 
 pub(crate) use defect::Defect;
 pub(crate) use destination::{Destination, DestinationCell};
-pub use scheduled::{Cancel, Deadline, Due, Named, NewRecord};
+pub use scheduled::{Cancel, Deadline, DedupKey, Due, Named, NewRecord};
 
 use crate::{
     encoding::Codec,

@@ -257,7 +257,7 @@ impl<DB: Database> Outbox<DB> {
         event_id: Uuid,
     ) -> Result<u64, ScheduleError> {
         let scheduler = &self.inner.scheduler;
-        scheduler.cancel(&mut scheduler.on(conn), key, Named::Event(event_id)).await
+        scheduler.cancel(&mut scheduler.on(conn), key, Named::Event(event_id), Caller::Async).await
     }
 
     /// Does as [`cancel`](Self::cancel), by the dedup key with which the event was scheduled for later.
@@ -279,7 +279,7 @@ impl<DB: Database> Outbox<DB> {
         dedup_key: impl Into<String>,
     ) -> Result<u64, ScheduleError> {
         let scheduler = &self.inner.scheduler;
-        scheduler.cancel(&mut scheduler.on(conn), key, Named::DedupKey(dedup_key.into())).await
+        scheduler.cancel(&mut scheduler.on(conn), key, Named::DedupKey(dedup_key.into()), Caller::Async).await
     }
 
     /// Runs work in a transaction of the pool, commits it and wakes the workers of this process. The work has one type

@@ -255,10 +255,6 @@ impl ScheduleOptions {
         self.dedup_key = Some(dedup_key.into());
         self
     }
-
-    pub(crate) fn dedup_key_given(&self) -> Option<&str> {
-        self.dedup_key.as_deref()
-    }
 }
 
 /// An encoded event, for types without a Rust type in this process.

@@ -19,7 +19,9 @@ use crate::{
     handler::{inherited_headers, is_valid_name},
     model::{
         name::Name,
-        record::{Cancel, Deadline, Due, Headers, KEY_LIMIT_BYTES, NAME_LIMIT_BYTES, Named, NewRecord},
+        record::{
+            Cancel, Deadline, DedupKey, Due, Headers, KEY_LIMIT_BYTES, NAME_LIMIT_BYTES, Named, NewRecord,
+        },
     },
     partition::Partition,
     state::written::Written,
@@ -118,7 +120,7 @@ impl<DB: Database> Scheduler<DB> {
             return Err(ScheduleError::NoTransaction);
         }
         let (mut scheduled, records) = self.resolve(events, options, caller).await?;
-        let write = self.write(writer, &records, options.dedup_key.as_deref());
+        let write = self.write(writer, &records, self.dedup_key(options, &records));
         if !with_names(self.named, write).await? {
             scheduled.iter_mut().for_each(|done| (done.records, done.duplicate) = (0, true));
         }
@@ -181,13 +183,23 @@ impl<DB: Database> Scheduler<DB> {
         Ok((scheduled, records))
     }
 
+    /// The dedup key of these records, with as much about them as the schema stores.
+    pub(crate) fn dedup_key<'a>(
+        &self,
+        options: &'a ScheduleOptions,
+        records: &'a [NewRecord],
+    ) -> Option<DedupKey<'a>> {
+        let text = options.dedup_key.as_deref()?;
+        Some(if self.routes.has_dedup_owners() { DedupKey::of(text, records) } else { text.into() })
+    }
+
     /// Inserts the dedup key, locks keys if the order is strict, and inserts the records. If the dedup key
     /// exists, writes nothing and returns false.
     async fn write(
         &self,
         writer: &mut dyn Writer,
         records: &[NewRecord],
-        dedup_key: Option<&str>,
+        dedup_key: Option<DedupKey<'_>>,
     ) -> Result<bool, ScheduleError> {
         if let Some(dedup_key) = dedup_key
             && !writer.insert_dedup_key(dedup_key).await?
@@ -212,12 +224,17 @@ impl<DB: Database> Scheduler<DB> {
         writer: &mut dyn Writer,
         key: &str,
         named: Named,
+        caller: Caller,
     ) -> Result<u64, ScheduleError> {
         check_key(key)?;
         if self.config.require_transaction && !writer.in_transaction().await? {
             return Err(ScheduleError::NoTransaction);
         }
-        let cancel = Cancel { partition: Partition::of(key), key: key.to_owned(), named };
+        if !self.routes.has_dedup_owners() {
+            self.routes.keep_fresh(&*self.store, self.config.route_refresh, caller).await?;
+        }
+        let has_dedup_owners = self.routes.has_dedup_owners();
+        let cancel = Cancel { partition: Partition::of(key), key: key.to_owned(), named, has_dedup_owners };
         Ok(with_names(self.named, writer.cancel(&cancel)).await?)
     }
 

@@ -3,7 +3,7 @@
 use crate::{
     database::{Database, Writer},
     handler::BoxFuture,
-    model::record::{Cancel, NewRecord},
+    model::record::{Cancel, DedupKey, NewRecord},
     store::StoreError,
 };
 
@@ -21,7 +21,10 @@ impl<DB: Database> Writer for OwnDriver<'_, DB> {
         DB::insert(self.conn, self.producer, records)
     }
 
-    fn insert_dedup_key<'a>(&'a mut self, dedup_key: &'a str) -> BoxFuture<'a, Result<bool, StoreError>> {
+    fn insert_dedup_key<'a>(
+        &'a mut self,
+        dedup_key: DedupKey<'a>,
+    ) -> BoxFuture<'a, Result<bool, StoreError>> {
         DB::insert_dedup_key(self.conn, self.producer, dedup_key)
     }
 

@@ -71,6 +71,10 @@ pub trait AdminStore: Send + Sync + 'static {
     async fn publish_successor(&self, alias: &str, id: &str) -> Result<(), StoreError>;
     /// All published routes.
     async fn routes(&self) -> Result<Vec<Route>, StoreError>;
+    /// Whether dedup keys have owners, as from schema 9 on. [`routes`](Self::routes) finds that out.
+    fn has_dedup_owners(&self) -> bool {
+        true
+    }
     /// Deletes the published routes of a handler, so that nothing more is scheduled for the handler. Returns
     /// false if there were none.
     async fn retire_handler(&self, handler: &str) -> Result<bool, StoreError>;

@@ -28,7 +28,7 @@ pub struct Erased {
     pub archived: u64,
     /// Dead letters.
     pub dead_letters: u64,
-    /// Dedup keys.
+    /// Dedup keys that are stored as belonging to this key alone.
     pub dedup_keys: u64,
     /// The longest time left of a claim on one of the records.
     pub(crate) claimed_for: Duration,
@@ -47,13 +47,4 @@ pub trait OperatorStore: Send + Sync + 'static {
     async fn erase(&self, key: &str, dry_run: bool) -> Result<Erased, StoreError>;
     /// Those of the completed records that their handlers have skipped.
     async fn skipped(&self, of: History, ids: &[RecordId]) -> Result<Vec<RecordId>, StoreError>;
-}
-
-/// Whether a dedup key contains the record key, other than as a part of a longer word or number.
-pub(super) fn mentions(dedup_key: &str, key: &str) -> bool {
-    let is_whole = |(at, _)| {
-        !dedup_key[..at].ends_with(char::is_alphanumeric)
-            && !dedup_key[at + key.len()..].starts_with(char::is_alphanumeric)
-    };
-    !key.is_empty() && dedup_key.match_indices(key).any(is_whole)
 }

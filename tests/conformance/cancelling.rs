@@ -25,7 +25,7 @@ fn later(key: &str, delay: Duration) -> NewRecord {
 }
 
 async fn cancel<T: Target>(outbox: &Outbox<T>, tx: &mut Tx<T>, key: &str, named: Named) -> u64 {
-    let cancel = Cancel { partition: Partition::of(key), key: key.to_owned(), named };
+    let cancel = Cancel { partition: Partition::of(key), key: key.to_owned(), named, has_dedup_owners: true };
     T::Db::cancel(tx, &outbox.producer, &cancel).await.unwrap()
 }
 
@@ -191,7 +191,7 @@ pub(crate) async fn a_cancelled_dedup_key_is_free_again<T: Target>(outbox: &Outb
     let mut tx = outbox.begin().await;
     for record in [&one, &other] {
         let dedup_key = record.dedup_key.as_ref().unwrap();
-        assert!(T::Db::insert_dedup_key(&mut tx, &outbox.producer, dedup_key).await.unwrap());
+        assert!(T::Db::insert_dedup_key(&mut tx, &outbox.producer, dedup_key.into()).await.unwrap());
         outbox.insert(&mut tx, std::slice::from_ref(record)).await;
     }
     outbox.commit(tx).await;
@@ -199,13 +199,16 @@ pub(crate) async fn a_cancelled_dedup_key_is_free_again<T: Target>(outbox: &Outb
     let named = |name: &str| Named::DedupKey(name.to_owned());
     assert_eq!(cancel(outbox, &mut tx, "order-2", named("reminder-1")).await, 0, "another key");
     assert_eq!(cancel(outbox, &mut tx, "order-1", named("reminder-1")).await, 1);
-    assert!(T::Db::insert_dedup_key(&mut tx, &outbox.producer, "reminder-1").await.unwrap(), "at once");
-    assert!(!T::Db::insert_dedup_key(&mut tx, &outbox.producer, "reminder-2").await.unwrap());
+    assert!(
+        T::Db::insert_dedup_key(&mut tx, &outbox.producer, "reminder-1".into()).await.unwrap(),
+        "at once"
+    );
+    assert!(!T::Db::insert_dedup_key(&mut tx, &outbox.producer, "reminder-2".into()).await.unwrap());
     outbox.commit(tx).await;
     assert_eq!(cancel_alone(outbox, &other).await, 1);
     let mut tx = outbox.begin().await;
-    assert!(!T::Db::insert_dedup_key(&mut tx, &outbox.producer, "reminder-1").await.unwrap());
-    assert!(T::Db::insert_dedup_key(&mut tx, &outbox.producer, "reminder-2").await.unwrap());
+    assert!(!T::Db::insert_dedup_key(&mut tx, &outbox.producer, "reminder-1".into()).await.unwrap());
+    assert!(T::Db::insert_dedup_key(&mut tx, &outbox.producer, "reminder-2".into()).await.unwrap());
 }
 
 /// The retention of its dedup key has ended before the time of the record comes, and another event has got the key.
@@ -216,19 +219,22 @@ pub(crate) async fn a_cancel_leaves_a_dedup_key_that_another_event_has_got<T: Ta
         let keys = outbox.store.purge(LONG, Duration::ZERO).await.unwrap();
         assert_eq!(keys, u64::from(record.event_id == other.event_id));
         let mut tx = outbox.begin().await;
-        assert!(T::Db::insert_dedup_key(&mut tx, &outbox.producer, "reminder-1").await.unwrap());
+        assert!(T::Db::insert_dedup_key(&mut tx, &outbox.producer, "reminder-1".into()).await.unwrap());
         outbox.insert(&mut tx, std::slice::from_ref(record)).await;
         outbox.commit(tx).await;
         a_moment().await;
     }
     let mut tx = outbox.begin().await;
     assert_eq!(cancel_event(outbox, &mut tx, &one).await, 1);
-    assert!(!T::Db::insert_dedup_key(&mut tx, &outbox.producer, "reminder-1").await.unwrap(), "at once");
+    assert!(
+        !T::Db::insert_dedup_key(&mut tx, &outbox.producer, "reminder-1".into()).await.unwrap(),
+        "at once"
+    );
     outbox.commit(tx).await;
     let mut tx = outbox.begin().await;
-    assert!(!T::Db::insert_dedup_key(&mut tx, &outbox.producer, "reminder-1").await.unwrap());
+    assert!(!T::Db::insert_dedup_key(&mut tx, &outbox.producer, "reminder-1".into()).await.unwrap());
     assert_eq!(cancel_event(outbox, &mut tx, &other).await, 1);
-    assert!(T::Db::insert_dedup_key(&mut tx, &outbox.producer, "reminder-1").await.unwrap());
+    assert!(T::Db::insert_dedup_key(&mut tx, &outbox.producer, "reminder-1".into()).await.unwrap());
 }
 
 /// The time of the record comes while the cancelling transaction is open: a fetch must not see the record.
@@ -339,7 +345,7 @@ pub(crate) async fn a_cancel_without_its_dedup_key_blocks_no_other_key<T: Target
     assert_eq!(cancel_event(outbox, &mut cancelling, &record).await, 1);
     for other in ["reminder-1", "reminder-3"] {
         let mut tx = outbox.begin().await;
-        let inserted = promptly(T::Db::insert_dedup_key(&mut tx, &outbox.producer, other)).await;
+        let inserted = promptly(T::Db::insert_dedup_key(&mut tx, &outbox.producer, other.into())).await;
         assert!(inserted.unwrap());
         outbox.commit(tx).await;
     }

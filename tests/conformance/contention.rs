@@ -15,7 +15,7 @@ use crate::{
 };
 
 async fn insert<T: Server>(outbox: &Outbox<T>, tx: &mut Tx<T>, key: &str) -> Result<bool, StoreError> {
-    T::Db::insert_dedup_key(tx, &outbox.producer, key).await
+    T::Db::insert_dedup_key(tx, &outbox.producer, key.into()).await
 }
 
 async fn lock<T: Server>(outbox: &Outbox<T>, tx: &mut Tx<T>, key: &str) -> Result<(), StoreError> {

@@ -205,7 +205,7 @@ async fn open_transaction<T: Server>(outbox: &Outbox<T>) -> Tx<T> {
     let keys = ["order-1", "order-2", "order-3"];
     outbox.insert(&mut open, &keys.map(record)).await;
     let open_key = uuid::Uuid::now_v7().to_string();
-    assert!(T::Db::insert_dedup_key(&mut open, &outbox.producer, &open_key).await.unwrap());
+    assert!(T::Db::insert_dedup_key(&mut open, &outbox.producer, open_key.as_str().into()).await.unwrap());
     T::Db::lock_keys(&mut open, &outbox.producer, &keys).await.unwrap();
     open
 }
@@ -263,7 +263,7 @@ pub(crate) async fn an_open_user_transaction_holds_back_no_purge<T: Server>(outb
         worker.settle([(ids[0], 0, Change::Complete), (ids[1], 0, Change::Complete)]).await;
     }
     let mut tx = outbox.begin().await;
-    assert!(T::Db::insert_dedup_key(&mut tx, &outbox.producer, "old").await.unwrap());
+    assert!(T::Db::insert_dedup_key(&mut tx, &outbox.producer, "old".into()).await.unwrap());
     outbox.commit(tx).await;
     crate::outbox::a_moment().await;
     let _open = open_transaction(outbox).await;

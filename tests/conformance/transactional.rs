@@ -41,7 +41,7 @@ impl<DB: Database> TransactionalBatchCall<DB> for Effect<DB> {
         Box::pin(async move {
             for record in records {
                 let effect = format!("effect of {}", record.delivery.key);
-                let first = DB::insert_dedup_key(tx, &self.producer, &effect).await?;
+                let first = DB::insert_dedup_key(tx, &self.producer, effect.as_str().into()).await?;
                 assert!(first, "the effect is there already");
             }
             match self.then {
@@ -105,7 +105,7 @@ async fn has_effect<T: Target>(outbox: &Outbox<T>, key: &str) -> bool {
     let mut tx = outbox.begin().await;
     let effect = format!("effect of {key}");
     let conn: &mut Connection<T> = &mut tx;
-    !T::Db::insert_dedup_key(conn, &outbox.producer, &effect).await.unwrap()
+    !T::Db::insert_dedup_key(conn, &outbox.producer, effect.as_str().into()).await.unwrap()
 }
 
 async fn one<T: Target>(outbox: &Outbox<T>) -> (Worker, Arc<Record>) {

@@ -56,6 +56,36 @@ pub struct NewRecord {
     pub dedup_key: Option<String>,
 }
 
+/// A dedup key to be inserted.
+#[derive(Clone, Copy, Debug)]
+pub struct DedupKey<'a> {
+    /// The key as the user has given it.
+    pub text: &'a str,
+    /// The record key of its events, if all have the same.
+    pub owner: Option<&'a str>,
+    /// The number of its records, if they belong to several events.
+    pub shared_by: Option<usize>,
+}
+
+impl<'a> DedupKey<'a> {
+    /// The dedup key of these records.
+    pub(crate) fn of(text: &'a str, records: &'a [NewRecord]) -> Self {
+        let Some((first, others)) = records.split_first() else { return text.into() };
+        Self {
+            text,
+            owner: others.iter().all(|other| other.key == first.key).then_some(&first.key),
+            shared_by: others.iter().any(|other| other.event_id != first.event_id).then_some(records.len()),
+        }
+    }
+}
+
+/// A dedup key as schemas before 9 store it.
+impl<'a> From<&'a str> for DedupKey<'a> {
+    fn from(text: &'a str) -> Self {
+        Self { text, owner: None, shared_by: None }
+    }
+}
+
 /// The records to cancel, if they are not due yet.
 #[derive(Clone, Debug)]
 pub struct Cancel {
@@ -65,6 +95,8 @@ pub struct Cancel {
     pub key: String,
     /// The event id or dedup key of the records.
     pub named: Named,
+    /// Whether the schema stores who shares a dedup key.
+    pub has_dedup_owners: bool,
 }
 
 /// The name of an event.

@@ -38,7 +38,9 @@ impl MemoryConnection {
         })?;
         for (dedup_key, until) in freed {
             self.held.take("cancel", Lock::DedupKey(tables.clone(), dedup_key.clone())).await?;
-            self.writes.dedup_keys.retain(|(of, own, at)| of != tables || *own != dedup_key || *at > until);
+            self.writes
+                .dedup_keys
+                .retain_mut(|(of, own, row)| of != tables || *own != dedup_key || row.survives_cancel(until));
             self.writes.freed.push((tables.clone(), dedup_key, until));
         }
         Ok(count)

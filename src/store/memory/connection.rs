@@ -6,12 +6,13 @@ use tokio::time::Instant;
 
 use super::{
     client::{Client, failed_over},
+    dedup::DedupRow,
     locks::{Held, Lock},
     rows::Row,
     state::{Data, Shared},
 };
 use crate::{
-    model::record::{Deadline, Due, NewRecord, RecordId, Status},
+    model::record::{Deadline, DedupKey, Due, NewRecord, RecordId, Status},
     store::{ErrorClass, StoreError, Tables},
 };
 
@@ -36,8 +37,7 @@ pub struct MemoryConnection {
 #[derive(Clone, Debug, Default)]
 pub(super) struct Writes {
     pub(super) inserted: Vec<(Tables, RecordId, Row)>,
-    /// The dedup keys, each with the time at which it was inserted.
-    pub(super) dedup_keys: Vec<(Tables, String, Instant)>,
+    pub(super) dedup_keys: Vec<(Tables, String, DedupRow)>,
     /// Records to delete.
     pub(super) cancelled: Vec<(Tables, RecordId)>,
     /// Dedup keys to free if they were inserted by this time, that of their record.
@@ -109,14 +109,14 @@ impl MemoryConnection {
             data.outbox(tables).records.remove(*id);
         }
         for (tables, key, until) in self.writes.freed.drain(..) {
-            data.outbox(&tables).dedup_keys.retain(|of, at| *of != key || *at > until);
+            data.outbox(&tables).dedup_keys.retain(|of, row| *of != key || row.survives_cancel(until));
         }
         for (tables, id, row) in self.writes.inserted.drain(..) {
             data.outbox(&tables).records.insert(id, row);
         }
         self.end(data);
-        for (tables, key, at) in self.writes.dedup_keys.drain(..) {
-            data.outbox(&tables).dedup_keys.insert(key, at);
+        for (tables, key, row) in self.writes.dedup_keys.drain(..) {
+            data.outbox(&tables).dedup_keys.insert(key, row);
         }
         data.effects.append(&mut self.writes.effects);
         Ok(())
@@ -191,14 +191,18 @@ impl MemoryConnection {
         Ok(())
     }
 
-    pub(super) async fn insert_dedup_key(&mut self, tables: &Tables, key: &str) -> Result<bool, StoreError> {
+    pub(super) async fn insert_dedup_key(
+        &mut self,
+        tables: &Tables,
+        dedup_key: DedupKey<'_>,
+    ) -> Result<bool, StoreError> {
+        let DedupKey { text: key, owner, shared_by } = dedup_key;
         self.on_this_server(&self.client.shared.data(), "insert dedup key")?;
         let freed = self.writes.freed.iter().filter(|(of, own, _)| of == tables && own == key);
-        let freed = freed.map(|(_, _, until)| *until).max();
+        let freed = Vec::from_iter(freed.map(|(_, _, until)| *until));
         let exists = |shared: &Shared| {
-            let at = shared.data().outbox(tables).dedup_keys.get(key).copied();
-            // `None` is less than any time.
-            at > freed
+            let row = shared.data().outbox(tables).dedup_keys.get(key).cloned();
+            row.is_some_and(|mut row| freed.iter().all(|until| row.survives_cancel(*until)))
         };
         if exists(&self.client.shared)
             || self.writes.dedup_keys.iter().any(|(of, own, _)| of == tables && own == key)
@@ -210,7 +214,12 @@ impl MemoryConnection {
         if exists(&self.client.shared) {
             return Ok(false);
         }
-        self.writes.dedup_keys.push((tables.clone(), key.to_owned(), self.client.now()));
+        let row = DedupRow {
+            created: self.client.now(),
+            owner: owner.map(str::to_owned),
+            shared_by: shared_by.unwrap_or(1),
+        };
+        self.writes.dedup_keys.push((tables.clone(), key.to_owned(), row));
         Ok(true)
     }
 }

@@ -9,7 +9,7 @@ use super::{
 use crate::{
     database::{Database, HasDatabase, Pool, sealed::Sealed},
     handler::{BoxFuture, TransactionalBatchCall},
-    model::record::{Cancel, NewRecord},
+    model::record::{Cancel, DedupKey, NewRecord},
     store::{OpenError, Store, StoreError, StoreSettings, Tables, TransactionalRun},
 };
 
@@ -55,7 +55,7 @@ impl Database for Memory {
     fn insert_dedup_key<'a>(
         conn: &'a mut MemoryConnection,
         tables: &'a Tables,
-        dedup_key: &'a str,
+        dedup_key: DedupKey<'a>,
     ) -> BoxFuture<'a, Result<bool, StoreError>> {
         Box::pin(conn.insert_dedup_key(tables, dedup_key))
     }

@@ -13,6 +13,7 @@ mod cluster;
 mod connection;
 mod database;
 mod dead_letters;
+mod dedup;
 mod faults;
 mod held;
 mod journal;

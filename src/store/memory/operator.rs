@@ -2,10 +2,10 @@
 
 use async_trait::async_trait;
 
-use super::{outbox::Outbox, rows::Row, store::MemoryStore};
+use super::{dedup::DedupRow, outbox::Outbox, rows::Row, store::MemoryStore};
 use crate::{
     model::record::{RecordId, Status, Undelivered},
-    store::{Erased, History, OperatorStore, Requests, StoreError, operator::mentions},
+    store::{Erased, History, OperatorStore, Requests, StoreError},
 };
 
 #[async_trait]
@@ -42,8 +42,7 @@ impl OperatorStore for MemoryStore {
         self.call("erase", |outbox, now| {
             let (ids, rows): (Vec<_>, Vec<_>) =
                 outbox.records.all().filter(|(_, row)| row.new.key == key).unzip();
-            let linked = Vec::from_iter(rows.iter().filter_map(|row| row.new.dedup_key.clone()));
-            let is_meant = |found: &String| linked.contains(found) || mentions(found, key);
+            let is_own = |row: &DedupRow| row.owner.as_deref() == Some(key);
             let claims =
                 rows.iter().filter(|row| row.lock_owner.is_some()).filter_map(|row| row.next_attempt);
             let erased = Erased {
@@ -51,14 +50,14 @@ impl OperatorStore for MemoryStore {
                 archived: outbox.archive.values().filter(|(row, _)| row.new.key == key).count() as u64,
                 dead_letters: outbox.dead_letters.values().filter(|letter| letter.row.new.key == key).count()
                     as u64,
-                dedup_keys: outbox.dedup_keys.keys().filter(|found| is_meant(found)).count() as u64,
+                dedup_keys: outbox.dedup_keys.values().filter(|row| is_own(row)).count() as u64,
                 claimed_for: claims.max().unwrap_or(now).saturating_duration_since(now),
             };
             if !dry_run {
                 ids.into_iter().rev().for_each(|id| delete(outbox, id));
                 outbox.archive.retain(|_, (row, _)| row.new.key != key);
                 outbox.dead_letters.retain(|_, letter| letter.row.new.key != key);
-                outbox.dedup_keys.retain(|found, _| !is_meant(found));
+                outbox.dedup_keys.retain(|_, row| !is_own(row));
             }
             erased
         })

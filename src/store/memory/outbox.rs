@@ -64,7 +64,7 @@ pub(super) struct Outbox {
     /// The new ids of renamed handlers, by their former ids.
     pub(super) successors: BTreeMap<String, String>,
     /// The time at which each key was inserted.
-    pub(super) dedup_keys: HashMap<String, Instant>,
+    pub(super) dedup_keys: HashMap<String, super::dedup::DedupRow>,
     /// How the records are delivered. Set by a process that starts in claimed mode.
     pub(super) mode: Mode,
     pub(super) paused: BTreeSet<Name>,
@@ -278,7 +278,7 @@ impl Outbox {
     pub(super) fn purge_others(&mut self, older_than: Duration, dedup: Duration, now: Instant) -> u64 {
         let before = self.archive.len() + self.dedup_keys.len();
         self.archive.retain(|_, (_, at)| now.saturating_duration_since(*at) < older_than);
-        self.dedup_keys.retain(|_, at| now.saturating_duration_since(*at) < dedup);
+        self.dedup_keys.retain(|_, row| now.saturating_duration_since(row.created) < dedup);
         (before - self.archive.len() - self.dedup_keys.len()) as u64
     }
 }

@@ -34,7 +34,8 @@ pub(super) async fn cancel_records<D: Driver>(
     match D::FAMILY {
         // One statement cancels, frees and counts.
         Family::Postgres => {
-            let (text, values) = naming::<D>(&sql.cancel, cancel);
+            let keep_shared = if cancel.has_dedup_owners { &**here(&sql.keep_shared)? } else { "" };
+            let (text, values) = naming::<D>(&sql.cancel.replace("{extra}", keep_shared), cancel);
             let rows = conn.query(text, values, &[Kind::Int]).await?;
             Ok(rows.first().map_or(0, |row| row.int(0).unsigned_abs()))
         }
@@ -48,15 +49,15 @@ pub(super) async fn cancel_records<D: Driver>(
             let ids = [("{ids}", list(found.iter().map(|row| row.int(0))))];
             conn.query(filled(&sql.lock_records, &ids).into(), Vec::new(), &[]).await?;
             let cancelled = conn.execute(filled(&sql.cancel, &ids).into(), Vec::new()).await?;
-            if cancelled > 0 {
-                free_dedup_keys(conn, sql, &found, 1).await?;
+            if cancelled == found.len() as u64 {
+                free_dedup_keys(conn, sql, cancel, &found, 1).await?;
             }
             Ok(cancelled)
         }
         Family::Sqlite => {
             let (delete, values) = naming::<D>(&sql.cancel, cancel);
             let cancelled = conn.query(delete, values, &[Kind::Text, Kind::Text]).await?;
-            free_dedup_keys(conn, sql, &cancelled, 0).await?;
+            free_dedup_keys(conn, sql, cancel, &cancelled, 0).await?;
             Ok(cancelled.len() as u64)
         }
     }
@@ -73,24 +74,32 @@ fn naming<D: Driver>(sql: &str, cancel: &Cancel) -> (Arc<str>, Vec<Value>) {
     (sql.into(), vec![partition, key_value(D::FAMILY, &cancel.key), name])
 }
 
-/// Frees the dedup keys of cancelled records. The keys are in this column of `rows`, the times of the records in the
-/// next one, as text.
+/// Frees the dedup keys of cancelled records, unless other events share them. The keys are in this column of `rows`, the
+/// times of the records in the next one, as text.
 async fn free_dedup_keys(
     conn: &mut dyn Wire,
     sql: &Statements,
+    cancel: &Cancel,
     rows: &[Row],
     column: usize,
 ) -> Result<(), sqlx::Error> {
-    let mut keys: BTreeMap<String, String> = BTreeMap::new();
+    let mut keys: BTreeMap<String, (String, usize)> = BTreeMap::new();
     for row in rows {
         if let Some(dedup_key) = row.optional_text(column) {
-            let latest = keys.entry(dedup_key).or_default();
+            let (latest, count) = keys.entry(dedup_key).or_default();
+            *count += 1;
             // The texts of times have one width.
             *latest = std::mem::take(latest).max(row.text(column + 1));
         }
     }
-    for (dedup_key, created) in keys {
-        conn.execute(Arc::clone(&sql.free_dedup_key), vec![dedup_key.into(), created.into()]).await?;
+    for (dedup_key, (created, count)) in keys {
+        let values: Vec<Value> = vec![dedup_key.into(), created.into()];
+        let is_last = cancel.has_dedup_owners.then(|| format!(" AND coalesce(shared_by, 0) <= {count}"));
+        let free = filled(&sql.free_dedup_key, &[("{matching}", is_last.unwrap_or_default())]);
+        if conn.execute(free.into(), values.clone()).await? == 0 && cancel.has_dedup_owners {
+            conn.execute(filled(&sql.lower_shared_by, &[("{given}", count.to_string())]).into(), values)
+                .await?;
+        }
     }
     Ok(())
 }

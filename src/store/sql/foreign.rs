@@ -18,7 +18,7 @@ use crate::{
     handler::BoxFuture,
     model::{
         client::{AnyClient, Cell, Column, Query, Rejection},
-        record::{Cancel, NewRecord},
+        record::{Cancel, DedupKey, NewRecord},
     },
     store::StoreError,
     store::location::{Elsewhere, Location},
@@ -69,7 +69,10 @@ impl<D: Driver> Writer for Foreign<'_, D> {
         })
     }
 
-    fn insert_dedup_key<'a>(&'a mut self, dedup_key: &'a str) -> BoxFuture<'a, Result<bool, StoreError>> {
+    fn insert_dedup_key<'a>(
+        &'a mut self,
+        dedup_key: DedupKey<'a>,
+    ) -> BoxFuture<'a, Result<bool, StoreError>> {
         Box::pin(async move {
             let producer = self.producer;
             insert_dedup_key::<D>(self, producer, dedup_key).await.map_err(failed::<D>("insert dedup key"))

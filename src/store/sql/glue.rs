@@ -210,7 +210,7 @@ macro_rules! sqlx_database {
             fn statements(
                 producer: &Self::Producer,
                 records: &[crate::model::record::NewRecord],
-                dedup_key: Option<&str>,
+                dedup_key: Option<crate::model::record::DedupKey<'_>>,
                 strict: bool,
             ) -> Result<Vec<crate::model::statement::Statement>, crate::store::StoreError> {
                 crate::store::sql::statements_of::<$database>(producer, records, dedup_key, strict)
@@ -303,7 +303,7 @@ macro_rules! sqlx_database {
             fn insert_dedup_key<'a>(
                 conn: &'a mut Self::Connection,
                 producer: &'a Self::Producer,
-                dedup_key: &'a str,
+                dedup_key: crate::model::record::DedupKey<'a>,
             ) -> crate::handler::BoxFuture<'a, Result<bool, crate::store::StoreError>> {
                 use crate::store::sql::{producer::insert_dedup_key, store_error, wire::Native};
                 Box::pin(async move {

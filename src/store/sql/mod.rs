@@ -115,6 +115,8 @@ pub(crate) struct SqlStore<D: Driver> {
     places: Arc<Places<D>>,
     /// Whether schema 8 has been seen.
     has_8: AtomicBool,
+    /// Whether a read of the routes has found the columns for the owners of dedup keys.
+    has_dedup_owners: AtomicBool,
     /// The server that the store is bound to, if any. Never changes.
     home: Option<HomeServer>,
 }
@@ -161,6 +163,7 @@ impl<D: Driver> SqlStore<D> {
             orphans: Default::default(),
             unroutable: Default::default(),
             has_8: AtomicBool::new(false),
+            has_dedup_owners: AtomicBool::new(false),
             sentinel: Sentinel::default(),
             at_once: sql.settle_at_once(settings.completed).map(AtOnce::new),
             settings,

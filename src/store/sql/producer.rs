@@ -9,12 +9,13 @@ use super::{
     connection::call::store_error,
     driver::Driver,
     insert::{Extra, Insert, Producer, key_value},
+    statements::Statements,
     wire::Wire,
 };
 use crate::{
     model::{
-        record::{Deadline, Due, NewRecord},
-        statement::{Statement, Step},
+        record::{Deadline, DedupKey, Due, NewRecord},
+        statement::{Statement, Step, Value},
     },
     store::{Allowance, ErrorClass, StoreError},
 };
@@ -69,23 +70,37 @@ pub(super) fn inserts<'a, D: Driver>(
 pub(super) async fn insert_dedup_key<D: Driver>(
     conn: &mut dyn Wire,
     producer: &Producer,
-    dedup_key: &str,
+    dedup_key: DedupKey<'_>,
 ) -> Result<bool, sqlx::Error> {
-    let sql = Arc::clone(&producer.statements::<D>(conn).await?.insert_dedup_key);
-    Ok(conn.execute(sql, vec![dedup_key.into()]).await? == 1)
+    let (sql, values) = dedup_insert::<D>(producer.statements::<D>(conn).await?, dedup_key);
+    Ok(conn.execute(sql, values).await? == 1)
+}
+
+fn dedup_insert<D: Driver>(
+    sql: &Statements,
+    DedupKey { text, owner, shared_by }: DedupKey<'_>,
+) -> (Arc<str>, Vec<Value>) {
+    if owner.is_none() && shared_by.is_none() {
+        return (Arc::clone(&sql.insert_dedup_key), vec![text.into()]);
+    }
+    let owner = owner.map_or(Value::Null, |key| key_value(D::FAMILY, key));
+    (
+        Arc::clone(&sql.insert_owned_dedup_key),
+        vec![text.into(), owner, (shared_by.unwrap_or(0) as i64).into()],
+    )
 }
 
 /// The statements of one event in their order, for users who run them without sqlx.
 pub(crate) fn statements_of<D: Driver>(
     producer: &Producer,
     records: &[NewRecord],
-    dedup_key: Option<&str>,
+    dedup_key: Option<DedupKey<'_>>,
     strict: bool,
 ) -> Result<Vec<Statement>, StoreError> {
     let mut statements = Vec::with_capacity(records.len() + 2);
     if let Some(dedup_key) = dedup_key {
-        let (text, values) = (producer.sql.insert_dedup_key.to_string(), vec![dedup_key.into()]);
-        statements.push(Statement { step: Step::InsertDedupKey, text, values });
+        let (text, values) = dedup_insert::<D>(&producer.sql, dedup_key);
+        statements.push(Statement { step: Step::InsertDedupKey, text: text.to_string(), values });
     }
     let key = records.first().filter(|_| strict).map(|record| &*record.key);
     for (text, values) in D::locks(producer, &producer.sql, key.as_slice()) {

@@ -81,6 +81,7 @@ migrations!(
     6 "0006_production",
     7 "0007_raw_events",
     8 "0008_keys_and_fallbacks",
+    9 "0009_owners_and_waits",
 );
 
 #[async_trait]
@@ -322,11 +323,14 @@ impl<D: Driver> SqlStore<D> {
     /// does not show whether it has run.
     async fn take_over(&self) -> Result<i64, SchemaError> {
         self.fits().await?;
-        let version = match self.read("shape", safe(&self.sql.shape_of_8), Vec::new(), &[]).await {
-            Ok(_) => 8,
-            Err(error) if error.class == ErrorClass::Setup => *SCHEMA_VERSIONS.start(),
-            Err(error) => return Err(error.into()),
-        };
+        let mut version = *SCHEMA_VERSIONS.start();
+        for (number, shape) in [(8, &self.sql.shape_of_8), (9, &self.sql.shape_of_9)] {
+            match self.read("shape", safe(shape), Vec::new(), &[]).await {
+                Ok(_) => version = number,
+                Err(error) if error.class == ErrorClass::Setup => break,
+                Err(error) => return Err(error.into()),
+            }
+        }
         let values = vec![version.into(), (PARTITION_COUNT as i64).into(), PARTITION_HASH.into()];
         match self.write("write version", &self.sql.write_version, values).await {
             // Another process may have written the version first.

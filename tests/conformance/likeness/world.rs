@@ -198,7 +198,8 @@ impl<'a, T: Likened> World<'a, T> {
                 }
                 let (producer, name) = (Arc::clone(&self.outbox.producer), format!("dedup-{key}"));
                 let open = self.open(place).await;
-                let inserted = T::Db::insert_dedup_key(&mut open.tx, &producer, &name).await.unwrap();
+                let inserted =
+                    T::Db::insert_dedup_key(&mut open.tx, &producer, name.as_str().into()).await.unwrap();
                 open.dedup_keys.push(key);
                 if !inserted {
                     answers.push("duplicate".to_owned());
@@ -263,7 +264,7 @@ impl<'a, T: Likened> World<'a, T> {
             return "would wait".to_owned();
         }
         let text = self.keys[key].clone();
-        let cancel = Cancel { partition: Partition::of(&text), key: text, named };
+        let cancel = Cancel { partition: Partition::of(&text), key: text, named, has_dedup_owners: true };
         let producer = Arc::clone(&self.outbox.producer);
         let (committed, snapshots) = (self.committed().collect(), self.isolation.snapshots);
         let open = self.open(place).await;

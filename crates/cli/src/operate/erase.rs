@@ -24,6 +24,9 @@ impl Erase {
         println!(
             "{done} records: {records}, archived records: {archived}, dead letters: {dead_letters}, dedup keys: {dedup_keys}"
         );
+        eprintln!(
+            "dedup keys that several keys share, or that an older producer wrote, stay until retention.dedup_for has passed"
+        );
         if self.yes || self.dry_run {
             Ok(())
         } else {

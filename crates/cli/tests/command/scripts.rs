@@ -146,5 +146,5 @@ async fn a_tool_can_migrate_in_fixed_steps_and_remove_everything(url: &str) {
         apply(&format!("--tables {tables} --down")).await;
     }
     assert_eq!(sql(url, objects).await, [""; 0]);
-    shell.run("keylane migrate --print --to 99").await.has(1, "from 0 to 8");
+    shell.run("keylane migrate --print --to 99").await.has(1, "from 0 to 9");
 }

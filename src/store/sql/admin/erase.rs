@@ -1,13 +1,12 @@
 //! Deletes a key from every table. No index finds its finished rows, so the tables are read in windows of ids.
 
-use std::{collections::BTreeSet, time::Duration};
+use std::time::Duration;
 
 use crate::{
     model::record::RecordId,
     partition::Partition,
     store::{
-        Erased, ErrorClass, StoreError,
-        operator::mentions,
+        AdminStore, Erased, ErrorClass, StoreError,
         sql::{
             SqlStore,
             connection::call::{begin, commit},
@@ -27,13 +26,13 @@ const TRIES: usize = 6;
 
 impl<D: Driver> SqlStore<D> {
     pub(super) async fn erase_rows(&self, key: &str, dry_run: bool) -> Result<Erased, StoreError> {
-        let (mut erased, mut dedup_keys) = (Erased::default(), BTreeSet::new());
+        let mut erased = Erased::default();
         // Records move on to the other tables, so in this order none escapes.
         let records = self.ids_of("record", key).await?;
         for ids in records.chunks(DELETED_AT_ONCE) {
             let mut tries = 1;
             let claimed_for = loop {
-                match self.erase_records(ids, &mut dedup_keys, dry_run).await {
+                match self.erase_records(ids, dry_run).await {
                     Err(error) if error.class == ErrorClass::Retry && tries < TRIES => tries += 1,
                     done => break done?,
                 }
@@ -52,9 +51,7 @@ impl<D: Driver> SqlStore<D> {
                     .await?;
             }
         }
-        erased.dedup_keys = self
-            .erase_dedup_keys(|found| dedup_keys.contains(found) || mentions(found, key), dry_run)
-            .await?;
+        erased.dedup_keys = self.erase_dedup_keys(key, dry_run).await?;
         if !dry_run {
             let lanes =
                 fill(&self.sql.erase_lanes, &[("{partitions}", Partition::of(key).number().to_string())]);
@@ -86,46 +83,43 @@ impl<D: Driver> SqlStore<D> {
         }
     }
 
-    /// Collects their dedup keys, and returns the longest time left of their claims.
-    async fn erase_records(
-        &self,
-        ids: &[RecordId],
-        dedup_keys: &mut BTreeSet<String>,
-        dry_run: bool,
-    ) -> Result<Duration, StoreError> {
+    /// Returns the longest time left of their claims.
+    async fn erase_records(&self, ids: &[RecordId], dry_run: bool) -> Result<Duration, StoreError> {
         self.call("erase", async {
             let mut conn = self.control.borrow().await?;
             begin::<D>(&mut conn).await?;
             let lock = fill(&self.sql.erased_links, &[("{ids}", list(ids.iter().copied()))]);
-            let rows = D::query_text(&mut conn, lock, &[Text, Text, Int]).await?;
+            let rows = D::query_text(&mut conn, lock, &[Text, Int]).await?;
             if !dry_run {
                 self.delete_locked(&mut conn, &ids.iter().copied().collect()).await?;
             }
             commit::<D>(&mut conn).await?;
             conn.keep();
-            dedup_keys.extend(rows.iter().filter_map(|row| row.optional_text(0)));
-            let ages = rows.iter().filter(|row| row.optional_text(1).is_some()).map(|row| row.int(2));
+            let ages = rows.iter().filter(|row| row.optional_text(0).is_some()).map(|row| row.int(1));
             Ok(Duration::from_micros(ages.fold(0, i64::min).unsigned_abs()))
         })
         .await
     }
 
-    async fn erase_dedup_keys(
-        &self,
-        is_meant: impl Fn(&str) -> bool,
-        dry_run: bool,
-    ) -> Result<u64, StoreError> {
+    async fn erase_dedup_keys(&self, key: &str, dry_run: bool) -> Result<u64, StoreError> {
+        self.routes().await?;
+        if !self.has_dedup_owners() {
+            return Ok(0);
+        }
         let (mut count, mut after) = (0, String::new());
         loop {
             let page = fill(&self.sql.dedup_page, &[("{limit}", WINDOW.to_string())]);
-            let page = self.read("erase", page, vec![after.into()], &[Text]).await?;
-            let meant = Vec::from_iter(page.iter().map(|row| row.text(0)).filter(|found| is_meant(found)));
+            let page = self.read("erase", page, vec![after.into()], &[Text, Text]).await?;
+            let meant = Vec::from_iter(
+                page.iter().filter(|row| row.optional_text(1).as_deref() == Some(key)).map(|row| row.text(0)),
+            );
             count += meant.len() as u64;
             for keys in meant.chunks(DELETED_AT_ONCE).filter(|_| !dry_run) {
                 let parameters =
-                    Vec::from_iter((1..=keys.len()).map(|place| D::DIALECT.parameter(place))).join(", ");
+                    Vec::from_iter((1..=keys.len()).map(|place| D::DIALECT.parameter(place + 1))).join(", ");
                 let delete = fill(&self.sql.delete_dedup_keys, &[("{rows}", parameters)]);
-                self.write("erase", &delete.0, keys.iter().map(|key| key.as_str().into()).collect()).await?;
+                let values = [key].into_iter().chain(keys.iter().map(String::as_str));
+                self.write("erase", &delete.0, values.map(Into::into).collect()).await?;
             }
             let Some(last) = page.get(WINDOW - 1) else { return Ok(count) };
             after = last.text(0);

@@ -6,3 +6,4 @@ GRANT SELECT, INSERT, UPDATE ON {outbox}key TO {to};
 GRANT EXECUTE ON PROCEDURE {outbox}partition_of TO {to};
 GRANT EXECUTE ON PROCEDURE {outbox}schedule TO {to};
 GRANT EXECUTE ON PROCEDURE {outbox}schedule_raw TO {to};
+GRANT EXECUTE ON PROCEDURE {outbox}schedule_event TO {to};

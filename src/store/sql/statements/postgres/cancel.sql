@@ -18,5 +18,6 @@ WITH found AS MATERIALIZED (
     -- A key that was inserted after the record is that of another event.
     DELETE FROM {outbox}dedup d USING cancelled
     WHERE d.dedup_key = cancelled.dedup_key AND d.created_at <= cancelled.created_at
-)
+    RETURNING d.*
+){extra}
 SELECT count(*)::int8 FROM cancelled

@@ -1,2 +1,2 @@
--- The next dedup keys.
-SELECT dedup_key FROM {outbox}dedup WHERE dedup_key > $1 ORDER BY dedup_key LIMIT {limit}
+-- The next dedup keys, with their owners.
+SELECT dedup_key, record_key FROM {outbox}dedup WHERE dedup_key > $1 ORDER BY dedup_key LIMIT {limit}

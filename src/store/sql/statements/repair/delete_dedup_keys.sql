@@ -1,2 +1,2 @@
--- {rows} are parameters.
-DELETE FROM {outbox}dedup WHERE dedup_key IN ({rows})
+-- {rows} are further parameters. A dedup key may have passed to another key since it was read.
+DELETE FROM {outbox}dedup WHERE record_key = $1 AND dedup_key IN ({rows})
