@@ -4,18 +4,23 @@ use std::time::Duration;
 
 use tokio::time::{Instant, sleep};
 
-use super::{Admin, Erased};
+use super::{Admin, Erased, InstanceId};
 use crate::{
     partition::Partition,
+    state::{caller::DELIVERING, ownership::Ticket},
     store::{ErrorClass, StoreError},
 };
 
 /// Twice the default of `cluster.handover_timeout`, within which an owner finishes its calls.
 const LONGEST_WAIT: Duration = Duration::from_secs(120);
 
+const OWN_KEY: &str = "a handler cannot erase the key of its own record, which it needs to be retried; nothing was deleted: \
+                       schedule the event under another key, such as \"erasure-{id}\"";
+
 impl Admin {
-    /// Deletes the records of a key, whatever their status, its archived records and its dead letters. So it does with the
-    /// dedup keys that contain the key as a whole word, or belong to its delayed records. A dry run only counts.
+    /// Deletes the records of a key, whatever their status, its archived records, its dead letters and its dedup keys. A dedup
+    /// key stays until it expires if several keys share it, or if it was written before schema 9 or version 0.1.4. A dry run
+    /// only counts.
     ///
     /// It returns once no worker can start another call for these records: the key's owner has released its partition, or
     /// in claimed mode their claims have expired. Events that are committed after it has begun may remain. It reads
@@ -31,6 +36,7 @@ impl Admin {
     ///
     /// # Errors
     /// The database's, a schema before version 8, or an owner that has not responded in two minutes. Call it again.
+    /// A handler that erases the key of its own record gets an error before anything is deleted.
     pub async fn erase_key(&self, key: &str, dry_run: bool) -> Result<Erased, StoreError> {
         if self.store.requests().await?.is_none() {
             return Err(StoreError::new(
@@ -39,32 +45,61 @@ impl Admin {
                 "it needs schema 8: run `keylane migrate`",
             ));
         }
-        let erased = self.store.erase(key, dry_run).await?;
-        if !dry_run {
-            sleep(erased.claimed_for).await;
-            self.until_released(Partition::of(key)).await?;
+        if dry_run {
+            return self.store.erase(key, true).await;
         }
+        let caller = self.caller_beside(key).await?;
+        let erased = self.store.erase(key, false).await?;
+        sleep(erased.claimed_for).await;
+        self.until_released(Partition::of(key), caller).await?;
         Ok(erased)
     }
 
+    /// The ticket of the calling handler, if it holds the key's partition. Fails if its record has that very key.
+    async fn caller_beside(&self, key: &str) -> Result<Option<Ticket>, StoreError> {
+        let mut found = None;
+        for (record, ticket) in DELIVERING.try_with(Clone::clone).unwrap_or_default() {
+            let own = &record.delivery;
+            // The handler may belong to another outbox.
+            if own.partition == Partition::of(key)
+                && self.store.any_record(own.id).await?.is_some_and(|stored| stored.event_id == own.event_id)
+            {
+                if own.key == key {
+                    return Err(StoreError::new("erase", ErrorClass::Refused, OWN_KEY));
+                }
+                found = Some(ticket);
+            }
+        }
+        Ok(found)
+    }
+
     /// Whoever claims the partition from now on fetches after the deletion.
-    async fn until_released(&self, partition: Partition) -> Result<(), StoreError> {
-        let claim = async || {
-            let found = self.store.partitions().await?.into_iter().find(|found| found.partition == partition);
-            Ok::<_, StoreError>(found.and_then(|found| Some((found.owner?, found.generation.0))))
-        };
-        let Some((owner, generation)) = claim().await? else { return Ok(()) };
+    async fn until_released(&self, partition: Partition, caller: Option<Ticket>) -> Result<(), StoreError> {
+        let claim = self.store.view().await?.claims[partition.index()];
+        let (Some(owner), generation) = (claim.owner, claim.generation.0) else { return Ok(()) };
         self.store
             .request(&|requests| {
                 let asked = requests.releases.entry(partition.number()).or_default();
                 *asked = generation.max(*asked);
             })
             .await?;
-        let began = Instant::now();
-        while claim().await? == Some((owner, generation)) {
-            if !self.fleet().await?.is_served(partition) {
-                // A frozen owner could otherwise wake up, renew its lease and continue from memory.
-                return self.store.evict(owner, None).await.map(drop);
+        if let Some(ticket) = caller {
+            // The release waits for the caller, but no further call starts in a draining partition.
+            ticket.drain();
+            return Ok(());
+        }
+        let (began, mut last_beat) = (Instant::now(), None);
+        loop {
+            let view = self.store.view().await?;
+            let member = view.members.iter().find(|member| member.id == owner);
+            let Some(member) = member.filter(|_| view.claims[partition.index()] == claim) else {
+                return Ok(());
+            };
+            last_beat = last_beat.filter(|(beat, _)| *beat == member.beat);
+            let (beat, seen_at) = *last_beat.get_or_insert((member.beat, Instant::now()));
+            // A frozen owner could otherwise wake up, renew its lease and continue from memory.
+            if self.is_silent(owner, seen_at.elapsed()).await? && self.store.evict(owner, Some(beat)).await? {
+                return Ok(());
             }
             if began.elapsed() > LONGEST_WAIT {
                 let problem = format!(
@@ -75,6 +110,11 @@ impl Admin {
             }
             sleep(Duration::from_millis(200)).await;
         }
-        Ok(())
+    }
+
+    /// After a database outage every heartbeat is old, so an instance first gets the time for another one.
+    async fn is_silent(&self, id: InstanceId, watched_for: Duration) -> Result<bool, StoreError> {
+        Ok(watched_for >= self.stale_after / 2
+            && self.fleet().await?.members.iter().any(|member| member.instance.id == id && !member.live))
     }
 }

@@ -1,5 +1,6 @@
 //! In-memory state that the cluster and delivery layers share.
 
+pub(crate) mod caller;
 pub(crate) mod notifications;
 pub(crate) mod ownership;
 pub(crate) mod requests;

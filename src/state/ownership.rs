@@ -389,6 +389,13 @@ impl Ticket {
         self.shared.trusted_now().is_some()
     }
 
+    /// Drains its partition.
+    pub(crate) fn drain(&self) {
+        if self.is_owned() {
+            Ownership(Arc::clone(&self.shared)).drain([self.partition].into_iter().collect());
+        }
+    }
+
     /// Whether only the limit keeps calls from starting. The next check of the session lock lifts or enforces it.
     pub(crate) fn awaits_lock_check(&self) -> bool {
         self.shared.trusted_now().is_none() && self.shared.beating_now().is_some()

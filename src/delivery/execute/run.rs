@@ -13,13 +13,18 @@ use super::{
 use crate::{
     handler::{BatchCall, Call, Entry, Form, HandlerError, behind},
     model::record::Record,
+    state::caller::{DELIVERING, Delivering},
 };
 
 /// Runs until the last record, or until the lane may not go on.
 pub(super) async fn run(flight: &mut Flight<'_>, entry: &Entry, context: &ExecContext) {
+    let last = (0..flight.lanes()).filter_map(|lane| flight.rest(lane).last());
+    let own: Delivering = last.map(|item| (Arc::clone(&item.record), item.permit.ticket())).collect();
     match context.circuits.of_destinations(entry) {
-        Some(circuits) => Box::pin(behind(circuits, run_form(flight, entry, context))).await,
-        None => run_form(flight, entry, context).await,
+        Some(circuits) => {
+            Box::pin(behind(circuits, DELIVERING.scope(own, run_form(flight, entry, context)))).await
+        }
+        None => DELIVERING.scope(own, run_form(flight, entry, context)).await,
     }
 }
 

@@ -75,6 +75,8 @@ impl Driver for Sqlite {
             .journal_mode(SqliteJournalMode::Wal)
             .busy_timeout(busy)
             .foreign_keys(true)
+            // An erasure cannot reach the copies of a payload that earlier updates and deletions would leave behind.
+            .pragma("secure_delete", "ON")
             .row_buffer_size(ROWS_AHEAD)
             // Claims and evictions must not be lost, so this does not depend on the pool's setting.
             .synchronous(if lazy { SqliteSynchronous::Normal } else { SqliteSynchronous::Full });

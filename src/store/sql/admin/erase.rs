@@ -8,8 +8,9 @@ use crate::{
     store::{
         AdminStore, Erased, ErrorClass, StoreError,
         sql::{
-            SqlStore,
+            Role, Session, SqlStore,
             connection::call::{begin, commit},
+            dialect::Family,
             driver::{
                 Driver,
                 Kind::{Int, Text},
@@ -23,6 +24,7 @@ const WINDOW: usize = 25_000;
 const DELETED_AT_ONCE: usize = 500;
 /// A settle locks the same records in another order, so the two can deadlock.
 const TRIES: usize = 6;
+const CHECKPOINT_WAIT: Duration = Duration::from_millis(200);
 
 impl<D: Driver> SqlStore<D> {
     pub(super) async fn erase_rows(&self, key: &str, dry_run: bool) -> Result<Erased, StoreError> {
@@ -59,8 +61,29 @@ impl<D: Driver> SqlStore<D> {
             if let Some(lock_row) = &self.sql.erase_key {
                 self.write("erase", lock_row, vec![key.into()]).await?;
             }
+            if D::FAMILY == Family::Sqlite {
+                self.truncate_log().await?;
+            }
         }
         Ok(erased)
+    }
+
+    /// SQLite's log keeps former versions of pages. Writers wait while a checkpoint waits for readers, so each try is brief.
+    async fn truncate_log(&self) -> Result<(), StoreError> {
+        let session = Session { role: Role::Control, timeout: CHECKPOINT_WAIT, async_commit: false };
+        for _ in 0..TRIES {
+            let busy = self.call("erase", async {
+                let mut conn = D::open_session(&self.pool, session).await?;
+                D::query_text(&mut conn, fill("PRAGMA wal_checkpoint(TRUNCATE)", &[]), &[Int]).await
+            });
+            match busy.await {
+                Ok(busy) if busy.iter().all(|row| row.int(0) == 0) => return Ok(()),
+                Err(error) if error.class != ErrorClass::Retry => return Err(error),
+                _ => tokio::time::sleep(CHECKPOINT_WAIT).await,
+            }
+        }
+        tracing::warn!(target: "keylane", "erased rows remain in SQLite's log because a transaction is open: erase again once it has ended");
+        Ok(())
     }
 
     /// The newest first.
