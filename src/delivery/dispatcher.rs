@@ -10,6 +10,7 @@ use tokio::time::Instant;
 use super::{
     background::{Task, result_of},
     config::DeliveryConfig,
+    discards::Discards,
     execute::{Event, ExecContext, Executor, ExecutorSetup},
     fetch::{Lookahead, Planner},
     lanes::{Lanes, REVIEWED_AT_ONCE, Wishes},
@@ -77,6 +78,7 @@ pub(crate) struct Dispatcher {
     changes: Option<i64>,
     /// Updated by `woken` and `follow_circuits`.
     paused: Paused,
+    discards: Discards,
     /// What the runtime has given to this dispatcher. Never changes.
     outside: Outside,
 }
@@ -125,6 +127,12 @@ impl Dispatcher {
             calls: Calls::Cancelled,
             changes: None,
             paused: Paused::default(),
+            discards: Discards::start(
+                Arc::clone(&store),
+                ownership.clone(),
+                observers.clone(),
+                config.poll_interval,
+            ),
             outside: Outside {
                 store,
                 groups: Arc::new(registry.groups.clone()),
@@ -184,6 +192,7 @@ impl Dispatcher {
                 }
                 () = wake.nudged() => self.woken(),
                 () = changed.nudged() => {
+                    self.lanes.drop_discarded();
                     self.ownership_changed();
                     self.planner.want();
                 }

@@ -58,6 +58,7 @@ mod background;
 mod claimer;
 mod claims;
 mod config;
+mod discards;
 mod dispatcher;
 mod execute;
 mod fetch;

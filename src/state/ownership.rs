@@ -7,7 +7,7 @@
 
 use std::{
     sync::{
-        Arc,
+        Arc, Weak,
         atomic::{AtomicBool, AtomicI64, AtomicU32, AtomicU64, Ordering::SeqCst},
     },
     time::Duration,
@@ -297,7 +297,8 @@ impl Ownership {
         let slot = &self.0.slots[partition.index()];
         self.0.permits[partition.index()].fetch_add(1, SeqCst);
         let generation = Generation(slot.generation.load(SeqCst));
-        let permit = Permit(Ticket { shared: Arc::clone(&self.0), partition, generation });
+        let permit =
+            Permit(Ticket { shared: Arc::clone(&self.0), partition, generation, is_discarded: None });
         // The permit is counted before the partition is checked, so that either a drain sees the permit or
         // the permit sees the drain.
         (generation.0 != 0 && !slot.draining.load(SeqCst)).then_some(permit)
@@ -347,7 +348,7 @@ impl Permit {
     /// The time on the clock, if a handler call may start now: the claim is the same, the partition is not
     /// draining, and the lease holds.
     pub(crate) fn starts_at(&self) -> Option<Duration> {
-        self.0.is_current().then(|| self.0.shared.trusted_now()).flatten()
+        self.0.is_callable().then(|| self.0.shared.trusted_now()).flatten()
     }
 
     /// Whether a handler call may start now.
@@ -357,12 +358,26 @@ impl Permit {
 
     /// Whether work that has begun may go on: the claim is the same, draining or not, and the lease holds.
     pub(crate) fn may_go_on(&self) -> bool {
-        self.0.is_owned() && self.0.shared.trusted_now().is_some()
+        self.0.is_owned() && !self.is_discarded() && self.0.shared.trusted_now().is_some()
     }
 
     /// Whether the claim is the same as when the permit was given, and the partition is not draining.
     pub(crate) fn is_current(&self) -> bool {
         self.0.is_current()
+    }
+
+    /// Whether a call may start as far as its partition and its record are concerned.
+    pub(crate) fn is_callable(&self) -> bool {
+        self.0.is_callable()
+    }
+
+    pub(crate) fn is_discarded(&self) -> bool {
+        self.0.is_discarded()
+    }
+
+    /// The flag to set when its record has been discarded.
+    pub(crate) fn discard_flag(&mut self) -> Weak<AtomicBool> {
+        Arc::downgrade(self.0.is_discarded.get_or_insert_default())
     }
 
     /// A ticket that answers the same question later, without the right.
@@ -377,12 +392,14 @@ pub(crate) struct Ticket {
     shared: Arc<Shared>,
     partition: Partition,
     generation: Generation,
+    /// `None` for a record that no repair can delete.
+    is_discarded: Option<Arc<AtomicBool>>,
 }
 
 impl Ticket {
     /// Whether a handler call may start now, as [`Permit::may_start`] does.
     pub(crate) fn may_start(&self) -> bool {
-        self.is_current() && self.lease_holds()
+        self.is_callable() && self.lease_holds()
     }
 
     pub(crate) fn lease_holds(&self) -> bool {
@@ -399,6 +416,14 @@ impl Ticket {
     /// Whether only the limit keeps calls from starting. The next check of the session lock lifts or enforces it.
     pub(crate) fn awaits_lock_check(&self) -> bool {
         self.shared.trusted_now().is_none() && self.shared.beating_now().is_some()
+    }
+
+    pub(crate) fn is_discarded(&self) -> bool {
+        self.is_discarded.as_ref().is_some_and(|flag| flag.load(SeqCst))
+    }
+
+    fn is_callable(&self) -> bool {
+        self.is_current() && !self.is_discarded()
     }
 
     fn is_owned(&self) -> bool {

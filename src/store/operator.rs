@@ -43,6 +43,10 @@ pub trait OperatorStore: Send + Sync + 'static {
     async fn request(&self, change: &(dyn for<'r> Fn(&'r mut Requests) + Sync)) -> Result<(), StoreError>;
     /// Makes those records due, or deletes them, that wait for a retry or their due time. Returns their number.
     async fn repair_waiting(&self, ids: &[RecordId], discard: bool) -> Result<usize, StoreError>;
+    /// The count of the cluster's changes, which every discard raises in its transaction.
+    async fn changes(&self) -> Result<i64, StoreError>;
+    /// Those of the records that have not been deleted.
+    async fn existing(&self, ids: &[RecordId]) -> Result<Vec<RecordId>, StoreError>;
     /// Deletes the rows of a key, the newest first, so that no held record is released.
     async fn erase(&self, key: &str, dry_run: bool) -> Result<Erased, StoreError>;
     /// Those of the completed records that their handlers have skipped.

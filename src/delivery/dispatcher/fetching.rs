@@ -126,7 +126,10 @@ impl Dispatcher {
         }
         let (brought, before) = (records.len(), self.lanes.in_memory().records);
         match self.outside.ownership.lease_holds() {
-            true => records.into_iter().for_each(|record| self.admit(record, request.began)),
+            true => records
+                .into_iter()
+                .enumerate()
+                .for_each(|(at, record)| self.admit(record, request.began, at < result.due)),
             false => self.lanes.mark_missed(request.partitions),
         }
         if request.is_exhausted_by(&result) {
@@ -145,7 +148,7 @@ impl Dispatcher {
         let Some(record) = probe else { return self.outside.circuits.found(handler, None) };
         // A record that was in memory when the fetch began may have been settled since it was read.
         if !request.skip.contains(&record.delivery.id) {
-            self.admit(Arc::clone(&record), request.began);
+            self.admit(Arc::clone(&record), request.began, true);
         }
         match self.lanes.lead_with(&record, handler) {
             Some(id) => self.outside.circuits.found(handler, Some(id)),
@@ -167,12 +170,15 @@ impl Dispatcher {
 
     /// Admits a record to its lane. If the stops of its partition are not known in this generation, the
     /// record gets no permit and is marked as missed.
-    pub(super) fn admit(&mut self, record: Arc<Record>, began: Duration) {
+    pub(super) fn admit(&mut self, record: Arc<Record>, began: Duration, may_be_due: bool) {
         let Outside { ownership, registry, .. } = &self.outside;
         let delivery = &record.delivery;
         let permit = ownership.permit(delivery.partition);
-        let permit =
+        let mut permit =
             permit.filter(|permit| self.planner.stops_are_read(delivery.partition, permit.generation()));
+        if let Some(permit) = permit.as_mut().filter(|_| may_be_due) {
+            self.discards.watch(delivery.id, permit);
+        }
         let entry = registry.entry(&delivery.handler, &delivery.record_type);
         self.lanes.admit(record, began, permit, entry);
     }

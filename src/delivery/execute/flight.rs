@@ -105,7 +105,7 @@ impl<'a> Flight<'a> {
     pub(super) fn may_start(&self) -> bool {
         let mut permits = self.lanes.iter().flat_map(LaneRun::rest).map(|item| &item.permit);
         // The lease is the same for all, and checking it reads two clocks.
-        permits.next().is_none_or(|first| first.may_start()) && permits.all(|permit| permit.is_current())
+        permits.next().is_none_or(|first| first.may_start()) && permits.all(|permit| permit.is_callable())
     }
 
     /// A call with the next `count` records of a lane begins. If the call is cut off, its effect is unknown

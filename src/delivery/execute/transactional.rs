@@ -127,7 +127,9 @@ async fn run_part(
         states: &context.states,
         timeout: entry.timeout,
         may_start: &|| may_start(entry, part, &tickets, context),
-        may_continue: &|| tickets.first().is_some_and(Ticket::lease_holds),
+        may_continue: &|| {
+            tickets.first().is_some_and(Ticket::lease_holds) && !tickets.iter().any(Ticket::is_discarded)
+        },
     };
     let transacted = match flight.wait(slot.run(&**call, &work)).await {
         Transacted::Ended if rest.is_empty() => Transacted::Failed(HandlerError::permanent(ENDED)),

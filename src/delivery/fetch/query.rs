@@ -72,6 +72,7 @@ async fn fill(
         read_due(store, *partitions, first, Pick { limit: limit.div_ceil(2), ..pick }, result).await?;
     }
     pick = pick.after(&result.records);
+    result.due = result.records.len();
     if let Kind::Lookahead(round) = kind {
         // The picked records were listed before this check, so it sees every record that was committed before them.
         if !round.picked.is_empty() {
@@ -79,6 +80,7 @@ async fn fill(
         }
         let free = in_order(&round.picked, &result.found.passed, &selection.groups);
         result.records.extend(read_picked(store, free, pick).await?);
+        result.due = result.records.len();
         result.found.listings = list_pages(store, round, *partitions, pick).await?;
         return Ok(());
     }

@@ -73,6 +73,8 @@ pub(in crate::delivery) struct FetchResult {
     pub(in crate::delivery) scope: Scope,
     pub(in crate::delivery) suspicions: Vec<Suspicion>,
     pub(in crate::delivery) records: Vec<Arc<Record>>,
+    /// How many of the first records may be due ones, which an operator can discard.
+    pub(in crate::delivery) due: usize,
     /// The number of the handler for which a probe was sought, and the probe.
     pub(in crate::delivery) probe: Option<(usize, Option<Arc<Record>>)>,
     /// Whether pending records are among the records.

@@ -94,6 +94,9 @@ impl Lanes {
             Some(stop) => {
                 for item in untried {
                     if item.id() == stop.record {
+                        if item.permit.is_discarded() {
+                            self.wishes.read_stops_of(&item.record.lane());
+                        }
                         self.requeue(stop.record);
                         self.wishes.due = true;
                     } else {
@@ -103,7 +106,8 @@ impl Lanes {
             }
             None if untried.is_empty() && !lost => {}
             None => {
-                let given_up = lost || untried.iter().any(|item| !item.permit.is_current());
+                let given_up = lost
+                    || untried.iter().any(|item| !item.permit.is_current() || item.permit.is_discarded());
                 state.queue.insert_many(0, untried);
                 if given_up {
                     self.abandon(lane);

@@ -31,6 +31,17 @@ impl Lanes {
         self.table.remove_if_idle(lane);
     }
 
+    /// Abandons the queues that contain a discarded record. Its stop, if it had one, has ended with it.
+    pub(in crate::delivery) fn drop_discarded(&mut self) {
+        let stale =
+            self.table.iter().filter(|(_, state)| state.queue.iter().any(|item| item.permit.is_discarded()));
+        for (lane, name) in Vec::from_iter(stale.map(|(lane, state)| (lane, state.name.clone()))) {
+            self.abandon(lane);
+            self.wishes.read_stops_of(&name);
+            self.wishes.due = true;
+        }
+    }
+
     /// Cuts queues of at least `share` records to half of that. Returns their partitions.
     pub(in crate::delivery) fn cut_queues(&mut self, share: usize) -> PartitionSet {
         let long = self.table.iter().filter(|(_, state)| state.queue.len() >= share);

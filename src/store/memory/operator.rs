@@ -38,6 +38,17 @@ impl OperatorStore for MemoryStore {
         .await
     }
 
+    async fn changes(&self) -> Result<i64, StoreError> {
+        self.call("find discards", |outbox, _| outbox.cluster_changes).await
+    }
+
+    async fn existing(&self, ids: &[RecordId]) -> Result<Vec<RecordId>, StoreError> {
+        self.call("find discards", |outbox, _| {
+            ids.iter().copied().filter(|id| outbox.records.get(*id).is_some()).collect()
+        })
+        .await
+    }
+
     async fn erase(&self, key: &str, dry_run: bool) -> Result<Erased, StoreError> {
         self.call("erase", |outbox, now| {
             let (ids, rows): (Vec<_>, Vec<_>) =

@@ -74,6 +74,21 @@ impl<D: Driver> OperatorStore for SqlStore<D> {
         .await
     }
 
+    async fn changes(&self) -> Result<i64, StoreError> {
+        let rows = self.read("find discards", safe(&self.sql.changes), Vec::new(), &[Kind::Int]).await?;
+        Ok(rows.first().map_or(0, |row| row.int(0)))
+    }
+
+    async fn existing(&self, ids: &[RecordId]) -> Result<Vec<RecordId>, StoreError> {
+        let sql = fill(&self.sql.existing, &[("{ids}", list(ids.iter().copied()))]);
+        Ok(self
+            .read("find discards", sql, Vec::new(), &[Kind::Int])
+            .await?
+            .iter()
+            .map(|row| row.int(0))
+            .collect())
+    }
+
     async fn erase(&self, key: &str, dry_run: bool) -> Result<Erased, StoreError> {
         self.erase_rows(key, dry_run).await
     }

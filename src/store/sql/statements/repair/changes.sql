@@ -1,0 +1,2 @@
+-- The count of changes, which every repair raises.
+SELECT cluster_changes FROM {outbox}meta WHERE id = 1
