@@ -1,6 +1,6 @@
 //! The administration of the table of dead letters.
 
-use super::{Admin, STEP, Step, next_of};
+use super::{Admin, Repair, Repairable, STEP, Step, next_of};
 use crate::{
     model::record::RecordId,
     store::{DeadLetter, Filter, StoreError},
@@ -37,7 +37,7 @@ impl Admin {
     /// # }
     /// ```
     pub async fn retry_dead_letter(&self, record: RecordId) -> Result<bool, StoreError> {
-        self.take_dead_letter(record, true).await
+        Ok(self.repair_some(&[record], &[Repairable::DeadLetter], &Repair::Retry).await? == 1)
     }
 
     /// Deletes one dead letter. Returns false if no dead letter has this id.
@@ -49,7 +49,7 @@ impl Admin {
     /// # }
     /// ```
     pub async fn discard_dead_letter(&self, record: RecordId) -> Result<bool, StoreError> {
-        self.take_dead_letter(record, false).await
+        Ok(self.repair_some(&[record], &[Repairable::DeadLetter], &Repair::Discard).await? == 1)
     }
 
     /// Schedules the next hundred dead letters above `after` again, in one transaction and in their order: as
@@ -67,7 +67,7 @@ impl Admin {
     /// # }
     /// ```
     pub async fn retry_dead_letters(&self, filter: &Filter, after: RecordId) -> Result<Step, StoreError> {
-        self.take_dead_letters(filter, after, true).await
+        self.take_dead_letters(filter, after, &Repair::Retry).await
     }
 
     /// Deletes the next dead letters above `after`, in steps as
@@ -81,24 +81,17 @@ impl Admin {
     /// # }
     /// ```
     pub async fn discard_dead_letters(&self, filter: &Filter, after: RecordId) -> Result<Step, StoreError> {
-        self.take_dead_letters(filter, after, false).await
-    }
-
-    async fn take_dead_letter(&self, record: RecordId, schedule: bool) -> Result<bool, StoreError> {
-        let taken = self.store.take_dead_letters(&[record], schedule).await?;
-        self.tell_workers();
-        Ok(taken == 1)
+        self.take_dead_letters(filter, after, &Repair::Discard).await
     }
 
     async fn take_dead_letters(
         &self,
         filter: &Filter,
         after: RecordId,
-        schedule: bool,
+        repair: &Repair,
     ) -> Result<Step, StoreError> {
         let ids = self.store.dead_letter_ids(filter, after, STEP).await?;
-        let changed = if ids.is_empty() { 0 } else { self.store.take_dead_letters(&ids, schedule).await? };
-        self.tell_workers();
+        let changed = self.repair_some(&ids, &[Repairable::DeadLetter], repair).await?;
         Ok(Step { changed, next: next_of(ids.into_iter()) })
     }
 }

@@ -140,6 +140,7 @@ mod tests {
             attempts: 1,
             error: (*error).to_owned(),
             age: Duration::ZERO,
+            due_in: None,
         }))
     }
 

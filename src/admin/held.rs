@@ -1,9 +1,9 @@
 //! Held records: those that are unroutable or undecodable, and those that wait behind another record.
 
-use super::{Admin, FailedRecord, Filter, STEP};
+use super::{Admin, FailedRecord, Filter, Repairable, STEP};
 use crate::{
     model::record::RecordId,
-    store::{Held, Repair, StoreError},
+    store::{Repair, StoreError},
 };
 
 impl Admin {
@@ -37,7 +37,7 @@ impl Admin {
     /// # }
     /// ```
     pub async fn discard_held(&self, record: RecordId) -> Result<bool, StoreError> {
-        self.repair_held(record, Repair::Discard).await
+        Ok(self.repair_some(&[record], Repairable::HELD, &Repair::Discard).await? == 1)
     }
 
     /// Replaces the payload of a held record, which keeps its place in its lane. If it has stopped the lane, it is
@@ -52,7 +52,7 @@ impl Admin {
     /// # }
     /// ```
     pub async fn replace_held_payload(&self, record: RecordId, payload: Vec<u8>) -> Result<bool, StoreError> {
-        self.repair_held(record, Repair::Replace(payload)).await
+        Ok(self.repair_some(&[record], Repairable::HELD, &Repair::Replace(payload)).await? == 1)
     }
 
     /// Deletes all held records that match, a hundred per transaction, and returns their number. After an error,
@@ -86,20 +86,13 @@ impl Admin {
         mut progress: impl FnMut(usize),
     ) -> Result<(), StoreError> {
         // Discarding the first record of a lane releases the others, so it goes last.
-        for which in [Held::Behind, Held::Any] {
+        for states in [&[Repairable::Held], Repairable::HELD] {
             let mut ids = self.store.held_ids(filter, 0, STEP).await?;
             while let Some(&last) = ids.last() {
-                progress(self.store.repair_held(&ids, which, &Repair::Discard).await?);
+                progress(self.repair_some(&ids, states, &Repair::Discard).await?);
                 ids = self.store.held_ids(filter, last, STEP).await?;
             }
         }
-        self.tell_workers();
         Ok(())
-    }
-
-    async fn repair_held(&self, record: RecordId, repair: Repair) -> Result<bool, StoreError> {
-        let repaired = self.store.repair_held(&[record], Held::Any, &repair).await?;
-        self.tell_workers();
-        Ok(repaired == 1)
     }
 }

@@ -35,6 +35,7 @@ mod liveness;
 mod overview;
 mod payloads;
 mod records;
+mod repair;
 mod replay;
 mod routes;
 mod search;
@@ -50,6 +51,7 @@ pub use self::{
     overview::{HandlerStatus, Overview, PartitionStatus, Worker},
     payloads::{PayloadError, check_payload},
     records::{Failures, RecordDetail},
+    repair::Repairable,
     replay::Replay,
     routes::{PublishError, Unpublished},
     search::Found,
@@ -60,7 +62,7 @@ use crate::{
     config::RetentionConfig,
     model::record::RecordId,
     state::notifications::Announcer,
-    store::{Held, PURGED_AT_ONCE, Repair, Store, StoreError},
+    store::{PURGED_AT_ONCE, Store, StoreError},
     support::commit_wake::CommitWake,
     telemetry::MonitoringConfig,
 };
@@ -70,8 +72,8 @@ pub use crate::{
         record::{Lane, Status, StopReason},
     },
     store::{
-        Counts, DeadLetter, Erased, FailedRecord, FailureSummary, Filter, Instance, PartitionOwner, Rights,
-        StoppedLane, Warning, WarningKind,
+        Counts, DeadLetter, Erased, FailedRecord, FailureSummary, Filter, Instance, PartitionOwner, Repair,
+        Rights, StoppedLane, Warning, WarningKind,
     },
     telemetry::{
         Alarm, AlarmKind, Stall, StallCause,
@@ -85,12 +87,13 @@ pub use crate::{
 const STEP: usize = 100;
 
 /// The administration of an outbox: see the [module](self). It needs no handlers and no workers and is cheap
-/// to clone. A method is one call to the database unless its doc says otherwise.
+/// to clone.
 ///
 /// | Subject | Methods |
 /// | --- | --- |
 /// | overview | `overview`, `counts`, `instances`, `partitions`, `stopped_lanes`, `waiting_lanes`, `most_held` |
-/// | one failed, unroutable or undecodable record | `retry`, `discard`, `replace_payload` |
+/// | any records, by id and state | `repair` |
+/// | one failed, retrying, scheduled, unroutable or undecodable record | `retry`, `discard`, `replace_payload` |
 /// | failed records | `failed`, `retry_records`, `discard_records`; `retry_all`, `discard_all` and `replace_all` change 100 per call |
 /// | held records | `held`, `replace_held_payload`, `discard_held`, `discard_all_held`; `discard_all_held_with` reports progress |
 /// | dead letters | `dead_letters`, `retry_dead_letter`, `retry_dead_letters`, `discard_dead_letter`, `discard_dead_letters` |
@@ -116,6 +119,7 @@ pub struct Admin {
 /// The result of one step over many failed records.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
+#[must_use = "a step changes at most a hundred records: continue after `next`"]
 pub struct Step {
     /// The number of records that the step has changed. It is lower than the number of records read if
     /// another process was faster.
@@ -235,11 +239,12 @@ impl Admin {
     /// # }
     /// ```
     pub async fn retry(&self, record: RecordId) -> Result<bool, StoreError> {
-        self.repair(record, Repair::Retry).await
+        Ok(self.repair_some(&[record], Repairable::BY_ID, &Repair::Retry).await? == 1)
     }
 
     /// Deletes a failed, waiting, delayed, unroutable or undecodable record. If the record blocks its lane, the lane continues
-    /// without it. A record that is already due may still be delivered once. Returns false if no such record has this id.
+    /// without it. A worker that has read the record starts no call later than one poll interval afterward. Returns false if
+    /// no such record has this id.
     ///
     /// ```
     #[doc = include_str!("../doc/failed.txt")]
@@ -249,7 +254,7 @@ impl Admin {
     /// # }
     /// ```
     pub async fn discard(&self, record: RecordId) -> Result<bool, StoreError> {
-        self.repair(record, Repair::Discard).await
+        Ok(self.repair_some(&[record], Repairable::BY_ID, &Repair::Discard).await? == 1)
     }
 
     /// Does as [`retry`](Self::retry), with another payload. The old one is not kept, and the new one is stored as
@@ -262,7 +267,7 @@ impl Admin {
     /// # }
     /// ```
     pub async fn replace_payload(&self, record: RecordId, payload: Vec<u8>) -> Result<bool, StoreError> {
-        self.repair(record, Repair::Replace(payload)).await
+        Ok(self.repair_some(&[record], Repairable::BY_ID, &Repair::Replace(payload)).await? == 1)
     }
 
     /// [Retries](Self::retry) the next hundred failed records above `after` in one transaction. Call it again
@@ -374,16 +379,6 @@ impl Admin {
         }
     }
 
-    async fn repair(&self, record: RecordId, repair: Repair) -> Result<bool, StoreError> {
-        self.announce(&repair).await?;
-        let repaired = self.store.repair(record, &repair).await?
-            || self.store.repair_held(&[record], Held::Unroutable, &repair).await? == 1
-            || !matches!(repair, Repair::Replace(_))
-                && self.store.repair_waiting(&[record], repair == Repair::Discard).await? == 1;
-        self.tell_workers();
-        Ok(repaired)
-    }
-
     async fn repair_step(
         &self,
         filter: &Filter,
@@ -391,23 +386,8 @@ impl Admin {
         repair: &Repair,
     ) -> Result<Step, StoreError> {
         let ids = self.store.failed_ids(filter, after, STEP).await?;
-        let changed = if ids.is_empty() {
-            0
-        } else {
-            self.announce(repair).await?;
-            self.store.repair_all(&ids, repair).await?
-        };
-        self.tell_workers();
+        let changed = self.repair_some(&ids, &[Repairable::Failed], repair).await?;
         Ok(Step { changed, next: next_of(ids.into_iter()) })
-    }
-
-    /// A retry says that the target works again. Workers must know that before they meet its records.
-    async fn announce(&self, repair: &Repair) -> Result<(), StoreError> {
-        if *repair == Repair::Discard {
-            Ok(())
-        } else {
-            self.store.request(&|requests| requests.retries = requests.retries.wrapping_add(1)).await
-        }
     }
 
     fn tell_workers(&self) {

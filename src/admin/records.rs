@@ -1,6 +1,6 @@
 //! Single records, and repairs of an explicit set of failures.
 
-use super::{Admin, STEP};
+use super::{Admin, Repairable};
 use crate::{
     model::record::{RecordId, Status},
     store::{FailedRecord, FailureSummary, Filter, Repair, StoreError},
@@ -11,10 +11,16 @@ const LARGEST_PAGE: usize = 10_000;
 /// Where failures are stored.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Failures {
-    /// Failed records, which are still in their lanes. Repairs by id also reach waiting and delayed ones.
+    /// Failed records, which are still in their lanes. Repairs by id also reach [other states](Repairable::BY_ID).
     Records,
     /// The dead letter table.
     DeadLetters,
+}
+
+impl Failures {
+    fn states(self) -> &'static [Repairable] {
+        if self == Self::Records { Repairable::BY_ID } else { &[Repairable::DeadLetter] }
+    }
 }
 
 /// A record of any status.
@@ -25,6 +31,10 @@ pub struct RecordDetail {
     pub record: FailedRecord,
     /// Its status.
     pub status: Status,
+    /// Its state, if it can be repaired.
+    pub repairable: Option<Repairable>,
+    /// The time until it is due, if that is in the future.
+    pub due_in: Option<std::time::Duration>,
 }
 
 impl Admin {
@@ -38,7 +48,12 @@ impl Admin {
     /// ```
     pub async fn record(&self, id: RecordId) -> Result<Option<RecordDetail>, StoreError> {
         let Some(state) = self.store.record_states(&[id]).await?.pop() else { return Ok(None) };
-        Ok(self.store.any_record(id).await?.map(|record| RecordDetail { record, status: state.status }))
+        Ok(self.store.any_record(id).await?.map(|record| RecordDetail {
+            record,
+            status: state.status,
+            repairable: Repairable::of(&state),
+            due_in: state.due_in.filter(|_| !state.claimed),
+        }))
     }
 
     /// Lists up to 10,000 failures with an id above `after`, in id order and without payloads. Two statements.
@@ -78,7 +93,7 @@ impl Admin {
     /// # }
     /// ```
     pub async fn retry_records(&self, of: Failures, ids: &[RecordId]) -> Result<usize, StoreError> {
-        self.repair_records(of, ids, &Repair::Retry).await
+        self.repair_some(ids, of.states(), &Repair::Retry).await
     }
 
     /// Deletes exactly these failures, a hundred per transaction. Returns how many of them were still there.
@@ -90,31 +105,6 @@ impl Admin {
     /// # }
     /// ```
     pub async fn discard_records(&self, of: Failures, ids: &[RecordId]) -> Result<usize, StoreError> {
-        self.repair_records(of, ids, &Repair::Discard).await
-    }
-
-    async fn repair_records(
-        &self,
-        of: Failures,
-        ids: &[RecordId],
-        repair: &Repair,
-    ) -> Result<usize, StoreError> {
-        let (mut ids, mut changed) = (ids.to_vec(), 0);
-        ids.sort_unstable();
-        self.announce(repair).await?;
-        for ids in ids.chunks(STEP) {
-            changed += match of {
-                Failures::Records => {
-                    // In this order, a record that fails again at once is not counted twice.
-                    self.store.repair_waiting(ids, *repair == Repair::Discard).await?
-                        + self.store.repair_all(ids, repair).await?
-                }
-                Failures::DeadLetters => self.store.take_dead_letters(ids, *repair == Repair::Retry).await?,
-            };
-            self.tell_workers();
-        }
-        // A circuit may have looked for its probe before the records were due.
-        self.announce(repair).await?;
-        Ok(changed)
+        self.repair_some(ids, of.states(), &Repair::Discard).await
     }
 }

@@ -79,7 +79,10 @@ impl Admin {
         limit: usize,
     ) -> Result<Found<FailureSummary>, StoreError> {
         let (ids, is_complete) = self.store.in_stage(stage, filter, after, limit.min(LARGEST_PAGE)).await?;
-        let items = self.store.record_states(&ids).await?.into_iter().map(|state| state.summary).collect();
+        let states = self.store.record_states(&ids).await?.into_iter();
+        let items = states
+            .map(|state| FailureSummary { due_in: state.due_in.filter(|_| !state.claimed), ..state.summary })
+            .collect();
         let limitation = format!("Only {RANKED} records were searched. Filter by key to reach others.");
         Ok(Found { items, limitation: (!is_complete).then_some(limitation) })
     }

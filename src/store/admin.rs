@@ -11,11 +11,10 @@ use crate::{handler::Route, model::record::RecordId};
 /// this many, the caller purges again.
 pub(crate) const PURGED_AT_ONCE: u64 = 200_000;
 
-/// What to do with a failed record.
+/// What [`Admin::repair`](crate::admin::Admin::repair) does with a record.
 #[derive(Clone, Debug, PartialEq, Eq)]
-#[doc(hidden)]
 pub enum Repair {
-    /// Deliver it again, from attempt 1.
+    /// Deliver it now. A failed record starts again at attempt 1.
     Retry,
     /// Deliver it again with another payload.
     Replace(Vec<u8>),

@@ -5,25 +5,6 @@ use async_trait::async_trait;
 use super::{FailedRecord, Filter, Repair, StoreError};
 use crate::model::record::RecordId;
 
-/// Which held records a repair changes.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-#[doc(hidden)]
-pub enum Held {
-    /// Those that are unroutable or undecodable themselves.
-    Unroutable,
-    /// Those that wait behind another record.
-    Behind,
-    /// Both.
-    Any,
-}
-
-impl Held {
-    /// Whether it includes a record whose lane is stopped by `behind`.
-    pub(crate) fn includes(self, id: RecordId, behind: RecordId) -> bool {
-        self == Self::Any || (self == Self::Unroutable) == (id == behind)
-    }
-}
-
 /// The calls on held records.
 #[async_trait]
 #[doc(hidden)]
@@ -39,5 +20,5 @@ pub trait HeldStore: Send + Sync + 'static {
     async fn held(&self, ids: &[RecordId]) -> Result<Vec<FailedRecord>, StoreError>;
     /// Repairs held records in one transaction, and releases the lanes that they have stopped. A record behind
     /// another one keeps its place. Returns the number of repaired records.
-    async fn repair_held(&self, ids: &[RecordId], which: Held, repair: &Repair) -> Result<usize, StoreError>;
+    async fn repair_held(&self, ids: &[RecordId], repair: &Repair) -> Result<usize, StoreError>;
 }

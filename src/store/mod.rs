@@ -59,7 +59,7 @@ pub use cluster::{ClusterStore, NewInstance};
 pub use dead_letters::{DeadLetter, DeadLetterCause, DeadLetterStore};
 pub use error::{ErrorClass, OpenError, SchemaError, StoreError};
 pub use fence::{CLOSED, FenceRow, Resolution, SETTLER_SLOT, SPARE_ROWS};
-pub use held::{Held, HeldStore};
+pub use held::HeldStore;
 pub use keys::{KeyState, KeyStates, KeyStore};
 pub use lookahead::{Listed, Listing, LookaheadStore};
 pub use monitor::{FailureSummary, History, HistoryRow, MonitorStore, RecordState, Reported};

@@ -34,11 +34,13 @@ pub struct FailureSummary {
     pub error: String,
     /// The time since the event was scheduled.
     pub age: Duration,
+    /// The time until a retrying or scheduled record is due, if that is in the future.
+    pub due_in: Option<Duration>,
 }
 
 impl From<FailedRecord> for FailureSummary {
     fn from(FailedRecord { id, lane, record_type, attempts, last_error, age, .. }: FailedRecord) -> Self {
-        Self { id, lane, record_type, attempts, error: last_error.unwrap_or_default(), age }
+        Self { id, lane, record_type, attempts, error: last_error.unwrap_or_default(), age, due_in: None }
     }
 }
 

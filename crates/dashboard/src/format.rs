@@ -37,7 +37,16 @@ pub(crate) fn duration(duration: Duration) -> String {
 
 /// The time that was this long ago, such as `2026-03-01 09:30:00 UTC`.
 pub(crate) fn time_ago(age: Duration) -> String {
-    let time = SystemTime::now().checked_sub(age).map_or(UNIX_EPOCH, |time| time.max(UNIX_EPOCH));
+    utc(SystemTime::now().checked_sub(age).map_or(UNIX_EPOCH, |time| time.max(UNIX_EPOCH)))
+}
+
+pub(crate) fn time_in(left: Duration) -> String {
+    /// Years after 9999 cannot be formatted.
+    const LATEST: Duration = Duration::from_secs(7_000 * 365 * 86_400);
+    utc(SystemTime::now() + left.min(LATEST))
+}
+
+fn utc(time: SystemTime) -> String {
     humantime::format_rfc3339_seconds(time).to_string().replace('T', " ").replace('Z', " UTC")
 }
 

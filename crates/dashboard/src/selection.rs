@@ -2,7 +2,7 @@
 
 use keylane::{
     RecordId,
-    admin::{Admin, DeadLetter, FailureSummary, Failures, Filter, RecordDetail, Stage},
+    admin::{Admin, DeadLetter, FailureSummary, Failures, Filter, RecordDetail, Repairable, Stage},
 };
 use serde::{Deserialize, Serialize};
 
@@ -34,6 +34,12 @@ pub(crate) struct Selection {
 impl Selection {
     pub(crate) fn table(&self) -> Failures {
         if self.dead { Failures::DeadLetters } else { Failures::Records }
+    }
+
+    /// The only state that an action on this list may change.
+    pub(crate) fn repairable(&self) -> Repairable {
+        let named = Repairable::BY_ID.iter().copied().find(|state| state.as_str() == self.state);
+        if self.dead { Repairable::DeadLetter } else { named.unwrap_or(Repairable::Failed) }
     }
 
     pub(crate) fn filter(&self) -> Filter {

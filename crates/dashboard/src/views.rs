@@ -41,7 +41,7 @@ pub(crate) fn explanation(explanation: &Explanation, options: &str) -> Value {
     "waits": waits,
            "record": explanation.record,
            "handler": explanation.handler.as_deref(),
-           "reason": reason.as_str().replace('_', " "),
+           "reason": if reason == Reason::Delayed { "scheduled".to_owned() } else { reason.as_str().replace('_', " ") },
            "tone": match reason {
                _ if repairable => "bad",
                Reason::NoOwner | Reason::DeadLetter => "bad",
@@ -85,17 +85,24 @@ pub(crate) fn summary(record: &FailureSummary) -> Value {
         "type": record.record_type,
         "attempts": record.attempts,
         "error": record.error,
+        "due_in": record.due_in.map(format::duration),
+        "due_at": record.due_in.map(format::time_in),
         "age": format::duration(record.age),
         "created": format::time_ago(record.age),
     })
 }
 
 /// Omits the payload and the headers, which need a permission.
-pub(crate) fn record(RecordDetail { record, status, .. }: &RecordDetail) -> Value {
+pub(crate) fn record(RecordDetail { record, status, repairable, due_in, .. }: &RecordDetail) -> Value {
     json!({
         "id": record.id,
         "dead": false,
-        "status": status.to_string(),
+        "status": match repairable {
+            Some(state) => state.as_str().to_owned(),
+            None if *status == Status::Delayed => "pending".to_owned(),
+            None => status.to_string(),
+        },
+        "due_at": due_in.map(format::time_in),
         "editable": matches!(status, Status::Failed | Status::Held),
         "event_id": record.event_id.to_string(),
         "key": &*record.lane.key,
@@ -116,6 +123,7 @@ pub(crate) fn dead_letter(letter: &DeadLetter) -> Value {
         "id": letter.id,
         "dead": true,
         "status": "dead letter",
+        "due_at": null,
         "editable": false,
         "event_id": letter.event_id.to_string(),
         "key": &*letter.lane.key,

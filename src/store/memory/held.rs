@@ -5,7 +5,7 @@ use async_trait::async_trait;
 use super::{admin::failed_record, outbox::Outbox, rows::Row, store::MemoryStore};
 use crate::{
     model::record::{RecordId, Status},
-    store::{FailedRecord, Filter, Held, HeldStore, NO_HANDLER, Repair, StoreError},
+    store::{FailedRecord, Filter, HeldStore, NO_HANDLER, Repair, StoreError},
 };
 
 #[async_trait]
@@ -31,12 +31,12 @@ impl HeldStore for MemoryStore {
         .await
     }
 
-    async fn repair_held(&self, ids: &[RecordId], which: Held, repair: &Repair) -> Result<usize, StoreError> {
+    async fn repair_held(&self, ids: &[RecordId], repair: &Repair) -> Result<usize, StoreError> {
         self.call("repair", |outbox, _| {
             let with_stop = |id: &RecordId| {
                 let lane = outbox.records.get(*id).filter(|row| is_held(row))?.lane();
                 let behind = *outbox.stopped_by.get(&lane).unwrap_or(id);
-                which.includes(*id, behind).then_some((*id, behind))
+                Some((*id, behind))
             };
             let records: Vec<_> = ids.iter().filter_map(with_stop).collect();
             records.iter().for_each(|(id, behind)| apply(outbox, *id, *behind, repair));

@@ -240,6 +240,7 @@ fn summary(id: RecordId, row: &Row, now: Instant) -> FailureSummary {
         record_type: row.new.record_type.to_string(),
         attempts: row.attempts,
         error: row.last_error.clone().unwrap_or_default(),
+        due_in: None,
         age: now.saturating_duration_since(row.created),
     }
 }

@@ -2,7 +2,7 @@
 
 use keylane::{
     RecordId, StoreError,
-    admin::{Admin, FailureSummary, Filter},
+    admin::{Admin, FailureSummary, Filter, Stage},
     partition::Partition,
 };
 
@@ -30,12 +30,25 @@ pub(crate) struct Filters {
     /// Only in this group of errors, as `groups` prints it.
     #[arg(long, value_name = "ID")]
     group: Option<String>,
+    /// For `failed`: the records that wait for a retry, or for their due time, instead of the failed ones.
+    #[arg(long, value_parser = ["retrying", "scheduled"])]
+    state: Option<String>,
 }
 
 /// The names of the conditions as arguments.
 pub(super) const CONDITIONS: [&str; 5] = ["handler", "key", "partition", "error", "group"];
 
 impl Filters {
+    /// The target of the command, or the one that `--state` selects.
+    pub(super) fn target(&self, of_command: Target) -> Result<Target, &'static str> {
+        match self.state.as_deref() {
+            None => Ok(of_command),
+            Some(_) if of_command != Target::Failed => Err("--state is only for `keylane failed`"),
+            Some("retrying") => Ok(Target::Waiting(Stage::Retrying)),
+            Some(_) => Ok(Target::Waiting(Stage::Scheduled)),
+        }
+    }
+
     /// The conditions that the database applies.
     pub(super) fn filter(&self) -> Filter {
         let mut filter = Filter::all();

@@ -19,6 +19,7 @@ pub(crate) struct Groups {
 
 impl Groups {
     pub(super) async fn print(self, admin: &Admin, target: Target) -> Answer {
+        let target = self.filters.target(target)?;
         let failures = self.filters.matching((admin, target), 0, GROUPED, |failure| failure).await?;
         let mut rows = Vec::new();
         for ErrorGroup { id, label, first, records, .. } in ErrorGroup::of(&failures) {

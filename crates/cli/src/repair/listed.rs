@@ -1,15 +1,22 @@
 //! One failed record or dead letter, in the form in which it is listed.
 
-use std::{collections::BTreeMap, fmt, time::Duration};
+use std::{
+    collections::BTreeMap,
+    fmt,
+    time::{Duration, SystemTime},
+};
 
 use base64::{Engine, prelude::BASE64_STANDARD};
 use keylane::{
     RecordId,
-    admin::{DeadLetter, FailedRecord},
+    admin::{DeadLetter, FailedRecord, Repairable},
 };
 use serde::Serialize;
 
 use crate::output::{plain, time_ago};
+
+/// Years after 9999 cannot be formatted.
+const LATEST: Duration = Duration::from_secs(7_000 * 365 * 86_400);
 
 /// The listed fields, in the order of the JSON.
 #[derive(Debug, Serialize)]
@@ -21,6 +28,10 @@ pub(super) struct Listed {
     handler: String,
     record_type: String,
     attempts: u32,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    state: Option<&'static str>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    due_at: Option<String>,
     /// The target. Only dead letters have one.
     #[serde(skip_serializing_if = "Option::is_none")]
     target: Option<String>,
@@ -65,6 +76,12 @@ impl Payload {
 }
 
 impl Listed {
+    pub(super) fn in_state(self, state: Repairable, due_in: Option<Duration>) -> Self {
+        let due_at = due_in
+            .map(|left| humantime::format_rfc3339_seconds(SystemTime::now() + left.min(LATEST)).to_string());
+        Self { state: Some(state.as_str()), due_at, ..self }
+    }
+
     /// The same without payload and headers.
     pub(super) fn without_content(self) -> Self {
         Self { content: None, ..self }
@@ -81,6 +98,8 @@ impl From<FailedRecord> for Listed {
             handler: record.lane.handler.into(),
             record_type: record.record_type,
             attempts: record.attempts,
+            state: None,
+            due_at: None,
             target: None,
             error: record.last_error,
             error_class: None,
@@ -106,6 +125,8 @@ impl From<DeadLetter> for Listed {
             handler: letter.lane.handler.into(),
             record_type: letter.record_type,
             attempts: letter.attempts,
+            state: None,
+            due_at: None,
             target: Some(letter.target),
             error: Some(letter.error),
             error_class: letter.error_class,
@@ -133,6 +154,10 @@ impl fmt::Display for Listed {
             (&self.target, self.failed_seconds_ago, &self.failed_at)
         {
             writeln!(f, "    target   {target:?}, failed {} ago, at {at}", ago(since))?;
+        }
+        if let Some(state) = self.state.filter(|state| *state != Repairable::Failed.as_str()) {
+            let due = self.due_at.as_ref().map(|at| format!(", due at {at}"));
+            writeln!(f, "    state    {state}{}", due.unwrap_or_default())?;
         }
         if let Some(error) = &self.error {
             writeln!(f, "    error    {error:?}")?;

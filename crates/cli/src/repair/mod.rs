@@ -21,7 +21,7 @@ type Answer = Result<(), Box<dyn Error + Send + Sync>>;
 /// The subcommands for failed records.
 #[derive(Debug, Subcommand)]
 pub(crate) enum Failed {
-    /// Lists failed records by their ids.
+    /// Lists failed records, or whatever `retry` and `discard` would select with the same options.
     List(Page),
     /// Groups failed records by handler and error, the largest group first.
     Groups(Groups),
@@ -30,7 +30,8 @@ pub(crate) enum Failed {
     Retry(Selection),
     /// Gives one failed record another payload and delivers it again.
     Replace(Replace),
-    /// Deletes failed records. A lane that such a record blocks resumes without it.
+    /// Deletes failed records. A lane that such a record blocks resumes without it. Ids and --state also reach
+    /// healthy records that wait for a retry or their due time.
     Discard {
         #[command(flatten)]
         selection: Selection,

@@ -2,7 +2,13 @@
 
 use keylane::{RecordId, StoreError, admin::Admin};
 
-use super::{Answer, filters::Filters, listed::Listed, selection::id, target::Target};
+use super::{
+    Answer,
+    filters::{CONDITIONS, Filters},
+    listed::Listed,
+    selection::id,
+    target::Target,
+};
 
 /// The size of the largest page. A page is held in memory, with its payloads.
 const LARGEST: usize = 1_000;
@@ -10,6 +16,12 @@ const LARGEST: usize = 1_000;
 /// The page, and its form.
 #[derive(Debug, clap::Args)]
 pub(crate) struct Page {
+    /// Only these ids, in any state that a repair by id would change.
+    #[arg(value_parser = id, conflicts_with_all = CONDITIONS, conflicts_with_all = ["all", "limit", "after"])]
+    ids: Vec<RecordId>,
+    /// Selects all, which is the default.
+    #[arg(long, conflicts_with_all = CONDITIONS)]
+    all: bool,
     #[command(flatten)]
     filters: Filters,
     /// The size of the page, 1 to 1000.
@@ -29,8 +41,9 @@ pub(crate) struct Page {
 impl Page {
     /// Prints the page, and for people the beginning of the next one.
     pub(super) async fn print(self, admin: &Admin, target: Target) -> Answer {
-        let page = self.read(admin, target).await?;
-        let next = page.last().filter(|_| page.len() == self.limit).map(|last| last.id);
+        let page = self.read(admin, self.filters.target(target)?).await?;
+        let next =
+            page.last().filter(|_| page.len() == self.limit && self.ids.is_empty()).map(|last| last.id);
         for listed in page {
             let listed = if self.payload { listed } else { listed.without_content() };
             match self.json {
@@ -45,6 +58,9 @@ impl Page {
     }
 
     async fn read(&self, admin: &Admin, target: Target) -> Result<Vec<Listed>, StoreError> {
+        if !self.ids.is_empty() {
+            return target.by_id(admin, &self.ids).await;
+        }
         let filter = self.filters.filter();
         if !self.filters.is_by_error() {
             let page = target.page(admin, &filter, self.after, self.limit).await?;

@@ -1,14 +1,16 @@
 //! Selects failed records or dead letters: by ids, by a filter, or all of them on purpose.
 
+use std::collections::BTreeMap;
+
 use keylane::{
     RecordId, StoreError,
-    admin::{Admin, Stage},
+    admin::{Admin, Repair, Repairable},
 };
 
 use super::{
     Answer,
     filters::{CONDITIONS, Filters},
-    target::{Repair, Target},
+    target::{Target, counted},
 };
 use crate::output::progress;
 
@@ -28,9 +30,6 @@ pub(crate) struct Selection {
     /// Selects all.
     #[arg(long, conflicts_with_all = CONDITIONS)]
     all: bool,
-    /// For `failed`: selects the records that wait for a retry, or for their due time, instead.
-    #[arg(long, value_parser = ["retrying", "scheduled"])]
-    state: Option<String>,
     /// Changes at most this many: those with the lowest ids.
     #[arg(long, value_parser = clap::value_parser!(u32).range(1..))]
     limit: Option<u32>,
@@ -39,7 +38,7 @@ pub(crate) struct Selection {
 /// What a repair has done so far.
 #[derive(Default)]
 struct Progress {
-    changed: usize,
+    changed: BTreeMap<Repairable, usize>,
     /// The records that were held behind the changed ones.
     released: u64,
     /// The given ids that do not exist.
@@ -69,15 +68,8 @@ impl Selection {
         Err(format!("this would delete {counted}{more} permanently{behind}: add --yes to do it").into())
     }
 
-    fn check(&self, mut target: Target) -> Result<Target, &'static str> {
-        if let Some(stage) =
-            Stage::ALL.into_iter().find(|stage| self.state.as_deref() == Some(stage.as_str()))
-        {
-            if target != Target::Failed {
-                return Err("--state is only for `failed retry` and `failed discard`");
-            }
-            target = Target::Waiting(stage);
-        }
+    fn check(&self, target: Target) -> Result<Target, &'static str> {
+        let target = self.filters.target(target)?;
         let names_some = !self.ids.is_empty() || self.all || !self.filters.is_empty();
         names_some
             .then_some(target)
@@ -97,12 +89,19 @@ impl Selection {
 
     async fn repair(self, admin: &Admin, target: Target, repair: Repair) -> Answer {
         let mut progress = Progress::default();
-        let done = self.change(admin, target, repair, &mut progress).await;
-        let Progress { changed, released, missing } = progress;
+        let done = self.change(admin, target, &repair, &mut progress).await;
+        let Progress { mut changed, released, missing } = progress;
+        if changed.is_empty() && done.is_ok() {
+            changed.insert(target.states(false)[0], 0);
+        }
         // The count so far is printed before an error, too.
-        if changed > 0 || done.is_ok() {
-            let what = if repair == Repair::Retry { "to be delivered again" } else { "deleted" };
-            println!("{} {what}", target.count(changed));
+        for (state, count) in changed {
+            let what = match (&repair, state) {
+                (Repair::Discard, _) => "deleted",
+                (_, Repairable::Scheduled) => "to be delivered early",
+                _ => "to be delivered again",
+            };
+            println!("{} {what}", counted(state, count));
         }
         if released > 0 {
             eprintln!(
@@ -121,17 +120,17 @@ impl Selection {
         &self,
         admin: &Admin,
         target: Target,
-        repair: Repair,
+        repair: &Repair,
         done: &mut Progress,
     ) -> Result<(), StoreError> {
         let (bar, is_by_id) = (progress(), !self.ids.is_empty());
         if target == Target::Held && !is_by_id && self.limit.is_none() && !self.filters.is_by_error() {
             let count = |changed| {
-                done.changed += changed;
+                *done.changed.entry(Repairable::Held).or_default() += changed;
                 bar.inc(changed as u64);
             };
             admin.discard_all_held_with(&self.filters.filter(), count).await?;
-            self.filters.explain_if(done.changed == 0, admin).await;
+            self.filters.explain_if(done.changed.values().sum::<usize>() == 0, admin).await;
             return Ok(());
         }
         // The set is fixed first. Otherwise it would include what fails meanwhile, such as the retried records themselves.
@@ -143,15 +142,19 @@ impl Selection {
         }
         for ids in ids.chunks(if is_by_id { 1 } else { AT_ONCE }) {
             let held = target.held_behind(admin, ids).await?;
-            let changed = match ids {
-                [id] if is_by_id => usize::from(target.one(admin, *id, repair).await?),
-                _ => target.several(admin, ids, repair).await?,
-            };
-            match changed {
-                0 => done.missing.extend(ids.iter().filter(|_| is_by_id)),
-                _ => (done.changed, done.released) = (done.changed + changed, done.released + held),
+            let changed = admin.repair(ids, target.states(is_by_id), repair).await?;
+            match changed.is_empty() {
+                true => done.missing.extend(ids.iter().filter(|_| is_by_id)),
+                false => done.released += held,
             }
-            bar.set_position(done.changed as u64);
+            for (state, count) in changed {
+                // `held list` shows both of its states as held.
+                *done
+                    .changed
+                    .entry(if target == Target::Held { Repairable::Held } else { state })
+                    .or_default() += count;
+                bar.inc(count as u64);
+            }
         }
         Ok(())
     }

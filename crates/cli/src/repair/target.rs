@@ -4,7 +4,7 @@ use std::fmt;
 
 use keylane::{
     RecordId, StoreError,
-    admin::{Admin, FailureSummary, Failures, Filter, Stage},
+    admin::{Admin, FailureSummary, Failures, Filter, Repairable, Stage},
 };
 
 use super::listed::Listed;
@@ -18,17 +18,8 @@ pub(super) enum Target {
     Held,
     /// Records that were moved into the table of dead letters.
     DeadLetters,
-    /// Records that wait for a retry or their due time. Only repairs select them.
+    /// Records that wait for a retry or their due time.
     Waiting(Stage),
-}
-
-/// What the command does with them.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Repair {
-    /// They are delivered again.
-    Retry,
-    /// They are deleted.
-    Discard,
 }
 
 impl Target {
@@ -42,8 +33,13 @@ impl Target {
     ) -> Result<Vec<Listed>, StoreError> {
         Ok(match self {
             Self::Held => admin.held(filter, after, limit).await?.into_iter().map(Listed::from).collect(),
-            Self::Failed | Self::Waiting(_) => {
-                admin.failed(filter, after, limit).await?.into_iter().map(Listed::from).collect()
+            Self::Failed => {
+                let page = admin.failed(filter, after, limit).await?.into_iter();
+                page.map(|record| Listed::from(record).in_state(Repairable::Failed, None)).collect()
+            }
+            Self::Waiting(_) => {
+                let page = self.summaries(admin, filter, after, limit).await?;
+                self.by_id(admin, &Vec::from_iter(page.iter().map(|record| record.id))).await?
             }
             Self::DeadLetters => {
                 admin.dead_letters(filter, after, limit).await?.into_iter().map(Listed::from).collect()
@@ -51,34 +47,31 @@ impl Target {
         })
     }
 
-    /// Changes one of them. Returns false if the id does not exist.
-    pub(super) async fn one(self, admin: &Admin, id: RecordId, repair: Repair) -> Result<bool, StoreError> {
-        match (self, repair) {
-            (Self::Failed | Self::Waiting(_) | Self::Held, Repair::Retry) => admin.retry(id).await,
-            (Self::Held, Repair::Discard) => admin.discard_held(id).await,
-            (Self::Failed | Self::Waiting(_), Repair::Discard) => admin.discard(id).await,
-            (Self::DeadLetters, Repair::Retry) => admin.retry_dead_letter(id).await,
-            (Self::DeadLetters, Repair::Discard) => admin.discard_dead_letter(id).await,
+    /// Those of them that a repair by id would change.
+    pub(super) async fn by_id(self, admin: &Admin, ids: &[RecordId]) -> Result<Vec<Listed>, StoreError> {
+        let mut listed = Vec::new();
+        for id in ids {
+            if self == Self::DeadLetters {
+                let next = admin.dead_letters(&Filter::all(), id - 1, 1).await?;
+                listed.extend(next.into_iter().filter(|letter| letter.id == *id).map(Listed::from));
+            } else if let Some(found) = admin.record(*id).await?
+                && let Some(state) = found.repairable.filter(|state| self.states(true).contains(state))
+            {
+                listed.push(Listed::from(found.record).in_state(state, found.due_in));
+            }
         }
+        Ok(listed)
     }
 
-    /// Changes those of them that still exist, and returns their number.
-    pub(super) async fn several(
-        self,
-        admin: &Admin,
-        ids: &[RecordId],
-        repair: Repair,
-    ) -> Result<usize, StoreError> {
-        match (self.table(), repair) {
-            (Some(table), Repair::Retry) => admin.retry_records(table, ids).await,
-            (Some(table), Repair::Discard) => admin.discard_records(table, ids).await,
-            (None, _) => {
-                let mut changed = 0;
-                for id in ids {
-                    changed += usize::from(self.one(admin, *id, repair).await?);
-                }
-                Ok(changed)
-            }
+    /// The states that a repair may change.
+    pub(super) fn states(self, is_by_id: bool) -> &'static [Repairable] {
+        match self {
+            Self::Failed if is_by_id => Repairable::BY_ID,
+            Self::Failed => &[Repairable::Failed],
+            Self::Held => Repairable::HELD,
+            Self::DeadLetters => &[Repairable::DeadLetter],
+            Self::Waiting(Stage::Retrying) => &[Repairable::Retrying],
+            Self::Waiting(_) => &[Repairable::Scheduled],
         }
     }
 
@@ -121,17 +114,7 @@ impl Target {
 
     /// A count of them, in words.
     pub(super) fn count(self, count: usize) -> impl fmt::Display {
-        let noun = match (self, count) {
-            (Self::Failed, 1) => "failed record",
-            (Self::Failed, _) => "failed records",
-            (Self::Waiting(_), 1) => "waiting record",
-            (Self::Waiting(_), _) => "waiting records",
-            (Self::Held, 1) => "held record",
-            (Self::Held, _) => "held records",
-            (Self::DeadLetters, 1) => "dead letter",
-            (Self::DeadLetters, _) => "dead letters",
-        };
-        format!("{count} {noun}")
+        counted(self.states(false)[0], count)
     }
 
     /// The sentence for ids that do not exist, of so many that were given.
@@ -140,4 +123,10 @@ impl Target {
         let noun = self.count(2).to_string().split_off(2);
         format!("{} of {given} ids are not among the {noun}: {list}; `list` shows those that are", ids.len())
     }
+}
+
+/// A number of records in this state, in words.
+pub(super) fn counted(state: Repairable, count: usize) -> String {
+    let noun = if state == Repairable::DeadLetter { "" } else { " record" };
+    format!("{count} {}{noun}{}", state.as_str(), if count == 1 { "" } else { "s" })
 }

@@ -80,10 +80,7 @@ pub(crate) async fn apply(
     };
     operator
         .perform(action, |admin| async move {
-            match verb {
-                Verb::Retry => admin.retry_records(selection.table(), &ids).await,
-                Verb::Discard => admin.discard_records(selection.table(), &ids).await,
-            }
+            Ok(admin.repair(&ids, &[selection.repairable()], &verb.repair()).await?.values().sum())
         })
         .await
 }

@@ -1,6 +1,7 @@
 //! Retries or discards one record or dead letter.
 
 use axum::{extract::Query, response::Redirect};
+use keylane::admin::{Repair, Repairable};
 use serde::Deserialize;
 use serde_json::json;
 
@@ -15,6 +16,13 @@ pub(crate) enum Verb {
 }
 
 impl Verb {
+    pub(super) fn repair(self) -> Repair {
+        match self {
+            Self::Retry => Repair::Retry,
+            Self::Discard => Repair::Discard,
+        }
+    }
+
     pub(super) fn as_str(self) -> &'static str {
         match self {
             Self::Retry => "retry",
@@ -50,14 +58,11 @@ pub(crate) async fn apply(
         (format!("record {id}"), format!("key?key={}", query_value(&key)))
     };
     let action = Action { name: verb.as_str(), subject, requested: 1, next };
+    let states =
+        if dead { vec![Repairable::DeadLetter] } else { [Repairable::BY_ID, Repairable::HELD].concat() };
     operator
         .perform(action, |admin| async move {
-            Ok(usize::from(match (verb, dead) {
-                (Verb::Retry, true) => admin.retry_dead_letter(id).await?,
-                (Verb::Retry, false) => admin.retry(id).await?,
-                (Verb::Discard, true) => admin.discard_dead_letter(id).await?,
-                (Verb::Discard, false) => admin.discard(id).await? || admin.discard_held(id).await?,
-            }))
+            Ok(admin.repair(&[id], &states, &verb.repair()).await?.values().sum())
         })
         .await
 }

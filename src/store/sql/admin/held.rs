@@ -8,7 +8,7 @@ use super::overview::Page;
 use crate::{
     model::record::RecordId,
     store::{
-        FailedRecord, Filter, Held, HeldStore, Repair, StoreError,
+        FailedRecord, Filter, HeldStore, Repair, StoreError,
         sql::{
             SqlStore,
             connection::call::{begin, commit},
@@ -35,7 +35,7 @@ impl<D: Driver> HeldStore for SqlStore<D> {
         self.list_records("held", &self.sql.held, ids).await
     }
 
-    async fn repair_held(&self, ids: &[RecordId], which: Held, repair: &Repair) -> Result<usize, StoreError> {
+    async fn repair_held(&self, ids: &[RecordId], repair: &Repair) -> Result<usize, StoreError> {
         let parts = in_parts(ids, |ids| {
             self.call("repair", async move {
                 let mut conn = self.control.borrow().await?;
@@ -45,8 +45,7 @@ impl<D: Driver> HeldStore for SqlStore<D> {
                 let read =
                     fill(&self.sql.held_behind, &[("{ids}", list(locked.iter().map(|row| row.int(0))))]);
                 let rows = D::query_text(&mut conn, read, &[Kind::Int; 2]).await?;
-                let mut records: Vec<_> = rows.iter().map(|row| (row.int(0), row.int(1))).collect();
-                records.retain(|(id, behind)| which.includes(*id, *behind));
+                let records: Vec<_> = rows.iter().map(|row| (row.int(0), row.int(1))).collect();
                 if !records.is_empty() {
                     self.repair_locked(&mut conn, &records, repair).await?;
                 }

@@ -302,5 +302,6 @@ fn summary(row: &Row) -> Option<FailureSummary> {
         attempts: u32::try_from(row.int(5)).unwrap_or(u32::MAX),
         error: row.text(6),
         age: micros(row.int(7)),
+        due_in: None,
     })
 }

@@ -13,6 +13,7 @@ use crate::{
             connection::call::{begin, commit},
             driver::{Driver, Kind, Row},
             release::resume_repaired,
+            shrinking::in_parts,
             statements::{fill, list, safe},
         },
     },
@@ -52,26 +53,31 @@ impl<D: Driver> OperatorStore for SqlStore<D> {
     }
 
     async fn repair_waiting(&self, ids: &[RecordId], discard: bool) -> Result<usize, StoreError> {
-        self.call("repair", async {
-            let mut conn = self.control.borrow().await?;
-            begin::<D>(&mut conn).await?;
-            let lock = fill(&self.sql.lock_waiting, &[("{ids}", list(ids.iter().copied()))]);
-            let ids = BTreeSet::from_iter(
-                D::query_text(&mut conn, lock, &[Kind::Int]).await?.iter().map(|row| row.int(0)),
-            );
-            match discard {
-                _ if ids.is_empty() => {}
-                true => self.delete_locked(&mut conn, &ids).await?,
-                false => {
-                    D::script(&mut conn, fill(&self.sql.make_due, &[("{ids}", list(ids.iter().copied()))]))
+        let parts = in_parts(ids, |ids| {
+            self.call("repair", async move {
+                let mut conn = self.control.borrow().await?;
+                begin::<D>(&mut conn).await?;
+                let lock = fill(&self.sql.lock_waiting, &[("{ids}", list(ids.iter().copied()))]);
+                let ids = BTreeSet::from_iter(
+                    D::query_text(&mut conn, lock, &[Kind::Int]).await?.iter().map(|row| row.int(0)),
+                );
+                match discard {
+                    _ if ids.is_empty() => {}
+                    true => self.delete_locked(&mut conn, &ids).await?,
+                    false => {
+                        D::script(
+                            &mut conn,
+                            fill(&self.sql.make_due, &[("{ids}", list(ids.iter().copied()))]),
+                        )
                         .await?
+                    }
                 }
-            }
-            commit::<D>(&mut conn).await?;
-            conn.keep();
-            Ok(ids.len())
-        })
-        .await
+                commit::<D>(&mut conn).await?;
+                conn.keep();
+                Ok(ids.len())
+            })
+        });
+        Ok(parts.await?.into_iter().sum())
     }
 
     async fn changes(&self) -> Result<i64, StoreError> {

@@ -1,0 +1,162 @@
+//! The one path that every repair takes.
+
+use std::collections::BTreeMap;
+
+use super::{Admin, STEP};
+use crate::{
+    model::record::{RecordId, Status},
+    store::{NO_HANDLER, RecordState, Repair, StoreError},
+};
+
+/// A state in which a record can be [repaired](Admin::repair).
+// Repairs follow this order, because repairing the first record of a lane releases the held ones.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
+#[non_exhaustive]
+pub enum Repairable {
+    /// It waits behind another record of its key, so it cannot be retried.
+    Held,
+    /// No worker has its handler, or the handler cannot decode it.
+    Unroutable,
+    /// It has failed permanently.
+    Failed,
+    /// It waits for another attempt. Its payload cannot be replaced.
+    Retrying,
+    /// It was scheduled with a delay, and has had no attempt. Its payload cannot be replaced.
+    Scheduled,
+    /// It is in the dead letter table. Its payload cannot be replaced.
+    DeadLetter,
+}
+
+impl Repairable {
+    /// The states that [`Admin::retry`] and [`Admin::discard`] reach.
+    pub const BY_ID: &[Self] = &[Self::Unroutable, Self::Failed, Self::Retrying, Self::Scheduled];
+    /// The states that [`Admin::held`] lists.
+    pub const HELD: &[Self] = &[Self::Held, Self::Unroutable];
+
+    /// Its name in lowercase.
+    pub fn as_str(self) -> &'static str {
+        match self {
+            Self::Held => "held",
+            Self::Unroutable => "unroutable",
+            Self::Failed => "failed",
+            Self::Retrying => "retrying",
+            Self::Scheduled => "scheduled",
+            Self::DeadLetter => "dead letter",
+        }
+    }
+
+    pub(super) fn of(state: &RecordState) -> Option<Self> {
+        let record = &state.summary;
+        Some(match state.status {
+            Status::Failed => Self::Failed,
+            Status::Held if state.stopped_by == Some(record.id) => Self::Unroutable,
+            Status::Held => Self::Held,
+            Status::Delayed if state.claimed => return None,
+            Status::Delayed if record.error == NO_HANDLER => Self::Unroutable,
+            Status::Delayed if record.attempts > 0 || !record.error.is_empty() => Self::Retrying,
+            Status::Delayed => Self::Scheduled,
+            _ => return None,
+        })
+    }
+}
+
+impl Admin {
+    /// Repairs those of the records that are in one of these states, at most a hundred per transaction. Returns how many it
+    /// has changed, by their former state. The other repair methods are shorthands for it.
+    ///
+    /// ```
+    #[doc = include_str!("../doc/failed.txt")]
+    /// use keylane::admin::{Repair, Repairable};
+    ///
+    /// let changed = admin.repair(&[record], &[Repairable::Failed], &Repair::Discard).await?;
+    /// assert_eq!(changed[&Repairable::Failed], 1);
+    /// # Ok(())
+    /// # }
+    /// ```
+    ///
+    /// # Errors
+    /// The database's. Earlier transactions stay committed.
+    pub async fn repair(
+        &self,
+        ids: &[RecordId],
+        states: &[Repairable],
+        repair: &Repair,
+    ) -> Result<BTreeMap<Repairable, usize>, StoreError> {
+        let (found, mut changed) = (self.by_state(ids, states).await?, BTreeMap::new());
+        if !ids.is_empty() {
+            self.announce(repair).await?;
+        }
+        for (state, ids) in &found {
+            for ids in ids.chunks(STEP) {
+                *changed.entry(*state).or_default() += self.change(ids, *state, repair).await?;
+                self.tell_workers();
+            }
+        }
+        changed.retain(|_, count| *count > 0);
+        if !changed.is_empty() {
+            // A circuit may have looked for its probe before the records were due.
+            self.announce(repair).await?;
+        }
+        Ok(changed)
+    }
+
+    /// Returns the number of records changed.
+    pub(super) async fn repair_some(
+        &self,
+        ids: &[RecordId],
+        states: &[Repairable],
+        repair: &Repair,
+    ) -> Result<usize, StoreError> {
+        Ok(self.repair(ids, states, repair).await?.values().sum())
+    }
+
+    /// States are read first, so that a record which fails again at once is not repaired twice.
+    async fn by_state(
+        &self,
+        ids: &[RecordId],
+        states: &[Repairable],
+    ) -> Result<BTreeMap<Repairable, Vec<RecordId>>, StoreError> {
+        let (mut ids, mut found) = (ids.to_vec(), BTreeMap::<_, Vec<_>>::new());
+        ids.sort_unstable();
+        ids.dedup();
+        for ids in ids.chunks(STEP * 10).filter(|_| states != [Repairable::DeadLetter]) {
+            for record in self.store.record_states(ids).await? {
+                Repairable::of(&record)
+                    .into_iter()
+                    .for_each(|state| found.entry(state).or_default().push(record.summary.id));
+            }
+        }
+        found.insert(Repairable::DeadLetter, ids);
+        found.retain(|state, _| states.contains(state));
+        Ok(found)
+    }
+
+    /// The store checks the status again under its locks.
+    async fn change(
+        &self,
+        ids: &[RecordId],
+        state: Repairable,
+        repair: &Repair,
+    ) -> Result<usize, StoreError> {
+        let discard = *repair == Repair::Discard;
+        match (state, repair) {
+            (Repairable::Failed, _) => self.store.repair_all(ids, repair).await,
+            (Repairable::Held, Repair::Retry) => Ok(0),
+            (Repairable::Held | Repairable::Unroutable, _) => self.store.repair_held(ids, repair).await,
+            (_, Repair::Replace(_)) => Ok(0),
+            (Repairable::Retrying | Repairable::Scheduled, _) => {
+                self.store.repair_waiting(ids, discard).await
+            }
+            (Repairable::DeadLetter, _) => self.store.take_dead_letters(ids, !discard).await,
+        }
+    }
+
+    /// A retry says that the target works again. Workers must know that before they meet its records.
+    async fn announce(&self, repair: &Repair) -> Result<(), StoreError> {
+        if *repair == Repair::Discard {
+            Ok(())
+        } else {
+            self.store.request(&|requests| requests.retries = requests.retries.wrapping_add(1)).await
+        }
+    }
+}
