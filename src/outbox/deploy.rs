@@ -1,6 +1,8 @@
 //! The calls of a deploy before its first worker runs: tables, rights, handlers.
 
-use std::ops::RangeInclusive;
+use std::{ops::RangeInclusive, time::Duration};
+
+use tokio::time::{Instant, sleep};
 
 use crate::{
     database::Database,
@@ -8,10 +10,15 @@ use crate::{
     store::{Rights, SCHEMA_VERSIONS, SchemaError},
 };
 
+/// How long a migration waits for a database that is starting.
+const WAKE_UP: Duration = Duration::from_secs(60);
+
 impl<DB: Database> Outbox<DB> {
     /// Creates the tables or upgrades them to this build's version. Several processes may migrate at once.
     /// Tables that a DBA has created from [`migration_script`](Self::migration_script) are accepted, whatever
     /// their version. Tables of a newer build stay unchanged. Missing partition rows are inserted.
+    ///
+    /// It waits up to a minute for a server that is starting or does not respond. A refused connection fails at once.
     ///
     /// ```
     #[doc = include_str!("../doc/outbox.txt")]
@@ -24,6 +31,18 @@ impl<DB: Database> Outbox<DB> {
     /// [`SchemaError`]. Each migration is done as a whole or not at all; on MySQL it may be half done, and
     /// running it again goes on.
     pub async fn migrate(&self) -> Result<(), SchemaError> {
+        let began = Instant::now();
+        while let Err(error) = self.inner.store.location().await
+            && (error.timed_out
+                || error.class.may_pass()
+                    && matches!(error.cause.downcast_ref(), Some(sqlx::Error::Database(_))))
+        {
+            if began.elapsed() > WAKE_UP {
+                return Err(error.into());
+            }
+            tracing::warn!(target: "keylane", error = %error, "the migration is waiting for the database");
+            sleep(Duration::from_secs(2)).await;
+        }
         self.inner.check_pool().await?;
         self.inner.store.migrate().await?;
         if let Some(companion) = &self.inner.companion {

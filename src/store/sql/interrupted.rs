@@ -5,6 +5,7 @@ use sqlx::{AssertSqlSafe, migrate::Migrator};
 use super::{
     connection::cause::lacks_table,
     driver::{Driver, Kind},
+    index_build::keyed_indexes,
     statements::{Statements, safe},
 };
 use crate::store::StoreError;
@@ -34,7 +35,14 @@ pub(super) async fn resume<D: Driver>(
     for version in interrupted.iter().map(|row| row.int(0)) {
         // If it is not pending, it has written its version, or a DBA has completed it.
         let migration = pending.iter().find(|migration| migration.version == version);
-        for statement in migration.map(|migration| split(migration.sql.as_str())).unwrap_or_default() {
+        let mut statements = migration.map(|migration| split(migration.sql.as_str())).unwrap_or_default();
+        // Once the new index has the name of the old one, no error would show that it has been built.
+        if version == 8
+            && matches!(&keyed_indexes::<D>(conn, sql).await?[..], [only] if only.ends_with("pending"))
+        {
+            statements.retain(|statement| !statement.contains("record_keyed"));
+        }
+        for statement in statements {
             match D::script(conn, AssertSqlSafe(statement.into())).await {
                 Err(sqlx::Error::Database(error)) if APPLIED.contains(&&*D::code_of(&*error)) => {}
                 done => done?,

@@ -40,6 +40,7 @@ pub(crate) mod glue;
 mod grants;
 mod held_scan;
 mod ignored;
+mod index_build;
 mod insert;
 mod interrupted;
 mod keys;

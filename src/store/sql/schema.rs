@@ -18,7 +18,7 @@ use super::{
     },
     dialect::Family,
     driver::{Driver, Kind},
-    grants, interrupted, location,
+    grants, index_build, interrupted, location,
     script::{for_driver, guarded, removal},
     statements::{fill, safe},
     wire::Native,
@@ -48,8 +48,8 @@ fn lock_timeout(family: Family) -> Option<&'static str> {
 }
 
 /// The error of the server does not say what to look for.
-const LOCKED: &str =
-    "another transaction may be using the outbox tables: end it, or wait for a running backup";
+const LOCKED: &str = "another transaction may be using the outbox tables: find it with `keylane doctor --max-transaction 1s` and \
+     end it, or wait for a running backup";
 
 /// The server names at most one missing privilege.
 const PRIVILEGES: &str = "a migration needs SELECT, INSERT, UPDATE, CREATE, ALTER, CREATE ROUTINE and ALTER ROUTINE \
@@ -223,7 +223,7 @@ impl<D: Driver> SqlStore<D> {
     }
 
     async fn upgrade(&self) -> Result<(), SchemaError> {
-        let (mut tries, began) = (0, tokio::time::Instant::now());
+        let (mut tries, mut builds, began) = (0, 0, tokio::time::Instant::now());
         loop {
             let found = self.found().await?;
             let from = match found {
@@ -240,8 +240,11 @@ impl<D: Driver> SqlStore<D> {
             };
             self.check_engine().await?;
             tries += 1;
-            match self.migrate_from(from).await {
+            match self.migrate_from(from, &mut builds).await {
                 Ok(()) => return self.fits().await,
+                // The index was built ahead, or a printed script has failed halfway. The next try resumes the migration.
+                Err(error)
+                    if interrupted::is_applied::<D>(&error) && began.elapsed() < MIGRATION_LIMIT * 4 => {}
                 Err(error) if tries < MIGRATION_TRIES && self.may_go_on(&error, found).await => {
                     let pause = std::time::Duration::from_millis(50) * tries;
                     tracing::debug!(target: "keylane", error = %error, "retrying the migration");
@@ -344,8 +347,6 @@ impl<D: Driver> SqlStore<D> {
     async fn may_go_on(&self, error: &StoreError, before: Found) -> bool {
         match error.class {
             ErrorClass::Retry | ErrorClass::Reconnect | ErrorClass::Resource | ErrorClass::Duplicate => true,
-            // A printed script has failed halfway. The next try resumes the migration.
-            _ if D::FAMILY == Family::MySql && interrupted::is_applied::<D>(error) => true,
             _ => self.found().await.is_ok_and(|now| now != before),
         }
     }
@@ -357,7 +358,7 @@ impl<D: Driver> SqlStore<D> {
 
     /// Runs the migrations after a version. The version comes from the tables, because tables that a DBA has
     /// made have no history of sqlx.
-    async fn migrate_from(&self, from: i64) -> Result<(), StoreError> {
+    async fn migrate_from(&self, from: i64, builds: &mut usize) -> Result<(), StoreError> {
         let tables = &self.settings.tables;
         let migrations = migrations(D::FAMILY).into_iter().filter(|(number, ..)| *number > from);
         let migrations = migrations.map(|(number, name, text)| {
@@ -387,6 +388,9 @@ impl<D: Driver> SqlStore<D> {
                 let (name, limit) = (tables.prefix(), MIGRATION_LIMIT.as_secs());
                 let lock = AssertSqlSafe(Arc::from(format!("DO GET_LOCK('keylane {name}', {limit})")));
                 D::script(&mut conn, lock).await?;
+                if (1..8).contains(&from) {
+                    index_build::build::<D>(&mut conn, &self.sql, builds).await?;
+                }
                 interrupted::resume::<D>(&mut conn, &self.sql, &migrator).await?;
             }
             let migrated = D::migrate(&mut conn, &migrator).await;

@@ -112,7 +112,7 @@ statements! {
         work_delete work_archive work_keep insert_many lock_hashes id_sequence ids_ahead policies locations enter_schema
         unkeyed_index keep_shared;
     mysql: ahead below below_by_partition below_of_handlers pending_below crowded held_behind_stops late unlocked_keys find_cancelled claimed_lock lock_keys
-        id_settings record_definition other_engines erase_key lock_routes interrupted_migrations resumed_migration;
+        id_settings record_definition other_engines erase_key lock_routes interrupted_migrations resumed_migration keyed_indexes add_keyed_index;
 }
 
 impl Statements {
