@@ -267,7 +267,11 @@ impl Rebalancer {
             return Ok(());
         }
         if !moves.release.is_empty() {
-            self.ownership.drain(moves.release);
+            // The other instance has been waiting since before this one could notice.
+            self.ownership.hand_over(
+                moves.release,
+                self.config.heartbeat_interval + self.config.rebalance_interval / AWAITING_SHARE,
+            );
         }
         self.release_drained().await;
         if moves.claim.is_empty() {

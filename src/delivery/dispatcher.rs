@@ -1,6 +1,7 @@
 //! The dispatcher: the one task that knows all stations. Events in, commands out.
 
 mod fetching;
+mod handing_over;
 mod looking;
 
 use std::{sync::Arc, time::Duration};
@@ -47,6 +48,8 @@ pub(crate) struct Setup {
     /// How long a call may hold a partition that is to be drained: the hand-over timeout less the write of
     /// the last outcome.
     pub(crate) longest_hold: Duration,
+    /// The limit of a database call.
+    pub(crate) call_timeout: Duration,
 }
 
 /// Why delivery ended without a shutdown.
@@ -79,6 +82,7 @@ pub(crate) struct Dispatcher {
     /// Updated by `woken` and `follow_circuits`.
     paused: Paused,
     discards: Discards,
+    handovers: handing_over::Handovers,
     /// What the runtime has given to this dispatcher. Never changes.
     outside: Outside,
 }
@@ -95,6 +99,7 @@ struct Outside {
     circuits: Circuits,
     instance: InstanceId,
     longest_hold: Duration,
+    call_timeout: Duration,
     max_in_flight: usize,
 }
 
@@ -102,8 +107,18 @@ type Settled = (Settler, Batch, Result<Written, Evicted>);
 
 impl Dispatcher {
     pub(crate) fn new(setup: Setup) -> Self {
-        let Setup { store, registry, config, ownership, wake, listen_state, observers, fence, longest_hold } =
-            setup;
+        let Setup {
+            store,
+            registry,
+            config,
+            ownership,
+            wake,
+            listen_state,
+            observers,
+            fence,
+            longest_hold,
+            call_timeout,
+        } = setup;
         let instance = fence.instance;
         let context = ExecContext::new(&registry, &observers, &ownership, (&config, longest_hold));
         let circuits = context.circuits.clone();
@@ -127,6 +142,7 @@ impl Dispatcher {
             calls: Calls::Cancelled,
             changes: None,
             paused: Paused::default(),
+            handovers: handing_over::Handovers::default(),
             discards: Discards::start(
                 Arc::clone(&store),
                 ownership.clone(),
@@ -143,6 +159,7 @@ impl Dispatcher {
                 circuits,
                 instance,
                 longest_hold,
+                call_timeout,
                 max_in_flight,
             },
         }
@@ -322,7 +339,9 @@ impl Dispatcher {
         let review = self.paused.circuits.next.map(|pause| now + pause);
         // A round whose time has come waits for the end of the fetch in flight.
         let round = self.lookahead.next_round().filter(|at| *at > now);
-        let others = [lapse, self.queue.next_retry(), step, start, review, round].into_iter().flatten();
+        let others = [lapse, self.queue.next_retry(), step, start, review, round, self.handovers.next_review]
+            .into_iter()
+            .flatten();
         others.fold(self.planner.next_timer(now), Instant::min)
     }
 
@@ -349,6 +368,7 @@ impl Dispatcher {
     }
 
     fn ownership_changed(&mut self) {
+        self.review_handovers();
         let ownership = &self.outside.ownership;
         let calls = ownership.calls();
         if self.calls == Calls::Run && calls != Calls::Run {

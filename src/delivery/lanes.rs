@@ -38,8 +38,8 @@ use super::{
 use crate::{
     handler::Groups,
     model::record::{Change, Lane, Record, RecordId},
-    partition::{Partition, PartitionSet},
-    rules::crashes::Care,
+    partition::{PARTITION_COUNT, Partition, PartitionSet},
+    rules::{crashes::Care, handover::Handlers},
     store::Suspicion,
     telemetry::Signal,
 };
@@ -137,6 +137,25 @@ impl Lanes {
     pub(super) fn next_run(&mut self, vacancy: Vacancy, now: Instant) -> Option<Run> {
         self.ready.pass_turns_on(&mut self.table, |record| self.suspects.company(record));
         self.ready.next_run(&mut self.table, vacancy, now)
+    }
+
+    /// The handlers with runs in flight, by partition.
+    pub(super) fn running_handlers(&self) -> [Handlers; PARTITION_COUNT] {
+        let mut running = [0; PARTITION_COUNT];
+        for (_, state) in self.table.iter() {
+            running[state.name.partition.index()] |= state.run().map_or(0, |run| run.handler);
+        }
+        running
+    }
+
+    /// Offers the lanes of partitions in which a handler is no longer barred.
+    pub(super) fn offer_all(&mut self, partitions: PartitionSet) {
+        let lanes = self.table.iter().filter(|(_, state)| partitions.contains(state.name.partition));
+        for lane in Vec::from_iter(lanes.map(|(lane, _)| lane)) {
+            if let Some(state) = self.table.get_mut(lane) {
+                self.ready.offer(state, lane);
+            }
+        }
     }
 
     /// When the next waiting lane may run, if only its rate delays it.

@@ -38,6 +38,7 @@ pub mod claim;
 pub mod crashes;
 pub(crate) mod evidence;
 pub(crate) mod fetch_window;
+pub(crate) mod handover;
 pub mod horizon;
 pub mod id_ranges;
 pub mod lease;

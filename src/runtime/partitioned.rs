@@ -165,6 +165,7 @@ impl Worker {
             listen_state: vitals.listen_state().clone(),
             observers: self.parts.observers.clone(),
             fence: member.fence(),
+            call_timeout: self.parts.config.database.call_timeout,
             longest_hold: self
                 .parts
                 .config

@@ -5,9 +5,11 @@
 //! when it has no permits. The lease is one deadline for all partitions. When it passes, every permit becomes
 //! invalid without a message.
 
+mod permit;
+
 use std::{
     sync::{
-        Arc, Weak,
+        Arc,
         atomic::{AtomicBool, AtomicI64, AtomicU32, AtomicU64, Ordering::SeqCst},
     },
     time::Duration,
@@ -16,10 +18,11 @@ use std::{
 use crossbeam_utils::CachePadded;
 use tokio::sync::{Notify, watch};
 
+pub(crate) use self::permit::{Permit, Ticket};
 use crate::{
     model::instance::Generation,
     partition::{PARTITION_COUNT, Partition, PartitionSet},
-    rules::lease,
+    rules::{handover::Handlers, lease},
     state::vitals::Vitals,
     support::{clock::Clock, wake::Wake},
 };
@@ -79,6 +82,22 @@ struct Slot {
     /// The generation of the claim, at least 1; 0 if the partition is not owned. Set by `grant` and `clear`.
     generation: AtomicI64,
     draining: AtomicBool,
+    /// Since when another instance may be waiting for it, in microseconds on the clock; 0 if none is. Set by `hand_over`.
+    wanted_since: AtomicU64,
+    /// The handlers that may start no call meanwhile. Set by `bar`.
+    barred: AtomicU64,
+}
+
+impl Slot {
+    fn reopen(&self) {
+        self.wanted_since.store(0, SeqCst);
+        self.barred.store(0, SeqCst);
+        self.draining.store(false, SeqCst);
+    }
+
+    fn wanted_since(&self) -> Option<Duration> {
+        Some(Duration::from_micros(self.wanted_since.load(SeqCst))).filter(|since| !since.is_zero())
+    }
 }
 
 impl Ownership {
@@ -138,10 +157,44 @@ impl Ownership {
     /// Takes that count, and has these partitions released.
     pub(crate) fn follow(&self, retries: u64, release: PartitionSet) {
         self.0.retries.fetch_max(retries, SeqCst);
-        if !release.is_empty() {
-            self.drain(release);
+        self.release(release);
+    }
+
+    /// Drains partitions, and tells the cluster, which releases those without permits.
+    pub(crate) fn release(&self, partitions: PartitionSet) {
+        if !partitions.is_empty() {
+            self.drain(partitions);
             self.0.returned.notify_one();
         }
+    }
+
+    /// Another instance has been waiting for these partitions for at most this long. Idle ones are drained at once, and
+    /// the others when delivery decides so.
+    pub(crate) fn hand_over(&self, partitions: PartitionSet, waited: Duration) {
+        // A peer counts from the first partition that it has waited for.
+        let since = self.wanted_since().unwrap_or(self.0.clock.now().saturating_sub(waited));
+        for partition in partitions.iter() {
+            self.0.slots[partition.index()].wanted_since.store((since.as_micros() as u64).max(1), SeqCst);
+        }
+        self.drain(partitions.iter().filter(|partition| self.permits(*partition) == 0).collect());
+    }
+
+    fn wanted_since(&self) -> Option<Duration> {
+        self.0.slots.iter().find_map(Slot::wanted_since)
+    }
+
+    /// The partitions that are to be handed over and are not draining yet, and since when on the clock.
+    pub(crate) fn wanted(&self) -> Option<(PartitionSet, Duration)> {
+        let since = self.wanted_since()?;
+        let is_wanted =
+            |of: &Partition| self.is_open(*of) && self.0.slots[of.index()].wanted_since().is_some();
+        Some((PartitionSet::from_iter(Partition::all().filter(is_wanted)), since))
+            .filter(|(wanted, _)| !wanted.is_empty())
+    }
+
+    /// Keeps exactly these handlers from starting calls in a partition. Returns those that were barred before.
+    pub(crate) fn bar(&self, partition: Partition, handlers: Handlers) -> Handlers {
+        self.0.slots[partition.index()].barred.swap(handlers, SeqCst)
     }
 
     /// Whether the delivery wing has polled since this time of the clock.
@@ -228,7 +281,7 @@ impl Ownership {
         for (partition, generation) in owned {
             let slot = &self.0.slots[partition.index()];
             if slot.generation.swap(generation.0, SeqCst) != generation.0 {
-                slot.draining.store(false, SeqCst);
+                slot.reopen();
                 granted.insert(*partition);
             }
         }
@@ -261,7 +314,7 @@ impl Ownership {
         for partition in partitions.iter() {
             let slot = &self.0.slots[partition.index()];
             slot.generation.store(0, SeqCst);
-            slot.draining.store(false, SeqCst);
+            slot.reopen();
         }
         // A view of the cluster that changes nothing is no reason to fetch.
         if !partitions.is_empty() {
@@ -297,8 +350,7 @@ impl Ownership {
         let slot = &self.0.slots[partition.index()];
         self.0.permits[partition.index()].fetch_add(1, SeqCst);
         let generation = Generation(slot.generation.load(SeqCst));
-        let permit =
-            Permit(Ticket { shared: Arc::clone(&self.0), partition, generation, is_discarded: None });
+        let permit = Permit::new(Arc::clone(&self.0), partition, generation);
         // The permit is counted before the partition is checked, so that either a drain sees the permit or
         // the permit sees the drain.
         (generation.0 != 0 && !slot.draining.load(SeqCst)).then_some(permit)
@@ -334,114 +386,6 @@ impl Shared {
         let after = (self.clock.wall(), now);
         let holds = now < until && !lease::clocks_jumped((before[0], before[1]), after, JUMP_TOLERANCE);
         holds.then_some(now)
-    }
-}
-
-/// The right to work on one record, as long as it lives.
-pub(crate) struct Permit(Ticket);
-
-impl Permit {
-    pub(crate) fn generation(&self) -> Generation {
-        self.0.generation
-    }
-
-    /// The time on the clock, if a handler call may start now: the claim is the same, the partition is not
-    /// draining, and the lease holds.
-    pub(crate) fn starts_at(&self) -> Option<Duration> {
-        self.0.is_callable().then(|| self.0.shared.trusted_now()).flatten()
-    }
-
-    /// Whether a handler call may start now.
-    pub(crate) fn may_start(&self) -> bool {
-        self.starts_at().is_some()
-    }
-
-    /// Whether work that has begun may go on: the claim is the same, draining or not, and the lease holds.
-    pub(crate) fn may_go_on(&self) -> bool {
-        self.0.is_owned() && !self.is_discarded() && self.0.shared.trusted_now().is_some()
-    }
-
-    /// Whether the claim is the same as when the permit was given, and the partition is not draining.
-    pub(crate) fn is_current(&self) -> bool {
-        self.0.is_current()
-    }
-
-    /// Whether a call may start as far as its partition and its record are concerned.
-    pub(crate) fn is_callable(&self) -> bool {
-        self.0.is_callable()
-    }
-
-    pub(crate) fn is_discarded(&self) -> bool {
-        self.0.is_discarded()
-    }
-
-    /// The flag to set when its record has been discarded.
-    pub(crate) fn discard_flag(&mut self) -> Weak<AtomicBool> {
-        Arc::downgrade(self.0.is_discarded.get_or_insert_default())
-    }
-
-    /// A ticket that answers the same question later, without the right.
-    pub(crate) fn ticket(&self) -> Ticket {
-        self.0.clone()
-    }
-}
-
-/// The claim of a permit. A ticket does not keep the partition from being handed over.
-#[derive(Clone)]
-pub(crate) struct Ticket {
-    shared: Arc<Shared>,
-    partition: Partition,
-    generation: Generation,
-    /// `None` for a record that no repair can delete.
-    is_discarded: Option<Arc<AtomicBool>>,
-}
-
-impl Ticket {
-    /// Whether a handler call may start now, as [`Permit::may_start`] does.
-    pub(crate) fn may_start(&self) -> bool {
-        self.is_callable() && self.lease_holds()
-    }
-
-    pub(crate) fn lease_holds(&self) -> bool {
-        self.shared.trusted_now().is_some()
-    }
-
-    /// Drains its partition.
-    pub(crate) fn drain(&self) {
-        if self.is_owned() {
-            Ownership(Arc::clone(&self.shared)).drain([self.partition].into_iter().collect());
-        }
-    }
-
-    /// Whether only the limit keeps calls from starting. The next check of the session lock lifts or enforces it.
-    pub(crate) fn awaits_lock_check(&self) -> bool {
-        self.shared.trusted_now().is_none() && self.shared.beating_now().is_some()
-    }
-
-    pub(crate) fn is_discarded(&self) -> bool {
-        self.is_discarded.as_ref().is_some_and(|flag| flag.load(SeqCst))
-    }
-
-    fn is_callable(&self) -> bool {
-        self.is_current() && !self.is_discarded()
-    }
-
-    fn is_owned(&self) -> bool {
-        self.shared.slots[self.partition.index()].generation.load(SeqCst) == self.generation.0
-    }
-
-    fn is_current(&self) -> bool {
-        self.is_owned() && !self.shared.slots[self.partition.index()].draining.load(SeqCst)
-    }
-}
-
-impl Drop for Permit {
-    fn drop(&mut self) {
-        let Ticket { shared, partition, .. } = &self.0;
-        let before = shared.permits[partition.index()].fetch_sub(1, SeqCst);
-        if before == 1 && shared.slots[partition.index()].draining.load(SeqCst) {
-            shared.returned.notify_one();
-        }
     }
 }
 

@@ -180,6 +180,7 @@ impl Dispatcher {
             self.discards.watch(delivery.id, permit);
         }
         let entry = registry.entry(&delivery.handler, &delivery.record_type);
+        let permit = permit.map(|permit| permit.for_handler(entry.map(|entry| entry.number)));
         self.lanes.admit(record, began, permit, entry);
     }
 }

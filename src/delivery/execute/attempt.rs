@@ -108,8 +108,10 @@ fn ran_out_suspended(result: &Result<(), HandlerError>, flight: &Flight<'_>, con
 /// partition do not wait too long.
 fn may_fall_back(flight: &Flight<'_>, lane: usize, entry: &Entry, context: &ExecContext) -> Option<Duration> {
     let took = context.clock.now().saturating_sub(flight.started());
-    let fits = lease::fallback_fits(took, entry.timeout, context.longest_hold);
     let permit = &flight.next(lane)?.permit;
+    // A call that began during a handover has only the rest of its time.
+    let held = took.max(permit.wanted_for());
+    let fits = lease::fallback_fits(held, entry.timeout, context.longest_hold);
     let may_start = if fits { permit.may_go_on() } else { flight.may_start() };
     may_start.then_some(took)
 }

@@ -7,7 +7,10 @@ use crate::{
     delivery::work::{Item, Items},
     handler::Entry,
     model::record::{Lane, RecordId},
-    rules::crashes::Care,
+    rules::{
+        crashes::Care,
+        handover::{Handlers, bit},
+    },
 };
 
 /// A lane in memory. The table writes the name and the hash, the station all other fields.
@@ -37,9 +40,10 @@ pub(super) struct LaneState {
     pub(super) refused: u32,
 }
 
-/// The size of a run, and when its first record was fetched.
+/// The handler and the size of a run, and when its first record was fetched.
 #[derive(Clone, Copy, Default)]
 pub(super) struct Taken {
+    pub(super) handler: Handlers,
     pub(super) records: usize,
     pub(super) fetched_at: Duration,
 }
@@ -107,6 +111,11 @@ impl LaneState {
         becomes
     }
 
+    /// Whether a lane that has become ready must wait after all: for a refused write, or for a handover.
+    pub(super) fn must_wait(&self) -> bool {
+        self.refused > 0 || self.queue.first().is_some_and(|item| item.permit.is_barred())
+    }
+
     /// Begins a run. Returns its records, at most `most`, all of one handler.
     pub(super) fn take(&mut self, most: usize) -> Items {
         (self.ready, self.running) = (false, true);
@@ -116,6 +125,7 @@ impl LaneState {
         let alike = |item: &&Item| Some(item.handler) == handler && item.care == Care::Usual;
         let most = 1 + self.queue.iter().take(most).skip(1).take_while(alike).count();
         self.taken = Taken {
+            handler: handler.map_or(0, bit),
             records: most,
             fetched_at: self.queue.first().map_or(Duration::ZERO, |item| item.fetched_at),
         };

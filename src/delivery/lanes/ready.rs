@@ -223,7 +223,7 @@ impl Ready {
             let Some(place) = waiting.iter().position(is_same) else { return };
             let Some(lane) = waiting.remove(place) else { return };
             let Some(state) = table.get_mut(lane) else { continue };
-            if state.refused > 0 {
+            if state.must_wait() {
                 state.ready = false;
                 continue;
             }
@@ -262,7 +262,7 @@ fn take(
 ) -> Option<(Arc<Entry>, Items)> {
     let state = table.get_mut(lane)?;
     match state.entry.clone() {
-        Some(entry) if !state.queue.is_empty() && state.refused == 0 => {
+        Some(entry) if !state.queue.is_empty() && !state.must_wait() => {
             // If the handler has a rate, each call is granted by itself.
             let run_length = if entry.rate.is_some() { 1 } else { RUN_LENGTH };
             let single = || run_length.min(longest_run(&entry).max(1));
