@@ -39,6 +39,8 @@ const TICK: Duration = Duration::from_millis(100);
 const TAIL_OVERLAP: Duration = Duration::from_millis(500);
 /// The ids that a tail lists while it is not known where the table ended then.
 const FIRST_TAIL: RecordId = 1_024;
+/// A tail that is this many ids behind, as after an import, leaves them to the sweep and starts again at the end.
+const LONGEST_TAIL: RecordId = 16 * PAGE as RecordId;
 /// The time without blocked fetches after which all that is known is dropped.
 const KEPT_FOR: Duration = Duration::from_secs(5);
 
@@ -199,17 +201,21 @@ impl Lookahead {
         let took = now - self.began;
         self.next_round = now + took.max(LEAST_PAUSE);
         found.passed.iter().for_each(|(id, lane)| self.pass_over(hash(groups, lane), *id));
-        for (pass, listing) in self.passes.iter_mut().zip(found.listings) {
+        for (kind, (pass, listing)) in self.passes.iter_mut().zip(found.listings).enumerate() {
             let Some(pass) = pass else { continue };
             pass.took += took;
             let Some(listing) = listing else { continue };
+            let is_behind = kind == TAIL && listing.highest.saturating_sub(listing.listed_to) > LONGEST_TAIL;
+            if is_behind {
+                self.ends.clear();
+            }
             if listing.is_last() {
                 self.ends.push_back((now, listing.listed_to));
             } else if self.ends.is_empty() {
                 // The newest records need not wait for the first sweep.
                 self.ends.push_back((now, listing.highest.saturating_sub(FIRST_TAIL)));
             }
-            (pass.after, pass.is_listed) = (Some(listing.listed_to), listing.is_last());
+            (pass.after, pass.is_listed) = (Some(listing.listed_to), listing.is_last() || is_behind);
             pass.rows = listing.rows.into();
         }
     }

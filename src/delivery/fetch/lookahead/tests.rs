@@ -81,6 +81,15 @@ fn the_newest_records_do_not_wait_for_the_first_sweep() {
 }
 
 #[test]
+fn the_newest_records_do_not_wait_for_a_listing_of_an_import() {
+    let mut stage = Stage::new([row(1, "hot")], &[1]);
+    stage.play(TICK / 2);
+    stage.table.extend((2..=200_000).map(|id| row(id, "hot")).chain([row(200_001, "quiet")]));
+    assert_eq!(stage.play(3 * TICK), [200_001]);
+    assert!(stage.listed < 3 * PAGE, "{} rows were listed", stage.listed);
+}
+
+#[test]
 fn a_pick_counts_only_below_the_first_record_that_it_would_pass() {
     let picked = [row(1, "a"), row(3, "a"), row(4, "b")];
     assert_eq!(in_order(&picked, &[row(2, "a")], &Groups::default()), [row(1, "a"), row(4, "b")]);
