@@ -249,6 +249,15 @@ pub enum What {
         /// The record.
         id: i64,
     },
+    /// An operator begins to delete records of one key, and tries until it has succeeded. There is one such operation at a time.
+    Deleting {
+        /// The key.
+        key: String,
+        /// Whether the whole key is erased. Otherwise its retrying and scheduled records are discarded.
+        erases: bool,
+    },
+    /// That operation has returned.
+    Deleted,
     /// A producer cancels a delayed event of another transaction, in this one. Written before the commit.
     Cancelled {
         /// The transaction.

@@ -56,6 +56,10 @@ pub struct Expect {
     pub takeover: Option<Takeover>,
     /// The longest time in nanoseconds that the head of a lane may wait for its call after the faults.
     pub head_waits: Option<u64>,
+    /// The longest time in nanoseconds from a discard to a call of its record, unless the worker has met a fault.
+    pub discard_noticed: u64,
+    /// Bounds of handovers, for a history in which no call fails and instances only leave and join.
+    pub joins: Option<Joins>,
     /// Handlers whose effects are written at the end.
     pub transactional: BTreeSet<String>,
     /// The backoff per handler. Handlers without one have no timing judged.
@@ -94,6 +98,8 @@ impl Default for Expect {
             handover: 0,
             takeover: None,
             head_waits: None,
+            discard_noticed: 0,
+            joins: None,
             transactional: BTreeSet::new(),
             backoff: BTreeMap::new(),
             bounds: BTreeMap::new(),
@@ -146,6 +152,18 @@ pub struct Takeover {
     pub bound: u64,
     /// From the last change of the members until shares are equal.
     pub settled: u64,
+}
+
+/// Bounds while instances join, in nanoseconds.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub struct Joins {
+    /// The handler with long calls.
+    pub slow: String,
+    /// From the commit of another handler's record, or from the last departure, until its call.
+    pub wait: u64,
+    /// From the last change of the members until the last release.
+    pub handover: u64,
 }
 
 /// The pauses between attempts in nanoseconds. The first is between the first and the second attempt; the

@@ -7,10 +7,12 @@
 mod calls;
 mod claims;
 mod dedup;
+mod deletions;
 mod end;
 mod faults;
 mod forgets;
 mod ids;
+mod joins;
 mod lanes;
 mod line;
 mod members;
@@ -59,6 +61,8 @@ pub struct Judge {
     names: Names,
     writers: Writers,
     dedup: Dedup,
+    deletions: deletions::Deletions,
+    changes: joins::Changes,
     records: Records,
     lanes: Lanes,
     calls: Calls,
@@ -109,6 +113,8 @@ impl Judge {
             reached: BTreeMap::new(),
             writers: Writers::default(),
             dedup: Dedup::default(),
+            deletions: Default::default(),
+            changes: Default::default(),
             records: Records::default(),
             lanes: Lanes::default(),
             calls: Calls::default(),
@@ -145,6 +151,8 @@ impl Judge {
         self.report.events += 1;
         let line = Arc::new(Numbered { position: self.report.events, event: event.clone() });
         self.forgets.trim(event.at);
+        self.judge_deletions(&line)?;
+        self.judge_joins(&line)?;
         self.judge_shares(event.at, &line)?;
         self.judge_waits(event.at, &line)?;
         self.judge_outages(&line)?;
@@ -171,6 +179,7 @@ impl Judge {
             What::CallEnded { call, ends } => self.call_ended(*call, ends, line),
             What::MetOutage { .. } => Ok(()),
             What::Settled { event } => self.judge_settled(event, line),
+            What::Deleting { .. } | What::Deleted => Ok(()),
             What::Stored { .. } => self.stored(line),
             What::Changed { .. } => self.changed(line),
             What::Claimed { .. }

@@ -18,7 +18,7 @@ mod judge;
 mod report;
 
 pub use event::{CallKind, Called, End, Event, Status, What};
-pub use expect::{Backoff, Expect, Order, Repeats, Takeover, Truth};
+pub use expect::{Backoff, Expect, Joins, Order, Repeats, Takeover, Truth};
 pub use invariant::Invariant;
 pub use journal::{Journal, OpenCall};
 pub use judge::Judge;

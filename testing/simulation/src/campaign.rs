@@ -16,9 +16,10 @@ use crate::{Plan, play};
 const ENOUGH: u64 = 500;
 /// The number of seeds between two reports of the progress.
 const PROGRESS: u64 = 10_000;
-const SOMETIMES: [&str; 61] = [
+const SOMETIMES: [&str; 64] = [
     "alias retired",
     "batch",
+    "call after a discard",
     "call of a forgotten record",
     "call of a former owner",
     "call of a stranger",
@@ -46,7 +47,9 @@ const SOMETIMES: [&str; 61] = [
     "fenced outcome refused",
     "forgotten commit",
     "handler retired",
+    "handover after a long call",
     "held",
+    "key erased",
     "hot partition",
     "late commit with a lower id",
     "order in an adopted group",

@@ -24,6 +24,10 @@ pub(crate) struct Features {
     /// Whether the second build gives the first handler another id, and the operator retires the former one.
     pub(crate) renames: bool,
     pub(crate) deadlines: bool,
+    /// Whether the operator erases keys, and discards their waiting records.
+    pub(crate) deletes: bool,
+    /// Whether it is a plan of [`joins`](crate::joins), which has no other features.
+    pub(crate) joins: bool,
     pub(crate) pauses: bool,
     /// Whether the operator retires handlers that still have records and workers.
     pub(crate) retires: bool,
@@ -58,6 +62,8 @@ pub(crate) fn with_features(mut plan: Plan, dice: &mut Rng) -> Plan {
         one_group: one_of(2) && grouped == plan.handlers.len(),
         renames: one_of(5),
         deadlines: one_of(4),
+        deletes: plan.seed.is_multiple_of(3),
+        joins: false,
         pauses: one_of(3),
         retires: one_of(5),
         // A replay does not lock keys, so the ids of its records need not follow the commits of producers.

@@ -200,6 +200,9 @@ impl<E, DB: Backend> Act<E, DB> {
         let (event, handler) = world.identify(delivery.id, delivery.event_id, &delivery.handler);
         let (call, repaired) = world.called(event, handler);
         let seed = world.seed_of(&format!("{event} {handler}"));
+        if world.has_joins() {
+            return crate::joins::fate(seed, handler, world.is_settling());
+        }
         let repaired = repaired || self.kind == CallKind::Fallback && !seed.is_multiple_of(4);
         let fate = fate(seed, call, repaired, self.timeout, self.habits.strays, world.is_resting());
         let is_slow = self.kind == CallKind::Single && world.is_slow();

@@ -1,9 +1,9 @@
-//! An operator who repairs failed records, pauses, retires and replays, and who finds out in the end whether all is done.
+//! An operator who repairs failed records, erases, pauses, retires and replays, and who finds out in the end whether all is done.
 
 use std::{sync::Arc, time::Duration};
 
 use fastrand::Rng;
-use keylane::admin::{Admin, FailedRecord, Filter, Status};
+use keylane::admin::{Admin, FailedRecord, Filter, Repair, Repairable, Stage, Status};
 use keylane_checker::What;
 use tokio::time::sleep;
 
@@ -18,6 +18,9 @@ pub(crate) async fn operate(process: Arc<Process>, admin: Admin, plan: Plan, mut
         let quiet = process.world.is_quiet() && resume_all(&admin, &plan).await;
         if !process.world.is_settling() {
             maintain(&process, &admin, &plan, &mut dice).await;
+            if plan.features.deletes {
+                delete(&process, &admin, &plan, &mut dice).await;
+            }
             if replays > 0 && dice.bool() {
                 replays -= 1;
                 replay(&admin).await;
@@ -62,6 +65,40 @@ async fn maintain(process: &Process, admin: &Admin, plan: &Plan, dice: &mut Rng)
     if plan.features.retires && any != first && admin.retire_handler(any).await.unwrap_or(false) {
         process.note(What::Saw { what: "handler retired".to_owned() });
     }
+}
+
+/// Erases a key, or discards its waiting records.
+async fn delete(process: &Process, admin: &Admin, plan: &Plan, dice: &mut Rng) {
+    let (key, erases) = (format!("key-{}", dice.usize(..plan.keys)), dice.bool());
+    process.note(What::Deleting { key: key.clone(), erases });
+    if erases {
+        while admin.erase_key(&key, false).await.is_err() {
+            // As the runbook says: the next try cannot see the claims of the records that this one has deleted.
+            sleep(if plan.is_claimed() {
+                plan.config.delivery.claim_lease
+            } else {
+                Duration::from_millis(300)
+            })
+            .await;
+        }
+        process.note(What::Saw { what: "key erased".to_owned() });
+    } else {
+        while discard_waiting(admin, &key).await.is_err() {
+            sleep(Duration::from_millis(300)).await;
+        }
+    }
+    process.note(What::Deleted);
+}
+
+async fn discard_waiting(admin: &Admin, key: &str) -> Result<(), keylane::StoreError> {
+    let mut ids = Vec::new();
+    // A delayed record is listed as pending once it is due.
+    for stage in [Stage::Retrying, Stage::Scheduled, Stage::Pending] {
+        ids.extend(
+            admin.records(stage, &Filter::all().key(key), 0, 100).await?.items.iter().map(|record| record.id),
+        );
+    }
+    admin.repair(&ids, &[Repairable::Retrying, Repairable::Scheduled], &Repair::Discard).await.map(drop)
 }
 
 /// Returns whether no handler is paused now.

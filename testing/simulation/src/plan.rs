@@ -190,6 +190,9 @@ impl Plan {
         if !plan.is_claimed() && count > 1 && dice.u8(..5) < 2 {
             plan = plan.grouped(&mut dice);
         }
+        if seed % 4 == 1 && crate::joins::suits(&plan) {
+            return crate::joins::with_joins(plan, &mut dice);
+        }
         if !plan.is_claimed() && nodes > 1 && dice.u8(..5) < 2 {
             plan = crate::takeover::with_early_takeover(plan, &mut dice);
         }
@@ -258,6 +261,14 @@ impl Plan {
         Bounds { takeover: slow(takeover), settled: slow(takeover + cluster.handover_timeout) }
     }
 
+    /// One poll interval, unless the statements take more than half of it. A real machine may stall any of them.
+    fn discard_noticed(&self) -> Duration {
+        let poll = self.config.delivery.poll_interval;
+        let statements =
+            if self.server.is_some() { self.config.database.call_timeout } else { 8 * self.latency };
+        slow(poll.max(poll / 2 + statements)) + 2 * self.turn
+    }
+
     /// The pauses before retries, without the times of polls and queues.
     fn backoff(&self, handler: &HandlerPlan) -> Backoff {
         let retry = handler.retry.as_ref().unwrap_or(&self.config.retry);
@@ -288,6 +299,8 @@ impl Plan {
             takeover: self.rests.then_some(takeover),
             head_waits: self.rests.then_some(settled),
             handover: settled,
+            discard_noticed: nanoseconds(self.discard_noticed()),
+            joins: (self.features.joins && self.server.is_none()).then(crate::joins::bounds),
             backoff: backoff.collect(),
             groups: groups.collect(),
             bounds: bounds.into(),

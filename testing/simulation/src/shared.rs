@@ -110,7 +110,9 @@ impl Shared {
 
     /// Whether producers have nothing to do now. Slow calls get events of their own.
     pub(crate) fn has_enough(&self) -> bool {
-        self.is_settling() || self.events.load(Relaxed) >= MOST_EVENTS * if self.is_slow() { 2 } else { 1 }
+        self.is_settling()
+            || self.events.load(Relaxed)
+                >= MOST_EVENTS * if self.is_slow() || self.has_joins() { 2 } else { 1 }
     }
 
     /// The seed of an actor, which does not depend on other actors.
@@ -154,6 +156,10 @@ impl Shared {
                 && of.destination.is_none_or(|to| to == destination_of(key))
         };
         self.features.outages.iter().position(is_met).filter(|_| !self.is_settling())
+    }
+
+    pub(crate) fn has_joins(&self) -> bool {
+        self.features.joins
     }
 
     pub(crate) fn names_destinations(&self) -> bool {

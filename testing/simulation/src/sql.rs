@@ -1,6 +1,7 @@
 //! Plays a plan on a real database. Triggers journal every write, and the journal is merged into the history at the end,
 //! so the checker judges the same events as on the model. The server must share this machine's clock.
 
+mod deletions;
 mod drivers;
 mod journal;
 mod merge;

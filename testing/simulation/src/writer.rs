@@ -263,7 +263,8 @@ impl<DB: Backend> Writer<DB> {
             process.note(What::Expiring { call });
         }
         if habits.takes_back && self.dice.u8(..4) == 0 {
-            let dedup_key = format!("dedup-{}", self.dice.u32(..DEDUP_KEYS));
+            // It names a record key, mostly not its own.
+            let dedup_key = format!("dedup-key-{}", self.dice.u32(..DEDUP_KEYS));
             options = options.dedup_key(&dedup_key);
             process.note(What::Keyed { call, dedup_key });
         }

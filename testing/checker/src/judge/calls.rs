@@ -54,8 +54,6 @@ pub(super) struct Calls {
     left_behind: HashSet<Name>,
     /// The time at which an instance had a lease again after a lapse. What the instance knew before is lost.
     lapses: HashMap<Name, u64>,
-    /// Records that a person discarded while they waited, each with whether its handler was called since.
-    pub(super) discarded: HashMap<i64, bool>,
 }
 
 impl Judge {
@@ -183,8 +181,7 @@ impl Judge {
         ))
     }
 
-    /// A record that has ended is not called again by its owner, except once if a person has discarded it while it
-    /// waited: the owner may have read it before.
+    /// A record that has ended is not called again by its owner, unless an operator has just deleted it.
     fn judge_finished(
         &mut self,
         called: &Called,
@@ -192,11 +189,7 @@ impl Judge {
         line: &Line,
     ) -> Result<(), Violation> {
         self.count(Invariant::Replays);
-        // A fallback belongs to its call. A transaction is repeated while it is bisected, and must leave no effect.
-        let counts = matches!(kind, CallKind::Single | CallKind::Batch);
-        if let Some(was_called) = self.calls.discarded.get_mut(&called.id)
-            && !(counts && std::mem::replace(was_called, true))
-        {
+        if self.may_call_deleted(called.id, (instance, kind), line.event.at) {
             return Ok(());
         }
         if (self.expect.ownership || self.expect.claimed)

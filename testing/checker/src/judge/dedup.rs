@@ -16,6 +16,7 @@ use crate::{Invariant, Violation, What};
 #[derive(Debug)]
 struct Holder {
     event: Uuid,
+    key: String,
     tx: u64,
     line: Line,
     /// The transaction that has cancelled the event.
@@ -61,6 +62,11 @@ impl Dedup {
             },
         };
         (noted && !free && !holder.unsure, perhaps && !freed || holder.unsure)
+    }
+
+    /// An erasure begins, which frees the dedup keys of this record key at some moment, and no others.
+    pub(super) fn erase(&mut self, key: &str) {
+        self.holders.values_mut().flatten().for_each(|holder| holder.unsure |= holder.key == key);
     }
 
     /// It is unknown which keys and cancels a new server has.
@@ -125,7 +131,14 @@ impl Judge {
             let text = format!("events {} and {event} are both scheduled under {dedup_key:?}", holder.event);
             return Err(violation(Invariant::NoGhost, text, [Some(&holder.line), Some(line)]));
         }
-        let holder = Holder { event, tx, line: Arc::clone(line), freed_by: None, unsure };
+        let key = self
+            .writers
+            .events
+            .get(&event)
+            .map(|event| self.names.text(event.key).to_owned())
+            .unwrap_or_default();
+        let unsure = unsure || self.deletions.current() == Some((&key, true));
+        let holder = Holder { event, key, tx, line: Arc::clone(line), freed_by: None, unsure };
         self.dedup.holders.entry(dedup_key).or_default().push(holder);
         Ok(())
     }

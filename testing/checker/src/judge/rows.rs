@@ -261,8 +261,8 @@ impl Judge {
         }
         if delivered {
             self.judge_outcomes(record, line)?;
-        } else if record.status == Status::Delayed && !cancelled {
-            self.calls.discarded.insert(id, false);
+        } else if !cancelled || record.person.is_some() {
+            self.deletions.note(record, line.event.at);
         }
         self.count(Invariant::AtLeastOnce);
         self.count(Invariant::Outcomes);

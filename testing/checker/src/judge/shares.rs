@@ -103,6 +103,12 @@ impl Judge {
         shares.before = None;
     }
 
+    /// An operator moves a partition, so shares are equal again only later.
+    pub(super) fn shares_interrupted(&mut self, at: u64) {
+        self.shares.changed = at;
+        self.shares_disturbed();
+    }
+
     /// A partition has another owner, or none.
     pub(super) fn share_changed(
         &mut self,

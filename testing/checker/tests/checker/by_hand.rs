@@ -303,7 +303,7 @@ fn a_discarded_record_is_called_once_at_most_and_only_if_it_was_waiting() {
         let failed = stored.then(What::Committed { tx: 1 }).begin(1, "a", 1, 1).end(1, End::Failed);
         let gone = failed.changed(1, status).then(What::Discarded { id: 1 }).changed(1, Status::Gone);
         let called = (2..2 + calls).fold(gone, |script, call| script.called(call, "a", 1, 1));
-        called.judged(rows()).err().map(|violation| violation.invariant)
+        called.judged(Expect { discard_noticed: 10, ..rows() }).err().map(|violation| violation.invariant)
     };
     assert_eq!([1, 2].map(|calls| caught(Status::Delayed, calls)), [None, Some(Invariant::Replays)]);
     assert_eq!([0, 1].map(|calls| caught(Status::Failed, calls)), [None, Some(Invariant::Replays)]);

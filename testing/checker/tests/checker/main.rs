@@ -6,6 +6,7 @@ mod by_hand;
 mod claims;
 mod cluster;
 mod command;
+mod deletions;
 mod groups;
 mod handlers;
 mod history;

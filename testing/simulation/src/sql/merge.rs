@@ -11,12 +11,14 @@ use std::{
 use keylane_checker::{Event, Status, What};
 use uuid::Uuid;
 
+use super::deletions::Deletions;
 use super::journal::{Change, Entry, Write};
 use crate::{features::first_id, node::TROUBLE};
 
 /// `lag` is the longest time between a fault and its report by a process.
 pub(super) fn merge(noted: Vec<Event>, entries: Vec<Entry>, effects: &[String], lag: Duration) -> Vec<Event> {
     let mut merger = Merger::new(&noted, &entries);
+    merger.deletions = Deletions::new(&noted, effects);
     entries.into_iter().for_each(|entry| merger.take(entry));
     Vec::from_iter(merger.settles.keys().copied()).into_iter().for_each(|session| merger.end_settle(session));
     let end = noted.last().map_or(0, |event| event.at);
@@ -37,6 +39,7 @@ struct Merger {
     /// When the commit began that schedules an event, and the one that cancels it.
     scheduled_at: HashMap<Uuid, u64>,
     cancelled_at: HashMap<Uuid, u64>,
+    deletions: Deletions,
     undone: HashSet<Uuid>,
     called: HashSet<i64>,
     deleted: HashSet<i64>,
@@ -96,6 +99,7 @@ impl Merger {
                 self.event_of.insert(id, event);
                 let at = self.scheduled_at.get(&event).copied().unwrap_or(at);
                 let (handler, status) = (first_id(&handler).to_owned(), status_of(status));
+                self.deletions.stored(id, (event, &handler), &key);
                 self.push(at, What::Stored { id, event, handler, key, partition, status });
             }
             Write::Changed(change) => self.changed(at, session, change),
@@ -131,7 +135,18 @@ impl Merger {
         let Some(event) = self.event_of.get(&id) else { return };
         let (before, status) = (status_of(change.old_status), change.status.map_or(Status::Gone, status_of));
         let changed = |by| What::Changed { id, status, attempts, by };
-        if let (Some(instance), Some(token), Some(until)) = (change.owner, change.token, change.until) {
+        let by_operator =
+            self.deletions.explain(id, before == Status::Delayed && change.old_owner.is_none(), at);
+        if before == Status::Completed {
+            self.push(at, changed(None));
+        } else if let Some(at) = by_operator.filter(|_| status == Status::Gone) {
+            self.push(at, What::Discarded { id });
+            self.push(at, changed(None));
+            if let Some((_, token)) = change.old_owner.zip(change.old_token) {
+                self.push(at, What::RecordUnclaimed { id, token });
+            }
+        } else if let (Some(instance), Some(token), Some(until)) = (change.owner, change.token, change.until)
+        {
             self.claimers.insert((id, token), instance.clone());
             self.push(at, What::RecordClaimed { id, instance: instance.clone(), token, until });
             if change.old_token != Some(token) {
