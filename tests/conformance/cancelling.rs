@@ -191,7 +191,7 @@ pub(crate) async fn a_cancelled_dedup_key_is_free_again<T: Target>(outbox: &Outb
     let mut tx = outbox.begin().await;
     for record in [&one, &other] {
         let dedup_key = record.dedup_key.as_ref().unwrap();
-        assert!(T::Db::insert_dedup_key(&mut tx, &outbox.producer, dedup_key.into()).await.unwrap());
+        assert!(T::Db::insert_dedup_key(&mut tx, &outbox.producer, dedup_key.as_str().into()).await.unwrap());
         outbox.insert(&mut tx, std::slice::from_ref(record)).await;
     }
     outbox.commit(tx).await;

@@ -83,7 +83,7 @@ pub(crate) async fn a_replay_leaves_out_what_a_fallback_has_completed<T: User>(s
             tokio::time::sleep(Duration::from_millis(10)).await;
             let (admin, running) = (outbox.admin(), outbox.start().await.unwrap());
             until_idle(&admin).await;
-            admin.discard_dead_letters(&Filter::all(), 0).await.unwrap();
+            assert_eq!(admin.discard_dead_letters(&Filter::all(), 0).await.unwrap().next, None);
             delivered += 1;
             assert_eq!(replay(&admin).await, delivered, "{mode:?}, {completed:?}");
             until_idle(&admin).await;

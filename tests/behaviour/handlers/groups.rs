@@ -179,7 +179,7 @@ pub(crate) async fn a_group_is_adopted_while_two_members_are_blocked<T: User>(st
     schedule(stage, &[placed("k", 6)]).await;
     until_count(&outbox, Status::Held, 3).await;
     repaired.store(true, SeqCst);
-    outbox.admin().retry_all(&Filter::default(), 0).await.unwrap();
+    assert_eq!(outbox.admin().retry_all(&Filter::default(), 0).await.unwrap().next, None);
     until_empty(&outbox).await;
     let done = |numbers: &[u32]| {
         Vec::from_iter(member.0.done_of("k").into_iter().filter(|one| numbers.contains(one)))
@@ -207,10 +207,10 @@ pub(crate) async fn a_member_that_is_renamed_while_its_group_is_adopted_keeps_it
     stage.schedule(&stage.outbox([]).await, &run_of("k", 3)[1..]).await;
     // The worker must see both stops. A single one would block the whole group.
     until_count(&outbox, Status::Held, 4).await;
-    outbox.admin().retry_all(&Filter::all().handler("first"), 0).await.unwrap();
+    assert_eq!(outbox.admin().retry_all(&Filter::all().handler("first"), 0).await.unwrap().next, None);
     first.until_done(3).await;
     assert!(renamed.all().is_empty(), "its first record is still blocked");
-    outbox.admin().retry_all(&Filter::all(), 0).await.unwrap();
+    assert_eq!(outbox.admin().retry_all(&Filter::all(), 0).await.unwrap().next, None);
     until_empty(&outbox).await;
     assert_eq!(renamed.done_of("k"), [1, 2, 3]);
     running.shutdown().await;
@@ -224,7 +224,7 @@ pub(crate) async fn a_worker_without_the_group_returns_all_its_held_records<T: U
     running.shutdown().await;
     let (outbox, running) = stage.run(member.independent()).await;
     repaired.store(true, SeqCst);
-    outbox.admin().retry_all(&Filter::default(), 0).await.unwrap();
+    assert_eq!(outbox.admin().retry_all(&Filter::default(), 0).await.unwrap().next, None);
     until_empty(&outbox).await;
     assert_eq!(member.0.steps(Step::Done).len(), 1_110);
     for of in 0..3 {

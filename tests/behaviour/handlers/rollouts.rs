@@ -33,7 +33,7 @@ async fn a_partition_that_returns_has_no_detached_members() {
     sleep(s(5)).await;
     let (_, leaving) = stage.run(grouped()).await;
     sleep(s(10)).await;
-    outbox.admin().retry_all(&Filter::all(), 0).await.unwrap();
+    assert_eq!(outbox.admin().retry_all(&Filter::all(), 0).await.unwrap().next, None);
     until_empty(&outbox).await;
     stage.schedule(&outbox, &events(2)).await;
     until_count(&outbox, Status::Failed, KEYS.into()).await;

@@ -41,8 +41,8 @@ pub(crate) async fn repairs_are_noticed_among_many_blocked_keys<T: User>(stage: 
     stage.schedule(&outbox, &[dealt(CROWD, 1), vec![placed("free", 1)]].concat()).await;
     until_count(&outbox, Status::Held, 1_201 + u64::from(CROWD)).await;
     let operator = stage.outbox([]).await;
-    operator.admin().discard_all(&Filter::all().key("long"), 0).await.unwrap();
-    operator.admin().retry_all(&Filter::all().key("short"), 0).await.unwrap();
+    assert_eq!(operator.admin().discard_all(&Filter::all().key("long"), 0).await.unwrap().next, None);
+    assert_eq!(operator.admin().retry_all(&Filter::all().key("short"), 0).await.unwrap().next, None);
     ledger.until_done(1_199 + 3 + 1).await;
     running.shutdown().await;
     assert_eq!(ledger.done_of("long"), Vec::from_iter(2..=1_200));
