@@ -6,9 +6,10 @@ use std::{
     time::Duration,
 };
 
-use keylane_sql::{Kind, Migrations, Placement, Schema, Tables, Value};
+use keylane_sql::{Kind, Lent, Migrations, Placement, Schema, Tables, Value};
 
 use crate::{
+    connections::Connections,
     database::{LockDatabase, Wake},
     error::LockError,
     guard::LockGuard,
@@ -114,9 +115,13 @@ impl<DB: LockDatabase> LockClientBuilder<DB> {
     fn made(self, tables: &Tables) -> LockClient<DB> {
         let waiters = Arc::default();
         let direct = self.signal_pool.as_ref().unwrap_or(&self.pool);
+        let sql = Statements::render::<DB>(tables);
         let shared = Shared {
+            connections: Connections::new(&self.pool, 1, self.lease, &sql.probe),
+            // A renewal that has timed out may still occupy one of the two.
+            renewals: Connections::new(&self.pool, 2, self.lease, &sql.probe),
             wake: DB::Wake::new(direct, &self.pool, Arc::clone(&waiters)),
-            sql: Statements::render::<DB>(tables),
+            sql,
             schema: Schema::new::<DB>(Templates::of::<DB>().migration, tables, SCHEMA_NUMBER),
             client: uuid::Uuid::now_v7().simple().to_string(),
             name: self.name.chars().take(100).collect(),
@@ -214,7 +219,14 @@ impl<DB: LockDatabase> LockClient<DB> {
         let mut purged = 0;
         loop {
             let values = vec![Value::millis(unused_for), Value::Int(STEP as i64)];
-            let step = self.shared.run("purge", &self.shared.sql.purge, values).await?;
+            let Shared { pool, sql, named, .. } = &*self.shared;
+            // A purge may wait for a transaction, so it must not occupy the spare connection.
+            let step = self.shared.limited("purge", async {
+                let mut lent = Lent::from(pool, *named).await?;
+                let done = DB::execute(lent.conn(), &sql.purge, values, *named).await;
+                lent.finish(done).await
+            });
+            let step = step.await?.rows;
             purged += step;
             if step < STEP {
                 return Ok(purged);

@@ -9,6 +9,7 @@ use crate::{
     database::LockDatabase,
     error::LockError,
     place::{Place, task_error},
+    shared::persist,
 };
 
 /// A lock that is held until it is released or lost. The client renews it in the background.
@@ -111,7 +112,7 @@ impl<DB: LockDatabase> Hold<DB> {
         if *entries == 0 {
             return Ok(None);
         }
-        self.count(*entries + 1).await?;
+        persist(|| self.count(*entries + 1)).await?;
         *entries += 1;
         Ok(Some(LockGuard(Some(Arc::clone(self)))))
     }

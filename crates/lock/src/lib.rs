@@ -35,12 +35,14 @@
 
 mod client;
 mod clock;
+mod connections;
 mod database;
 mod error;
 mod guard;
 mod place;
 mod renewal;
 mod request;
+mod row_wait;
 mod rules;
 mod shared;
 mod signals;

@@ -12,8 +12,8 @@ use crate::{
     clock,
     database::{LockDatabase, Wake},
     error::LockError,
-    rules::{self, Standing},
-    shared::{Shared, again, chance},
+    rules::{self, Attempt, Standing},
+    shared::{Shared, again, chance, persist},
     signals::Waiter,
     ticket::NewTicket,
     trust::Trust,
@@ -31,12 +31,13 @@ pub(crate) struct Place<DB: LockDatabase> {
 
 impl<DB: LockDatabase> Place<DB> {
     /// Queues a ticket, in a task of its own: if the caller is dropped meanwhile, the task still ends, and the
-    /// place is dropped after it.
+    /// place is dropped after it. A request that must not wait fails with [`LockError::Held`] behind a transaction.
     pub(crate) async fn enter(
         shared: &Arc<Shared<DB>>,
         resource: &str,
         owner: &str,
         deadline: Instant,
+        waits: bool,
     ) -> Result<Self, LockError> {
         let new = NewTicket {
             resource: resource.to_owned(),
@@ -45,7 +46,7 @@ impl<DB: LockDatabase> Place<DB> {
             owner: owner.to_owned(),
             lease: shared.lease,
         };
-        let entered = tokio::spawn(Arc::clone(shared).enter(new, deadline)).await;
+        let entered = tokio::spawn(Arc::clone(shared).enter(new, deadline, waits)).await;
         entered.unwrap_or_else(|error| Err(LockError::of::<DB>("queue")(task_error(error))))
     }
 
@@ -65,7 +66,7 @@ impl<DB: LockDatabase> Place<DB> {
         }
         if self.trust.needs_renewal() {
             let own = [(self.ticket.clone(), Arc::clone(&self.trust))];
-            again(|| self.shared.renew(&own)).await?;
+            persist(|| self.shared.renew(&own, None)).await?;
         }
         Ok(self.trust.hold())
     }
@@ -94,22 +95,33 @@ impl<DB: LockDatabase> Drop for Place<DB> {
 }
 
 impl<DB: LockDatabase> Shared<DB> {
-    async fn enter(self: Arc<Self>, new: NewTicket, deadline: Instant) -> Result<Place<DB>, LockError> {
+    async fn enter(
+        self: Arc<Self>,
+        new: NewTicket,
+        deadline: Instant,
+        waits: bool,
+    ) -> Result<Place<DB>, LockError> {
         let sent_at = clock::now();
         self.wake.open(&new.ticket).await;
-        let mut failed = 0;
+        let (mut failed, mut may_be_queued) = (0, false);
         let token = loop {
-            let error = match self.queue(&new).await {
+            let left = waits.then(|| deadline.saturating_duration_since(Instant::now()));
+            let error = match self.queue(&new, Attempt { left, is_first: failed == 0 }).await {
                 Ok(token) => break token,
                 Err(error) => error,
             };
+            let is_held = matches!(error, LockError::Held { .. });
             // The ticket may be in the queue although the answer was lost.
-            if let Ok(Some(token)) = again(|| self.find(&new.ticket)).await {
+            may_be_queued |= !is_held;
+            if may_be_queued && let Ok(Some(token)) = again(|| self.find(&new.ticket)).await {
                 break token;
             }
-            if !error.is_retryable() || Instant::now() >= deadline {
+            if !error.is_retryable() || (is_held && !waits) || Instant::now() >= deadline {
                 let trust = Arc::new(Trust::since(sent_at, self.lease));
-                drop(Arc::clone(&self).leave(new.ticket, trust).await);
+                match may_be_queued {
+                    true => drop(Arc::clone(&self).leave(new.ticket, trust).await),
+                    false => DB::Wake::close(&self.wake, &new.ticket).await,
+                }
                 return Err(error);
             }
             failed += 1;
@@ -146,9 +158,9 @@ impl<DB: LockDatabase> Shared<DB> {
         standing: impl Fn(Vec<rules::Ahead>) -> Standing,
     ) -> Result<Standing, LockError> {
         loop {
-            match standing(again(|| self.read_queue(resource, token)).await?) {
+            match standing(persist(|| self.read_queue(resource, token)).await?) {
                 Standing::Behind(ahead) if ahead.left.is_zero() => {
-                    again(|| self.evict(resource, &ahead)).await?;
+                    persist(|| self.evict(resource, &ahead)).await?;
                 }
                 found => return Ok(found),
             }
@@ -170,13 +182,18 @@ impl<DB: LockDatabase> Shared<DB> {
                 Standing::First => return Ok(true),
                 Standing::Behind(ahead) => ahead,
             };
-            waiter.wait_for(&ahead.ticket);
-            // The database rounds to milliseconds, so the wait is one longer.
-            let longest = ahead.left + Duration::from_millis(1);
-            match ahead.client == self.client {
-                true => waiter.notified(longest).await,
-                false => self.wake.wait(waiter, &ahead.ticket, longest).await,
-            }
+            self.wait_behind(&ahead, waiter).await;
+        }
+    }
+
+    /// Returns when the ticket may have gone or expired.
+    pub(crate) async fn wait_behind(&self, ahead: &rules::Ahead, waiter: &Waiter) {
+        waiter.wait_for(&ahead.ticket);
+        // The database rounds to milliseconds, so the wait is one longer.
+        let longest = ahead.left + Duration::from_millis(1);
+        match ahead.client == self.client {
+            true => waiter.notified(longest).await,
+            false => self.wake.wait(waiter, &ahead.ticket, longest).await,
         }
     }
 }
@@ -225,7 +242,7 @@ pub(crate) mod tests {
     async fn a_renewal_counts_from_its_question_however_late_the_answer_is() {
         let (locks, file) = client("late").await;
         let deadline = Instant::now() + Duration::from_secs(10);
-        let place = Place::enter(&locks.shared, "one", "owner", deadline).await.unwrap();
+        let place = Place::enter(&locks.shared, "one", "owner", deadline, true).await.unwrap();
         let lease = Duration::from_secs(4);
         let trust = Arc::new(Trust::since(Duration::ZERO, lease));
         let own = [(place.ticket.clone(), Arc::clone(&trust))];
@@ -234,7 +251,7 @@ pub(crate) mod tests {
             sleep(lease / 2).await;
             writer.commit().await.unwrap();
         };
-        let (renewed, ()) = tokio::join!(locks.shared.renew(&own), late);
+        let (renewed, ()) = tokio::join!(locks.shared.renew(&own, None), late);
         renewed.unwrap();
         assert!(trust.needs_renewal(), "half of the lease elapsed while waiting for the response");
         assert!(trust.hold());
@@ -253,8 +270,9 @@ pub(crate) mod tests {
             owner: "owner".to_owned(),
             lease: Duration::from_secs(30),
         };
-        let token = shared.queue(&new).await.unwrap();
-        let place = Arc::clone(shared).enter(new, Instant::now() + Duration::from_secs(10)).await.unwrap();
+        let token = shared.queue(&new, Attempt { left: None, is_first: true }).await.unwrap();
+        let place =
+            Arc::clone(shared).enter(new, Instant::now() + Duration::from_secs(10), true).await.unwrap();
         assert_eq!(place.token, token);
         assert_eq!(locks.queue("one").await.unwrap().len(), 1);
         assert!(place.wait().await.unwrap() && place.leave().await.unwrap());

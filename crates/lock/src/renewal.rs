@@ -8,15 +8,20 @@ use std::{
     time::Duration,
 };
 
-use keylane_sql::{Kind, Lent, Value};
-use tokio::{sync::oneshot, task::AbortHandle};
+use keylane_sql::{Kind, Value};
+use tokio::{
+    sync::oneshot,
+    task::AbortHandle,
+    time::{sleep, timeout},
+};
 
 use crate::{
     clock,
+    connections::Source,
     database::{LockDatabase, Wake},
     error::LockError,
     rules,
-    shared::{Shared, again},
+    shared::{Shared, chance},
     trust::Trust,
 };
 
@@ -66,10 +71,14 @@ impl<DB: LockDatabase> Shared<DB> {
     }
 
     /// Renews tickets of this client, and tells each trust the result.
-    pub(crate) async fn renew(&self, tickets: &[(String, Arc<Trust>)]) -> Result<(), LockError> {
+    pub(crate) async fn renew(
+        &self,
+        tickets: &[(String, Arc<Trust>)],
+        source: Option<Source>,
+    ) -> Result<(), LockError> {
         let sent_at = clock::now();
         let names: Vec<String> = tickets.iter().map(|(ticket, _)| ticket.clone()).collect();
-        let living = self.limited("renew", self.extend(names)).await?;
+        let living = self.limited("renew", self.extend(names, source)).await?;
         for (ticket, trust) in tickets {
             if living.contains(ticket) {
                 trust.renewed(sent_at);
@@ -83,38 +92,63 @@ impl<DB: LockDatabase> Shared<DB> {
 
     /// Returns the tickets that were extended. They are read on the connection that has written, because another
     /// one may lead to a former primary that lags behind.
-    async fn extend(&self, mut names: Vec<String>) -> Result<HashSet<String>, sqlx::Error> {
-        let mut lent = Lent::<DB>::from(&self.pool, self.named).await?;
-        let values = vec![Value::millis(self.lease), Value::Texts(names.clone())];
-        if DB::execute(lent.conn(), &self.sql.renew, values, self.named).await?.rows != names.len() as u64 {
+    async fn extend(
+        &self,
+        names: Vec<String>,
+        source: Option<Source>,
+    ) -> Result<HashSet<String>, sqlx::Error> {
+        let (mut lent, _) = self.renewals.acquire(source).await?;
+        let living = async {
+            let values = vec![Value::millis(self.lease), Value::Texts(names.clone())];
+            if DB::execute(lent.conn(), &self.sql.renew, values, self.named).await?.rows == names.len() as u64
+            {
+                return Ok(names.into_iter().collect());
+            }
             let values = vec![Value::Texts(names)];
             let living = DB::query(lent.conn(), &self.sql.living, values, &[Kind::Text], self.named).await?;
-            names = living.into_iter().map(|mut row| row.take_text(0)).collect();
+            Ok(living.into_iter().map(|mut row| row.take_text(0)).collect())
+        };
+        let living = living.await;
+        lent.finish(living).await
+    }
+
+    /// Renews all tickets, and retries after any error until their leases end. Returns when the last attempt began.
+    async fn renew_all(&self, limit: Duration) -> Duration {
+        let mut failed = 0;
+        loop {
+            let (began, tickets) = (clock::now(), self.tickets.all());
+            // After an outage or a switchover, each idle connection of the pool may fail or hang once.
+            let source = (failed % 2 == 1).then_some(Source::Spare);
+            let mut result = Ok(());
+            for tickets in tickets.chunks(STEP) {
+                let renewed = timeout(limit, self.renew(tickets, source)).await;
+                result = result.and(renewed.unwrap_or(Err(LockError::NoAnswer { call: "renew", limit })));
+            }
+            let Err(error) = result else { return began };
+            if failed == 0 {
+                tracing::warn!(target: "keylane_lock", %error, "locks were not renewed; retrying");
+            }
+            if self.pool.is_closed() || tickets.iter().all(|(_, trust)| trust.has_ended()) {
+                return began;
+            }
+            failed += 1;
+            sleep(rules::backoff(failed, chance())).await;
         }
-        lent.commit().await?;
-        Ok(names.into_iter().collect())
     }
 }
 
-/// Renews all tickets while there are any. A renewal that fails is tried again at the next interval.
+/// Renews all tickets while there are any.
 async fn keep<DB: LockDatabase>(shared: Weak<Shared<DB>>) {
+    let Some(every) = shared.upgrade().map(|shared| rules::renewal_interval(shared.lease)) else { return };
+    let mut due = clock::now() + every;
     loop {
-        let Some(every) = shared.upgrade().map(|shared| rules::renewal_interval(shared.lease)) else {
-            return;
-        };
-        pause(every).await;
+        pause(due.saturating_sub(clock::now())).await;
         let Some(shared) = shared.upgrade() else { return };
+        due = shared.renew_all(every).await + every;
         let tickets = shared.tickets.all();
-        for tickets in tickets.chunks(STEP) {
-            // After a switchover, each pooled connection to the former primary fails once.
-            match tokio::time::timeout(every, again(|| shared.renew(tickets))).await {
-                Ok(Ok(())) => {}
-                Ok(Err(error)) => tracing::warn!(target: "keylane_lock", %error, "locks were not renewed"),
-                Err(_) => tracing::warn!(target: "keylane_lock", "locks were not renewed within {every:?}"),
-            }
-        }
         let names: Vec<&str> = tickets.iter().map(|(ticket, _)| ticket.as_str()).collect();
-        DB::Wake::keep(&shared.wake, &names).await;
+        // Wake-ups are optional, and must not cost the lease.
+        let _ = timeout(every, DB::Wake::keep(&shared.wake, &names)).await;
         let mut tracked = shared.tickets.tracked();
         if tracked.trusts.is_empty() {
             tracked.task = None;
@@ -136,6 +170,6 @@ async fn pause(every: Duration) {
     };
     match thread::Builder::new().name("keylane-lock".to_owned()).stack_size(STACK_BYTES).spawn(waits) {
         Ok(_) => drop(ended.await),
-        Err(_) => tokio::time::sleep(every).await,
+        Err(_) => sleep(every).await,
     }
 }

@@ -72,7 +72,8 @@ impl<'a, DB: LockDatabase> LockRequest<'a, DB> {
         self.taken(true).await?.ok_or_else(|| self.timed_out())
     }
 
-    /// Locks if nobody holds the resource and nobody waits for it; `None` otherwise.
+    /// Locks if nobody holds the resource and nobody waits for it; `None` otherwise. On SQLite, any transaction that
+    /// keeps the write lock for a second counts as a holder.
     ///
     /// # Errors
     /// As [`lock`](Self::lock); the timeout is for the answers of the database.
@@ -155,7 +156,10 @@ async fn take<DB: LockDatabase>(
     waits: bool,
 ) -> Result<Option<LockGuard<DB>>, LockError> {
     loop {
-        let place = Place::enter(shared, resource, owner, deadline).await?;
+        let place = match Place::enter(shared, resource, owner, deadline, waits).await {
+            Err(LockError::Held { .. }) if !waits => return Ok(None),
+            entered => entered?,
+        };
         if !waits && !place.is_first().await? {
             place.leave().await?;
             return Ok(None);

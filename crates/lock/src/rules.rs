@@ -9,6 +9,30 @@ pub(crate) const SQLITE_POLL_INTERVAL: Duration = Duration::from_millis(10);
 /// The longest pause between two tries of a statement that may succeed later.
 const LONGEST_BACKOFF: Duration = Duration::from_millis(250);
 
+/// How long `try_lock` waits for a resource's row, which other requests lock for one statement.
+const TRY_ROW_WAIT: Duration = Duration::from_millis(100);
+/// How long a request may block the spare connection, which releases need too.
+const SPARE_ROW_WAIT: Duration = Duration::from_millis(10);
+
+/// One attempt to queue a ticket.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Attempt {
+    /// The time until the request times out; `None` if it must not wait.
+    pub(crate) left: Option<Duration>,
+    pub(crate) is_first: bool,
+}
+
+/// How long the server lets an attempt wait for the resource's row. A limit costs round trips, so a first attempt with
+/// ample time has none. Later ones end within the lease, or each would leave another connection blocked.
+pub(crate) fn row_wait(attempt: Attempt, is_on_spare: bool, lease: Duration) -> Option<Duration> {
+    match attempt.left {
+        _ if is_on_spare => Some(SPARE_ROW_WAIT),
+        None => Some(TRY_ROW_WAIT),
+        Some(left) if attempt.is_first && left > lease / 2 => None,
+        Some(left) => Some(left.min(lease / 2)),
+    }
+}
+
 /// A ticket in the queue of a resource.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Ahead {
@@ -130,6 +154,16 @@ mod tests {
     fn a_ticket_that_was_not_renewed_for_long_is_renewed_before_its_holder_begins() {
         assert!(!needs_renewal(s(100), s(127), s(30)));
         assert!(needs_renewal(s(113), s(127), s(30)) && needs_renewal(s(200), s(127), s(30)));
+    }
+
+    #[test]
+    fn the_wait_for_a_row_ends_with_the_request_and_spares_the_shared_connection() {
+        let wait = |left, is_first, is_on_spare| row_wait(Attempt { left, is_first }, is_on_spare, s(30));
+        assert_eq!(wait(Some(s(29)), true, false), None);
+        assert_eq!(wait(Some(s(2)), true, false), Some(s(2)));
+        assert_eq!(wait(Some(s(600)), false, false), Some(s(15)));
+        assert_eq!(wait(None, true, false), Some(TRY_ROW_WAIT));
+        assert_eq!(wait(Some(s(29)), true, true), Some(SPARE_ROW_WAIT));
     }
 
     #[test]

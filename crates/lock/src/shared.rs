@@ -1,17 +1,19 @@
-//! The calls of the database. Each uses a connection of the pool and has a time limit.
+//! The calls of the database. Each borrows a connection and has a time limit.
 
 use std::{sync::Arc, time::Duration};
 
-use keylane_sql::{Kind, Lent, Row, Schema, Value};
+use keylane_sql::{Kind, Row, Schema, Value};
 use tokio::time::{sleep, timeout};
 
 use crate::{
+    connections::{Connections, Source},
     database::LockDatabase,
     error::LockError,
     renewal::Tickets,
-    rules::{self, Ahead},
+    row_wait,
+    rules::{self, Ahead, Attempt},
     signals::Waiters,
-    statements::Statements,
+    statements::{LimitedDraw, Statements},
     ticket::{self, NewTicket},
 };
 
@@ -21,6 +23,9 @@ const TRIES: u32 = 10;
 /// What all clones of a client share.
 pub(crate) struct Shared<DB: LockDatabase> {
     pub(crate) pool: sqlx::Pool<DB>,
+    pub(crate) connections: Connections<DB>,
+    /// Separate, so that no number of requests delays a renewal.
+    pub(crate) renewals: Connections<DB>,
     pub(crate) sql: Statements,
     pub(crate) schema: Schema,
     /// Distinguishes the tickets of this client from those of others.
@@ -31,7 +36,7 @@ pub(crate) struct Shared<DB: LockDatabase> {
     /// Whether statements may have names on the server.
     pub(crate) named: bool,
     /// The statement that draws a token in a transaction of the caller, once the server is known.
-    pub(crate) draw_in: std::sync::OnceLock<String>,
+    pub(crate) draw_in: std::sync::OnceLock<LimitedDraw>,
     pub(crate) waiters: Arc<Waiters>,
     pub(crate) wake: DB::Wake,
     pub(crate) tickets: Tickets,
@@ -54,14 +59,21 @@ pub(crate) fn tickets(rows: Vec<Row>) -> Vec<Ahead> {
 pub(crate) const READ_QUEUE: &[Kind] = &[Kind::Int, Kind::Text, Kind::Text, Kind::Int];
 
 impl<DB: LockDatabase> Shared<DB> {
-    pub(crate) async fn queue(&self, new: &NewTicket) -> Result<i64, LockError> {
+    /// Fails with [`LockError::Held`] if the resource's row stayed locked.
+    pub(crate) async fn queue(&self, new: &NewTicket, attempt: Attempt) -> Result<i64, LockError> {
         let queued = async {
-            let mut lent = Lent::<DB>::from(&self.pool, self.named).await?;
-            let token = ticket::queue::<DB>(lent.conn(), &self.sql, new, self.named).await?;
-            lent.commit().await?;
-            Ok(token)
+            // Only a pooled connection may wait in the row's queue, which keeps the order of arrival.
+            let (mut lent, source) =
+                self.connections.acquire((!attempt.is_first).then_some(Source::Pool)).await?;
+            let limit = rules::row_wait(attempt, source == Source::Spare, self.lease);
+            let restore = row_wait::limit::<DB>(lent.conn(), limit).await?;
+            let token = ticket::queue::<DB>(lent.conn(), &self.sql, new, limit, self.named).await;
+            match restore.finish(lent, token).await {
+                Err(error) if row_wait::has_expired::<DB>(&error) => Ok(None),
+                token => token.map(Some),
+            }
         };
-        self.limited("queue", queued).await
+        self.limited("queue", queued).await?.ok_or_else(|| LockError::Held { resource: new.resource.clone() })
     }
 
     /// The two highest tickets of a resource up to a token.
@@ -90,10 +102,9 @@ impl<DB: LockDatabase> Shared<DB> {
         values: Vec<Value>,
     ) -> Result<u64, LockError> {
         let done = async {
-            let mut lent = Lent::<DB>::from(&self.pool, self.named).await?;
-            let done = DB::execute(lent.conn(), sql, values, self.named).await?;
-            lent.commit().await?;
-            Ok(done.rows)
+            let (mut lent, _) = self.connections.acquire(None).await?;
+            let done = DB::execute(lent.conn(), sql, values, self.named).await;
+            Ok(lent.finish(done).await?.rows)
         };
         self.limited(call, done).await
     }
@@ -106,10 +117,9 @@ impl<DB: LockDatabase> Shared<DB> {
         kinds: &'static [Kind],
     ) -> Result<Vec<Row>, LockError> {
         let read = async {
-            let mut lent = Lent::<DB>::from(&self.pool, self.named).await?;
-            let rows = DB::query(lent.conn(), sql, values, kinds, self.named).await?;
-            lent.commit().await?;
-            Ok(rows)
+            let (mut lent, _) = self.connections.acquire(None).await?;
+            let rows = DB::query(lent.conn(), sql, values, kinds, self.named).await;
+            lent.finish(rows).await
         };
         self.limited(call, read).await
     }
@@ -126,15 +136,30 @@ impl<DB: LockDatabase> Shared<DB> {
     }
 }
 
-/// Repeats a call while a repetition may succeed.
-pub(crate) async fn again<T, F>(mut call: impl FnMut() -> F) -> Result<T, LockError>
+/// Repeats a call a few times, while a repetition may succeed.
+pub(crate) async fn again<T, F>(call: impl FnMut() -> F) -> Result<T, LockError>
+where
+    F: Future<Output = Result<T, LockError>>,
+{
+    retry(TRIES, call).await
+}
+
+/// Repeats a call while a repetition may succeed. The caller's timeout ends it.
+pub(crate) async fn persist<T, F>(call: impl FnMut() -> F) -> Result<T, LockError>
+where
+    F: Future<Output = Result<T, LockError>>,
+{
+    retry(u32::MAX, call).await
+}
+
+async fn retry<T, F>(retries: u32, mut call: impl FnMut() -> F) -> Result<T, LockError>
 where
     F: Future<Output = Result<T, LockError>>,
 {
     let mut failed = 0;
     loop {
         match call().await {
-            Err(error) if error.is_retryable() && failed < TRIES => {
+            Err(error) if error.is_retryable() && failed < retries => {
                 failed += 1;
                 sleep(rules::backoff(failed, chance())).await;
             }

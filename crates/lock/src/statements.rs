@@ -1,5 +1,7 @@
 //! The statements, as data: one text for all databases where a fragment is all that differs.
 
+use std::time::Duration;
+
 use keylane_sql::{SqlDatabase, Tables};
 
 use crate::templates::Templates;
@@ -7,31 +9,44 @@ use crate::templates::Templates;
 /// Tokens grow in the order of the commits, because the row stays locked until the commit. Tokens never fall behind
 /// the clock: if the row of a resource was purged, or lost in a failover, its next token is above the old ones.
 macro_rules! draw_upsert {
-    ($greatest:literal) => {
+    ($greatest:literal, $row:literal) => {
         concat!(
-            "INSERT INTO {lock}resource AS r (resource, last_token, used_at) VALUES ($1, {micros}, {now}) \
-             ON CONFLICT (resource) DO UPDATE SET last_token = ",
+            "INSERT INTO {lock}resource AS r (resource, last_token, used_at) ",
+            $row,
+            " ON CONFLICT (resource) DO UPDATE SET last_token = ",
             $greatest,
             "(r.last_token + 1, {micros}), used_at = {now} RETURNING last_token"
         )
     };
 }
 
-pub(crate) const DRAW_POSTGRES: &str = draw_upsert!("greatest");
-pub(crate) const DRAW_SQLITE: &str = draw_upsert!("max");
+pub(crate) const DRAW_POSTGRES: &str = draw_upsert!("greatest", "VALUES ($1, {micros}, {now})");
+pub(crate) const DRAW_SQLITE: &str = draw_upsert!("max", "VALUES ($1, {micros}, {now})");
 
 /// `LAST_INSERT_ID` brings the token back in the answer.
 pub(crate) const DRAW_MYSQL: &str = "\
     INSERT INTO {lock}resource (resource, last_token, used_at) VALUES ($1, LAST_INSERT_ID({micros}), {now}) \
     ON DUPLICATE KEY UPDATE last_token = LAST_INSERT_ID(GREATEST(last_token + 1, {micros})), used_at = {now}";
 
-/// Draws and queues in one statement.
+/// Draws and queues in one statement. Unless it is empty, `$6` limits the wait for the row.
 pub(crate) const QUEUE_POSTGRES: &str = concat!(
     "WITH drawn AS (",
-    draw_upsert!("greatest"),
+    draw_upsert!(
+        "greatest",
+        "SELECT $1, {micros}, {now} \
+         FROM set_config('lock_timeout', coalesce(nullif($6, ''), current_setting('lock_timeout')), true)"
+    ),
     ") INSERT INTO {lock}ticket (resource, token, ticket, client, owner, entries, queued_at, expires_at) \
      SELECT $1, last_token, $2, $3, $4, 1, {now}, {later:$5} FROM drawn RETURNING token"
 );
+
+/// Lowers the transaction's `statement_timeout`, since `lock_timeout` would start anew behind each holder. Returns the
+/// old value, and whether the transaction will see what holders write while it waits.
+pub(crate) const LIMIT_POSTGRES: &str = "\
+    SELECT own, (current_setting('transaction_isolation') IN ('read committed', 'read uncommitted'))::int::int8, \
+      set_config('statement_timeout', least(nullif(extract(epoch FROM own::interval) * 1000, 0)::int8, $1)::text, true) \
+    FROM current_setting('statement_timeout') own";
+pub(crate) const RESTORE_POSTGRES: &str = "SELECT set_config('statement_timeout', $1, true)";
 
 pub(crate) const QUEUE: &str = "\
     INSERT INTO {lock}ticket (resource, token, ticket, client, owner, entries, queued_at, expires_at) \
@@ -47,6 +62,8 @@ pub(crate) const LEAVE: &str = "DELETE FROM {lock}ticket WHERE ticket = $1";
 /// The two highest tickets up to a token.
 const READ_QUEUE: &str = "SELECT token, ticket, client, {int:{left:expires_at}} FROM {lock}ticket \
     WHERE resource = $1 AND token <= $2 ORDER BY token DESC LIMIT 2";
+const RESOURCE: &str = "SELECT 1 FROM {lock}resource WHERE resource = $1";
+const PROBE: &str = "SELECT 1 FROM {lock}resource LIMIT 1";
 const FIND: &str = "SELECT token FROM {lock}ticket WHERE ticket = $1";
 const EVICT: &str = "DELETE FROM {lock}ticket WHERE resource = $1 AND token = $2 AND expires_at < {now}";
 const RENEW: &str = "UPDATE {lock}ticket SET expires_at = {later:$1} WHERE ticket {in:$2}";
@@ -71,6 +88,16 @@ pub(crate) struct Statements {
     pub(crate) count_entries: String,
     pub(crate) places: String,
     pub(crate) purge: String,
+    pub(crate) resource: String,
+    pub(crate) lock_nowait: String,
+    pub(crate) probe: String,
+}
+
+/// A draw in the caller's transaction that MySQL or MariaDB ends after a time limit.
+pub(crate) struct LimitedDraw {
+    /// Locks the row first, where only a `SELECT` can have a limit.
+    pub(crate) lock: Option<String>,
+    pub(crate) draw: String,
 }
 
 impl Statements {
@@ -89,7 +116,25 @@ impl Statements {
             count_entries: text(COUNT_ENTRIES),
             places: text(PLACES),
             purge: text(templates.purge),
+            resource: text(RESOURCE),
+            lock_nowait: text(RESOURCE) + " FOR UPDATE NOWAIT",
+            probe: text(PROBE),
         }
+    }
+
+    /// With `innodb_snapshot_isolation`, MariaDB would refuse to write a row that the previous holder has changed
+    /// since the caller's snapshot.
+    pub(crate) fn draw_on_mariadb(&self, limit: Duration, checks_snapshots: bool) -> LimitedDraw {
+        let (seconds, draw) = (limit.as_secs_f64(), &self.draw);
+        let unchecked = if checks_snapshots { ", innodb_snapshot_isolation = OFF" } else { "" };
+        let draw = format!("SET STATEMENT max_statement_time = {seconds:.3}{unchecked} FOR {draw}");
+        LimitedDraw { lock: None, draw }
+    }
+
+    pub(crate) fn draw_on_mysql(&self, limit: Duration) -> LimitedDraw {
+        let hinted = format!("SELECT /*+ MAX_EXECUTION_TIME({}) */", limit.as_millis());
+        let lock = self.resource.replacen("SELECT", &hinted, 1) + " FOR UPDATE";
+        LimitedDraw { lock: Some(lock), draw: self.draw.clone() }
     }
 }
 

@@ -6,17 +6,6 @@ use crate::statements::{
     DRAW_MYSQL, DRAW_POSTGRES, DRAW_SQLITE, LEAVE, LEAVE_POSTGRES, QUEUE, QUEUE_POSTGRES,
 };
 
-/// Whether a transaction that has drawn a token can wait for holders.
-#[derive(Debug)]
-pub(crate) enum Waits {
-    Always,
-    /// This statement reads whether the transaction can wait, as a number. A snapshot from before must not hide what
-    /// the holders write meanwhile.
-    If(&'static str),
-    /// The database has one writer, so no holder could release meanwhile.
-    Never,
-}
-
 /// The templates of one family of databases.
 #[derive(Debug)]
 pub(crate) struct Templates {
@@ -27,8 +16,6 @@ pub(crate) struct Templates {
     /// Deletes a ticket, and tells its waiters.
     pub(crate) leave: &'static str,
     pub(crate) purge: &'static str,
-    /// Whether a transaction can wait for earlier requests.
-    pub(crate) waits: Waits,
     pub(crate) migration: &'static str,
 }
 
@@ -45,9 +32,6 @@ const POSTGRES: Templates = Templates {
     purge: "DELETE FROM {lock}resource r USING (SELECT resource FROM {lock}resource u \
         WHERE used_at < {ago:$1} AND NOT EXISTS (SELECT FROM {lock}ticket t WHERE t.resource = u.resource) \
         LIMIT $2 FOR UPDATE SKIP LOCKED) old WHERE r.resource = old.resource",
-    waits: Waits::If(
-        "SELECT (current_setting('transaction_isolation') IN ('read committed', 'read uncommitted'))::int::int8",
-    ),
     migration: include_str!("../migrations/0001_postgres.sql"),
 };
 
@@ -57,7 +41,6 @@ const MYSQL: Templates = Templates {
     leave: LEAVE,
     purge: "DELETE FROM {lock}resource WHERE used_at < {ago:$1} \
         AND NOT EXISTS (SELECT 1 FROM {lock}ticket t WHERE t.resource = {lock}resource.resource) LIMIT $2",
-    waits: Waits::Always,
     migration: include_str!("../migrations/0001_mysql.sql"),
 };
 
@@ -68,6 +51,5 @@ const SQLITE: Templates = Templates {
     purge: "DELETE FROM {lock}resource WHERE resource IN (SELECT resource FROM {lock}resource u \
         WHERE used_at < {ago:$1} AND NOT EXISTS (SELECT 1 FROM {lock}ticket t WHERE t.resource = u.resource) \
         LIMIT $2)",
-    waits: Waits::Never,
     migration: include_str!("../migrations/0001_sqlite.sql"),
 };

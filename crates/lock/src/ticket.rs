@@ -5,7 +5,7 @@ use std::time::Duration;
 use keylane_sql::TransactionManager;
 use keylane_sql::{Family, Kind, SqlDatabase, Value};
 
-use crate::statements::Statements;
+use crate::{row_wait, statements::Statements};
 
 /// The columns of a new ticket.
 #[derive(Clone, Debug)]
@@ -35,10 +35,12 @@ pub(crate) async fn draw<DB: SqlDatabase>(
 }
 
 /// Draws a token and queues the ticket with it, in a transaction or in one statement. Returns the token.
+/// `limit` is that of the wait for the row.
 pub(crate) async fn queue<DB: SqlDatabase>(
     conn: &mut DB::Connection,
     sql: &Statements,
     new: &NewTicket,
+    limit: Option<Duration>,
     named: bool,
 ) -> Result<i64, sqlx::Error> {
     let resource = Value::Exact(new.resource.clone());
@@ -49,10 +51,12 @@ pub(crate) async fn queue<DB: SqlDatabase>(
         Value::millis(new.lease),
     ];
     if DB::DIALECT.family == Family::Postgres {
-        return token::<DB>(conn, &sql.queue, [resource].into_iter().chain(rest).collect(), named).await;
+        // Zero would turn the limit off.
+        let limit = Value::Text(limit.map(|limit| limit.as_millis().max(1).to_string()).unwrap_or_default());
+        let values = [resource].into_iter().chain(rest).chain([limit]).collect();
+        return token::<DB>(conn, &sql.queue, values, named).await;
     }
-    let begin = sqlx::SqlSafeStr::into_sql_str(DB::DIALECT.begin);
-    DB::TransactionManager::begin(conn, Some(begin)).await?;
+    row_wait::begin::<DB>(conn, sql, &new.resource, limit).await?;
     let token = draw::<DB>(conn, &sql.draw, &new.resource, named).await?;
     let values = [resource, Value::Int(token)].into_iter().chain(rest).collect();
     DB::execute(conn, &sql.queue, values, named).await?;

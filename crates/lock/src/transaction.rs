@@ -1,5 +1,9 @@
 //! A lock that lasts until the caller's own transaction ends.
 
+mod mysql;
+
+use std::time::Duration;
+
 use keylane_sql::{Family, Kind, Value};
 use sqlx::Connection;
 use tokio::time::{Instant, timeout_at};
@@ -10,10 +14,17 @@ use crate::{
     error::LockError,
     request::{LONGEST_RESOURCE, check},
     rules::{Standing, standing_without_ticket},
-    shared::{READ_QUEUE, tickets},
-    templates::{Templates, Waits},
+    shared::{READ_QUEUE, persist, tickets},
+    statements::{LIMIT_POSTGRES, RESTORE_POSTGRES},
     ticket,
 };
+
+/// A statement needs some time even if the resource is free.
+const SHORTEST_LIMIT: Duration = Duration::from_millis(100);
+/// Servers count their limits in 31 bits of milliseconds.
+const LONGEST_LIMIT: Duration = Duration::from_millis(i32::MAX as u64);
+/// How long after the timeout the server may take to end the statement, before the call abandons it.
+const GRACE: Duration = Duration::from_secs(1);
 
 impl<DB: LockDatabase> LockClient<DB> {
     /// Locks a resource until the end of the caller's transaction, which sqlx has begun. Returns the fencing token.
@@ -36,7 +47,7 @@ impl<DB: LockDatabase> LockClient<DB> {
     ///
     /// # Errors
     /// Roll the transaction back after any of them. [`LockError::NoTransaction`]; [`LockError::TimedOut`] if earlier
-    /// requests hold the lock for longer than the timeout of the client; [`LockError::Held`] on SQLite, and on
+    /// requests or transactions hold the lock beyond the client's timeout; [`LockError::Held`] on SQLite, and on
     /// PostgreSQL under REPEATABLE READ and SERIALIZABLE; [`LockError::Database`], such as a conflict under these, or
     /// a row that stayed locked for too long.
     ///
@@ -47,69 +58,90 @@ impl<DB: LockDatabase> LockClient<DB> {
         if !conn.is_in_transaction() {
             return Err(LockError::NoTransaction);
         }
-        let shared = &self.shared;
-        let draw = self.draw_statement(conn).await?;
-        let token = ticket::draw::<DB>(conn, draw, resource, shared.named).await;
-        let token = token.map_err(LockError::of::<DB>("draw"))?;
-        if !self.can_wait(conn).await? {
-            return self.first_or_held(conn, resource, token).await;
-        }
-        let waiter = shared.waiters.open();
-        let waited = shared.wait(resource, token, &waiter, standing_without_ticket);
-        match timeout_at(Instant::now() + self.timeout, waited).await {
-            Ok(waited) => waited.map(|_| token),
-            Err(_) => Err(LockError::TimedOut { resource: resource.to_owned(), waited: self.timeout }),
+        let limit = self.timeout.clamp(SHORTEST_LIMIT, LONGEST_LIMIT);
+        let deadline = Instant::now() + limit;
+        match timeout_at(deadline + GRACE, self.take_in(conn, resource, limit, deadline)).await {
+            Ok(Ok(Some(token))) => Ok(token),
+            Ok(Err(error)) if !error.is_retryable() || Instant::now() < deadline => Err(error),
+            _ => Err(LockError::TimedOut { resource: resource.to_owned(), waited: self.timeout }),
         }
     }
 
-    /// With `innodb_snapshot_isolation`, MariaDB refuses to write a row that the previous holder has changed since
-    /// the caller's snapshot. This one statement turns the check off, if the server has it.
-    async fn draw_statement(&self, conn: &mut DB::Connection) -> Result<&str, LockError> {
+    /// Draws a token and waits for earlier tickets. `None` after the deadline.
+    async fn take_in(
+        &self,
+        conn: &mut DB::Connection,
+        resource: &str,
+        limit: Duration,
+        deadline: Instant,
+    ) -> Result<Option<i64>, LockError> {
         let shared = &self.shared;
-        if DB::DIALECT.family == Family::MySql && shared.draw_in.get().is_none() {
-            let found =
-                DB::query(conn, "SHOW VARIABLES LIKE 'innodb_snapshot_isolation'", Vec::new(), &[], true);
-            let prefix = match found.await.map_err(LockError::of::<DB>("isolation"))?.is_empty() {
-                true => "",
-                false => "SET STATEMENT innodb_snapshot_isolation = OFF FOR ",
-            };
-            shared.draw_in.get_or_init(|| format!("{prefix}{}", shared.sql.draw));
-        }
-        Ok(shared.draw_in.get().unwrap_or(&shared.sql.draw))
-    }
-
-    async fn can_wait(&self, conn: &mut DB::Connection) -> Result<bool, LockError> {
-        let sql = match Templates::of::<DB>().waits {
-            Waits::Always => return Ok(true),
-            Waits::Never => return Ok(false),
-            Waits::If(sql) => sql,
+        let drawn = match DB::DIALECT.family {
+            Family::Postgres => self.draw_on_postgres(conn, resource, limit).await,
+            // With one writer, no holder could release while this transaction waits.
+            Family::Sqlite => {
+                ticket::draw::<DB>(conn, &shared.sql.draw, resource, true).await.map(|token| (token, false))
+            }
+            Family::MySql => {
+                let Some(token) = mysql::draw(shared, conn, resource, limit).await? else { return Ok(None) };
+                // On another connection: the caller's would read an old snapshot, or fix a new one too early.
+                let waiter = shared.waiters.open();
+                let waited = shared.wait(resource, token, &waiter, standing_without_ticket);
+                return Ok(timeout_at(deadline, waited).await.ok().transpose()?.map(|_| token));
+            }
         };
-        let rows = DB::query(conn, sql, Vec::new(), &[Kind::Int], self.shared.named).await;
-        Ok(rows.map_err(LockError::of::<DB>("isolation"))?.iter().any(|row| row.int(0) == Some(1)))
+        let (token, can_wait) = drawn.map_err(LockError::of::<DB>("draw"))?;
+        self.until_first(conn, resource, token, can_wait.then_some(deadline)).await
     }
 
-    /// Reads the queue with the snapshot of the transaction: if no holder is in it, nobody has written under the lock
-    /// since it was taken.
-    async fn first_or_held(
+    /// Returns the token, and whether the transaction can wait for holders.
+    async fn draw_on_postgres(
+        &self,
+        conn: &mut DB::Connection,
+        resource: &str,
+        limit: Duration,
+    ) -> Result<(i64, bool), sqlx::Error> {
+        let named = self.shared.named;
+        let rows =
+            DB::query(conn, LIMIT_POSTGRES, vec![Value::millis(limit)], &[Kind::Text, Kind::Int], named);
+        let mut before = rows.await?.pop().ok_or(sqlx::Error::RowNotFound)?;
+        let token = ticket::draw::<DB>(conn, &self.shared.sql.draw, resource, named).await?;
+        DB::execute(conn, RESTORE_POSTGRES, vec![Value::Text(before.take_text(0))], named).await?;
+        Ok((token, before.int(1) == Some(1)))
+    }
+
+    /// Reads the queue in the caller's transaction: if no holder is in its snapshot, nobody has written under the lock
+    /// since that was taken. A transaction without a deadline cannot wait.
+    async fn until_first(
         &self,
         conn: &mut DB::Connection,
         resource: &str,
         token: i64,
-    ) -> Result<i64, LockError> {
-        let sql = &self.shared.sql;
-        let key = Value::Exact(resource.to_owned());
+        deadline: Option<Instant>,
+    ) -> Result<Option<i64>, LockError> {
+        let (shared, waiter) = (&self.shared, self.shared.waiters.open());
+        let values = |token| vec![Value::Exact(resource.to_owned()), Value::Int(token)];
         loop {
-            let values = vec![key.clone(), Value::Int(token)];
-            let highest = DB::query(conn, &sql.read_queue, values, READ_QUEUE, self.shared.named).await;
+            waiter.read_begins();
+            let highest =
+                DB::query(conn, &shared.sql.read_queue, values(token), READ_QUEUE, shared.named).await;
             let highest = tickets(highest.map_err(LockError::of::<DB>("read queue"))?);
-            let ahead = match standing_without_ticket(highest) {
-                Standing::Behind(ahead) if ahead.left.is_zero() => ahead,
-                Standing::Behind(_) => return Err(LockError::Held { resource: resource.to_owned() }),
-                Standing::First | Standing::Gone => return Ok(token),
-            };
-            let values = vec![key.clone(), Value::Int(ahead.token)];
-            let evicted = DB::execute(conn, &sql.evict, values, self.shared.named).await;
-            evicted.map_err(LockError::of::<DB>("evict"))?;
+            let Standing::Behind(ahead) = standing_without_ticket(highest) else { return Ok(Some(token)) };
+            match (deadline, ahead.left.is_zero()) {
+                (None, false) => return Err(LockError::Held { resource: resource.to_owned() }),
+                (None, true) => {
+                    let evicted =
+                        DB::execute(conn, &shared.sql.evict, values(ahead.token), shared.named).await;
+                    evicted.map_err(LockError::of::<DB>("evict"))?;
+                }
+                // Outside the transaction, whose row lock would block all renewals of the ticket's client.
+                (Some(_), true) => persist(|| shared.evict(resource, &ahead)).await?,
+                (Some(deadline), false) => {
+                    if timeout_at(deadline, shared.wait_behind(&ahead, &waiter)).await.is_err() {
+                        return Ok(None);
+                    }
+                }
+            }
         }
     }
 }

@@ -45,6 +45,11 @@ impl Trust {
         rules::needs_renewal(clock::now(), self.state().until, self.lease)
     }
 
+    pub(crate) fn has_ended(&self) -> bool {
+        let state = self.state();
+        state.is_lost || clock::now() >= state.until
+    }
+
     /// The ticket is the first of its queue. `false` if the trust in it has ended.
     pub(crate) fn hold(&self) -> bool {
         let mut state = self.state();

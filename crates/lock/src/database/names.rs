@@ -115,6 +115,8 @@ impl Names {
         // The options change with a new primary or a new password.
         self.waiting.set_connect_options((*self.direct.connect_options()).clone());
         let mut session = Lent::<MySql>::from(&self.waiting, true).await?;
+        // The server ends a wait for a name when its socket closes.
+        session.disconnect_on_drop();
         let got = sqlx::query_scalar("SELECT CASE GET_LOCK(?, ?) WHEN 1 THEN RELEASE_LOCK(?) END")
             .bind(name(ticket))
             .bind(LONGEST_WAIT_SECONDS)

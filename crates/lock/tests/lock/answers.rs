@@ -16,7 +16,7 @@ use crate::{
 const RESOURCE: &str = "lost-and-found";
 
 /// A database that is reached over a network.
-trait Remote: Target {
+pub(crate) trait Remote: Target {
     /// What the message has that queues a ticket for good. Of a prepared statement it has the parameters only.
     const QUEUES: &str;
     /// Reads the first 15 digits of a ticket.

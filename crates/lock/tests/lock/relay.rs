@@ -25,6 +25,7 @@ struct State {
     /// The answer to what has this text will be lost.
     loses: Mutex<Option<String>>,
     has_lost: AtomicBool,
+    is_frozen: AtomicBool,
     is_away: watch::Sender<bool>,
 }
 
@@ -70,7 +71,13 @@ impl Relay {
         self.state.is_away.send_replace(true);
     }
 
+    /// A connection that sends anything before the relay comes back stays open and never responds again.
+    pub(crate) fn freeze(&self) {
+        self.state.is_frozen.store(true, SeqCst);
+    }
+
     pub(crate) fn come_back(&self) {
+        self.state.is_frozen.store(false, SeqCst);
         self.state.is_away.send_replace(false);
     }
 }
@@ -92,6 +99,7 @@ async fn pass(state: Arc<State>, mut client: TcpStream, server: u16) {
         tokio::select! {
             () = async { drop(away.wait_for(|is_away| *is_away).await) } => return,
             read = client.read(&mut question) => match read {
+                Ok(1..) if state.is_frozen.load(SeqCst) => std::future::pending().await,
                 Ok(length @ 1..) => {
                     let question = &question[..length];
                     state.sent.lock().unwrap()[number].extend(question);
