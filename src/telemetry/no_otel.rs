@@ -1,5 +1,6 @@
 //! Stands in for `otel` without that feature, and compiles to nothing.
 
+use futures::future::BoxFuture;
 use tracing::Span;
 
 use crate::model::record::{Headers, Record};
@@ -13,5 +14,14 @@ pub(super) fn link<'a>(_: &Span, _: impl Iterator<Item = (Option<&'a str>, Optio
 pub(super) fn describe(_: &Span, _: &[&Record]) {}
 
 pub(super) fn fail(_: &Span, _: &str) {}
+
+pub(super) fn within<'a, T>(
+    _: &Span,
+    _: Option<&str>,
+    _: Option<&str>,
+    call: BoxFuture<'a, T>,
+) -> BoxFuture<'a, T> {
+    call
+}
 
 pub(super) fn inject(_: &mut Headers) {}

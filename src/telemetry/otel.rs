@@ -2,8 +2,10 @@
 
 use std::collections::HashMap;
 
+use futures::future::BoxFuture;
 use opentelemetry::{
     Context,
+    context::FutureExt,
     propagation::TextMapPropagator,
     trace::{Status, TraceContextExt},
 };
@@ -64,10 +66,26 @@ pub(super) fn fail(span: &Span, error_type: &str) {
     span.set_status(Status::error(""));
 }
 
-/// Writes the context of the current span, if it has one.
+/// Keeps the spans of a call in the record's trace if the exporter filters out the span around it.
+pub(super) fn within<'a, T: 'a>(
+    span: &Span,
+    traceparent: Option<&str>,
+    tracestate: Option<&str>,
+    call: BoxFuture<'a, T>,
+) -> BoxFuture<'a, T> {
+    match extract(traceparent.filter(|_| !span.context().has_active_span()), tracestate) {
+        Some(context) => Box::pin(call.with_context(context)),
+        None => call,
+    }
+}
+
+/// Writes the context of the innermost exported span, if there is one.
 pub(super) fn inject(headers: &mut Headers) {
+    // A span that the exporter filters out has no context, but its nearest exported ancestor has activated one.
+    let context =
+        Some(Span::current().context()).filter(Context::has_active_span).unwrap_or_else(Context::current);
     let mut carrier = HashMap::new();
-    TraceContextPropagator::new().inject_context(&Span::current().context(), &mut carrier);
+    TraceContextPropagator::new().inject_context(&context, &mut carrier);
     headers.extend(carrier.into_iter().filter(|(_, value)| !value.is_empty()));
 }
 

@@ -1,7 +1,7 @@
 //! The span around a handler call, and the trace that events scheduled from it inherit.
 
 use futures::future::BoxFuture;
-use tracing::{Instrument, Span};
+use tracing::{Instrument, Level, Span};
 
 use super::otel;
 use crate::model::record::{Headers, Record, TRACE_ID_HEADER};
@@ -54,7 +54,8 @@ pub(crate) fn traced<'a, T: CallResult + 'a>(
     let headers = headers.filter_map(|(name, value)| Some((name.to_owned(), value?.to_owned()))).collect();
     otel::describe(&span, records);
     let unfinished = Unfinished(otel::KIND.map(|_| span.clone()));
-    let call = span.in_scope(call).instrument(span);
+    let parent = trace[1].filter(|_| is_one_trace);
+    let call = otel::within(&span, parent, trace[2], span.in_scope(call)).instrument(span);
     Box::pin(INHERITED.scope(headers, async move {
         let result = call.await;
         if let Some((span, error_type)) = unfinished.finish().zip(result.error_type()) {
@@ -88,15 +89,22 @@ fn trace_of(record: &Record) -> [Option<&str>; 3] {
 }
 
 fn span(record: &Record, records: usize) -> Span {
-    let delivery = &record.delivery;
-    tracing::info_span!(
-        target: "keylane",
-        "handle",
-        handler = delivery.handler.as_str(),
-        event_id = %delivery.event_id,
-        trace_id = trace_id(record),
-        attempt = delivery.attempt,
-        records = (records > 1).then_some(records),
-        otel.kind = otel::KIND,
-    )
+    let (delivery, trace_id) = (&record.delivery, trace_id(record));
+    macro_rules! span_at {
+        ($level:expr) => {
+            tracing::span!(
+                target: "keylane",
+                $level,
+                "handle",
+                handler = delivery.handler.as_str(),
+                event_id = %delivery.event_id,
+                trace_id,
+                attempt = delivery.attempt,
+                records = (records > 1).then_some(records),
+                otel.kind = otel::KIND,
+            )
+        };
+    }
+    // No level filter may pass a line without its trace id. Untraced records cost a quiet log nothing.
+    if trace_id.is_some() { span_at!(Level::ERROR) } else { span_at!(Level::INFO) }
 }

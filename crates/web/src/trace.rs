@@ -1,6 +1,8 @@
 //! The trace of a request: taken from its headers or made, and known to all code that runs in its task.
 
 mod layer;
+#[cfg_attr(not(feature = "otel"), path = "trace/no_otel.rs")]
+mod otel;
 mod parent;
 
 use std::{collections::BTreeMap, fmt, sync::Arc};
@@ -30,7 +32,16 @@ impl Trace {
     /// The trace of a request: the id of `X-Trace-Id`, else that of a W3C `traceparent`, else a new one. A value that
     /// is not valid counts as absent.
     pub fn of(headers: &HeaderMap) -> Self {
-        let parent = Parent::of(headers);
+        Self::under(Parent::of(headers), headers)
+    }
+
+    /// Starts the span of a request. If it is exported, it replaces the caller as the parent of what follows.
+    fn start(span: &tracing::Span, headers: &HeaderMap) -> Self {
+        let caller = Parent::of(headers);
+        Self::under(otel::start(span, caller.as_ref()).or(caller), headers)
+    }
+
+    fn under(parent: Option<Parent>, headers: &HeaderMap) -> Self {
         let given = single(headers, "x-trace-id").filter(|id| is_valid(id));
         let id = match (given, &parent) {
             (Some(given), _) => Arc::from(given),
@@ -58,13 +69,17 @@ impl Trace {
 
     /// Runs a future with this as the current trace.
     pub async fn scope<F: Future>(self, work: F) -> F::Output {
+        let work = otel::within(self.parent.as_deref(), work);
         CURRENT.scope(self, work).await
     }
 
     /// The headers of the trace for an event or a call: `trace_id`, and `traceparent` and `tracestate` as they came.
+    /// With the feature `otel`, the last two name the innermost exported span of this trace.
     pub fn headers(&self) -> BTreeMap<String, String> {
         let mut headers = BTreeMap::from([("trace_id".to_owned(), self.id.to_string())]);
         if let Some(parent) = &self.parent {
+            let current = otel::current().filter(|current| current.trace_id() == parent.trace_id());
+            let parent = current.as_ref().unwrap_or(parent);
             headers.insert("traceparent".to_owned(), parent.text().to_owned());
             headers.extend(parent.state().map(|state| ("tracestate".to_owned(), state.to_owned())));
         }

@@ -1,4 +1,4 @@
-//! One W3C trace from `schedule` through a handler and the broker to a consumer, as an OTLP receiver sees it.
+//! One W3C trace from a request through a handler and the broker to a consumer, as an OTLP receiver sees it.
 
 use std::{
     io::{Read, Write},
@@ -14,6 +14,7 @@ use keylane::{
 };
 use keylane_consumer::Consumer;
 use keylane_kafka::{KafkaConfig, KafkaSink, Route};
+use keylane_web::TraceIdLayer;
 use opentelemetry::trace::TracerProvider;
 use opentelemetry_http::{HttpClient, HttpError};
 use opentelemetry_otlp::{SpanExporter, WithExportConfig, WithHttpConfig};
@@ -24,6 +25,7 @@ use opentelemetry_proto::tonic::{
 };
 use opentelemetry_sdk::trace::SdkTracerProvider;
 use prost::Message;
+use tower::{Layer, ServiceExt, service_fn};
 use tracing::Instrument;
 use tracing_subscriber::layer::SubscriberExt;
 
@@ -33,6 +35,8 @@ use crate::{
     log::Log,
     stage::{Told, config, take},
 };
+
+const CALLER: &str = "00-11111111111111111111111111111111-2222222222222222-01";
 
 /// The exporter has a thread without a runtime.
 #[derive(Debug)]
@@ -73,7 +77,12 @@ async fn schedule(outbox: &Outbox<Memory>, options: ScheduleOptions) {
 }
 
 async fn outbox(handler: Registration) -> Outbox<Memory> {
-    Outbox::builder(MemoryPool::new()).handler(handler).build().await.unwrap()
+    Outbox::builder(MemoryPool::new())
+        .default_headers(keylane_web::event_headers)
+        .handler(handler)
+        .build()
+        .await
+        .unwrap()
 }
 
 /// Fails once, and then schedules another event.
@@ -91,7 +100,7 @@ impl GenericHandler for Forward {
 }
 
 /// Sends one event all the way. Returns the consumer, which is still running.
-async fn journey(options: ScheduleOptions) -> keylane_consumer::Running {
+async fn journey(options: ScheduleOptions, server: tracing::Span) -> keylane_consumer::Running {
     let topic = broker::topic_of(1).await;
     let sink = KafkaSink::new(KafkaConfig::new(broker::address())).unwrap();
     let second = outbox(sink.route(Route::to(&topic)).registration("kafka")).await;
@@ -101,7 +110,15 @@ async fn journey(options: ScheduleOptions) -> keylane_consumer::Running {
     let (handler, mut seen) = Told::new(async |_| Ok(()));
     let consumer = Consumer::builder(config(&broker::unused_name())).topic(topic.as_str(), handler);
     let consumer = consumer.dead_letters(broker::topic_of(1).await).start().unwrap();
-    schedule(&first, options).instrument(tracing::info_span!("request")).await;
+    let service = TraceIdLayer::new().layer(service_fn(move |_| {
+        let (first, options) = (first.clone(), options.clone());
+        async move {
+            schedule(&first, options).await;
+            http::Response::builder().body(())
+        }
+    }));
+    let request = http::Request::builder().header("traceparent", CALLER).body(()).unwrap();
+    service.oneshot(request).instrument(server).await.unwrap();
     take(&mut seen, 1).await;
     for running in workers {
         running.shutdown().await;
@@ -112,13 +129,20 @@ async fn journey(options: ScheduleOptions) -> keylane_consumer::Running {
 #[tokio::test]
 #[cfg_attr(not(feature = "server-tests"), ignore = "needs a server")]
 async fn one_trace_reaches_the_collector() {
+    assert_one_tree(tracing::Span::none, "").await;
+    assert_one_tree(|| tracing::info_span!("server"), " < server").await;
+}
+
+async fn assert_one_tree(server: fn() -> tracing::Span, root: &str) {
     let _shared = BROKER.read().await;
     let (provider, spans) = receiver().await;
     let layer = tracing_opentelemetry::layer().with_tracer(provider.tracer("test"));
     // With a single subscriber, a callsite that another test reaches first would be cached as disabled.
     let _second = tracing::Dispatch::new(tracing_subscriber::registry());
     let _guard = tracing::subscriber::set_default(tracing_subscriber::registry().with(layer));
-    journey(ScheduleOptions::new()).await.shutdown().await;
+    let server = server();
+    keylane::telemetry::set_parent(&server, Some(CALLER), None);
+    journey(ScheduleOptions::new(), server).await.shutdown().await;
     tokio::task::spawn_blocking(move || provider.shutdown()).await.unwrap().unwrap();
 
     let spans = Vec::from_iter(spans.try_iter());
@@ -128,7 +152,7 @@ async fn one_trace_reaches_the_collector() {
     let path = |span| {
         Vec::from_iter(std::iter::successors(Some(span), parent).map(|span| span.name.as_str())).join(" < ")
     };
-    let mut paths = Vec::from_iter(spans.iter().map(path));
+    let mut paths = Vec::from_iter(spans.iter().filter(|span| span.name != "server").map(path));
     paths.sort();
     let expected = [
         "consume < handle < request",
@@ -137,7 +161,10 @@ async fn one_trace_reaches_the_collector() {
         "handle < request",
         "request",
     ];
-    assert_eq!(paths, expected);
+    assert_eq!(paths, expected.map(|path| format!("{path}{root}")));
+    for top in spans.iter().filter(|span| parent(span).is_none()) {
+        assert_eq!((&top.trace_id[..], &top.parent_span_id[..]), (&[0x11; 16][..], &[0x22; 8][..]));
+    }
     let consumed = spans.iter().find(|span| span.name == "consume").unwrap();
     assert_eq!((consumed.kind(), attribute(consumed, "messaging.system")), (SpanKind::Consumer, "kafka"));
 }
@@ -200,7 +227,7 @@ async fn logs_carry_the_trace_and_metrics_the_lag_and_cost() {
     let (log, _guard) = Log::begin();
     let recorder = metrics_exporter_prometheus::PrometheusBuilder::new().build_recorder();
     let _recording = metrics::set_default_local_recorder(&recorder);
-    let consumer = journey(ScheduleOptions::new().trace_id("4bf9")).await;
+    let consumer = journey(ScheduleOptions::new().trace_id("4bf9"), tracing::Span::none()).await;
     let (inside, retry) = (log.lines_with("forwarding").concat(), log.lines_with("warehouse busy").concat());
     for field in [r#"handler="forward""#, "event_id=", r#"trace_id="4bf9""#, "attempt=2"] {
         assert!(inside.contains(field), "{field}: {inside}");

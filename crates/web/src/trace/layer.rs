@@ -5,13 +5,16 @@ use std::task::{Context, Poll};
 use http::{HeaderValue, Request, Response};
 use tower_layer::Layer;
 use tower_service::Service;
-use tracing::Instrument;
+use tracing::{Instrument, field::Empty};
 
 use super::{TRACE_ID_HEADER, Trace};
 use crate::service::{Answering, exchange};
 
 /// Gives each request a [`Trace`]: in its extensions, as the current trace of its task, in the field `trace_id` of a
-/// log span named `request`, and in the header `X-Trace-Id` of the response. It belongs outermost.
+/// log span named `request`, and in the header `X-Trace-Id` of the response. It belongs outside the other guards.
+///
+/// With the feature `otel`, the span continues the caller's `traceparent`, below the service's own server span if that
+/// is in the same trace. A new trace id is then the exported one.
 #[derive(Clone, Copy, Debug, Default)]
 #[non_exhaustive]
 pub struct TraceIdLayer;
@@ -52,18 +55,21 @@ where
     }
 
     fn call(&mut self, mut request: Request<A>) -> Self::Future {
-        let trace = Trace::of(request.headers());
-        let span = tracing::info_span!(target: "keylane_web", "request", trace_id = trace.id());
-        request.extensions_mut().insert(trace.clone());
         let mut inner = exchange(&mut self.inner);
-        let id = HeaderValue::from_str(trace.id());
-        let answer = async move {
-            let mut response = inner.call(request).await?;
+        // The span is created in the future, because an outer layer may enter its own span only there.
+        Box::pin(async move {
+            // At the highest level, so that no level filter passes a line without its trace id.
+            let span =
+                tracing::error_span!(target: "keylane_web", "request", trace_id = Empty, otel.kind = Empty);
+            let trace = Trace::start(&span, request.headers());
+            span.record("trace_id", trace.id());
+            request.extensions_mut().insert(trace.clone());
+            let id = HeaderValue::from_str(trace.id());
+            let mut response = trace.scope(async move { inner.call(request).await }).instrument(span).await?;
             if let Ok(id) = id {
                 response.headers_mut().insert(TRACE_ID_HEADER, id);
             }
             Ok(response)
-        };
-        Box::pin(trace.scope(answer.instrument(span)))
+        })
     }
 }
