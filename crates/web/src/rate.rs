@@ -41,6 +41,16 @@ impl Limit {
         Self::per(requests, Duration::from_secs(60))
     }
 
+    /// This many requests per hour, and as many at once.
+    pub const fn per_hour(requests: u32) -> Self {
+        Self::per(requests, Duration::from_secs(3_600))
+    }
+
+    /// This many requests per 24 hours, and as many at once.
+    pub const fn per_day(requests: u32) -> Self {
+        Self::per(requests, Duration::from_secs(86_400))
+    }
+
     const fn per(requests: u32, period: Duration) -> Self {
         Self { rate: requests as f64 / period.as_micros() as f64, capacity: requests }
     }

@@ -1,11 +1,12 @@
 //! The layer that limits the rate of requests.
 
 use std::{
+    cmp::Reverse,
     fmt,
     net::IpAddr,
     sync::{
         Arc,
-        atomic::{AtomicU64, Ordering::Relaxed},
+        atomic::{AtomicBool, AtomicU64, Ordering::Relaxed},
     },
     task::{Context, Poll},
     time::Duration,
@@ -48,7 +49,7 @@ type SubjectOf = Box<dyn Fn(&Parts) -> Option<String> + Send + Sync>;
 /// Limits the rate of requests by token buckets: one bucket for all, or one per user or address.
 ///
 /// A response has `RateLimit-Limit`, `RateLimit-Remaining` and `RateLimit-Reset`; a refused one also `Retry-After`,
-/// the status 429 and the code `A0500`.
+/// the status 429 and the code `A0500`. Of stacked limits, the one with the fewest remaining requests is reported.
 #[derive(Clone)]
 pub struct RateLimitLayer {
     limiter: Arc<Limiter>,
@@ -102,13 +103,24 @@ impl RateLimitBuilder {
 
     /// A bucket for each address; of IPv6 for each network of 64 bits. `peer` is the address of the connection, such
     /// as `parts.extensions.get::<ConnectInfo<SocketAddr>>()` of axum. Behind trusted proxies it is that of their
-    /// client.
+    /// client. Requests without an address share one bucket, and the first of them logs a warning.
     pub fn by_address(
         self,
         proxies: TrustedProxies,
         peer: impl Fn(&Parts) -> Option<IpAddr> + Send + Sync + 'static,
     ) -> Self {
-        self.by(move |parts| Some(address::subject(proxies.client(peer(parts)?, &parts.headers))))
+        let (name, has_warned) = (self.name.clone(), AtomicBool::new(false));
+        self.by(move |parts| {
+            let peer = peer(parts);
+            if peer.is_none() && !has_warned.swap(true, Relaxed) {
+                tracing::warn!(
+                    target: "keylane_web", limit = name,
+                    "a request has no client address, so all such requests share one bucket: with axum, serve \
+                     `app.into_make_service_with_connect_info::<SocketAddr>()`"
+                );
+            }
+            Some(address::subject(proxies.client(peer?, &parts.headers)))
+        })
     }
 
     /// The behaviour while the store does not answer; [`WhenAway::Local`] by default.
@@ -259,7 +271,7 @@ impl Away {
 }
 
 fn too_many(limit: Limit, taken: Option<Taken>) -> Refusal {
-    let wait = taken.map_or(1, |taken| seconds(taken.until_next(limit))).max(1);
+    let wait = taken.map_or(1, |taken| reset(limit, taken));
     let message = format!("too many requests: try again in {wait} s");
     let refusal = Refusal::new(StatusCode::TOO_MANY_REQUESTS, code::TOO_MANY_REQUESTS, message);
     let mut headers = HeaderMap::new();
@@ -270,16 +282,31 @@ fn too_many(limit: Limit, taken: Option<Taken>) -> Refusal {
         .header(header::RETRY_AFTER, wait.into())
 }
 
-/// Writes the rate-limit headers, unless a limit further inside has written them.
+/// Writes the rate-limit headers, unless a limit further inside has refused the request or is closer to doing so.
 fn show(headers: &mut HeaderMap, limit: Limit, taken: Option<Taken>) {
     const NAMES: [HeaderName; 3] = [
         HeaderName::from_static("ratelimit-limit"),
         HeaderName::from_static("ratelimit-remaining"),
         HeaderName::from_static("ratelimit-reset"),
     ];
-    let Some(taken) = taken.filter(|_| !headers.contains_key(&NAMES[0])) else { return };
-    let values = [limit.capacity().into(), taken.remaining(), seconds(taken.until_full(limit))];
-    headers.extend(NAMES.into_iter().zip(values.map(HeaderValue::from)));
+    let Some(taken) = taken else { return };
+    let (remaining, reset) = (taken.remaining(), reset(limit, taken));
+    let inner = |name| headers.get(name)?.to_str().ok()?.parse::<u64>().ok();
+    if let [_, Some(left), until] = NAMES.map(inner) {
+        let has_refused = left == 0 && headers.contains_key(header::RETRY_AFTER);
+        if has_refused || (left, Reverse(until)) <= (remaining, Reverse(Some(reset))) {
+            return;
+        }
+    }
+    let values = [limit.capacity().into(), remaining, reset];
+    for (name, value) in NAMES.into_iter().zip(values) {
+        headers.insert(name, value.into());
+    }
+}
+
+/// Seconds until the bucket is full or, after a refusal, until the next request is allowed.
+fn reset(limit: Limit, taken: Taken) -> u64 {
+    if taken.allowed { seconds(taken.until_full(limit)) } else { seconds(taken.until_next(limit)).max(1) }
 }
 
 /// Whole seconds, rounded up.

@@ -1,54 +1,39 @@
 //! Buckets in the memory of one process.
 
 use std::{
-    collections::HashMap,
+    hash::RandomState,
     sync::{Mutex, PoisonError},
 };
 
+use hashlink::LruCache;
 use tokio::time::Instant;
 
 use super::{Bucket, Limit, Taken};
 
-/// The most buckets of one generation.
-const GENERATION: usize = 10_000;
+const CAPACITY: usize = 20_000;
 
-/// The buckets of one limit. Their number is bounded: when a generation is full, the generation before is dropped, with
-/// the buckets that were unused since. A dropped bucket is full when it is used again.
+/// The most recently used buckets of one limit. An evicted bucket is full when it is used again.
 pub(super) struct LocalBuckets {
     begun: Instant,
-    generations: Mutex<Generations>,
-}
-
-#[derive(Default)]
-struct Generations {
-    young: HashMap<String, Bucket>,
-    old: HashMap<String, Bucket>,
+    // Clients choose the keys, so the hasher is the one that resists collisions.
+    buckets: Mutex<LruCache<String, Bucket, RandomState>>,
 }
 
 impl LocalBuckets {
     pub(super) fn new() -> Self {
-        Self { begun: Instant::now(), generations: Mutex::default() }
+        Self {
+            begun: Instant::now(),
+            buckets: Mutex::new(LruCache::with_hasher(CAPACITY, RandomState::new())),
+        }
     }
 
     pub(super) fn take(&self, key: &str, limit: Limit) -> Taken {
+        let mut buckets = self.buckets.lock().unwrap_or_else(PoisonError::into_inner);
         let now = self.begun.elapsed().as_micros() as u64;
-        let mut generations = self.generations.lock().unwrap_or_else(PoisonError::into_inner);
-        generations.take(key, limit, now)
-    }
-}
-
-impl Generations {
-    fn take(&mut self, key: &str, limit: Limit, now: u64) -> Taken {
-        let known = self.young.get(key).or_else(|| self.old.get(key)).copied();
-        let (bucket, taken) = known.unwrap_or_else(|| Bucket::full(limit, now)).take(limit, now);
-        if let Some(place) = self.young.get_mut(key) {
-            *place = bucket;
-            return taken;
-        }
-        if self.young.len() >= GENERATION {
-            self.old = std::mem::take(&mut self.young);
-        }
-        self.young.insert(key.to_owned(), bucket);
+        let (key, bucket) =
+            buckets.remove_entry(key).unwrap_or_else(|| (key.to_owned(), Bucket::full(limit, now)));
+        let (bucket, taken) = bucket.take(limit, now);
+        buckets.insert(key, bucket);
         taken
     }
 }
@@ -59,14 +44,14 @@ mod tests {
 
     #[test]
     fn the_number_of_buckets_is_bounded_and_those_in_use_stay() {
-        let (mut generations, limit) = (Generations::default(), Limit::per_minute(1));
-        assert!(generations.take("mine", limit, 0).allowed);
-        for stranger in 0..5 * GENERATION {
-            generations.take(&stranger.to_string(), limit, 0);
+        let (local, limit) = (LocalBuckets::new(), Limit::per_day(1));
+        assert!(local.take("mine", limit).allowed);
+        for stranger in 0..3 * CAPACITY {
+            local.take(&stranger.to_string(), limit);
             if stranger % 1_000 == 0 {
-                assert!(!generations.take("mine", limit, 0).allowed, "after {stranger}");
+                assert!(!local.take("mine", limit).allowed, "after {stranger}");
             }
-            assert!(generations.young.len() <= GENERATION && generations.old.len() <= GENERATION);
         }
+        assert_eq!(local.buckets.lock().unwrap().len(), CAPACITY);
     }
 }

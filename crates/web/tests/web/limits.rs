@@ -114,7 +114,7 @@ async fn a_request_beyond_the_limit_is_told_when_to_come_back() {
     let answer = send(&service, post("", "")).await;
     assert_eq!((answer.status(), code(&answer).as_str()), (StatusCode::TOO_MANY_REQUESTS, "A0500"));
     let told = ["retry-after", "ratelimit-limit", "ratelimit-remaining", "ratelimit-reset"];
-    assert_eq!(told.map(|name| header(&answer, name)), [Some("30"), Some("3"), Some("0"), Some("90")]);
+    assert_eq!(told.map(|name| header(&answer, name)), [Some("30"), Some("3"), Some("0"), Some("30")]);
     assert_eq!(calls.count(), 3);
     // What stands in Redis: twice the 90 seconds in which the bucket fills, and one.
     let mut redis = raw_redis().await;
@@ -192,4 +192,45 @@ fn a_limit_that_cannot_be_is_refused() {
     assert!(refused(Limit::per_second(1_000_000)).is_none());
     let name = RateLimitLayer::builder("a:b", Limit::per_second(1)).build().err();
     assert!(matches!(name, Some(SettingError::Name { .. })));
+}
+
+#[tokio::test(start_paused = true)]
+async fn stacked_limits_report_the_closer_one() {
+    let layer = |requests| RateLimitLayer::builder("api", Limit::per_minute(requests)).build().unwrap();
+    for (outer, inner) in [(2, 100), (100, 2), (3, 2)] {
+        let service = layer(outer).layer(layer(inner).layer(counting(&Calls::default())));
+        for expected in [["2", "1", "30", ""], ["2", "0", "60", ""], ["2", "0", "30", "30"]] {
+            let answer = send(&service, post("", "")).await;
+            let names = ["ratelimit-limit", "ratelimit-remaining", "ratelimit-reset", "retry-after"];
+            assert_eq!(names.map(|name| header(&answer, name).unwrap_or_default()), expected);
+        }
+    }
+}
+
+#[tokio::test]
+async fn a_missing_address_is_logged_once() {
+    for (peer, warnings) in [(Some(IpAddr::from([192, 0, 2, 1])), 0), (None, 1)] {
+        let (log, _guard) = crate::log::Log::begin();
+        let proxies = TrustedProxies::new(["10.0.0.0/8"]).unwrap();
+        let layer = RateLimitLayer::builder("api", Limit::per_minute(9)).by_address(proxies, move |_| peer);
+        let service = layer.build().unwrap().layer(counting(&Calls::default()));
+        for _ in 0..3 {
+            assert_eq!(send(&service, post("", "")).await.status(), 200);
+        }
+        assert_eq!(log.lines_with("into_make_service_with_connect_info").len(), warnings);
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn limits_per_hour_and_per_day_refill_evenly() {
+    for (limit, wait) in [(Limit::per_hour(5), 720), (Limit::per_day(1), 86_400)] {
+        let service =
+            RateLimitLayer::builder("api", limit).build().unwrap().layer(counting(&Calls::default()));
+        for _ in 0..limit.capacity() {
+            assert_eq!(send(&service, post("", "")).await.status(), 200);
+        }
+        assert_eq!(header(&send(&service, post("", "")).await, "retry-after"), Some(&*wait.to_string()));
+        tokio::time::advance(Duration::from_secs(wait)).await;
+        assert_eq!(send(&service, post("", "")).await.status(), 200);
+    }
 }
