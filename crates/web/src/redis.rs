@@ -103,7 +103,7 @@ impl Redis {
     ) -> Result<RedisResult<T>, Elapsed> {
         let (client, current) = match &*self.connection {
             Connection::Given(connection) => {
-                return timeout(self.timeout, script.invoke_async(&mut connection.clone())).await;
+                return timeout(self.timeout, resending(script, connection.clone())).await;
             }
             Connection::Managed { client, current } => (client, current),
         };
@@ -115,7 +115,7 @@ impl Redis {
                 Err(error) => return Ok(Err(error)),
             },
         };
-        let result = timeout(self.timeout, script.invoke_async(&mut used.manager.clone())).await;
+        let result = timeout(self.timeout, resending(script, used.manager.clone())).await;
         // The client reconnects only after I/O errors: it would keep a demoted or silent primary, or a failed handshake.
         let is_stale = match &result {
             Ok(Ok(_)) => false,
@@ -137,6 +137,19 @@ impl Redis {
             .set_response_timeout(None);
         ConnectionManager::new_lazy_with_config(client.clone(), config)
     }
+}
+
+/// The client notices a closed connection only when a call fails, and reconnects for the next one. If the script did
+/// run, its repetition changes no idempotency key, and costs a rate limit one token.
+async fn resending<T: FromRedisValue>(
+    script: &ScriptInvocation<'_>,
+    mut connection: ConnectionManager,
+) -> RedisResult<T> {
+    match script.invoke_async(&mut connection).await {
+        Err(error) if error.is_connection_dropped() => {}
+        result => return result,
+    }
+    script.invoke_async(&mut connection).await
 }
 
 /// Whether the URL has another client's parameter for TLS, with a value that does not permit plain text.

@@ -9,7 +9,10 @@ end
 local kept = redis.call('HMGET', name, 'status', 'token', 'fingerprint', 'result', 'key')
 local status = kept[1]
 if verb == 'begin' then
-  if status then
+  -- The same claim is sent again if its connection was closed.
+  if status == 'PROCESSING' and kept[2] == token then
+    return {'STARTED', 0, ''}
+  elseif status then
     return {status, kept[3] == ARGV[3] and kept[5] == ARGV[4] and 1 or 0, kept[4] or ''}
   end
 elseif status and kept[2] ~= token then

@@ -2,7 +2,7 @@
 
 use std::{env, fs, time::Duration};
 
-use keylane_web::{IdempotencyLayer, Redis, redis_client};
+use keylane_web::{Begun, IdempotencyLayer, IdempotencyStore, Limit, RateLimitLayer, Redis, redis_client};
 use tokio::{
     net::{TcpListener, TcpStream},
     process::Command,
@@ -123,4 +123,36 @@ async fn tls_is_used_and_the_certificate_is_verified() {
     trusting.args(["--exact", "connections::tls_is_used_and_the_certificate_is_verified"]);
     let output = trusting.env(TLS_URL, url).env("SSL_CERT_FILE", certificate).output().await.unwrap();
     assert!(String::from_utf8_lossy(&output.stdout).contains("1 passed"), "{output:?}");
+}
+
+#[tokio::test]
+#[cfg_attr(not(feature = "server-tests"), ignore = "needs a server")]
+async fn a_connection_that_redis_has_closed_is_replaced_unnoticed() {
+    let own = OwnRedis::start().await;
+    let config = redis_client::aio::ConnectionManagerConfig::new()
+        .set_connection_timeout(None)
+        .set_response_timeout(None);
+    let given =
+        redis_client::Client::open(own.address()).unwrap().get_connection_manager_with_config(config).await;
+    for redis in [own.open().await, Redis::with(given.unwrap())] {
+        let redis = redis.timeout(PATIENCE);
+        let limit = RateLimitLayer::builder(unique("idle"), Limit::per_minute(1)).store(redis.clone());
+        let limited = limit.build().unwrap().layer(counting(&Calls::default()));
+        assert_eq!(send(&limited, post("", "")).await.status(), 200);
+        command(&own, &["CLIENT", "KILL", "TYPE", "normal"]).await;
+        let second = send(&limited, post("", "")).await.status().as_u16();
+        status(&redis).await;
+        command(&own, &["CLIENT", "KILL", "TYPE", "normal"]).await;
+        assert_eq!((second, status(&redis).await), (429, 200));
+    }
+}
+
+#[tokio::test]
+#[cfg_attr(not(feature = "server-tests"), ignore = "needs a server")]
+async fn a_claim_that_is_sent_twice_does_not_block_itself() {
+    let redis = crate::stage::redis().await;
+    let claim = crate::failures::claim(redis.clone(), &unique("twice")).await;
+    for _ in 0..2 {
+        assert_eq!(redis.begin(&claim).await.unwrap(), Begun::Execute);
+    }
 }
