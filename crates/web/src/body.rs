@@ -7,13 +7,14 @@ use std::{
 
 use bytes::{Bytes, BytesMut};
 use http_body::{Body, Frame, SizeHint};
-use http_body_util::{BodyExt, BodyStream, Full, StreamBody, combinators::UnsyncBoxBody};
+use http_body_util::{BodyExt, Full, combinators::UnsyncBoxBody};
 
 /// An error of any body or service.
 pub type BoxError = Box<dyn std::error::Error + Send + Sync>;
 
 /// The body that a guard returns: of the service behind it, of a stored answer, or of a refusal.
-#[derive(Debug)]
+/// The default is empty, as the layers of tower-http require.
+#[derive(Debug, Default)]
 pub struct GuardBody(UnsyncBoxBody<Bytes, BoxError>);
 
 impl Body for GuardBody {
@@ -54,8 +55,8 @@ where
 pub(crate) enum Read {
     /// All of it, without its trailers.
     Whole(Bytes),
-    /// It is longer than the limit. The body is as it was.
-    TooLong(GuardBody),
+    /// It is longer than the limit.
+    TooLong,
 }
 
 /// Reads a body up to a limit of bytes.
@@ -68,9 +69,7 @@ pub(crate) async fn read(mut body: GuardBody, limit: usize) -> Result<Read, BoxE
         let Ok(data) = frame?.into_data() else { continue };
         bytes.extend_from_slice(&data);
         if bytes.len() > limit {
-            let begun = futures::stream::iter([Ok(Frame::data(bytes.freeze()))]);
-            let whole = futures::StreamExt::chain(begun, BodyStream::new(body));
-            return Ok(Read::TooLong(GuardBody(StreamBody::new(whole).boxed_unsync())));
+            return Ok(Read::TooLong);
         }
     }
     Ok(Read::Whole(bytes.freeze()))

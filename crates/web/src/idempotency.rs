@@ -1,6 +1,7 @@
 //! Idempotent requests: one execution per key, and its answer for each repeat.
 
 mod answer;
+mod capture;
 mod execution;
 mod layer;
 #[cfg(feature = "redis")]
@@ -32,7 +33,7 @@ pub struct Claim {
     pub key: Arc<str>,
     /// The token of this attempt. The store lets no other attempt finish or free the key.
     pub token: Arc<str>,
-    /// The SHA-256 of method, address and body. Another request under the same key has another fingerprint.
+    /// The SHA-256 of method, address and body, without the boundary of a multipart body.
     pub fingerprint: Arc<str>,
     /// The trace of the request.
     pub trace_id: Option<Arc<str>>,

@@ -212,8 +212,8 @@ impl<DB: SqlDatabase> SqlStore<DB> {
             loop {
                 let done = async {
                     let mut lent = Lent::<DB>::from(&self.pool, self.shared.named).await?;
-                    let done = DB::execute(lent.conn(), sql, values.clone(), self.shared.named).await?;
-                    lent.commit().await.map(|()| done)
+                    let done = DB::execute(lent.conn(), sql, values.clone(), self.shared.named).await;
+                    lent.finish(done).await
                 };
                 match done.await {
                     Err(sqlx::Error::Database(error)) if DB::is_passing(&*error) && attempt < ATTEMPTS => {
@@ -232,9 +232,8 @@ impl<DB: SqlDatabase> SqlStore<DB> {
         let (named, sql) = (self.shared.named, &self.shared.sql.record);
         self.bounded(call, async {
             let mut lent = Lent::<DB>::from(&self.pool, named).await?;
-            let rows = DB::query(lent.conn(), sql, place(claim), KINDS, named).await?;
-            lent.commit().await?;
-            Ok(rows.into_iter().next())
+            let rows = DB::query(lent.conn(), sql, place(claim), KINDS, named).await;
+            Ok(lent.finish(rows).await?.into_iter().next())
         })
         .await
     }

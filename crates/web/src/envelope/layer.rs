@@ -3,11 +3,13 @@
 use std::{
     convert::Infallible,
     task::{Context, Poll},
+    time::Duration,
 };
 
 use bytes::Bytes;
 use http::{HeaderMap, Request, Response, StatusCode, header};
 use http_body::Body;
+use http_body_util::BodyExt;
 use tower_layer::Layer;
 use tower_service::Service;
 
@@ -18,9 +20,14 @@ use crate::{
     service::{Answering, caught, exchange},
 };
 
+/// How long a response waits for the text of a server error, which only the log needs.
+const CAUSE_TIMEOUT: Duration = Duration::from_millis(100);
+
 /// Gives all errors one form, with the trace id: refusals of guards and handlers, answers with a status of 400 and
 /// more that are not JSON, errors of the services inside, and panics. It belongs inside of
-/// [`TraceIdLayer`](crate::TraceIdLayer) and outside of all others. Results stay as they are.
+/// [`TraceIdLayer`](crate::TraceIdLayer) and outside of the other guards. Results stay as they are.
+///
+/// The text of a 5xx response is hidden from the client. Its first 1,000 bytes are logged at ERROR.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct EnvelopeLayer {
     form: ErrorForm,
@@ -120,7 +127,14 @@ async fn formed(mut response: Response<GuardBody>, form: ErrorForm) -> Response<
             }
             let is_shown = is_shown(status, media_type);
             let (head, body) = response.into_parts();
-            let text = if is_shown { text(body).await } else { None };
+            let text = if is_shown {
+                text(body).await
+            } else {
+                if status.is_server_error() && !head.headers.contains_key(header::CONTENT_ENCODING) {
+                    log_cause(status, body).await;
+                }
+                None
+            };
             response = Response::from_parts(head, crate::body::full(Bytes::new()));
             refusal_of(status, text)
         }
@@ -144,6 +158,22 @@ fn others(mut headers: HeaderMap, known: &HeaderMap) -> HeaderMap {
 async fn text(body: GuardBody) -> Option<String> {
     match read(body, LONGEST_MESSAGE).await {
         Ok(Read::Whole(bytes)) => String::from_utf8(bytes.into()).ok(),
-        Ok(Read::TooLong(_)) | Err(_) => None,
+        Ok(Read::TooLong) | Err(_) => None,
+    }
+}
+
+async fn log_cause(status: StatusCode, mut body: GuardBody) {
+    let mut start = Vec::new();
+    let reading = async {
+        while start.len() < LONGEST_MESSAGE
+            && let Some(Ok(frame)) = body.frame().await
+        {
+            start.extend(frame.into_data().into_iter().flatten().take(LONGEST_MESSAGE - start.len()));
+        }
+    };
+    let _ = tokio::time::timeout(CAUSE_TIMEOUT, caught(reading)).await;
+    if !start.is_empty() {
+        let error = String::from_utf8_lossy(&start);
+        tracing::error!(target: "keylane_web", status = status.as_u16(), ?error, "a request has failed");
     }
 }

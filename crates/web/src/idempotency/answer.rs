@@ -28,7 +28,7 @@ const NOT_KEPT: [HeaderName; 6] = [
 pub struct Answer {
     status: StatusCode,
     headers: HeaderMap,
-    /// `None` if the answer was too large to be kept.
+    /// `None` if the answer was too large or incomplete.
     body: Option<Bytes>,
     /// The binding of the claim that stored it. Version 0.1.0 stores none.
     binding: Option<Arc<str>>,
@@ -84,7 +84,7 @@ impl Answer {
         response
     }
 
-    /// Of an execution whose answer was too large: a repeat learns that it was done.
+    /// Of an execution whose answer was too large or incomplete: a repeat learns that it was done.
     pub(super) fn not_kept(status: StatusCode) -> Self {
         Self { status, headers: HeaderMap::new(), body: None, binding: None }
     }
@@ -131,7 +131,7 @@ impl Answer {
     pub(super) fn replay(self) -> Response<GuardBody> {
         let replayed = HeaderValue::from_static("true");
         if self.body.is_none() {
-            let message = "the request was processed, but its response was too large to store for replay";
+            let message = "the request was processed, but its response was too large or incomplete and cannot be replayed";
             let refusal = Refusal::new(StatusCode::CONFLICT, code::ANSWER_NOT_KEPT, message);
             return refusal.header(REPLAYED_HEADER, replayed).response();
         }

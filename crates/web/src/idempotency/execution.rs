@@ -5,12 +5,13 @@ use std::{sync::Arc, time::Duration};
 
 use http::{HeaderValue, Request, Response, StatusCode, header};
 use tokio::time::{Instant, sleep, timeout, timeout_at};
+use tokio_util::task::TaskTracker;
 use tower_service::Service;
 
-use super::{Answer, Begun, Claim, IdempotencyStore, rules};
+use super::{Answer, Begun, Claim, IdempotencyStore, capture::Capture, rules};
 use crate::{
     StoreError,
-    body::{BoxError, GuardBody, Read, boxed, read},
+    body::{BoxError, GuardBody, boxed},
     refusal::{Refusal, code},
     service::caught,
 };
@@ -25,6 +26,9 @@ pub(super) struct Execution {
     pub(super) claim: Claim,
     /// The most bytes of an answer that is kept.
     pub(super) answer_limit: usize,
+    /// The fingerprint of a multipart request with its boundary, as versions up to 0.1.3 store it.
+    pub(super) verbatim: Option<Arc<str>>,
+    pub(super) tasks: TaskTracker,
 }
 
 /// The end of an execution, as it is given to the store.
@@ -34,65 +38,107 @@ enum End {
 }
 
 impl Execution {
-    /// Claims the key, and executes the request unless it was executed or is under way.
-    ///
-    /// # Errors
-    /// Those of the service.
+    /// Claims the key, and executes the request unless it was executed or is in flight. A streamed response is passed
+    /// to `respond` before the execution ends.
     pub(super) async fn run<S, B>(
-        self,
+        mut self,
         mut inner: S,
-        request: Request<GuardBody>,
-    ) -> Result<Response<GuardBody>, S::Error>
-    where
+        mut request: Request<GuardBody>,
+        respond: impl FnOnce(Result<Response<GuardBody>, S::Error>),
+    ) where
         S: Service<Request<GuardBody>, Response = Response<B>>,
         B: http_body::Body<Data = bytes::Bytes> + Send + 'static,
         B::Error: Into<BoxError>,
     {
         // The lease counts from before the store was called.
         let begun_at = Instant::now();
-        match self.store.begin(&self.claim).await {
-            Ok(Begun::Execute) => {}
-            Ok(Begun::InProgress) => return Ok(in_progress().response()),
-            Ok(Begun::OtherRequest) => return Ok(other_request().response()),
-            Ok(Begun::Done(answer)) if answer.is_for(&self.claim) => return Ok(answer.replay()),
-            Ok(Begun::Done(_)) => return Ok(other_caller().response()),
+        match self.begin().await {
+            Ok(None) => {}
+            Ok(Some(response)) => return respond(Ok(response)),
             Err(error) => {
-                away(&error);
                 // The key may be claimed nevertheless.
-                tokio::spawn(self.settled_until(End::Freed, begun_at));
-                return Ok(unavailable().response());
+                self.retry(&error, End::Freed, begun_at);
+                return respond(Ok(unavailable().response()));
             }
         }
-        let end = begun_at + rules::time_of_handler(self.claim.lease);
-        let limit = self.answer_limit;
+        request.extensions_mut().insert(self.claim.clone());
+        let deadline = begun_at + rules::time_of_handler(self.claim.lease);
         // The call is made inside, because it may panic before it returns a future.
-        let work = caught(async move {
-            match inner.call(request).await {
-                Ok(response) => Ok(taken(response.map(boxed), limit).await),
-                Err(error) => Err(error),
+        let work = caught(async move { Ok(inner.call(request).await?.map(boxed)) });
+        let failure = match timeout_at(deadline, work).await {
+            Ok(Ok(Ok(response))) if rules::is_kept(response.status()) => {
+                return self.keep(response, |response| respond(Ok(response)), begun_at, deadline).await;
             }
-        });
-        let (response, end) = match timeout_at(end, work).await {
-            Ok(Ok(Ok((response, End::Kept(answer))))) => {
-                (Ok(response), End::Kept(answer.bound_to(&self.claim)))
-            }
-            Ok(Ok(Ok((response, End::Freed)))) => (Ok(response), End::Freed),
-            Ok(Ok(Err(error))) => (Err(error), End::Freed),
+            Ok(Ok(failure)) => failure,
             Ok(Err(_)) => {
                 tracing::error!(target: "keylane_web", "a handler has panicked");
-                (Ok(failed().response()), End::Freed)
+                Ok(failed().response())
             }
             Err(_) => {
                 tracing::error!(target: "keylane_web", lease = ?self.claim.lease, "a handler was stopped: too slow");
-                (Ok(too_slow().response()), End::Freed)
+                Ok(too_slow().response())
             }
         };
-        // Before the client gets the answer, because it may repeat the request at once.
-        if let Err(error) = self.settle(&end).await {
-            away(&error);
-            tokio::spawn(self.settled_until(end, begun_at));
+        self.end(None, begun_at).await;
+        respond(failure);
+    }
+
+    /// Claims the key, or returns the response to a repeat.
+    async fn begin(&mut self) -> Result<Option<Response<GuardBody>>, StoreError> {
+        let mut begun = self.store.begin(&self.claim).await?;
+        if begun == Begun::OtherRequest
+            && let Some(verbatim) = self.verbatim.take()
+        {
+            self.claim.fingerprint = verbatim;
+            begun = self.store.begin(&self.claim).await?;
         }
-        response
+        Ok(match begun {
+            Begun::Execute => None,
+            Begun::InProgress => Some(in_progress().response()),
+            Begun::OtherRequest => Some(other_request().response()),
+            Begun::Done(answer) if answer.is_for(&self.claim) => Some(answer.replay()),
+            Begun::Done(_) => Some(other_caller().response()),
+        })
+    }
+
+    /// Stores and sends a successful response.
+    async fn keep(
+        self,
+        response: Response<GuardBody>,
+        respond: impl FnOnce(Response<GuardBody>),
+        begun_at: Instant,
+        deadline: Instant,
+    ) {
+        match Capture::begin(response, self.answer_limit) {
+            Ok(capture) if capture.is_whole() => {
+                let (response, answer) = capture.whole();
+                self.end(Some(answer), begun_at).await;
+                respond(response);
+            }
+            Ok(capture) => {
+                let (answer, tail) = capture.stream(respond, deadline).await;
+                self.end(Some(answer), begun_at).await;
+                tail.release();
+            }
+            Err(error) => {
+                tracing::error!(target: "keylane_web", error, "could not read a response body");
+                self.end(None, begun_at).await;
+                respond(failed().response());
+            }
+        }
+    }
+
+    /// Stores the answer or frees the key. This precedes the end of the response, since a repeat may follow at once.
+    async fn end(self, answer: Option<Answer>, begun_at: Instant) {
+        let end = answer.map_or(End::Freed, |answer| End::Kept(answer.bound_to(&self.claim)));
+        if let Err(error) = self.settle(&end).await {
+            self.retry(&error, end, begun_at);
+        }
+    }
+
+    fn retry(self, error: &StoreError, end: End, begun_at: Instant) {
+        away(error);
+        self.tasks.clone().spawn(self.settled_until(end, begun_at));
     }
 
     /// Writes the end to the store once.
@@ -124,36 +170,6 @@ impl Execution {
             tracing::error!(target: "keylane_web", "could not store the outcome of a request");
         }
     }
-}
-
-/// Reads the answer of the service, and decides whether it is kept.
-async fn taken(response: Response<GuardBody>, limit: usize) -> (Response<GuardBody>, End) {
-    if !rules::is_kept(response.status()) {
-        return (response, End::Freed);
-    }
-    let (head, body) = response.into_parts();
-    match read(body, limit).await {
-        Ok(Read::Whole(bytes)) => {
-            let answer = Answer::new(head.status, head.headers.clone(), bytes.clone());
-            let response = Response::from_parts(head, crate::body::full(bytes));
-            match answer.length() <= limit {
-                true => (response, End::Kept(answer)),
-                false => too_large(response, limit),
-            }
-        }
-        Ok(Read::TooLong(body)) => too_large(Response::from_parts(head, body), limit),
-        Err(error) => {
-            let error = &*error as &dyn std::error::Error;
-            tracing::error!(target: "keylane_web", error, "could not read a response body");
-            (failed().response(), End::Freed)
-        }
-    }
-}
-
-fn too_large(response: Response<GuardBody>, limit: usize) -> (Response<GuardBody>, End) {
-    tracing::warn!(target: "keylane_web", limit, "a response is too large to store and cannot be replayed");
-    let status = response.status();
-    (response, End::Kept(Answer::not_kept(status)))
 }
 
 fn away(error: &StoreError) {

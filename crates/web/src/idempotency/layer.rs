@@ -10,6 +10,8 @@ use std::{
 use bytes::Bytes;
 use http::{Request, Response, StatusCode, request::Parts};
 use http_body::Body;
+use tokio::sync::oneshot;
+use tokio_util::task::TaskTracker;
 use tower_layer::Layer;
 use tower_service::Service;
 use tracing::Instrument;
@@ -41,7 +43,9 @@ type SubjectOf = Box<dyn Fn(&Parts) -> Option<String> + Send + Sync>;
 ///
 /// Requests without the header, and those whose method is safe (`GET`, `HEAD`, `OPTIONS`, `TRACE`), pass unchanged.
 /// The execution is a task of its own: it goes on if the client disconnects, and is stopped after nine tenths of the
-/// lease.
+/// lease. Await [`drain`](Self::drain) before the process exits.
+///
+/// Put a timeout layer outside this one. Inside, it would cancel the handler midway and free its key.
 #[derive(Clone)]
 pub struct IdempotencyLayer {
     settings: Arc<IdempotencyBuilder>,
@@ -58,6 +62,7 @@ pub struct IdempotencyBuilder {
     keep: Duration,
     request_limit: usize,
     answer_limit: usize,
+    tasks: TaskTracker,
 }
 
 impl IdempotencyLayer {
@@ -72,7 +77,30 @@ impl IdempotencyLayer {
             keep: KEEP,
             request_limit: BODY_LIMIT,
             answer_limit: BODY_LIMIT,
+            tasks: TaskTracker::new(),
         }
+    }
+
+    /// Waits until every execution of this layer and its clones has ended and stored its outcome.
+    ///
+    /// A server's graceful shutdown waits only for connections, and misses handlers whose clients have left or timed
+    /// out. Call this after the server has stopped. It then takes at most the lease and one call of the store.
+    ///
+    /// ```no_run
+    /// # async fn run(listener: tokio::net::TcpListener, app: axum::Router, once: keylane_web::IdempotencyLayer)
+    /// # -> std::io::Result<()> {
+    /// # let signal = async {};
+    /// axum::serve(listener, app.layer(once.clone())).with_graceful_shutdown(signal).await?;
+    /// once.drain().await;
+    /// # Ok(())
+    /// # }
+    /// ```
+    ///
+    /// # Cancel safety
+    /// It may be dropped at any time. The layer keeps serving requests.
+    pub async fn drain(&self) {
+        self.settings.tasks.close();
+        self.settings.tasks.wait().await;
     }
 }
 
@@ -221,21 +249,23 @@ where
             let read = tokio::time::timeout(settings.lease, read(boxed(body), settings.request_limit));
             let body = match read.await {
                 Ok(Ok(Read::Whole(body))) => body,
-                Ok(Ok(Read::TooLong(_))) => return Ok(settings.body_too_large().response()),
+                Ok(Ok(Read::TooLong)) => return Ok(settings.body_too_large().response()),
                 Ok(Err(_)) | Err(_) => return Ok(broken_body().response()),
             };
-            let claim = settings.claim(subject.as_deref(), key, &parts, &body);
-            let mut request = Request::from_parts(parts, full(body));
-            request.extensions_mut().insert(claim.clone());
-            let store = Arc::clone(&settings.store);
-            let execution = Execution { store, claim, answer_limit: settings.answer_limit };
-            let work = execution.run(inner, request).in_current_span();
-            let task = match Trace::current() {
-                Some(trace) => tokio::spawn(trace.scope(work)),
-                None => tokio::spawn(work),
+            let mut claim = settings.claim(subject.as_deref(), key, &parts, &body);
+            let verbatim = rules::multipart_fingerprint(&parts, &body)
+                .map(|fingerprint| std::mem::replace(&mut claim.fingerprint, fingerprint.into()));
+            let (store, tasks) = (Arc::clone(&settings.store), settings.tasks.clone());
+            let execution = Execution { store, claim, answer_limit: settings.answer_limit, verbatim, tasks };
+            let (request, (client, response)) = (Request::from_parts(parts, full(body)), oneshot::channel());
+            let work =
+                execution.run(inner, request, |response| drop(client.send(response))).in_current_span();
+            match Trace::current() {
+                Some(trace) => settings.tasks.spawn(trace.scope(work)),
+                None => settings.tasks.spawn(work),
             };
             // The task catches panics, so an error means that the runtime has ended.
-            task.await.unwrap_or_else(|_| Ok(failed().response()))
+            response.await.unwrap_or_else(|_| Ok(failed().response()))
         })
     }
 }

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use axum::extract::OriginalUri;
-use http::{HeaderMap, Method, StatusCode, Uri, request::Parts};
+use http::{HeaderMap, Method, StatusCode, Uri, header, request::Parts};
 use sha2::{Digest, Sha256};
 
 use super::{Answer, Begun, IDEMPOTENCY_KEY_HEADER};
@@ -87,6 +87,25 @@ pub(super) fn fingerprint(method: &Method, uri: &Uri, body: &[u8]) -> String {
         digest.update(part);
     }
     hex(&digest.finalize())
+}
+
+/// The fingerprint of a multipart request without its boundary, which clients choose anew for each attempt.
+pub(super) fn multipart_fingerprint(parts: &Parts, body: &[u8]) -> Option<String> {
+    let media_type: mime::Mime = parts.headers.get(header::CONTENT_TYPE)?.to_str().ok()?.parse().ok()?;
+    let boundary = media_type.get_param(mime::BOUNDARY).filter(|_| media_type.type_() == mime::MULTIPART)?;
+    let delimiter = format!("\r\n--{boundary}");
+    // The first delimiter may lack its line break.
+    let body = [b"\r\n", body].concat();
+    // No other fingerprint's input starts with a line feed.
+    let mut digest =
+        Sha256::new().chain_update("\n").chain_update(fingerprint(&parts.method, &parts.uri, &[]));
+    let mut start = 0;
+    for end in memchr::memmem::find_iter(&body, &delimiter).chain([body.len()]) {
+        digest.update(((end - start) as u64).to_be_bytes());
+        digest.update(&body[start..end]);
+        start = end + delimiter.len();
+    }
+    Some(hex(&digest.finalize()))
 }
 
 /// What a record in a store means for a request. `None` if no guard has written it.

@@ -113,3 +113,13 @@ async fn a_long_body_of_an_error_is_cut_and_its_length_is_right() {
     let answer = send(&EnvelopeLayer::new().layer(long), post("", "")).await;
     assert_eq!((header(&answer, "content-length"), code(&answer).as_str()), (None, "A0001"));
 }
+
+#[tokio::test]
+async fn the_text_of_a_server_error_goes_to_the_log_only() {
+    let (log, _guard) = crate::log::Log::begin();
+    let fails = async || (StatusCode::INTERNAL_SERVER_ERROR, format!("disk full\n{}", "é".repeat(5_000)));
+    let app = Router::new().route("/", get(fails)).layer(EnvelopeLayer::new()).layer(TraceIdLayer::new());
+    assert_eq!(answer(&app, "/").await.1, envelope("B0001", "Internal Server Error"));
+    let line = log.lines_with(r"disk full\né").concat();
+    assert!(line.contains("ERROR") && line.contains("4bf92f35") && line.len() < 1_300, "{line}");
+}

@@ -6,15 +6,20 @@
 mod callers;
 mod connections;
 mod envelopes;
+mod exported;
 mod failures;
+mod forms;
 mod keys;
 mod limits;
 mod once;
 mod outages;
 mod poolers;
+mod pools;
 mod processes;
 mod stage;
+mod streams;
 mod tables;
 mod traces;
 
 use keylane_testkit::{log, tables as target};
+mod stack;
