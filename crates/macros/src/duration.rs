@@ -6,17 +6,6 @@ use proc_macro2::TokenStream;
 use quote::quote;
 use syn::{Error, LitStr, Result};
 
-/// Units and their lengths in nanoseconds. A minute is `m`, as in the configuration file.
-const UNITS: [(&str, u64); 7] = [
-    ("ns", 1),
-    ("us", 1_000),
-    ("ms", 1_000_000),
-    ("s", 1_000_000_000),
-    ("m", 60_000_000_000),
-    ("h", 3_600_000_000_000),
-    ("d", 86_400_000_000_000),
-];
-
 /// The duration in the literal.
 pub(crate) fn read(literal: &LitStr) -> Result<Duration> {
     parse(&literal.value()).ok_or_else(|| {
@@ -42,25 +31,13 @@ pub(crate) fn tokens(duration: Duration) -> TokenStream {
     quote!(::core::time::Duration::new(#seconds, #nanoseconds))
 }
 
+/// Reads what the settings accept. `5M` would be five months, and is more likely a typo for five minutes.
 fn parse(text: &str) -> Option<Duration> {
-    let mut rest = text.trim();
-    let mut nanoseconds = 0_u64;
-    if rest.is_empty() {
-        return None;
-    }
-    while !rest.is_empty() {
-        let (number, after_number) = split(rest, |c| c.is_ascii_digit());
-        let (unit, after_unit) = split(after_number, |c| c.is_ascii_alphabetic());
-        let (_, length) = UNITS.into_iter().find(|(name, _)| *name == unit)?;
-        let part = number.parse::<u64>().ok()?.checked_mul(length)?;
-        nanoseconds = nanoseconds.checked_add(part)?;
-        rest = after_unit.trim_start();
-    }
-    Some(Duration::from_nanos(nanoseconds))
-}
-
-fn split(text: &str, belongs: impl Fn(char) -> bool) -> (&str, &str) {
-    text.split_at(text.find(|c| !belongs(c)).unwrap_or(text.len()))
+    let has_months = text.split(|c: char| !c.is_alphabetic()).any(|unit| unit == "M");
+    // Any clock can add 2^64 nanoseconds.
+    humantime::parse_duration(text)
+        .ok()
+        .filter(|duration| !has_months && u64::try_from(duration.as_nanos()).is_ok())
 }
 
 #[cfg(test)]
@@ -76,26 +53,16 @@ mod tests {
         check("1m30s", 90_000);
         check(" 2h ", 7_200_000);
         check("1d", 86_400_000);
+        check("5min", 300_000);
+        check("30 s", 30_000);
+        check("1.5s", 1_500);
         check("0s", 0);
         assert_eq!(parse("1us 1ns"), Some(Duration::from_nanos(1_001)));
     }
 
     #[test]
     fn other_texts_are_refused() {
-        for text in [
-            "",
-            " ",
-            "30",
-            "s",
-            "30 s",
-            "1.5s",
-            "-1s",
-            "30x",
-            "30s,",
-            "1M",
-            "99999999999999999999s",
-            "999999999d",
-        ] {
+        for text in ["", " ", "30", "s", "-1s", "30x", "30s,", "1M", "99999999999999999999s", "999999999d"] {
             assert_eq!(parse(text), None, "{text:?}");
         }
     }

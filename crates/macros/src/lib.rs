@@ -90,7 +90,7 @@ pub fn derive_outbox_event(input: proc_macro::TokenStream) -> proc_macro::TokenS
 /// | `concurrency = 8` | The most calls at once in one instance. |
 /// | `rate = "50/s"` | The most calls that one instance begins per `ms`, `s`, `m` or `h`. |
 /// | `stop_on_first_failure = false` | Whether a failing record stops the later ones of its lane. |
-/// | `on_failure = "block"` or `"continue"` | Whether the lane stands still or goes on after a record has failed for good. |
+/// | `on_failure = "block"` or `"continue"` | Whether a record that has failed permanently blocks the later ones of its key. |
 /// | `batch = 100` or `batch(size = 100, mixed)` | Up to this many records in a call: a run of one lane, or a mix of several. |
 /// | `transactional` | The handler writes in the transaction that completes the record. |
 /// | `shared_transaction = 100` | Up to this many ready calls of a transactional handler share one transaction. |
@@ -99,8 +99,13 @@ pub fn derive_outbox_event(input: proc_macro::TokenStream) -> proc_macro::TokenS
 ///
 /// Kinds of `retry`: `exponential` (`initial`, `multiplier`), `linear` (`initial`, `increment`), `fixed`
 /// (`delay`) and `never`. All but the last also take `max_retries = 3`, `max_delay = "1m"`,
-/// `jitter = 0.1`, `retry_on = ["timeout"]` and `never_on = ["refused"]`. The other values are
-/// those of `RetryPolicy::default()`. The notation of durations is `"500ms"`, `"30s"`, `"1m 30s"` or `"2h"`.
+/// `jitter = 0.1`, `retry_on = ["timeout"]` and `never_on = ["refused"]`. Those that are left out have
+/// the values of `RetryPolicy::default()`. Every kind takes `max_unavailable = "1h"`, `unavailable_alarm = "5m"` and
+/// `undecodable = "fail"`, and otherwise inherits them from the outbox's settings. Durations are written as in the
+/// settings: `"500ms"`, `"30s"`, `"1m 30s"` or `"2h"`.
+///
+/// A handler with `retry(never)` does not inherit the builder's circuit breaker. Behind a `circuit_breaker` of its own, a
+/// failed record is called again until a failure counts, and `build` warns of that.
 #[proc_macro_attribute]
 pub fn outbox_handler(
     attribute: proc_macro::TokenStream,

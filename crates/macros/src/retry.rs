@@ -26,6 +26,10 @@ pub(crate) struct Retry {
     jitter: Option<f64>,
     retry_on: Vec<LitStr>,
     never_on: Vec<LitStr>,
+    max_unavailable: Option<Duration>,
+    unavailable_alarm: Option<Duration>,
+    /// A variant of `OnUndecodable`.
+    undecodable: Option<Ident>,
 }
 
 impl Retry {
@@ -51,6 +55,9 @@ impl Retry {
             jitter: None,
             retry_on: Vec::new(),
             never_on: Vec::new(),
+            max_unavailable: None,
+            unavailable_alarm: None,
+            undecodable: None,
         }
     }
 
@@ -78,6 +85,9 @@ impl Retry {
         let jitter = self.jitter.iter();
         let retry_on = classes(&self.retry_on, quote!(retry_on));
         let never_on = classes(&self.never_on, quote!(never_on));
+        let max_unavailable = self.max_unavailable.map(duration::tokens).into_iter();
+        let unavailable_alarm = self.unavailable_alarm.map(duration::tokens).into_iter();
+        let undecodable = self.undecodable.iter();
         quote! {
             #keylane::RetryPolicy::#start
                 #(.multiplier(#multiplier))*
@@ -86,17 +96,50 @@ impl Retry {
                 #(.jitter(#jitter))*
                 #retry_on
                 #never_on
+                #(.max_unavailable(#max_unavailable))*
+                #(.unavailable_alarm(#unavailable_alarm))*
+                #(.undecodable(#keylane::handler::OnUndecodable::#undecodable))*
         }
     }
 
     fn options(&self) -> &'static [&'static str] {
         match self.kind.to_string().as_str() {
-            "linear" => {
-                &["initial", "increment", "max_retries", "max_delay", "jitter", "retry_on", "never_on"]
-            }
-            "fixed" => &["delay", "max_retries", "max_delay", "jitter", "retry_on", "never_on"],
-            "never" => &[],
-            _ => &["initial", "multiplier", "max_retries", "max_delay", "jitter", "retry_on", "never_on"],
+            "linear" => &[
+                "initial",
+                "increment",
+                "max_retries",
+                "max_delay",
+                "jitter",
+                "retry_on",
+                "never_on",
+                "max_unavailable",
+                "unavailable_alarm",
+                "undecodable",
+            ],
+            "fixed" => &[
+                "delay",
+                "max_retries",
+                "max_delay",
+                "jitter",
+                "retry_on",
+                "never_on",
+                "max_unavailable",
+                "unavailable_alarm",
+                "undecodable",
+            ],
+            "never" => &["max_unavailable", "unavailable_alarm", "undecodable"],
+            _ => &[
+                "initial",
+                "multiplier",
+                "max_retries",
+                "max_delay",
+                "jitter",
+                "retry_on",
+                "never_on",
+                "max_unavailable",
+                "unavailable_alarm",
+                "undecodable",
+            ],
         }
     }
 
@@ -120,6 +163,9 @@ impl Retry {
                 let wanted = |value: f64| (0.0..=1.0).contains(&value);
                 self.jitter = Some(number(name, input, "a share from 0 to 1, such as 0.1", wanted)?);
             }
+            "max_unavailable" => self.max_unavailable = Some(time(name, input)?),
+            "unavailable_alarm" => self.unavailable_alarm = Some(time(name, input)?),
+            "undecodable" => self.undecodable = Some(undecodable(name, input)?),
             "retry_on" => self.retry_on = options::array(name, input, "retry_on = [\"timeout\"]")?,
             _ => self.never_on = options::array(name, input, "never_on = [\"refused\"]")?,
         }
@@ -166,6 +212,15 @@ fn kind(name: &Ident, content: ParseStream<'_>) -> Result<Ident> {
 
 fn time(name: &Ident, input: ParseStream<'_>) -> Result<Duration> {
     duration::read(&options::value(name, input, &format!("{name} = \"2s\""))?)
+}
+
+fn undecodable(name: &Ident, input: ParseStream<'_>) -> Result<Ident> {
+    let literal: LitStr = options::value(name, input, "undecodable = \"fail\"")?;
+    match literal.value().as_str() {
+        "wait" => Ok(Ident::new("Wait", literal.span())),
+        "fail" => Ok(Ident::new("Fail", literal.span())),
+        _ => Err(Error::new(literal.span(), "`undecodable` is \"wait\" or \"fail\"")),
+    }
 }
 
 fn number(name: &Ident, input: ParseStream<'_>, what: &str, wanted: impl Fn(f64) -> bool) -> Result<f64> {
@@ -227,6 +282,7 @@ mod tests {
         refused("", "write it as `retry(");
         refused("()", "begins with its kind");
         refused("(max_retries = 3)", "begins with its kind");
+        refused("(never, undecodable = \"skip\")", "\"wait\" or \"fail\"");
         refused("(fixed)", "need `delay`");
         refused("(linear, initial = \"1s\")", "need `initial` and `increment`");
         refused("(fixed, delay = \"1s\", multiplier = 2)", "unknown option `multiplier`");
