@@ -21,7 +21,7 @@ use crate::{
     handler::Registry,
     model::{instance::InstanceId, record::RecordId},
     partition::PartitionSet,
-    state::{ownership::Ownership, requests},
+    state::{failing, ownership::Ownership, requests},
     store::{ClaimOutcome, Claimed, Claiming, FenceRow, Handlers, Source, Store, StoreError},
     support::commit_wake::CommitWake,
     telemetry::{Observers, Signal},
@@ -232,6 +232,9 @@ impl Claimer {
         Some(Task::start(async move {
             let answer = claim_what_fits(&*store, claim, probe).await;
             if let Ok(Claimed { records, .. }) = &answer {
+                let claimed_before =
+                    Vec::from_iter(records.iter().filter(|record| record.delivery.generation.0 > 1));
+                failing::stamp(&*store, &ownership, claimed_before).await;
                 requests::stamp(
                     &*store,
                     &ownership,

@@ -89,6 +89,7 @@ pub(super) fn record(id: i64, key: &str) -> Record {
     let delivery = Delivery {
         defect: None,
         destination: Default::default(),
+        failing_since: Default::default(),
         id,
         event_id: uuid::Uuid::nil(),
         key: key.into(),

@@ -9,7 +9,10 @@ use crate::{delivery::roll::roll, model::instance::InstanceId, rules::pacing};
 /// Added to the time of a retry, so that the database's clock has reached that time too.
 const DUE_SLACK: Duration = Duration::from_millis(5);
 /// The most times of retries that are kept. Records beyond wait for a poll.
-const DUE_TIMES: usize = 1_000;
+const DUE_TIMES: usize = 4_000;
+/// Beyond this many times, retries that come due within `SHARED_WITHIN` share one, and so one fetch.
+const EXACT_TIMES: usize = 32;
+const SHARED_WITHIN: Duration = Duration::from_millis(20);
 
 /// The times of polls and retries.
 pub(in crate::delivery) struct Timers {
@@ -44,7 +47,11 @@ impl Timers {
 
     /// A record is due after this pause.
     pub(in crate::delivery) fn due_in(&mut self, pause: Duration, now: Instant) {
-        self.due.insert(now + pause + DUE_SLACK);
+        let due = now + pause + DUE_SLACK;
+        let latest = if self.due.len() < EXACT_TIMES { due } else { due + SHARED_WITHIN };
+        if self.due.range(due..=latest).next().is_none() {
+            self.due.insert(latest);
+        }
         if self.due.len() > DUE_TIMES {
             self.due.pop_last();
         }

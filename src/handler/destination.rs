@@ -3,13 +3,13 @@
 use std::sync::Arc;
 
 use super::error::HandlerError;
-use crate::model::record::{Delivery, Destination, RecordId};
+use crate::model::record::{Delivery, Destination};
 
 /// The circuits of one handler's destinations.
 pub(crate) trait Admit: Send + Sync {
     /// # Errors
     /// The destination's circuit is open, and this record is no probe.
-    fn admit(&self, destination: Destination, record: RecordId) -> Result<(), HandlerError>;
+    fn admit(&self, destination: Destination, delivery: &Delivery) -> Result<(), HandlerError>;
 }
 
 tokio::task_local! {
@@ -49,7 +49,7 @@ impl Delivery {
     /// The circuit of this destination is open. Return the error: the record waits, and no attempt counts.
     pub fn sends_to(&self, destination: &str) -> Result<(), HandlerError> {
         let destination = Destination::named(destination);
-        let admitted = CIRCUITS.try_with(|circuits| circuits.admit(destination, self.id)).unwrap_or(Ok(()));
+        let admitted = CIRCUITS.try_with(|circuits| circuits.admit(destination, self)).unwrap_or(Ok(()));
         self.destination.set(admitted.is_ok().then_some(destination));
         admitted
     }

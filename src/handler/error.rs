@@ -3,6 +3,7 @@
 use std::{borrow::Cow, error::Error, fmt, sync::Arc, time::Duration};
 
 use crate::{
+    model::record::Destination,
     rules::retry::{Fault, RetryPolicy},
     support::unwind::caught,
 };
@@ -104,8 +105,18 @@ struct Meaning {
     retry_after: Option<Duration>,
     /// Whether the target has asked for the delay, and so is up.
     is_pacing: bool,
+    postponed: Option<Postponed>,
     policy: Option<Arc<RetryPolicy>>,
     kind: FailureKind,
+}
+
+/// Why a call has not tried its record.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Postponed {
+    /// The circuit of this destination is open.
+    Circuit(Destination),
+    /// Its destination is busy with other records.
+    Turn,
 }
 
 /// What ended an attempt.
@@ -209,8 +220,30 @@ impl HandlerError {
         self
     }
 
-    /// Makes an [`uncounted`](Self::uncounted) error count after all if the target has served another call since the
-    /// record's previous failure. Use it for a timeout or a lost connection, which one bad record can cause too. It works
+    /// Puts the record off because it is not its turn, as when its destination has no free slot. The handler is called again
+    /// `after` this time, which has the limits of [`HandlerError::unavailable`]. This is no failure: the record stays pending,
+    /// nothing is logged, and `max_unavailable` does not begin.
+    ///
+    /// ```
+    /// # use keylane::HandlerError;
+    /// let error = HandlerError::new("the tenant has ten calls in flight").deferred(std::time::Duration::from_secs(1));
+    /// ```
+    #[must_use]
+    pub fn deferred(self, after: Duration) -> Self {
+        self.postponed_for(Postponed::Turn, after)
+    }
+
+    pub(crate) fn postponed_for(mut self, reason: Postponed, after: Duration) -> Self {
+        self.0.meaning.postponed = Some(reason);
+        self.uncounted(after)
+    }
+
+    pub(crate) fn postponed(&self) -> Option<Postponed> {
+        self.0.meaning.postponed.filter(|_| !self.0.meaning.permanent)
+    }
+
+    /// Makes an [`uncounted`](Self::uncounted) error count after all if other records show that the target
+    /// [works](crate::CircuitBreaker). Use it for a timeout or a lost connection, which one bad record can cause too. It works
     /// with and without a circuit breaker.
     ///
     /// ```
@@ -240,7 +273,8 @@ impl HandlerError {
     }
 
     /// Applies this retry policy to the failure instead of the handler's. For handlers that deliver to several
-    /// targets, such as a sink with a policy per route. An invalid policy is ignored.
+    /// targets, such as a sink with a policy per route. It [inherits](RetryPolicy::inheriting) from the handler's.
+    /// An invalid policy is ignored.
     ///
     /// ```
     /// use keylane::{HandlerError, RetryPolicy};
@@ -345,6 +379,7 @@ impl Meaning {
         is_refutable: false,
         retry_after: None,
         is_pacing: false,
+        postponed: None,
         policy: None,
         kind: FailureKind::Error,
     };

@@ -298,7 +298,8 @@ impl Registration {
         self
     }
 
-    /// Sets the retry policy of this handler. Default: the policy of the outbox.
+    /// Sets the retry policy of this handler. Default: the policy of the outbox, from which this one
+    /// [inherits](RetryPolicy::inheriting) three settings. Without retries, the handler does not inherit the outbox's breaker.
     pub fn retry(mut self, policy: RetryPolicy) -> Self {
         self.options.retry = Some(policy);
         self
@@ -312,7 +313,8 @@ impl Registration {
     }
 
     /// Keeps calling this handler in an outage, even if the outbox has a circuit breaker. Use it for a handler whose
-    /// fallback is meant to take over, or that has many targets.
+    /// fallback is meant to take over. One with many targets keeps its breaker, and names each with
+    /// [`sends_to`](crate::Delivery::sends_to).
     pub fn without_circuit_breaker(mut self) -> Self {
         self.options.circuit_breaker = Some(None);
         self

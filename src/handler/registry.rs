@@ -219,6 +219,9 @@ fn entry(id: String, takes: RecordTypes, form: Form, options: Options, defaults:
     let by_stop = if stop_on_first_failure { OnFailure::Block } else { OnFailure::Continue };
     let on_failure = options.on_failure.or(defaults.on_failure).unwrap_or(by_stop);
     let grouping = options.grouping.or_else(|| defaults.grouping.clone());
+    // A breaker repeats calls, which this handler has asked not to do.
+    let never_retries = options.retry.as_ref().is_some_and(|own| own.max_retries == 0);
+    let inherited_breaker = defaults.circuit_breaker.clone().filter(|_| !never_retries);
     Entry {
         lane: lane_name(&id, grouping.as_ref(), &options.aliases),
         grouping,
@@ -229,12 +232,12 @@ fn entry(id: String, takes: RecordTypes, form: Form, options: Options, defaults:
         takes,
         suspendable: options.suspendable.unwrap_or(true),
         form,
-        retry: options.retry.unwrap_or_else(|| defaults.retry.clone()),
+        retry: options.retry.map_or_else(|| defaults.retry.clone(), |own| own.inheriting(&defaults.retry)),
         timeout: options.timeout.unwrap_or(defaults.timeout),
         timeout_origin: options.timeout_origin,
         concurrency: options.concurrency,
         rate: options.rate,
-        circuit_breaker: options.circuit_breaker.unwrap_or_else(|| defaults.circuit_breaker.clone()),
+        circuit_breaker: options.circuit_breaker.unwrap_or(inherited_breaker),
         lane_rules: LaneRules { stop_on_first_failure, on_failure },
         fallback: None,
     }

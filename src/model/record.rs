@@ -7,6 +7,7 @@ use uuid::Uuid;
 
 mod defect;
 mod destination;
+mod failing;
 mod scheduled;
 
 pub(crate) use defect::Defect;
@@ -174,6 +175,7 @@ pub struct Delivery {
     /// Why the row cannot be delivered as it is stored. Such a record never reaches a handler.
     pub(crate) defect: Option<Defect>,
     pub(crate) destination: DestinationCell,
+    pub(crate) failing_since: failing::FailingSince,
 }
 
 /// How a record was completed without a delivery. The numbers are stored.
@@ -345,6 +347,17 @@ pub enum Change {
         stop: bool,
         /// Whether the attempt counts.
         counted: bool,
+    },
+    /// An uncounted [`Change::Retry`] of a record that an open circuit has held back.
+    Wait {
+        /// The time from the write, by the database's clock.
+        delay: Duration,
+        /// The error of the attempt, cut to a limit.
+        error: String,
+        /// Whether the lane is stopped meanwhile.
+        stop: bool,
+        /// The record counts as failing for this long already, but not from before it was due.
+        held_for: Duration,
     },
     /// The record has failed for good.
     Fail {

@@ -12,8 +12,8 @@ const MOST_KEYS: usize = 65_536;
 
 /// Keeps an outage of a handler's target from failing its records, and from costing many calls.
 ///
-/// Behind a breaker, a repeated failure counts as an attempt only if the target has served another call since the record's
-/// previous failure. Otherwise the record waits, for at most
+/// Behind a breaker, a repeated failure counts as an attempt only if the target has served another record since the previous
+/// failure, and nine in ten of the other records' recent first attempts. Otherwise the record waits, for at most
 /// [`RetryPolicy::max_unavailable`](field@crate::RetryPolicy::max_unavailable).
 ///
 /// The circuit opens when calls for [`keys`](field@Self::keys) distinct keys have failed and none has succeeded in between.

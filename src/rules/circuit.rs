@@ -9,7 +9,10 @@ use std::{
 };
 
 use self::arrivals::{Arrivals, REMEMBERED_PROBES};
-use super::{breaker::CircuitBreaker, retry::RetryPolicy};
+use super::{
+    breaker::CircuitBreaker,
+    retry::{LONGEST, RetryPolicy},
+};
 use crate::model::record::RecordId;
 
 /// The places in the backlog from which probes are taken in turn, so that no part of it can hold the circuit open.
@@ -18,6 +21,12 @@ const PLACES: [Place; 3] = [Place::Newest, Place::Front, Place::Random];
 const ARRIVALS_PER_INTERVAL: u32 = 10;
 /// The shortest time between two steps of a ramp.
 const RAMP_STEP: Duration = Duration::from_millis(20);
+/// For how long a circuit must have met no record before it may be taken for abandoned.
+const QUIET: Duration = Duration::from_secs(20);
+/// The longest wait of a record while an open circuit lets all calls through.
+pub(crate) const EXHAUSTED_WAIT: Duration = Duration::from_secs(60);
+/// The most records that must have been failing since some time to show that an outage had begun by then.
+pub(crate) const WITNESSES: usize = 10;
 
 /// Where in a handler's backlog a probe is taken from.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -40,6 +49,8 @@ pub(crate) struct FailedCall<'a> {
     /// Whether the target has asked for that delay.
     pub(crate) is_pacing: bool,
     pub(crate) policy: &'a RetryPolicy,
+    /// For how long the record has been failing.
+    pub(crate) waited: Duration,
 }
 
 /// The circuit of one destination in one instance.
@@ -50,6 +61,9 @@ pub(crate) struct Circuit {
     turn: usize,
     /// By then every record that is still retried would have failed again.
     idle_at: Duration,
+    /// When a record last failed or was refused.
+    met_at: Duration,
+    served_at: Option<Duration>,
     state: State,
 }
 
@@ -68,9 +82,15 @@ enum State {
 #[derive(Debug)]
 struct Open {
     since: Duration,
-    /// The longest `max_unavailable` of the failures. After that, calls are made as without a circuit.
+    /// For how long the outage had lasted by then, according to the table. `None` until that was read.
+    earlier: Option<Duration>,
+    /// The longest `max_unavailable` of the failures.
     limit: Duration,
+    /// When the next record is known to reach its `max_unavailable`.
+    deadline: Duration,
+    /// Overdue records must be called to end, and a fetch cannot single them out. So all calls are made while some are left.
     is_exhausted: bool,
+    exhausted_until: Duration,
     /// From then on a failure shows an outage, as opposed to a delay that the errors have announced.
     alarm_at: Duration,
     is_outage: bool,
@@ -109,7 +129,10 @@ impl Open {
         Self {
             since: now,
             limit: Duration::ZERO,
+            earlier: None,
+            deadline: Duration::MAX,
             is_exhausted: false,
+            exhausted_until: Duration::ZERO,
             alarm_at: Duration::MAX,
             is_outage: false,
             scheduled: Probe::Due(first_probe),
@@ -131,7 +154,7 @@ impl Open {
 impl Circuit {
     pub(crate) fn new(settings: CircuitBreaker) -> Self {
         let state = State::Closed { failed: HashSet::new(), at: None, ramps: false };
-        Self { settings, turn: 0, idle_at: Duration::ZERO, state }
+        Self { settings, turn: 0, idle_at: Duration::ZERO, met_at: Duration::ZERO, served_at: None, state }
     }
 
     /// Whether only probes may be called.
@@ -149,14 +172,37 @@ impl Circuit {
         matches!(self.state, State::Closed { ramps: false, .. })
     }
 
-    /// Whether no record is left that fails.
-    pub(crate) fn is_idle(&self, now: Duration) -> bool {
-        now >= self.idle_at
+    /// Whether no record is left that fails. `has_records`: whether one was waiting in the table a moment ago.
+    pub(crate) fn is_idle(&self, now: Duration, has_records: impl FnOnce() -> bool) -> bool {
+        now >= self.idle_at || self.is_open() && now >= self.met_at + QUIET && !has_records()
     }
 
-    /// For how long it has been open.
-    pub(crate) fn open_for(&self, now: Duration) -> Duration {
-        if let State::Open(open) = &self.state { now.saturating_sub(open.since) } else { Duration::ZERO }
+    pub(crate) fn is_open(&self) -> bool {
+        matches!(self.state, State::Open(_))
+    }
+
+    /// For how long it has held records back, including the time of its predecessors in other processes.
+    pub(crate) fn held_for(&self, now: Duration) -> Duration {
+        let State::Open(open) = &self.state else { return Duration::ZERO };
+        now.saturating_sub(open.since) + open.earlier.unwrap_or_default()
+    }
+
+    /// Whether it has opened, and has yet to [recall](Self::recall) what came before.
+    pub(crate) fn needs_recall(&self) -> bool {
+        matches!(self.state, State::Open(Open { earlier: None, .. }))
+    }
+
+    /// Takes the stored times for which the destination's records have been failing, longest first.
+    pub(crate) fn recall(&mut self, failing_for: &[Duration], now: Duration) {
+        let State::Open(open) = &mut self.state else { return };
+        // Fewer records would not have opened a circuit, and may just be bad.
+        let witnessed =
+            failing_for.get(self.settings.keys.clamp(1, WITNESSES) - 1).copied().unwrap_or_default();
+        let lasted = self.served_at.map_or(witnessed, |at| witnessed.min(now.saturating_sub(at)));
+        open.earlier = open.earlier.max(Some(lasted.saturating_sub(now.saturating_sub(open.since))));
+        if let Some(longest) = failing_for.first() {
+            open.deadline = open.deadline.min(now.saturating_add(open.limit.saturating_sub(*longest)));
+        }
     }
 
     /// When it opened, if that is worth an alarm.
@@ -175,6 +221,7 @@ impl Circuit {
     pub(crate) fn failed(&mut self, call: FailedCall<'_>, may_open: bool, now: Duration) {
         let Self { settings, state, .. } = self;
         self.idle_at = now + (call.policy.max_delay + settings.max_probe_interval) * 2;
+        self.met_at = now;
         if let State::Closed { failed, at, .. } = state {
             if !may_open || call.policy.max_unavailable.is_zero() {
                 return;
@@ -196,6 +243,8 @@ impl Circuit {
             .min(now.saturating_add(announced.unwrap_or_default().min(call.policy.unavailable_alarm)));
         open.is_outage |= now >= open.alarm_at;
         open.limit = open.limit.max(call.policy.max_unavailable);
+        open.deadline =
+            open.deadline.min(now.saturating_add(call.policy.max_unavailable.saturating_sub(call.waited)));
         open.last_found = now;
         open.arrivals.seen(call.id);
         if open.scheduled.id() == Some(call.id) {
@@ -211,6 +260,7 @@ impl Circuit {
 
     /// A call that began before the circuit opened does not close it: a target that shuts down finishes those.
     pub(crate) fn succeeded(&mut self, began: Duration, now: Duration) {
+        self.served_at = Some(now);
         match &mut self.state {
             State::Closed { failed, .. } => failed.clear(),
             State::Open(open) if began >= open.since => {
@@ -221,24 +271,29 @@ impl Circuit {
         }
     }
 
-    fn close(&mut self, ramps: bool, now: Duration) {
+    pub(crate) fn close(&mut self, ramps: bool, now: Duration) {
         self.state = State::Closed { failed: HashSet::new(), at: Some(now), ramps };
     }
 
     /// For a circuit that does not search for its probes: whether a record that comes by may be called. A probe without a
-    /// result after `timeout` is lost.
+    /// result after `timeout` is lost. A record that has `waited` for `max_unavailable` is always called.
     ///
     /// # Errors
     /// How long the record is to wait.
-    pub(crate) fn admit(&mut self, id: RecordId, timeout: Duration, now: Duration) -> Result<(), Duration> {
-        self.advance(now);
-        let State::Open(open @ Open { is_exhausted: false, .. }) = &mut self.state else { return Ok(()) };
+    pub(crate) fn admit(
+        &mut self,
+        id: RecordId,
+        (timeout, waited): (Duration, Duration),
+        now: Duration,
+    ) -> Result<(), Duration> {
+        let State::Open(open) = &mut self.state else { return Ok(()) };
+        self.met_at = now;
         let is_free = |probe: Probe| match probe {
             Probe::Due(at) => at <= now,
             Probe::Found { at, .. } => at + timeout <= now,
             Probe::Sought => false,
         };
-        if [open.scheduled, open.arrival].iter().any(|probe| probe.id() == Some(id)) {
+        if waited >= open.limit || [open.scheduled, open.arrival].iter().any(|probe| probe.id() == Some(id)) {
             return Ok(());
         }
         if is_free(open.scheduled) {
@@ -247,7 +302,9 @@ impl Circuit {
             open.arrival = Probe::Found { id, at: now };
         } else {
             open.arrivals.seen(id);
-            return Err(interval(&self.settings, 0, Some(now.saturating_sub(open.since))));
+            return Err(
+                interval(&self.settings, 0, Some(now.saturating_sub(open.since))).min(open.limit - waited)
+            );
         }
         Ok(())
     }
@@ -340,15 +397,19 @@ impl Circuit {
             }
             State::Closed { .. } => None,
             State::Open(open) => {
-                let end = open.since.saturating_add(open.limit);
-                open.is_exhausted = now >= end;
-                if !open.is_exhausted {
-                    return Some(open.next_search().map_or(end, |at| at.min(end)));
+                // The records that it lets through start their waits at `held_for`, so that must be known first.
+                let end = open
+                    .earlier
+                    .map_or(open.deadline.max(open.since.saturating_add(open.limit)), |_| open.deadline);
+                if now >= end {
+                    open.deadline = Duration::MAX;
+                    open.exhausted_until = now + EXHAUSTED_WAIT + self.settings.max_probe_interval;
                 }
-                if self.is_idle(now) {
-                    self.close(false, now);
+                open.is_exhausted = now < open.exhausted_until;
+                match open.is_exhausted {
+                    true => Some(open.exhausted_until),
+                    false => open.next_search().into_iter().chain((end < now + LONGEST).then_some(end)).min(),
                 }
-                (now < self.idle_at).then_some(self.idle_at)
             }
         }
     }

@@ -2,7 +2,10 @@
 
 use std::time::Duration;
 
-use super::retry::{Fault, RetryPolicy};
+use super::{
+    outage::Verdict,
+    retry::{Fault, RetryPolicy},
+};
 use crate::model::record::{Change, OnFailure};
 
 /// The next step after one attempt.
@@ -67,6 +70,26 @@ pub fn after_handler(
     }
 }
 
+/// The next step after a failure that has been judged. `failures` includes it, and `waited` is for how long the record has
+/// been waiting for its target.
+pub(crate) fn after_failure(
+    fault: Fault<'_>,
+    verdict: Verdict,
+    (failures, waited): (u32, Duration),
+    policy: &RetryPolicy,
+    has_fallback: bool,
+    roll: f64,
+) -> Step {
+    let retry_after = match verdict {
+        Verdict::Waits(delay) => return Step::Wait { delay: policy.pause(Some(delay)) },
+        // The target works, so the delay for an unavailable one does not replace the backoff.
+        Verdict::Counts if fault.unavailable => None,
+        Verdict::Counts | Verdict::Overdue => fault.retry_after,
+    };
+    let counted = Fault { unavailable: false, retry_after, ..fault };
+    after_handler(Some(counted), policy.attempts_used(failures, waited), waited, policy, has_fallback, roll)
+}
+
 /// The next step after a call of the fallback handler, whose target can be unreachable, too. `counted` is
 /// whether the handler was called before.
 pub fn after_fallback(
@@ -104,7 +127,7 @@ pub fn lane_goes_on(change: &Change) -> bool {
     match change {
         Change::Complete | Change::CompleteAndResume | Change::Resume | Change::Release => true,
         Change::CompleteUndelivered { .. } => true,
-        Change::Retry { stop, .. } => !stop,
+        Change::Retry { stop, .. } | Change::Wait { stop, .. } => !stop,
         Change::Fail { lane, .. } => *lane == OnFailure::Continue,
         Change::Unroutable | Change::Hold { .. } | Change::StopRelease { .. } => false,
     }

@@ -8,8 +8,8 @@ use std::{
 
 use super::{
     breaker::CircuitBreaker,
-    circuit::{Circuit, FailedCall},
-    evidence::{Attempt, Evidence},
+    circuit::{Circuit, EXHAUSTED_WAIT, FailedCall},
+    evidence::{Attempt, Evidence, Finding},
     retry::Fault,
 };
 use crate::model::record::{Destination, RecordId};
@@ -30,8 +30,6 @@ pub(crate) struct Failure<'a> {
     pub(crate) is_refutable: bool,
     /// Whether the same batch has delivered another record to the destination.
     pub(crate) has_company: bool,
-    /// How long the record has waited for its target.
-    pub(crate) waited: Duration,
     /// A number in `0..1`.
     pub(crate) roll: f64,
 }
@@ -101,15 +99,18 @@ impl Target {
         self.alarming.is_empty() && self.whole.as_ref().is_none_or(|(circuit, _)| circuit.is_at_rest())
     }
 
-    /// Whether a record may be sent to a named destination. `timeout` is the longest time of a call.
+    /// Whether a record may be sent to a named destination. `timeout` is the longest time of a call, and `waited` is for
+    /// how long the record has been failing.
     pub(crate) fn admit(
         &mut self,
         (destination, id): (Destination, RecordId),
-        timeout: Duration,
+        (timeout, waited): (Duration, Duration),
         now: Duration,
     ) -> Result<(), Refusal> {
         let Some((circuit, error)) = self.named.get_mut(&destination) else { return Ok(()) };
-        circuit.admit(id, timeout, now).map_err(|delay| Refusal { delay, last_error: error.clone() })
+        circuit
+            .admit(id, (timeout, waited), now)
+            .map_err(|delay| Refusal { delay, last_error: error.clone() })
     }
 
     /// Takes the count of retries by operators. A new one makes every probe due.
@@ -122,8 +123,20 @@ impl Target {
         }
     }
 
-    pub(crate) fn served(&mut self, destination: Destination, began: Duration, now: Duration) {
-        self.evidence.served(destination, began, now);
+    /// For how long an open circuit has held back the records of this destination.
+    pub(crate) fn held_for(&self, destination: Destination, now: Duration) -> Duration {
+        let circuit = if destination == Destination::WHOLE {
+            self.whole.as_ref()
+        } else {
+            self.named.get(&destination)
+        };
+        circuit.map_or(Duration::ZERO, |(circuit, _)| circuit.held_for(now))
+    }
+
+    /// Call it before [`Target::forget`].
+    pub(crate) fn served(&mut self, attempt: Attempt, now: Duration) {
+        let Attempt { destination, began, .. } = attempt;
+        self.evidence.served(attempt, now);
         for (circuit, _) in self.whole.iter_mut().chain(self.named.get_mut(&destination)) {
             circuit.succeeded(began, now);
         }
@@ -147,34 +160,41 @@ impl Target {
     pub(crate) fn failed(&mut self, failure: Failure<'_>, now: Duration) -> Verdict {
         let Failure { attempt, call, fault, is_refutable, .. } = failure;
         let is_disputed = if fault.unavailable { is_refutable } else { self.settings.is_some() };
-        let is_blamed = is_disputed && self.evidence.blames(attempt);
-        let (is_open, open_for) = self.feed_circuit(&failure, !is_blamed && !failure.has_company, now);
-        let is_overdue = failure.waited.max(open_for) >= call.policy.max_unavailable;
+        let finding = if is_disputed { self.evidence.finding(attempt) } else { Finding::Unknown };
+        let (is_open, stops_calls) =
+            self.feed_circuit(&failure, finding == Finding::Unknown && !failure.has_company, now);
+        let is_overdue = call.waited >= call.policy.max_unavailable;
         // A first failure has no evidence yet. It counts if it leaves a retry, so that a bad record gets no extra call.
         let is_first = attempt.failures == 0 && call.policy.delay(1, fault, failure.roll).is_some();
         let is_presumed = !fault.unavailable && (!is_disputed || is_first || self.assumes_evidence);
-        let counts = !is_open && (is_blamed || is_presumed);
-        let uncounted = match is_disputed {
+        let counts = !is_open && (finding == Finding::Healthy || is_presumed);
+        let uncounted = match is_disputed || self.settings.is_some() {
             true => self.evidence.failed(attempt, counts || is_overdue, now),
             false => {
                 self.evidence.forget(attempt.record);
                 0
             }
         };
-        match &self.settings {
-            _ if counts => Verdict::Counts,
-            _ if is_overdue => Verdict::Overdue,
-            Some(settings) if !fault.unavailable => Verdict::Waits(match is_open {
-                // The circuit spaces the calls, and needs due records as probes.
-                true => fault.retry_after.unwrap_or(settings.probe_interval),
-                false => growing_wait(settings, &failure, uncounted),
-            }),
-            _ => Verdict::Waits(fault.retry_after.unwrap_or_default()),
-        }
+        let asked = fault.retry_after.unwrap_or_default();
+        let wait = match &self.settings {
+            _ if counts => return Verdict::Counts,
+            _ if is_overdue => return Verdict::Overdue,
+            // Nothing else spaces the calls now.
+            Some(settings) if is_open && !stops_calls => {
+                up_to_limit(call.waited.min(EXHAUSTED_WAIT), asked.max(settings.probe_interval), call)
+            }
+            // The circuit spaces the calls, and needs due records as probes.
+            Some(settings) if is_open && !fault.unavailable => {
+                fault.retry_after.unwrap_or(settings.probe_interval)
+            }
+            Some(settings) if !fault.unavailable => growing_wait(settings, &failure, uncounted, finding),
+            _ => asked,
+        };
+        Verdict::Waits(listed_wait(&failure, wait).unwrap_or(wait))
     }
 
-    /// Returns whether the circuit of the failure's destination stops the calls, and for how long it has been open.
-    fn feed_circuit(&mut self, failure: &Failure<'_>, may_open: bool, now: Duration) -> (bool, Duration) {
+    /// Returns whether the circuit of the failure's destination is open, and whether it stops the calls.
+    fn feed_circuit(&mut self, failure: &Failure<'_>, may_open: bool, now: Duration) -> (bool, bool) {
         let destination = failure.attempt.destination;
         let has_room = self.named.len() < MOST_CIRCUITS || self.named.contains_key(&destination);
         let circuit = match &self.settings {
@@ -186,20 +206,29 @@ impl Target {
             ),
             _ => None,
         };
-        let Some((circuit, last_error)) = circuit else { return (false, Duration::ZERO) };
+        let Some((circuit, last_error)) = circuit else { return (false, false) };
         failure.error.clone_into(last_error);
         circuit.failed(failure.call, may_open, now);
         if destination != Destination::WHOLE {
             self.alarming.extend(circuit.outage_since().map(|since| (since, destination)));
         }
-        (circuit.stops_calls(), circuit.open_for(now))
+        (circuit.is_open(), circuit.stops_calls())
     }
 
-    /// Drops the named circuits whose records no longer fail.
-    pub(crate) fn purge(&mut self, now: Duration) {
+    /// Ends the circuits whose records no longer fail. `has_records`: whether one was waiting for a destination a moment ago.
+    pub(crate) fn purge(&mut self, now: Duration, has_records: impl Fn(Destination) -> bool) {
         if now >= self.purged_at + PURGE_INTERVAL {
             self.purged_at = now;
-            self.named.retain(|_, (circuit, _)| !circuit.is_idle(now));
+            self.named
+                .retain(|destination, (circuit, _)| !circuit.is_idle(now, || has_records(*destination)));
+            // While it stops the calls, its searches for probes tell whether records are left.
+            if let Some((circuit, _)) = &mut self.whole
+                && circuit.is_open()
+                && !circuit.stops_calls()
+                && circuit.is_idle(now, || has_records(Destination::WHOLE))
+            {
+                circuit.close(false, now);
+            }
             let outage_since = |destination| self.named.get(&destination)?.0.outage_since();
             self.alarming.retain(|(since, destination)| outage_since(*destination) == Some(*since));
         }
@@ -207,11 +236,36 @@ impl Target {
 }
 
 /// Never less than the delay if the failure had counted. From there it doubles up to `max_probe_interval`.
-fn growing_wait(settings: &CircuitBreaker, failure: &Failure<'_>, uncounted: u32) -> Duration {
+fn growing_wait(
+    settings: &CircuitBreaker,
+    failure: &Failure<'_>,
+    uncounted: u32,
+    finding: Finding,
+) -> Duration {
     let Failure { attempt, call, fault, roll, .. } = *failure;
     let usual =
         call.policy.backoff_after(attempt.failures.saturating_add(1), fault, roll).unwrap_or_default();
     let doubled =
         usual.max(settings.probe_interval).saturating_mul(2_u32.saturating_pow(uncounted.saturating_sub(1)));
-    usual.max(doubled.min(settings.max_probe_interval))
+    // No circuit stops the calls to a target that serves some. If these records are bad, they must not crowd out the others.
+    let longest = if finding == Finding::Doubtful { call.waited / 10 } else { Duration::ZERO };
+    up_to_limit(doubled.min(longest.max(settings.max_probe_interval)), usual, call)
+}
+
+/// Fits a wait of at least `least` so that an attempt falls on the end of `max_unavailable`.
+fn up_to_limit(wait: Duration, least: Duration, call: FailedCall<'_>) -> Duration {
+    let left = call.policy.max_unavailable.saturating_sub(call.waited);
+    least.max(if left < wait.max(least).saturating_add(least) { left } else { wait })
+}
+
+/// The delay that a listed schedule has reached by now. Beyond the list, the `usual` wait applies if it is longer.
+fn listed_wait(failure: &Failure<'_>, usual: Duration) -> Option<Duration> {
+    let Failure { attempt, call, fault, roll, .. } = *failure;
+    let step = call
+        .policy
+        .listed_step(call.waited)
+        .filter(|_| !call.is_pacing)?
+        .max(attempt.failures.saturating_add(1));
+    let listed = call.policy.backoff_after(step, fault, roll)?;
+    Some(if step as usize > call.policy.delays.len() { listed.max(usual) } else { listed })
 }

@@ -1,9 +1,12 @@
 //! Whether and when a failed record is tried again.
 
+mod inherit;
+
 use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
+use self::inherit::{Explicit, Written};
 pub use super::backoff::Backoff;
 
 /// The longest duration of any setting, ten years: longer than any useful wait, and it can be added to any
@@ -13,20 +16,21 @@ pub(crate) const LONGEST: Duration = Duration::from_secs(10 * 365 * 24 * 3600);
 /// A retry policy, as plain data: it can be printed, compared and tested.
 ///
 /// The defaults are those of Namastack Outbox: exponential from 2 s, doubling, at most 1 min, three retries,
-/// no jitter, every error is retried.
+/// no jitter, every error is retried. The policy of a handler or route [inherits](Self::inheriting) three settings.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
-#[serde(default, deny_unknown_fields)]
+#[serde(from = "Written")]
 #[non_exhaustive]
 pub struct RetryPolicy {
     /// How the delay grows. Default: exponential, 2 s and doubling. Change it if the cause of failures usually
     /// passes sooner or later.
     pub backoff: Backoff,
     /// The delay after each failure, in place of `backoff`; the last one repeats. `Retry-After` can only lengthen
-    /// them. Default: empty. Set it to follow a published schedule.
+    /// them. A record that waits for its target advances through them too. Default: empty. Set it to follow a published
+    /// schedule.
     #[serde(with = "crate::support::duration::delays", skip_serializing_if = "Vec::is_empty")]
     pub delays: Vec<Duration>,
-    /// The number of attempts after the first. Default 3; with 0 a record is never retried. Raise it if failures
-    /// usually pass.
+    /// The number of attempts after the first. Default 3. Failures that do not count cause further calls, even with 0;
+    /// see [`never`](Self::never). Raise it if failures usually pass.
     pub max_retries: u32,
     /// The longest delay, before jitter and also for `Retry-After`. Default 1 min. Raise it together with
     /// [`max_retries`](field@Self::max_retries) for long outages.
@@ -41,10 +45,9 @@ pub struct RetryPolicy {
     /// The classes of errors that are never retried, even if `retry_on` has them. Default: empty. Set it for errors
     /// that no retry fixes.
     pub never_on: Vec<String>,
-    /// How long a record waits for an unreachable target, from its first such failure on, as the process that
-    /// owns it has seen it. Until then these failures do not count. After it, they are failed attempts like all
-    /// others. After a restart or a handover the time starts again. Default 24 h. With 0 they always count.
-    /// Shorten it if a record is useless after some time.
+    /// How long a record waits for an unavailable target before all its failures count. The time runs from its first failure,
+    /// or from when an open circuit began to hold it back. It is stored, so only an operator's retry starts it anew.
+    /// Default 24 h. With 0 failures always count. Shorten it if a record is useless after some time.
     #[serde(with = "crate::support::duration::max_unavailable")]
     pub max_unavailable: Duration,
     /// How long a record waits for an unreachable target until [`Signal::TargetAway`](crate::Signal) raises
@@ -55,6 +58,8 @@ pub struct RetryPolicy {
     /// What becomes of a record that this build cannot decode. Default [`OnUndecodable::Wait`]. Change it if no other
     /// build will come.
     pub undecodable: OnUndecodable,
+    #[serde(skip)]
+    explicit: Explicit,
 }
 
 impl Default for RetryPolicy {
@@ -70,6 +75,7 @@ impl Default for RetryPolicy {
             max_unavailable: Duration::from_secs(24 * 3600),
             unavailable_alarm: Duration::from_secs(300),
             undecodable: OnUndecodable::default(),
+            explicit: Explicit::default(),
         }
     }
 }
@@ -137,7 +143,11 @@ impl RetryPolicy {
         Self::schedule([Duration::from_secs(5)].into_iter().chain(minutes)).jitter(0.1)
     }
 
-    /// No retries.
+    /// No retries: the first failure that counts is final. A handler with this policy does not inherit the outbox's
+    /// [circuit breaker](crate::CircuitBreaker).
+    ///
+    /// Behind a breaker of the handler's own, which sinks have by default, a record is called again until a failure counts.
+    /// So it is after [`HandlerError::unavailable`](crate::HandlerError::unavailable), a crash or a stall of the database.
     pub fn never() -> Self {
         Self { max_retries: 0, ..Self::default() }
     }
@@ -207,21 +217,21 @@ impl RetryPolicy {
     /// Sets how long a record waits for an unreachable target until its failures count.
     #[must_use]
     pub fn max_unavailable(mut self, limit: Duration) -> Self {
-        self.max_unavailable = limit;
+        (self.max_unavailable, self.explicit.max_unavailable) = (limit, true);
         self
     }
 
     /// Sets how long a record waits for an unreachable target until an alarm is raised.
     #[must_use]
     pub fn unavailable_alarm(mut self, after: Duration) -> Self {
-        self.unavailable_alarm = after;
+        (self.unavailable_alarm, self.explicit.unavailable_alarm) = (after, true);
         self
     }
 
     /// Sets what becomes of a record that this build cannot decode.
     #[must_use]
     pub fn undecodable(mut self, becomes: OnUndecodable) -> Self {
-        self.undecodable = becomes;
+        (self.undecodable, self.explicit.undecodable) = (becomes, true);
         self
     }
 
@@ -231,14 +241,15 @@ impl RetryPolicy {
     }
 
     /// The time to wait for an unreachable target, or `None` if the failure counts. `waited` is the time since
-    /// the first of the record's failures in a row that found its target unreachable.
+    /// the record's first failure.
     pub fn wait(&self, fault: Fault<'_>, waited: Duration) -> Option<Duration> {
-        (fault.unavailable && !fault.permanent && waited < self.max_unavailable).then(|| self.pause(fault))
+        (fault.unavailable && !fault.permanent && waited < self.max_unavailable)
+            .then(|| self.pause(fault.retry_after))
     }
 
     /// The delay after a failure that does not count.
-    pub(crate) fn pause(&self, fault: Fault<'_>) -> Duration {
-        fault.retry_after.unwrap_or(LEAST_WAIT).min(self.max_delay).max(LEAST_WAIT)
+    pub(crate) fn pause(&self, wanted: Option<Duration>) -> Duration {
+        wanted.unwrap_or(LEAST_WAIT).min(self.max_delay).max(LEAST_WAIT)
     }
 
     /// The delay before the next attempt, or `None` if the record is not retried.
@@ -268,6 +279,33 @@ impl RetryPolicy {
         let capped = listed.map_or(seconds, Duration::as_secs_f64).min(self.max_delay.as_secs_f64());
         let spread = 1.0 + self.jitter.clamp(0.0, 1.0) * (2.0 * roll - 1.0);
         Duration::try_from_secs_f64(capped * spread).ok()
+    }
+
+    /// The number of the attempt that a listed schedule makes this long after the first. `None` without a list.
+    pub(crate) fn listed_step(&self, mut elapsed: Duration) -> Option<u32> {
+        let (last, mut step) = (self.delays.last()?, 1_u32);
+        for delay in &self.delays {
+            // The nearest attempt, because jitter brings some early.
+            if elapsed <= *delay / 2 {
+                return Some(step);
+            }
+            (elapsed, step) = (elapsed.saturating_sub(*delay), step.saturating_add(1));
+        }
+        Some(step.saturating_add(elapsed.div_duration_f64(*last).round() as u32))
+    }
+
+    /// The attempts that a record has used. One that has waited out `max_unavailable` does not begin its listed schedule again.
+    pub(crate) fn attempts_used(&self, failures: u32, waited: Duration) -> u32 {
+        let has_waited_out = waited >= self.max_unavailable && !self.max_unavailable.is_zero();
+        failures.max(self.listed_step(waited).filter(|_| has_waited_out).unwrap_or_default())
+    }
+
+    /// The sum of the delays after this many failures, without jitter.
+    pub(crate) fn delays_after(&self, failures: u32) -> Duration {
+        const SUMMED: u32 = 1_000;
+        let delay = |failures| self.backoff_after(failures, Fault::default(), 0.5).unwrap_or_default();
+        let rest = delay(failures).saturating_mul(failures.saturating_sub(SUMMED));
+        (1..=failures.min(SUMMED)).map(delay).fold(rest, Duration::saturating_add)
     }
 
     /// Whether an outage of the handler's target could cause this failure, as opposed to the record itself.

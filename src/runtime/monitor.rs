@@ -13,7 +13,7 @@ use crate::{
         name::Name,
     },
     partition::Partition,
-    state::{ownership::Ownership, requests},
+    state::{failing, ownership::Ownership, requests},
     store::{Mode, NewInstance, Store, StoreError},
     telemetry::{
         Signal,
@@ -28,6 +28,8 @@ use crate::{
 /// A sample delays fetches, so the next one waits this many times its duration, up to the longest pause.
 const PAUSE_PER_SAMPLE: u32 = 50;
 const LONGEST_PAUSE: Duration = Duration::from_secs(60);
+/// How often the records that wait for their targets are looked up in the table.
+const REVIEW_INTERVAL: Duration = Duration::from_secs(15);
 /// How long a shutdown waits for the last report.
 const LAST_REPORT: Duration = Duration::from_secs(1);
 
@@ -80,7 +82,12 @@ impl<'a> Monitor<'a> {
     /// Never ends.
     pub(super) async fn run(&mut self) {
         let (session, handlers) = (self.session, self.report.clone());
-        tokio::join!(session.follow_pauses(&handlers), session.keep_sampling(), self.keep_reporting());
+        tokio::join!(
+            session.follow_pauses(&handlers),
+            session.keep_sampling(),
+            session.keep_reviewing(),
+            self.keep_reporting()
+        );
     }
 
     /// Reports the last calls after a graceful shutdown.
@@ -159,9 +166,20 @@ impl Session<'_> {
         let handlers = BTreeSet::from_iter(named.iter().flat_map(|id| report.paused_by(id)).map(Name::from));
         let handlers = Vec::from_iter(handlers);
         if handlers != ownership.vitals().paused() {
+            ownership.vitals().targets().follow_pauses(&handlers, ownership.clock().now());
             ownership.vitals().set_paused(handlers.clone());
             parts.wake.nudge();
             parts.observers.emit(Signal::PausesChanged { handlers });
+        }
+    }
+
+    async fn keep_reviewing(self) {
+        loop {
+            sleep(REVIEW_INTERVAL).await;
+            match failing::review(self.store, self.ownership).await {
+                Ok(signals) => signals.into_iter().for_each(|signal| self.parts.observers.emit(signal)),
+                Err(error) => self.parts.report(&error),
+            }
         }
     }
 

@@ -1,8 +1,10 @@
 //! In-memory state that the cluster and delivery layers share.
 
 pub(crate) mod caller;
+pub(crate) mod failing;
 pub(crate) mod notifications;
 pub(crate) mod ownership;
+mod pauses;
 pub(crate) mod requests;
 pub(crate) mod targets;
 pub(crate) mod vitals;

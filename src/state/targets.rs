@@ -2,7 +2,7 @@
 //!
 //! A target belongs to its handler, but a handler may have several targets, of which one is away: what counts
 //! is how long the records have waited, not whether other calls of the handler succeed. The knowledge is of
-//! this process: after a restart or a handover, the wait of a record starts again.
+//! this process and serves its alarms. It measures `max_unavailable` only on a schema that does not store that time.
 
 use std::{
     collections::{BTreeMap, BTreeSet, HashMap},
@@ -13,12 +13,16 @@ use std::{
     time::Duration,
 };
 
+use super::pauses::Pauses;
 use crate::{
-    model::{name::Name, record::RecordId},
+    model::{
+        name::Name,
+        record::{Delivery, Destination, RecordId},
+    },
     telemetry::Signal,
 };
 
-/// The most records whose waits are known. Those beyond it wait, too, but their failures never count.
+/// The most records whose waits are known.
 const LIMIT: usize = 65_536;
 /// How long a record counts as waiting after its next try was due. After that it is with another instance, or gone.
 const OVERDUE: Duration = Duration::from_secs(60);
@@ -55,6 +59,9 @@ struct Wait {
     since: Duration,
     /// When its next try is due.
     due: Duration,
+    destination: Destination,
+    /// For how long an open circuit had held it back before `since`.
+    held_for: Duration,
 }
 
 /// The waits are indexed in each order in which they are searched, because every failed call comes here.
@@ -64,6 +71,9 @@ struct Waits {
     by_due: BTreeSet<(Duration, RecordId)>,
     /// The handlers with a waiting record or a circuit that is not closed.
     handlers: BTreeMap<Name, Target>,
+    /// The destinations for which records were waiting at the last review.
+    destinations: BTreeSet<(Name, Destination)>,
+    pauses: Pauses,
 }
 
 #[derive(Default)]
@@ -72,6 +82,8 @@ struct Target {
     /// When the circuit opened, and whether it still stops the calls.
     circuit: Option<(Duration, bool)>,
     alarm: Option<Alarm>,
+    /// The `unavailable_alarm` of the last failure.
+    alarm_after: Duration,
     last_error: String,
 }
 
@@ -82,13 +94,38 @@ struct Alarm {
 }
 
 impl Targets {
+    /// For how long a record of this handler has been failing.
+    pub(crate) fn failing_for(&self, handler: &str, delivery: &Delivery, now: Duration) -> Duration {
+        let elapsed = delivery.failing_since.elapsed(now).unwrap_or_else(|| self.waited(delivery.id, || now));
+        self.unpaused(handler, elapsed, now)
+    }
+
+    /// The time that has `elapsed` until now, less the handler's last pause.
+    pub(crate) fn unpaused(&self, handler: &str, elapsed: Duration, now: Duration) -> Duration {
+        let (began, ended) = self.waits().pauses.last(handler, now).unwrap_or_default();
+        elapsed - began.min(elapsed).saturating_sub(ended)
+    }
+
+    /// The time since the handler was last paused.
+    pub(crate) fn resumed_for(&self, handler: &str, now: Duration) -> Duration {
+        self.waits().pauses.last(handler, now).map_or(Duration::MAX, |(_, ended)| ended)
+    }
+
+    /// Takes the handlers that are paused now.
+    pub(crate) fn follow_pauses(&self, paused: &[Name], now: Duration) {
+        self.waits().pauses.follow(paused, now);
+    }
+
     /// How long this record has waited for its target, or zero if it does not wait. The clock is read only if
     /// a record waits.
-    pub(crate) fn waited(&self, id: RecordId, now: impl FnOnce() -> Duration) -> Duration {
+    fn waited(&self, id: RecordId, now: impl FnOnce() -> Duration) -> Duration {
         if self.0.waiting.load(Relaxed) == 0 {
             return Duration::ZERO;
         }
-        self.waits().records.get(&id).map_or(Duration::ZERO, |wait| now().saturating_sub(wait.since))
+        self.waits()
+            .records
+            .get(&id)
+            .map_or(Duration::ZERO, |wait| now().saturating_sub(wait.since) + wait.held_for)
     }
 
     /// A record waits until `due` for its target. Returns the alarm to raise, if a record of its handler has
@@ -107,6 +144,44 @@ impl Targets {
         waits.add(id, handler, (now, due), alarm.is_some());
         self.0.waiting.store(waits.records.len(), Relaxed);
         waits.handlers.get_mut(handler)?.failed(handler, error, (now, alarm?))
+    }
+
+    /// Names the destination of a record that waits, and for how long its circuit has held the record back.
+    pub(crate) fn locate(&self, id: RecordId, destination: Destination, held_for: Duration, now: Duration) {
+        if let Some(wait) = self.waits().records.get_mut(&id) {
+            wait.destination = destination;
+            wait.held_for = wait.held_for.max(held_for.saturating_sub(now.saturating_sub(wait.since)));
+        }
+    }
+
+    /// The records that wait.
+    pub(super) fn waiting(&self) -> Vec<RecordId> {
+        self.waits().by_due.iter().map(|(_, id)| *id).collect()
+    }
+
+    /// Whether a record was waiting for this destination at the last review.
+    pub(crate) fn has_records(&self, handler: &str, destination: Destination) -> bool {
+        self.waits().destinations.contains(&(handler.into(), destination))
+    }
+
+    /// Forgets the records that have `ended`, and raises and ends the alarms. The next call may be hours away.
+    pub(super) fn review(&self, ended: &[RecordId], now: Duration) -> Vec<Signal> {
+        let waits = &mut *self.waits();
+        let mut over = waits.clear_overdue(now);
+        over.extend(ended.iter().filter_map(|id| waits.remove(*id)));
+        self.0.waiting.store(waits.records.len(), Relaxed);
+        waits.destinations =
+            waits.records.values().map(|wait| (wait.handler.clone(), wait.destination)).collect();
+        let mut signals = Vec::new();
+        for (handler, target) in &mut waits.handlers {
+            if target.since().is_some_and(|since| now.saturating_sub(since) < target.alarm_after) {
+                over.extend(target.alarm.take().map(|alarm| (handler.clone(), alarm.since)));
+            } else if target.alarm.is_none() {
+                signals.extend(target.raise(handler, (now, target.alarm_after)));
+            }
+        }
+        let back = |(handler, since)| Signal::TargetBack { handler, lasted: now.saturating_sub(since) };
+        over.into_iter().map(back).chain(signals).collect()
     }
 
     /// A record was put off until `due` without a call. If it waits for its target, it still does.
@@ -185,7 +260,13 @@ impl Targets {
 impl Waits {
     fn add(&mut self, id: RecordId, handler: &Name, (now, due): (Duration, Duration), is_outage: bool) {
         if self.records.len() < LIMIT || is_outage && !self.handlers.contains_key(handler) {
-            self.records.entry(id).or_insert_with(|| Wait { handler: handler.clone(), since: now, due });
+            self.records.entry(id).or_insert_with(|| Wait {
+                handler: handler.clone(),
+                since: now,
+                due,
+                destination: Destination::WHOLE,
+                held_for: Duration::ZERO,
+            });
         }
         if let Some(since) = self.postpone(id, due).filter(|_| is_outage) {
             self.handlers.entry(handler.clone()).or_default().by_start.insert((since, id));
@@ -202,7 +283,7 @@ impl Waits {
 
     /// Returns the handler and the start of its alarm, if that has ended with this record.
     fn remove(&mut self, id: RecordId) -> Option<(Name, Duration)> {
-        let Wait { handler, since, due } = self.records.remove(&id)?;
+        let Wait { handler, since, due, .. } = self.records.remove(&id)?;
         self.by_due.remove(&(due, id));
         self.handlers.get_mut(&handler)?.by_start.remove(&(since, id));
         self.remove_if_recovered(&handler)
@@ -226,8 +307,19 @@ impl Waits {
 impl Target {
     fn failed(&mut self, handler: &Name, error: &str, (now, alarm): (Duration, Duration)) -> Option<Signal> {
         error.clone_into(&mut self.last_error);
+        // Routes can differ in this, and an alarm must not end because of a more patient one.
+        self.alarm_after = if self.alarm.is_some() { self.alarm_after.min(alarm) } else { alarm };
+        self.raise(handler, (now, alarm))
+    }
+
+    /// When the longest wait began, or the circuit opened.
+    fn since(&self) -> Option<Duration> {
         let starts = [self.by_start.first().map(|(since, _)| *since), self.circuit.map(|(since, _)| since)];
-        let since = starts.into_iter().flatten().min()?;
+        starts.into_iter().flatten().min()
+    }
+
+    fn raise(&mut self, handler: &Name, (now, alarm): (Duration, Duration)) -> Option<Signal> {
+        let since = self.since()?;
         let lasted = now.saturating_sub(since);
         let is_recent = |last: &Alarm| now.saturating_sub(last.told) < alarm.max(LEAST_REPEAT);
         if lasted < alarm || self.alarm.as_ref().is_some_and(is_recent) {

@@ -5,9 +5,9 @@ use std::{sync::Arc, time::Duration};
 use async_trait::async_trait;
 
 use super::{
-    AdminStore, AuditStore, ClaimStore, ClusterStore, DeadLetterStore, HeldStore, KeyStore, LookaheadStore,
-    MonitorStore, Notifier, OperatorStore, RecordStore, SchemaStore, SearchStore, SessionLockStore,
-    TestingStore,
+    AdminStore, AuditStore, ClaimStore, ClusterStore, DeadLetterStore, FailingStore, HeldStore, KeyStore,
+    LookaheadStore, MonitorStore, Notifier, OperatorStore, RecordStore, SchemaStore, SearchStore,
+    SessionLockStore, TestingStore,
 };
 use crate::rules::horizon::Server;
 
@@ -24,6 +24,7 @@ pub trait Store:
     + OperatorStore
     + HeldStore
     + DeadLetterStore
+    + FailingStore
     + KeyStore
     + LookaheadStore
     + MonitorStore

@@ -155,6 +155,15 @@ pub enum ClaimEnd {
         /// Whether the attempt counts.
         counted: bool,
     },
+    /// An uncounted [`ClaimEnd::Retry`] of a record that an open circuit has held back.
+    Wait {
+        /// The time from the write, by the database's clock.
+        delay: Duration,
+        /// The error of the attempt, cut to a limit.
+        error: String,
+        /// The record counts as failing for this long already, but not from before it was due.
+        held_for: Duration,
+    },
     /// Failed for good.
     Fail {
         /// The error of the last attempt, cut to a limit.

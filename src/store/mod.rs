@@ -2,6 +2,7 @@
 //!
 //! * [`RecordStore`]: the delivery wing reads records and writes outcomes.
 //! * [`LookaheadStore`]: delivery finds records behind a backlog.
+//! * [`FailingStore`]: delivery reads for how long records have been failing.
 //! * [`ClusterStore`]: the cluster wing reads and writes members and claims.
 //! * [`SessionLockStore`]: the cluster wing detects crashed instances early.
 //! * [`ClaimStore`]: claimed mode takes records and writes their outcomes.
@@ -28,6 +29,7 @@ mod claims;
 mod cluster;
 mod dead_letters;
 mod error;
+mod failing;
 mod fence;
 mod held;
 mod home;
@@ -58,6 +60,7 @@ pub use claims::{ClaimEnd, ClaimOutcome, ClaimStore, Claimed, Claiming, Mode, So
 pub use cluster::{ClusterStore, NewInstance};
 pub use dead_letters::{DeadLetter, DeadLetterCause, DeadLetterStore};
 pub use error::{ErrorClass, OpenError, SchemaError, StoreError};
+pub use failing::FailingStore;
 pub use fence::{CLOSED, FenceRow, Resolution, SETTLER_SLOT, SPARE_ROWS};
 pub use held::HeldStore;
 pub use keys::{KeyState, KeyStates, KeyStore};
@@ -79,6 +82,7 @@ pub(crate) use admin::PURGED_AT_ONCE;
 pub(crate) use allowance::Allowance;
 pub(crate) use claims::NO_HANDLER;
 pub(crate) use error::Ignored;
+pub(crate) use failing::DEFERRED;
 pub(crate) use home::{HomeServer, OTHER_SERVER};
 pub(crate) use lookahead::LISTING_REACH;
 pub(crate) use records::{RETURNED_AT_ONCE, RETURNED_BY_A_STEP, STOPS_PER_READ, sampled_ids};

@@ -63,6 +63,11 @@ const LONG_DELAY: Duration = Duration::from_secs(600);
 /// The tables do not keep the time at which a delayed event became due, so the age of a record alone would turn one
 /// failed attempt of last week's reminder into a week's outage. These rules ask for a second sign.
 impl RecordState {
+    /// Whether it only waits for its turn, and so is pending.
+    pub(crate) fn is_deferred(&self) -> bool {
+        self.status == Status::Delayed && !self.claimed && self.summary.error == super::DEFERRED
+    }
+
     /// The wait in the lane that this record stops. `oldest_held` is the age of the oldest held record.
     pub(super) fn stall_of_lane(
         &self,
@@ -74,7 +79,7 @@ impl RecordState {
         }
         // A key that lets a record through now and then is never stopped for long, but its backlog ages.
         let backlog = oldest_held.unwrap_or_default().min(self.summary.age);
-        Some(self.stall(StallCause::Retrying, stopped_for.max(backlog)))
+        (!self.is_deferred()).then(|| self.stall(StallCause::Retrying, stopped_for.max(backlog)))
     }
 
     /// The wait of a retrying record that stops no lane, as in claimed mode.

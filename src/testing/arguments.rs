@@ -32,6 +32,7 @@ pub fn delivery() -> Delivery {
         expires_in: None,
         defect: None,
         destination: Default::default(),
+        failing_since: Default::default(),
     }
 }
 

@@ -277,6 +277,10 @@ macro_rules! everywhere {
                 a_failure_that_continues_leaves_a_lane_stopped_by_another
                 two_failures_of_one_lane_stop_it_once
             }
+            failing {
+                a_record_is_failing_from_its_first_failure_until_an_operators_retry
+                a_circuit_backdates_a_failure_but_not_to_before_the_record_was_due
+            }
             unroutable {
                 an_unroutable_record_stands_still_and_counts_no_attempt
                 an_unroutable_lane_goes_on_where_its_handler_is_known

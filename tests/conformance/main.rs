@@ -36,6 +36,7 @@ mod crashes;
 mod dead_letters;
 mod dedup;
 mod expiring;
+mod failing;
 mod fence;
 mod fetcher;
 mod fetching;

@@ -34,6 +34,7 @@ const TOKENS: &[&str] = &[
     "reason",
     "since",
     "held",
+    "deferred",
     "token",
     "lease",
     "from",

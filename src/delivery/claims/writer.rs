@@ -110,7 +110,9 @@ impl Writer {
 
 fn without_text(outcome: &ClaimOutcome) -> ClaimOutcome {
     let mut outcome = outcome.clone();
-    if let ClaimEnd::Retry { error, .. } | ClaimEnd::Fail { error, .. } = &mut outcome.end {
+    if let ClaimEnd::Retry { error, .. } | ClaimEnd::Wait { error, .. } | ClaimEnd::Fail { error, .. } =
+        &mut outcome.end
+    {
         NO_TEXT.clone_into(error);
     }
     outcome

@@ -12,7 +12,7 @@ use crate::{
     },
     model::record::Record,
     partition::PartitionSet,
-    state::requests,
+    state::{failing, requests},
     store::Handlers,
     telemetry::Signal,
 };
@@ -38,6 +38,7 @@ impl Dispatcher {
                 None => result.records.len() < request.limit && requests::may_be_retried(&result.records),
             };
             requests::stamp(&*store, &ownership, &result.records, is_outdated).await;
+            failing::stamp(&*store, &ownership, result.retries()).await;
             if let Some((_, Some(probe))) = &result.probe {
                 probe.delivery.destination.set_retries(ownership.retries());
             }

@@ -3,7 +3,7 @@
 use std::{sync::Arc, time::Duration};
 
 use super::{
-    breaker::{Waiting, judge},
+    breaker::{Waiting, judge, track_wait},
     call::fall_back,
     context::ExecContext,
     flight::Flight,
@@ -14,12 +14,14 @@ use crate::{
         roll::roll,
         signals::{ERROR_LIMIT_BYTES, failed},
     },
-    handler::{Entry, Failure, FailureKind, HandlerError},
-    model::record::{Change, Record, Undelivered},
+    handler::{Entry, Failure, HandlerError},
+    model::record::{Change, Destination, Record, Undelivered},
     rules::{
         lease,
         lifecycle::{self, Step},
+        retry::RetryPolicy,
     },
+    store::DEFERRED,
     telemetry::{Signal, meter::Attempt, trace::trace_id},
 };
 
@@ -35,54 +37,79 @@ pub(super) async fn decide(
     result: Result<(), HandlerError>,
     context: &ExecContext,
 ) -> Outcome {
-    if ran_out_suspended(&result, flight, context) {
+    if let Err(cause) = result {
+        // Boxed, because a run has the place for this future, too, and most runs never need it.
+        return Box::pin(decide_failure(flight, lane, entry, record, cause, context)).await;
+    }
+    let resume = flight.next(lane).is_some_and(|item| item.stops_lane);
+    let is_sent = record.delivery.destination.get().is_some();
+    let attempt = if is_sent { Attempt::Delivered } else { Attempt::Skipped };
+    context.ended(entry, record, attempt, (flight.started(), flight.queued_for(lane)));
+    let ended = context.targets.end(record.delivery.id, || context.clock.now());
+    ended.into_iter().for_each(|signal| context.observers.emit(signal));
+    let change = lifecycle::change(Step::Complete, resume, entry.lane_rules, "").filter(|_| is_sent);
+    Outcome::of(change.unwrap_or(Change::CompleteUndelivered { how: Undelivered::Skipped, resume }))
+}
+
+async fn decide_failure(
+    flight: &mut Flight<'_>,
+    lane: usize,
+    entry: &Entry,
+    record: &Record,
+    cause: HandlerError,
+    context: &ExecContext,
+) -> Outcome {
+    if is_excused(&cause, flight, context) {
         return Outcome::Lost;
     }
-    let stops_lane = flight.next(lane).is_some_and(|item| item.stops_lane);
-    let fault = result.as_ref().err().map(HandlerError::fault);
-    let counted = fault.is_some_and(|fault| !fault.expired);
-    let failures = record.failures() + u32::from(counted);
-    // Only a retry has jitter.
-    let roll = fault.map_or(0.0, |_| roll(record.delivery.id, failures));
-    let waited = context.targets.waited(record.delivery.id, || context.clock.now());
-    let fallback = entry.fallback.as_deref();
-    let policy = result.as_ref().err().and_then(HandlerError::policy).unwrap_or(&entry.retry);
-    let mut error = result.as_ref().err().map(|error| error.text(ERROR_LIMIT_BYTES)).unwrap_or_default();
-    let judge = |cause| judge(flight, record, (cause, &error), (waited, roll), (entry, context));
-    let (fault, mut waiting) = result.as_ref().err().map(judge).unzip();
-    let mut step = match fault.filter(|fault| fault.unavailable && !fault.permanent) {
-        Some(uncounted) => Step::Wait { delay: policy.pause(uncounted) },
-        None => lifecycle::after_handler(fault, failures, waited, policy, fallback.is_some(), roll),
-    };
-    if let (Step::Fallback, Err(cause), Some(fallback)) = (step, &result, fallback) {
+    let (fault, fallback) = (cause.fault(), entry.fallback.as_deref());
+    let failures = record.failures() + u32::from(!fault.expired);
+    let roll = roll(record.delivery.id, failures);
+    let own_policy = cause.policy().map(|own| own.clone().inheriting(&entry.retry));
+    let policy = own_policy.as_ref().unwrap_or(&entry.retry);
+    let failing_for = context.targets.failing_for(&entry.id, &record.delivery, context.clock.now());
+    let waited =
+        if fault.unavailable || entry.circuit_breaker.is_some() { failing_for } else { Duration::ZERO };
+    let mut error = cause.text(ERROR_LIMIT_BYTES);
+    let (verdict, mut waiting) =
+        judge(flight, record, (&cause, &error, policy), (waited, roll), (entry, context));
+    let mut step =
+        lifecycle::after_failure(fault, verdict, (failures, waited), policy, fallback.is_some(), roll);
+    if let (Step::Wait { delay }, Waiting::Turn) = (step, waiting) {
+        return defer(record, (delay, error), waited, (entry, context));
+    }
+    if let (Step::Fallback, Some(fallback)) = (step, fallback) {
         // After a pause of the process, giving up at once would repeat the handler's call needlessly.
         while flight.next(lane).is_some_and(|item| item.permit.ticket().awaits_lock_check()) {
             flight.wait(Box::pin(tokio::time::sleep(LOCK_CHECK_POLL))).await;
         }
         let may_start = may_fall_back(flight, lane, entry, context);
-        let Some(failure) = may_start.map(|took| failure(record, failures, cause, took, entry)) else {
+        let Some(failure) = may_start.map(|took| failure(record, failures, &cause, took, (policy, waited)))
+        else {
             // The next owner calls the handler again, and then the fallback.
             return Outcome::Lost;
         };
         let signal = Signal::FallbackTaken { record: record.delivery.id, lane: record.lane() };
         context.observers.emit(signal);
-        // Boxed, because a run has the place for this call, too, and most runs never make it.
-        let called = Box::pin(fall_back(fallback, record, failure, (entry, context)));
-        let called = flight.wait(called).await;
-        if ran_out_suspended(&called, flight, context) {
+        let called = flight.wait(fall_back(fallback, record, failure, (entry, context))).await;
+        if called.as_ref().is_err_and(|cause| is_excused(cause, flight, context)) {
             return Outcome::Lost;
         }
-        let fault = called.as_ref().err().map(HandlerError::fault);
-        waiting = Some(Waiting::Target);
-        step = lifecycle::after_fallback(fault, waited, policy, counted);
+        waiting = Waiting::Target(Destination::WHOLE);
+        // Long retries must leave the fallback its time to wait.
+        let waited = failing_for.saturating_sub(policy.delays_after(record.failures()));
+        step = lifecycle::after_fallback(
+            called.as_ref().err().map(HandlerError::fault),
+            waited,
+            policy,
+            !fault.expired,
+        );
         if let Err(failed) = &called {
             error = format!("{error}; fallback: {}", failed.text(ERROR_LIMIT_BYTES / 2));
             error.truncate(error.floor_char_boundary(ERROR_LIMIT_BYTES));
         }
     }
     let attempt = match step {
-        Step::Complete if result.is_ok() && record.delivery.destination.get().is_none() => Attempt::Skipped,
-        Step::Complete if result.is_ok() => Attempt::Delivered,
         Step::Complete | Step::Fallback => Attempt::Fallback,
         Step::Retry { .. } => Attempt::Retry,
         Step::Wait { .. } => Attempt::Unavailable,
@@ -91,17 +118,30 @@ pub(super) async fn decide(
     };
     context.ended(entry, record, attempt, (flight.started(), flight.queued_for(lane)));
     report(record, failures, step, &error, entry, context);
-    track_wait(record, step, (waiting.unwrap_or(Waiting::Retry), &error), policy.unavailable_alarm, context);
-    let change = lifecycle::change(step, stops_lane, entry.lane_rules, &error);
-    let how = if attempt == Attempt::Skipped { Undelivered::Skipped } else { Undelivered::Fallback };
-    let change = change.filter(|_| !matches!(attempt, Attempt::Fallback | Attempt::Skipped));
-    Outcome::of(change.unwrap_or(Change::CompleteUndelivered { how, resume: stops_lane }))
+    let backdated =
+        track_wait(record, (step, waiting, &error), (waited, policy.unavailable_alarm), (entry, context));
+    let resume = flight.next(lane).is_some_and(|item| item.stops_lane);
+    let change = backdated.or_else(|| lifecycle::change(step, resume, entry.lane_rules, &error));
+    let change = change.filter(|_| attempt != Attempt::Fallback);
+    Outcome::of(change.unwrap_or(Change::CompleteUndelivered { how: Undelivered::Fallback, resume }))
 }
 
-/// Whether a call has timed out after it lost time to a suspension, which is not its failure.
-fn ran_out_suspended(result: &Result<(), HandlerError>, flight: &Flight<'_>, context: &ExecContext) -> bool {
-    let timed_out = result.as_ref().is_err_and(|error| error.kind() == FailureKind::Timeout);
-    timed_out && context.suspension.has_met(flight.started())
+/// Puts a record off until its turn. That is no attempt, so nothing is counted or reported.
+fn defer(
+    record: &Record,
+    (delay, error): (Duration, String),
+    waited: Duration,
+    (entry, context): (&Entry, &ExecContext),
+) -> Outcome {
+    context.targets.postpone(record.delivery.id, context.clock.now() + delay);
+    // A record that has failed before is still retrying.
+    let error = if record.failures() == 0 && waited.is_zero() { DEFERRED.to_owned() } else { error };
+    Outcome::of(Change::Retry { delay, error, stop: entry.lane_rules.stop_on_first_failure, counted: false })
+}
+
+/// Whether a suspension may have caused this failure. Timeouts within the call kept running, and can surface as any error.
+fn is_excused(cause: &HandlerError, flight: &Flight<'_>, context: &ExecContext) -> bool {
+    !cause.fault().permanent && context.suspension.has_met(flight.started())
 }
 
 /// How long the handler took, if its fallback may start now: the lease holds, and others that want the
@@ -114,31 +154,6 @@ fn may_fall_back(flight: &Flight<'_>, lane: usize, entry: &Entry, context: &Exec
     let fits = lease::fallback_fits(held, entry.timeout, context.longest_hold);
     let may_start = if fits { permit.may_go_on() } else { flight.may_start() };
     may_start.then_some(took)
-}
-
-/// Tracks whether the record waits for the target of its handler. Failures that count only because it has waited too long
-/// keep the wait, so that it does not start again with the next failure.
-fn track_wait(
-    record: &Record,
-    step: Step,
-    (waiting, error): (Waiting, &str),
-    alarm: Duration,
-    context: &ExecContext,
-) {
-    let id = record.delivery.id;
-    let told = match (step, waiting) {
-        (Step::Wait { delay }, Waiting::Turn) => {
-            return context.targets.postpone(id, context.clock.now() + delay);
-        }
-        (Step::Wait { delay } | Step::Retry { delay }, Waiting::Target | Waiting::Pacing) => {
-            let (now, alarm) = (context.clock.now(), (waiting == Waiting::Target).then_some(alarm));
-            context.targets.wait(id, (&record.delivery.handler, error), (now, now + delay), alarm)
-        }
-        _ => context.targets.end(id, || context.clock.now()),
-    };
-    if let Some(signal) = told {
-        context.observers.emit(signal);
-    }
 }
 
 /// If the next record of a lane has expired, ends it as failed. Returns whether it did.
@@ -162,7 +177,13 @@ pub(super) async fn end_expired(
 }
 
 /// The argument of the fallback handler.
-fn failure(record: &Record, attempts: u32, cause: &HandlerError, took: Duration, entry: &Entry) -> Failure {
+fn failure(
+    record: &Record,
+    attempts: u32,
+    cause: &HandlerError,
+    took: Duration,
+    (policy, waited): (&RetryPolicy, Duration),
+) -> Failure {
     Failure {
         delivery: record.delivery.clone(),
         attempts,
@@ -170,7 +191,7 @@ fn failure(record: &Record, attempts: u32, cause: &HandlerError, took: Duration,
         chain: cause.chain(),
         class: cause.fault().class.map(str::to_owned),
         kind: cause.kind(),
-        retries_exhausted: attempts > cause.policy().unwrap_or(&entry.retry).max_retries
+        retries_exhausted: policy.attempts_used(attempts, waited) > policy.max_retries
             && !cause.fault().permanent,
         since_scheduled: record.delivery.age + took,
         last_attempt_took: took,
@@ -328,7 +349,9 @@ mod tests {
     fn a_fallback_is_told_whether_the_retries_were_spent() {
         let (record, entry) = (fixtures::record(1, "a"), fixtures::entry());
         let most = entry.retry.max_retries;
-        let told = |attempts, cause| failure(&record, attempts, &cause, Duration::from_secs(3), &entry);
+        let told = |attempts, cause| {
+            failure(&record, attempts, &cause, Duration::from_secs(3), (&entry.retry, Duration::ZERO))
+        };
         let spent = |attempts| told(attempts, HandlerError::new("no")).retries_exhausted;
         assert_eq!([most - 1, most, most + 1, most + 2].map(spent), [false, false, true, true]);
         let failure = told(most + 1, HandlerError::permanent("no"));

@@ -78,7 +78,7 @@ impl ExecContext {
         if matches!(attempt, Attempt::Fallback | Attempt::Failed) {
             self.circuits.forget(entry, record);
         } else if matches!(attempt, Attempt::Delivered | Attempt::Skipped) {
-            self.circuits.succeeded(entry, record, started);
+            self.circuits.succeeded(entry, record, started, self.is_claimed);
             // The subscriber is the user's code.
             let _ = caught(|| {
                 let (handler, event_id) = (&entry.id, record.delivery.event_id);

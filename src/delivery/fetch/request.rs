@@ -95,6 +95,15 @@ pub(in crate::delivery) struct FetchResult {
     pub(in crate::delivery) found: Found,
 }
 
+impl FetchResult {
+    /// The records that may have failed before.
+    pub(in crate::delivery) fn retries(&self) -> Vec<&Arc<Record>> {
+        let others = self.records.iter().skip(self.due).filter(|record| record.failures() > 0);
+        let probe = self.probe.iter().filter_map(|(_, probe)| probe.as_ref());
+        self.records.iter().take(self.due).chain(others).chain(probe).collect()
+    }
+}
+
 impl FetchRequest {
     /// The partitions in the order in which they are served.
     pub(super) fn turns(&self) -> Vec<Partition> {

@@ -62,13 +62,13 @@ impl Lanes {
         let id = record.delivery.id;
         if !lane_goes_on(&change) {
             let reason = match change {
-                Change::Retry { .. } => StopReason::Retrying,
+                Change::Retry { .. } | Change::Wait { .. } => StopReason::Retrying,
                 Change::Unroutable => StopReason::Unroutable,
                 _ => StopReason::Blocked,
             };
             self.stop(lane, id, reason);
         }
-        let passes = matches!(change, Change::Retry { stop: false, .. });
+        let passes = matches!(change, Change::Retry { stop: false, .. } | Change::Wait { stop: false, .. });
         self.write(lane, record, change, permit);
         // The record had stopped its lane for another reason than a failure, or under other settings.
         if passes && self.stop_of(lane).is_some_and(|stop| stop.record == id) {
@@ -213,7 +213,7 @@ impl Lanes {
                     self.wishes.read_stops_of(&state.name);
                 }
             }
-            Change::Retry { delay, stop, .. } => {
+            Change::Retry { delay, stop, .. } | Change::Wait { delay, stop, .. } => {
                 if *stop {
                     self.stop_is_durable(lane, id);
                 }

@@ -111,7 +111,7 @@ impl Stage {
         self.wishes();
         let word = |change: &Change| match change {
             Change::Complete => "complete",
-            Change::Retry { .. } => "retry",
+            Change::Retry { .. } | Change::Wait { .. } => "retry",
             Change::Hold { .. } => "hold",
             Change::Release => "release",
             _ => "other",

@@ -11,16 +11,17 @@ use std::{
 
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
-use super::probe::Search;
+use super::probe::{Recall, Search};
 use crate::{
     delivery::roll::roll,
-    handler::{Admit, Entry, HandlerError, Registry},
+    handler::{Admit, Entry, HandlerError, Postponed, Registry},
     model::{
         name::Name,
-        record::{Destination, Record, RecordId},
+        record::{Delivery, Destination, Record, RecordId},
     },
     rules::{
-        circuit::Circuit,
+        circuit::{Circuit, Place},
+        evidence::{Attempt, epoch},
         outage::{Failure, Refusal, Target, Verdict},
     },
     state::{ownership::Ownership, targets::Targets},
@@ -68,8 +69,19 @@ struct Breaker {
 }
 
 /// Identifies a record even if its id is given out again.
-pub(in crate::delivery) fn identity(record: &Record) -> u64 {
+fn identity(record: &Record) -> u64 {
     xxh3_64_with_seed(record.delivery.event_id.as_bytes(), record.delivery.id.cast_unsigned())
+}
+
+/// The call of a record that began at this time, unless it has sent nothing.
+pub(in crate::delivery) fn attempt_of(record: &Record, began: Duration, is_claimed: bool) -> Option<Attempt> {
+    Some(Attempt {
+        destination: record.delivery.destination.get()?,
+        record: identity(record),
+        failures: record.failures(),
+        epoch: epoch(record.delivery.generation, is_claimed),
+        began,
+    })
 }
 
 impl Circuits {
@@ -116,12 +128,18 @@ impl Circuits {
     }
 
     /// The call that began at this time has succeeded.
-    pub(in crate::delivery) fn succeeded(&self, entry: &Entry, record: &Record, began: Duration) {
+    pub(in crate::delivery) fn succeeded(
+        &self,
+        entry: &Entry,
+        record: &Record,
+        began: Duration,
+        is_claimed: bool,
+    ) {
         let matters = |breaker: &&Arc<Breaker>| !breaker.is_clean.load(Relaxed) || record.failures() > 0;
         let Some(breaker) = self.0.get(entry.number).filter(matters) else { return };
         breaker.change(false, |target, now| {
             let destination = record.delivery.destination.get();
-            destination.into_iter().for_each(|destination| target.served(destination, began, now));
+            attempt_of(record, began, is_claimed).into_iter().for_each(|attempt| target.served(attempt, now));
             target.forget(identity(record), (destination, record.delivery.id), now);
         });
     }
@@ -129,6 +147,14 @@ impl Circuits {
     pub(in crate::delivery) fn failed(&self, entry: &Entry, failure: Failure<'_>) -> Verdict {
         let Some(breaker) = self.0.get(entry.number) else { return Verdict::Counts };
         breaker.change(true, |target, now| target.failed(failure, now))
+    }
+
+    /// For how long an open circuit has held back the records of this destination, since the handler's last pause.
+    pub(in crate::delivery) fn held_for(&self, entry: &Entry, destination: Destination) -> Duration {
+        let Some(breaker) = self.0.get(entry.number) else { return Duration::ZERO };
+        breaker.change(false, |target, now| {
+            target.held_for(destination, now).min(breaker.alarms.resumed_for(&entry.id, now))
+        })
     }
 
     /// The record has ended without a success, or has failed for a reason of its own.
@@ -180,8 +206,9 @@ impl Circuits {
     /// The search for a probe that is due. [`Circuits::found`] or [`Circuits::search_failed`] must follow.
     pub(in crate::delivery) fn seek(&self, is_paused: impl Fn(&str) -> bool) -> Option<Search> {
         self.restless().filter(|breaker| !is_paused(&breaker.entry.id)).find_map(|breaker| {
-            let ((place, avoid), now) =
-                breaker.change_whole(|circuit, now| Some((circuit.seek(now)?, now)))??;
+            let ((place, avoid), needs_recall, now) = breaker
+                .change_whole(|circuit, now| Some((circuit.seek(now)?, circuit.needs_recall(), now)))??;
+            let recalls = needs_recall || !matches!(place, Place::After(_));
             Some(Search {
                 handler: breaker.entry.number,
                 own: Handlers::AnyOf(breaker.entry.stored_ids().map(Name::from).collect()),
@@ -189,6 +216,7 @@ impl Circuits {
                 place,
                 roll: roll(now.as_micros() as i64, 0),
                 avoid,
+                recall: recalls.then(|| Arc::clone(breaker) as Arc<dyn Recall>),
             })
         })
     }
@@ -225,7 +253,9 @@ impl Breaker {
             Some((circuit.outage_since()?, circuit.stops_calls()))
         };
         let (now, before) = (self.clock.now(), outage(target));
-        target.purge(now);
+        target.purge(now, |destination| {
+            self.entry.stored_ids().any(|id| self.alarms.has_records(id, destination))
+        });
         target.follow_retries(self.ownership.retries(), now);
         let result = change(target, now);
         self.is_clean.store(target.is_clean(), Relaxed);
@@ -255,15 +285,27 @@ impl Breaker {
     }
 }
 
+impl Recall for Breaker {
+    fn recall(&self, failing_for: &[Duration]) {
+        self.change_whole(|circuit, now| {
+            let unpaused = failing_for.iter().map(|time| self.alarms.unpaused(&self.entry.id, *time, now));
+            circuit.recall(&Vec::from_iter(unpaused), now);
+        });
+    }
+}
+
 impl Admit for Breaker {
-    fn admit(&self, destination: Destination, record: RecordId) -> Result<(), HandlerError> {
+    fn admit(&self, destination: Destination, delivery: &Delivery) -> Result<(), HandlerError> {
         if self.is_clean.load(Relaxed) {
             return Ok(());
         }
-        let admitted =
-            self.change(false, |target, now| target.admit((destination, record), self.entry.timeout, now));
+        let admitted = self.change(false, |target, now| {
+            let waited = self.alarms.failing_for(&self.entry.id, delivery, now);
+            target.admit((destination, delivery.id), (self.entry.timeout, waited), now)
+        });
         admitted.map_err(|Refusal { delay, last_error }| {
-            HandlerError::new(format!("not tried, the circuit is open: {last_error}")).uncounted(delay)
+            HandlerError::new(format!("not tried, the circuit is open: {last_error}"))
+                .postponed_for(Postponed::Circuit(destination), delay)
         })
     }
 }

@@ -185,7 +185,9 @@ fn is_refusal(error: &StoreError) -> bool {
 
 fn without_text(settlement: &Settlement) -> Settlement {
     let mut settlement = settlement.clone();
-    if let Change::Retry { error, .. } | Change::Fail { error, .. } = &mut settlement.change {
+    if let Change::Retry { error, .. } | Change::Wait { error, .. } | Change::Fail { error, .. } =
+        &mut settlement.change
+    {
         NO_TEXT.clone_into(error);
     }
     settlement

@@ -57,3 +57,15 @@ pub(super) fn warn_of_ungrouped(registry: &Registry) {
         );
     }
 }
+
+pub(super) fn warn_of_repeated_calls(registry: &Registry) {
+    for entry in
+        registry.entries().filter(|entry| entry.retry.max_retries == 0 && entry.circuit_breaker.is_some())
+    {
+        tracing::warn!(
+            handler = entry.id,
+            "this handler has no retries, but its circuit breaker calls a failed record again until the failure counts; \
+             set circuit_breaker = false to call it once"
+        );
+    }
+}

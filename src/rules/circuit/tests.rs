@@ -16,7 +16,14 @@ fn circuit() -> Circuit {
 
 /// A failure of the record with this id, which has a key of its own.
 fn call(id: RecordId) -> FailedCall<'static> {
-    FailedCall { id, key: id.cast_unsigned(), retry_after: None, is_pacing: false, policy: &POLICY }
+    FailedCall {
+        id,
+        key: id.cast_unsigned(),
+        retry_after: None,
+        is_pacing: false,
+        policy: &POLICY,
+        waited: Duration::ZERO,
+    }
 }
 
 /// Fails new keys until the circuit opens, and finds no newer record. Returns how many it took.
@@ -91,12 +98,13 @@ fn new_records_probe_one_at_a_time_and_ten_a_second() {
 
 #[test]
 fn a_circuit_that_does_not_search_admits_the_same_probes() {
-    let (mut circuit, timeout) = (circuit(), second(30));
+    let (mut circuit, timeout) = (circuit(), (second(30), second(0)));
     open(&mut circuit, 0);
     let admitted = [1, 2, 11, 12, 1].map(|id| circuit.admit(id, timeout, second(4)));
     assert_eq!(admitted, [Ok(()), Err(second(4)), Ok(()), Err(second(4)), Ok(())]);
     assert_eq!(circuit.admit(2, timeout, second(33)), Err(second(10)));
     assert_eq!(circuit.admit(2, timeout, second(34)), Ok(()), "the first probe is lost");
+    assert_eq!(circuit.admit(3, (second(30), POLICY.max_unavailable), second(34)), Ok(()), "it is overdue");
 }
 
 #[test]
@@ -138,17 +146,18 @@ fn an_announced_delay_is_no_outage_yet() {
 }
 
 #[test]
-fn it_lets_calls_through_after_max_unavailable() {
+fn it_lets_calls_through_while_records_are_overdue() {
     let (mut patient, policy) = (circuit(), RetryPolicy::default().max_unavailable(second(30)));
     let call = FailedCall { policy: &policy, ..call(1) };
     open_by(&mut patient, call, second(0));
     patient.advance(second(29));
     assert!(patient.stops_calls());
     patient.advance(second(30));
-    patient.failed(call, true, second(30));
+    patient.failed(FailedCall { waited: second(30), ..call }, true, second(30));
     assert_eq!((patient.stops_calls(), patient.outage_since()), (false, Some(second(0))));
-    assert_eq!(patient.advance(second(170)), None);
-    assert_eq!(patient.outage_since(), None, "nothing is left that fails");
+    assert_eq!(patient.advance(second(30)), Some(second(100)));
+    patient.advance(second(100));
+    assert!(patient.stops_calls(), "no record has been overdue since");
 
     let never = RetryPolicy::default().max_unavailable(Duration::ZERO);
     assert_eq!(open_by(&mut circuit(), FailedCall { policy: &never, ..call }, second(0)), None);
@@ -164,4 +173,15 @@ fn it_closes_when_nothing_is_left_to_probe() {
         circuit.found(None, now);
     }
     assert_eq!(now, second(20));
+}
+
+#[test]
+fn it_continues_an_outage_that_ten_records_witness_and_no_success_refutes() {
+    for (witnesses, served_at, held_for) in [(10, None, 500), (9, None, 1), (10, Some(second(40)), 11)] {
+        let mut circuit = circuit();
+        served_at.into_iter().for_each(|at| circuit.succeeded(at, at));
+        open(&mut circuit, 50);
+        circuit.recall(&vec![second(500); witnesses], second(51));
+        assert_eq!(circuit.held_for(second(51)), second(held_for));
+    }
 }

@@ -22,6 +22,7 @@ fn each_setting_is_taken_over_and_leaves_the_others() {
         policy.retry_on(["a"]).never_on(["b"]).max_unavailable(s(7)).undecodable(OnUndecodable::Fail);
     let policy = policy.unavailable_alarm(s(8));
     let expected = RetryPolicy {
+        explicit: Default::default(),
         backoff: Backoff::Fixed { delay: s(5) },
         delays: Vec::new(),
         max_retries: 9,

@@ -28,7 +28,8 @@ impl AdminStore for MemoryStore {
             let mut records = BTreeMap::new();
             outbox.records.all().for_each(|(_, row)| *records.entry(row.status).or_default() += 1);
             let mut lanes = BTreeMap::new();
-            let reasons = outbox.lanes.values().map(|row| row.reason);
+            let stopped = outbox.lanes.iter().filter(|(id, _)| !outbox.records.is_deferred(**id));
+            let reasons = stopped.map(|(_, row)| row.reason);
             reasons.for_each(|reason| *lanes.entry(reason).or_default() += 1);
             Counts { records: records.into_iter().collect(), stopped_lanes: lanes.into_iter().collect() }
         })
@@ -74,6 +75,7 @@ impl AdminStore for MemoryStore {
     ) -> Result<Vec<StoppedLane>, StoreError> {
         self.call("stopped lanes", |outbox, now| {
             let rows = outbox.lanes.range((Bound::Excluded(after), Bound::Unbounded));
+            let rows = rows.filter(|(id, _)| !outbox.records.is_deferred(**id));
             let is_blocked = |reason| matches!(reason, StopReason::Blocked | StopReason::Unroutable);
             let rows =
                 rows.filter(|(_, stopped)| filter.blocked.is_none_or(|is| is == is_blocked(stopped.reason)));

@@ -146,6 +146,9 @@ impl Outbox {
             ClaimEnd::Retry { delay, error, counted } => {
                 self.retry(*id, failures, (*delay, *counted), error, now)
             }
+            ClaimEnd::Wait { delay, error, held_for } => {
+                self.wait(*id, failures, (*delay, *held_for), error, now)
+            }
             ClaimEnd::Fail { error, counted } => self.fail(*id, failures, *counted, error),
         };
         self.records.end_claim(*id);

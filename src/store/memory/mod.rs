@@ -14,6 +14,7 @@ mod connection;
 mod database;
 mod dead_letters;
 mod dedup;
+mod failing;
 mod faults;
 mod held;
 mod journal;

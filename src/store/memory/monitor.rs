@@ -43,8 +43,9 @@ impl MonitorStore for MemoryStore {
             let mut census = Census::default();
             for (_, row) in outbox.records.all().filter(|(_, row)| row.status != Status::Completed) {
                 let overdue = row.next_attempt.and_then(|at| now.checked_duration_since(at));
-                census.add(&row.new.handler, stage(row, overdue.is_some()), 1, overdue);
                 let age = now.saturating_duration_since(row.waiting_since);
+                let ready_for = overdue.or(row.is_deferred().then_some(age));
+                census.add(&row.new.handler, stage(row, overdue.is_some()), 1, ready_for);
                 if row.status == Status::Pending {
                     census.add_head(&row.lane(), age);
                 } else if row.status == Status::Delayed && is_held(row) {
@@ -226,6 +227,7 @@ pub(super) fn stage(row: &Row, is_due: bool) -> Stage {
     match row.status {
         Status::Failed => Stage::Failed,
         _ if is_held(row) => Stage::Held,
+        _ if row.is_deferred() => Stage::Pending,
         Status::Delayed if row.lock_owner.is_none() && row.last_error.is_some() => Stage::Retrying,
         Status::Delayed if !is_due && row.lock_owner.is_some() => Stage::Claimed,
         Status::Delayed if !is_due => Stage::Scheduled,

@@ -16,7 +16,7 @@ use crate::{
         record::{Delivery, Lane, NewRecord, Record, RecordId, Status, Undelivered},
     },
     partition::{Partition, PartitionSet},
-    store::RETURNED_BY_A_STEP,
+    store::{DEFERRED, RETURNED_BY_A_STEP},
 };
 
 /// One row of `outbox_record`.
@@ -34,6 +34,8 @@ pub(super) struct Row {
     pub(super) undelivered: Option<Undelivered>,
     /// From when alarms count.
     pub(super) waiting_since: Instant,
+    /// From when `max_unavailable` counts.
+    pub(super) failing_since: Option<Instant>,
     pub(super) last_error: Option<String>,
     /// The owner of the claim. The time of the next attempt is then the end of the lease.
     pub(super) lock_owner: Option<InstanceId>,
@@ -66,6 +68,7 @@ impl Row {
             completed: None,
             undelivered: None,
             waiting_since: created,
+            failing_since: None,
             last_error: None,
             lock_owner: None,
             lock_token: 0,
@@ -78,6 +81,22 @@ impl Row {
             partition: self.new.partition,
             key: self.new.key.as_str().into(),
             handler: self.new.handler.clone(),
+        }
+    }
+
+    /// Whether it only waits for its turn.
+    pub(super) fn is_deferred(&self) -> bool {
+        self.status == Status::Delayed
+            && self.lock_owner.is_none()
+            && self.last_error.as_deref() == Some(DEFERRED)
+    }
+
+    /// Keeps the due time of a record that was never tried, before that is overwritten.
+    fn mark_due(&mut self) {
+        if let Some(due) =
+            self.next_attempt.filter(|_| self.last_error.is_none() && self.lock_owner.is_none())
+        {
+            self.waiting_since = due.max(self.created);
         }
     }
 
@@ -98,6 +117,7 @@ impl Row {
             delivery: Delivery {
                 defect: None,
                 destination: Default::default(),
+                failing_since: Default::default(),
                 id,
                 event_id: new.event_id,
                 key: new.key.into(),
@@ -141,12 +161,14 @@ impl Rows {
         self.rows.get(&id)
     }
 
+    pub(super) fn is_deferred(&self, id: RecordId) -> bool {
+        self.get(id).is_some_and(Row::is_deferred)
+    }
+
     /// Changes a row and updates the indexes. Returns false if there is no such row.
     pub(super) fn change(&mut self, id: RecordId, change: impl FnOnce(&mut Row)) -> bool {
         let Some(mut row) = self.take(id) else { return false };
-        if let Some(due) = row.next_attempt.filter(|_| row.last_error.is_none() && row.lock_owner.is_none()) {
-            row.waiting_since = due.max(row.created);
-        }
+        row.mark_due();
         change(&mut row);
         self.journal.push(|| Written::Changed { id, status: Some(row.status), attempts: row.attempts });
         self.put(id, row);
@@ -158,7 +180,14 @@ impl Rows {
     }
 
     pub(super) fn restart_wait(&mut self, id: RecordId, now: Instant) {
-        self.rows.entry(id).and_modify(|row| row.waiting_since = now);
+        self.rows.entry(id).and_modify(|row| (row.waiting_since, row.failing_since) = (now, None));
+    }
+
+    /// An open circuit has held the record back for this long, or since it was due.
+    pub(super) fn backdate_failing(&mut self, id: RecordId, held_for: Duration, now: Instant) {
+        self.rows.entry(id).and_modify(|row| {
+            row.failing_since = row.failing_since.min(now.checked_sub(held_for).max(Some(row.waiting_since)));
+        });
     }
 
     /// Claims a record for this owner. Returns the token of the claim.
@@ -170,6 +199,7 @@ impl Rows {
         now: Instant,
     ) -> Generation {
         let Some(row) = self.rows.get_mut(&id) else { return Generation::default() };
+        row.mark_due();
         // The present owner has let its lease run out.
         row.lock_crashes = row.lock_owner.map(|_| row.lock_crashes.unwrap_or_default() + 1);
         row.lock_owner = Some(owner);

@@ -8,7 +8,7 @@ use tokio::time::Instant;
 use super::outbox::Outbox;
 use crate::{
     model::record::{Change, OnFailure, RecordId, Settlement, Status, StopReason},
-    store::{Completed, FenceRow, Settled},
+    store::{Completed, FenceRow, Settled, failing::is_failure},
 };
 
 impl Outbox {
@@ -42,6 +42,9 @@ impl Outbox {
                 }
                 Change::Retry { delay, error, counted, .. } => {
                     (self.retry(*id, *failures, (*delay, *counted), error, now), false)
+                }
+                Change::Wait { delay, error, held_for, .. } => {
+                    (self.wait(*id, *failures, (*delay, *held_for), error, now), false)
                 }
                 Change::Fail { error, lane, counted } => {
                     (self.fail(*id, *failures, *counted, error), *lane == OnFailure::Continue)
@@ -115,9 +118,25 @@ impl Outbox {
                 row.status = Status::Delayed;
                 row.attempts += u32::from(counted);
                 row.last_error = Some(error.to_owned());
+                row.failing_since = row.failing_since.or(is_failure(error).then_some(now));
                 let due = now.checked_add(delay);
                 row.next_attempt = due.into_iter().chain(row.expires).min();
             })
+    }
+
+    pub(super) fn wait(
+        &mut self,
+        id: RecordId,
+        failures: u32,
+        (delay, held_for): (Duration, Duration),
+        error: &str,
+        now: Instant,
+    ) -> bool {
+        let is_written = self.retry(id, failures, (delay, false), error, now);
+        if is_written {
+            self.records.backdate_failing(id, held_for, now);
+        }
+        is_written
     }
 
     pub(super) fn fail(&mut self, id: RecordId, failures: u32, counted: bool, error: &str) -> bool {
@@ -158,7 +177,7 @@ impl Outbox {
 /// The reason for which the change stops its lane, or `None`.
 fn reason(change: &Change) -> Option<StopReason> {
     match change {
-        Change::Retry { stop: true, .. } => Some(StopReason::Retrying),
+        Change::Retry { stop: true, .. } | Change::Wait { stop: true, .. } => Some(StopReason::Retrying),
         Change::Fail { lane: OnFailure::Block, .. } => Some(StopReason::Blocked),
         Change::Unroutable => Some(StopReason::Unroutable),
         _ => None,

@@ -13,6 +13,7 @@ use super::{
     SqlStore,
     connection::call::{begin, commit, execute_each},
     driver::{Driver, Kind},
+    failing::Failing,
     ignored,
     ranges::among,
     reused_ids::of_events,
@@ -56,6 +57,7 @@ struct Sorted<'a> {
     /// Released ids per token.
     released: BTreeMap<i64, Vec<RecordId>>,
     failures: Vec<FailureRow<'a>>,
+    failing: Failing,
     events: Option<Vec<Uuid>>,
 }
 
@@ -78,6 +80,11 @@ impl<'a> Sorted<'a> {
                 ClaimEnd::Release => sorted.released.entry(token).or_default().push(id),
                 ClaimEnd::Retry { delay, error, counted } => {
                     fail(Status::Delayed, Some(micros(*delay)), error, *counted);
+                    sorted.failing.add(id, error, Duration::ZERO);
+                }
+                ClaimEnd::Wait { delay, error, held_for } => {
+                    fail(Status::Delayed, Some(micros(*delay)), error, false);
+                    sorted.failing.add(id, error, *held_for);
                 }
                 ClaimEnd::Fail { error, counted } => fail(Status::Failed, None, error, *counted),
             }
@@ -124,6 +131,9 @@ impl<D: Driver> ClaimStore for SqlStore<D> {
                 found = ids::<D>(&mut conn, lock, &values).await?;
             }
             let mut claimed = Claimed { records: Vec::new(), selected: found.len(), is_full, crashes: 0 };
+            if matches!(claim.source, Source::Due | Source::Record(_)) {
+                self.mark_due(&mut conn, found.clone()).await?;
+            }
             if !found.is_empty() {
                 let values = [owned(claim.owner), leased(claim.lease), among(&D::DIALECT, &found)];
                 D::execute(&mut conn, fill(&self.sql.claimed_take, &values), Vec::new()).await?;
@@ -227,7 +237,7 @@ impl<D: Driver> SqlStore<D> {
             sorted.events.as_deref(),
         )
         .await?;
-        self.mark_waiting(conn, sorted.failures.iter().map(|row| row.id).collect()).await?;
+        self.mark_failing(conn, &sorted.failing, Some(owner)).await?;
         self.mark_undelivered(conn, &sorted.undelivered).await?;
         let released = sorted
             .released

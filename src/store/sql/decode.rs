@@ -123,6 +123,7 @@ pub(super) fn record(row: &impl RecordRow, before: Option<&Arc<Record>>) -> Resu
             expires_in: row.micros(11)?.map(|since| micros(since.saturating_neg())),
             defect: defect.get(),
             destination: Default::default(),
+            failing_since: Default::default(),
         },
         payload: bytes(7)?.to_vec(),
     }))

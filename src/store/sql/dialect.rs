@@ -1,7 +1,7 @@
 //! The fragments of statements that differ between the databases: data, not code.
 
 pub(crate) use crate::model::client::Family;
-use crate::store::{NO_HANDLER, Tables};
+use crate::store::{DEFERRED, NO_HANDLER, Tables};
 
 /// The interval since a time on PostgreSQL, where subtracting an infinite time would fail the whole statement.
 const SINCE: &str =
@@ -130,6 +130,7 @@ impl Dialect {
                 None => match (token, self.text(token)) {
                     ("outbox", _) => sql.push_str(&tables.quoted(self.quote)),
                     ("held", _) => sql.push_str(&held()),
+                    ("deferred", _) => sql.extend(["'", DEFERRED, "'"]),
                     ("index", _) => sql.push_str(tables.prefix()),
                     (_, Some(fragment)) => sql.push_str(fragment),
                     _ => sql.push_str(&text[..end]),

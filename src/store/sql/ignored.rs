@@ -32,8 +32,9 @@ pub(super) async fn settlements<D: Driver>(
         return Ok(Vec::new());
     }
     // A record looks the same after an uncounted retry, so only the count can tell that it was not written.
-    let is_visible =
-        |one: &&Settlement| applied == 0 || !matches!(one.change, Change::Retry { counted: false, .. });
+    let is_visible = |one: &&Settlement| {
+        applied == 0 || !matches!(one.change, Change::Retry { counted: false, .. } | Change::Wait { .. })
+    };
     let outcomes = Vec::from_iter(settlements.iter().filter(is_outcome).filter(is_visible));
     let rows = reread::<D>(conn, sql, outcomes.iter().map(|one| one.id)).await?;
     let unchanged = outcomes.iter().filter(|one| rows.get(&one.id).is_some_and(|row| is_current(one, row)));

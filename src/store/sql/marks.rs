@@ -18,24 +18,48 @@ pub(super) fn has_mark(meta: &[Row]) -> bool {
 }
 
 impl<D: Driver> SqlStore<D> {
+    /// Whether the schema has at least this version. It is read until it has, because a migration can run at any time.
+    pub(super) async fn is_of(&self, version: i64) -> Result<bool, StoreError> {
+        Ok(self.schema.load(Relaxed) >= version
+            || self.note_schema(&self.by_index("meta", safe(&self.sql.meta), &[Kind::Int]).await?) >= version)
+    }
+
+    /// The same on this connection.
+    pub(super) async fn has_schema(
+        &self,
+        conn: &mut D::Connection,
+        version: i64,
+    ) -> Result<bool, sqlx::Error> {
+        Ok(self.schema.load(Relaxed) >= version
+            || self.note_schema(&D::query_text(conn, safe(&self.sql.meta), &[Kind::Int]).await?) >= version)
+    }
+
+    fn note_schema(&self, meta: &[Row]) -> i64 {
+        let version = meta.first().map_or(0, |row| row.int(0));
+        self.schema.store(version, Relaxed);
+        version
+    }
+
     pub(super) async fn is_of_8(&self) -> Result<bool, StoreError> {
-        if !self.has_8.load(Relaxed) {
-            self.has_8
-                .store(has_mark(&self.by_index("meta", safe(&self.sql.meta), &[Kind::Int]).await?), Relaxed);
-        }
-        Ok(self.has_8.load(Relaxed))
+        self.is_of(8).await
     }
 
     pub(super) async fn has_marks(&self, conn: &mut D::Connection) -> Result<bool, sqlx::Error> {
-        if !self.has_8.load(Relaxed) {
-            self.has_8
-                .store(has_mark(&D::query_text(conn, safe(&self.sql.meta), &[Kind::Int]).await?), Relaxed);
-        }
-        Ok(self.has_8.load(Relaxed))
+        self.has_schema(conn, 8).await
     }
 
-    /// Call it before the records change their status.
+    /// An operator retries these failed records. Call it before they change their status.
     pub(super) async fn mark_waiting(
+        &self,
+        conn: &mut D::Connection,
+        ids: Vec<RecordId>,
+    ) -> Result<(), sqlx::Error> {
+        self.restart_failing(conn, ids.clone()).await?;
+        self.mark_due(conn, ids).await
+    }
+
+    /// Call it before the records lose their due time.
+    pub(super) async fn mark_due(
         &self,
         conn: &mut D::Connection,
         ids: Vec<RecordId>,

@@ -5,7 +5,7 @@
 
 use std::{
     future::Future,
-    sync::{Arc, atomic::AtomicBool},
+    sync::{Arc, atomic::{AtomicBool, AtomicI64}},
     time::Duration,
 };
 
@@ -33,6 +33,7 @@ pub(crate) mod dialect;
 pub(crate) mod driver;
 #[cfg(any(feature = "mysql", feature = "postgres"))]
 mod engine;
+mod failing;
 #[cfg(any(feature = "mysql", feature = "sqlite"))]
 mod fetches;
 mod foreign;
@@ -114,10 +115,10 @@ pub(crate) struct SqlStore<D: Driver> {
     unroutable: window::Window,
     proof: Proof,
     places: Arc<Places<D>>,
-    /// Whether schema 8 has been seen.
-    has_8: AtomicBool,
     /// Whether a read of the routes has found the columns for the owners of dedup keys.
     has_dedup_owners: AtomicBool,
+    /// The latest version of the schema that has been seen.
+    schema: AtomicI64,
     /// The server that the store is bound to, if any. Never changes.
     home: Option<HomeServer>,
 }
@@ -163,8 +164,8 @@ impl<D: Driver> SqlStore<D> {
             letters: Letters::default(),
             orphans: Default::default(),
             unroutable: Default::default(),
-            has_8: AtomicBool::new(false),
             has_dedup_owners: AtomicBool::new(false),
+            schema: AtomicI64::new(0),
             sentinel: Sentinel::default(),
             at_once: sql.settle_at_once(settings.completed).map(AtOnce::new),
             settings,

@@ -13,6 +13,7 @@ use super::{
     SqlStore,
     connection::call::{begin, commit, execute_each, rollback},
     driver::{Driver, Kind, Row, Value},
+    failing::Failing,
     ignored::{self, is_current},
     ranges::{AtOnce, among, ranges},
     release::{lanes_of, release_steps, resume_lanes, share_stops, takes_holds_of},
@@ -34,6 +35,7 @@ pub(super) struct Batch {
     /// The events of the records, unless they were compared before.
     events: Option<Vec<Uuid>>,
     failures: Vec<FailureRow>,
+    failing: Failing,
     retrying: Vec<RecordId>,
     blocked: Vec<RecordId>,
     unroutable: Vec<RecordId>,
@@ -107,9 +109,15 @@ impl Batch {
             Change::StopRelease { by } => self.stopped_again.push((*id, *by)),
             Change::Retry { delay, error, stop, counted } => {
                 fail(Status::Delayed, Some(*delay), error, *counted);
+                self.failing.add(*id, error, Duration::ZERO);
                 if *stop {
                     self.retrying.push(*id);
                 }
+            }
+            Change::Wait { delay, error, stop, held_for } => {
+                fail(Status::Delayed, Some(*delay), error, false);
+                self.failing.add(*id, error, *held_for);
+                self.retrying.extend(stop.then_some(*id));
             }
             Change::Fail { error, lane, counted } => {
                 fail(Status::Failed, None, error, *counted);
@@ -254,8 +262,9 @@ impl<D: Driver> SqlStore<D> {
     /// Writes outcomes, stops and holds.
     async fn write_batch(&self, conn: &mut D::Connection, batch: &Batch) -> Result<Settled, sqlx::Error> {
         release_orphans::<D>(conn, &self.sql, &batch.stopping()).await?;
+        self.mark_failing(conn, &batch.failing, None).await?;
         let waiting = batch.failures.iter().map(|row| row.id).chain(batch.held.values().flatten().copied());
-        self.mark_waiting(conn, waiting.chain(batch.unroutable.iter().copied()).collect()).await?;
+        self.mark_due(conn, waiting.chain(batch.unroutable.iter().copied()).collect()).await?;
         let applied = self.write_outcomes(conn, batch).await?;
         self.mark_undelivered(conn, &batch.undelivered).await?;
         self.stop_lanes(conn, batch).await?;

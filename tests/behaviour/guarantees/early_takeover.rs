@@ -311,3 +311,35 @@ async fn a_stall_repeats_no_call_of_a_sole_instance() {
         assert_eq!(ledger.steps(Step::Began).len(), 1);
     }
 }
+
+/// The handler has a timeout of its own, as HTTP clients do.
+#[tokio::test(start_paused = true)]
+async fn only_a_permanent_failure_of_a_suspended_call_counts() {
+    type Error = fn(&'static str) -> HandlerError;
+    let errors: [(Error, usize); 2] = [(HandlerError::new, KEYS), (HandlerError::permanent, 0)];
+    for (error, delivered) in errors {
+        let (mut stage, ledger) = (Paused { config: Config::default(), ..Paused::new() }, Ledger::default());
+        let (next_check, calls) = (Arc::new(NextCheck::default()), ledger.clone());
+        stage.pool = stage.pool.under(next_check.clone());
+        let handler = typed("mailer", move |event, delivery| {
+            let (calls, began) = (calls.clone(), Instant::now());
+            async move {
+                calls.push(Step::Began, &event, &delivery);
+                sleep(s(3)).await;
+                if began.elapsed() > s(4) {
+                    return Err(error("the request timed out"));
+                }
+                calls.push(Step::Done, &event, &delivery);
+                Ok(())
+            }
+        });
+        let (outbox, _running) = stage.run([handler.retry(keylane::RetryPolicy::never())]).await;
+        sleep(s(1)).await;
+        stage.schedule(&outbox, &dealt(KEYS as u32, 1)).await;
+        ledger.until(Step::Began, None, KEYS).await;
+        *next_check.0.lock().unwrap() = Some(Passage { before: s(3_600), ..Passage::default() });
+        stage.pool.fail_next("declare lock", 30, Fault::NotApplied);
+        sleep(s(30)).await;
+        assert_eq!(ledger.steps(Step::Done).len(), delivered);
+    }
+}

@@ -1,95 +1,20 @@
 //! Behind a circuit breaker a failure counts only with evidence that the target works. All settings are the defaults, and
 //! the clock is paused.
 
-use std::{ops::Range, time::Duration};
+use std::time::Duration;
 
 use keylane::{
-    CircuitBreaker, Config, HandlerError, Mode, Outbox, Registration, RetryPolicy, Running, Signal,
-    admin::Status, memory::Memory, testing::run_until_idle,
+    CircuitBreaker, Config, HandlerError, Mode, Registration, RetryPolicy, Signal, admin::Status,
+    testing::run_until_idle,
 };
 use tokio::time::{Instant, sleep};
 
+use super::service::{MODES, Service, down, refuses_the_dealt, status_500};
 use crate::{
     guarantees::leases::{Paused, s},
     ledger::{Ledger, Placed, Step, dealt, placed, typed},
     stage::until_empty,
 };
-
-const MODES: [Mode; 2] = [Mode::Partitioned, Mode::Claimed];
-
-/// Replicas of a service with one handler behind the default breaker.
-struct Service {
-    stage: Paused,
-    replicas: Vec<(Outbox<Memory>, Running)>,
-}
-
-impl Service {
-    async fn start(mode: Mode, replicas: usize, handlers: impl Fn() -> Vec<Registration>) -> Self {
-        let mut service = Self { stage: Paused::new(), replicas: Vec::new() };
-        service.stage.config = Config::default();
-        service.stage.config.mode = mode;
-        for _ in 0..replicas {
-            service.join(handlers()).await;
-        }
-        // Until the partitions are shared.
-        sleep(s(if replicas > 1 { 30 } else { 1 })).await;
-        service
-    }
-
-    async fn join(&mut self, handlers: Vec<Registration>) {
-        let builder = self.stage.builder().circuit_breaker(CircuitBreaker::default());
-        let outbox = builder.handlers(handlers).build().await.unwrap();
-        let running = outbox.start().await.unwrap();
-        self.replicas.push((outbox, running));
-    }
-
-    async fn schedule(&self, events: &[Placed]) {
-        self.stage.schedule(&self.replicas[0].0, events).await;
-    }
-
-    /// Schedules events of new keys at this interval.
-    async fn trickle(&self, count: u32, interval: Duration) {
-        for number in 0..count {
-            self.schedule(&[placed(&format!("order-{number}"), 1)]).await;
-            sleep(interval).await;
-        }
-    }
-
-    async fn failed(&self) -> u64 {
-        self.replicas[0].0.admin().counts().await.unwrap().of(Status::Failed)
-    }
-
-    fn signals(&self, is: impl Fn(&Signal) -> bool) -> usize {
-        self.stage.signals.count(is)
-    }
-
-    /// Waits out the outage, and checks that it has failed no record and cost none more than one attempt.
-    async fn assert_unharmed(&self, ledger: &Ledger, records: usize) {
-        sleep(s(90)).await;
-        assert_eq!(self.failed().await, 0);
-        let done = ledger.steps(Step::Done);
-        assert_eq!(done.len(), records);
-        assert!(done.iter().all(|call| call.delivery.attempt <= 2), "{done:?}");
-    }
-}
-
-/// A handler whose target is down during these seconds after its first call.
-fn down(ledger: &Ledger, during: Range<u64>, error: fn() -> HandlerError) -> Registration {
-    let calls = ledger.clone();
-    ledger.handler("mailer", move |_, _| {
-        let passed = calls.all()[0].at.elapsed().as_secs();
-        if during.contains(&passed) { Err(error()) } else { Ok(()) }
-    })
-}
-
-fn status_500() -> HandlerError {
-    HandlerError::new("status 500")
-}
-
-/// A handler that fails for the keys that `dealt` makes.
-fn refuses_the_dealt(ledger: &Ledger) -> Registration {
-    ledger.handler("mailer", |event, _| if event.key.starts_with("key") { Err(status_500()) } else { Ok(()) })
-}
 
 #[tokio::test(start_paused = true)]
 async fn three_keys_wait_through_an_outage_at_growing_intervals() {
@@ -118,9 +43,15 @@ async fn an_outage_fails_nothing_at_any_traffic_with_any_replicas() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_record_without_retries_outlasts_an_outage() {
+async fn a_record_without_retries_outlasts_an_outage_behind_its_handlers_own_breaker() {
     let ledger = Ledger::default();
-    let handlers = || vec![down(&ledger, 1..40, status_500).retry(RetryPolicy::never())];
+    let handlers = || {
+        vec![
+            down(&ledger, 1..40, status_500)
+                .retry(RetryPolicy::never())
+                .circuit_breaker(CircuitBreaker::default()),
+        ]
+    };
     let service = Service::start(Mode::Partitioned, 1, handlers).await;
     service.trickle(3, s(2)).await;
     service.assert_unharmed(&ledger, 3).await;
@@ -135,8 +66,7 @@ async fn restarts_during_an_outage_cost_no_attempts() {
         service.schedule(&dealt(3, 1)).await;
         for _ in 0..10 {
             sleep(s(5)).await;
-            service.replicas.remove(0).1.shutdown().await;
-            service.join(handlers()).await;
+            service.deploy(handlers()).await;
         }
         service.assert_unharmed(&ledger, 3).await;
     }
@@ -193,6 +123,22 @@ async fn a_call_that_hangs_beyond_the_outage_costs_no_second_attempt() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_success_during_a_hanging_attempt_is_evidence_for_the_next() {
+    let handler = || {
+        let hangs = typed("mailer", |event, _| async move {
+            sleep(s(if event.key.starts_with("key") { 60 } else { 0 })).await;
+            Ok(())
+        });
+        vec![hangs.timeout(s(10)).retry(RetryPolicy::default().max_retries(1))]
+    };
+    let service = Service::start(Mode::Partitioned, 1, handler).await;
+    service.schedule(&dealt(1, 1)).await;
+    sleep(s(16)).await;
+    service.trickle(1, s(25)).await;
+    assert_eq!(service.failed().await, 1);
+}
+
+#[tokio::test(start_paused = true)]
 async fn the_limit_is_that_of_the_errors_own_policy() {
     let ledger = Ledger::default();
     let patient = || status_500().with_policy(RetryPolicy::default().max_unavailable(s(3600)).into());
@@ -241,7 +187,8 @@ async fn sound_records_pass_many_bad_ones_which_use_up_their_retries() {
         };
         let service = Service::start(mode, 1, handlers).await;
         service.schedule(&dealt(500, 1)).await;
-        for number in 1..=8 {
+        // The bad records count once they are a tenth of the last 32 first attempts.
+        for number in 1..=40 {
             sleep(s(interval)).await;
             let began = Instant::now();
             service.schedule(&[placed("sound", number)]).await;
@@ -311,9 +258,9 @@ async fn an_outage_of_a_group_member_leaves_the_backlog_unwritten() {
 }
 
 /// Sends the keys that `dealt` makes to a destination of their own, which is down at first.
-struct Notifier {
-    ledger: Ledger,
-    up_at: Instant,
+pub(super) struct Notifier {
+    pub(super) ledger: Ledger,
+    pub(super) up_at: Instant,
 }
 
 impl keylane::Handler for Notifier {

@@ -2,6 +2,10 @@
 
 mod breaker;
 mod evidence;
+mod limit;
+mod partial;
+mod policy;
+mod service;
 mod unavailable;
 
 cases! { everywhere;
@@ -16,9 +20,14 @@ cases! { everywhere;
         errors_of_the_records_do_not_open_the_circuit
         attempts_count_again_after_max_unavailable
     }
+    limit {
+        the_wait_of_a_record_survives_restarts
+        the_wait_of_a_claimed_record_survives_restarts
+    }
     unavailable {
         an_unavailable_target_counts_no_attempt
         a_target_that_is_away_for_long_raises_an_alarm_until_it_is_back
         an_unavailable_target_counts_after_a_limit
+        a_deferred_record_is_pending_and_an_unavailable_one_is_retrying
     }
 }

@@ -10,7 +10,7 @@ use std::{
 
 use keylane::{
     HandlerError, RetryPolicy, Signal,
-    admin::{Filter, Status},
+    admin::{Filter, Stage as State, Status},
     health::Degradation,
 };
 
@@ -85,4 +85,33 @@ pub(crate) async fn an_unavailable_target_counts_after_a_limit<T: User>(stage: &
     assert_eq!(failed.attempts, 1, "only the last one counts");
     assert_eq!(failed.last_error.as_deref(), Some("the target is unavailable"));
     assert!(ledger.steps(Step::Began).len() >= 2, "it was waited for");
+}
+
+pub(crate) async fn a_deferred_record_is_pending_and_an_unavailable_one_is_retrying<T: User>(
+    stage: &Stage<T>,
+) {
+    let handler = Ledger::default().handler("bookkeeper", |event, _| match &*event.key {
+        "busy" => Err(HandlerError::new("no free slot").deferred(millis(60_000))),
+        _ => Err(HandlerError::unavailable(millis(60_000))),
+    });
+    let (outbox, running) = stage.run([handler.retry(RetryPolicy::default())]).await;
+    stage.schedule(&outbox, &[placed("busy", 1), placed("down", 2)]).await;
+    until_count(&outbox, Status::Delayed, 2).await;
+    running.shutdown().await;
+    let (admin, all) = (outbox.admin(), Filter::all());
+    let backlog = admin.overview().await.unwrap().backlog;
+    assert_eq!((backlog.pending.value, backlog.retrying.value, backlog.scheduled.value), (1, 1, 0));
+    assert!(backlog.oldest_ready.is_some());
+    for (state, key, failing) in [(State::Pending, "busy", 0), (State::Retrying, "down", 1)] {
+        let listed = admin.records(state, &all, 0, 10).await.unwrap().items;
+        assert_eq!(Vec::from_iter(listed.iter().map(|record| record.lane.key.as_str())), [key]);
+        assert_eq!(stage.store().failing_for(&[listed[0].id]).await.unwrap().unwrap().len(), failing);
+    }
+    for lanes in
+        [admin.stopped_lanes(&all, 0, 10).await.unwrap(), admin.most_held(&all, 1).await.unwrap().items]
+    {
+        assert_eq!(Vec::from_iter(lanes.iter().map(|stopped| stopped.lane.key.as_str())), ["down"]);
+    }
+    assert_eq!(admin.counts().await.unwrap().stopped_lanes, [(keylane::admin::StopReason::Retrying, 1)]);
+    assert_eq!(stage.signals.count(|signal| matches!(signal, Signal::AttemptFailed { .. })), 1);
 }

@@ -49,6 +49,10 @@ impl Claims {
                 self.wants.due_in(delay, now);
                 self.end(record, ClaimEnd::Retry { delay, error, counted });
             }
+            Change::Wait { delay, error, held_for, .. } => {
+                self.wants.due_in(delay, now);
+                self.end(record, ClaimEnd::Wait { delay, error, held_for });
+            }
             Change::Fail { error, counted, .. } => self.end(record, ClaimEnd::Fail { error, counted }),
             Change::Unroutable => self.wait_for_another_build(record),
             Change::Complete | Change::CompleteAndResume => self.end(record, ClaimEnd::Complete),

@@ -48,7 +48,7 @@ const RANGES: [(&str, &[Stage]); 6] = [
     ("failed", &[Stage::Failed]),
     ("held", &[Stage::Held]),
     ("due", &[Stage::Pending, Stage::Retrying, Stage::Held]),
-    ("soon", &[Stage::Scheduled, Stage::Retrying, Stage::Claimed, Stage::Held]),
+    ("soon", &[Stage::Pending, Stage::Scheduled, Stage::Retrying, Stage::Claimed, Stage::Held]),
     ("later", &[Stage::Scheduled, Stage::Retrying]),
 ];
 
@@ -99,7 +99,12 @@ impl<D: Driver> MonitorStore for SqlStore<D> {
             let Some(stage) = Stage::ALL.into_iter().find(|stage| stage.as_str() == row.text(0)) else {
                 continue;
             };
-            let ready_for = matches!(&*row.text(4), "pending" | "due").then(|| micros(row.int(3)));
+            let ready_for = match &*row.text(4) {
+                "pending" | "due" => Some(micros(row.int(3))),
+                // These wait for their turn, and have been ready all along.
+                "soon" if stage == Stage::Pending => Some(micros(row.int(5))),
+                _ => None,
+            };
             census.add(&row.text(1).into(), stage, row.int(2) as u64, ready_for);
         }
         for (range, stages) in RANGES {

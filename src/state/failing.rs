@@ -1,0 +1,39 @@
+//! Keeps what this instance knows of failing records in step with the table.
+
+use std::{collections::BTreeSet, sync::Arc};
+
+use super::ownership::Ownership;
+use crate::{
+    model::record::Record,
+    store::{Store, StoreError},
+    telemetry::Signal,
+};
+
+/// The most records that one statement asks about.
+const PAGE: usize = 1_000;
+
+/// Tells fetched records since when they have been failing. The fetches themselves do not read that, because new records need
+/// none, and earlier schemas have no column for it.
+pub(crate) async fn stamp(store: &dyn Store, ownership: &Ownership, records: Vec<&Arc<Record>>) {
+    for records in records.chunks(PAGE) {
+        let ids = Vec::from_iter(records.iter().map(|record| record.delivery.id));
+        // If the read fails, the records wait once more.
+        let Some(times) = store.failing_for(&ids).await.unwrap_or_else(|_| Some(Default::default())) else {
+            return;
+        };
+        let now = ownership.clock().now();
+        for record in records {
+            record.delivery.failing_since.set(times.get(&record.delivery.id).copied(), now);
+        }
+    }
+}
+
+/// Forgets the waits of records that were discarded, or have ended elsewhere. Returns the changes of the alarms.
+pub(crate) async fn review(store: &dyn Store, ownership: &Ownership) -> Result<Vec<Signal>, StoreError> {
+    let (targets, mut ended) = (ownership.vitals().targets(), Vec::new());
+    for ids in targets.waiting().chunks(PAGE) {
+        let waiting = BTreeSet::from_iter(store.still_waiting(ids).await?);
+        ended.extend(ids.iter().filter(|id| !waiting.contains(id)));
+    }
+    Ok(targets.review(&ended, ownership.clock().now()))
+}

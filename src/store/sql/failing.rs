@@ -1,0 +1,122 @@
+//! The column `failing_since`, which schema 9 adds.
+
+use std::{collections::BTreeMap, time::Duration};
+
+use async_trait::async_trait;
+
+use super::{
+    SqlStore,
+    driver::{Driver, Kind::Int},
+    records::numbers,
+    statements::{fill, filled, list, of_handlers, together},
+};
+use crate::{
+    model::{instance::InstanceId, record::RecordId},
+    partition::PartitionSet,
+    store::{FailingStore, Handlers, StoreError, failing::is_failure},
+};
+
+/// The records of a settle that are to be tried again after a failure.
+#[derive(Default)]
+pub(super) struct Failing {
+    ids: Vec<RecordId>,
+    /// Those that a circuit has held back, by the microseconds. These are rounded down, so that many records share them.
+    held: BTreeMap<u128, Vec<RecordId>>,
+}
+
+impl Failing {
+    pub(super) fn add(&mut self, id: RecordId, error: &str, held_for: Duration) {
+        self.ids.extend(is_failure(error).then_some(id));
+        if !held_for.is_zero() {
+            self.held.entry(held_for.as_millis() / 100 * 100_000).or_default().push(id);
+        }
+    }
+}
+
+impl<D: Driver> SqlStore<D> {
+    /// Call it before anything else changes the records. `owner` is that of their claims.
+    pub(super) async fn mark_failing(
+        &self,
+        conn: &mut D::Connection,
+        Failing { ids, held }: &Failing,
+        owner: Option<InstanceId>,
+    ) -> Result<(), sqlx::Error> {
+        if ids.is_empty() || !self.has_schema(conn, 9).await? {
+            return Ok(());
+        }
+        let owned =
+            ("{matching}", owner.map(|owner| format!(" AND lock_owner = '{owner}'")).unwrap_or_default());
+        let start = filled(&self.sql.start_failing, &[listed(ids), owned.clone()]);
+        let backdate = (!held.is_empty()).then(|| {
+            let cases =
+                held.iter().map(|(micros, ids)| format!(" WHEN id IN ({}) THEN {micros}", listed(ids).1));
+            let given = ("{given}", format!("CASE{} END", String::from_iter(cases)));
+            filled(
+                &self.sql.backdate_failing,
+                &[("{ids}", list(held.values().flatten().copied())), given, owned],
+            )
+        });
+        D::script(conn, together([start].into_iter().chain(backdate))).await
+    }
+
+    /// An operator has retried these records.
+    pub(super) async fn restart_failing(
+        &self,
+        conn: &mut D::Connection,
+        ids: Vec<RecordId>,
+    ) -> Result<(), sqlx::Error> {
+        if !ids.is_empty() && self.has_schema(conn, 9).await? {
+            D::script(conn, fill(&self.sql.restart_failing, &[listed(&ids)])).await?;
+        }
+        Ok(())
+    }
+}
+
+#[async_trait]
+impl<D: Driver> FailingStore for SqlStore<D> {
+    async fn failing_for(
+        &self,
+        ids: &[RecordId],
+    ) -> Result<Option<BTreeMap<RecordId, Duration>>, StoreError> {
+        if !self.is_of(9).await? {
+            return Ok(None);
+        }
+        let rows =
+            self.by_index("failing for", fill(&self.sql.failing_for, &[listed(ids)]), &[Int, Int]).await?;
+        Ok(Some(rows.iter().map(|row| (row.int(0), age(row.int(1)))).collect()))
+    }
+
+    async fn longest_failing(
+        &self,
+        handlers: &Handlers,
+        due_within: Duration,
+        limit: usize,
+    ) -> Result<Vec<Duration>, StoreError> {
+        if !self.is_of(9).await? {
+            return Ok(Vec::new());
+        }
+        let values = [
+            ("{partitions}", numbers(PartitionSet::ALL)),
+            ("{given}", due_within.as_micros().to_string()),
+            ("{limit}", limit.to_string()),
+            ("{handlers}", of_handlers(handlers)),
+        ];
+        let rows = self.by_index("longest failing", fill(&self.sql.longest_failing, &values), &[Int]).await?;
+        Ok(rows.iter().map(|row| age(row.int(0))).collect())
+    }
+
+    async fn still_waiting(&self, ids: &[RecordId]) -> Result<Vec<RecordId>, StoreError> {
+        let rows =
+            self.by_index("still waiting", fill(&self.sql.still_waiting, &[listed(ids)]), &[Int]).await?;
+        Ok(rows.iter().map(|row| row.int(0)).collect())
+    }
+}
+
+fn listed(ids: &[RecordId]) -> (&'static str, String) {
+    ("{ids}", list(ids.iter().copied()))
+}
+
+/// Zero if the database's clock has been set back.
+fn age(micros: i64) -> Duration {
+    Duration::from_micros(micros.try_into().unwrap_or(0))
+}
