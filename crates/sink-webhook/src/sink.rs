@@ -113,8 +113,7 @@ impl WebhookSink {
         let _slot = match self.routes.has_one_host() {
             true => None,
             false => Some(self.sender.hosts.slot(&endpoint).await.map_err(|delay| {
-                record.delivery.sends_nothing();
-                SendError::Busy { endpoint: endpoint.clone() }.told(delay)
+                SendError::Busy { endpoint: endpoint.clone() }.told(delay).deferred(delay)
             })?),
         };
         match &found {

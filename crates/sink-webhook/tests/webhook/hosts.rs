@@ -5,7 +5,10 @@ use std::{
     time::Duration,
 };
 
-use keylane::{Record, RetryPolicy, Signal};
+use keylane::{
+    Record, RetryPolicy, Signal,
+    admin::{Filter, Stage as State, Status},
+};
 use keylane_webhook::{Route, WebhookSink};
 use tokio::time::sleep;
 
@@ -92,16 +95,21 @@ async fn a_host_that_hangs_leaves_requests_to_other_hosts() {
 }
 
 #[tokio::test]
-async fn a_busy_host_that_responds_at_once_defers_nothing() {
-    let server = answering(200).await;
-    let sink = WebhookSink::new(config()).unwrap().route(route(server.url("/"), "busy"));
-    let mut stage = Stage::of(sink.route(route("http://127.0.0.1:1/".to_owned(), "never"))).await;
-    stage.schedule(events("busy", 1_000)).await;
-    stage.until_idle().await;
-    let deferred = stage.seen.iter().filter(|signal| matches!(signal, Signal::AttemptFailed { .. })).count();
-    assert!(deferred < 500, "{deferred} records were deferred");
-    assert_eq!(server.rest().await.len(), 1_000);
-    stage.end().await;
+async fn records_that_wait_for_their_turn_are_pending() {
+    let slow = Server::start(|_| None).await;
+    let sink = WebhookSink::new(config().timeout(Duration::from_secs(20))).unwrap();
+    let other = route("http://127.0.0.1:1/".to_owned(), "never");
+    let mut stage = Stage::of(sink.route(route(slow.url("/"), "slow")).route(other)).await;
+    stage.schedule(events("slow", 200)).await;
+    let admin = stage.outbox.admin();
+    while admin.counts().await.unwrap().of(Status::Delayed) < 150 {
+        stage.until(|signal| matches!(signal, Signal::Settled { .. })).await;
+    }
+    let overview = admin.overview().await.unwrap();
+    assert_eq!((overview.backlog.pending.value, overview.backlog.retrying.value), (200, 0));
+    assert_eq!(overview.alarms, []);
+    assert!(admin.records(State::Retrying, &Filter::all(), 0, 10).await.unwrap().items.is_empty());
+    assert!(!stage.seen.iter().any(|signal| matches!(signal, Signal::AttemptFailed { .. })));
 }
 
 #[tokio::test]
