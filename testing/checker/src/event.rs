@@ -129,8 +129,7 @@ pub enum What {
         /// The end of each record, in the order of the call.
         ends: Vec<End>,
     },
-    /// An outage of the handler's target makes an open call fail for this record. The outage is shorter than
-    /// `max_unavailable`, and the target serves no call during it.
+    /// An outage of the handler's target makes an open call fail for this record. The target serves no call during it.
     MetOutage {
         /// The call.
         call: u64,

@@ -34,7 +34,12 @@ pub struct Expect {
     pub adopts_groups: bool,
     /// Handlers with a circuit breaker, whose failures need not count, and which outlast outages.
     pub breakers: BTreeSet<String>,
-    /// Handlers whose calls share transactions. A failure counts only if its call was alone, which no event shows.
+    /// The `max_unavailable` of all handlers in nanoseconds, if an outage can last that long.
+    pub max_unavailable: Option<u64>,
+    /// The longest time in nanoseconds until a record that is first in its key ends or fails permanently: `max_unavailable`, the
+    /// delays of its policy, and the time of its calls. Only for histories in which workers keep running, apart from restarts.
+    pub ends_within: Option<u64>,
+    /// Handlers whose calls share transactions. A first attempt may be repeated while its transaction is bisected.
     pub shared_transactions: BTreeSet<String>,
     /// Handlers whose lanes go on while a record waits for its next attempt (`stop_on_first_failure = false`).
     pub passes_failures: BTreeSet<String>,
@@ -88,6 +93,8 @@ impl Default for Expect {
             groups: BTreeMap::new(),
             adopts_groups: false,
             breakers: BTreeSet::new(),
+            max_unavailable: None,
+            ends_within: None,
             shared_transactions: BTreeSet::new(),
             passes_failures: BTreeSet::new(),
             passes_failed: BTreeSet::new(),

@@ -9,6 +9,7 @@ mod claims;
 mod dedup;
 mod deletions;
 mod end;
+mod endings;
 mod faults;
 mod forgets;
 mod ids;
@@ -74,6 +75,7 @@ pub struct Judge {
     shares: Shares,
     forgets: Forgets,
     outages: Outages,
+    endings: endings::Endings,
     /// Completed records that are kept, and deleted ones.
     kept: Ids,
     gone: Ids,
@@ -126,6 +128,7 @@ impl Judge {
             shares: Shares::default(),
             forgets: Forgets::new(expect.forgets),
             outages: Outages::default(),
+            endings: endings::Endings::default(),
             kept: Ids::default(),
             gone: Ids::default(),
             highest_id: i64::MIN,
@@ -156,7 +159,8 @@ impl Judge {
         self.judge_shares(event.at, &line)?;
         self.judge_waits(event.at, &line)?;
         self.judge_outages(&line)?;
-        self.dispatch(&line)
+        self.dispatch(&line)?;
+        self.judge_endings(&line)
     }
 
     fn dispatch(&mut self, line: &Line) -> Result<(), Violation> {

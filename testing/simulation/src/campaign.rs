@@ -16,7 +16,7 @@ use crate::{Plan, play};
 const ENOUGH: u64 = 500;
 /// The number of seeds between two reports of the progress.
 const PROGRESS: u64 = 10_000;
-const SOMETIMES: [&str; 64] = [
+const SOMETIMES: [&str; 66] = [
     "alias retired",
     "batch",
     "call after a discard",
@@ -33,6 +33,8 @@ const SOMETIMES: [&str; 64] = [
     "deadlock retry",
     "decoder panicked",
     "destination refused",
+    "partial outage",
+    "failed after max_unavailable",
     "due record behind another",
     "duplicate",
     "effect apart",

@@ -207,12 +207,19 @@ impl<E, DB: Backend> Act<E, DB> {
         let fate = fate(seed, call, repaired, self.timeout, self.habits.strays, world.is_resting());
         let is_slow = self.kind == CallKind::Single && world.is_slow();
         let fate = if is_slow { Fate { takes: self.timeout * 3 / 4, ..fate } } else { fate };
-        let Some(outage) =
+        let Some((outage, serves)) =
             world.outage_of(handler, &delivery.key).filter(|_| self.kind != CallKind::Fallback)
         else {
             return fate;
         };
-        self.process.note(What::MetOutage { call: under_way.call, id: delivery.id, outage: outage as u64 });
+        if world.seed_of(&format!("{seed} is served in call {call}")) % 100 < serves {
+            return fate;
+        }
+        // What a partial outage costs is a matter of chance, so its failures are judged like any others.
+        self.process.note(match serves {
+            0 => What::MetOutage { call: under_way.call, id: delivery.id, outage: outage as u64 },
+            _ => What::Saw { what: "partial outage".to_owned() },
+        });
         // Some calls hang instead of being refused, and may end after the outage.
         Fate { end: if fate.end == End::TimedOut { End::TimedOut } else { End::Failed }, ..fate }
     }

@@ -315,6 +315,9 @@ impl Plan {
             transactional: ids(&|plan| plan.form.is_transactional()),
             breakers: ids(&|plan| plan.breaker.is_some()),
             shared_transactions: ids(&|plan| plan.shared_transaction.is_some()),
+            unavailable_counts: self.features.ends_within.is_some(),
+            max_unavailable: Some(nanoseconds(self.config.retry.max_unavailable * 96 / 100)),
+            ends_within: self.features.ends_within.filter(|_| self.server.is_none()).map(nanoseconds),
             adopts_groups: self.features.adopts,
             // A suspended call is open until its instance learns of the eviction. `judge_evictions` sees that it rests.
             excusing: Expect::default().excusing.into_iter().chain(["cut".to_owned()]).collect(),

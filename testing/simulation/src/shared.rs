@@ -147,15 +147,16 @@ impl Shared {
         own
     }
 
-    /// The number of the outage that a call of this handler for this key meets now.
-    pub(crate) fn outage_of(&self, handler: &str, key: &str) -> Option<usize> {
+    /// The number of the outage that a call of this handler for this key meets now, and the percentage that is served.
+    pub(crate) fn outage_of(&self, handler: &str, key: &str) -> Option<(usize, u64)> {
         let now = Duration::from_nanos(self.time.now());
         let is_met = |of: &Outage| {
             of.handler == handler
                 && of.during.contains(&now)
                 && of.destination.is_none_or(|to| to == destination_of(key))
         };
-        self.features.outages.iter().position(is_met).filter(|_| !self.is_settling())
+        let number = self.features.outages.iter().position(is_met).filter(|_| !self.is_settling())?;
+        Some((number, self.features.outages[number].serves))
     }
 
     pub(crate) fn has_joins(&self) -> bool {

@@ -92,6 +92,7 @@ fn in_real_time(mut plan: Plan) -> Plan {
     (plan.run, plan.pause) = (plan.run / speedup, plan.pause / speedup);
     plan.faults.retain(|fault| !matches!(fault.kind, Kind::FailOver | Kind::Cut(_)));
     plan.faults.iter_mut().for_each(|fault| fault.at /= speedup);
+    plan.config.retry.max_unavailable /= speedup;
     plan.rates.fill(TRUE);
     // Bounds in time would judge the machine, and a handler could not tell a replayed record from its original.
     (plan.rests, plan.features.replays, plan.turn) = (false, false, Duration::from_millis(150));

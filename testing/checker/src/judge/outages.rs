@@ -39,6 +39,14 @@ impl Failures {
 }
 
 impl Judge {
+    /// Whether the record was scheduled, or last retried by an operator, at least `max_unavailable` ago.
+    fn may_be_overdue(&self, id: i64, line: &Line) -> bool {
+        let since = self.records.get(id).and_then(|record| {
+            record.repaired_at.or(self.writers.events.get(&record.event).map(|it| it.line.event.at))
+        });
+        since.zip(self.expect.max_unavailable).is_some_and(|(since, limit)| line.event.at >= since + limit)
+    }
+
     /// Takes each event before the rest of the judge does.
     pub(super) fn judge_outages(&mut self, line: &Line) -> Result<(), Violation> {
         match &line.event.what {
@@ -84,7 +92,9 @@ impl Judge {
         // A record also reaches its fallback by expiring, which the history does not show.
         let may_expire = self.records.get(called.id).is_none_or(|record| record.expires);
         match self.outages.records.get(&(called.id, called.event)) {
-            Some(failures) if failures.is_innocent() && !may_expire => {
+            Some(failures)
+                if failures.is_innocent() && !may_expire && !self.may_be_overdue(called.id, line) =>
+            {
                 let text = format!("an outage alone has sent record {} to its fallback", called.id);
                 Err(violation(
                     Invariant::Outage,
@@ -99,6 +109,7 @@ impl Judge {
     fn judge_cost(&mut self, id: i64, status: Status, attempts: u32, line: &Line) -> Result<(), Violation> {
         let Some(record) = self.records.get(id) else { return Ok(()) };
         let (key, before) = ((id, record.event), record.attempts);
+        let may_be_overdue = self.may_be_overdue(id, line);
         // Crashes count an attempt of their own when they fail a record.
         let is_of_crashes = status == Status::Failed && record.crashes > 0;
         if matches!(status, Status::Completed | Status::Gone) {
@@ -115,6 +126,12 @@ impl Judge {
         let earlier =
             (attempts > before).then(|| failures.charged.replace((outage, Arc::clone(line)))).flatten();
         self.count(Invariant::Outage);
+        if may_be_overdue {
+            if status == Status::Failed && is_innocent {
+                self.reach("failed after max_unavailable");
+            }
+            return Ok(());
+        }
         if let Some((_, earlier)) = earlier.filter(|(charged, _)| *charged == outage) {
             let text = format!("outage {outage} has cost record {id} a second attempt");
             return Err(violation(Invariant::Outage, text, [Some(&earlier), Some(&failure), Some(line)]));

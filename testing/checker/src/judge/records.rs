@@ -65,6 +65,8 @@ pub(super) struct Record {
     pub(super) was_failed: bool,
     /// Whether its last call also had an earlier record of its lane.
     pub(super) follows_in_call: bool,
+    /// The failures in a row that have not counted, although nothing but a shared transaction excuses that.
+    pub(super) bisections: u32,
     /// Whether it is scheduled for later and was not called yet: it then has no place in the order.
     pub(super) delayed: bool,
     /// Whether it was scheduled for later: newer records need not wait for it.
@@ -112,6 +114,7 @@ impl Record {
             by_fallback: false,
             was_failed: false,
             follows_in_call: false,
+            bisections: 0,
             delayed: status == Status::Delayed,
             later: status == Status::Delayed,
             expires: false,

@@ -10,6 +10,9 @@ use super::{
 };
 use crate::{CallKind, Called, End, Invariant, Repeats, Status, Violation};
 
+/// A shared transaction has at most 1,000 calls, so a failing one is alone after this many bisections.
+const MOST_BISECTIONS: u32 = 10;
+
 impl Judge {
     pub(super) fn judge_start(
         &mut self,
@@ -29,6 +32,7 @@ impl Judge {
         let earlier = self.lanes.get(record.lane).into_iter().flat_map(|lane| lane.waiting.range(..id).rev());
         let follows_in_call =
             earlier.filter_map(|id| self.records.get(*id)).any(|other| other.call == Some(call));
+        let is_uncounted = self.repeats_uncounted(record, called, (instance, kind));
         let new = record.state == State::New;
         let again = matches!(record.state, State::Done | State::Redo);
         self.count(if new { Invariant::FirstAttempts } else { Invariant::StopOnFailure });
@@ -50,6 +54,7 @@ impl Judge {
             (record.state == State::Failed, matches!(record.state, State::Done | State::Redo));
         let grouped = self.groups.contains_key(&record.handler);
         let enters = record.delayed || record.state == State::Done;
+        record.bisections = if is_uncounted { record.bisections + 1 } else { 0 };
         record.delayed = false;
         record.state = State::Running;
         (record.call, record.instance) = (Some(call), instance);
@@ -218,15 +223,28 @@ impl Judge {
     ) -> Result<(), Violation> {
         let attempt = called.attempt;
         let failures = self.failures(record);
+        // A record that has failed before gets a transaction of its own.
+        let may_have_shared = self.expect.shared_transactions.contains(&called.handler)
+            && attempt == 1
+            && record.bisections < MOST_BISECTIONS;
         if (1..=failures + 1).contains(&attempt)
-            && !(attempt == record.attempt
-                && kind != CallKind::Fallback
-                && self.must_count(record, called, instance))
+            && (may_have_shared || !self.repeats_uncounted(record, called, (instance, kind)))
         {
             return Ok(());
         }
         let text = format!("record {} is in attempt {attempt} after {failures} failures", record.number());
         Err(violation(Invariant::Attempts, text, [record.began.as_ref(), record.ended.as_ref(), Some(line)]))
+    }
+
+    fn repeats_uncounted(
+        &self,
+        record: &Record,
+        called: &Called,
+        (instance, kind): (Name, CallKind),
+    ) -> bool {
+        called.attempt == record.attempt
+            && kind != CallKind::Fallback
+            && self.must_count(record, called, instance)
     }
 
     /// Whether the last call of a record has failed under the same owner, who has met no fault since.
@@ -236,13 +254,12 @@ impl Judge {
             true => record.generation + 1 == called.generation && self.claims.is_handed_over(called.id),
             false => record.instance == instance && record.generation == called.generation,
         };
-        // As the guarantees say, a timeout that a stall during the call has caused counts no attempt.
-        let since = if record.end == Some(End::TimedOut) { &record.began } else { &record.ended };
+        // As the guarantees say, only a permanent failure counts after a stall during the call.
+        let since = if record.end == Some(End::Permanent) { &record.ended } else { &record.began };
         let Some(since) = since.as_ref().map(|line| line.event.at) else { return false };
         self.has_rows()
             && counts
             && !self.expect.breakers.contains(&called.handler)
-            && !self.expect.shared_transactions.contains(&called.handler)
             && same
             && record.state == State::Failed
             && self.faults.is_calm_since(since)

@@ -7,6 +7,7 @@ mod claims;
 mod cluster;
 mod command;
 mod deletions;
+mod endings;
 mod groups;
 mod handlers;
 mod history;
