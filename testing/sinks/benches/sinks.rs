@@ -1,5 +1,5 @@
 //! Each sink versus its bare client, with the same messages, acknowledgements, connections and number of messages in
-//! flight: `cargo bench --package keylane-sink-tests [-- [RECORDS] [BROKER...]]`.
+//! flight: `cargo bench --package keylane-sink-tests --bench sinks [-- [RECORDS] [BROKER...]]`.
 
 #![allow(clippy::unwrap_used, clippy::print_stdout, missing_docs)]
 
