@@ -5,6 +5,9 @@ ALTER TABLE {outbox}dedup ADD COLUMN record_key VARBINARY(255);
 -- If several events share a dedup key, the number of their records that have not been cancelled.
 ALTER TABLE {outbox}dedup ADD COLUMN shared_by BIGINT;
 
+-- When a record first failed, or an open circuit began to hold it back. retry.max_unavailable counts from then.
+ALTER TABLE {outbox}record ADD COLUMN failing_since DATETIME(6);
+
 -- schedule_raw of version 7, which also stores that key. It has a new name because MySQL can only drop and create a procedure,
 -- which would revoke the privileges of running producers.
 DROP PROCEDURE IF EXISTS {outbox}schedule_event;

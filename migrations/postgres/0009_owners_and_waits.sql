@@ -5,6 +5,9 @@ ALTER TABLE {outbox}dedup ADD COLUMN record_key text;
 -- If several events share a dedup key, the number of their records that have not been cancelled.
 ALTER TABLE {outbox}dedup ADD COLUMN shared_by bigint;
 
+-- When a record first failed, or an open circuit began to hold it back. retry.max_unavailable counts from then.
+ALTER TABLE {outbox}record ADD COLUMN failing_since timestamptz;
+
 -- The function of version 7, which now stores that key. CREATE OR REPLACE keeps its privileges, but neither its search path nor a
 -- SECURITY DEFINER that a DBA has added.
 DO $replace$

@@ -5,6 +5,9 @@ ALTER TABLE {outbox}dedup ADD COLUMN record_key TEXT;
 -- If several events share a dedup key, the number of their records that have not been cancelled.
 ALTER TABLE {outbox}dedup ADD COLUMN shared_by INTEGER;
 
+-- When a record first failed, or an open circuit began to hold it back. retry.max_unavailable counts from then.
+ALTER TABLE {outbox}record ADD COLUMN failing_since INTEGER;
+
 -- The trigger of version 7, which now stores that key.
 DROP TRIGGER IF EXISTS {index}schedule_raw_insert;
 CREATE TRIGGER IF NOT EXISTS {index}schedule_raw_insert INSTEAD OF INSERT ON {outbox}schedule_raw

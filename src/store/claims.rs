@@ -144,7 +144,7 @@ pub enum ClaimEnd {
     Complete,
     /// Completed without a delivery.
     CompleteUndelivered(Undelivered),
-    /// Pending again: its handler was not called.
+    /// Its handler was not called. It is pending again, or due if it has been failing.
     Release,
     /// Another attempt follows after the delay.
     Retry {

@@ -140,8 +140,10 @@ impl Outbox {
                 self.complete(*id, failures, completed, now)
             }
             ClaimEnd::Release => self.records.change(*id, |row| {
-                row.status = Status::Pending;
-                row.next_attempt = None;
+                (row.status, row.next_attempt) = match row.failing_since {
+                    Some(_) => (Status::Delayed, Some(now)),
+                    None => (Status::Pending, None),
+                };
             }),
             ClaimEnd::Retry { delay, error, counted } => {
                 self.retry(*id, failures, (*delay, *counted), error, now)

@@ -244,6 +244,9 @@ impl<D: Driver> SqlStore<D> {
             .iter()
             .map(|(token, ids)| [owned(owner), among(&D::DIALECT, ids), ("{token}", token.to_string())]);
         let released = Vec::from_iter(released);
+        if sorted.released.keys().any(|token| *token > 1) && self.has_schema(conn, 9).await? {
+            written += execute_each::<D, _>(conn, &self.sql.release_failing, &released).await?;
+        }
         written += execute_each::<D, _>(conn, &self.sql.claimed_release, &released).await?;
         if !sorted.failures.is_empty() {
             let json = serde_json::to_string(&sorted.failures);

@@ -5,7 +5,10 @@
 
 use std::{
     future::Future,
-    sync::{Arc, atomic::{AtomicBool, AtomicI64}},
+    sync::{
+        Arc,
+        atomic::{AtomicBool, AtomicI64},
+    },
     time::Duration,
 };
 

@@ -187,14 +187,17 @@ async fn sound_records_pass_many_bad_ones_which_use_up_their_retries() {
         };
         let service = Service::start(mode, 1, handlers).await;
         service.schedule(&dealt(500, 1)).await;
-        // The bad records count once they are a tenth of the last 32 first attempts.
-        for number in 1..=40 {
+        for number in 1..=4 {
             sleep(s(interval)).await;
             let began = Instant::now();
             service.schedule(&[placed("sound", number)]).await;
             ledger.until(Step::Done, Some("sound"), number as usize).await;
             assert!(began.elapsed() < s(1), "{mode:?}, {grouped}: {:?}", began.elapsed());
         }
+        // So far most first attempts have failed, which could be a partial outage.
+        assert_eq!(service.failed().await, 0);
+        service.trickle(32, Duration::from_millis(200)).await;
+        service.trickle(8, s(20)).await;
         assert_eq!(service.failed().await, 500, "{mode:?}, {grouped}, {interval}");
     }
 }

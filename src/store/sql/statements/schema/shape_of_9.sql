@@ -1,2 +1,2 @@
 -- Fails unless migration 9 has run. Reads no row.
-SELECT shared_by FROM {outbox}dedup WHERE 1 = 0
+SELECT failing_since FROM {outbox}record WHERE 1 = 0
