@@ -6,7 +6,6 @@ use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
-use self::inherit::{Explicit, Written};
 pub use super::backoff::Backoff;
 
 /// The longest duration of any setting, ten years: longer than any useful wait, and it can be added to any
@@ -17,8 +16,7 @@ pub(crate) const LONGEST: Duration = Duration::from_secs(10 * 365 * 24 * 3600);
 ///
 /// The defaults are those of Namastack Outbox: exponential from 2 s, doubling, at most 1 min, three retries,
 /// no jitter, every error is retried. The policy of a handler or route [inherits](Self::inheriting) three settings.
-#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
-#[serde(from = "Written")]
+#[derive(Clone, Debug, PartialEq, Serialize)]
 #[non_exhaustive]
 pub struct RetryPolicy {
     /// How the delay grows. Default: exponential, 2 s and doubling. Change it if the cause of failures usually
@@ -60,6 +58,21 @@ pub struct RetryPolicy {
     pub undecodable: OnUndecodable,
     #[serde(skip)]
     explicit: Explicit,
+}
+
+/// Which of the inherited settings were set, perhaps to their defaults.
+#[derive(Clone, Copy, Debug, Default)]
+struct Explicit {
+    max_unavailable: bool,
+    unavailable_alarm: bool,
+    undecodable: bool,
+}
+
+/// Policies are compared by their values, so that one still equals itself after it was written and read.
+impl PartialEq for Explicit {
+    fn eq(&self, _: &Self) -> bool {
+        true
+    }
 }
 
 impl Default for RetryPolicy {

@@ -7,21 +7,6 @@ use serde::{Deserialize, Deserializer};
 use super::{Backoff, OnUndecodable, RetryPolicy};
 use crate::support::duration;
 
-/// Which of them were set, perhaps to their defaults.
-#[derive(Clone, Copy, Debug, Default)]
-pub(super) struct Explicit {
-    pub(super) max_unavailable: bool,
-    pub(super) unavailable_alarm: bool,
-    pub(super) undecodable: bool,
-}
-
-/// Policies are compared by their values, so that one still equals itself after it was written and read.
-impl PartialEq for Explicit {
-    fn eq(&self, _: &Self) -> bool {
-        true
-    }
-}
-
 impl RetryPolicy {
     /// Takes `max_unavailable`, `unavailable_alarm` and `undecodable` from `parent`, unless this policy sets them. The outbox
     /// does this for the policy of each handler and route.
@@ -53,7 +38,7 @@ impl RetryPolicy {
 /// A policy as it stands in the settings.
 #[derive(Deserialize)]
 #[serde(default, deny_unknown_fields, rename = "RetryPolicy", expecting = "struct RetryPolicy")]
-pub(super) struct Written {
+struct Written {
     backoff: Backoff,
     #[serde(with = "duration::delays")]
     delays: Vec<Duration>,
@@ -102,13 +87,14 @@ impl Default for Written {
     }
 }
 
-impl From<Written> for RetryPolicy {
-    fn from(written: Written) -> Self {
+impl<'de> Deserialize<'de> for RetryPolicy {
+    fn deserialize<D: Deserializer<'de>>(from: D) -> Result<Self, D::Error> {
+        let written = Written::deserialize(from)?;
         let Written { backoff, delays, max_retries, max_delay, jitter, retry_on, never_on, .. } = written;
         let policy =
             Self { backoff, delays, max_retries, max_delay, jitter, retry_on, never_on, ..Self::default() };
         let policy = written.max_unavailable.into_iter().fold(policy, Self::max_unavailable);
         let policy = written.unavailable_alarm.into_iter().fold(policy, Self::unavailable_alarm);
-        written.undecodable.into_iter().fold(policy, Self::undecodable)
+        Ok(written.undecodable.into_iter().fold(policy, Self::undecodable))
     }
 }
