@@ -179,9 +179,10 @@ impl Target {
         let wait = match &self.settings {
             _ if counts => return Verdict::Counts,
             _ if is_overdue => return Verdict::Overdue,
-            // Nothing else spaces the calls now.
+            // Nothing else spaces the calls now. The first waits are short, because this failure may backdate the record.
             Some(settings) if is_open && !stops_calls => {
-                up_to_limit(call.waited.min(EXHAUSTED_WAIT), asked.max(settings.probe_interval), call)
+                let wait = doubled(settings.probe_interval, uncounted).min(EXHAUSTED_WAIT);
+                up_to_limit(wait, asked.max(settings.probe_interval), call)
             }
             // The circuit spaces the calls, and needs due records as probes.
             Some(settings) if is_open && !fault.unavailable => {
@@ -245,11 +246,14 @@ fn growing_wait(
     let Failure { attempt, call, fault, roll, .. } = *failure;
     let usual =
         call.policy.backoff_after(attempt.failures.saturating_add(1), fault, roll).unwrap_or_default();
-    let doubled =
-        usual.max(settings.probe_interval).saturating_mul(2_u32.saturating_pow(uncounted.saturating_sub(1)));
+    let wait = doubled(usual.max(settings.probe_interval), uncounted);
     // No circuit stops the calls to a target that serves some. If these records are bad, they must not crowd out the others.
     let longest = if finding == Finding::Doubtful { call.waited / 10 } else { Duration::ZERO };
-    up_to_limit(doubled.min(longest.max(settings.max_probe_interval)), usual, call)
+    up_to_limit(wait.min(longest.max(settings.max_probe_interval)), usual, call)
+}
+
+fn doubled(first: Duration, uncounted: u32) -> Duration {
+    first.saturating_mul(2_u32.saturating_pow(uncounted.saturating_sub(1)))
 }
 
 /// Fits a wait of at least `least` so that an attempt falls on the end of `max_unavailable`.
