@@ -42,6 +42,10 @@ const SMALL: &[&str] = &[
 fn filled(name: &str, sql: &str, home: i64) -> String {
     // A settle completes thousands of records, and stops or releases some lanes.
     let ids = if sql.contains("_lane") || sql.contains(".lane") { 1..=20 } else { 1..=1_500 };
+    let sql = match name.ends_with("_failing") {
+        true => sql.replace("{matching}", " AND lock_owner = {instance}").replace("{given}", "1"),
+        false => sql.to_owned(),
+    };
     let mut sql = sql
         .replace("LIMIT ?", "LIMIT 10")
         .replace("{matching}", "partition_no IN ({partitions}) ORDER BY id LIMIT 10")
