@@ -29,6 +29,8 @@ struct Failures {
     unwritten: Option<(u64, Line)>,
     /// The last outage that has cost an attempt, and the line of that write.
     charged: Option<(u64, Line)>,
+    /// When an operator last retried the record itself, as opposed to the one that it was held behind.
+    retried_at: Option<u64>,
 }
 
 impl Failures {
@@ -42,7 +44,8 @@ impl Judge {
     /// Whether the record was scheduled, or last retried by an operator, at least `max_unavailable` ago.
     fn may_be_overdue(&self, id: i64, line: &Line) -> bool {
         let since = self.records.get(id).and_then(|record| {
-            record.repaired_at.or(self.writers.events.get(&record.event).map(|it| it.line.event.at))
+            let retried_at = self.outages.records.get(&(id, record.event)).and_then(|of| of.retried_at);
+            retried_at.or(self.writers.events.get(&record.event).map(|it| it.line.event.at))
         });
         since.zip(self.expect.max_unavailable).is_some_and(|(since, limit)| line.event.at >= since + limit)
     }
@@ -118,7 +121,7 @@ impl Judge {
         let Some(failures) = self.outages.records.get_mut(&key) else { return Ok(()) };
         if attempts < before {
             // An operator's retry starts the count anew.
-            failures.charged = None;
+            (failures.charged, failures.retried_at) = (None, Some(line.event.at));
         }
         let is_innocent = failures.is_innocent();
         let is_outcome = matches!(status, Status::Delayed | Status::Failed) && !is_of_crashes;
