@@ -44,8 +44,7 @@ async fn retry(admin: &Admin, handler: &str) -> Result<usize, StoreError> {
     let (mut changed, mut after) = (0, Some(0));
     while let Some(from) = after {
         let Step { changed: of_step, next, .. } =
-            let mut after = Some(from);
-while let Some(from) = after { after = admin.retry_all(&Filter::all().handler(handler), from).await?.next; }
+            admin.retry_all(&Filter::all().handler(handler), from).await?;
         (changed, after) = (changed + of_step, next);
     }
     Ok(changed)
