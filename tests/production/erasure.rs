@@ -85,14 +85,16 @@ async fn erased_payloads_are_not_in_the_sqlite_files() {
         _ => Err(HandlerError::permanent("declined")),
     });
     let (outbox, running) = stage.run([failing]).await;
+    // As the runbook says: a page split by an insert leaves copies that no later deletion can reach.
+    let options = (*stage.pool.connect_options()).clone().pragma("secure_delete", "ON");
+    let producer = sqlx::SqlitePool::connect_lazy_with(options);
     for (number, length) in (0..).zip([2_000, 1, 20, 2_000]) {
         for (key, word) in [("erased", "hunter2 "), ("kept", "teapot ")] {
             let payload = format!(r#"{{"key":"{key}","number":{number},"note":"{}"}}"#, word.repeat(length));
             let event = RawEvent::new("order.placed", key, payload);
-            outbox
-                .transaction(async |tx| outbox.schedule_raw(tx, event, ScheduleOptions::new()).await)
-                .await
-                .unwrap();
+            let mut tx = producer.begin().await.unwrap();
+            outbox.schedule_raw(&mut tx, event, ScheduleOptions::new()).await.unwrap();
+            tx.commit().await.unwrap();
         }
     }
     until_count(&outbox, Status::Held, 4).await;

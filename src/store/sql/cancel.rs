@@ -34,7 +34,7 @@ pub(super) async fn cancel_records<D: Driver>(
     match D::FAMILY {
         // One statement cancels, frees and counts.
         Family::Postgres => {
-            let keep_shared = if cancel.has_dedup_owners { &**here(&sql.keep_shared)? } else { "" };
+            let keep_shared = if cancel.has_dedup_owners { &*sql.keep_shared } else { "" };
             let (text, values) = naming::<D>(&sql.cancel.replace("{extra}", keep_shared), cancel);
             let rows = conn.query(text, values, &[Kind::Int]).await?;
             Ok(rows.first().map_or(0, |row| row.int(0).unsigned_abs()))
@@ -95,9 +95,9 @@ async fn free_dedup_keys(
     for (dedup_key, (created, count)) in keys {
         let values: Vec<Value> = vec![dedup_key.into(), created.into()];
         let is_last = cancel.has_dedup_owners.then(|| format!(" AND coalesce(shared_by, 0) <= {count}"));
-        let free = filled(&sql.free_dedup_key, &[("{matching}", is_last.unwrap_or_default())]);
+        let free = filled(&sql.free_dedup_key, &[("{extra}", is_last.unwrap_or_default())]);
         if conn.execute(free.into(), values.clone()).await? == 0 && cancel.has_dedup_owners {
-            conn.execute(filled(&sql.lower_shared_by, &[("{given}", count.to_string())]).into(), values)
+            conn.execute(filled(&sql.keep_shared, &[("{returned}", count.to_string())]).into(), values)
                 .await?;
         }
     }

@@ -31,13 +31,14 @@ pub(super) async fn keyed_indexes<D: Driver>(
     Ok(rows.iter().map(|row| row.text(2)).collect())
 }
 
-/// Builds the index unless it exists. `builds` counts those of one migration, including any that is cut off.
+/// Builds the index of a large table, unless it exists. `builds` counts those of one migration, including any that is cut off.
 pub(super) async fn build<D: Driver>(
     conn: &mut D::Connection,
     sql: &Statements,
     builds: &mut usize,
 ) -> Result<(), sqlx::Error> {
-    if !keyed_indexes::<D>(conn, sql).await?.is_empty() {
+    let is_small = D::query_text(conn, safe(here(&sql.many_records)?), &[]).await?.is_empty();
+    if is_small || !keyed_indexes::<D>(conn, sql).await?.is_empty() {
         return Ok(());
     }
     let timeout = *LOCK_TIMEOUTS.get(*builds).ok_or_else(|| sqlx::Error::Configuration(GIVEN_UP.into()))?;
