@@ -3,7 +3,14 @@
 mod intake;
 mod landing;
 
-use std::{collections::HashMap, time::Duration};
+use std::{
+    collections::HashMap,
+    sync::{
+        Weak,
+        atomic::{AtomicBool, Ordering::SeqCst},
+    },
+    time::Duration,
+};
 
 use tokio::time::Instant;
 
@@ -36,6 +43,8 @@ struct Held {
     token: i64,
     /// The bytes of its payload.
     bytes: usize,
+    /// Keeps a run that has the record from calling it.
+    is_lost: Weak<AtomicBool>,
 }
 
 /// The claims of one instance.
@@ -274,8 +283,10 @@ impl Claims {
         for id in &records {
             self.suspects.end(*id);
         }
-        let lost = records.iter().filter_map(|id| self.held.remove(id));
-        self.bytes = self.bytes.saturating_sub(lost.map(|held| held.bytes).sum());
+        for held in records.iter().filter_map(|id| self.held.remove(id)) {
+            self.bytes = self.bytes.saturating_sub(held.bytes);
+            held.is_lost.upgrade().inspect(|flag| flag.store(true, SeqCst));
+        }
         uncalled
     }
 
@@ -537,6 +548,9 @@ mod tests {
         assert_eq!(claims.held(), 1);
         let left = claims.next_run(fixtures::PLAIN, now).unwrap();
         assert_eq!(left.lanes[0].items[0].0.id(), 2);
+        assert!(left.lanes[0].items[0].0.permit.may_start());
+        claims.lost([(2, token)].into_iter());
+        assert!(!left.lanes[0].items[0].0.permit.may_start(), "its run may still bisect a transaction");
         assert!(claims.next_run(fixtures::PLAIN, now).is_none());
     }
 

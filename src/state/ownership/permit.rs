@@ -70,7 +70,7 @@ impl Permit {
         since.map_or(Duration::ZERO, |since| self.0.shared.clock.now().saturating_sub(since))
     }
 
-    /// The flag to set when its record has been discarded.
+    /// The flag to set when its record has been discarded, or its claim is lost.
     pub(crate) fn discard_flag(&mut self) -> Weak<AtomicBool> {
         Arc::downgrade(self.0.is_discarded.get_or_insert_default())
     }

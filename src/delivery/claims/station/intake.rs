@@ -11,7 +11,7 @@ use crate::{
     handler::Entry,
     model::record::{OnFailure, Record},
     rules::crashes::{Care, is_spent},
-    state::ownership::Ownership,
+    state::ownership::{Ownership, Permit},
     store::ClaimEnd,
     telemetry::Signal,
 };
@@ -25,8 +25,10 @@ impl Claims {
         (began, crashes): (Duration, u32),
     ) {
         let (id, token, bytes) = (record.delivery.id, record.delivery.generation.0, record.payload.len());
+        let mut permit = ownership.permit(record.delivery.partition);
+        let is_lost = permit.as_mut().map(Permit::discard_flag).unwrap_or_default();
         self.bytes += bytes;
-        if let Some(before) = self.held.insert(id, Held { token, bytes }) {
+        if let Some(before) = self.held.insert(id, Held { token, bytes, is_lost }) {
             self.bytes = self.bytes.saturating_sub(before.bytes);
         }
         if let Some(defect) = record.delivery.defect {
@@ -34,7 +36,7 @@ impl Claims {
             self.signals.push(signal);
             return self.end(&record, ClaimEnd::Fail { error, counted: false });
         }
-        match (entry, ownership.permit(record.delivery.partition)) {
+        match (entry, permit) {
             (Some(entry), Some(_)) if is_spent(crashes, self.suspects.max_crashes) => {
                 self.give_up(&record, crashes, entry);
             }
