@@ -15,7 +15,7 @@ use crate::{
         record::{RecordId, Status},
     },
     partition::Partition,
-    store::{EventRow, FailureSummary, Filter, History, Mode, NO_HANDLER, RecordState, StoreError},
+    store::{DEFERRED, EventRow, FailureSummary, Filter, History, Mode, NO_HANDLER, RecordState, StoreError},
 };
 
 /// How many pending and delayed records of a partition are searched for a key.
@@ -267,6 +267,13 @@ fn reason(record: &RecordState, cause: &RecordState, fleet: &Fleet) -> Reason {
         _ if cause.due_in.is_some() && cause.claimed => Reason::InFlight,
         _ if cause.due_in.is_some() && error.is_empty() => Reason::Delayed,
         _ if fleet.paused.contains(&record.summary.lane.handler) => Reason::Paused,
+        _ if cause.is_deferred() => {
+            if is_served {
+                Reason::Queued
+            } else {
+                Reason::NoOwner
+            }
+        }
         _ if cause.due_in.is_some() && !is_set_aside => Reason::Retrying,
         _ if !is_served => Reason::NoOwner,
         _ if is_set_aside && !has_handler => Reason::Unroutable,
@@ -297,7 +304,8 @@ fn describe(
         reason,
         blocked_by: (blocks || is_behind).then_some(cause.id),
         due_in,
-        error: Some(cause.error.clone()).filter(|error| !error.is_empty() && error != NO_HANDLER),
+        error: Some(cause.error.clone())
+            .filter(|error| !error.is_empty() && error != NO_HANDLER && error != DEFERRED),
         message: if is_behind { format!("It waits behind record {}. {message}", cause.id) } else { message },
         remedy: remedy.map(|words| format!("keylane {words}")),
         age: Some(record.age),

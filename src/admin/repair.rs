@@ -51,7 +51,7 @@ impl Repairable {
             Status::Failed => Self::Failed,
             Status::Held if state.stopped_by == Some(record.id) => Self::Unroutable,
             Status::Held => Self::Held,
-            Status::Delayed if state.claimed => return None,
+            Status::Delayed if state.claimed || state.is_deferred() => return None,
             Status::Delayed if record.error == NO_HANDLER => Self::Unroutable,
             Status::Delayed if record.attempts > 0 || !record.error.is_empty() => Self::Retrying,
             Status::Delayed => Self::Scheduled,

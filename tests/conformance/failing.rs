@@ -56,6 +56,8 @@ pub(crate) async fn a_record_is_failing_from_its_first_failure_until_an_operator
     assert_eq!(failing_for(outbox, ids[0]).await, None);
     worker.settle([(ids[0], 0, held_for(HOUR))]).await;
     assert!(failing_for(outbox, ids[0]).await.unwrap() < retried.elapsed() + RESOLUTION);
+    outbox.store.repair_waiting(&ids, false).await.unwrap();
+    assert_eq!(failing_for(outbox, ids[0]).await, None, "it was retried while it waited");
 }
 
 pub(crate) async fn a_circuit_backdates_a_failure_but_not_to_before_the_record_was_due<T: Target>(

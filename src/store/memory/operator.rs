@@ -31,6 +31,9 @@ impl OperatorStore for MemoryStore {
                     delete(outbox, **id);
                 } else {
                     outbox.records.change(**id, |row| row.next_attempt = row.next_attempt.min(Some(now)));
+                    if outbox.records.get(**id).is_some_and(|row| row.failing_since.is_some()) {
+                        outbox.records.restart_wait(**id, now);
+                    }
                 }
             }
             ids.len()

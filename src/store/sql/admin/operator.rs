@@ -65,6 +65,7 @@ impl<D: Driver> OperatorStore for SqlStore<D> {
                     _ if ids.is_empty() => {}
                     true => self.delete_locked(&mut conn, &ids).await?,
                     false => {
+                        self.restart_failing(&mut conn, ids.iter().copied().collect()).await?;
                         D::script(
                             &mut conn,
                             fill(&self.sql.make_due, &[("{ids}", list(ids.iter().copied()))]),
