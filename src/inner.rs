@@ -1,6 +1,13 @@
 //! The items that other crates of this workspace and the tests use in addition to the public API: the seam of
-//! the store and the values of its rows. No version number covers this module.
+//! the store, the values of its rows and the rules that the consumer shares. No version number covers this module.
 
+mod breaker;
+mod calls;
+
+pub use self::{
+    breaker::{Admission, Attempts, Breaker},
+    calls::{causes, guarded, is_refutable, unhindered},
+};
 #[cfg(feature = "sqlite")]
 pub use crate::store::sql::class_of_code;
 #[cfg(feature = "mysql")]
