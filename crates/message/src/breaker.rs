@@ -15,7 +15,8 @@ pub(crate) fn serialize<S: Serializer>(choice: &Choice, to: S) -> Result<S::Ok, 
     }
 }
 
-pub(crate) fn deserialize<'de, D: Deserializer<'de>>(from: D) -> Result<Choice, D::Error> {
+/// Reads a choice.
+pub fn deserialize<'de, D: Deserializer<'de>>(from: D) -> Result<Choice, D::Error> {
     from.deserialize_any(SwitchOrTable).map(Some)
 }
 

@@ -38,6 +38,8 @@ mod topic;
 mod url;
 mod write;
 
+#[doc(hidden)]
+pub use breaker::deserialize as breaker_choice;
 pub use cause::Cause;
 pub use config::{RouteConfig, RouteError, RouteProblem};
 pub use dead_letters::RoutedSink;

@@ -242,7 +242,7 @@ impl Route {
     }
 
     /// Sets the retry policy of this route's records, such as [`RetryPolicy::standard_webhooks`]. Default: the policy
-    /// of the handler.
+    /// of the handler. `max_unavailable`, `unavailable_alarm` and `undecodable` are inherited unless this policy sets them.
     pub fn retry(mut self, policy: RetryPolicy) -> Self {
         self.retry = Some(Arc::new(policy));
         self

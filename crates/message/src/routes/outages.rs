@@ -21,6 +21,13 @@ impl Routes {
 
     /// Gives the registration of a sink its circuit breaker: the one that a route chooses, or else the default.
     pub fn with_circuit_breaker(&self, registration: Registration, binding: Binding) -> Registration {
+        if self.overrides_never(binding) {
+            tracing::warn!(
+                target: "keylane",
+                "a route has no retries, but behind the sink's circuit breaker a failed record is sent again until its \
+                 failure counts: set circuit_breaker = false to send it once"
+            );
+        }
         match self.circuit_breaker(binding) {
             Some(breaker) => registration.circuit_breaker(breaker),
             None => registration.without_circuit_breaker(),
@@ -30,6 +37,11 @@ impl Routes {
     /// Whether [`Routes::with_circuit_breaker`] gives the sink one.
     pub fn has_circuit_breaker(&self, binding: Binding) -> bool {
         self.circuit_breaker(binding).is_some()
+    }
+
+    fn overrides_never(&self, binding: Binding) -> bool {
+        let mut policies = self.routes.iter().filter_map(Route::retry_policy);
+        self.has_circuit_breaker(binding) && policies.any(|policy| policy.max_retries == 0)
     }
 
     fn circuit_breaker(&self, binding: Binding) -> Option<CircuitBreaker> {
@@ -136,6 +148,13 @@ mod tests {
             let named = Routes { names_destinations: true, ..routes(many) };
             assert!(named.has_circuit_breaker(Binding::Http), "{many:?}");
         }
+    }
+
+    #[test]
+    fn a_route_without_retries_is_reported_only_behind_a_breaker() {
+        let warns = |rest| routes(&[&format!("to = 'a'\n{rest}")]).overrides_never(Binding::Kafka);
+        assert!(warns("retry.max_retries = 0"));
+        assert!(!warns("retry.max_retries = 1") && !warns("retry.max_retries = 0\ncircuit_breaker = false"));
     }
 
     #[test]
