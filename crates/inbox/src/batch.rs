@@ -55,36 +55,33 @@ impl<DB: InboxDatabase> Inbox<DB> {
     /// [`OnceError`]; messages that another consumer holds are left out, without an error.
     ///
     /// # Cancel safety
-    /// If it is dropped before the commit, nothing has happened, and the connection is closed, never reused.
+    /// If it is dropped before the commit, nothing has happened. The connection keeps its place in the pool until its
+    /// session has ended, and is never reused.
     pub async fn run_batch<T, E>(
         &self,
         event_ids: &[&str],
         group: &str,
         work: impl AsyncFnOnce(&mut DB::Connection, &[usize]) -> Result<T, E>,
     ) -> Result<Batch<T>, OnceError<E>> {
-        let mut lent = self.begin().await?;
-        let taken = self.shared.take::<DB>(lent.conn(), group, event_ids, &self.sources).await?;
+        let mut session = self.begin().await?;
+        let taken = match self.shared.take::<DB>(session.conn(), group, event_ids, &self.sources).await {
+            Ok(taken) => taken,
+            Err(error) => return Err(session.fail(error).await.into()),
+        };
         let mut batch = Batch::of(event_ids, &taken);
         if batch.fresh.is_empty() {
-            lent.roll_back().await;
+            session.roll_back().await;
             return Ok(batch);
         }
         let began = Instant::now();
-        match work(lent.conn(), &batch.fresh).await {
+        match work(session.conn(), &batch.fresh).await {
             Ok(done) => batch.done = Some(done),
             Err(error) => {
-                lent.roll_back().await;
+                session.roll_back().await;
                 return Err(OnceError::Work(error));
             }
         }
-        if lent.depth() != 1 || !Shared::is_same::<DB>(lent.conn()).await? {
-            return Err(OnceError::Ended);
-        }
-        if !self.shared.finish::<DB>(lent.conn(), group, &taken, began.elapsed(), true).await? {
-            return Err(OnceError::Ended);
-        }
-        let committed = lent.commit().await.map_err(InboxError::of::<DB>("commit"));
-        committed.map_err(OnceError::Commit)?;
+        session.complete(&self.shared, group, &taken, began.elapsed()).await?;
         Ok(batch)
     }
 
@@ -142,7 +139,7 @@ impl<DB: InboxDatabase> Inbox<DB> {
 }
 
 impl<T> Batch<T> {
-    fn of(ids: &[&str], taken: &Taken) -> Self {
+    pub(crate) fn of(ids: &[&str], taken: &Taken) -> Self {
         let met: HashMap<&str, &Met> = taken.met.iter().map(|(id, met)| (id.as_str(), met)).collect();
         let mut batch = Self {
             done: None,

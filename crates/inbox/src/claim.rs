@@ -6,6 +6,7 @@ use keylane_sql::Value;
 use tokio::time::Instant;
 
 use crate::{
+    blame::Blame,
     core::bounded,
     error::{InboxError, OnceError},
     inbox::{Inbox, InboxDatabase},
@@ -31,7 +32,10 @@ pub struct Claim<DB: InboxDatabase> {
 #[non_exhaustive]
 pub enum ClaimError {
     /// The lease has ended, and another consumer has claimed the message since. The other claim stays as it is.
-    #[error("the claim of {event_id} outlived its lease, and another has claimed the message")]
+    #[error(
+        "the claim of {event_id} outlived its lease, and another has claimed the message{}",
+        Blame::Holder
+    )]
     Lost {
         /// Which message.
         event_id: String,
@@ -66,21 +70,15 @@ impl<DB: InboxDatabase> Inbox<DB> {
         event_id: &str,
         group: &str,
     ) -> Result<Option<Claim<DB>>, OnceError<Infallible>> {
-        let mut lent = self.lend().await.map_err(InboxError::of::<DB>("connect"))?;
-        let mut taken = self.shared.take::<DB>(lent.conn(), group, &[event_id], &self.sources).await?;
-        lent.commit().await.map_err(InboxError::of::<DB>("claim"))?;
+        let mut session = self.lend().await?;
+        let taken = self.shared.take::<DB>(session.conn(), group, &[event_id], &self.sources).await;
+        let mut taken = session.end(taken).await?;
         match taken.met.pop() {
             Some((_, Met::Seen)) => Ok(None),
             Some((event_id, Met::Busy { owner, left })) => {
                 Err(OnceError::InProgress { event_id, owner, left })
             }
-            None => Ok(Some(Claim {
-                inbox: self.clone(),
-                event_id: event_id.to_owned(),
-                group: group.to_owned(),
-                taken,
-                began: Instant::now(),
-            })),
+            None => Ok(Some(Claim::new(self, event_id, group, taken))),
         }
     }
 
@@ -125,6 +123,11 @@ impl<DB: InboxDatabase> Inbox<DB> {
 }
 
 impl<DB: InboxDatabase> Claim<DB> {
+    pub(crate) fn new(inbox: &Inbox<DB>, event_id: &str, group: &str, taken: Taken) -> Self {
+        let (event_id, group) = (event_id.to_owned(), group.to_owned());
+        Self { inbox: inbox.clone(), event_id, group, taken, began: Instant::now() }
+    }
+
     /// The message.
     pub fn event_id(&self) -> &str {
         &self.event_id
@@ -147,10 +150,9 @@ impl<DB: InboxDatabase> Claim<DB> {
     /// [`ClaimError::Lost`] if another consumer has claimed the message.
     pub async fn complete(self) -> Result<(), ClaimError> {
         let (shared, cost) = (&self.inbox.shared, self.began.elapsed());
-        let mut lent = self.inbox.lend().await.map_err(InboxError::of::<DB>("connect"))?;
-        let finished = shared.finish::<DB>(lent.conn(), &self.group, &self.taken, cost, false).await?;
-        lent.commit().await.map_err(InboxError::of::<DB>("finish"))?;
-        match finished {
+        let mut session = self.inbox.lend().await?;
+        let finished = shared.finish::<DB>(session.conn(), &self.group, &self.taken, cost, false).await;
+        match session.end(finished).await? {
             true => Ok(()),
             false => Err(ClaimError::Lost { event_id: self.event_id.clone() }),
         }
@@ -167,7 +169,8 @@ impl<DB: InboxDatabase> Claim<DB> {
     }
 
     /// Renews the claim until it is lost. A renewal that fails is tried again at the next interval.
-    async fn keep(&self) -> ClaimError {
+    #[doc(hidden)]
+    pub async fn keep(&self) -> ClaimError {
         let every = self.inbox.shared.lease / 3;
         loop {
             tokio::time::sleep(every).await;
@@ -205,6 +208,7 @@ fn without_work<E>(error: OnceError<Infallible>) -> OnceError<E> {
         OnceError::Inbox(error) => OnceError::Inbox(error),
         OnceError::Commit(error) => OnceError::Commit(error),
         OnceError::InProgress { event_id, owner, left } => OnceError::InProgress { event_id, owner, left },
+        OnceError::Rejected(error) => OnceError::Rejected(error),
         OnceError::Ended => OnceError::Ended,
         OnceError::NoTransaction => OnceError::NoTransaction,
     }

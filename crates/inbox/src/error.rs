@@ -4,14 +4,14 @@ use std::time::Duration;
 
 use keylane_sql::{BadName, SqlError};
 
-use crate::inbox::InboxDatabase;
+use crate::{blame::Blame, inbox::InboxDatabase};
 
 /// Why a call of the inbox failed. Nothing of the call has happened.
 #[derive(thiserror::Error)]
 #[non_exhaustive]
 pub enum InboxError {
     /// A call of the database has failed.
-    #[error("inbox: {call}: {source}")]
+    #[error("inbox: {call}: {source}{}", Blame::store_if(.retryable))]
     Database {
         /// The name of the call.
         call: &'static str,
@@ -70,7 +70,7 @@ pub enum OnceError<E> {
     #[error("the work failed: {0:#}")]
     Work(E),
     /// Another consumer holds the message: let the broker deliver it again.
-    #[error("the message {event_id} is in progress: {owner} holds it for another {left:?}")]
+    #[error("the message {event_id} is in progress: {owner} holds it for another {left:?}{}", Blame::Holder)]
     InProgress {
         /// Which message.
         event_id: String,
@@ -95,6 +95,9 @@ pub enum OnceError<E> {
     /// The inbox failed.
     #[error(transparent)]
     Inbox(#[from] InboxError),
+    /// The database rejected what the work did, for example by a deferred constraint. Nothing was committed.
+    #[error("the database rejected the transaction: {0}")]
+    Rejected(InboxError),
 }
 
 /// The message with its remedy, which a `main` that returns this error prints.
@@ -104,6 +107,7 @@ impl<E: std::fmt::Debug> std::fmt::Debug for OnceError<E> {
         let other = match self {
             Self::Work(error) => return write!(f, "the work failed: {error:?}"),
             Self::Commit(error) => return write!(f, "whether the commit happened is not known: {error}"),
+            Self::Rejected(error) => return write!(f, "the database rejected the transaction: {error}"),
             Self::Inbox(error) => return write!(f, "{error}"),
             Self::InProgress { event_id, owner, left } => {
                 OnceError::<u8>::InProgress { event_id: event_id.clone(), owner: owner.clone(), left: *left }
@@ -123,6 +127,10 @@ impl InboxError {
             retryable: DB::is_retryable(&error),
             source: SqlError::of::<DB>(error),
         }
+    }
+
+    pub(crate) fn cause(&self) -> Option<&sqlx::Error> {
+        if let Self::Database { source, .. } = self { Some(source.full()) } else { None }
     }
 
     /// Whether a repetition may succeed by itself.

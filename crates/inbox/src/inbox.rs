@@ -7,6 +7,7 @@ use keylane_sql::{Lent, Migrations, Placement, Schema, SqlDatabase, Tables, Valu
 use crate::{
     core::{LONGEST_GROUP, Shared},
     error::InboxError,
+    session::Session,
     sources::Sources,
     statements::Statements,
     templates::Templates,
@@ -119,14 +120,17 @@ impl<DB: InboxDatabase> Inbox<DB> {
     }
 
     /// Opens a transaction that writes.
-    pub(crate) async fn begin(&self) -> Result<Lent<DB>, InboxError> {
+    pub(crate) async fn begin(&self) -> Result<Session<DB>, InboxError> {
         let begun = Lent::begin(&self.pool, Templates::of::<DB>().begin).await;
-        begun.map_err(InboxError::of::<DB>("begin"))
+        begun.map(Session::new).map_err(InboxError::of::<DB>("begin"))
     }
 
     /// A connection for statements that need no transaction.
-    pub(crate) async fn lend(&self) -> Result<Lent<DB>, sqlx::Error> {
-        Lent::from(&self.pool, self.shared.named).await
+    pub(crate) async fn lend(&self) -> Result<Session<DB>, InboxError> {
+        Lent::from(&self.pool, self.shared.named)
+            .await
+            .map(Session::new)
+            .map_err(InboxError::of::<DB>("connect"))
     }
 
     /// Runs one statement. Returns the number of rows that it has changed.
@@ -136,13 +140,9 @@ impl<DB: InboxDatabase> Inbox<DB> {
         sql: &str,
         values: Vec<Value>,
     ) -> Result<u64, InboxError> {
-        let done = async {
-            let mut lent = self.lend().await?;
-            let done = DB::execute(lent.conn(), sql, values, self.shared.named).await?;
-            lent.commit().await?;
-            Ok(done.rows)
-        };
-        done.await.map_err(InboxError::of::<DB>(call))
+        let mut session = self.lend().await?;
+        let done = DB::execute(session.conn(), sql, values, self.shared.named).await;
+        session.end(done.map(|done| done.rows).map_err(InboxError::of::<DB>(call))).await
     }
 
     /// Creates the tables if they do not exist. Several processes may call this at once.

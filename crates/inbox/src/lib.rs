@@ -32,8 +32,12 @@
 //! What is promised on which database, the states and all errors: `docs/consuming.md` in the repository.
 
 mod batch;
+mod blame;
 mod claim;
+#[doc(hidden)]
+pub mod consumer;
 mod core;
+mod dead_letters;
 mod error;
 mod foreign;
 mod inbox;
@@ -42,6 +46,7 @@ mod overview;
 mod purge;
 #[cfg(feature = "redis")]
 mod redis;
+mod session;
 mod sources;
 mod statements;
 mod take;

@@ -8,6 +8,7 @@ use crate::{
     batch::Batch,
     error::{InboxError, OnceError},
     inbox::{Inbox, InboxDatabase},
+    session::Session,
 };
 
 /// The outcome of a message.
@@ -30,7 +31,8 @@ impl<DB: InboxDatabase> Inbox<DB> {
     /// [`OnceError`].
     ///
     /// # Cancel safety
-    /// If it is dropped before the commit, nothing has happened, and the connection is closed, never reused.
+    /// If it is dropped before the commit, nothing has happened. The connection keeps its place in the pool until its
+    /// session has ended, and is never reused.
     pub async fn run<T, E: std::fmt::Display>(
         &self,
         event_id: &str,
@@ -47,7 +49,7 @@ impl<DB: InboxDatabase> Inbox<DB> {
         };
         let text = match &error {
             OnceError::Work(error) => Some(error.to_string()),
-            OnceError::Ended => Some(error.to_string()),
+            OnceError::Ended | OnceError::Rejected(_) => Some(error.to_string()),
             _ => None,
         };
         if let Some(text) = text
@@ -107,10 +109,22 @@ impl<DB: InboxDatabase> Inbox<DB> {
         error: &str,
         cost: Duration,
     ) -> Result<(), InboxError> {
-        let mut lent = self.begin().await?;
-        let row = self.shared.row_of::<DB>(lent.conn(), group, event_id, &self.sources).await?;
-        self.shared.write_failure::<DB>(lent.conn(), group, &row, error, cost).await?;
-        lent.commit().await.map_err(InboxError::of::<DB>("commit"))
+        self.write_failure_in(self.begin().await?, event_id, group, error, cost).await
+    }
+
+    pub(crate) async fn write_failure_in(
+        &self,
+        mut session: Session<DB>,
+        event_id: &str,
+        group: &str,
+        error: &str,
+        cost: Duration,
+    ) -> Result<(), InboxError> {
+        let written = match self.shared.row_of::<DB>(session.conn(), group, event_id, &self.sources).await {
+            Ok(row) => self.shared.write_failure::<DB>(session.conn(), group, &row, error, cost).await,
+            Err(error) => Err(error),
+        };
+        session.end(written).await
     }
 }
 

@@ -2,7 +2,7 @@
 
 use std::{collections::BTreeMap, time::Duration};
 
-use keylane_sql::{Kind, Lent, Value};
+use keylane_sql::{Kind, Value};
 
 use crate::{
     error::InboxError,
@@ -41,16 +41,17 @@ impl<DB: InboxDatabase> Inbox<DB> {
     pub async fn overview(&self) -> Result<Vec<GroupOverview>, InboxError> {
         const COUNTS: &[Kind] = &[Kind::Text, Kind::Text, Kind::Int];
         const COSTS: &[Kind] = &[Kind::Text, Kind::Int, Kind::Int, Kind::Int];
+        let mut session = self.lend().await?;
         let read = async {
-            let mut lent = Lent::from(&self.pool, false).await?;
             let sql = &self.shared.sql;
-            let counts = DB::query(lent.conn(), &sql.counts, Vec::new(), COUNTS, false).await?;
+            let counts =
+                DB::query(session.conn(), &sql.counts, Vec::new(), COUNTS, self.shared.named).await?;
             let recent = vec![Value::millis(RECENT)];
-            let costs = DB::query(lent.conn(), &sql.costs, recent, COSTS, false).await?;
-            lent.commit().await?;
+            let costs = DB::query(session.conn(), &sql.costs, recent, COSTS, self.shared.named).await?;
             Ok((counts, costs))
         };
-        let (counts, costs) = read.await.map_err(InboxError::of::<DB>("overview"))?;
+        let read = read.await.map_err(InboxError::of::<DB>("overview"));
+        let (counts, costs) = session.end(read).await?;
         let mut groups: BTreeMap<String, GroupOverview> = BTreeMap::new();
         for row in counts {
             let group = groups.entry(row.text(0).to_owned()).or_default();

@@ -1,5 +1,5 @@
 -- One step of a message. KEYS[1] holds the token of the consumer that works on it, or 'done'.
--- Returns the state that the step leaves, and the milliseconds until it expires.
+-- Returns 'ours' or else that value, and the milliseconds until it expires.
 local key, step, token, millis = KEYS[1], ARGV[1], ARGV[2], ARGV[3]
 local holder = redis.call('GET', key)
 if not holder or holder == token then
@@ -10,4 +10,4 @@ if not holder or holder == token then
   end
   return { 'ours', 0 }
 end
-return { holder == 'done' and 'done' or 'busy', math.max(redis.call('PTTL', key), 0) }
+return { holder, math.max(redis.call('PTTL', key), 0) }

@@ -1,15 +1,22 @@
 //! Deduplication in Redis.
 
-use std::{fmt, ops::RangeInclusive, sync::LazyLock, time::Duration};
+mod tokens;
+
+use std::{
+    fmt,
+    ops::RangeInclusive,
+    sync::{Arc, LazyLock},
+    time::Duration,
+};
 
 use redis::{
     RedisError, Script,
     aio::{ConnectionLike, ConnectionManager},
 };
 use tokio::time::{sleep, timeout};
-use uuid::Uuid;
 
-use crate::{core::Shared, error::InboxError, once::Once};
+use self::tokens::Tokens;
+use crate::{blame::Blame, core::Shared, error::InboxError, once::Once};
 
 static STEP: LazyLock<Script> = LazyLock::new(|| Script::new(include_str!("redis.lua")));
 const DAY: Duration = Duration::from_secs(86_400);
@@ -26,6 +33,7 @@ pub struct RedisInbox<C = ConnectionManager> {
     connection: C,
     lease: Duration,
     retention: Duration,
+    tokens: Arc<Tokens>,
 }
 
 /// Why [`RedisInbox::process`] did not complete a message. Let the broker redeliver it.
@@ -36,16 +44,16 @@ pub enum RedisInboxError<E> {
     #[error("the work failed: {0:#}")]
     Work(E),
     /// Another consumer is working on the message.
-    #[error("the message is in progress: another consumer holds it for {left:?}")]
+    #[error("the message is in progress: another consumer holds it for {left:?}{}", Blame::Holder)]
     InProgress {
         /// The rest of its lease.
         left: Duration,
     },
     /// The lease expired and another consumer took the message. The work was cancelled.
-    #[error("the lease expired, and another consumer took the message")]
+    #[error("the lease expired, and another consumer took the message{}", Blame::Holder)]
     Lost,
     /// Redis failed or did not respond. The work has not run.
-    #[error("inbox: Redis: {0}")]
+    #[error("inbox: Redis: {0}{blame}", blame = Blame::Store)]
     Redis(#[from] RedisError),
     /// The event id or the group is empty or too long.
     #[error(transparent)]
@@ -64,7 +72,12 @@ impl<C> fmt::Debug for RedisInbox<C> {
 impl<C: ConnectionLike + Clone> RedisInbox<C> {
     /// An inbox with a lease of 30 seconds and a retention of 7 days.
     pub fn new(connection: C) -> Self {
-        Self { connection, lease: Duration::from_secs(30), retention: 7 * DAY }
+        Self {
+            connection,
+            lease: Duration::from_secs(30),
+            retention: 7 * DAY,
+            tokens: Arc::new(Tokens::new()),
+        }
     }
 
     /// Sets how long a crashed consumer holds a message. Each call to Redis may take a third of it.
@@ -96,7 +109,7 @@ impl<C: ConnectionLike + Clone> RedisInbox<C> {
     /// [`RedisInboxError`].
     ///
     /// # Cancel safety
-    /// If it is dropped, the message can be processed again after the lease.
+    /// If it is dropped, this inbox and its clones can process the message again at once, and others after the lease.
     pub async fn process<T, E>(
         &self,
         event_id: &str,
@@ -106,8 +119,8 @@ impl<C: ConnectionLike + Clone> RedisInbox<C> {
         Shared::check(group, &[event_id])?;
         // The length keeps a colon in the group from being mistaken for the separator.
         let key = format!("keylane:inbox:{}:{group}:{event_id}", group.len());
-        let token = Uuid::now_v7().to_string();
-        match self.step(&key, "hold", &token, self.lease).await? {
+        let token = self.tokens.issue();
+        match self.hold(&key, &token.text).await? {
             (state, _) if state == "ours" => {}
             (state, _) if state == "done" => return Ok(Once::Seen),
             (_, left) => return Err(RedisInboxError::InProgress { left: Duration::from_millis(left) }),
@@ -115,13 +128,22 @@ impl<C: ConnectionLike + Clone> RedisInbox<C> {
         let result = tokio::select! {
             biased;
             result = work() => result,
-            () = self.renew_until_lost(&key, &token) => return Err(RedisInboxError::Lost),
+            () = self.renew_until_lost(&key, &token.text) => return Err(RedisInboxError::Lost),
         };
         let step = if result.is_ok() { "complete" } else { "release" };
-        if let Err(error) = self.step(&key, step, &token, self.retention).await {
+        if let Err(error) = self.step(&key, step, &token.text, self.retention).await {
             tracing::warn!(target: "keylane_inbox", event_id, group, %error, "the outcome was not written to Redis");
         }
         result.map(Once::Done).map_err(RedisInboxError::Work)
+    }
+
+    async fn hold(&self, key: &str, token: &str) -> Result<(String, u64), RedisError> {
+        let (holder, left) = self.step(key, "hold", token, self.lease).await?;
+        if !self.tokens.is_abandoned(&holder) {
+            return Ok((holder, left));
+        }
+        self.step(key, "release", &holder, self.lease).await?;
+        self.step(key, "hold", token, self.lease).await
     }
 
     async fn renew_until_lost(&self, key: &str, token: &str) {

@@ -86,9 +86,9 @@ impl<DB: InboxDatabase> Inbox<DB> {
     ) -> Result<bool, InboxError> {
         // No event has this source, so only rows without a source match it.
         let Self { sources, .. } = self.with_sources(ids.iter().map(|id| (id.as_str(), "\0")));
-        let mut lent = self.lend().await.map_err(InboxError::of::<DB>("connect"))?;
-        let states = self.shared.states::<DB>(lent.conn(), group, ids, &sources).await?;
-        lent.commit().await.map_err(InboxError::of::<DB>("read states"))?;
+        let mut session = self.lend().await?;
+        let states = self.shared.states::<DB>(session.conn(), group, ids, &sources).await;
+        let states = session.end(states).await?;
         Ok(states.met.iter().any(|(_, met)| *met == Met::Seen))
     }
 }

@@ -86,8 +86,15 @@ const OLD_FINISHED: &str = "finished_at < {ago:$2} ORDER BY finished_at";
 // A message in PROCESSING has no `finished_at`. With this condition the index leads to the leases that have ended, and
 // the purge neither reads nor locks messages that are being consumed.
 const OLD_ABANDONED: &str = "finished_at IS NULL AND lease_until < {ago:$2} ORDER BY lease_until";
-const COUNTS: &str =
-    "SELECT consumer_group, status, {int:count(*)} FROM {inbox}message GROUP BY consumer_group, status";
+const COUNTS: &str = "SELECT consumer_group, status, {int:count(*)} FROM {inbox}message \
+    WHERE event_id NOT LIKE '{mark}%' GROUP BY consumer_group, status";
+/// Begins the id of a dead letter's mark.
+pub(crate) const MARK_PREFIX: &str = "!dead-letter:";
+const COUNT_MARKS: &str =
+    "SELECT {int:count(*)}{with_marks} FROM {inbox}message WHERE consumer_group = $1 AND event_id {in:$2}";
+const AGE: &str =
+    "SELECT -{int:{left:received_at}} FROM {inbox}message WHERE consumer_group = $1 AND event_id = $2";
+const DELETE_MARKS: &str = "DELETE FROM {inbox}message WHERE event_id LIKE '{mark}%' AND consumer_group = $1";
 const COSTS: &str = "SELECT consumer_group, {int:count(*)}, {int:avg(cost_ms)}, {int:max(cost_ms)} \
     FROM {inbox}message WHERE status = 'SUCCESS' AND finished_at > {ago:$1} GROUP BY consumer_group";
 
@@ -107,6 +114,9 @@ pub(crate) struct Statements {
     pub(crate) write_failure: String,
     pub(crate) purge_finished: String,
     pub(crate) purge_abandoned: String,
+    pub(crate) count_marks: String,
+    pub(crate) delete_marks: String,
+    pub(crate) age: String,
     pub(crate) counts: String,
     pub(crate) costs: String,
 }
@@ -116,7 +126,8 @@ impl Statements {
         let templates = Templates::of::<DB>();
         let (each, from) = templates.each;
         let text = |template: &str| {
-            let template = template.replace("{each}", each).replace("{from}", from);
+            let template =
+                template.replace("{each}", each).replace("{from}", from).replace("{mark}", MARK_PREFIX);
             DB::DIALECT.render(&template.replace("{latest}", templates.latest), tables)
         };
         let tagged = (templates.take)
@@ -135,6 +146,9 @@ impl Statements {
             write_failure: text(templates.write_failure),
             purge_finished: text(&templates.purge.replace("{old}", OLD_FINISHED)),
             purge_abandoned: text(&templates.purge.replace("{old}", OLD_ABANDONED)),
+            count_marks: text(&COUNT_MARKS.replace("{with_marks}", templates.limits.with_marks)),
+            delete_marks: text(DELETE_MARKS),
+            age: text(AGE),
             counts: text(COUNTS),
             costs: text(COSTS),
         }

@@ -31,6 +31,8 @@ pub(crate) struct Taken {
     /// The rows of the messages that are to be consumed now.
     pub(crate) ours: BTreeSet<String>,
     pub(crate) met: Vec<(String, Met)>,
+    /// The id and the token of each row that was consumed before.
+    pub(crate) consumed: Vec<(String, String)>,
 }
 
 /// The messages that could not be taken under their own ids.
@@ -39,10 +41,15 @@ pub(crate) struct States {
     pub(crate) met: Vec<(String, Met)>,
     /// Ids that were consumed from another source.
     shared: Vec<String>,
+    consumed: Vec<(String, String)>,
 }
 
 /// Id, status, token, owner, and the rest of the lease.
 const STATES: &[Kind] = &[Kind::Text, Kind::Text, Kind::Text, Kind::Text, Kind::Int];
+
+pub(crate) fn new_token() -> String {
+    uuid::Uuid::now_v7().simple().to_string()
+}
 
 impl Shared {
     /// Takes the messages, sorted, so that two batches never wait for one another.
@@ -53,24 +60,45 @@ impl Shared {
         ids: &[&str],
         sources: &Sources,
     ) -> Result<Taken, InboxError> {
+        self.take_with::<DB>(conn, group, ids, sources, new_token()).await
+    }
+
+    pub(crate) async fn take_with<DB: InboxDatabase>(
+        &self,
+        conn: &mut impl Wire,
+        group: &str,
+        ids: &[&str],
+        sources: &Sources,
+        token: String,
+    ) -> Result<Taken, InboxError> {
         Self::check(group, ids)?;
         let wanted: BTreeSet<String> = ids.iter().map(|id| (*id).to_owned()).collect();
-        let token = uuid::Uuid::now_v7().simple().to_string();
-        let (mut ours, States { mut met, shared }) =
+        let (mut ours, States { mut met, shared, mut consumed }) =
             self.take_rows::<DB>(conn, group, &token, wanted, sources).await?;
         if !shared.is_empty() {
             let mut ids: BTreeMap<_, _> =
                 shared.iter().map(|id| (sources.qualified(id), id.clone())).collect();
-            let values = vec![Value::Exact(group.to_owned()), Value::Exacts(shared)];
-            let failed = InboxError::of::<DB>("take");
-            let sql = self.unchecked::<DB>(conn, &self.sql.retain).await.map_err(&failed)?;
-            conn.execute(&sql, values, self.named).await.map_err(failed)?;
+            self.retain::<DB>(conn, group, shared).await?;
             let rows = ids.keys().cloned().collect();
             let (more, states) = self.take_rows::<DB>(conn, group, &token, rows, &Sources::default()).await?;
             ours.extend(more);
+            consumed.extend(states.consumed);
             met.extend(states.met.into_iter().filter_map(|(row, met)| Some((ids.remove(&row)?, met))));
         }
-        Ok(Taken { token, ours, met })
+        Ok(Taken { token, ours, met, consumed })
+    }
+
+    /// Restarts the retention of rows that lead to further rows of their event.
+    pub(crate) async fn retain<DB: InboxDatabase>(
+        &self,
+        conn: &mut impl Wire,
+        group: &str,
+        ids: Vec<String>,
+    ) -> Result<(), InboxError> {
+        let values = vec![Value::Exact(group.to_owned()), Value::Exacts(ids)];
+        let failed = InboxError::of::<DB>("take");
+        let sql = self.unchecked::<DB>(conn, &self.sql.retain).await.map_err(&failed)?;
+        conn.execute(&sql, values, self.named).await.map(drop).map_err(failed)
     }
 
     async fn take_rows<DB: InboxDatabase>(
@@ -185,14 +213,17 @@ impl Shared {
         let sql = self.unchecked::<DB>(conn, &self.sql.states).await.map_err(&failed)?;
         let rows = conn.query(&sql, values, STATES, self.named).await.map_err(failed)?;
         let mut met: Vec<(String, Met)> = Vec::with_capacity(ids.len());
-        let mut shared = Vec::new();
+        let (mut shared, mut consumed) = (Vec::new(), Vec::new());
         for mut row in rows {
             let state = match row.text(1) {
                 "SUCCESS" if sources.is_other(row.text(0), row.text(3)) => {
                     shared.push(row.take_text(0));
                     continue;
                 }
-                "SUCCESS" => Met::Seen,
+                "SUCCESS" => {
+                    consumed.push((row.text(0).to_owned(), row.take_text(2)));
+                    Met::Seen
+                }
                 _ => Met::Busy { owner: split_owner(row.text(3)).0.to_owned(), left: row.millis(4) },
             };
             met.push((row.take_text(0), state));
@@ -204,6 +235,6 @@ impl Shared {
                 met.push((id, Met::Busy { owner: String::new(), left: Duration::ZERO }));
             }
         }
-        Ok(States { met, shared })
+        Ok(States { met, shared, consumed })
     }
 }

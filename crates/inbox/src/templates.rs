@@ -27,6 +27,21 @@ pub(crate) struct Templates {
     /// Deletes the oldest rows of a status, at most `$3`.
     pub(crate) purge: &'static str,
     pub(crate) migration: &'static str,
+    pub(crate) limits: Limits,
+}
+
+/// The time limits of a consumer's transaction. The taking waits only briefly for a row, so that a message which a frozen
+/// process holds does not occupy a connection. The work has the lock timeout of its session.
+#[derive(Debug)]
+pub(crate) struct Limits {
+    /// Follows `begin`.
+    pub(crate) set: &'static str,
+    /// A column of the query for marks that resets the lock timeout, which saves a round trip.
+    pub(crate) with_marks: &'static str,
+    /// Resets the lock timeout where a query cannot.
+    pub(crate) before_work: Option<&'static str>,
+    /// Resets what outlasts the transaction.
+    pub(crate) reset: Option<&'static str>,
 }
 
 impl Templates {
@@ -47,6 +62,15 @@ const POSTGRES: Templates = Templates {
         WHERE status = $1 AND {old} LIMIT $3 FOR UPDATE SKIP LOCKED) old \
         WHERE m.consumer_group = old.consumer_group AND m.event_id = old.event_id",
     migration: include_str!("../migrations/0001_postgres.sql"),
+    limits: Limits {
+        set: "; SELECT set_config('keylane.lock_timeout', current_setting('lock_timeout'), true), \
+              set_config('statement_timeout', least({seconds} * 1000, \
+                nullif(extract(epoch FROM current_setting('statement_timeout')::interval) * 1000, 0))::int8::text, true); \
+            SET LOCAL lock_timeout = 250; SET LOCAL idle_in_transaction_session_timeout = '{seconds}s'",
+        with_marks: ", set_config('lock_timeout', current_setting('keylane.lock_timeout'), true)",
+        before_work: None,
+        reset: None,
+    },
 };
 
 const MYSQL: Templates = Templates {
@@ -60,6 +84,13 @@ const MYSQL: Templates = Templates {
     write_failure: WRITE_FAILURE_MYSQL,
     purge: "DELETE FROM {inbox}message WHERE status = $1 AND {old} LIMIT $3",
     migration: include_str!("../migrations/0001_mysql.sql"),
+    limits: Limits {
+        set: "; SET @keylane_lock_wait = @@innodb_lock_wait_timeout, @keylane_wait = @@wait_timeout; \
+            SET innodb_lock_wait_timeout = 1, wait_timeout = {seconds}",
+        with_marks: "",
+        before_work: Some("SET innodb_lock_wait_timeout = @keylane_lock_wait"),
+        reset: Some("SET innodb_lock_wait_timeout = @keylane_lock_wait, wait_timeout = @keylane_wait"),
+    },
 };
 
 const SQLITE: Templates = Templates {
@@ -75,4 +106,6 @@ const SQLITE: Templates = Templates {
     purge: "DELETE FROM {inbox}message WHERE (consumer_group, event_id) IN (SELECT consumer_group, event_id \
         FROM {inbox}message WHERE status = $1 AND {old} LIMIT $3)",
     migration: include_str!("../migrations/0001_sqlite.sql"),
+    // There is no server, and `busy_timeout` bounds the wait.
+    limits: Limits { set: "", with_marks: "", before_work: None, reset: None },
 };

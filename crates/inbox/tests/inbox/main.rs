@@ -9,6 +9,7 @@ mod crashes;
 mod duplicates;
 mod failures;
 mod poolers;
+mod pools;
 mod redis;
 mod retention;
 mod sources;
