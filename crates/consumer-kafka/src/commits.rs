@@ -77,6 +77,7 @@ impl Commits {
             let mut fails = false;
             while let Err(RecvTimeoutError::Timeout) = ended.recv_timeout(COMMIT_EVERY) {
                 let client = Arc::clone(&client.client());
+                client.context().ends.refresh(&client);
                 let _turn = client.context().turn.take();
                 let failed = commit_stored(&client).err();
                 let failed = failed.filter(|error| error.rdkafka_error_code() != Some(Code::NoOffset));

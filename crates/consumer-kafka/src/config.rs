@@ -2,7 +2,7 @@
 
 use std::{collections::BTreeMap, error::Error, fmt, sync::Arc, time::Duration};
 
-use keylane::RetryPolicy;
+use keylane::{CircuitBreaker, RetryPolicy};
 use rdkafka::{ClientConfig, client::OAuthToken, error::KafkaError};
 
 use crate::oauth::Tokens;
@@ -42,6 +42,7 @@ pub struct ConsumerConfig {
     pub(crate) drain_timeout: Duration,
     pub(crate) shutdown_timeout: Duration,
     pub(crate) retry: RetryPolicy,
+    pub(crate) circuit_breaker: Option<CircuitBreaker>,
     pub(crate) tokens: Tokens,
     properties: BTreeMap<String, String>,
 }
@@ -66,7 +67,7 @@ pub enum ConfigError {
         /// The permitted values.
         range: &'static str,
     },
-    /// The retry policy is not valid.
+    /// The retry policy or the circuit breaker is not valid.
     #[error("{0}")]
     Retry(String),
     /// A handler is declared for another group.
@@ -79,8 +80,8 @@ pub enum ConfigError {
         /// The group of the consumer.
         group: String,
     },
-    /// There is no topic, or a topic has two handlers.
-    #[error("the consumer has {0}: give each topic one handler")]
+    /// There is no topic, or a topic has two handlers for one event type.
+    #[error("the consumer has {0}: give each topic one handler per event type")]
     Topics(String),
     /// A topic name is not valid.
     #[error(
@@ -128,6 +129,7 @@ impl fmt::Debug for ConsumerConfig {
             .field("drain_timeout", &self.drain_timeout)
             .field("shutdown_timeout", &self.shutdown_timeout)
             .field("retry", &self.retry)
+            .field("circuit_breaker", &self.circuit_breaker)
             .field("properties", &self.properties.keys())
             .finish_non_exhaustive()
     }
@@ -149,6 +151,7 @@ impl ConsumerConfig {
             drain_timeout: Duration::from_secs(10),
             shutdown_timeout: Duration::from_secs(15),
             retry: RetryPolicy::exponential(),
+            circuit_breaker: None,
             tokens: Tokens::default(),
             properties: BTreeMap::new(),
         }
@@ -182,7 +185,7 @@ impl ConsumerConfig {
     }
 
     /// Sets the most bytes of messages in memory. Default 32 MiB. At the limit, the consumer asks Kafka for
-    /// no more. The client's own queue needs as much again.
+    /// no more. The client also buffers a 32nd of it and one fetch per partition.
     pub fn queue_bytes(mut self, bytes: usize) -> Self {
         self.queue_bytes = bytes;
         self
@@ -195,7 +198,7 @@ impl ConsumerConfig {
         self
     }
 
-    /// Sets the time limit of a handler. Default 30 s.
+    /// Sets the time limit of a handler, without the wait for the inbox and its pool. Default 30 s.
     pub fn handler_timeout(mut self, limit: Duration) -> Self {
         self.handler_timeout = limit;
         self
@@ -216,6 +219,14 @@ impl ConsumerConfig {
     /// Sets when and how often a message is tried again. Default: 3 retries, exponential from 2 s.
     pub fn retry(mut self, policy: RetryPolicy) -> Self {
         self.retry = policy;
+        self
+    }
+
+    /// Gives each handler a circuit breaker, so that messages wait out an outage of its target instead of becoming dead
+    /// letters. Default: none. The wait ends after the retry policy's `max_unavailable`. Without an SQL inbox, it
+    /// starts anew when the partition moves to another member.
+    pub fn circuit_breaker(mut self, breaker: CircuitBreaker) -> Self {
+        self.circuit_breaker = Some(breaker);
         self
     }
 
@@ -284,6 +295,7 @@ impl ConsumerConfig {
         self.retry
             .problems("retry")
             .into_iter()
+            .chain(self.circuit_breaker.iter().flat_map(|breaker| breaker.problems("circuit_breaker")))
             .next()
             .map_or(Ok(()), |problem| Err(ConfigError::Retry(problem)))
     }
@@ -316,13 +328,30 @@ impl ConsumerConfig {
         let mut client = self.client();
         // Even without `from_start`: after an offset out of range, `latest` would skip unread messages.
         client.set("auto.offset.reset", "earliest");
+        // A topic or partition that is created later is only found by a refresh.
+        client.set("topic.metadata.refresh.interval.ms", "10000");
+        if !self.properties.contains_key("topic.metadata.refresh.interval.ms") {
+            // The client would lower this too, and forget its topics in a short outage.
+            client.set("metadata.max.age.ms", "900000");
+        }
+        // Each partition has a small queue, which must be refilled soon even if the other partitions are idle.
+        client.set("queued.min.messages", "10000");
+        client.set("fetch.queue.backoff.ms", "20");
+        client.set("fetch.wait.max.ms", "100");
+        if !["message.max.bytes", "receive.message.max.bytes"]
+            .iter()
+            .any(|name| self.properties.contains_key(*name))
+        {
+            // The client would lower this to the size of one queue.
+            client.set("fetch.max.bytes", self.queue_bytes.clamp(1 << 20, 50 << 20).to_string());
+        }
         let mut client = self.with_properties(client);
         client.set("group.id", &self.group);
         // A thread commits the stored offsets. An offset is stored when all messages before it are finished.
         client.set("enable.auto.commit", "false");
         client.set("enable.auto.offset.store", "false");
         client.set("partition.assignment.strategy", "cooperative-sticky");
-        client.set("queued.max.messages.kbytes", (self.queue_bytes / 1024).to_string());
+        client.set("queued.max.messages.kbytes", (self.queue_bytes / 32 / 1024).to_string());
         client.set("statistics.interval.ms", "5000");
         client
     }
@@ -373,6 +402,7 @@ mod tests {
         assert_eq!(error.to_string(), "concurrency is 0, but must be from 1 to 10000");
         assert!(config.clone().queue_bytes(1).check().is_err());
         assert!(config.clone().handler_timeout(Duration::ZERO).check().is_err());
+        assert!(config.clone().circuit_breaker(CircuitBreaker::default().keys(1)).check().is_err());
         assert!(config.retry(RetryPolicy::exponential().jitter(7.0)).check().is_err());
     }
 }

@@ -1,7 +1,8 @@
 //! The builder, and the running consumer.
 
-use std::{collections::HashMap, sync::Arc};
+use std::{collections::BTreeSet, sync::Arc};
 
+use keylane::{RecordTypes, inner::unhindered};
 use keylane_inbox::{Inbox, InboxDatabase};
 use keylane_message::is_topic_name;
 use tokio::{
@@ -10,14 +11,13 @@ use tokio::{
 };
 
 use crate::{
-    budget::unhindered,
     config::{ConfigError, ConsumerConfig},
     dead::DeadLetters,
-    handler::{
-        Claimed, Declared, Execute, MessageHandler, Plain, Transactional, TransactionalMessageHandler,
-    },
-    health::{Finished, Health, HealthHandle},
+    execute::{Claimed, Execute, Plain, Transactional},
+    handler::{Declared, MessageHandler, TransactionalMessageHandler},
+    health::{Degradation, Finished, Health, HealthHandle, HealthState},
     pump::{Pump, Status},
+    route::{self, Route},
     source::{PartitionLag, Source},
 };
 
@@ -30,7 +30,8 @@ pub enum Consumer {}
 #[must_use = "call start"]
 pub struct ConsumerBuilder {
     config: ConsumerConfig,
-    topics: Vec<(String, Arc<dyn Execute>)>,
+    routes: Vec<Route>,
+    separates_topics: bool,
     /// The topics of handlers that are declared for one group.
     groups: Vec<(&'static str, &'static str)>,
     dead: Option<String>,
@@ -57,14 +58,20 @@ pub struct ShutdownReport {
 impl Consumer {
     /// Begins a consumer with these settings.
     pub fn builder(config: ConsumerConfig) -> ConsumerBuilder {
-        ConsumerBuilder { config, topics: Vec::new(), groups: Vec::new(), dead: None }
+        ConsumerBuilder {
+            config,
+            routes: Vec::new(),
+            separates_topics: false,
+            groups: Vec::new(),
+            dead: None,
+        }
     }
 }
 
 impl ConsumerBuilder {
     /// Adds a topic whose handler has no inbox: at least once.
     pub fn topic(self, topic: impl Into<String>, handler: impl MessageHandler) -> Self {
-        self.execute(topic, Arc::new(Plain(handler)))
+        self.execute(topic, handler.record_types(), Arc::new(Plain(handler)))
     }
 
     /// Adds a topic whose messages are claimed in the inbox, for effects outside the database: at least once,
@@ -75,7 +82,7 @@ impl ConsumerBuilder {
         inbox: Inbox<DB>,
         handler: impl MessageHandler,
     ) -> Self {
-        self.execute(topic, Arc::new(Claimed(handler, inbox)))
+        self.execute(topic, handler.record_types(), Arc::new(Claimed(handler, inbox)))
     }
 
     /// Adds a topic whose handler writes in the transaction of the inbox: exactly once.
@@ -85,7 +92,7 @@ impl ConsumerBuilder {
         inbox: Inbox<DB>,
         handler: impl TransactionalMessageHandler<DB>,
     ) -> Self {
-        self.execute(topic, Arc::new(Transactional(handler, inbox)))
+        self.execute(topic, handler.record_types(), Arc::new(Transactional(handler, inbox)))
     }
 
     /// Like [`topic`](Self::topic), for the topic that the handler is declared with.
@@ -116,15 +123,24 @@ impl ConsumerBuilder {
         self
     }
 
-    /// Sets the topic of messages that have failed for good. Without it, their keys stand still, and the
-    /// messages are tried again every `max_delay` of the retry policy.
+    /// Handles an event once per topic. By default the inbox handles it once per group, so an event that arrives on two
+    /// topics reaches only one handler.
+    ///
+    /// Existing rows of the inbox stay valid. One that names no topic counts for all of them.
+    pub fn separate_topics(mut self) -> Self {
+        self.separates_topics = true;
+        self
+    }
+
+    /// Sets the topic for messages that have failed permanently. Without it, they block their keys and are retried
+    /// every `max_delay` of the retry policy. So are messages that were read from this topic.
     pub fn dead_letters(mut self, topic: impl Into<String>) -> Self {
         self.dead = Some(topic.into());
         self
     }
 
-    fn execute(mut self, topic: impl Into<String>, execute: Arc<dyn Execute>) -> Self {
-        self.topics.push((topic.into(), execute));
+    fn execute(mut self, topic: impl Into<String>, types: RecordTypes, execute: Arc<dyn Execute>) -> Self {
+        self.routes.push(Route { topic: topic.into().into(), types, execute });
         self
     }
 
@@ -141,25 +157,30 @@ impl ConsumerBuilder {
         if let Some((topic, declared)) = self.groups.iter().find(|(_, group)| *group != self.config.group) {
             return Err(ConfigError::Group { topic, declared, group: self.config.group });
         }
-        let mut names = self.topics.iter().map(|(topic, _)| topic).chain(&self.dead);
-        if let Some(name) = names.find(|name| !is_topic_name(name)) {
-            return Err(ConfigError::TopicName(name.clone()));
+        let topics: BTreeSet<&str> = self.routes.iter().map(|route| &*route.topic).collect();
+        if let Some(name) =
+            topics.iter().copied().chain(self.dead.as_deref()).find(|name| !is_topic_name(name))
+        {
+            return Err(ConfigError::TopicName(name.to_owned()));
         }
-        let mut topics: HashMap<Arc<str>, Arc<dyn Execute>> = HashMap::new();
-        for (topic, execute) in self.topics {
-            if topics.insert(topic.as_str().into(), execute).is_some() {
-                return Err(ConfigError::Topics(format!("the topic {topic} twice")));
-            }
+        route::check(&self.routes)?;
+        if let Some(topic) = self.dead.as_deref().filter(|dead| topics.contains(dead)) {
+            tracing::warn!(
+                target: "keylane_consumer", topic,
+                "the consumer reads its own dead letters: one that fails again blocks its key in that topic"
+            );
         }
-        if topics.is_empty() {
-            return Err(ConfigError::Topics("no topic".to_owned()));
+        if self.config.circuit_breaker.is_some() && self.config.retry.max_retries == 0 {
+            tracing::warn!(
+                target: "keylane_consumer",
+                "retry.max_retries is 0, but behind a circuit breaker a message is retried until its failure counts"
+            );
         }
         let dead = self.dead.map(|topic| DeadLetters::new(&self.config, &topic)).transpose()?;
-        let names: Vec<&str> = topics.keys().map(|topic| &**topic).collect();
-        let source = Source::start(&self.config, &names)?;
+        let source = Source::start(&self.config, &Vec::from_iter(topics))?;
         let (reports, status) = watch::channel(Status::default());
         let (stop, stopped) = oneshot::channel();
-        let pump = Pump::new(self.config, topics, dead, source, reports);
+        let pump = Pump::new(self.config, self.routes, self.separates_topics, dead, source, reports);
         Ok(Running { stop, task: tokio::spawn(unhindered(pump.run(stopped))), status })
     }
 }
@@ -182,7 +203,14 @@ impl Running {
             let is_running = status.has_changed().is_ok();
             let status = status.borrow();
             let live = is_running && status.finished.is_none();
-            Health { live, ready: live && status.ready }
+            let joining = (!status.ready).then_some(Degradation::NotJoined);
+            let reasons = match live {
+                true => joining.into_iter().chain(status.reasons.iter().cloned()).collect(),
+                false => vec![Degradation::Stopping],
+            };
+            let state =
+                if reasons.is_empty() { HealthState::Healthy } else { HealthState::Degraded(reasons) };
+            Health { live, ready: live && status.ready, state }
         }))
     }
 

@@ -1,6 +1,6 @@
 //! The health of a consumer, and why it has ended.
 
-use std::sync::Arc;
+use std::{fmt, sync::Arc, time::Duration};
 
 /// The state of a consumer, for probes.
 #[derive(Clone, Debug, PartialEq, Eq, serde::Serialize)]
@@ -10,6 +10,134 @@ pub struct Health {
     pub live: bool,
     /// Whether the consumer is connected and a member of its group. Updated every 5 s.
     pub ready: bool,
+    /// What keeps messages from being handled. Updated every second.
+    #[serde(flatten)]
+    pub state: HealthState,
+}
+
+/// Healthy, or degraded with reasons. It is serialized like that of the outbox.
+#[derive(Clone, Debug, PartialEq, Eq, serde::Serialize)]
+#[non_exhaustive]
+#[serde(tag = "state", content = "reasons", rename_all = "snake_case")]
+pub enum HealthState {
+    /// Nothing is stalled.
+    Healthy,
+    /// All reasons, at least one.
+    Degraded(Vec<Degradation>),
+}
+
+/// Why messages are not being handled.
+#[derive(Clone, Debug, PartialEq, Eq, serde::Serialize)]
+#[non_exhaustive]
+#[serde(tag = "reason", rename_all = "snake_case")]
+pub enum Degradation {
+    /// The consumer has ended, or is about to.
+    Stopping,
+    /// The consumer is not connected, or not a member of its group.
+    NotJoined,
+    /// The inbox has failed, or has had no free connection, for more than 5 s.
+    #[non_exhaustive]
+    InboxUnavailable {
+        /// The topic.
+        topic: String,
+        /// The longest wait, as this member has seen it.
+        #[serde(with = "humantime_serde")]
+        waiting_for: Duration,
+    },
+    /// Another consumer has held messages in the inbox for more than 5 s. It may have crashed or be frozen.
+    #[non_exhaustive]
+    MessagesHeld {
+        /// The topic.
+        topic: String,
+        /// The longest wait, as this member has seen it.
+        #[serde(with = "humantime_serde")]
+        waiting_for: Duration,
+    },
+    /// A circuit is open, or messages have waited for a handler's target for `retry.unavailable_alarm`.
+    #[non_exhaustive]
+    TargetAway {
+        /// The topic.
+        topic: String,
+        /// The longest wait, as this member has seen it.
+        #[serde(with = "humantime_serde")]
+        waiting_for: Duration,
+    },
+    /// Messages have used up their retries, and cannot be sent to a dead-letter topic.
+    #[non_exhaustive]
+    KeysBlocked {
+        /// The topic.
+        topic: String,
+        /// The longest wait, as this member has seen it.
+        #[serde(with = "humantime_serde")]
+        waiting_for: Duration,
+    },
+    /// One message has kept a partition's offset from advancing for `retry.unavailable_alarm`.
+    #[non_exhaustive]
+    PartitionStalled {
+        /// The topic.
+        topic: String,
+        /// The longest wait, as this member has seen it.
+        #[serde(with = "humantime_serde")]
+        waiting_for: Duration,
+    },
+}
+
+impl fmt::Display for Degradation {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let (topic, waited, text) = match self {
+            Self::Stopping => return f.write_str("the consumer is stopping"),
+            Self::NotJoined => return f.write_str("the consumer has not joined its group"),
+            Self::InboxUnavailable { topic, waiting_for } => (topic, waiting_for, "the inbox is unavailable"),
+            Self::MessagesHeld { topic, waiting_for } => {
+                (topic, waiting_for, "another consumer holds messages")
+            }
+            Self::TargetAway { topic, waiting_for } => {
+                (topic, waiting_for, "a handler's target is unavailable")
+            }
+            Self::KeysBlocked { topic, waiting_for } => {
+                (topic, waiting_for, "failed messages block their keys")
+            }
+            Self::PartitionStalled { topic, waiting_for } => {
+                (topic, waiting_for, "a partition does not advance")
+            }
+        };
+        write!(f, "{text} (topic {topic}, for {} s)", waited.as_secs())
+    }
+}
+
+/// The kinds of [`Degradation`] that concern a topic.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord)]
+pub(crate) enum Stall {
+    Inbox,
+    Held,
+    Target,
+    Blocked,
+    Partition,
+}
+
+impl Stall {
+    pub(crate) const ALL: [Self; 5] = [Self::Inbox, Self::Held, Self::Target, Self::Blocked, Self::Partition];
+
+    pub(crate) fn name(self) -> &'static str {
+        match self {
+            Self::Inbox => "inbox_unavailable",
+            Self::Held => "messages_held",
+            Self::Target => "target_away",
+            Self::Blocked => "keys_blocked",
+            Self::Partition => "partition_stalled",
+        }
+    }
+
+    pub(crate) fn reason(self, topic: &str, waited: Duration) -> Degradation {
+        let (topic, waiting_for) = (topic.to_owned(), Duration::from_secs(waited.as_secs()));
+        match self {
+            Self::Inbox => Degradation::InboxUnavailable { topic, waiting_for },
+            Self::Held => Degradation::MessagesHeld { topic, waiting_for },
+            Self::Target => Degradation::TargetAway { topic, waiting_for },
+            Self::Blocked => Degradation::KeysBlocked { topic, waiting_for },
+            Self::Partition => Degradation::PartitionStalled { topic, waiting_for },
+        }
+    }
 }
 
 /// Reads the health of a consumer without owning it. It stays usable after the consumer has ended.

@@ -28,7 +28,8 @@
 //!
 //! Messages of one key are handled one after another, messages of different keys at the same time. An offset
 //! is committed when all messages before it are finished. A message that fails is tried again while its key
-//! waits, and then goes to the dead-letter topic. Other keys go on meanwhile.
+//! waits, and then goes to the dead-letter topic. Other keys are not affected. Behind a
+//! [circuit breaker](ConsumerConfig::circuit_breaker), an outage of the handler's target makes no dead letters.
 //!
 //! `docs/consuming.md` in the repository describes the guarantees, all settings and all errors.
 
@@ -36,11 +37,11 @@
 pub mod convert;
 pub mod testing;
 
-mod budget;
 mod commits;
 mod config;
 mod consumer;
 mod dead;
+mod execute;
 mod handler;
 mod health;
 mod message;
@@ -48,7 +49,7 @@ mod oauth;
 mod outage;
 mod partition;
 mod pump;
-mod run;
+mod route;
 mod settings;
 mod shares;
 mod source;
@@ -58,8 +59,8 @@ mod telemetry;
 pub use config::{ConfigError, ConsumerConfig};
 pub use consumer::{Consumer, ConsumerBuilder, Running, ShutdownReport};
 pub use handler::{Declared, MessageHandler, TransactionalMessageHandler};
-pub use health::{Finished, Health, HealthHandle};
-pub use keylane::{HandlerError, RetryPolicy};
+pub use health::{Degradation, Finished, Health, HealthHandle, HealthState};
+pub use keylane::{CircuitBreaker, HandlerError, RecordTypes, RetryPolicy};
 pub use keylane_inbox::{Inbox, InboxDatabase};
 pub use keylane_macros::message_handler;
 pub use message::Message;

@@ -5,10 +5,13 @@ use std::{
     collections::BTreeMap,
     fmt,
     panic::{AssertUnwindSafe, catch_unwind},
-    sync::Arc,
+    sync::{
+        Arc,
+        atomic::{AtomicBool, Ordering::Relaxed},
+    },
 };
 
-use keylane::HandlerError;
+use keylane::{HandlerError, inner::Attempts};
 use keylane_message::{Form, Received, TraceContext};
 use rdkafka::{
     Message as _,
@@ -25,6 +28,7 @@ pub struct Message {
     /// How often the offsets of the partition had gone back when the message arrived.
     pub(crate) rewinds: u32,
     record_type: Option<String>,
+    sequence: Option<i64>,
     key: Option<String>,
     content_type: Option<String>,
     headers: BTreeMap<String, String>,
@@ -33,6 +37,14 @@ pub struct Message {
     payload: Option<Vec<u8>>,
     /// The reason why the message cannot be handled, if any.
     pub(crate) unreadable: Option<String>,
+    /// Rises in the order of arrival.
+    pub(crate) number: i64,
+    /// The index of its handler.
+    pub(crate) handler: usize,
+    /// `None` in a user's test.
+    pub(crate) attempts: Option<Attempts>,
+    /// Whether its dead letter has been sent.
+    is_dead: AtomicBool,
 }
 
 /// Where an event id is unique.
@@ -93,12 +105,17 @@ impl Message {
             scope: Scope::Everywhere,
             rewinds,
             record_type: None,
+            sequence: None,
             key: None,
             content_type: None,
             headers: BTreeMap::new(),
             trace: TraceContext::default(),
             payload: None,
             unreadable: None,
+            number: 0,
+            handler: 0,
+            attempts: None,
+            is_dead: AtomicBool::new(false),
             raw: OwnedMessage::new(None, None, String::new(), rdkafka::Timestamp::NotAvailable, 0, 0, None),
         };
         let headers = || headers_of(&raw).filter_map(|header| Some((header.key, header.value?)));
@@ -113,6 +130,7 @@ impl Message {
                 // A message without an id is identified by its place.
                 message.event_id = read.event_id.filter(|id| !id.is_empty()).unwrap_or_else(place);
                 message.record_type = read.record_type;
+                message.sequence = read.sequence;
                 message.key = read.key;
                 message.content_type = read.content_type;
                 message.headers = read.headers;
@@ -170,6 +188,58 @@ impl Message {
         }
     }
 
+    /// Identifies the event within a topic. Inboxes store digests of it.
+    pub(crate) fn identity_in(&self, topic: &str) -> String {
+        format!("{topic}\0{}\0{}", self.event_id, self.scoped_id().map_or("", |(_, scope)| scope))
+    }
+
+    /// The topic in which the message failed, if it is a dead letter of this group or a copy of one.
+    pub(crate) fn replayed_from(&self, group: &str) -> Option<&str> {
+        let header = |name: &str| self.headers.get(name).map(String::as_str);
+        header("keylane-target").filter(|_| header("keylane-handler") == Some(group))
+    }
+
+    /// Whether an operator has sent the message again, from the dead letters or from the outbox.
+    pub(crate) fn is_replay(&self, group: &str) -> bool {
+        self.replayed_from(group).is_some() || self.headers.contains_key("keylane-replay")
+    }
+
+    /// What a dead letter is marked as: the event with all its duplicates, or one replay of it.
+    pub(crate) fn delivery(&self, group: &str) -> String {
+        match (self.replayed_from(group), self.sequence) {
+            _ if !self.is_replay(group) => self.identity_in(&self.topic),
+            // A replay from the outbox is a new record, whose duplicates share its sequence.
+            (None, Some(sequence)) => self.identity_in(&format!("{}#{sequence}", self.topic)),
+            _ => self.identity_in(&position_of(&self.raw)),
+        }
+    }
+
+    pub(crate) fn is_dead(&self) -> bool {
+        self.is_dead.load(Relaxed)
+    }
+
+    pub(crate) fn set_dead(&self) {
+        self.is_dead.store(true, Relaxed);
+    }
+
+    pub(crate) fn begin_call(&self) {
+        self.attempts.iter().for_each(Attempts::begin);
+    }
+
+    /// Names the destination of this call, such as a tenant or URL, like [`keylane::Delivery::sends_to`]. Each destination
+    /// has its own circuit, and only its own successes are evidence that it works.
+    ///
+    /// # Errors
+    /// The circuit of this destination is open. Return the error: the message waits, and no attempt counts.
+    pub fn sends_to(&self, destination: &str) -> Result<(), HandlerError> {
+        self.attempts.as_ref().map_or(Ok(()), |attempts| attempts.sends_to(destination))
+    }
+
+    /// Declares that this call does not contact the handler's target, so its success is no evidence that the target works.
+    pub fn sends_nothing(&self) {
+        self.attempts.iter().for_each(Attempts::sends_nothing);
+    }
+
     /// The id under which version 0.1.0 recorded the message, if that differs.
     pub(crate) fn former_id(&self) -> Option<String> {
         matches!(self.scope, Scope::Content(_)).then(|| position_of(&self.raw))
@@ -190,12 +260,23 @@ impl Message {
         self.key.as_deref()
     }
 
+    /// The Kafka key as it was sent, which need not be UTF-8.
+    pub fn raw_key(&self) -> Option<&[u8]> {
+        self.raw.key()
+    }
+
+    /// The Kafka headers as they were sent, including repeated ones and values that are null or not UTF-8. A header
+    /// whose name is not UTF-8, which Kafka's protocol forbids, is left out.
+    pub fn raw_headers(&self) -> impl Iterator<Item = (&str, Option<&[u8]>)> {
+        headers_of(&self.raw).map(|header| (header.key, header.value))
+    }
+
     /// The media type of the payload.
     pub fn content_type(&self) -> Option<&str> {
         self.content_type.as_deref()
     }
 
-    /// The headers that do not belong to the form of the message.
+    /// The text headers that do not belong to the form of the message.
     pub fn headers(&self) -> &BTreeMap<String, String> {
         &self.headers
     }
@@ -235,7 +316,7 @@ impl Message {
 
     /// A span that restores the trace.
     pub(crate) fn span(&self, group: &str) -> tracing::Span {
-        tracing::info_span!(
+        tracing::error_span!(
             target: "keylane_consumer",
             "consume",
             topic = &*self.topic,

@@ -6,6 +6,10 @@ use std::{
     sync::Arc,
 };
 
+/// How many more messages are read for evidence after a failure, and the most that this adds to `max_ahead`.
+const FURTHER: usize = 64;
+const FURTHEST: usize = 100_000;
+
 /// The lane of a message. A message without a key has a lane of its own.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub(crate) enum LaneKey {
@@ -48,12 +52,14 @@ pub(crate) struct Partition<M> {
     stamp: Option<i64>,
     /// How often the offsets have gone back.
     pub(crate) rewinds: u32,
+    /// How far ahead to read while the first message needs evidence.
+    wanted: usize,
 }
 
 impl<M> Partition<M> {
     pub(crate) fn new(epoch: u64) -> Self {
         let (offsets, lanes) = (VecDeque::new(), HashMap::new());
-        Self { epoch, offsets, lanes, busy: 0, revoked: false, last: -1, stamp: None, rewinds: 0 }
+        Self { epoch, offsets, lanes, busy: 0, revoked: false, last: -1, stamp: None, rewinds: 0, wanted: 0 }
     }
 
     /// Notes the arrival of a message, and returns whether the offsets have gone back. A pause can make the client
@@ -91,15 +97,33 @@ impl<M> Partition<M> {
         Some(true)
     }
 
-    /// Takes up to this many messages from the head of a ready lane. The lane is busy from then on.
-    pub(crate) fn take(&mut self, key: &LaneKey, limit: usize) -> Vec<Arc<M>> {
+    /// Adds a message that no handler takes. Returns the next offset to commit, if it has moved.
+    pub(crate) fn skip(&mut self, offset: i64) -> Option<i64> {
+        if offset <= self.last || self.revoked {
+            return None;
+        }
+        self.last = offset;
+        self.offsets.push_back((offset, true));
+        self.advance()
+    }
+
+    /// The first message of a ready lane.
+    pub(crate) fn head(&self, key: &LaneKey) -> Option<&Arc<M>> {
+        self.lanes.get(key).filter(|lane| lane.state == State::Ready)?.queue.front()
+    }
+
+    /// Takes up to this many fitting messages from the head of a ready lane. If there are any, the lane is busy.
+    pub(crate) fn take(&mut self, key: &LaneKey, limit: usize, fits: impl Fn(&M) -> bool) -> Vec<Arc<M>> {
         let Some(lane) = self.lanes.get_mut(key).filter(|lane| lane.state == State::Ready) else {
             return Vec::new();
         };
         // A message that has failed before runs alone.
         let limit = if lane.failures > 0 { 1 } else { limit };
-        let taken: Vec<Arc<M>> = lane.queue.drain(..limit.min(lane.queue.len())).collect();
-        lane.state = State::Busy;
+        let count = lane.queue.iter().take(limit).take_while(|message| fits(message)).count();
+        let taken: Vec<Arc<M>> = lane.queue.drain(..count).collect();
+        if count > 0 {
+            lane.state = State::Busy;
+        }
         self.busy += taken.len();
         taken
     }
@@ -113,10 +137,15 @@ impl<M> Partition<M> {
         if let Ok(place) = self.offsets.binary_search_by_key(&offset, |(offset, _)| *offset) {
             self.offsets[place].1 = true;
         }
+        self.advance()
+    }
+
+    fn advance(&mut self) -> Option<i64> {
         let mut next = None;
         while let Some((offset, true)) = self.offsets.front() {
             next = Some(offset + 1);
             self.offsets.pop_front();
+            self.wanted = 0;
         }
         next
     }
@@ -175,6 +204,19 @@ impl<M> Partition<M> {
         self.offsets.len()
     }
 
+    pub(crate) fn first_unfinished(&self) -> Option<i64> {
+        self.offsets.front().map(|(offset, _)| *offset)
+    }
+
+    /// Only other messages can show that the first one is bad, and a paused partition would have none.
+    pub(crate) fn look_further(&mut self) {
+        self.wanted = self.ahead() + FURTHER;
+    }
+
+    pub(crate) fn is_too_far_ahead(&self, limit: usize) -> bool {
+        self.ahead() > self.wanted.clamp(limit, limit + FURTHEST)
+    }
+
     pub(crate) fn is_revoked(&self) -> bool {
         self.revoked
     }
@@ -200,7 +242,7 @@ mod tests {
         }
         assert_eq!(partition.receive(5, &key("b"), Arc::new(5)), None, "it was here before");
         for name in ["a", "b", "c"] {
-            assert_eq!(partition.take(&key(name), 8).len(), 1);
+            assert_eq!(partition.take(&key(name), 8, |_| true).len(), 1);
         }
         assert_eq!((partition.finish(6, 0), partition.finish(5, 0), partition.ahead()), (None, None, 3));
         assert_eq!((partition.finish(3, 0), partition.ahead(), partition.is_idle()), (Some(7), 0, true));
@@ -211,15 +253,15 @@ mod tests {
         let mut partition = Partition::new(0);
         assert_eq!(partition.receive(0, &key("a"), Arc::new(0)), Some(true));
         assert_eq!(partition.receive(1, &key("a"), Arc::new(1)), Some(false));
-        assert_eq!(partition.take(&key("a"), 2), [Arc::new(0), Arc::new(1)]);
+        assert_eq!(partition.take(&key("a"), 2, |_| true), [Arc::new(0), Arc::new(1)]);
         assert_eq!(partition.receive(2, &key("a"), Arc::new(2)), Some(false));
-        assert!(partition.take(&key("a"), 2).is_empty(), "busy");
+        assert!(partition.take(&key("a"), 2, |_| true).is_empty(), "busy");
         assert!(partition.put_back(&key("a"), vec![Arc::new(0), Arc::new(1)]).is_empty());
         partition.lane(&key("a")).unwrap().failures = 1;
         assert!(!partition.release(&key("a"), true));
-        assert!(partition.take(&key("a"), 2).is_empty(), "waiting");
+        assert!(partition.take(&key("a"), 2, |_| true).is_empty(), "waiting");
         assert!(partition.wake(&key("a")) && !partition.wake(&key("a")));
-        assert_eq!(partition.take(&key("a"), 9), [Arc::new(0)], "what has failed goes alone");
+        assert_eq!(partition.take(&key("a"), 9, |_| true), [Arc::new(0)], "what has failed goes alone");
     }
 
     #[test]
@@ -228,7 +270,7 @@ mod tests {
         partition.receive(0, &key("a"), Arc::new(0));
         partition.receive(1, &key("a"), Arc::new(1));
         partition.receive(2, &key("b"), Arc::new(2));
-        assert_eq!(partition.take(&key("a"), 1).len(), 1);
+        assert_eq!(partition.take(&key("a"), 1, |_| true).len(), 1);
         assert_eq!(partition.revoke().len(), 2);
         assert_eq!(partition.receive(3, &key("c"), Arc::new(3)), None);
         assert!(!partition.is_idle());
@@ -245,7 +287,7 @@ mod tests {
         partition.rewind();
         assert!(!partition.is_caught_up());
         partition.receive(0, &key("a"), Arc::new("new"));
-        assert_eq!(partition.take(&key("a"), 2), [Arc::new("old"), Arc::new("new")]);
+        assert_eq!(partition.take(&key("a"), 2, |_| true), [Arc::new("old"), Arc::new("new")]);
         assert_eq!((partition.finish(0, 0), partition.finish(0, 1)), (None, Some(1)));
         assert!(partition.is_caught_up());
     }

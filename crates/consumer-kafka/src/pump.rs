@@ -1,8 +1,12 @@
 //! The task that connects all parts: messages come in, runs go out, offsets follow the finished messages.
 
 mod drain;
+mod failures;
+mod gate;
 mod offsets;
+mod runs;
 mod settle;
+mod stalls;
 
 use std::{
     collections::{BTreeMap, HashMap, HashSet},
@@ -10,27 +14,41 @@ use std::{
     time::Duration,
 };
 
-use keylane::HandlerError;
+use keylane::inner::Breaker;
 use rdkafka::{Message as _, message::OwnedMessage};
 use tokio::{
     sync::{oneshot, watch},
-    task::{Id, JoinError, JoinSet},
+    task::{Id, JoinSet},
     time::Instant,
 };
+use xxhash_rust::xxh3::xxh3_64;
 
-use self::drain::Drain;
+use self::{drain::Drain, gate::Gate, stalls::Stalls};
 use crate::{
-    budget::unhindered,
     config::ConsumerConfig,
     consumer::ShutdownReport,
     dead::DeadLetters,
-    handler::{Call, Execute, Outcome},
-    health::Finished,
+    execute::{Call, Outcome, Watch},
+    health::{Degradation, Finished},
     message::Message,
     partition::{LaneKey, Partition},
+    route::Route,
     shares::Shares,
     source::{Client, Event, PartitionLag, Place, Source},
+    telemetry,
 };
+
+const REVIEW_STALLS_EVERY: Duration = Duration::from_secs(1);
+/// The most events that are taken before ended runs get their turn.
+const EVENTS_IN_A_ROW: usize = 8;
+
+struct Handler {
+    route: Route,
+    call: Arc<Call>,
+    gate: Gate<Arc<Lane>>,
+    /// When a wait was last logged.
+    wait_logged: Option<Instant>,
+}
 
 pub(crate) struct Lane {
     place: Place,
@@ -43,9 +61,8 @@ type Items = Vec<(Arc<Lane>, Vec<Arc<Message>>)>;
 
 /// The report of a run at its end.
 enum Report {
-    Ran(Vec<Outcome>),
-    /// Whether the dead letter was sent. If not, the error of the handler comes back.
-    Dead(Result<(), HandlerError>),
+    Ran(Vec<Option<Outcome>>),
+    LetterNotSent,
 }
 
 /// What the task publishes for `Running`.
@@ -53,28 +70,30 @@ enum Report {
 pub(crate) struct Status {
     pub(crate) lags: Vec<PartitionLag>,
     pub(crate) ready: bool,
+    pub(crate) reasons: Vec<Degradation>,
     pub(crate) finished: Option<Finished>,
 }
 
 pub(crate) struct Pump {
     pub(crate) config: ConsumerConfig,
-    pub(crate) call: Arc<Call>,
-    pub(crate) topics: HashMap<Arc<str>, Arc<dyn Execute>>,
+    handlers: Vec<Handler>,
+    topics: HashSet<Arc<str>>,
+    /// The topics of which a message without a type was skipped.
+    untyped: HashSet<Arc<str>>,
     pub(crate) dead: Option<DeadLetters>,
     pub(crate) source: Source,
     status: watch::Sender<Status>,
     partitions: HashMap<Place, Partition<Message>>,
     /// The next offset of each partition: all messages before it are finished.
     finished: HashMap<Place, i64>,
-    paused: HashSet<Place>,
     /// The lanes that are ready, and what each topic has.
     shares: Shares<Arc<Lane>>,
     /// Lanes that wait for an attempt. The number distinguishes equal times.
     waiting: BTreeMap<(Instant, u64), Arc<Lane>>,
-    /// The time since which the target of a lane's first message has been away.
-    away: HashMap<(Place, i64), Instant>,
+    stalls: Stalls,
     runs: JoinSet<Report>,
-    under_way: HashMap<Id, (Items, tokio::task::AbortHandle)>,
+    /// The runs in flight, each with the index of its handler.
+    under_way: HashMap<Id, (usize, Items, tokio::task::AbortHandle)>,
     drains: Vec<Drain>,
     number: u64,
 }
@@ -82,27 +101,41 @@ pub(crate) struct Pump {
 impl Pump {
     pub(crate) fn new(
         config: ConsumerConfig,
-        topics: HashMap<Arc<str>, Arc<dyn Execute>>,
+        routes: Vec<Route>,
+        separates_topics: bool,
         dead: Option<DeadLetters>,
         source: Source,
         status: watch::Sender<Status>,
     ) -> Self {
         let limits = (config.concurrency, config.queue_bytes);
-        let shares = Shares::new(topics.keys().cloned(), limits);
-        let call = Arc::new(Call { group: config.group.clone(), timeout: config.handler_timeout });
+        let topics: HashSet<_> = routes.iter().map(|route| Arc::clone(&route.topic)).collect();
+        topics.iter().for_each(|topic| telemetry::register(&config.group, topic));
+        let shares = Shares::new(topics.iter().cloned(), limits);
+        let timeout = config.handler_timeout;
+        let handler = |route| Handler {
+            route,
+            call: Arc::new(Call {
+                group: config.group.clone(),
+                timeout,
+                separates_topics,
+                inbox: Watch::default(),
+            }),
+            gate: Gate::new(Breaker::new(config.circuit_breaker.clone(), timeout)),
+            wait_logged: None,
+        };
         Self {
+            handlers: routes.into_iter().map(handler).collect(),
             config,
-            call,
             topics,
             dead,
             source,
             status,
             partitions: HashMap::new(),
             finished: HashMap::new(),
-            paused: HashSet::new(),
+            untyped: HashSet::new(),
             shares,
             waiting: BTreeMap::new(),
-            away: HashMap::new(),
+            stalls: Stalls::default(),
             runs: JoinSet::new(),
             under_way: HashMap::new(),
             drains: Vec::new(),
@@ -112,7 +145,13 @@ impl Pump {
 
     /// Runs until the stop.
     pub(crate) async fn run(mut self, mut stop: oneshot::Receiver<()>) -> ShutdownReport {
+        let mut reviews = tokio::time::interval(REVIEW_STALLS_EVERY);
+        reviews.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
         let finished = loop {
+            // Free calls come before new messages, of which a backlog always has more.
+            while let Some(ended) = self.runs.try_join_next_with_id() {
+                self.ended(ended);
+            }
             self.wake_due();
             self.start_runs();
             self.end_drains();
@@ -125,6 +164,7 @@ impl Pump {
                     None => break Finished::unexpectedly(),
                 },
                 Some(ended) = self.runs.join_next_with_id() => self.ended(ended),
+                _ = reviews.tick() => self.review_stalls(),
                 () = tokio::time::sleep_until(due) => {}
                 _ = &mut stop => break Finished::Shutdown,
             }
@@ -134,13 +174,15 @@ impl Pump {
         }
         #[cfg(feature = "metrics")]
         crate::telemetry::export_lag(&self.config.group, &self.status.borrow().lags, &[]);
+        self.export_stalls(&BTreeMap::new());
         self.status.send_replace(Status { finished: Some(finished), ..Status::default() });
         self.stop().await
     }
 
     fn take_events(&mut self, first: Event) -> Result<(), Finished> {
         let mut next = Some(first);
-        while let Some(event) = next {
+        for _ in 0..EVENTS_IN_A_ROW {
+            let Some(event) = next.take().or_else(|| self.source.events.try_recv().ok()) else { break };
             match event {
                 Event::Message(message) => self.receive(message),
                 Event::Revoked { places, lost, drained } => self.revoke(&places, lost, drained),
@@ -149,7 +191,6 @@ impl Pump {
                 Event::Ended(why) => return Err(why),
                 Event::Reopened { client, before } => self.reopened(client, &before),
             }
-            next = self.source.events.try_recv().ok();
         }
         Ok(())
     }
@@ -160,7 +201,7 @@ impl Pump {
     }
 
     fn receive(&mut self, raw: OwnedMessage) {
-        let Some((topic, _)) = self.topics.get_key_value(raw.topic()) else { return };
+        let Some(topic) = self.topics.get(raw.topic()) else { return };
         let place = (Arc::clone(topic), raw.partition());
         let key = match raw.key() {
             Some(key) => LaneKey::Key(key.to_vec()),
@@ -172,9 +213,15 @@ impl Pump {
             self.rewind(&place, offset);
             partition = self.partition_at(&place);
         }
-        let message = Arc::new(Message::read(&place.0, raw, partition.rewinds));
-        let (epoch, size) = (partition.epoch, message.size());
-        let Some(ready) = partition.receive(offset, &key, message) else { return };
+        let (epoch, mut message) = (partition.epoch, Message::read(&place.0, raw, partition.rewinds));
+        let Some(handler) = self.handlers.iter().position(|handler| handler.route.takes(&message)) else {
+            return self.skip(&place, &message);
+        };
+        self.number += 1;
+        (message.number, message.handler) = (self.number.cast_signed(), handler);
+        let (hash, size) = (message.raw_key().map_or(self.number, xxh3_64), message.size());
+        message.attempts = Some(self.handlers[handler].gate.breaker.track(message.number, hash));
+        let Some(ready) = self.partition_at(&place).receive(offset, &key, Arc::new(message)) else { return };
         self.shares.receive(&place.0, size);
         if ready {
             self.shares.push(&place.0, Arc::new(Lane { place: place.clone(), epoch, key }));
@@ -189,33 +236,19 @@ impl Pump {
         })
     }
 
-    /// Gives ready lanes to handlers, up to the most calls at once.
-    fn start_runs(&mut self) {
-        while let Some((topic, lane)) = self.shares.next() {
-            let Some(execute) = self.topics.get(&topic).cloned() else { continue };
-            let room = if execute.batches() { self.config.batch_size } else { 1 };
-            let mut items: Items = Vec::new();
-            let mut count = 0;
-            let mut next = Some(lane);
-            while let Some(lane) = next {
-                let taken = match self.partition(&lane) {
-                    Some(partition) => partition.take(&lane.key, room - count),
-                    None => Vec::new(),
-                };
-                count += taken.len();
-                if !taken.is_empty() {
-                    items.push((lane, taken));
-                }
-                next = if count < room { self.shares.next_of(&topic) } else { None };
-            }
-            if items.is_empty() {
-                continue;
-            }
-            let messages: Vec<Arc<Message>> =
-                items.iter().flat_map(|(_, taken)| taken.iter().cloned()).collect();
-            let call = Arc::clone(&self.call);
-            self.spawn(items, async move { Report::Ran(execute.run(&messages, &call).await) });
+    /// Finishes a message whose type no handler takes.
+    fn skip(&mut self, place: &Place, message: &Message) {
+        if message.record_type().is_none() && self.untyped.insert(Arc::clone(&place.0)) {
+            tracing::warn!(
+                target: "keylane_consumer", topic = &*place.0, partition = place.1, offset = message.offset(),
+                "a message without an event type was skipped: add a handler without `types` to get it (logged once)"
+            );
         }
+        telemetry::count_skipped(&self.config.group, &place.0, "type");
+        if let Some(next) = self.partition_at(place).skip(message.offset()) {
+            self.store(place, next);
+        }
+        self.throttle(place);
     }
 
     /// The partition of a lane, unless the partition is gone.
@@ -226,46 +259,6 @@ impl Pump {
     /// Counts messages that have left the memory.
     fn forget(&mut self, messages: &[Arc<Message>]) {
         messages.iter().for_each(|message| self.shares.release(message.topic(), message.size()));
-    }
-
-    fn spawn(&mut self, items: Items, run: impl Future<Output = Report> + Send + 'static) {
-        if let Some((lane, _)) = items.first() {
-            self.shares.begin(&lane.place.0);
-        }
-        let handle = self.runs.spawn(unhindered(run));
-        self.under_way.insert(handle.id(), (items, handle));
-    }
-
-    fn ended(&mut self, ended: Result<(Id, Report), JoinError>) {
-        let (id, report) = match ended {
-            Ok((id, report)) => (id, Some(report)),
-            Err(error) => (error.id(), None),
-        };
-        let Some((items, _)) = self.under_way.remove(&id) else { return };
-        if let Some((lane, _)) = items.first() {
-            self.shares.end(&lane.place.0);
-        }
-        match report {
-            Some(Report::Ran(outcomes)) => {
-                let mut outcomes = outcomes.into_iter();
-                for (lane, messages) in items {
-                    let outcomes = outcomes.by_ref().take(messages.len()).collect();
-                    self.settle(&lane, messages, outcomes);
-                }
-            }
-            Some(Report::Dead(sent)) => {
-                for (lane, messages) in items {
-                    self.buried(&lane, messages, &sent);
-                }
-            }
-            // The run was dropped, because its partition goes away or the service ends.
-            None => {
-                for (lane, messages) in items {
-                    let outcomes = messages.iter().map(|_| Outcome::NotTried).collect();
-                    self.settle(&lane, messages, outcomes);
-                }
-            }
-        }
     }
 
     fn wake_due(&mut self) {
@@ -282,6 +275,7 @@ impl Pump {
         let waiting = self.waiting.keys().next().map(|(at, _)| *at);
         let drains = self.drains.iter().map(|drain| drain.deadline).min();
         let far = Instant::now() + Duration::from_secs(60);
-        [waiting, drains].into_iter().flatten().min().unwrap_or(far).min(far)
+        let gates = self.handlers.iter().filter_map(|handler| handler.gate.due).min();
+        [waiting, drains, gates].into_iter().flatten().min().unwrap_or(far).min(far)
     }
 }

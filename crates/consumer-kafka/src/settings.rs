@@ -24,6 +24,8 @@ struct Table {
     #[serde(default, with = "humantime_serde")]
     shutdown_timeout: Option<Duration>,
     retry: Option<keylane::RetryPolicy>,
+    #[serde(default, deserialize_with = "keylane_message::breaker_choice")]
+    circuit_breaker: Option<Option<keylane::CircuitBreaker>>,
     #[serde(default, deserialize_with = "keylane_message::secret_table")]
     properties: BTreeMap<String, String>,
 }
@@ -44,6 +46,7 @@ impl<'de> Deserialize<'de> for ConsumerConfig {
         config.drain_timeout = table.drain_timeout.unwrap_or(config.drain_timeout);
         config.shutdown_timeout = table.shutdown_timeout.unwrap_or(config.shutdown_timeout);
         config.retry = table.retry.unwrap_or(config.retry);
+        config.circuit_breaker = table.circuit_breaker.flatten();
         Ok(table.properties.into_iter().fold(config, |config, (name, value)| config.property(name, value)))
     }
 }
@@ -58,6 +61,10 @@ mod tests {
         let read: ConsumerConfig = toml::from_str(text).unwrap();
         let built = ConsumerConfig::new("b", "g").drain_timeout(Duration::from_secs(3)).property("a.b", "c");
         assert_eq!(format!("{read:?}"), format!("{built:?}"));
+        for (value, keys) in [("true", Some(10)), ("{ keys = 3 }", Some(3)), ("false", None)] {
+            let read: ConsumerConfig = toml::from_str(&format!("{text}\ncircuit_breaker = {value}")).unwrap();
+            assert_eq!(read.circuit_breaker.map(|breaker| breaker.keys), keys);
+        }
         let error = toml::from_str::<ConsumerConfig>(&format!("{text}\nconcurency = 1")).unwrap_err();
         assert!(error.message().contains("unknown field `concurency`"), "{error}");
     }

@@ -1,13 +1,14 @@
 //! What each topic has of a consumer's calls and of its memory, so that no topic takes all: a handler that stands
-//! still leaves something to the handlers of the other topics. `keylane` has the same rule in
-//! `src/rules/sharing.rs`, which no version number covers.
+//! still leaves something to the handlers of the other topics.
 
 use std::{
     collections::{BTreeMap, VecDeque},
     sync::Arc,
 };
 
-/// A topic may have so many calls or bytes for each one that is free, the last call not counted.
+use keylane::rules::sharing;
+
+/// A topic may have so many bytes for each one that is free.
 const PER_FREE: usize = 3;
 
 /// One topic.
@@ -54,9 +55,7 @@ impl<L> Shares<L> {
     pub(crate) fn next(&mut self) -> Option<(Arc<str>, L)> {
         let calls: usize = self.topics.values().map(|topic| topic.calls).sum();
         let (free, alone) = (self.most_calls.saturating_sub(calls), self.topics.len() < 2);
-        let may_call = |topic: &Topic<L>| {
-            alone || topic.calls == 0 || topic.calls < PER_FREE.saturating_mul(free.saturating_sub(1))
-        };
+        let may_call = |topic: &Topic<L>| alone || sharing::may_call(topic.calls, free);
         let is_after = |name: &Arc<str>| self.turn.as_ref().is_none_or(|turn| name > turn);
         let open = |(name, topic): (&Arc<str>, &Topic<L>)| {
             (free > 0 && !topic.ready.is_empty() && may_call(topic)).then(|| Arc::clone(name))
@@ -71,6 +70,13 @@ impl<L> Shares<L> {
     /// A further lane of the topic, for the same call.
     pub(crate) fn next_of(&mut self, topic: &str) -> Option<L> {
         self.topics.get_mut(topic)?.ready.pop_front()
+    }
+
+    /// Returns lanes of `next_of` to their places.
+    pub(crate) fn put_back(&mut self, topic: &str, lanes: Vec<L>) {
+        if let Some(topic) = self.topics.get_mut(topic) {
+            lanes.into_iter().rev().for_each(|lane| topic.ready.push_front(lane));
+        }
     }
 
     /// A call begins.

@@ -1,13 +1,15 @@
 //! The client. A separate thread polls it, so that a rebalance can wait for calls under way, and no handler
 //! keeps the client from the broker.
 
+mod ends;
 mod poll;
+mod queues;
 
 use std::{
     collections::HashMap,
     panic::{AssertUnwindSafe, catch_unwind},
     sync::{
-        Arc, Mutex, MutexGuard, OnceLock, PoisonError,
+        Arc, Mutex, MutexGuard, OnceLock, PoisonError, Weak,
         atomic::{AtomicBool, AtomicU32, Ordering::Relaxed},
         mpsc as sync_mpsc,
     },
@@ -26,7 +28,11 @@ use tokio::{
     time::Instant,
 };
 
-use self::poll::{Opener, poll};
+use self::{
+    ends::Ends,
+    poll::{Opener, poll},
+    queues::{Change, Paused},
+};
 use crate::{
     commits::{Commits, InUse, Ledger, Turn, release},
     config::{ConfigError, ConsumerConfig},
@@ -107,6 +113,11 @@ pub(crate) struct Context {
     outage: Mutex<Outage>,
     /// Taken for each commit of this client.
     pub(crate) turn: Turn,
+    pub(crate) ends: Ends,
+    /// The client of this context.
+    client: OnceLock<Weak<Client>>,
+    /// What a rebalance has changed, until the poll returns.
+    changes: Mutex<Vec<Change>>,
 }
 
 fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
@@ -128,6 +139,18 @@ impl Context {
         let (drained, answer) = sync_mpsc::sync_channel(1);
         self.events.blocking_send(Event::Revoked { places, lost, drained }).ok()?;
         answer.recv().ok()
+    }
+
+    /// Gives partitions their own queues before they are fetched.
+    fn split(&self, places: Vec<(String, i32)>) {
+        let Some(client) = self.client.get().and_then(Weak::upgrade) else { return };
+        for (topic, partition) in places {
+            let queue = client.split_partition_queue(&topic, partition);
+            if queue.is_none() {
+                self.set_broken("the kafka client does not know an assigned partition");
+            }
+            lock(&self.changes).push(((topic.into(), partition), queue));
+        }
     }
 
     /// Logs a failure of the client. The client goes on by itself.
@@ -182,6 +205,10 @@ impl ClientContext for Context {
         let ready = statistics.cgrp.is_some_and(|group| {
             group.state == "up" && (group.join_state == "steady" || group.assignment_size > 0)
         });
+        let ends = self.ends.watch(statistics.topics.iter().flat_map(|(topic, of_topic)| {
+            let unread = of_topic.partitions.values().filter(|found| found.desired && found.fetchq_cnt > 0);
+            unread.map(|found| (topic.as_str().into(), found.partition))
+        }));
         let mut lags = Vec::new();
         for (topic, of_topic) in statistics.topics {
             for (partition, found) in of_topic.partitions {
@@ -192,7 +219,11 @@ impl ClientContext for Context {
                 let mut known = [found.consumer_lag_stored, found.consumer_lag].into_iter().chain(unfinished);
                 let Some(messages) = known.find(|messages| *messages >= 0) else { continue };
                 if partition >= 0 && found.desired {
-                    lags.push((PartitionLag { topic: topic.clone(), partition, messages }, found.ls_offset));
+                    let end = ends
+                        .get(&(topic.as_str().into(), partition))
+                        .map_or(found.ls_offset, |end| found.ls_offset.max(*end));
+                    let messages = messages + (end - found.ls_offset);
+                    lags.push((PartitionLag { topic: topic.clone(), partition, messages }, end));
                 }
             }
         }
@@ -216,6 +247,7 @@ impl ConsumerContext for Context {
         if let Rebalance::Assign(assigned) = rebalance
             && assigned.count() > 0
         {
+            self.split(places_of(assigned));
             self.ledger.forget(&places_of(assigned));
             if let Some(Err(error)) = self.since_ms.map(|since| start::position(client, assigned, since)) {
                 self.failed(&error, "the first offsets could not be determined");
@@ -229,6 +261,8 @@ impl ConsumerContext for Context {
         }
         let lost = client.assignment_lost();
         tracing::info!(target: "keylane_consumer", partitions = places.len(), lost, "partitions are revoked");
+        lock(&self.changes)
+            .extend(places.iter().map(|(topic, partition)| ((topic.as_str().into(), *partition), None)));
         release(client, places, lost);
     }
 }
@@ -251,6 +285,7 @@ pub(crate) fn offsets_of(list: &TopicPartitionList) -> HashMap<Place, i64> {
 pub(crate) struct Source {
     pub(crate) client: Arc<Client>,
     pub(crate) events: mpsc::Receiver<Event>,
+    paused: Paused,
     stop: Arc<AtomicBool>,
     thread: std::thread::JoinHandle<()>,
     commits: Commits,
@@ -268,8 +303,10 @@ impl Source {
             tokens: config.tokens.clone(),
             topics,
             events: sender,
+            paused: Paused::default(),
         };
-        let client = Arc::new(opener.open().map_err(ConfigError::client)?);
+        let paused = Arc::clone(&opener.paused);
+        let client = opener.open().map_err(ConfigError::client)?;
         let stop = Arc::new(AtomicBool::new(false));
         let in_use = InUse::new(&client);
         let commits = Commits::start(in_use.clone()).map_err(ConfigError::Thread)?;
@@ -280,7 +317,19 @@ impl Source {
             }
         };
         let thread = std::thread::Builder::new().name("kafka-consumer".to_owned()).spawn(poll);
-        Ok(Self { client, events, stop, thread: thread.map_err(ConfigError::Thread)?, commits })
+        Ok(Self { client, events, paused, stop, thread: thread.map_err(ConfigError::Thread)?, commits })
+    }
+
+    pub(crate) fn is_paused(&self, place: &Place) -> bool {
+        lock(&self.paused).contains(place)
+    }
+
+    pub(crate) fn set_paused(&self, place: &Place, is_paused: bool) {
+        if is_paused {
+            lock(&self.paused).insert(place.clone());
+        } else if lock(&self.paused).remove(place) {
+            self.thread.thread().unpark();
+        }
     }
 
     /// Commits what is finished, and leaves the group. If the brokers are away, gives up after [`END_WITHIN`]. All

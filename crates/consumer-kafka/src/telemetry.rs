@@ -9,11 +9,11 @@ use tracing_opentelemetry::OpenTelemetrySpanExt;
 use crate::message::Message;
 
 /// Runs the work for a message within its span, and measures it.
-pub(crate) async fn observed(
+pub(crate) async fn observed<T, S>(
     message: &Message,
     group: &str,
-    work: impl Future<Output = Result<(), HandlerError>>,
-) -> Result<(), HandlerError> {
+    work: impl Future<Output = Result<T, (S, HandlerError)>>,
+) -> Result<T, (S, HandlerError)> {
     let (span, began) = (message.span(group), Instant::now());
     #[cfg(feature = "otel")]
     describe(&span, message, group);
@@ -21,7 +21,7 @@ pub(crate) async fn observed(
     let (took, outcome) = (began.elapsed(), if result.is_ok() { "ok" } else { "error" });
     tracing::debug!(target: "keylane_consumer", parent: &span, ?took, outcome, "message consumed");
     #[cfg(feature = "otel")]
-    if let Err(error) = &result {
+    if let Err((_, error)) = &result {
         span.set_attribute("error.type", error.fault().class.unwrap_or(error.kind().as_str()).to_owned());
         span.record("otel.status_code", "error");
     }
@@ -77,4 +77,45 @@ pub(crate) fn export_lag(
         ];
         metrics::gauge!("keylane_consumer_lag_messages", &labels).set(value);
     }
+}
+
+/// Describes the metrics of a topic. The counter starts at zero, so that an alert sees its first increase.
+pub(crate) fn register(group: &str, topic: &str) {
+    #[cfg(feature = "metrics")]
+    {
+        metrics::describe_counter!("keylane_consumer_dead_letters_total", "Dead letters that were sent.");
+        metrics::describe_counter!(
+            "keylane_consumer_skipped_total",
+            "Messages skipped, other than duplicates."
+        );
+        metrics::describe_gauge!("keylane_consumer_stalled_seconds", "Duration of a stall, or 0.");
+    }
+    count_dead_letters(group, topic, 0);
+}
+
+#[cfg_attr(not(feature = "metrics"), expect(unused_variables))]
+pub(crate) fn count_dead_letters(group: &str, topic: &str, letters: u64) {
+    #[cfg(feature = "metrics")]
+    metrics::counter!("keylane_consumer_dead_letters_total", "group" => group.to_owned(), "topic" => topic.to_owned())
+        .increment(letters);
+}
+
+#[cfg_attr(not(feature = "metrics"), expect(unused_variables))]
+pub(crate) fn count_skipped(group: &str, topic: &str, reason: &'static str) {
+    #[cfg(feature = "metrics")]
+    metrics::counter!(
+        "keylane_consumer_skipped_total",
+        "group" => group.to_owned(), "topic" => topic.to_owned(), "reason" => reason,
+    )
+    .increment(1);
+}
+
+#[cfg_attr(not(feature = "metrics"), expect(unused_variables))]
+pub(crate) fn export_stall(group: &str, topic: &str, reason: &'static str, waited: std::time::Duration) {
+    #[cfg(feature = "metrics")]
+    metrics::gauge!(
+        "keylane_consumer_stalled_seconds",
+        "group" => group.to_owned(), "topic" => topic.to_owned(), "reason" => reason,
+    )
+    .set(waited);
 }

@@ -46,6 +46,11 @@ impl MessageBuilder {
 
     /// Adds a Kafka header.
     pub fn header(self, name: &str, value: &str) -> Self {
+        self.raw_header(name, value.as_bytes())
+    }
+
+    /// Adds a Kafka header whose value need not be UTF-8.
+    pub fn raw_header(self, name: &str, value: &[u8]) -> Self {
         Self { headers: self.headers.insert(Header { key: name, value: Some(value) }), ..self }
     }
 

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use keylane::HandlerError;
-use keylane_consumer::{Consumer, ConsumerConfig, Message, TransactionalMessageHandler};
+use keylane_consumer::{CircuitBreaker, Consumer, ConsumerConfig, Message, TransactionalMessageHandler};
 use keylane_inbox::Inbox;
 use sqlx::{PgConnection, PgPool, Postgres};
 
@@ -27,11 +27,11 @@ impl TransactionalMessageHandler<Postgres> for Notify {
 
 pub(crate) async fn run(pool: PgPool) -> Result<()> {
     let (topic, inbox) = (setting("TOPIC")?, Inbox::new(pool));
-    let running =
-        Consumer::builder(ConsumerConfig::new(setting("KAFKA_BROKERS")?, format!("{topic}-notifier")))
-            .transactional(&topic, inbox.clone(), Notify)
-            .dead_letters(format!("{topic}.dead"))
-            .start()?;
+    let config = ConsumerConfig::new(setting("KAFKA_BROKERS")?, format!("{topic}-notifier"));
+    let running = Consumer::builder(config.circuit_breaker(CircuitBreaker::default()))
+        .transactional(&topic, inbox.clone(), Notify)
+        .dead_letters(format!("{topic}.dead"))
+        .start()?;
     tokio::select! {
         () = terminated()? => {}
         finished = running.finished() => return Err(format!("the consumer stopped: {finished:?}").into()),

@@ -6,7 +6,6 @@ use std::{
     time::Duration,
 };
 
-use rdkafka::{TopicPartitionList, consumer::Consumer};
 use tokio::time::Instant;
 
 use super::Pump;
@@ -40,35 +39,15 @@ impl Pump {
                 self.partitions.keys().filter(is_changed).cloned().collect()
             }
         };
-        let (mut pause, mut resume) = (Vec::new(), Vec::new());
         for place in changed {
             let Some(partition) = self.partitions.get(&place).filter(|found| !found.is_revoked()) else {
                 continue;
             };
-            let is_paused = self.paused.contains(&place);
+            let is_paused = self.source.is_paused(&place);
             let limit = if is_paused { self.config.max_ahead / 2 } else { self.config.max_ahead };
-            match (is_paused, self.shares.is_full(&place.0) || partition.ahead() > limit) {
-                (false, true) => pause.push(place),
-                (true, false) => resume.push(place),
-                _ => {}
-            }
-        }
-        for (places, pauses) in [(pause, true), (resume, false)] {
-            if places.is_empty() {
-                continue;
-            }
-            let list = list(&places);
-            let client = &self.source.client;
-            let done = if pauses { client.pause(&list) } else { client.resume(&list) };
-            if let Err(error) = done {
-                tracing::debug!(target: "keylane_consumer", %error, pauses, "partitions were not paused or resumed");
-            }
-            for place in places {
-                if pauses {
-                    self.paused.insert(place)
-                } else {
-                    self.paused.remove(&place)
-                };
+            let pauses = self.shares.is_full(&place.0) || partition.is_too_far_ahead(limit);
+            if pauses != is_paused {
+                self.source.set_paused(&place, pauses);
             }
         }
     }
@@ -81,16 +60,15 @@ impl Pump {
     ) {
         let mut ours = Vec::new();
         for (topic, partition) in places {
-            let Some((topic, _)) = self.topics.get_key_value(topic.as_str()) else { continue };
+            let Some(topic) = self.topics.get(topic.as_str()) else { continue };
             let place = (Arc::clone(topic), *partition);
             let dropped = self.partitions.get_mut(&place).map(Partition::revoke).unwrap_or_default();
             self.forget(&dropped);
+            self.source.set_paused(&place, false);
             ours.push(place);
         }
-        // Without this, the client would remember the pause if the partition came back.
-        let paused: Vec<Place> = ours.iter().filter(|place| self.paused.remove(*place)).cloned().collect();
-        if !paused.is_empty() {
-            let _ = self.source.client.resume(&list(&paused));
+        for handler in &mut self.handlers {
+            handler.gate.retain(|lane| !ours.contains(&lane.place));
         }
         // The freed memory lets the other partitions go on.
         if let Some(place) = ours.first().cloned() {
@@ -108,7 +86,7 @@ impl Pump {
             if now >= drain.deadline && !drain.aborted {
                 drain.aborted = true;
                 drain.deadline = now + ABORT;
-                for (items, handle) in self.under_way.values() {
+                for (_, items, handle) in self.under_way.values() {
                     if items.iter().any(|(lane, _)| drain.places.contains(&lane.place)) {
                         handle.abort();
                     }
@@ -127,7 +105,7 @@ impl Pump {
             let mut finished = Vec::new();
             for place in drain.places {
                 self.partitions.remove(&place);
-                self.away.retain(|(of, _), _| *of != place);
+                self.stalls.waits.retain(|_, wait| wait.place != place);
                 finished.extend(self.finished.remove(&place).map(|next| (place, next)));
             }
             // The thread may have ended.
@@ -137,14 +115,11 @@ impl Pump {
 
     /// Waits for the calls under way, commits, and leaves the group.
     pub(super) async fn stop(mut self) -> ShutdownReport {
-        let places: Vec<Place> = self.partitions.keys().cloned().collect();
-        for partition in self.partitions.values_mut() {
+        for (place, partition) in &mut self.partitions {
+            self.source.set_paused(place, true);
             partition.revoke();
         }
         let deadline = Instant::now() + self.config.shutdown_timeout;
-        if let Err(error) = self.source.client.pause(&list(&places)) {
-            tracing::debug!(target: "keylane_consumer", %error, "partitions were not paused");
-        }
         let mut graceful = true;
         loop {
             self.end_drains();
@@ -176,12 +151,4 @@ impl Pump {
         self.source.end().await;
         ShutdownReport { graceful }
     }
-}
-
-fn list(places: &[Place]) -> TopicPartitionList {
-    let mut list = TopicPartitionList::with_capacity(places.len());
-    for (topic, partition) in places {
-        list.add_partition(topic, *partition);
-    }
-    list
 }

@@ -2,7 +2,7 @@
 
 use rdkafka::consumer::Consumer;
 
-use super::{Pump, Status};
+use super::Pump;
 use crate::{
     partition::Partition,
     source::{Place, Progress},
@@ -44,6 +44,6 @@ impl Pump {
         }
         #[cfg(feature = "metrics")]
         crate::telemetry::export_lag(&self.config.group, &self.status.borrow().lags, &lags);
-        self.status.send_replace(Status { lags, ready: progress.ready, finished: None });
+        self.status.send_modify(|status| (status.lags, status.ready) = (lags, progress.ready));
     }
 }

@@ -14,16 +14,23 @@ use rdkafka::{
     consumer::Consumer,
     error::{KafkaError, KafkaResult, RDKafkaErrorCode as Code},
 };
-use tokio::sync::mpsc;
+use tokio::{sync::mpsc, time::Instant};
 
-use super::{Client, Context, Event, lock, offsets_of, places_of};
+use super::{
+    Client, Context, Event,
+    ends::Ends,
+    lock, offsets_of, places_of,
+    queues::{Paused, Queues},
+};
 use crate::{
     commits::{InUse, Ledger, Turn},
     health::Finished,
     oauth::Tokens,
 };
 
-const POLL: Duration = Duration::from_millis(100);
+/// How often the client's own queue is served, which has rebalances, errors and reports, and for how long.
+const POLL: Duration = Duration::from_millis(50);
+const SERVE: Duration = Duration::from_millis(1);
 
 /// Opens the clients of a consumer, one after another.
 pub(super) struct Opener {
@@ -32,10 +39,11 @@ pub(super) struct Opener {
     pub(super) tokens: Tokens,
     pub(super) topics: Vec<String>,
     pub(super) events: mpsc::Sender<Event>,
+    pub(super) paused: Paused,
 }
 
 impl Opener {
-    pub(super) fn open(&self) -> KafkaResult<Client> {
+    pub(super) fn open(&self) -> KafkaResult<Arc<Client>> {
         let context = Context {
             events: self.events.clone(),
             since_ms: self.since_ms,
@@ -46,8 +54,12 @@ impl Opener {
             reports_of_nobody: AtomicU32::new(0),
             outage: Mutex::default(),
             turn: Turn::default(),
+            ends: Ends::default(),
+            client: OnceLock::new(),
+            changes: Mutex::default(),
         };
-        let client: Client = self.config.create_with_context(context)?;
+        let client: Arc<Client> = Arc::new(self.config.create_with_context(context)?);
+        client.context().client.get_or_init(|| Arc::downgrade(&client));
         client.subscribe(&self.topics.iter().map(String::as_str).collect::<Vec<_>>())?;
         Ok(client)
     }
@@ -58,10 +70,10 @@ impl Opener {
         let places = before.assignment().as_ref().map(places_of).unwrap_or_default();
         before.context().hand_over(places, true)?;
         let client = match self.open() {
-            Ok(client) => Arc::new(client),
+            Ok(client) => client,
             Err(error) => {
                 tracing::warn!(target: "keylane_consumer", %error, "the kafka client could not be reopened");
-                std::thread::park_timeout(10 * POLL);
+                std::thread::park_timeout(20 * POLL);
                 return Some(before);
             }
         };
@@ -76,9 +88,11 @@ impl Opener {
 }
 
 pub(super) fn poll(opener: &Opener, mut client: Arc<Client>, in_use: &InUse, stop: &AtomicBool) {
-    while !stop.load(Relaxed) {
+    let (mut queues, mut served) = (Queues::default(), Instant::now());
+    while !stop.load(Relaxed) && !opener.events.is_closed() {
         if let Some(problem) = client.context().broken.get() {
             tracing::warn!(target: "keylane_consumer", "{problem}: reopening it");
+            queues = Queues::default();
             let Some(reopened) = opener.reopen(client) else { return };
             client = reopened;
             in_use.replace(&client);
@@ -90,22 +104,29 @@ pub(super) fn poll(opener: &Opener, mut client: Arc<Client>, in_use: &InUse, sto
             progress.positions = client.position().as_ref().map(offsets_of).unwrap_or_default();
             client.context().send(Event::Progress(progress));
         }
-        match client.poll(POLL) {
-            Some(Ok(message)) => {
-                let told = opener.events.blocking_send(Event::Message(message.detach()));
-                if told.is_err() {
-                    return;
+        let polled = if served.elapsed() >= POLL {
+            let polled = client.poll(SERVE).transpose();
+            queues.update(&client);
+            served = Instant::now();
+            polled.map(|message| {
+                if message.is_some() {
+                    // It could neither be paused nor kept in order with its partition's queue.
+                    client.context().set_broken("the kafka client has bypassed the queue of a partition");
                 }
-            }
-            Some(Err(error)) => {
+                true
+            })
+        } else {
+            queues.forward(&client, &opener.paused)
+        };
+        match polled {
+            Ok(true) => {}
+            Ok(false) => std::thread::park_timeout(POLL.saturating_sub(served.elapsed())),
+            Err(error) => {
                 if let Err(error) = recover(&client, &error) {
                     return client.context().send(Event::Ended(Finished::Failed { error }));
                 }
                 client.context().failed(&error, "a poll has failed");
-                // The pause keeps a failure that returns at once from spinning.
-                std::thread::park_timeout(POLL);
             }
-            None => {}
         }
     }
 }

@@ -4,9 +4,12 @@
 
 mod backoff;
 mod bounds;
+mod breaker;
 mod broker;
+mod chain;
 mod claimed;
 mod crashes;
+mod database;
 mod declared;
 mod foreign;
 mod forgetful;
@@ -18,11 +21,17 @@ mod ordering;
 mod otlp;
 mod outages;
 mod poison;
+mod proxy;
 mod rebalance;
+mod redis;
+mod replay;
+mod routing;
+mod scene;
 #[cfg(feature = "ssl")]
 mod secure;
 mod settings;
 mod stage;
+mod stalls;
 mod supervision;
 mod traced;
 mod without_broker;

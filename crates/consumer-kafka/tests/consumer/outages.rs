@@ -37,7 +37,10 @@ async fn a_killed_broker_loses_nothing_and_each_effect_happens_once() {
         let key = format!("key-{}", number % 30);
         (key, format!("event-{number}"), (number / 30).to_string())
     });
-    broker::send(&topic, messages).await;
+    // The client fetches whole batches and keeps them, so they must be small.
+    for batch in messages.collect::<Vec<_>>().chunks(100) {
+        broker::send(&topic, batch.to_vec()).await;
+    }
     let (called, mut seen) = unbounded_channel();
     let permits = Arc::new(Semaphore::new(100));
     let handler = Permitted(Affect { effects: effects.clone(), called }, Arc::clone(&permits));

@@ -6,7 +6,7 @@ use std::{
     io,
     sync::{
         Arc, Mutex,
-        atomic::{AtomicBool, Ordering::Relaxed},
+        atomic::{AtomicBool, AtomicUsize, Ordering::Relaxed},
     },
 };
 
@@ -16,6 +16,7 @@ use tokio::{
     sync::watch,
 };
 
+const FETCH: i16 = 1;
 const METADATA: i16 = 3;
 const FIND_COORDINATOR: i16 = 10;
 
@@ -24,6 +25,8 @@ const FIND_COORDINATOR: i16 = 10;
 pub struct Relay {
     /// Whether the answers about topics name no brokers.
     pub denies: AtomicBool,
+    /// The bytes of all responses to fetches.
+    pub fetched: AtomicUsize,
     /// The number of open connections.
     connections: watch::Sender<usize>,
 }
@@ -75,6 +78,7 @@ impl Relay {
             loop {
                 let mut answer = frame(&mut server_reads).await?;
                 match asked.lock().unwrap().remove(&number(&answer, 0)) {
+                    Some(FETCH) => _ = self.fetched.fetch_add(answer.len(), Relaxed),
                     Some(METADATA) => answer = self.told(&answer, port),
                     // The port comes last.
                     Some(FIND_COORDINATOR) => {

@@ -1,0 +1,162 @@
+//! The inbox's part of a call. It has its own time limit, and its failures are not the message's.
+
+use std::{
+    sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError},
+    time::Duration,
+};
+
+use keylane::HandlerError;
+use keylane_inbox::{
+    Inbox, InboxDatabase, InboxError, OnceError,
+    consumer::{Open, Steps, Untaken},
+};
+use tokio::time::{Instant, timeout};
+use xxhash_rust::xxh3::xxh3_128;
+
+use super::{Call, Done, Failure, Outcome, Setback};
+use crate::{message::Message, telemetry::count_skipped};
+
+/// The time limit of a step, including the wait for a connection, unless `handler_timeout` is longer.
+const STEP_LIMIT: Duration = Duration::from_secs(30);
+/// How long after `handler_timeout` the server ends a transaction.
+const SERVER_MARGIN: Duration = Duration::from_secs(5);
+
+/// Notices an inbox that does not respond, before any step times out.
+#[derive(Default)]
+pub(crate) struct Watch {
+    /// The number of steps in flight, and since when none has ended.
+    steps: Mutex<(usize, Option<Instant>)>,
+    topics_warning: OnceLock<()>,
+}
+
+struct InFlight<'a>(&'a Watch);
+
+impl Watch {
+    pub(crate) fn silent_for(&self) -> Duration {
+        self.steps().1.map(|since| since.elapsed()).unwrap_or_default()
+    }
+
+    fn begin(&self) -> InFlight<'_> {
+        let (count, since) = &mut *self.steps();
+        *count += 1;
+        since.get_or_insert_with(Instant::now);
+        InFlight(self)
+    }
+
+    fn steps(&self) -> MutexGuard<'_, (usize, Option<Instant>)> {
+        self.steps.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+impl Drop for InFlight<'_> {
+    fn drop(&mut self) {
+        let (count, since) = &mut *self.0.steps();
+        *count -= 1;
+        *since = (*count > 0).then(Instant::now);
+    }
+}
+
+pub(super) struct Store<'a, DB: InboxDatabase> {
+    pub(super) steps: Steps<'a, DB>,
+    call: &'a Call,
+}
+
+impl<'a, DB: InboxDatabase> Store<'a, DB> {
+    /// The inbox for a message, and for the others of its batch.
+    pub(super) fn new(
+        inbox: &Inbox<DB>,
+        first: &'a Message,
+        others: &[Arc<Message>],
+        call: &'a Call,
+    ) -> Self {
+        let inbox =
+            inbox.with_sources(others.iter().filter_map(|other| other.scoped_id()).chain(first.scoped_id()));
+        let topic = first.replayed_from(&call.group).unwrap_or(first.topic());
+        Self { steps: Steps { inbox, group: &call.group, topic, limit: call.timeout + SERVER_MARGIN }, call }
+    }
+
+    pub(super) async fn bounded<T>(&self, step: impl Future<Output = T>) -> Result<T, Failure> {
+        let (_in_flight, limit) = (self.call.inbox.begin(), STEP_LIMIT.max(self.call.timeout));
+        let silent =
+            |_| HandlerError::new(format!("the inbox did not respond within {limit:?}")).class("inbox");
+        timeout(limit, step).await.map_err(|elapsed| (Setback::Inbox, silent(elapsed)))
+    }
+
+    pub(super) async fn step<T, E: Into<OnceError<HandlerError>>>(
+        &self,
+        step: impl Future<Output = Result<T, E>>,
+    ) -> Result<T, Failure> {
+        self.bounded(step).await?.map_err(|error| match error.into() {
+            error @ OnceError::Ended => (Setback::Failed, HandlerError::permanent(error).class("ended")),
+            error @ OnceError::Rejected(_) => (Setback::Failed, HandlerError::new(error).class("commit")),
+            OnceError::Inbox(error @ InboxError::BadId { .. }) => {
+                (Setback::Failed, HandlerError::permanent(error).class("inbox"))
+            }
+            error => (Setback::Inbox, HandlerError::new(error).class("inbox")),
+        })
+    }
+
+    /// Whether version 0.1.0 has consumed a message under one of these ids.
+    pub(super) async fn consumed_formerly(&self, ids: Vec<String>) -> Result<bool, Failure> {
+        Ok(!ids.is_empty()
+            && self.step(self.steps.inbox.any_consumed_without_source(ids, self.steps.group)).await?)
+    }
+
+    /// After the first failure in this process, continues the wait that a former owner has begun. A replay starts anew.
+    pub(super) async fn resume_wait(&self, message: &Message, id: &str) {
+        if let Some(attempts) = message.attempts.as_ref().filter(|attempts| !attempts.has_failed())
+            && !message.is_replay(self.steps.group)
+            && let Ok(age) = self.step(self.steps.age(id)).await
+        {
+            attempts.resume(age);
+        }
+    }
+
+    /// Takes a message, and returns the id of its row too. `None` if it is to be skipped.
+    pub(super) async fn open(&self, message: &Message) -> Result<Option<(Open<DB>, String)>, Failure> {
+        if self.consumed_formerly(message.former_id().into_iter().collect()).await? {
+            return Ok(None);
+        }
+        let Steps { group, topic, .. } = self.steps;
+        let (mut id, delivery) = (message.event_id().to_owned(), [message.delivery(group)]);
+        let mut opened = self.step(self.steps.open(&[&id], &delivery)).await?;
+        if self.call.separates_topics && matches!(opened, Err(Untaken::OtherTopic)) {
+            id = format!("topic:{:032x}", xxh3_128(message.identity_in(topic).as_bytes()));
+            opened = self.step(self.steps.open(&[&id], &delivery)).await?;
+        }
+        let reason = match opened {
+            Ok(open) => return Ok(Some((open, id))),
+            Err(Untaken::Held) => {
+                let error = HandlerError::new("another consumer holds the message in the inbox");
+                return Err((Setback::Held, error.class("in-progress")));
+            }
+            Err(Untaken::Seen) => return Ok(None),
+            Err(Untaken::Dead) => {
+                tracing::info!(target: "keylane_consumer", "a redelivered dead letter was skipped");
+                "dead_letter"
+            }
+            Err(Untaken::OtherTopic) => {
+                if self.call.inbox.topics_warning.set(()).is_ok() {
+                    tracing::warn!(
+                        target: "keylane_consumer", topic, event_id = id,
+                        "an event was skipped because the group has consumed it from another topic: \
+                         call separate_topics to handle it once per topic (logged once)"
+                    );
+                }
+                "other_topic"
+            }
+        };
+        count_skipped(group, message.topic(), reason);
+        Ok(None)
+    }
+}
+
+pub(super) async fn mark_dead<DB: InboxDatabase>(
+    inbox: &Inbox<DB>,
+    message: &Message,
+    call: &Call,
+) -> Outcome {
+    let store = Store::new(inbox, message, &[], call);
+    store.step(store.steps.mark_dead(&message.delivery(&call.group), message.event_id())).await?;
+    Ok(Done::Skipped)
+}

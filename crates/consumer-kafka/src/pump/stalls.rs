@@ -1,0 +1,121 @@
+//! Turns what messages wait for into health, metrics and log lines.
+
+use std::{
+    collections::{BTreeMap, HashMap},
+    sync::Arc,
+    time::Duration,
+};
+
+use tokio::time::Instant;
+
+use super::Pump;
+use crate::{health::Stall, message::Message, source::Place, telemetry::export_stall};
+
+/// How long the inbox must keep messages waiting until it is reported.
+pub(super) const GRACE: Duration = Duration::from_secs(5);
+/// The time between two log lines about the same trouble.
+pub(super) const LOG_EVERY: Duration = Duration::from_secs(60);
+
+/// What a message waits for.
+pub(super) struct Wait {
+    pub(super) place: Place,
+    pub(super) stall: Stall,
+    pub(super) since: Instant,
+    /// The wait that is worth a report.
+    alarm: Duration,
+    /// The calls that lost their connection although the inbox was available afterwards.
+    pub(super) interruptions: u32,
+}
+
+#[derive(Default)]
+pub(super) struct Stalls {
+    /// By the number of the message.
+    pub(super) waits: HashMap<i64, Wait>,
+    /// The first unfinished offset of each partition, and since when it has been that.
+    heads: HashMap<Place, (i64, Instant)>,
+    /// The current stalls, with the time of their last log line.
+    logged: HashMap<(Stall, Arc<str>), Instant>,
+}
+
+impl Stalls {
+    pub(super) fn wait(
+        &mut self,
+        place: &Place,
+        message: &Message,
+        stall: Stall,
+        alarm: Duration,
+    ) -> &mut Wait {
+        let since = Instant::now();
+        let new = || Wait { place: place.clone(), stall, since, alarm, interruptions: 0 };
+        let wait = self.waits.entry(message.number).or_insert_with(new);
+        // Behind a breaker, further failures of a blocked key look like an outage.
+        if wait.stall != stall && (wait.stall, stall) != (Stall::Blocked, Stall::Target) {
+            (wait.stall, wait.since) = (stall, since);
+        }
+        if wait.stall == stall {
+            wait.alarm = alarm;
+        }
+        wait
+    }
+}
+
+/// The longest wait of each kind in each topic.
+type Longest = BTreeMap<(Stall, Arc<str>), Duration>;
+
+impl Pump {
+    pub(super) fn review_stalls(&mut self) {
+        let longest = self.longest_waits();
+        self.stalls.logged.retain(|key @ (stall, topic), _| {
+            let lasts = longest.contains_key(key);
+            if !lasts {
+                tracing::info!(target: "keylane_consumer", %topic, reason = stall.name(), "a stall has ended");
+            }
+            lasts
+        });
+        let mut reasons = Vec::new();
+        for (key @ (stall, topic), waited) in &longest {
+            let reason = stall.reason(topic, *waited);
+            if self.stalls.logged.get(key).is_none_or(|at| at.elapsed() >= LOG_EVERY) {
+                self.stalls.logged.insert(key.clone(), Instant::now());
+                tracing::error!(target: "keylane_consumer", reason = stall.name(), "[ALERT] {reason}");
+            }
+            reasons.push(reason);
+        }
+        self.export_stalls(&longest);
+        self.status.send_modify(|status| status.reasons = reasons);
+    }
+
+    pub(super) fn export_stalls(&self, longest: &Longest) {
+        for (topic, stall) in self.topics.iter().flat_map(|topic| Stall::ALL.map(|stall| (topic, stall))) {
+            let waited = longest.get(&(stall, Arc::clone(topic))).copied().unwrap_or_default();
+            export_stall(&self.config.group, topic, stall.name(), waited);
+        }
+    }
+
+    fn longest_waits(&mut self) -> Longest {
+        let (mut longest, now) = (Longest::new(), Instant::now());
+        let mut note = |stall, topic: &Arc<str>, waited: Duration, alarm| {
+            if waited > alarm {
+                let longest = longest.entry((stall, Arc::clone(topic))).or_default();
+                *longest = waited.max(*longest);
+            }
+        };
+        for wait in self.stalls.waits.values() {
+            note(wait.stall, &wait.place.0, now - wait.since, wait.alarm);
+        }
+        for handler in &self.handlers {
+            let topic = &handler.route.topic;
+            note(Stall::Inbox, topic, handler.call.inbox.silent_for(), GRACE);
+            note(Stall::Target, topic, handler.gate.breaker.outage().unwrap_or_default(), Duration::ZERO);
+        }
+        let before = std::mem::take(&mut self.stalls.heads);
+        for (place, partition) in &self.partitions {
+            let Some(head) = partition.first_unfinished() else { continue };
+            let since =
+                before.get(place).filter(|(offset, _)| *offset == head).map_or(now, |(_, since)| *since);
+            self.stalls.heads.insert(place.clone(), (head, since));
+            note(Stall::Partition, &place.0, now - since, self.config.retry.unavailable_alarm);
+        }
+        longest
+    }
+}
