@@ -1,6 +1,6 @@
 # promtool test rules alerts.test.yml
 # A blip at minute 6, as in a deploy, raises nothing. A lasting fault has fired by minute 100.
-rule_files: [alerts.yml]
+rule_files: [alerts.yml, consumer-alerts.yml]
 tests:
   - interval: 1m
     input_series:
@@ -251,3 +251,29 @@ tests:
               description: No worker of outbox in job shop reports its backlog.
               runbook_url: https://docs.example.com/runbook.md#keylanenosamples
       - { alertname: KeylaneNoSamples, eval_time: 27h }
+  # A dead letter before the first scrape and one later; a short stall and a long one.
+  - interval: 1m
+    input_series:
+      - { series: 'keylane_consumer_dead_letters_total{job="shop",group="billing",topic="orders"}', values: 1x30 2x30 }
+      - { series: 'keylane_consumer_stalled_seconds{job="shop",group="billing",topic="orders",reason="target_away"}', values: 0 30 0x7 10+60x5 0x5 }
+    alert_rule_test:
+      - alertname: KeylaneConsumerDeadLetters
+        eval_time: 2m
+        exp_alerts: &letters
+          - exp_labels: { job: shop, group: billing, topic: orders, severity: warning }
+            exp_annotations:
+              summary: A consumer has sent dead letters.
+              description: billing gave up on messages of orders within 15 minutes.
+              runbook_url: docs/runbook.md#keylaneconsumerdeadletters
+      - { alertname: KeylaneConsumerDeadLetters, eval_time: 25m }
+      - { alertname: KeylaneConsumerDeadLetters, eval_time: 35m, exp_alerts: *letters }
+      - { alertname: KeylaneConsumerStalled, eval_time: 1m }
+      - alertname: KeylaneConsumerStalled
+        eval_time: 14m
+        exp_alerts:
+          - exp_labels: { job: shop, group: billing, topic: orders, reason: target_away, severity: critical }
+            exp_annotations:
+              summary: A consumer is stalled.
+              description: "billing is stalled on orders: target_away."
+              runbook_url: docs/runbook.md#keylaneconsumerstalled
+      - { alertname: KeylaneConsumerStalled, eval_time: 18m }
