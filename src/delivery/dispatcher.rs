@@ -417,11 +417,11 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn nothing_is_admitted_before_the_stops_of_its_generation_are_known() {
         let mut dispatcher = fixtures::dispatcher();
-        dispatcher.admit(Arc::new(fixtures::record(1, "a")), Duration::ZERO);
+        dispatcher.admit(Arc::new(fixtures::record(1, "a")), Duration::ZERO, false);
         assert_eq!(dispatcher.lanes.in_memory().records, 0);
         let (request, answer) = answer(&mut dispatcher).await;
         dispatcher.fetched(&request, answer);
-        dispatcher.admit(Arc::new(fixtures::record(1, "a")), Duration::ZERO);
+        dispatcher.admit(Arc::new(fixtures::record(1, "a")), Duration::ZERO, false);
         assert_eq!(dispatcher.lanes.in_memory().records, 1);
     }
 
@@ -432,11 +432,11 @@ mod tests {
         let (request, first) = answer(&mut dispatcher).await;
         dispatcher.fetched(&request, first);
         dispatcher.outside.ownership.grant(&[(Partition::of("a"), Generation(9))]);
-        dispatcher.admit(Arc::new(fixtures::record(1, "a")), Duration::ZERO);
+        dispatcher.admit(Arc::new(fixtures::record(1, "a")), Duration::ZERO, false);
         assert_eq!(dispatcher.lanes.in_memory().records, 0);
         let (request, second) = answer(&mut dispatcher).await;
         dispatcher.fetched(&request, second);
-        dispatcher.admit(Arc::new(fixtures::record(1, "a")), Duration::ZERO);
+        dispatcher.admit(Arc::new(fixtures::record(1, "a")), Duration::ZERO, false);
         assert_eq!(dispatcher.lanes.in_memory().records, 1);
     }
 

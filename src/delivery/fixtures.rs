@@ -152,6 +152,7 @@ pub(super) fn dispatcher() -> Dispatcher {
         observers: Default::default(),
         fence: fence(),
         longest_hold: Duration::from_secs(55),
+        call_timeout: Duration::from_secs(5),
     })
 }
 
