@@ -50,6 +50,10 @@ impl Lanes {
         let admitted =
             admission((id, partition, Partition::of(&delivery.key)), (state, stop), release, stale);
         if admitted == Admission::Miss {
+            // The write that has made the row stale is durable already, so nothing else would prompt another fetch.
+            if stale && stop.is_some() && !self.is_rejoining {
+                (self.wishes.fetch, self.wishes.due) = (true, true);
+            }
             return self.wishes.missed.insert(partition);
         }
         Arc::make_mut(&mut record).delivery.generation = permit.generation();

@@ -121,9 +121,9 @@ impl Judge {
     /// Whether a worker may call a record that an operator has deleted: once, and only before it can know.
     pub(super) fn may_call_deleted(&mut self, id: i64, (instance, kind): (Name, CallKind), at: u64) -> bool {
         let Some(record) = self.deletions.deleted.get_mut(&id) else { return false };
-        // A fallback belongs to its call. A transaction is repeated while it is bisected, and must leave no effect.
-        let is_repeat = matches!(kind, CallKind::Single | CallKind::Batch)
-            && std::mem::replace(&mut record.was_called, true);
+        // A fallback belongs to its call. A transaction is repeated while it is bisected, and must leave no effect. The
+        // records that a batch has not reached are passed again.
+        let is_repeat = kind == CallKind::Single && std::mem::replace(&mut record.was_called, true);
         let Some(discarded_at) = record.discarded_at else { return true };
         self.reach("call after a discard");
         let bound = self.expect.discard_noticed;
