@@ -34,6 +34,15 @@ impl<E> Returned<E> {
     }
 }
 
+/// Gives method lookup a further step, which the consumer uses for errors that have only a conversion of their own.
+impl<E> std::ops::Deref for Returned<E> {
+    type Target = RefCell<Option<E>>;
+
+    fn deref(&self) -> &Self::Target {
+        &self.0
+    }
+}
+
 /// The function returned a [`HandlerError`], or an `anyhow` error that may wrap one.
 pub trait ViaHandlerError {
     /// The error itself.

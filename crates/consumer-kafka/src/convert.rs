@@ -1,46 +1,18 @@
-//! Converts the error of a `#[message_handler]` function. Method lookup on `&&&&Returned` picks the first
-//! implementation below that applies.
+//! Converts the error of a `#[message_handler]` function like that of an outbox handler.
 
-use std::{error::Error, marker::PhantomData};
+#![expect(clippy::wrong_self_convention, reason = "method lookup by reference is what chooses the trait")]
 
-use keylane::{ClassifiedError, HandlerError};
+use keylane::HandlerError;
+pub use keylane::handler::convert::*;
 
-/// The type of a returned error.
-pub struct Returned<E>(PhantomData<E>);
-
-impl<E> Returned<E> {
-    /// The type of this error.
-    pub fn of(_: &E) -> Self {
-        Self(PhantomData)
-    }
+/// The function returned a type that is no error, but converts into a [`HandlerError`].
+pub trait ViaInto {
+    /// The result of that conversion.
+    fn into_handler_error(&self) -> HandlerError;
 }
 
-/// A way to convert an error.
-pub trait Convert<E> {
-    /// Converts it, keeping what it says about retries.
-    fn convert_error(&self, error: E) -> HandlerError;
-}
-
-impl Convert<anyhow::Error> for &&&Returned<anyhow::Error> {
-    fn convert_error(&self, error: anyhow::Error) -> HandlerError {
-        HandlerError::from_anyhow(error)
-    }
-}
-
-impl<E: ClassifiedError> Convert<E> for &&Returned<E> {
-    fn convert_error(&self, error: E) -> HandlerError {
-        HandlerError::classified(error)
-    }
-}
-
-impl<E: Into<HandlerError>> Convert<E> for &Returned<E> {
-    fn convert_error(&self, error: E) -> HandlerError {
-        error.into()
-    }
-}
-
-impl<E: Into<Box<dyn Error + Send + Sync>>> Convert<E> for Returned<E> {
-    fn convert_error(&self, error: E) -> HandlerError {
-        HandlerError::new(error)
+impl<E: Into<HandlerError>> ViaInto for std::cell::RefCell<Option<E>> {
+    fn into_handler_error(&self) -> HandlerError {
+        self.take().map_or_else(|| HandlerError::new("error already converted"), E::into)
     }
 }

@@ -9,28 +9,35 @@ use syn::{
     parse_quote,
 };
 
-use crate::signature::Head;
+use crate::{options, signature::Head};
 
 /// The arguments of `#[message_handler(…)]`.
 struct Arguments {
     consumer: Path,
     topic: LitStr,
     group: Option<LitStr>,
+    types: Option<Vec<LitStr>>,
 }
 
 impl Arguments {
     fn read(attribute: TokenStream) -> Result<Self> {
         let (mut consumer, mut topic, mut group) = (parse_quote!(::keylane_consumer), None, None);
+        let mut types = None;
         let parser = meta::parser(|option| {
             let is = |name| option.path.is_ident(name);
             if is("topic") {
                 text(&mut topic, &option)?;
             } else if is("group") {
                 text(&mut group, &option)?;
+            } else if is("types") {
+                let list = options::list(option.path.require_ident()?, option.input, "types(\"order.*\")")?;
+                if types.replace(list).is_some() {
+                    return Err(option.error("`types` is given twice; keep one"));
+                }
             } else if is("crate") {
                 consumer = option.value()?.parse()?;
             } else {
-                return Err(option.error("unknown option: `topic`, `group` and `crate` are known"));
+                return Err(option.error("unknown option: `topic`, `group`, `types` and `crate` are known"));
             }
             Ok(())
         });
@@ -39,7 +46,7 @@ impl Arguments {
             let advice = "name the topic: #[message_handler(topic = \"orders\", group = \"billing\")]";
             return Err(Error::new(Span::call_site(), advice));
         };
-        Ok(Self { consumer, topic, group })
+        Ok(Self { consumer, topic, group, types })
     }
 }
 
@@ -58,7 +65,7 @@ fn text(place: &mut Option<LitStr>, option: &ParseNestedMeta<'_>) -> Result<()> 
 
 /// What is added beside the function: its topic, and how the consumer calls it.
 pub(crate) fn expand(attribute: TokenStream, item: TokenStream) -> Result<TokenStream> {
-    let Arguments { consumer, topic, group } = Arguments::read(attribute)?;
+    let Arguments { consumer, topic, group, types } = Arguments::read(attribute)?;
     let Head { visibility, signature } = syn::parse2(item)?;
     let (connection, argument) = arguments(&signature)?;
     let name = &signature.ident;
@@ -82,10 +89,17 @@ pub(crate) fn expand(attribute: TokenStream, item: TokenStream) -> Result<TokenS
     let done = quote!(::core::result::Result::Ok(()));
     let convert = quote_spanned! {Span::mixed_site()=>
         |error| {
-            use #consumer::convert::Convert as _;
-            (&&&&#consumer::convert::Returned::of(&error)).convert_error(error)
+            use #consumer::convert::*;
+            (&&&Returned::new(error)).into_handler_error()
         }
     };
+    let types = types.map(|types| {
+        quote! {
+            fn record_types(&self) -> #consumer::RecordTypes {
+                #consumer::RecordTypes::types([#(#types),*])
+            }
+        }
+    });
     let call = match connection {
         None => quote_spanned! {Span::mixed_site()=>
             #[automatically_derived]
@@ -94,6 +108,7 @@ pub(crate) fn expand(attribute: TokenStream, item: TokenStream) -> Result<TokenS
                     #name(#argument).await.map_err(#convert)?;
                     #done
                 }
+                #types
             }
         },
         Some(connection) => quote_spanned! {Span::mixed_site()=>
@@ -106,6 +121,7 @@ pub(crate) fn expand(attribute: TokenStream, item: TokenStream) -> Result<TokenS
                     #name(tx, #argument).await.map_err(#convert)?;
                     #done
                 }
+                #types
             }
         },
     };

@@ -24,7 +24,7 @@ async fn with_own_conversion(_: u32) -> Result<(), Rejected> {
     Err(Rejected)
 }
 
-#[message_handler(topic = "orders")]
+#[message_handler(topic = "orders", types("order.*", "refund.paid"))]
 async fn with_text(_: u32) -> Result<(), String> {
     Err("text".to_owned())
 }
@@ -40,6 +40,12 @@ async fn each_kind_of_error_keeps_its_meaning() {
     assert_eq!(failure(with_anyhow {}, "1").await, (false, "busy".into()));
     assert_eq!(failure(with_own_conversion {}, "1").await, (true, "rejected".into()));
     assert_eq!(failure(with_text {}, "1").await, (false, "text".into()));
+}
+
+#[test]
+fn a_declared_handler_takes_its_types_or_all() {
+    assert_eq!(with_text {}.record_types().patterns().unwrap(), ["order.*", "refund.paid"]);
+    assert_eq!(with_anyhow {}.record_types().patterns(), None);
 }
 
 #[test]
