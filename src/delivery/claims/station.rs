@@ -155,7 +155,7 @@ impl Claims {
         if limit == 0 || full.len() >= entries {
             return None;
         }
-        let source = self.wants.next(self.suspects.source())?;
+        let source = self.wants.next(self.suspects.source(), full.len())?;
         self.left_out = full.len();
         let limit = match source {
             Source::Pending(reading) => reading.limit(limit),

@@ -46,6 +46,9 @@ pub(super) struct Wants {
     woken: bool,
     /// Whether the next claim of pending records reads the index. Set by `fire`, cleared by `next`.
     by_index: bool,
+    /// The fewest handlers that a claim of due records has left out since pending ones had their turn. Otherwise retries would
+    /// take all the room that a busy handler gets.
+    owed: Option<usize>,
 }
 
 impl Wants {
@@ -60,6 +63,7 @@ impl Wants {
             claiming: false,
             woken: false,
             by_index: false,
+            owed: None,
         }
     }
 
@@ -95,9 +99,14 @@ impl Wants {
         self.due || self.suspect || self.progress.is_some()
     }
 
-    /// What to claim next. `suspects` is the source of further suspects, if any may be held.
-    pub(super) fn next(&mut self, suspects: Option<Source>) -> Option<Source> {
-        let due = std::mem::take(&mut self.due).then_some(Source::Due);
+    /// What to claim next. `suspects` is the source of further suspects, if any may be held. `left_out` counts the handlers
+    /// that have no room.
+    pub(super) fn next(&mut self, suspects: Option<Source>, left_out: usize) -> Option<Source> {
+        let is_owed = self.progress.is_some() && self.owed.take_if(|owed| left_out <= *owed).is_some();
+        let due = (!is_owed && std::mem::take(&mut self.due)).then_some(Source::Due);
+        if due.is_some() {
+            self.owed = Some(self.owed.map_or(left_out, |owed| owed.min(left_out)));
+        }
         let suspect = || std::mem::take(&mut self.suspect).then_some(suspects).flatten();
         let source = due.or_else(suspect);
         let source = source.or_else(|| Some(Source::Pending(self.progress?.next(self.by_index))))?;
@@ -142,5 +151,20 @@ impl Wants {
             self.suspect |= searches;
             self.want();
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn pending_records_get_every_other_turn_of_a_busy_handler() {
+        let mut wants = Wants::new(InstanceId::generate(), Duration::from_secs(1), Instant::now());
+        let are_due = [0, 1, 0, 0, 0].map(|left_out| {
+            wants.want_all();
+            wants.next(None, left_out) == Some(Source::Due)
+        });
+        assert_eq!(are_due, [true, true, false, true, false]);
     }
 }
