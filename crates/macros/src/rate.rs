@@ -59,7 +59,8 @@ mod tests {
         assert_eq!(read("50/s"), Some((50, 1_000)));
         assert_eq!(read("600 / m"), Some((600, 60_000)));
         assert_eq!(read("5/10s"), Some((5, 10_000)));
-        for wrong in ["", "50", "0/s", "s/50", "50/0s", "50/week", "-1/s", "1.5/s"] {
+        assert_eq!(read("50/week"), Some((50, 604_800_000)));
+        for wrong in ["", "50", "0/s", "s/50", "50/0s", "50/M", "-1/s", "1.5/s"] {
             assert_eq!(read(wrong), None, "{wrong:?}");
         }
     }
