@@ -207,6 +207,6 @@ pub(crate) async fn no_procedure_names_its_database(outbox: &Outbox<MariaDbTarge
         "SELECT count(*) FROM information_schema.routines WHERE LOCATE('{}', routine_name) = 1",
         other.tables.prefix()
     );
-    assert_eq!(outbox.number(&routines).await, 3);
+    assert_eq!(outbox.number(&routines).await, 4);
     assert_eq!(outbox.number(&format!("{routines} AND LOCATE('{database}', routine_definition)")).await, 0);
 }
