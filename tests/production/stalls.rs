@@ -130,7 +130,8 @@ pub(crate) async fn one_failure_of_an_old_record_is_no_alarm<T: User + SqlTarget
         stage.config.mode = mode;
         let (handler, _) = failing(&Ledger::default(), || HandlerError::new("busy"));
         let (outbox, running) = stage.run([handler]).await;
-        stage.schedule(&outbox, &[placed("a", 1)]).await;
+        let (reminder, soon) = (placed("a", 1), Duration::from_millis(1));
+        outbox.transaction(async |tx| outbox.schedule_after(tx, &reminder, soon).await).await.unwrap();
         until(&outbox.admin(), "a retry", |of| of.backlog.retrying.value == 1).await;
         stage.execute(&format!("UPDATE {{outbox}}record SET created_at = {}", long_ago::<T>())).await;
         assert_eq!(outbox.admin().overview().await.unwrap().stalls, []);
