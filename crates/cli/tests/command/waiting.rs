@@ -77,7 +77,11 @@ async fn a_record_that_stays_unroutable_raises_an_alarm() {
         until_held(url, 3).await;
         assert_eq!(run(url, "status --check").await.0, 0);
         execute(pool, "UPDATE outbox_lane SET since = since - 3600000000").await;
-        execute(pool, "UPDATE outbox_record SET waiting_since = waiting_since - 3600000000").await;
+        execute(
+            pool,
+            "UPDATE outbox_record SET waiting_since = coalesce(waiting_since, created_at) - 3600000000",
+        )
+        .await;
         let (code, text) = run(url, "status --check").await;
         assert!(code == 3 && text.starts_with("[ALERT] oldest unroutable"), "{mode:?}: {text}");
     }
