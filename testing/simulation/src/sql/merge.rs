@@ -142,9 +142,6 @@ impl Merger {
         } else if let Some(at) = by_operator.filter(|_| status == Status::Gone) {
             self.push(at, What::Discarded { id });
             self.push(at, changed(None));
-            if let Some((_, token)) = change.old_owner.zip(change.old_token) {
-                self.push(at, What::RecordUnclaimed { id, token });
-            }
         } else if let (Some(instance), Some(token), Some(until)) = (change.owner, change.token, change.until)
         {
             self.claimers.insert((id, token), instance.clone());
