@@ -86,7 +86,9 @@ async fn main() -> Result<(), Box<dyn Error>> {
     {
         println!("{} has {}", row.get::<String, _>(0), row.get::<i64, _>(1));
     }
-    let messages = "SELECT event_id, status, attempts, error FROM inbox_example_message ORDER BY 1";
+    // A further row marks each dead letter, so that a redelivery does not revive it.
+    let messages = "SELECT event_id, status, attempts, error FROM inbox_example_message \
+                    WHERE event_id NOT LIKE '!dead-letter:%' ORDER BY 1";
     for row in sqlx::query(messages).fetch_all(&pool).await? {
         let (id, status): (String, String) = (row.get(0), row.get(1));
         let error: Option<String> = row.get(3);
