@@ -213,7 +213,13 @@ pub(crate) async fn a_repair_or_purge_that_times_out_shrinks<T: Slow>(stage: &St
 /// The retries of 400 keys are due again long before all of them have been made.
 #[tokio::test(start_paused = true)]
 async fn endless_retries_starve_neither_each_other_nor_new_records() {
+    endless_retries(keylane::Mode::Partitioned).await;
+    endless_retries(keylane::Mode::Claimed).await;
+}
+
+async fn endless_retries(mode: keylane::Mode) {
     let (mut stage, ledger) = (Paused::new(), Ledger::default());
+    stage.config.mode = mode;
     (stage.config.delivery.batch_size, stage.config.delivery.max_in_flight) = (20, 80);
     let kept = ledger.clone();
     let handler = typed("h", move |event: Placed, delivery| {
@@ -233,5 +239,5 @@ async fn endless_retries_starve_neither_each_other_nor_new_records() {
     sleep(s(6)).await;
     running.shutdown().await;
     let retried = ledger.steps(Step::Failed).into_iter().filter(|call| call.delivery.attempt == 2);
-    assert_eq!((ledger.steps(Step::Done).len(), retried.count()), (50, 400));
+    assert_eq!((ledger.steps(Step::Done).len(), retried.count()), (50, 400), "{mode:?}");
 }
