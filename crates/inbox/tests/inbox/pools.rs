@@ -36,7 +36,7 @@ async fn errors_return_their_connection<T: Target>() {
         stage.execute("CREATE TABLE {}tree (id INT PRIMARY KEY, up INT REFERENCES {}tree DEFERRABLE INITIALLY DEFERRED)").await;
         let orphan = format!("INSERT INTO {}tree VALUES (1, 2)", stage.prefix);
         let rejected = inbox.run("orphan", "group", async |tx| T::Db::script(tx, &orphan).await).await;
-        assert!(matches!(rejected, Err(OnceError::Rejected(_))), "{rejected:?}");
+        assert!(matches!(rejected, Err(OnceError::Commit(_))), "{rejected:?}");
         assert_eq!(stage.messages("event_id = 'orphan' AND status = 'FAILED'").await, 1);
         stage.execute("DROP TABLE {}tree").await;
     }
