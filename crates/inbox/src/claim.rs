@@ -208,7 +208,6 @@ fn without_work<E>(error: OnceError<Infallible>) -> OnceError<E> {
         OnceError::Inbox(error) => OnceError::Inbox(error),
         OnceError::Commit(error) => OnceError::Commit(error),
         OnceError::InProgress { event_id, owner, left } => OnceError::InProgress { event_id, owner, left },
-        OnceError::Rejected(error) => OnceError::Rejected(error),
         OnceError::Ended => OnceError::Ended,
         OnceError::NoTransaction => OnceError::NoTransaction,
     }

@@ -17,7 +17,7 @@ use crate::{
     dead_letters::mark_of,
     error::{InboxError, OnceError},
     inbox::{Inbox, InboxDatabase},
-    session::Session,
+    session::{Session, rejects_work},
     take::{Taken, new_token},
     templates::Templates,
 };
@@ -160,9 +160,19 @@ impl<DB: InboxDatabase> Steps<'_, DB> {
         Ok(rows.map_err(InboxError::of::<DB>("take"))?.iter().any(|row| row.count(0) > 0))
     }
 
-    /// Commits the work, and that its messages are consumed.
-    pub async fn complete<E>(&self, open: Open<DB>) -> Result<(), OnceError<E>> {
-        open.session.complete(&self.inbox.shared, self.group, &open.taken, open.began.elapsed()).await
+    /// Commits the work, and that its messages are consumed. The inner error means that the database rejected what the
+    /// work did, for example by a deferred constraint.
+    pub async fn complete<E>(&self, open: Open<DB>) -> Result<Result<(), InboxError>, OnceError<E>> {
+        match open
+            .session
+            .complete::<E>(&self.inbox.shared, self.group, &open.taken, open.began.elapsed())
+            .await
+        {
+            Err(OnceError::Commit(error) | OnceError::Inbox(error)) if rejects_work::<DB>(&error) => {
+                Ok(Err(error))
+            }
+            result => result.map(Ok),
+        }
     }
 
     /// Commits the taking of one message as a claim.

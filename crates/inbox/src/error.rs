@@ -95,9 +95,6 @@ pub enum OnceError<E> {
     /// The inbox failed.
     #[error(transparent)]
     Inbox(#[from] InboxError),
-    /// The database rejected what the work did, for example by a deferred constraint. Nothing was committed.
-    #[error("the database rejected the transaction: {0}")]
-    Rejected(InboxError),
 }
 
 /// The message with its remedy, which a `main` that returns this error prints.
@@ -107,7 +104,6 @@ impl<E: std::fmt::Debug> std::fmt::Debug for OnceError<E> {
         let other = match self {
             Self::Work(error) => return write!(f, "the work failed: {error:?}"),
             Self::Commit(error) => return write!(f, "whether the commit happened is not known: {error}"),
-            Self::Rejected(error) => return write!(f, "the database rejected the transaction: {error}"),
             Self::Inbox(error) => return write!(f, "{error}"),
             Self::InProgress { event_id, owner, left } => {
                 OnceError::<u8>::InProgress { event_id: event_id.clone(), owner: owner.clone(), left: *left }

@@ -8,7 +8,7 @@ use crate::{
     batch::Batch,
     error::{InboxError, OnceError},
     inbox::{Inbox, InboxDatabase},
-    session::Session,
+    session::{Session, rejects_work},
 };
 
 /// The outcome of a message.
@@ -49,7 +49,8 @@ impl<DB: InboxDatabase> Inbox<DB> {
         };
         let text = match &error {
             OnceError::Work(error) => Some(error.to_string()),
-            OnceError::Ended | OnceError::Rejected(_) => Some(error.to_string()),
+            OnceError::Ended => Some(error.to_string()),
+            OnceError::Commit(error) if rejects_work::<DB>(error) => Some(error.to_string()),
             _ => None,
         };
         if let Some(text) = text

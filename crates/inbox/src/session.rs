@@ -83,17 +83,14 @@ impl<DB: InboxDatabase> Session<DB> {
             Ok(true) => OnceError::Commit,
             Err(_) => OnceError::Inbox,
         };
-        match self.end(finished).await {
-            Ok(_) => Ok(()),
-            Err(error) if error.cause().is_some_and(rejects_work::<DB>) => Err(OnceError::Rejected(error)),
-            Err(error) => Err(otherwise(error)),
-        }
+        self.end(finished).await.map(drop).map_err(otherwise)
     }
 }
 
 /// Whether the server refuses a transaction for what it contains, as opposed to a full disk or a lost session.
-fn rejects_work<DB: InboxDatabase>(error: &sqlx::Error) -> bool {
-    let Some(answer) = error.as_database_error().filter(|_| DB::is_refusal(error)) else { return false };
+pub(crate) fn rejects_work<DB: InboxDatabase>(error: &InboxError) -> bool {
+    let refusal = error.cause().filter(|cause| DB::is_refusal(cause));
+    let Some(answer) = refusal.and_then(sqlx::Error::as_database_error) else { return false };
     let code = DB::code_of(answer);
     match DB::DIALECT.family {
         // A deferred trigger can raise any code, so this lists the server's own troubles.

@@ -88,11 +88,18 @@ impl<'a, DB: InboxDatabase> Store<'a, DB> {
     ) -> Result<T, Failure> {
         self.bounded(step).await?.map_err(|error| match error.into() {
             error @ OnceError::Ended => (Setback::Failed, HandlerError::permanent(error).class("ended")),
-            error @ OnceError::Rejected(_) => (Setback::Failed, HandlerError::new(error).class("commit")),
             OnceError::Inbox(error @ InboxError::BadId { .. }) => {
                 (Setback::Failed, HandlerError::permanent(error).class("inbox"))
             }
             error => (Setback::Inbox, HandlerError::new(error).class("inbox")),
+        })
+    }
+
+    /// Commits the work. A rejection counts against the message, unlike other failures of the inbox.
+    pub(super) async fn complete(&self, open: Open<DB>) -> Result<(), Failure> {
+        self.step(self.steps.complete::<HandlerError>(open)).await?.map_err(|error| {
+            let text = format!("the database rejected the transaction: {error}");
+            (Setback::Failed, HandlerError::new(text).class("commit"))
         })
     }
 

@@ -45,7 +45,7 @@ async fn end<DB: InboxDatabase>(
     result: Result<Result<(), Failure>, HandlerError>,
 ) -> Result<(), Failure> {
     let (has_responded, (setback, error)) = match result {
-        Ok(Ok(())) => return store.step(store.steps.complete(open)).await,
+        Ok(Ok(())) => return store.complete(open).await,
         Ok(Err(failure)) => (store.bounded(open.roll_back()).await.unwrap_or(false), failure),
         Err(error) => {
             let has_responded = timeout(LAST_ANSWER, open.abandon()).await.unwrap_or(false);
