@@ -221,6 +221,67 @@ mod tests {
         }
     }
 
+    #[derive(Debug, Serialize, Deserialize)]
+    struct Order {
+        lines: Vec<Option<Line>>,
+    }
+
+    #[derive(Debug, Serialize, Deserialize)]
+    enum Line {
+        Blank,
+        Priced(Paid),
+        Note(#[serde(deserialize_with = "imitate")] String),
+    }
+
+    /// Quotes the payload in the words that serde uses for a missing field.
+    fn imitate<'de, D: serde::Deserializer<'de>>(deserializer: D) -> Result<String, D::Error> {
+        let text = String::deserialize(deserializer)?;
+        Err(serde::de::Error::custom(format!("missing field `{text}`")))
+    }
+
+    impl OutboxEvent for Order {
+        const RECORD_TYPE: &'static str = "order";
+        const VERSION: u32 = 2;
+
+        fn key(&self) -> Cow<'_, str> {
+            Cow::Borrowed("a")
+        }
+
+        fn upcast(_: u32, payload: Value) -> Result<Value, BoxedError> {
+            Ok(payload)
+        }
+    }
+
+    /// The errors with and without an upcast.
+    fn errors_of(payload: &str) -> [DecodeError; 2] {
+        [JSON, "application/json; version=2"]
+            .map(|media| decode::<Order>(media, payload.as_bytes()).unwrap_err())
+    }
+
+    #[test]
+    fn a_missing_field_is_named() {
+        for (payload, field) in
+            [("{}", "`lines`"), (r#"{"lines":[null,"Blank",{"Priced":{"a":1.5}}]}"#, "`euros`")]
+        {
+            for text in errors_of(payload).map(|error| error.to_string()) {
+                assert!(text.contains(field) && text.contains("#[serde(default)]"), "{text}");
+            }
+        }
+    }
+
+    #[test]
+    fn no_error_quotes_the_payload() {
+        let payloads = [
+            r#"{"hunter2":"hunter2"}"#,
+            r#"{"lines":"missing field `hunter2`"}"#,
+            r#"{"lines":["hunter2"]}"#,
+            r#"{"lines":[{"Note":"hunter2"}]}"#,
+        ];
+        for error in payloads.into_iter().flat_map(errors_of) {
+            assert!(!format!("{error} {error:?}").contains("hunter2"), "{error}");
+        }
+    }
+
     /// Two bytes, with a codec whose payloads an upcast can read.
     #[derive(Debug, PartialEq, Serialize, Deserialize)]
     struct Pair(u8, u8);
@@ -272,6 +333,25 @@ mod tests {
     #[cfg(all(feature = "cbor", feature = "message-pack"))]
     mod by_feature {
         use super::*;
+
+        #[test]
+        fn a_missing_field_is_named() {
+            #[derive(Debug, Serialize, Deserialize)]
+            struct Note {
+                text: String,
+            }
+            impl OutboxEvent for Note {
+                const RECORD_TYPE: &'static str = "note";
+                const CODEC: Codec<Self> = Codec::cbor();
+
+                fn key(&self) -> Cow<'_, str> {
+                    Cow::Borrowed("a")
+                }
+            }
+            let empty_map = [0xa0];
+            let text = decode::<Note>("application/cbor", &empty_map).unwrap_err().to_string();
+            assert!(text.contains("`text`"), "{text}");
+        }
 
         /// An error of decoding does not quote the payload.
         #[test]
