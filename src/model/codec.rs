@@ -1,6 +1,9 @@
 //! Encoding and decoding of events, with the version of the event in the media type.
 
+mod missing_field;
+
 use serde::de::DeserializeOwned;
+use serde_json::Value;
 
 use crate::{
     encoding::Other,
@@ -30,7 +33,7 @@ pub enum EncodeError {
     },
 }
 
-/// Why a payload was not decoded. The text names positions, never the payload's content.
+/// Why a payload was not decoded. The text names positions and the event's fields, never the payload's content.
 #[derive(Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum DecodeError {
@@ -79,6 +82,14 @@ pub enum DecodeError {
         line: usize,
         /// The column, from 1 on; 0 after an upcast.
         column: usize,
+    },
+    /// The payload lacks a field that the event requires.
+    #[error(
+        "payload does not fit the event: missing field `{field}`; if the field is new, give it #[serde(default)]"
+    )]
+    MissingField {
+        /// The name of the field, as the event's type declares it.
+        field: &'static str,
     },
 }
 
@@ -130,20 +141,29 @@ pub fn decode<E: OutboxEvent>(content_type: &str, payload: &[u8]) -> Result<E, D
     }
     let reason = |reason: String| DecodeError::Upcast { version, known, reason };
     let value = match codec {
-        None if version == known => return parse(payload),
+        None if version == known => {
+            return parse(payload).map_err(|error| explain::<E>(error, parse(payload).ok()));
+        }
         None => parse(payload)?,
         Some(Other { content_type, decode, value, .. }) => {
             let unfit =
                 |problem: BoxedError| DecodeError::Codec { content_type, problem: problem.to_string() };
             if version == known {
-                return decode(payload).map_err(unfit);
+                let untyped = || value.and_then(|read| read(payload).ok());
+                return decode(payload).map_err(|problem| explain::<E>(unfit(problem), untyped()));
             }
             let none = || reason(format!("{content_type} has no form that an upcast can read"));
             value.ok_or_else(none)?(payload).map_err(unfit)?
         }
     };
     let upcast = E::upcast(version, value).map_err(|error| reason(error.to_string()))?;
-    serde_json::from_value(upcast).map_err(|error| unfit(&error))
+    let event: Result<E, _> = serde::Deserialize::deserialize(&upcast);
+    event.map_err(|error| explain::<E>(unfit(&error), Some(upcast)))
+}
+
+/// Replaces the error with a more precise one if the payload lacks a field.
+fn explain<E: OutboxEvent>(error: DecodeError, payload: Option<Value>) -> DecodeError {
+    payload.and_then(missing_field::find::<E>).map_or(error, |field| DecodeError::MissingField { field })
 }
 
 /// Splits a media type into the part without the version, and the version.
@@ -176,7 +196,7 @@ mod tests {
     use std::borrow::Cow;
 
     use serde::{Deserialize, Serialize};
-    use serde_json::{Value, json};
+    use serde_json::json;
 
     use super::*;
     use crate::encoding::Codec;

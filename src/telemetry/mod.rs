@@ -220,7 +220,7 @@ pub enum Signal {
         lane: Lane,
         /// The type of the record.
         record_type: String,
-        /// The decode error. It names positions, never the payload's content.
+        /// The decode error. It names positions and the event's fields, never the payload's content.
         error: String,
     },
     /// A record was in a partition that is not its key's: it is set aside as failed.
