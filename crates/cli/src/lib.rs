@@ -270,3 +270,39 @@ async fn dispatch(arguments: Arguments) -> Result<ExitCode, Box<dyn Error + Send
     }
     Ok(ExitCode::SUCCESS)
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn message(line: &str) -> String {
+        Arguments::try_parse_from(line.split(' ')).unwrap_err().to_string()
+    }
+
+    #[test]
+    fn global_options_have_their_own_heading() {
+        let help = message("keylane failed discard --help");
+        let (own, global) = help.split_once("Global options:").unwrap();
+        for option in ["--database-url <", "--shard <", "--config <", "--expect-outbox <"] {
+            assert!(global.contains(option) && !own.contains(option), "{help}");
+        }
+        assert!(!global.contains("--yes"), "{help}");
+    }
+
+    #[test]
+    fn a_typo_gets_a_suggestion() {
+        assert!(message("keylane migrat").contains("'migrate'"));
+        assert!(message("keylane status --chek").contains("'--check'"));
+    }
+
+    #[test]
+    fn help_says_what_a_command_can_change() {
+        let help = message("keylane --help");
+        let summary = help.lines().next().unwrap();
+        assert!(summary.contains("repairs") && summary.contains("relays"), "{summary}");
+        assert!(message("keylane failed discard --help").contains("healthy records"));
+        if cfg!(feature = "dashboard") {
+            assert!(message("keylane dashboard --help").contains("erasing keys"));
+        }
+    }
+}
