@@ -22,7 +22,7 @@ pub(crate) struct Command {
     /// The address to listen on. Any address other than loopback requires sign-in.
     #[arg(long, default_value = "127.0.0.1:7256", value_name = "ADDRESS")]
     listen: SocketAddr,
-    /// Permits retry, discard, pause, resume and drain.
+    /// Permits retry, discard, pause, resume, drain and erasing keys.
     #[arg(long)]
     allow_actions: bool,
     /// Shows payloads and headers. With --allow-actions, permits replacing payloads.

@@ -76,17 +76,17 @@ pub fn check_settings(
     Ok(config)
 }
 
-/// Manages the tables of an outbox.
+/// Migrates, inspects and repairs an outbox, and relays its records to brokers and webhooks.
 #[derive(Debug, Parser)]
 #[command(name = "keylane", version)]
 struct Arguments {
     #[command(flatten)]
     choice: Choice,
     /// A TOML file with outbox and relay settings. Without it, the defaults apply.
-    #[arg(long, global = true)]
+    #[arg(long, global = true, help_heading = "Global options")]
     config: Option<PathBuf>,
     /// Does nothing unless the outbox has this fingerprint. Suggested commands carry it.
-    #[arg(long, global = true, value_name = "FINGERPRINT")]
+    #[arg(long, global = true, help_heading = "Global options", value_name = "FINGERPRINT")]
     expect_outbox: Option<String>,
     #[command(subcommand)]
     command: Command,

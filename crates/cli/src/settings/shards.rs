@@ -17,10 +17,16 @@ const MAX_SHARDS: usize = 64;
 #[derive(Clone, Debug, Default, clap::Args)]
 pub(crate) struct Choice {
     /// postgres://…, mysql://… or sqlite://…; with several hosts, the primary is used.
-    #[arg(long, global = true, env = "DATABASE_URL", hide_env_values = true)]
+    #[arg(
+        long,
+        global = true,
+        help_heading = "Global options",
+        env = "DATABASE_URL",
+        hide_env_values = true
+    )]
     pub(crate) database_url: Option<String>,
     /// Works on one of the databases that relay.shards names in the settings.
-    #[arg(long, global = true, value_name = "NAME")]
+    #[arg(long, global = true, help_heading = "Global options", value_name = "NAME")]
     pub(crate) shard: Option<String>,
 }
 
