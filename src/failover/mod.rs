@@ -25,7 +25,7 @@ use sqlx::{Pool, pool::PoolOptions};
 
 pub use self::host::{FailoverError, Host, Options, Replicated, Role};
 #[doc(hidden)]
-pub use self::url::HostList;
+pub use self::url::{HostList, UrlParts};
 use self::{follower::Follower, host::choose};
 
 /// The hosts of a PostgreSQL or MySQL connection URL, at most 16.
@@ -54,7 +54,7 @@ impl<DB: Replicated> FromStr for Hosts<DB> {
     type Err = FailoverError;
 
     fn from_str(url: &str) -> Result<Self, FailoverError> {
-        if !url.split_once("://").is_some_and(|(scheme, _)| DB::URL_SCHEMES.contains(&scheme)) {
+        if !UrlParts::split(url).is_some_and(|parts| DB::URL_SCHEMES.contains(&parts.scheme)) {
             return Err(FailoverError::Url(format!(
                 "it must begin with {}://",
                 DB::URL_SCHEMES.join(":// or ")

@@ -11,6 +11,38 @@ const DEFAULT_TIMEOUT: Duration = Duration::from_secs(5);
 const SINGLE_TIMEOUT: Duration = Duration::from_secs(30);
 const MAX_TIMEOUT_SECONDS: u64 = 3_600;
 
+/// The parts of a database URL, still encoded. A standard parser would reject a list of hosts.
+pub struct UrlParts<'a> {
+    /// The text before `://`.
+    pub scheme: &'a str,
+    /// `user:password@`, or empty.
+    pub credentials: &'a str,
+    /// The hosts with their ports, separated by commas.
+    pub hosts: &'a str,
+    /// Everything after the hosts.
+    pub tail: &'a str,
+    /// The tail up to its `?`.
+    pub path: &'a str,
+    /// The tail after its `?`.
+    pub query: &'a str,
+}
+
+impl<'a> UrlParts<'a> {
+    /// `None` if the URL has no `://`.
+    pub fn split(url: &'a str) -> Option<Self> {
+        let (scheme, rest) = url.split_once("://")?;
+        let (authority, tail) = rest.split_at(rest.find(['/', '?']).unwrap_or(rest.len()));
+        let (credentials, hosts) = authority.split_at(authority.rfind('@').map_or(0, |at| at + 1));
+        let (path, query) = tail.split_once('?').unwrap_or((tail, ""));
+        Some(Self { scheme, credentials, hosts, tail, path, query })
+    }
+
+    /// The text between the scheme and the query.
+    pub fn location(&self) -> String {
+        [self.credentials, self.hosts, self.path].concat()
+    }
+}
+
 /// The URLs that sqlx accepts, in the order of their hosts.
 pub struct HostList {
     pub(super) urls: Vec<String>,
@@ -24,10 +56,9 @@ impl HostList {
 
     /// `None` if the URL has one host and does not ask for a primary.
     pub fn parse(url: &str) -> Result<Option<Self>, String> {
-        let Some((scheme, rest)) = url.split_once("://") else { return Ok(None) };
-        let (rest, query) = rest.split_once('?').unwrap_or((rest, ""));
-        let (authority, path) = rest.split_at(rest.find('/').unwrap_or(rest.len()));
-        let (credentials, hosts) = authority.split_at(authority.rfind('@').map_or(0, |at| at + 1));
+        let Some(UrlParts { scheme, credentials, hosts, path, query, .. }) = UrlParts::split(url) else {
+            return Ok(None);
+        };
         let mut query = Query(query.split('&').filter(|pair| !pair.is_empty()).collect());
 
         let listed = Vec::from_iter(hosts.split(',').map(decode));

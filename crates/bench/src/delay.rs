@@ -2,7 +2,7 @@
 //!
 //! Each direction has a thread that reads and a thread that writes, so the delay is latency and does not limit
 //! throughput. Tokio's timers round up to a millisecond, which would double a round-trip time of 2 ms. The file uses
-//! only `std`, because tests include it by path.
+//! nothing of its crate, because tests include it by path.
 
 #![allow(clippy::disallowed_methods, reason = "dedicated threads that wait in real time")]
 
@@ -17,6 +17,8 @@ use std::{
     thread::{self, JoinHandle},
     time::{Duration, Instant},
 };
+
+use keylane::failover::UrlParts;
 
 /// The size of one read at most.
 const CHUNK_BYTES: usize = 64 * 1024;
@@ -88,14 +90,12 @@ impl Drop for DelayProxy {
 
 /// The text before the host of a URL, `host:port`, and the text after the port.
 fn split(url: &str) -> Option<(&str, String, &str)> {
-    let (scheme, rest) = url.split_once("://")?;
+    let UrlParts { scheme, hosts: host, tail: after, .. } = UrlParts::split(url)?;
     let default_port = match scheme {
         "postgres" | "postgresql" => 5432,
         "mysql" | "mariadb" => 3306,
         _ => return None,
     };
-    let (authority, after) = rest.split_at(rest.find(['/', '?']).unwrap_or(rest.len()));
-    let host = authority.rsplit('@').next()?;
     // With one of these parameters the driver would bypass the proxy.
     let overrides =
         |pair: &str| matches!(pair.split_once('='), Some(("host" | "hostaddr" | "port" | "socket", _)));

@@ -5,7 +5,7 @@ use std::{
     path::{self, Path},
 };
 
-use keylane::admin::Admin;
+use keylane::{admin::Admin, failover::UrlParts};
 
 use crate::settings::{Choice, Shard};
 
@@ -92,9 +92,11 @@ pub(crate) fn quoted(word: &str) -> Cow<'_, str> {
 /// those that select the tables stay.
 fn without_secrets(url: &str) -> String {
     let (base, query) = url.split_once('?').unwrap_or((url, ""));
-    let server = base.split_once("://").filter(|(scheme, _)| *scheme != "sqlite");
-    let base = match server.and_then(|(scheme, rest)| Some((scheme, rest.rsplit_once('@')?))) {
-        Some((scheme, (user, place))) => {
+    let server = UrlParts::split(base).filter(|parts| parts.scheme != "sqlite");
+    let (scheme, location) = server.map(|parts| (parts.scheme, parts.location())).unwrap_or_default();
+    // A password with an unencoded `@` and `/` extends into the path.
+    let base = match location.rsplit_once('@') {
+        Some((user, place)) => {
             format!("{scheme}://{}@{place}", user.split(':').next().unwrap_or_default())
         }
         None => base.to_owned(),
@@ -124,6 +126,7 @@ mod tests {
                 "postgres://db/shop?options[search_path]=a",
             ),
             ("postgres://db/shop?sslkey=-----BEGIN%20KEY&options[app.key]=x", "postgres://db/shop"),
+            ("postgres://app:p@s/s@db/shop", "postgres://app@db/shop"),
             ("sqlite://a:b@c.db?mode=rwc", "sqlite://a:b@c.db?mode=rwc"),
         ] {
             assert_eq!(without_secrets(url), shown);

@@ -1,7 +1,7 @@
 //! Checks a connection URL before the driver sees it. The driver ignores parameters that it does not know, including
 //! other drivers' ways to require TLS, and logs their values.
 
-use keylane::failover::{FailoverError, HostList};
+use keylane::failover::{FailoverError, HostList, UrlParts};
 
 const MODES: &[&str] = &["sslmode", "ssl-mode"];
 const SHARED: &[&str] = &["ssl-ca", "sslcert", "ssl-cert", "sslkey", "ssl-key", "statement-cache-capacity"];
@@ -25,19 +25,20 @@ const MYSQL: &[&str] = &["sslca", "charset", "collation", "socket", "timezone", 
 /// # Errors
 /// The password is not percent-encoded, or the URL asks for TLS in a way that the driver would ignore.
 pub(crate) fn check(url: &str) -> Result<(String, Vec<String>), String> {
-    let (own, remedy, rest) = match url.split_once("://") {
-        Some(("postgres" | "postgresql", rest)) => (POSTGRES, "sslmode=verify-full or sslmode=require", rest),
-        Some(("mysql" | "mariadb", rest)) => (MYSQL, "ssl-mode=VERIFY_IDENTITY or ssl-mode=REQUIRED", rest),
+    let Some(parts) = UrlParts::split(url) else { return Ok((url.to_owned(), Vec::new())) };
+    let (own, remedy) = match parts.scheme {
+        "postgres" | "postgresql" => (POSTGRES, "sslmode=verify-full or sslmode=require"),
+        "mysql" | "mariadb" => (MYSQL, "ssl-mode=VERIFY_IDENTITY or ssl-mode=REQUIRED"),
         // The SQLite driver rejects unknown parameters itself.
         _ => return Ok((url.to_owned(), Vec::new())),
     };
-    if has_raw_delimiter(rest) {
+    if url.contains('#') || has_raw_delimiter(&parts) {
         let remedy = "percent-encode # as %23, / as %2F, ? as %3F and @ as %40";
         return Err(format!("the user or password in the database URL has a reserved character: {remedy}"));
     }
     let hosts = HostList::parse(url).map_err(|problem| FailoverError::Url(problem).to_string())?;
     let failover = if hosts.is_some() { FAILOVER } else { &[] };
-    let (base, query) = url.split_once('?').unwrap_or((url, ""));
+    let (base, query) = (format!("{}://{}", parts.scheme, parts.location()), parts.query);
     let is_encrypted = query.split('&').map(split).rfind(|(name, _)| MODES.contains(name));
     let is_encrypted = is_encrypted.is_some_and(|(_, mode)| !is_optional(mode));
     let (mut kept, mut warnings) = (Vec::new(), Vec::new());
@@ -60,7 +61,7 @@ pub(crate) fn check(url: &str) -> Result<(String, Vec<String>), String> {
             warnings.push(format!("ignoring the unknown database URL parameter {shown}"));
         }
     }
-    let url = if kept.is_empty() { base.to_owned() } else { format!("{base}?{}", kept.join("&")) };
+    let url = if kept.is_empty() { base } else { format!("{base}?{}", kept.join("&")) };
     Ok((url, warnings))
 }
 
@@ -79,18 +80,16 @@ fn is_optional(value: &str) -> bool {
     words.iter().any(|word| value.eq_ignore_ascii_case(word))
 }
 
-/// Whether a delimiter ends the authority in the middle of the credentials. `rest` follows the scheme.
-fn has_raw_delimiter(rest: &str) -> bool {
-    let query = rest.split_once('?').unwrap_or_default().1;
-    if query.split('&').any(|pair| split(pair).0.contains('@')) {
+/// Whether a delimiter ends the authority in the middle of the credentials.
+fn has_raw_delimiter(parts: &UrlParts<'_>) -> bool {
+    if parts.query.split('&').any(|pair| split(pair).0.contains('@')) {
         return true;
     }
-    let (authority, tail) = rest.split_once(['/', '?']).unwrap_or((rest, ""));
-    let Some((before, _)) = tail.split_once('@').filter(|_| !authority.contains('@')) else {
-        return rest.contains('#');
+    let Some((before, _)) = parts.tail.split_once('@').filter(|_| parts.credentials.is_empty()) else {
+        return false;
     };
-    let ports = authority.split(',').filter_map(|host| Some(host.rsplit_once(':')?.1));
+    let ports = parts.hosts.split(',').filter_map(|host| Some(host.rsplit_once(':')?.1));
     let mut ports = ports.filter(|port| !port.ends_with(']'));
     // An `@` is legitimate in the value of a parameter.
-    rest.contains('#') || ports.any(|port| port.parse::<u16>().is_err() || !before.contains('='))
+    ports.any(|port| port.parse::<u16>().is_err() || !before.contains('='))
 }

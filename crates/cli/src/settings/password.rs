@@ -7,6 +7,7 @@ use std::{
     time::Duration,
 };
 
+use keylane::failover::UrlParts;
 use serde::Deserialize;
 use tokio::{io::AsyncReadExt, process::Command, task::spawn_blocking, time::timeout};
 
@@ -120,9 +121,10 @@ impl Password {
 
 /// The URL with this password in place of its own.
 pub(super) fn into_url(url: &str, password: &str) -> String {
-    let Some((scheme, rest)) = url.split_once("://") else { return url.to_owned() };
-    let (authority, tail) = rest.split_at(rest.find(['/', '?']).unwrap_or(rest.len()));
-    let (login, hosts) = authority.rsplit_once('@').unwrap_or(("", authority));
+    let Some(UrlParts { scheme, credentials, hosts, tail, .. }) = UrlParts::split(url) else {
+        return url.to_owned();
+    };
+    let login = credentials.strip_suffix('@').unwrap_or_default();
     let user = login.split(':').next().unwrap_or_default();
     let encoded = String::from_iter(password.bytes().map(|byte| format!("%{byte:02X}")));
     format!("{scheme}://{user}:{encoded}@{hosts}{tail}")
