@@ -15,14 +15,14 @@ use syn::{
 };
 
 /// Reads the options of one attribute, which may stand in several places.
-pub(crate) struct Options {
-    known: &'static [&'static str],
+pub(crate) struct Options<'a> {
+    known: &'a [&'static str],
     seen: Vec<Ident>,
 }
 
-impl Options {
+impl<'a> Options<'a> {
     /// Options with these names.
-    pub(crate) fn new(known: &'static [&'static str]) -> Self {
+    pub(crate) fn new(known: &'a [&'static str]) -> Self {
         Self { known, seen: Vec::new() }
     }
 

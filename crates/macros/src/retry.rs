@@ -13,6 +13,10 @@ use crate::{
 
 const EXAMPLE: &str = "retry(exponential, max_retries = 3)";
 const KINDS: [&str; 4] = ["exponential", "linear", "fixed", "never"];
+/// The options of every kind but `never`.
+const RETRYING: &[&str] = &["max_retries", "max_delay", "jitter", "retry_on", "never_on"];
+/// The options of every kind, which default to the outbox's settings.
+const INHERITED: &[&str] = &["max_unavailable", "unavailable_alarm", "undecodable"];
 
 /// A policy as written. `RetryPolicy` has the values that are not given.
 pub(crate) struct Retry {
@@ -37,7 +41,8 @@ impl Retry {
     pub(crate) fn read(name: &Ident, input: ParseStream<'_>) -> Result<Self> {
         let content = options::inside(name, input, EXAMPLE)?;
         let mut retry = Self::of(kind(name, &content)?);
-        let mut options = Options::new(retry.options());
+        let known = retry.options();
+        let mut options = Options::new(&known);
         options.read(&content, |name, input| retry.take(name, input))?;
         retry.check()?;
         Ok(retry)
@@ -102,45 +107,14 @@ impl Retry {
         }
     }
 
-    fn options(&self) -> &'static [&'static str] {
-        match self.kind.to_string().as_str() {
-            "linear" => &[
-                "initial",
-                "increment",
-                "max_retries",
-                "max_delay",
-                "jitter",
-                "retry_on",
-                "never_on",
-                "max_unavailable",
-                "unavailable_alarm",
-                "undecodable",
-            ],
-            "fixed" => &[
-                "delay",
-                "max_retries",
-                "max_delay",
-                "jitter",
-                "retry_on",
-                "never_on",
-                "max_unavailable",
-                "unavailable_alarm",
-                "undecodable",
-            ],
-            "never" => &["max_unavailable", "unavailable_alarm", "undecodable"],
-            _ => &[
-                "initial",
-                "multiplier",
-                "max_retries",
-                "max_delay",
-                "jitter",
-                "retry_on",
-                "never_on",
-                "max_unavailable",
-                "unavailable_alarm",
-                "undecodable",
-            ],
-        }
+    fn options(&self) -> Vec<&'static str> {
+        let own: &[&str] = match self.kind.to_string().as_str() {
+            "never" => return INHERITED.to_vec(),
+            "linear" => &["initial", "increment"],
+            "fixed" => &["delay"],
+            _ => &["initial", "multiplier"],
+        };
+        [own, RETRYING, INHERITED].concat()
     }
 
     fn take(&mut self, name: &Ident, input: ParseStream<'_>) -> Result<()> {
