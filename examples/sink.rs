@@ -130,14 +130,14 @@ async fn show(dir: &Path) -> Result<(), Box<dyn Error>> {
     outbox.migrate().await?;
 
     outbox
-        .transaction(async |tx| {
+        .transact(async |tx| {
             for number in 1..=8 {
                 for sensor in ["attic", "barn", "cellar"] {
                     let event = RawEvent::new("sensor.read", sensor, number.to_string());
                     outbox.schedule_raw(tx, event, ScheduleOptions::new()).await?;
                 }
             }
-            Ok::<_, keylane::ScheduleError>(())
+            Ok(())
         })
         .await?;
     broker.start(10);

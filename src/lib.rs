@@ -43,7 +43,13 @@
 //! outbox.migrate().await?;
 //! let running = outbox.start().await?;
 //!
-//! outbox.transaction(async |tx| outbox.schedule(tx, &OrderPlaced { id: 42 }).await).await?;
+//! outbox
+//!     .transact(async |tx| {
+//!         // Write your own rows through `tx` here.
+//!         outbox.schedule(tx, &OrderPlaced { id: 42 }).await?;
+//!         Ok(())
+//!     })
+//!     .await?;
 //!
 //! assert_eq!(mails.recv().await.as_deref(), Some("order 42 in attempt 1"));
 //! assert!(running.shutdown().await.graceful);
