@@ -99,6 +99,8 @@ pub mod health;
 pub mod inner;
 pub mod memory;
 pub mod partition;
+// Hidden from the reference only, so that the semver check still covers these released paths.
+#[cfg_attr(all(doc, not(keylane_semver)), doc(hidden))]
 pub mod rules;
 pub mod sql;
 pub mod telemetry;
@@ -130,7 +132,9 @@ pub use model::name::Name;
 pub use model::record::{Delivery, OnFailure, OutboxEvent, Record, RecordId};
 pub use outbox::builder::{BuildError, OutboxBuilder};
 pub use outbox::{Outbox, TransactionError};
+#[doc(inline)]
 pub use rules::breaker::CircuitBreaker;
+#[doc(inline)]
 pub use rules::retry::{Backoff, RetryPolicy};
 pub use runtime::readiness::StartError;
 pub use runtime::running::{Finished, Running, ShutdownReport};

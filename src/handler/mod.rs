@@ -10,13 +10,14 @@
 //! | fallback | [`FallbackHandler`], [`GenericFallbackHandler`] | the event and its [`Failure`] | `Result<(), E>` |
 //!
 //! `#[outbox_handler]` and `#[outbox_fallback_handler]` generate the same [`Registration`] from an `async
-//! fn`, and use only public items.
+//! fn`. The traits whose names end in `Call` are the object-safe forms, which few applications need.
 
 mod around;
 mod batch;
 mod call_result;
 mod calls;
 mod context;
+#[cfg_attr(all(doc, not(keylane_semver)), doc(hidden))]
 pub mod convert;
 mod dead_letters;
 mod destination;
@@ -33,6 +34,7 @@ mod shared_transaction;
 
 pub(crate) use around::Around;
 pub use around::{HandlerCall, Hook};
+#[cfg_attr(all(doc, not(keylane_semver)), doc(hidden))]
 pub use batch::{DecodedBatch, Undecodable};
 pub use calls::{BatchCall, BoxFuture, Call, FallbackCall, TransactionalBatchCall, TransactionalCall};
 pub use context::{Context, State, States};
@@ -55,10 +57,14 @@ pub use registry_error::RegistryError;
 
 pub use serde_json::Value as JsonValue;
 
+#[doc(inline)]
 pub use crate::{
     model::{
         codec::DecodeError,
         record::{BoxedError, Headers},
     },
-    rules::{rate::Rate, retry::OnUndecodable},
+    rules::{
+        rate::Rate,
+        retry::{Fault, OnUndecodable},
+    },
 };

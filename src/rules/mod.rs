@@ -5,9 +5,8 @@
 //! `0..1`. The state of the cluster is a view. The same functions run in production, in simulations and in
 //! property tests.
 //!
-//! This module is public so that everybody can read and test the decisions. Version numbers cover only what
-//! the root exports of it, [`RetryPolicy`](retry::RetryPolicy), [`Backoff`](retry::Backoff) and
-//! [`CircuitBreaker`](breaker::CircuitBreaker): all other items change with any release.
+//! This module is public for the tests and the companion crates, and hidden from the reference. Version numbers cover
+//! only what the root and `handler` re-export: all other items change with any release.
 //!
 //! | rule | decides |
 //! | --- | --- |
