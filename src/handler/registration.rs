@@ -111,171 +111,10 @@ pub(crate) struct Options {
     pub(crate) shared_transaction: Option<usize>,
 }
 
+/// # Options
+///
+/// For a function with `#[outbox_handler]`, call these on the result of [`Declare::declare`].
 impl Registration {
-    fn handler(id: impl Into<String>, takes: RecordTypes, form: DeclaredForm) -> Self {
-        Self {
-            kind: Kind::Handler { id: id.into(), takes, form },
-            needs: Vec::new(),
-            options: Options::default(),
-            fallback: None,
-        }
-    }
-
-    /// A handler of one event type.
-    pub fn typed<H: Handler>(id: impl Into<String>, handler: H) -> Self {
-        Self::single(id, RecordTypes::event::<H::Event>(), Typed(handler))
-    }
-
-    /// A handler of raw records.
-    pub fn generic<H: GenericHandler>(id: impl Into<String>, takes: RecordTypes, handler: H) -> Self {
-        Self::single(id, takes, Generic(handler))
-    }
-
-    /// A handler of up to `size` records at once: a contiguous run of one lane.
-    pub fn batch<H: BatchHandler>(id: impl Into<String>, size: usize, handler: H) -> Self {
-        Self::batch_call(id, RecordTypes::event::<H::Event>(), size, false, Batch(handler))
-    }
-
-    /// A handler of up to `size` records at once, from several lanes, in order per lane.
-    pub fn mixed_batch<H: BatchHandler>(id: impl Into<String>, size: usize, handler: H) -> Self {
-        Self::batch_call(id, RecordTypes::event::<H::Event>(), size, true, Batch(handler))
-    }
-
-    /// A handler of up to `size` raw records at once, from several lanes, in order per lane.
-    pub fn generic_batch<H: GenericBatchHandler>(
-        id: impl Into<String>,
-        takes: RecordTypes,
-        size: usize,
-        handler: H,
-    ) -> Self {
-        Self::batch_call(id, takes, size, true, GenericBatch(handler))
-    }
-
-    /// A handler in the transaction of its completion.
-    pub fn transactional<DB: Database, H: TransactionalHandler<DB>>(
-        id: impl Into<String>,
-        handler: H,
-    ) -> Self {
-        Self::transactional_call(id, RecordTypes::event::<H::Event>(), InTransaction::<DB, H>::new(handler))
-    }
-
-    /// A handler of up to `size` records in the transaction of their completions: a contiguous run of one
-    /// lane.
-    pub fn transactional_batch<DB: Database, H: TransactionalBatchHandler<DB>>(
-        id: impl Into<String>,
-        size: usize,
-        handler: H,
-    ) -> Self {
-        let call = BatchInTransaction::<DB, H>::new(handler);
-        Self::transactional_batch_call(id, RecordTypes::event::<H::Event>(), size, false, call)
-    }
-
-    /// A handler of up to `size` records in the transaction of their completions, from several lanes, in
-    /// order per lane.
-    pub fn transactional_mixed_batch<DB: Database, H: TransactionalBatchHandler<DB>>(
-        id: impl Into<String>,
-        size: usize,
-        handler: H,
-    ) -> Self {
-        let call = BatchInTransaction::<DB, H>::new(handler);
-        Self::transactional_batch_call(id, RecordTypes::event::<H::Event>(), size, true, call)
-    }
-
-    /// The fallback handler of the handler with id `of`.
-    pub fn fallback<H: FallbackHandler>(of: impl Into<String>, handler: H) -> Self {
-        Self::fallback_call(Some(of.into()), Typed(handler))
-    }
-
-    /// The fallback handler of all handlers without one of their own.
-    pub fn default_fallback<H: GenericFallbackHandler>(handler: H) -> Self {
-        Self::fallback_call(None, Generic(handler))
-    }
-
-    /// Adds a fallback handler to this handler, for any record type. For crates that build registrations for
-    /// others, such as a sink with its dead letters.
-    pub fn with_fallback<H: GenericFallbackHandler>(mut self, handler: H) -> Self {
-        self.fallback = Some(Arc::new(Generic(handler)));
-        self
-    }
-
-    /// Does as [`with_fallback`](Self::with_fallback), with the object-safe form.
-    pub fn with_fallback_call(mut self, call: impl FallbackCall) -> Self {
-        self.fallback = Some(Arc::new(call));
-        self
-    }
-
-    /// Adds a fallback handler that moves records that have failed for good to the table `outbox_dead_letter`
-    /// with their causes, so that their keys go on.
-    /// [`Admin::dead_letters`](crate::admin::Admin::dead_letters) lists them.
-    ///
-    /// ```
-    #[doc = include_str!("../doc/outbox.txt")]
-    /// use keylane::handler::Declare;
-    ///
-    /// let registration = send_mail::declare().dead_letter_table();
-    /// let outbox = Outbox::builder(pool).handler(registration).build().await?;
-    /// # Ok(())
-    /// # }
-    /// ```
-    pub fn dead_letter_table(self) -> Self {
-        self.with_fallback_call(KeepAll)
-    }
-
-    /// A handler in its object-safe form.
-    pub fn single(id: impl Into<String>, takes: RecordTypes, call: impl Call) -> Self {
-        Self::handler(id, takes, DeclaredForm::Single(Arc::new(call)))
-    }
-
-    /// A batch handler in its object-safe form. If `mixed`, one call has records of several lanes.
-    pub fn batch_call(
-        id: impl Into<String>,
-        takes: RecordTypes,
-        size: usize,
-        mixed: bool,
-        call: impl BatchCall,
-    ) -> Self {
-        Self::handler(id, takes, DeclaredForm::Batch { call: Arc::new(call), size, mixed })
-    }
-
-    /// A transactional handler in its object-safe form.
-    pub fn transactional_call<DB: Database>(
-        id: impl Into<String>,
-        takes: RecordTypes,
-        call: impl TransactionalCall<DB>,
-    ) -> Self {
-        Self::transactional_batch_call(id, takes, 1, false, Each(call))
-    }
-
-    /// A transactional batch handler in its object-safe form. If `mixed`, one transaction has records of
-    /// several lanes.
-    pub fn transactional_batch_call<DB: Database>(
-        id: impl Into<String>,
-        takes: RecordTypes,
-        size: usize,
-        mixed: bool,
-        call: impl TransactionalBatchCall<DB>,
-    ) -> Self {
-        let call: Arc<dyn TransactionalBatchCall<DB>> = Arc::new(call);
-        let form = DeclaredForm::Transactional { call: Box::new(call), database: DB::NAME, size, mixed };
-        Self::handler(id, takes, form)
-    }
-
-    /// A fallback handler in its object-safe form. `of` is a handler id, or `None` for the default.
-    pub fn fallback_call(of: Option<String>, call: impl FallbackCall) -> Self {
-        Self {
-            kind: Kind::Fallback { of, call: Arc::new(call) },
-            needs: Vec::new(),
-            options: Options::default(),
-            fallback: None,
-        }
-    }
-
-    /// Declares that the handler needs a shared value. If the builder has none, `build` returns an error.
-    pub fn needs<T: Clone + Send + Sync + 'static>(mut self) -> Self {
-        self.needs.push((TypeId::of::<T>(), type_name::<T>()));
-        self
-    }
-
     /// Puts this handler in a group. The handlers of a group share one lane per key: their records are handled one
     /// at a time in the order in which they were scheduled, and a failure blocks the key for all of them. Each keeps
     /// its own retry policy, timeout, limits and fallback. `build` rejects groups in claimed mode.
@@ -379,6 +218,180 @@ impl Registration {
     /// Sets what becomes of the lane when a record has failed for good.
     pub fn on_failure(mut self, lane: OnFailure) -> Self {
         self.options.on_failure = Some(lane);
+        self
+    }
+
+    /// Adds a fallback handler that moves records that have failed for good to the table `outbox_dead_letter`
+    /// with their causes, so that their keys go on.
+    /// [`Admin::dead_letters`](crate::admin::Admin::dead_letters) lists them.
+    ///
+    /// ```
+    #[doc = include_str!("../doc/outbox.txt")]
+    /// use keylane::handler::Declare;
+    ///
+    /// let registration = send_mail::declare().dead_letter_table();
+    /// let outbox = Outbox::builder(pool).handler(registration).build().await?;
+    /// # Ok(())
+    /// # }
+    /// ```
+    pub fn dead_letter_table(self) -> Self {
+        self.with_fallback_call(KeepAll)
+    }
+
+    /// Adds a fallback handler to this handler, for any record type. For crates that build registrations for
+    /// others, such as a sink with its dead letters.
+    pub fn with_fallback<H: GenericFallbackHandler>(mut self, handler: H) -> Self {
+        self.fallback = Some(Arc::new(Generic(handler)));
+        self
+    }
+
+    /// Declares that the handler needs a shared value. If the builder has none, `build` returns an error.
+    pub fn needs<T: Clone + Send + Sync + 'static>(mut self) -> Self {
+        self.needs.push((TypeId::of::<T>(), type_name::<T>()));
+        self
+    }
+}
+
+/// # Constructors
+///
+/// These register an implementation of a handler trait, without the macros.
+impl Registration {
+    fn handler(id: impl Into<String>, takes: RecordTypes, form: DeclaredForm) -> Self {
+        Self {
+            kind: Kind::Handler { id: id.into(), takes, form },
+            needs: Vec::new(),
+            options: Options::default(),
+            fallback: None,
+        }
+    }
+
+    /// A handler of one event type.
+    pub fn typed<H: Handler>(id: impl Into<String>, handler: H) -> Self {
+        Self::single(id, RecordTypes::event::<H::Event>(), Typed(handler))
+    }
+
+    /// A handler of raw records.
+    pub fn generic<H: GenericHandler>(id: impl Into<String>, takes: RecordTypes, handler: H) -> Self {
+        Self::single(id, takes, Generic(handler))
+    }
+
+    /// A handler of up to `size` records at once: a contiguous run of one lane.
+    pub fn batch<H: BatchHandler>(id: impl Into<String>, size: usize, handler: H) -> Self {
+        Self::batch_call(id, RecordTypes::event::<H::Event>(), size, false, Batch(handler))
+    }
+
+    /// A handler of up to `size` records at once, from several lanes, in order per lane.
+    pub fn mixed_batch<H: BatchHandler>(id: impl Into<String>, size: usize, handler: H) -> Self {
+        Self::batch_call(id, RecordTypes::event::<H::Event>(), size, true, Batch(handler))
+    }
+
+    /// A handler of up to `size` raw records at once, from several lanes, in order per lane.
+    pub fn generic_batch<H: GenericBatchHandler>(
+        id: impl Into<String>,
+        takes: RecordTypes,
+        size: usize,
+        handler: H,
+    ) -> Self {
+        Self::batch_call(id, takes, size, true, GenericBatch(handler))
+    }
+
+    /// A handler in the transaction of its completion.
+    pub fn transactional<DB: Database, H: TransactionalHandler<DB>>(
+        id: impl Into<String>,
+        handler: H,
+    ) -> Self {
+        Self::transactional_call(id, RecordTypes::event::<H::Event>(), InTransaction::<DB, H>::new(handler))
+    }
+
+    /// A handler of up to `size` records in the transaction of their completions: a contiguous run of one
+    /// lane.
+    pub fn transactional_batch<DB: Database, H: TransactionalBatchHandler<DB>>(
+        id: impl Into<String>,
+        size: usize,
+        handler: H,
+    ) -> Self {
+        let call = BatchInTransaction::<DB, H>::new(handler);
+        Self::transactional_batch_call(id, RecordTypes::event::<H::Event>(), size, false, call)
+    }
+
+    /// A handler of up to `size` records in the transaction of their completions, from several lanes, in
+    /// order per lane.
+    pub fn transactional_mixed_batch<DB: Database, H: TransactionalBatchHandler<DB>>(
+        id: impl Into<String>,
+        size: usize,
+        handler: H,
+    ) -> Self {
+        let call = BatchInTransaction::<DB, H>::new(handler);
+        Self::transactional_batch_call(id, RecordTypes::event::<H::Event>(), size, true, call)
+    }
+
+    /// The fallback handler of the handler with id `of`.
+    pub fn fallback<H: FallbackHandler>(of: impl Into<String>, handler: H) -> Self {
+        Self::fallback_call(Some(of.into()), Typed(handler))
+    }
+
+    /// The fallback handler of all handlers without one of their own.
+    pub fn default_fallback<H: GenericFallbackHandler>(handler: H) -> Self {
+        Self::fallback_call(None, Generic(handler))
+    }
+}
+
+/// # Object-safe forms
+///
+/// For the macros, and for crates that build registrations for others.
+impl Registration {
+    /// A handler in its object-safe form.
+    pub fn single(id: impl Into<String>, takes: RecordTypes, call: impl Call) -> Self {
+        Self::handler(id, takes, DeclaredForm::Single(Arc::new(call)))
+    }
+
+    /// A batch handler in its object-safe form. If `mixed`, one call has records of several lanes.
+    pub fn batch_call(
+        id: impl Into<String>,
+        takes: RecordTypes,
+        size: usize,
+        mixed: bool,
+        call: impl BatchCall,
+    ) -> Self {
+        Self::handler(id, takes, DeclaredForm::Batch { call: Arc::new(call), size, mixed })
+    }
+
+    /// A transactional handler in its object-safe form.
+    pub fn transactional_call<DB: Database>(
+        id: impl Into<String>,
+        takes: RecordTypes,
+        call: impl TransactionalCall<DB>,
+    ) -> Self {
+        Self::transactional_batch_call(id, takes, 1, false, Each(call))
+    }
+
+    /// A transactional batch handler in its object-safe form. If `mixed`, one transaction has records of
+    /// several lanes.
+    pub fn transactional_batch_call<DB: Database>(
+        id: impl Into<String>,
+        takes: RecordTypes,
+        size: usize,
+        mixed: bool,
+        call: impl TransactionalBatchCall<DB>,
+    ) -> Self {
+        let call: Arc<dyn TransactionalBatchCall<DB>> = Arc::new(call);
+        let form = DeclaredForm::Transactional { call: Box::new(call), database: DB::NAME, size, mixed };
+        Self::handler(id, takes, form)
+    }
+
+    /// A fallback handler in its object-safe form. `of` is a handler id, or `None` for the default.
+    pub fn fallback_call(of: Option<String>, call: impl FallbackCall) -> Self {
+        Self {
+            kind: Kind::Fallback { of, call: Arc::new(call) },
+            needs: Vec::new(),
+            options: Options::default(),
+            fallback: None,
+        }
+    }
+
+    /// Does as [`with_fallback`](Self::with_fallback), with the object-safe form.
+    pub fn with_fallback_call(mut self, call: impl FallbackCall) -> Self {
+        self.fallback = Some(Arc::new(call));
         self
     }
 }
