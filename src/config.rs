@@ -65,7 +65,8 @@ pub struct Config {
     pub delivery: DeliveryConfig,
     /// How partitions are shared in the cluster.
     pub cluster: ClusterConfig,
-    /// The retry policy of handlers without one of their own.
+    /// The retry policy of handlers without one of their own. The others [inherit](RetryPolicy::inheriting) three of
+    /// its settings.
     pub retry: RetryPolicy,
     /// What becomes of completed records.
     pub retention: RetentionConfig,

@@ -1,4 +1,4 @@
-//! The administration by people: instances and partitions, stopped lanes, failed records.
+//! Inspecting and repairing an outbox: instances, partitions, stopped lanes and failed records.
 //!
 //! ```
 //! use keylane::{Outbox, admin::Filter, memory::MemoryPool};
@@ -86,8 +86,8 @@ pub use crate::{
 /// held records may return behind each of them in the same transaction.
 const STEP: usize = 100;
 
-/// The administration of an outbox: see the [module](self). It needs no handlers and no workers and is cheap
-/// to clone.
+/// A handle for inspecting an outbox and repairing its records; see the [module](self). It needs no handlers and no
+/// workers and is cheap to clone.
 ///
 /// | Subject | Methods |
 /// | --- | --- |

@@ -40,15 +40,18 @@ pub struct ClusterConfig {
     #[serde(with = "crate::support::duration::heartbeat_interval")]
     pub heartbeat_interval: Duration,
     /// The time after which an instance whose beat does not move is declared dead. The instance stops itself
-    /// a tenth earlier. Default 30 s. A shorter time means a faster takeover after a crash, and evictions
-    /// after shorter pauses of a process. Nine tenths of the time must be at least two heartbeats, and the
+    /// a tenth earlier. Default 30 s. A shorter time means a faster takeover where
+    /// [`early_takeover`](field@Self::early_takeover) does not apply, as after a freeze or the loss of a host, and
+    /// evictions after shorter pauses of a process. Nine tenths of the time must be at least two heartbeats, and the
     /// whole time at least two rebalance intervals.
     #[serde(with = "crate::support::duration::stale_instance_timeout")]
     pub stale_instance_timeout: Duration,
     /// Whether a crashed instance is taken over about three seconds after its database session ends, instead of
     /// after the stale timeout. Default true. Running calls are suspended or
     /// cancelled if the database is unresponsive for 1 to 1.8 s. Applies to clusters of up to 128 instances whose
-    /// [`stale_instance_timeout`](field@Self::stale_instance_timeout) exceeds 4 s.
+    /// [`stale_instance_timeout`](field@Self::stale_instance_timeout) exceeds 4 s, but not on OceanBase, nor to a
+    /// sole instance with a handler that is not [suspendable](crate::Registration::suspendable), such as a broker
+    /// sink.
     pub early_takeover: bool,
     /// The longest time between two checks of cluster membership. Default 10 s. Normally each heartbeat
     /// includes one, and polls tell of changes, so it rarely needs a change. At most half of
@@ -69,8 +72,8 @@ pub struct ClusterConfig {
     /// longer record of past instances; at least ten stale timeouts.
     #[serde(with = "crate::support::duration::purge_instances_after")]
     pub purge_instances_after: Duration,
-    /// The name of this process, for people, 1 to 255 bytes. Default: the host name (on Linux) and the process
-    /// id. Set it to the name of the pod or unit.
+    /// The display name of this process, 1 to 255 bytes. Default: the host name (on Linux) and the process id. Set it
+    /// to the name of the pod or unit.
     pub instance_name: Option<String>,
 }
 

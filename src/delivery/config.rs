@@ -13,7 +13,7 @@ use crate::{
     },
 };
 
-/// How an instance fetches, calls handlers and retries. Key `delivery` of the settings.
+/// Settings for fetching records and calling handlers: the table `[delivery]`.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 #[non_exhaustive]
@@ -25,7 +25,7 @@ pub struct DeliveryConfig {
     #[serde(with = "crate::support::duration::poll_interval")]
     pub poll_interval: Duration,
     /// The length of the lease of a claimed record, in claimed mode. Default 30 s. A lease is renewed while its
-    /// record waits or its handler runs. After a crash, the records of the process come again once their leases
+    /// record waits or its handler runs. After a crash, the records of the process are redelivered once their leases
     /// have ended. A shorter lease brings them sooner; a longer one outlasts longer pauses of a process.
     #[serde(with = "crate::support::duration::claim_lease")]
     pub claim_lease: Duration,
@@ -40,10 +40,10 @@ pub struct DeliveryConfig {
     /// handlers hold at most about a third of it.
     pub max_in_flight: usize,
     /// The most payload bytes in memory. Default 64 MiB. Lower it to save memory; raise it for large payloads.
-    /// A single larger record is still delivered, alone.
+    /// A fetch may exceed it by a quarter, and a single larger record is still delivered, alone.
     pub max_in_flight_bytes: usize,
     /// The most handler calls at once in this process. Default 256. One of several handlers gets at most three
-    /// quarters of them. Raise it for handlers that wait much; lower it to protect what they call. A handler can
+    /// quarters of them. Raise it for handlers that mostly wait; lower it to protect what they call. A handler can
     /// have a lower limit of its own.
     pub concurrency: usize,
     /// The most transactional handler calls at once. Default 4. One of several transactional handlers leaves one of
@@ -58,15 +58,16 @@ pub struct DeliveryConfig {
     /// Whether a failing record stops the later ones of its key. Default true. With false, later records
     /// overtake the failing one, and the order of the key is given up around it.
     pub stop_on_first_failure: bool,
-    /// How many crashes of its process a record may meet while it is handled; then it has failed. Default 3,
-    /// counted from the second crash of a partition's owner on. With 0 such a record is always tried again.
-    /// Raise it if processes are often killed for other reasons.
+    /// How often the process may crash during a record's call before that record fails. Default 3, counted from the
+    /// second crash of a partition's owner on. With 0 such a record is always tried again. Raise it if processes are
+    /// often killed for other reasons.
     pub max_crashes: u32,
-    /// What becomes of a key whose record has failed for good. Default: `block` with stop-on-first-failure,
-    /// else `continue`. Set `continue` if the key may go on without the record.
+    /// Whether a record that has failed permanently blocks the later ones of its key. Default: `block` with
+    /// stop-on-first-failure, else `continue`. Set `continue` if the key may continue without the record.
     pub on_failure: Option<OnFailure>,
-    /// The circuit breaker of each handler that makes no choice of its own. Default: none. Set it so that an outage of
-    /// a handler's target costs few calls and fails no record.
+    /// The circuit breaker of each handler that makes no choice of its own, unless its own retry policy has no
+    /// retries. Default: none. Set it so that an outage of a handler's target costs few calls and its records wait,
+    /// for up to `retry.max_unavailable`.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub circuit_breaker: Option<CircuitBreaker>,
 }

@@ -67,7 +67,8 @@ pub trait GenericHandler: Send + Sync + 'static {
 }
 
 /// One result per record of a batch, in the order of the records. If you return fewer results than records,
-/// the remaining records are delivered again without counting an attempt.
+/// the remaining records are delivered again without counting an attempt. An empty result fails the first record's
+/// attempt.
 pub type BatchResults = Vec<Result<(), HandlerError>>;
 
 /// Handles several events at once. Register it with [`Registration::batch`](super::Registration::batch).
@@ -243,8 +244,8 @@ pub trait FallbackHandler: Send + Sync + 'static {
     /// The type of the event.
     type Event: OutboxEvent;
 
-    /// Handles one event that the handler could not deliver. Success completes the record; an error makes it
-    /// FAILED.
+    /// Handles one event that the handler could not deliver. Success completes the record; an error fails it, unless
+    /// it reports an [unavailable](HandlerError::unavailable) target.
     fn handle(
         &self,
         event: Self::Event,
@@ -274,8 +275,8 @@ pub trait FallbackHandler: Send + Sync + 'static {
 /// # }
 /// ```
 pub trait GenericFallbackHandler: Send + Sync + 'static {
-    /// Handles one record that its handler could not deliver. Success completes the record; an error makes it
-    /// FAILED.
+    /// Handles one record that its handler could not deliver. Success completes the record; an error fails it, unless
+    /// it reports an [unavailable](HandlerError::unavailable) target.
     fn handle(
         &self,
         record: &Record,

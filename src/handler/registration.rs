@@ -145,7 +145,7 @@ impl Registration {
     }
 
     /// Stops calling this handler while its target is down; see [`CircuitBreaker`]. Its fallback then does not run in
-    /// an outage. Default: the breaker of the outbox, if there is one.
+    /// an outage shorter than `retry.max_unavailable`. Default: the breaker of the outbox, if there is one.
     pub fn circuit_breaker(mut self, breaker: CircuitBreaker) -> Self {
         self.options.circuit_breaker = Some(Some(breaker));
         self
@@ -175,7 +175,7 @@ impl Registration {
 
     /// Sets the most calls of this handler that may run at once per instance. The limits of the outbox
     /// (`delivery.concurrency`, `delivery.transactional_concurrency`) still apply. Other records of the
-    /// handler wait and delay no other handler. A batch is one call. `build` refuses 0.
+    /// handler wait, and delay only the same keys of its group. A batch is one call. `build` refuses 0.
     pub fn concurrency(mut self, calls: usize) -> Self {
         self.options.concurrency = Some(calls);
         self
@@ -183,7 +183,7 @@ impl Registration {
 
     /// Sets the rate of calls of this handler per instance: with three replicas, the target receives three
     /// times as many calls. Retries count, fallbacks do not. A batch is one call. Other records of the
-    /// handler wait and delay no other handler. `build` refuses a rate of zero.
+    /// handler wait, and delay only the same keys of its group. `build` refuses a rate of zero.
     pub fn rate(mut self, rate: Rate) -> Self {
         self.options.rate = Some(rate);
         self
@@ -200,10 +200,12 @@ impl Registration {
     }
 
     /// Sets whether a call may be suspended while the database does not confirm this instance's ownership, and resumed
-    /// once it does. Default: true, except for transactional handlers, whose calls are always cancelled.
+    /// once it does. Default: true. Transactional calls are cancelled regardless, which releases their locks, except
+    /// in a sole instance on a database other than SQLite.
     ///
     /// Set it to false if the call's work continues in the background until its future is dropped, as with a child
-    /// process or a client with a send queue. Such a call is cancelled and later repeated.
+    /// process or a client with a send queue. Such a call is cancelled and later repeated. A sole instance with such
+    /// a handler is taken over only after `cluster.stale_instance_timeout`.
     pub fn suspendable(mut self, suspendable: bool) -> Self {
         self.options.suspendable = Some(suspendable);
         self

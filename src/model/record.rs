@@ -146,7 +146,8 @@ pub type RecordId = i64;
 #[derive(Clone, Debug)]
 #[non_exhaustive]
 pub struct Delivery {
-    /// The sequence number in this database. For idempotency use [`Delivery::event_id`].
+    /// The sequence number in this database, which has gaps and can repeat after a restore. For idempotency use
+    /// [`Delivery::event_id`].
     pub id: RecordId,
     /// The identity of the event; the same for every attempt and every handler.
     pub event_id: Uuid,
@@ -161,9 +162,10 @@ pub struct Delivery {
     /// The partition of the key.
     pub partition: Partition,
     /// The generation under which this instance owns the partition: a fencing token for systems that can
-    /// compare tokens.
+    /// compare tokens. In claimed mode, it is the token of the record's claim.
     pub generation: Generation,
-    /// The number of the attempt, from 1 on.
+    /// The number of the attempt, starting at 1. It repeats after a crash or a failure that does not count, and an
+    /// operator's retry of a failed record resets it.
     pub attempt: u32,
     /// The headers given at scheduling.
     pub headers: Headers,

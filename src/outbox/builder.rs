@@ -217,8 +217,9 @@ impl<DB: Database> OutboxBuilder<DB> {
         self
     }
 
-    /// Gives a [circuit breaker](crate::CircuitBreaker) to each handler that makes no choice of its own. It takes precedence
-    /// over `delivery.circuit_breaker` in the [`config`](Self::config), whichever is set first.
+    /// Gives a [circuit breaker](crate::CircuitBreaker) to each handler that makes no choice of its own, unless its
+    /// own retry policy has no retries. It takes precedence over `delivery.circuit_breaker` in the
+    /// [`config`](Self::config), whichever is set first.
     ///
     /// ```
     #[doc = include_str!("../doc/outbox.txt")]

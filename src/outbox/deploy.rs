@@ -29,7 +29,7 @@ impl<DB: Database> Outbox<DB> {
     ///
     /// # Errors
     /// [`SchemaError`]. Each migration is done as a whole or not at all; on MySQL it may be half done, and
-    /// running it again goes on.
+    /// running it again completes it.
     pub async fn migrate(&self) -> Result<(), SchemaError> {
         let began = Instant::now();
         while let Err(error) = self.inner.store.location().await

@@ -28,8 +28,10 @@ use crate::{
     store::{Mode, StoreError},
 };
 
-/// An outbox in one database: schedules records in the user's transactions, and starts the workers that
-/// deliver them. Cheap to clone. A process may have several.
+/// A handle to an outbox in one database.
+///
+/// Use it to [schedule](Self::schedule) events in your transactions, and to [start](Self::start) the workers that
+/// deliver them. It is cheap to clone, and a process may have several outboxes.
 pub struct Outbox<DB: Database> {
     pub(crate) inner: Arc<Parts<DB>>,
 }
@@ -40,7 +42,7 @@ impl<DB: Database> Clone for Outbox<DB> {
     }
 }
 
-/// Why [`Outbox::transaction`] did not commit.
+/// An error of [`Outbox::transact`] or [`Outbox::transaction`].
 #[derive(thiserror::Error)]
 #[non_exhaustive]
 pub enum TransactionError<E> {
@@ -74,8 +76,8 @@ impl<E: ClassifiedError> ClassifiedError for TransactionError<E> {
 }
 
 impl<DB: Database> Outbox<DB> {
-    /// Schedules an event in the user's transaction: the event is delivered if and only if the transaction
-    /// commits.
+    /// Schedules an event in your transaction. If the transaction commits, the event is delivered at least once,
+    /// unless it is cancelled, expires or is discarded. Otherwise it is never delivered.
     ///
     /// Writes one record per handler of the type. Call [`wake`](Self::wake) after the commit; otherwise the
     /// record waits for the next poll.
@@ -96,7 +98,7 @@ impl<DB: Database> Outbox<DB> {
     /// [`ScheduleError`], before anything is written unless the database refused.
     ///
     /// # Cancel safety
-    /// As the user's own statements on that connection: roll the transaction back.
+    /// If the future is dropped, roll the transaction back.
     pub async fn schedule<E: OutboxEvent>(
         &self,
         conn: &mut DB::Connection,
@@ -123,7 +125,7 @@ impl<DB: Database> Outbox<DB> {
         self.schedule_raw(conn, RawEvent::encode(event)?, options).await
     }
 
-    /// Does as [`schedule`](Self::schedule), and delivers not before `time` of the database's clock.
+    /// Does as [`schedule`](Self::schedule), but delivers no earlier than `time` by the database's clock.
     ///
     /// ```
     #[doc = include_str!("../doc/outbox.txt")]
@@ -141,7 +143,7 @@ impl<DB: Database> Outbox<DB> {
         self.schedule_with(conn, event, ScheduleOptions::new().at(time)).await
     }
 
-    /// Does as [`schedule`](Self::schedule), and delivers after a delay by the database's clock.
+    /// Does as [`schedule`](Self::schedule), but delivers after a delay by the database's clock.
     ///
     /// ```
     #[doc = include_str!("../doc/outbox.txt")]
@@ -224,8 +226,8 @@ impl<DB: Database> Outbox<DB> {
             .map(Scheduled::only)
     }
 
-    /// Cancels an event that is not due yet, in the user's transaction: if the transaction commits, the event
-    /// is not delivered. Returns the number of cancelled records, one per handler.
+    /// Cancels an event that is not due yet, in your transaction: if the transaction commits, the event is not
+    /// delivered. Returns the number of cancelled records, one per handler.
     ///
     /// 0 means that there was nothing to cancel, and nothing is changed: the event is due, was tried before,
     /// was delivered, has failed, or was never scheduled under this key. If the event was scheduled with a
@@ -251,7 +253,8 @@ impl<DB: Database> Outbox<DB> {
     /// ```
     ///
     /// # Errors
-    /// A [`ScheduleError`] about the key, the transaction or the database.
+    /// A [`ScheduleError`] about the key, the transaction or the database. Roll back after an error of the database:
+    /// the records may already be deleted.
     pub async fn cancel(
         &self,
         conn: &mut DB::Connection,
@@ -284,8 +287,9 @@ impl<DB: Database> Outbox<DB> {
         scheduler.cancel(&mut scheduler.on(conn), key, Named::DedupKey(dedup_key.into()), Caller::Async).await
     }
 
-    /// Runs work in a transaction of the pool, commits it and wakes the workers of this process. The work has one type
-    /// of error; to use `?` on several, call [`transact`](Self::transact).
+    /// Runs work in a transaction of the pool, commits it and [wakes](Self::wake) the workers, including those of
+    /// other processes if notifications are in use. The work has one type of error; to use `?` on several, call
+    /// [`transact`](Self::transact).
     ///
     /// ```
     #[doc = include_str!("../doc/outbox.txt")]
@@ -377,7 +381,7 @@ impl<DB: Database> Outbox<DB> {
         }
     }
 
-    /// The administration of the outbox: instances, stopped lanes, failed records.
+    /// Returns a handle for inspecting the outbox and repairing its records.
     ///
     /// ```
     #[doc = include_str!("../doc/outbox.txt")]

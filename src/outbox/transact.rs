@@ -6,9 +6,14 @@ use super::{Outbox, TransactionError};
 use crate::{database::Database, store::StoreError};
 
 impl<DB: Database> Outbox<DB> {
-    /// Does as [`transaction`](Self::transaction), for work that uses `?` on errors of several types. They become an
-    /// `anyhow::Error`, so the closure needs no annotation, and `?` on the result converts into `anyhow::Error`,
+    /// Runs `work` in a transaction, commits it and [wakes](Self::wake) the workers.
+    ///
+    /// Unlike with [`transaction`](Self::transaction), the work can use `?` on errors of several types. They become
+    /// an `anyhow::Error`, so the closure needs no annotation, and `?` on the result converts into `anyhow::Error`,
     /// `Box<dyn Error>`, [`HandlerError`](crate::HandlerError) or a wrapper of them.
+    ///
+    /// Write the closure as `async |tx| { … }`. The form `|tx| async move { … }` does not compile, because its future
+    /// cannot borrow `tx`. The type annotation that the compiler asks for does not help.
     ///
     /// ```no_run
     /// # use keylane::{Outbox, OutboxEvent, sqlx};

@@ -44,8 +44,8 @@ pub struct RetryPolicy {
     /// that no retry fixes.
     pub never_on: Vec<String>,
     /// How long a record waits for an unavailable target before all its failures count. The time runs from its first failure,
-    /// or from when an open circuit began to hold it back. It is stored, so only an operator's retry starts it anew.
-    /// Default 24 h. With 0 failures always count. Shorten it if a record is useless after some time.
+    /// or from when an open circuit began to hold it back. From schema 9 on it is stored, so only an operator's retry
+    /// starts it anew. Default 24 h. With 0 failures always count. Shorten it if a record is useless after some time.
     #[serde(with = "crate::support::duration::max_unavailable")]
     pub max_unavailable: Duration,
     /// How long a record waits for an unreachable target until [`Signal::TargetAway`](crate::Signal) raises
@@ -105,7 +105,8 @@ pub enum OnUndecodable {
     Fail,
 }
 
-/// The facts of a failure that the rule needs.
+/// The properties of a failure that decide whether it is retried; see
+/// [`HandlerError::fault`](crate::HandlerError::fault).
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Default)]
 pub struct Fault<'a> {
     /// Whether the error said that no retry can succeed.

@@ -54,8 +54,9 @@ pub enum Finished {
 }
 
 /// The workers of an outbox. Dropping it stops them at once, as a crash would: the other instances take over
-/// after `cluster.stale_instance_timeout`, and the log says so. [`shutdown`](Self::shutdown) hands over at
-/// once.
+/// in about 3 s with [early takeover](field@crate::ClusterConfig::early_takeover), and otherwise after
+/// `cluster.stale_instance_timeout`. In claimed mode they wait for `delivery.claim_lease`. The drop is logged.
+/// [`shutdown`](Self::shutdown) hands over at once.
 #[must_use = "dropping this stops delivery at once: keep it, and call `shutdown` in the end"]
 pub struct Running {
     /// Receives the signal if this is dropped while the workers run.

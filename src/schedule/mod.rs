@@ -39,8 +39,8 @@ impl Scheduled {
     }
 }
 
-/// Why an event was not scheduled. Nothing was written. Whether the user's transaction can go on depends on
-/// the database.
+/// Why an event was not scheduled. After [`Store`](Self::Store), roll the transaction back: the database may have
+/// aborted it, or kept a part of the call's writes.
 #[derive(thiserror::Error)]
 #[non_exhaustive]
 pub enum ScheduleError {
@@ -214,8 +214,8 @@ impl ScheduleOptions {
     }
 
     /// Delivers the event after this delay from the insert, by the database's clock. A delayed record does
-    /// not hold back its key: until the record is due, later records are delivered first. Once due, it is
-    /// delivered before the records still pending.
+    /// not hold back its key: until the record is due, later records are delivered first. Once due, it follows every
+    /// older record of its key that was due no later. A newer event without a delay need not wait for it.
     #[must_use]
     pub fn after(mut self, delay: Duration) -> Self {
         self.due = Due::After(delay);
@@ -249,7 +249,7 @@ impl ScheduleOptions {
     }
 
     /// Schedules the event only if no event with this dedup key was scheduled within `retention.dedup_for`.
-    /// Cancelling the event frees the key.
+    /// The key is freed once all events that share it are cancelled.
     #[must_use]
     pub fn dedup_key(mut self, dedup_key: impl Into<String>) -> Self {
         self.dedup_key = Some(dedup_key.into());

@@ -18,7 +18,7 @@ pub enum Completed {
     /// The row is deleted: the fastest way, and the table stays small.
     #[default]
     Delete,
-    /// The row moves to `outbox_archive` in the same statement.
+    /// The row moves to `outbox_archive` in the same transaction.
     Archive,
     /// The row stays, with status completed.
     Keep,
@@ -40,13 +40,13 @@ pub struct DatabaseConfig {
     /// worse than slower settles, set it to false.
     pub async_settle: bool,
     /// Whether other processes are notified of commits at once (PostgreSQL; the other databases poll).
-    /// Default true. `NOTIFY` is sent outside of the transactions, at most every 3 ms, on a connection that
-    /// is closed after 10 s without use. A process that delivers listens on another connection. If
-    /// notifications cannot work, polls find the records. A process that owns all partitions sends none. Set it
-    /// to false to save these connections.
+    /// Default true. `NOTIFY` is sent outside of the transactions, at most every 3 ms, on a connection that is closed
+    /// after 10 s without use. A worker shares that connection with its outcomes, and listens on the one that holds
+    /// its session lock. If notifications cannot work, polls find the records. A process that owns all partitions
+    /// sends none. Set it to false to rely on polls alone.
     pub notifications: bool,
     /// SQL statements that run on each new connection of the outbox, in order, before its own settings: a role,
-    /// a search path; not on those that listen and notify. Connections of your pool run the pool's
+    /// a search path; not on those that only listen or notify. Connections of your pool run the pool's
     /// `after_connect` instead, which the outbox cannot see. Default none; at most 16 statements of at most 4 KiB
     /// each. Not for SQLite, whose pragmas are options of the pool. Leave it empty behind a pooler in transaction
     /// mode.

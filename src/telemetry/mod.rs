@@ -115,7 +115,7 @@ pub enum Signal {
         /// The number of records.
         records: usize,
     },
-    /// Outcomes are durable.
+    /// Outcomes are committed. With `database.async_settle`, a crash of the database can still lose them.
     Settled {
         /// The number of records.
         records: usize,
@@ -131,7 +131,8 @@ pub enum Signal {
         /// The time until the next attempt.
         delay: Duration,
     },
-    /// A handler has said that its target is unreachable: the record is tried again, and no attempt counts.
+    /// A handler or its circuit breaker takes the target for unavailable: the record is tried again, and no attempt
+    /// counts.
     TargetUnavailable {
         /// The id of the record.
         record: RecordId,

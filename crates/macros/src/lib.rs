@@ -48,6 +48,9 @@ pub fn derive_outbox_event(input: proc_macro::TokenStream) -> proc_macro::TokenS
 
 /// Makes an `async fn` a handler, to be given to the builder by `handlers![…]`.
 ///
+/// The handler is called at least once per event, in order within each *lane*: the records of one key for one handler
+/// or group. Claimed mode has no order.
+///
 #[cfg_attr(not(doctest), doc = include_str!("doc/handler.md"))]
 ///
 /// A handler that no `handlers![…]` names is reported by the compiler as never used.
@@ -116,8 +119,8 @@ pub fn outbox_handler(
 
 /// Makes an `async fn` a fallback handler, which takes the records that a handler could not deliver.
 ///
-/// If the fallback handler succeeds, the record counts as delivered. If it returns an error, the record
-/// has failed.
+/// If the fallback handler succeeds, the record is completed. If it returns an error, the record fails, unless the
+/// error reports an unavailable target: then the key waits, and both handlers run again.
 ///
 #[cfg_attr(not(doctest), doc = include_str!("doc/fallback.md"))]
 ///
