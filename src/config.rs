@@ -103,7 +103,7 @@ pub enum OrderLevel {
     /// one transaction is kept. Costs nothing.
     #[default]
     Causal,
-    /// Does as [`OrderLevel::Causal`]. In addition, transactions that schedule for one key wait for one
+    /// Like [`OrderLevel::Causal`]. In addition, transactions that schedule for one key wait for one
     /// another, so that delivery follows the order of commits.
     Strict,
 }

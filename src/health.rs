@@ -1,4 +1,4 @@
-//! The health of workers as plain values: for a readiness page, an alarm or a person.
+//! The health of workers as plain values: for a readiness page, an alarm or an operator.
 
 use std::{fmt, sync::Arc, time::Duration};
 

@@ -86,7 +86,7 @@ impl<DB: SqlDatabase> Outbox<DB> {
         self.statements_raw(RawEvent::encode(event)?, options).await
     }
 
-    /// Does as [`statements`](Self::statements), for an encoded event.
+    /// Like [`statements`](Self::statements), for an encoded event.
     ///
     /// ```
     /// # use keylane::{Outbox, RawEvent, ScheduleError, ScheduleOptions, sql::{SqlDatabase, Statements}};

@@ -228,7 +228,7 @@ impl Admin {
         self.store.failed(filter, after, limit).await
     }
 
-    /// Delivers a failed record again, from attempt 1. If the record blocks its lane, the lane goes on after
+    /// Delivers a failed record again, from attempt 1. If the record blocks its lane, the lane resumes after
     /// it. An unroutable or undecodable record is tried again, too, and one that waits for a retry or its due time becomes
     /// due now. Every retry also ends the pauses of sinks, and has open circuits probed. Returns false if no such record has this id.
     ///
@@ -257,7 +257,7 @@ impl Admin {
         Ok(self.repair_some(&[record], Repairable::BY_ID, &Repair::Discard).await? == 1)
     }
 
-    /// Does as [`retry`](Self::retry), with another payload. The old one is not kept, and the new one is stored as
+    /// Like [`retry`](Self::retry), with another payload. The old one is not kept, and the new one is stored as
     /// it is: pass it to [`check_payload`] first.
     ///
     /// ```

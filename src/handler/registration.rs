@@ -217,14 +217,14 @@ impl Registration {
         self
     }
 
-    /// Sets what becomes of the lane when a record has failed for good.
+    /// Sets what becomes of the lane when a record has failed permanently.
     pub fn on_failure(mut self, lane: OnFailure) -> Self {
         self.options.on_failure = Some(lane);
         self
     }
 
-    /// Adds a fallback handler that moves records that have failed for good to the table `outbox_dead_letter`
-    /// with their causes, so that their keys go on.
+    /// Adds a fallback handler that moves records that have failed permanently to the table `outbox_dead_letter`
+    /// with their causes, so that their keys resume.
     /// [`Admin::dead_letters`](crate::admin::Admin::dead_letters) lists them.
     ///
     /// ```
@@ -391,7 +391,7 @@ impl Registration {
         }
     }
 
-    /// Does as [`with_fallback`](Self::with_fallback), with the object-safe form.
+    /// Like [`with_fallback`](Self::with_fallback), with the object-safe form.
     pub fn with_fallback_call(mut self, call: impl FallbackCall) -> Self {
         self.fallback = Some(Arc::new(call));
         self

@@ -99,7 +99,7 @@ pub enum Status {
     Pending = 0,
     /// Completed, and kept because of `completed = "keep"`.
     Completed = 1,
-    /// The retries and the fallback are spent; a person decides.
+    /// The retries and the fallback are spent; an operator decides.
     Failed = 2,
     /// Waits behind a record that has stopped its lane.
     Held = 3,
@@ -245,7 +245,7 @@ impl fmt::Debug for Lane {
 pub enum StopReason {
     /// The record waits for its next attempt.
     Retrying,
-    /// The record has failed for good; a person decides.
+    /// The record has failed permanently; an operator decides.
     Blocked,
     /// This build has no handler for the record, or cannot decode it. An instance that can continues the lane.
     Unroutable,
@@ -387,13 +387,13 @@ impl Change {
     }
 }
 
-/// What becomes of a lane whose record has failed for good. In settings: `block` or `continue`.
+/// What becomes of a lane whose record has failed permanently. In settings: `block` or `continue`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 #[non_exhaustive]
 pub enum OnFailure {
-    /// The lane is stopped until a person retries, discards or replaces the record.
+    /// The lane is stopped until an operator retries, discards or replaces the record.
     Block,
-    /// The lane goes on. If this record had stopped it, its held records return.
+    /// The lane resumes. If this record had stopped it, its held records return.
     Continue,
 }

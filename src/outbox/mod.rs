@@ -107,7 +107,7 @@ impl<DB: Database> Outbox<DB> {
         self.schedule_with(conn, event, ScheduleOptions::new()).await
     }
 
-    /// Does as [`schedule`](Self::schedule), with another key, headers, a due time, an event id or a dedup key.
+    /// Like [`schedule`](Self::schedule), with another key, headers, a due time, an event id or a dedup key.
     ///
     /// ```
     #[doc = include_str!("../doc/outbox.txt")]
@@ -125,7 +125,7 @@ impl<DB: Database> Outbox<DB> {
         self.schedule_raw(conn, RawEvent::encode(event)?, options).await
     }
 
-    /// Does as [`schedule`](Self::schedule), but delivers no earlier than `time` by the database's clock.
+    /// Like [`schedule`](Self::schedule), but delivers no earlier than `time` by the database's clock.
     ///
     /// ```
     #[doc = include_str!("../doc/outbox.txt")]
@@ -143,7 +143,7 @@ impl<DB: Database> Outbox<DB> {
         self.schedule_with(conn, event, ScheduleOptions::new().at(time)).await
     }
 
-    /// Does as [`schedule`](Self::schedule), but delivers after a delay by the database's clock.
+    /// Like [`schedule`](Self::schedule), but delivers after a delay by the database's clock.
     ///
     /// ```
     #[doc = include_str!("../doc/outbox.txt")]
@@ -265,7 +265,7 @@ impl<DB: Database> Outbox<DB> {
         scheduler.cancel(&mut scheduler.on(conn), key, Named::Event(event_id), Caller::Async).await
     }
 
-    /// Does as [`cancel`](Self::cancel), by the dedup key with which the event was scheduled for later.
+    /// Like [`cancel`](Self::cancel), by the dedup key with which the event was scheduled for later.
     ///
     /// ```
     /// # use keylane::{Outbox, ScheduleError, memory::{Memory, MemoryConnection}};

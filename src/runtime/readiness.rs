@@ -18,7 +18,7 @@ pub enum StartError {
     /// The outbox has no handlers, so it can only schedule.
     #[error("this outbox has no handlers: it can schedule, but there is nothing to start")]
     NoHandlers,
-    /// The schema does not fit this build, or the database refuses a call for a reason that only a person can
+    /// The schema does not fit this build, or the database refuses a call for a reason that only an operator can
     /// fix.
     #[error(transparent)]
     Schema(#[from] SchemaError),

@@ -33,7 +33,7 @@ pub enum Finished {
         /// The result of the shutdown.
         report: ShutdownReport,
     },
-    /// A person has drained this instance: see [`Admin::drain`](crate::admin::Admin::drain).
+    /// An operator has drained this instance: see [`Admin::drain`](crate::admin::Admin::drain).
     Drained {
         /// The result of the shutdown.
         report: ShutdownReport,

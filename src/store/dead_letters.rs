@@ -24,7 +24,7 @@ pub struct DeadLetterCause {
     pub kind: &'static str,
 }
 
-/// A row of `outbox_dead_letter`: a record that has failed for good, and the cause.
+/// A row of `outbox_dead_letter`: a record that has failed permanently, and the cause.
 #[derive(Clone, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct DeadLetter {

@@ -21,7 +21,7 @@ pub enum ErrorClass {
     /// The server answers and refuses the statement or the commit: a trigger that raises, or a check of the
     /// user's schema.
     Refused,
-    /// Tables, rights or versions are wrong: a person must fix them.
+    /// Tables, rights or versions are wrong: an operator must fix them.
     Setup,
 }
 

@@ -13,7 +13,7 @@ use crate::{
     partition::{Partition, PartitionSet},
 };
 
-/// Numbers of records and of stopped lanes, for people and alarms.
+/// Numbers of records and of stopped lanes, for operators and alarms.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Counts {
@@ -172,7 +172,7 @@ impl StoppedLane {
     }
 }
 
-/// A record that has failed for good.
+/// A record that has failed permanently.
 #[derive(Clone, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct FailedRecord {

@@ -75,7 +75,7 @@ pub enum Signal {
         /// The released partitions.
         partitions: PartitionSet,
     },
-    /// The database no longer names this instance as the owner of these partitions: a person has moved them,
+    /// The database no longer names this instance as the owner of these partitions: an operator has moved them,
     /// or a restore or a failover has lost the claims. This instance joins again with a new id.
     ClaimsLost {
         /// The lost partitions.
@@ -181,7 +181,7 @@ pub enum Signal {
         /// The lane of the record.
         lane: Lane,
     },
-    /// A record has failed for good.
+    /// A record has failed permanently.
     RecordFailed {
         /// The id of the record.
         record: RecordId,

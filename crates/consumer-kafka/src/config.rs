@@ -204,13 +204,13 @@ impl ConsumerConfig {
         self
     }
 
-    /// Sets the time limit of calls under way when their partition goes to another consumer. Default 10 s.
+    /// Sets the time limit of calls in flight when their partition goes to another consumer. Default 10 s.
     pub fn drain_timeout(mut self, limit: Duration) -> Self {
         self.drain_timeout = limit;
         self
     }
 
-    /// Sets the time limit of calls under way at a shutdown. Default 15 s.
+    /// Sets the time limit of calls in flight at a shutdown. Default 15 s.
     pub fn shutdown_timeout(mut self, limit: Duration) -> Self {
         self.shutdown_timeout = limit;
         self

@@ -50,7 +50,7 @@ pub struct Running {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct ShutdownReport {
-    /// Whether all calls under way ended within `shutdown_timeout`. The others were dropped, and their
+    /// Whether all calls in flight ended within `shutdown_timeout`. The others were dropped, and their
     /// messages come again.
     pub graceful: bool,
 }
@@ -228,11 +228,11 @@ impl Running {
         }
     }
 
-    /// Starts no more calls, waits for calls under way, commits, and leaves the group. If the brokers are away, it gives
+    /// Starts no more calls, waits for calls in flight, commits, and leaves the group. If the brokers are away, it gives
     /// up 20 s after the calls, and what was not committed comes again.
     ///
     /// # Cancel safety
-    /// If the future is dropped, the shutdown goes on by itself.
+    /// If the future is dropped, the shutdown continues by itself.
     pub async fn shutdown(self) -> ShutdownReport {
         let _ = self.stop.send(());
         self.task.await.unwrap_or(ShutdownReport { graceful: false })

@@ -65,7 +65,7 @@ impl<DB: InboxDatabase> InboxBuilder<DB> {
         self
     }
 
-    /// The name of this process in the column `owner`; `process NUMBER` by default. It is for people only.
+    /// The name of this process in the column `owner`; `process NUMBER` by default. It is for display only.
     pub fn owner(mut self, owner: impl Into<String>) -> Self {
         self.owner = owner.into();
         self

@@ -73,7 +73,7 @@ impl<DB: LockDatabase> LockClientBuilder<DB> {
         self
     }
 
-    /// The text of the column `owner` for requests without an owner; `process NUMBER` by default. It is for people
+    /// The text of the column `owner` for requests without an owner; `process NUMBER` by default. It is for display
     /// only.
     pub fn name(mut self, name: impl Into<String>) -> Self {
         self.name = name.into();

@@ -74,7 +74,7 @@ impl<DB: LockDatabase> LockGuard<DB> {
     /// fails, the lock is free when its lease ends, because its renewals have ended.
     ///
     /// # Cancel safety
-    /// If it is dropped, the release goes on in the background.
+    /// If it is dropped, the release continues in the background.
     pub async fn release(mut self) -> Result<(), LockError> {
         match self.0.take() {
             // In a task of its own: it waits for others of its owner, and goes on if the caller is dropped meanwhile.

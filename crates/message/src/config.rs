@@ -52,10 +52,10 @@ pub struct RouteConfig {
     /// `plain`.
     #[serde(default)]
     pub form: Form,
-    /// The target of records that fail for good. Default: none; such a record stays in the table as failed.
+    /// The target of records that fail permanently. Default: none; such a record stays in the table as failed.
     #[serde(default)]
     pub dead_letters: Option<String>,
-    /// Whether a record that fails for good goes to the table `outbox_dead_letter`. Not with `dead_letters`.
+    /// Whether a record that fails permanently goes to the table `outbox_dead_letter`. Not with `dead_letters`.
     #[serde(default)]
     pub dead_letter_table: bool,
     /// The retry policy of the route: `"standard-webhooks"`, or a table like `[retry]`. Default: that of the handler.

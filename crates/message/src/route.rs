@@ -221,8 +221,8 @@ impl Route {
         self.form(Form::Plain)
     }
 
-    /// Sets the target of records that fail for good. Such a record is then completed, and the later records
-    /// of its key go on.
+    /// Sets the target of records that fail permanently. Such a record is then completed, and the later records
+    /// of its key are delivered.
     pub fn dead_letters(self, target: impl Into<String>) -> Self {
         self.dead_letters_template(Template::of_text(target.into()))
     }
@@ -233,8 +233,8 @@ impl Route {
         self
     }
 
-    /// Writes records that fail for good into the table `outbox_dead_letter` of the outbox, with their
-    /// [`Cause`]. Such a record is then completed, and the later records of its key go on. Replaces
+    /// Writes records that fail permanently into the table `outbox_dead_letter` of the outbox, with their
+    /// [`Cause`]. Such a record is then completed, and the later records of its key are delivered. Replaces
     /// [`Route::dead_letters`].
     pub fn dead_letter_table(mut self) -> Self {
         self.dead_letters = Some(DeadLetters::Table);
@@ -279,7 +279,7 @@ impl Route {
         }
     }
 
-    /// The dead letter of a record that has failed for good: its message with the headers of a [`Cause`], for
+    /// The dead letter of a record that has failed permanently: its message with the headers of a [`Cause`], for
     /// the target of [`Route::dead_letters`]. `None` if the route has no such target.
     pub fn dead_letter<'a>(
         &'a self,

@@ -119,7 +119,7 @@ impl Routes {
         self.routes.iter().any(Route::has_dead_letters)
     }
 
-    /// Writes a record that has failed for good into the table of dead letters. `None` if its route does not
+    /// Writes a record that has failed permanently into the table of dead letters. `None` if its route does not
     /// use that table. `source` is the source of its CloudEvent.
     pub async fn keep_dead_letter(
         &self,
@@ -136,7 +136,7 @@ impl Routes {
         })
     }
 
-    /// The dead letter of a record that has failed for good. `None` if its route has no dead letters, or
+    /// The dead letter of a record that has failed permanently. `None` if its route has no dead letters, or
     /// keeps them in the table.
     pub fn dead_letter<'a>(
         &'a self,

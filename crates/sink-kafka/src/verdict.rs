@@ -17,7 +17,7 @@ pub enum Verdict {
     /// The topic accepts no message. Behind a circuit breaker, a missing or forbidden topic is an outage. Otherwise the
     /// record fails permanently.
     TopicRejected,
-    /// The broker refuses a batch. The record fails for good if the broker refuses it alone, too.
+    /// The broker refuses a batch. The record fails permanently if the broker refuses it alone, too.
     MessageRejected,
     /// The producer cannot send any more. A new producer sends the message again.
     ProducerBroken,

@@ -21,7 +21,7 @@ use crate::{refusal::code, trace::Trace};
 pub struct ResultEnvelope<T> {
     /// `00000` for a result, else the code of the error.
     pub code: String,
-    /// A sentence for people.
+    /// A human-readable message.
     pub message: String,
     /// The trace of the request, if there is one.
     pub trace_id: Option<String>,

@@ -54,7 +54,7 @@ pub struct Claim {
 pub enum Begun {
     /// The key was free. It is claimed now, and the request is to be executed.
     Execute,
-    /// A request with this key is under way.
+    /// A request with this key is in flight.
     InProgress,
     /// A request with this key was executed, and this is its answer.
     Done(Answer),

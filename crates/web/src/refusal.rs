@@ -18,7 +18,7 @@ pub mod code {
     pub const CLIENT: &str = "A0001";
     /// A header or a body that a guard does not take.
     pub const BAD_REQUEST: &str = "A0400";
-    /// A request with the same idempotency key is under way.
+    /// A request with the same idempotency key is in flight.
     pub const IN_PROGRESS: &str = "A0401";
     /// Another request had the same idempotency key.
     pub const OTHER_REQUEST: &str = "A0402";

@@ -84,7 +84,7 @@ impl Routes {
         }
     }
 
-    /// Does as [`Routes::admit`] for a batch. `send` gets the admitted records, and returns a result for each.
+    /// Like [`Routes::admit`] for a batch. `send` gets the admitted records, and returns a result for each.
     pub async fn send_admitted<'a, F: Future<Output = BatchResults>>(
         &self,
         records: &[&'a Record],

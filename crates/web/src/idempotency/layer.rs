@@ -42,7 +42,7 @@ type SubjectOf = Box<dyn Fn(&Parts) -> Option<String> + Send + Sync>;
 /// Executes a request with an `Idempotency-Key` (or `X-Idempotency-Key`) once, and answers its repeats from a store.
 ///
 /// Requests without the header, and those whose method is safe (`GET`, `HEAD`, `OPTIONS`, `TRACE`), pass unchanged.
-/// The execution is a task of its own: it goes on if the client disconnects, and is stopped after nine tenths of the
+/// The execution is a task of its own: it continues if the client disconnects, and is stopped after nine tenths of the
 /// lease. Await [`drain`](Self::drain) before the process exits.
 ///
 /// Put a timeout layer outside this one. Inside, it would cancel the handler midway and free its key.
