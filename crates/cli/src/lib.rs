@@ -275,8 +275,10 @@ async fn dispatch(arguments: Arguments) -> Result<ExitCode, Box<dyn Error + Send
 mod tests {
     use super::*;
 
+    /// In one line, because clap may wrap it to the width of the terminal.
     fn message(line: &str) -> String {
-        Arguments::try_parse_from(line.split(' ')).unwrap_err().to_string()
+        let text = Arguments::try_parse_from(line.split(' ')).unwrap_err().to_string();
+        Vec::from_iter(text.split_whitespace()).join(" ")
     }
 
     #[test]
@@ -298,7 +300,7 @@ mod tests {
     #[test]
     fn help_says_what_a_command_can_change() {
         let help = message("keylane --help");
-        let summary = help.lines().next().unwrap();
+        let (summary, _) = help.split_once("Usage:").unwrap();
         assert!(summary.contains("repairs") && summary.contains("relays"), "{summary}");
         assert!(message("keylane failed discard --help").contains("healthy records"));
         if cfg!(feature = "dashboard") {
