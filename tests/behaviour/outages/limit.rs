@@ -76,8 +76,9 @@ async fn records_end_on_time_however_frequent_the_deploys() {
             let handlers = || vec![handler().concurrency(4).retry(within(limit))];
             let mut service = Service::start(mode, 1, handlers).await;
             service.schedule(&dealt(keys, 1)).await;
-            // A new instance finds a retry by polling, and its circuit takes a moment to learn of the old one's.
-            for second in 1..=limit + 14 + 6 {
+            // After a deploy, each of the four attempts waits for a poll, which takes up to 2.2 s. A record that the
+            // circuit has held back waits up to 2 s more, after the call that backdates it.
+            for second in 1..=limit + 14 + 9 + 2 {
                 sleep(s(1)).await;
                 assert!(second > limit || service.failed().await == 0, "{mode:?}, {case:?}");
                 if second % interval == 0 {
