@@ -14,6 +14,7 @@ use crate::{
         instance::InstanceId,
         record::{Record, RecordId, Undelivered},
     },
+    partition::Partition,
     rules::claim::Reading,
 };
 
@@ -98,6 +99,8 @@ pub enum Source {
     Pending(Reading),
     /// Delayed records whose time has come, and records whose leases have ended; without suspects.
     Due,
+    /// Those of them in this partition and the higher ones.
+    DueFrom(Partition),
     /// Records whose leases have run out twice in a row: their owners may have crashed because of them.
     Suspect,
     /// Those of them whose stored count of leases is below this number. The count lacks the lease that has just run out.

@@ -159,7 +159,7 @@ impl Claims {
         self.left_out = full.len();
         let limit = match source {
             Source::Pending(reading) => reading.limit(limit),
-            Source::Due => limit,
+            Source::Due | Source::DueFrom(_) => limit,
             Source::SuspectsBelow(_) => limit.min(self.suspects.room()),
             Source::Suspect | Source::Record(_) => 1,
         };
@@ -170,7 +170,7 @@ impl Claims {
 
     /// A claim has failed: the next one waits.
     pub(in crate::delivery) fn claim_failed(&mut self, wanted: &Wanted, now: Instant) {
-        if matches!(wanted.source, Source::Pending(_) | Source::Due) {
+        if matches!(wanted.source, Source::Pending(_) | Source::Due | Source::DueFrom(_)) {
             self.most_records = wanted.limit / 2;
         }
         self.wants.failed(wanted.source, now);
@@ -394,7 +394,11 @@ mod tests {
     /// The answer of a database with these pending records.
     fn answer(wanted: &Wanted, pending: &mut Vec<Record>) -> Claimed {
         let is_read = |record: &Record| match wanted.source {
-            Source::Due | Source::Suspect | Source::SuspectsBelow(_) | Source::Record(_) => false,
+            Source::Due
+            | Source::DueFrom(_)
+            | Source::Suspect
+            | Source::SuspectsBelow(_)
+            | Source::Record(_) => false,
             Source::Pending(Reading::Index { from }) => record.delivery.partition >= from,
             Source::Pending(Reading::Ids { from }) => record.delivery.id >= from,
         };

@@ -38,6 +38,11 @@ pub(super) struct Wants {
     progress: Option<Progress>,
     /// Whether due records are wanted. Set by `fire`, `want_all` and `found`, cleared by `next`.
     due: bool,
+    /// Where claims of due records continue. The partitions take turns, or retries that keep coming due in the lowest would
+    /// starve the others.
+    due_from: Option<Partition>,
+    /// Whether the last claim from there has reached the end, so that the next begins at the first partition.
+    due_wraps: bool,
     /// Whether a suspect is wanted. Set by `fire`, `want_suspect` and `failed`, cleared by `next`.
     suspect: bool,
     /// Whether a claim is under way. Set by `next`, cleared by `found` and `failed`.
@@ -59,6 +64,8 @@ impl Wants {
             timers: Timers::new(me, poll_interval, now),
             progress: Partition::new(first as i64).map(Progress::new),
             due: false,
+            due_from: Partition::new(first as i64),
+            due_wraps: false,
             suspect: false,
             claiming: false,
             woken: false,
@@ -103,7 +110,7 @@ impl Wants {
     /// that have no room.
     pub(super) fn next(&mut self, suspects: Option<Source>, left_out: usize) -> Option<Source> {
         let is_owed = self.progress.is_some() && self.owed.take_if(|owed| left_out <= *owed).is_some();
-        let due = (!is_owed && std::mem::take(&mut self.due)).then_some(Source::Due);
+        let due = (!is_owed && std::mem::take(&mut self.due)).then(|| self.due_source(left_out));
         if due.is_some() {
             self.owed = Some(self.owed.map_or(left_out, |owed| owed.min(left_out)));
         }
@@ -115,10 +122,20 @@ impl Wants {
         Some(source)
     }
 
+    fn due_source(&mut self, left_out: usize) -> Source {
+        // A handler that is left out keeps its place for when it has room again.
+        let from = if left_out == 0 && !self.due_wraps { self.due_from.take() } else { self.due_from };
+        if std::mem::take(&mut self.due_wraps) {
+            Source::Due
+        } else {
+            from.map_or(Source::Due, Source::DueFrom)
+        }
+    }
+
     /// A claim has failed: the next one waits.
     pub(super) fn failed(&mut self, source: Source, now: Instant) {
         self.claiming = false;
-        self.due |= source == Source::Due;
+        self.due |= matches!(source, Source::Due | Source::DueFrom(_));
         self.suspect |= matches!(source, Source::Suspect | Source::SuspectsBelow(_));
         self.timers.pause(ERROR_PAUSE, now);
     }
@@ -127,8 +144,14 @@ impl Wants {
     pub(super) fn found(&mut self, source: Source, found: Found) {
         self.claiming = false;
         match source {
-            Source::Due => self.due |= found.is_full,
-            Source::Suspect | Source::SuspectsBelow(_) | Source::Record(_) => {}
+            Source::Due | Source::DueFrom(_) if found.is_full => {
+                self.due = true;
+                if let Some(last) = found.last {
+                    self.due_from = Partition::new(i64::from(last.number()) + 1);
+                }
+            }
+            Source::DueFrom(_) => (self.due, self.due_wraps) = (true, true),
+            Source::Due | Source::Suspect | Source::SuspectsBelow(_) | Source::Record(_) => {}
             Source::Pending(reading) => {
                 let wanted = std::mem::take(&mut self.woken).then_some(Progress::new(Partition::FIRST));
                 self.progress = self.progress.and_then(|progress| progress.after(reading, found)).or(wanted);
@@ -163,7 +186,7 @@ mod tests {
         let mut wants = Wants::new(InstanceId::generate(), Duration::from_secs(1), Instant::now());
         let are_due = [0, 1, 0, 0, 0].map(|left_out| {
             wants.want_all();
-            wants.next(None, left_out) == Some(Source::Due)
+            matches!(wants.next(None, left_out), Some(Source::Due | Source::DueFrom(_)))
         });
         assert_eq!(are_due, [true, true, false, true, false]);
     }

@@ -54,8 +54,10 @@ impl ClaimStore for MemoryStore {
                         row.filter(|_| !outbox.cancelling.contains(&id)).map(|row| row.record(id, now)),
                     )
                 }
-                Source::Due | Source::Suspect | Source::SuspectsBelow(_) => {
-                    let due = Partition::all().flat_map(|partition| outbox.records.due(partition, now));
+                Source::Due | Source::DueFrom(_) | Source::Suspect | Source::SuspectsBelow(_) => {
+                    let first = if let Source::DueFrom(from) = claim.source { from.index() } else { 0 };
+                    let due =
+                        Partition::all().skip(first).flat_map(|partition| outbox.records.due(partition, now));
                     let is_free = |record: &Arc<Record>| {
                         let run_out = outbox.records.get(record.delivery.id).and_then(|row| row.lock_crashes);
                         let wanted = match claim.source {

@@ -121,7 +121,9 @@ impl<D: Driver> ClaimStore for SqlStore<D> {
             let find = match claim.source {
                 Source::Pending(Reading::Index { .. }) => &self.sql.claimed_find_pending,
                 Source::Pending(Reading::Ids { .. }) => &self.sql.claimed_find_by_id,
-                Source::Due | Source::Suspect | Source::SuspectsBelow(_) => &self.sql.claimed_find_due,
+                Source::Due | Source::DueFrom(_) | Source::Suspect | Source::SuspectsBelow(_) => {
+                    &self.sql.claimed_find_due
+                }
                 Source::Record(_) => &self.sql.claimed_find_one,
             };
             let mut found = ids::<D>(&mut conn, find, &bounds(&claim)).await?;
@@ -131,7 +133,7 @@ impl<D: Driver> ClaimStore for SqlStore<D> {
                 found = ids::<D>(&mut conn, lock, &values).await?;
             }
             let mut claimed = Claimed { records: Vec::new(), selected: found.len(), is_full, crashes: 0 };
-            if matches!(claim.source, Source::Due | Source::Record(_)) {
+            if matches!(claim.source, Source::Due | Source::DueFrom(_) | Source::Record(_)) {
                 self.mark_due(&mut conn, found.clone()).await?;
             }
             if !found.is_empty() {
@@ -290,7 +292,7 @@ async fn ids<D: Driver>(
 /// The bounds of the first step of a claim.
 fn bounds(claim: &Claiming) -> [(&'static str, String); 7] {
     let (first, from) = match claim.source {
-        Source::Pending(Reading::Index { from }) => (from, i64::from(from.number())),
+        Source::Pending(Reading::Index { from }) | Source::DueFrom(from) => (from, i64::from(from.number())),
         Source::Pending(Reading::Ids { from }) | Source::Record(from) => (Partition::FIRST, from),
         Source::Due | Source::Suspect | Source::SuspectsBelow(_) => (Partition::FIRST, 0),
     };
