@@ -243,6 +243,11 @@ impl Node {
         self.process.started.load(Relaxed) || !self.process.identity.instance().is_empty()
     }
 
+    /// Whether `start` has returned, and no shutdown has begun.
+    pub(crate) fn is_running(&self) -> bool {
+        lock(&self.process.running).is_some()
+    }
+
     /// Whether its workers have shut down.
     pub(crate) fn has_left(&self) -> bool {
         self.process.left.load(Relaxed)

@@ -29,6 +29,8 @@ use crate::{
     shared::Shared,
 };
 
+const LONGEST_START: Duration = Duration::from_secs(60);
+
 /// The result of one run.
 #[derive(Debug)]
 pub struct Outcome {
@@ -122,6 +124,14 @@ impl<'a, DB: Backend> World<'a, DB> {
     }
 
     fn play(mut self) -> Finished {
+        // Only a handler that has been published can be renamed, and a busy server may take until after the deploy for that.
+        while self.plan.server.is_some()
+            && self.plan.features.renames
+            && self.now < LONGEST_START
+            && !self.nodes.iter().flatten().any(Node::is_running)
+        {
+            self.turns();
+        }
         while self.now < self.plan.run || !self.under_way.is_empty() {
             if self.shared.recorder.has_failed() {
                 return self.end();
