@@ -37,7 +37,8 @@ pub struct Expect {
     /// The `max_unavailable` of all handlers in nanoseconds, if an outage can last that long.
     pub max_unavailable: Option<u64>,
     /// The longest time in nanoseconds until a record that is first in its key ends or fails permanently: `max_unavailable`, the
-    /// delays of its policy, and the time of its calls. Only for histories in which workers keep running, apart from restarts.
+    /// delays of its policy, and the time of its calls. A fair wait behind other calls comes on top.
+    /// Only for histories in which workers keep running, apart from restarts.
     pub ends_within: Option<u64>,
     /// Handlers whose calls share transactions. A first attempt may be repeated while its transaction is bisected.
     pub shared_transactions: BTreeSet<String>,

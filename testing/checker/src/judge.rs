@@ -20,6 +20,7 @@ mod members;
 mod names;
 mod outages;
 mod ownership;
+mod queues;
 mod records;
 mod rows;
 mod shares;

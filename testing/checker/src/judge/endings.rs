@@ -8,6 +8,7 @@ use std::{
 use super::{
     Judge,
     line::{Line, violation},
+    queues::Queues,
     records::State,
 };
 use crate::{Invariant, Status, Violation, What};
@@ -16,6 +17,7 @@ use crate::{Invariant, Status, Violation, What};
 #[derive(Debug, Default)]
 pub(super) struct Endings {
     since: HashMap<i64, u64>,
+    queues: Queues,
     /// The event that has started the time of each, oldest first.
     oldest: BTreeMap<(u64, i64), Line>,
 }
@@ -24,8 +26,10 @@ impl Judge {
     /// Takes each event after the rest of the judge has.
     pub(super) fn judge_endings(&mut self, line: &Line) -> Result<(), Violation> {
         let Some(limit) = self.expect.ends_within else { return Ok(()) };
-        if let Some(((since, id), began)) = self.endings.oldest.first_key_value()
-            && line.event.at > since + limit
+        let (Endings { oldest, queues, .. }, now) = (&mut self.endings, line.event.at);
+        queues.take(&line.event);
+        let mut late = oldest.iter().take_while(|((since, _), _)| now > since + limit);
+        if let Some(((_, id), began)) = late.find(|((since, id), _)| now > since + limit + queues.waited(*id))
         {
             let text = format!("record {id} is first in its key, and has not ended within {limit} ns");
             let changed = self.records.get(*id).and_then(|record| record.changed.as_ref());
@@ -42,12 +46,14 @@ impl Judge {
         {
             if let Some(since) = self.endings.since.remove(other) {
                 self.endings.oldest.remove(&(since, *other));
+                self.endings.queues.leave(*other);
             }
         }
         let is_first = lane.is_some_and(|lane| lane.open.first() == Some(&id));
         let is_due = status == Status::Pending || record.is_some_and(|record| record.state != State::New);
         if is_first && is_due && !self.endings.since.contains_key(&id) {
             self.endings.since.insert(id, line.event.at);
+            self.endings.queues.enter(id, now);
             self.endings.oldest.insert((line.event.at, id), Arc::clone(line));
             self.count(Invariant::Outage);
         }

@@ -47,3 +47,28 @@ fn the_first_record_of_a_key_must_end_in_time_whether_or_not_it_is_called() {
     let two = Script::default().scheduled(2).stored(1).stored(2);
     assert_eq!(caught(&later(failing(two, 0..1, 1).changed(1, Status::Failed)), expect()), None);
 }
+
+#[test]
+fn a_record_may_wait_for_one_turn_of_each_other_but_not_starve() {
+    // Record 2 has a key of its own, and becomes due only by its first call, of 15 ns.
+    let turn = |history: Script, call: u64| {
+        let history = history.begin(call, "a", 2, 1);
+        let history = (0..14).fold(history, |it, _| it.then(What::Saw { what: "nothing".to_owned() }));
+        history.end(call, End::Unavailable).changed(2, Status::Delayed)
+    };
+    let verdict = |turns| {
+        let mut history = (0..turns).fold(Script::default().scheduled(2).stored(1).stored(2), turn);
+        for event in &mut history.0 {
+            match &mut event.what {
+                What::Scheduling { tx: 2, key, delayed, .. } => (*key, *delayed) = ("other".to_owned(), true),
+                What::Stored { id: 2, key, status, .. } => {
+                    (*key, *status) = ("other".to_owned(), Status::Delayed)
+                }
+                What::CallBegan { records, .. } => records[0].key = "other".to_owned(),
+                _ => {}
+            }
+        }
+        caught(&history, Expect { ends_within: Some(34), ..Expect::default() })
+    };
+    assert_eq!([2, 3].map(verdict), [None, Some(Invariant::Outage)]);
+}
