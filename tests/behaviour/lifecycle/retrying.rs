@@ -328,7 +328,7 @@ pub(crate) async fn a_payload_that_does_not_fit_fails_at_once<T: User>(stage: &S
     let failed = outbox.admin().failed(&Filter::all(), 0, 10).await.unwrap();
     assert!(failed.iter().all(|failed| failed.attempts == 1), "{failed:?}");
     let errors: Vec<String> = failed.into_iter().filter_map(|failed| failed.last_error).collect();
-    assert!(errors[0].contains("line 1, column 17"), "{errors:?}");
+    assert!(errors[0].contains("missing field `number`"), "{errors:?}");
     assert!(errors[1].contains("invalid JSON"), "{errors:?}");
     assert!(errors[2].contains("application/protobuf"), "{errors:?}");
     assert!(ledger.all().is_empty());
