@@ -99,7 +99,10 @@ async fn a_poll_reads_a_bounded_number_of_rows() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn many_keys_of_a_group_resume_at_once() {
     const KEYS: usize = 4_000;
-    let stage = Stage::<MariaDbTarget>::open().await.unwrap();
+    let mut stage = Stage::<MariaDbTarget>::open().await.unwrap();
+    // Polls and samples read the stopped keys too, and a slow machine makes more of them.
+    stage.config.delivery.poll_interval = s(1);
+    stage.config.monitoring.sample_interval = s(3_600);
     let keys = (0..).map(|number| format!("{number}")).filter(|key| Partition::of(key) == Partition::of("0"));
     let events: Vec<Placed> = keys.take(KEYS).map(|key| placed(&key, 1)).collect();
     let (members, calls) = (["a", "b", "c"], Arc::new(AtomicUsize::new(0)));

@@ -139,9 +139,16 @@ pub async fn until_empty<DB: Database>(outbox: &Outbox<DB>) {
     .await;
 }
 
-/// Waits until there are `count` records of this status.
+/// Waits until there are `count` records of this status. The time limit applies to each step towards that number, because
+/// a busy machine needs minutes for a large backlog.
 pub async fn until_count<DB: Database>(outbox: &Outbox<DB>, status: Status, count: u64) {
-    let what = format!("{count} records that are {status}");
-    eventually(&what, async || (outbox.admin().counts().await.unwrap().of(status) == count).then_some(()))
-        .await;
+    let (mut distance, mut what) = (u64::MAX, format!("{count} records that are {status}"));
+    while distance > 0 {
+        let closer = async || {
+            let found = outbox.admin().counts().await.unwrap().of(status);
+            (found.abs_diff(count) < distance).then_some(found)
+        };
+        let found = eventually(&what, closer).await;
+        (distance, what) = (found.abs_diff(count), format!("{count} records that are {status}, not {found}"));
+    }
 }
