@@ -147,7 +147,10 @@ impl Wants {
             Source::Due | Source::DueFrom(_) if found.is_full => {
                 self.due = true;
                 if let Some(last) = found.last {
-                    self.due_from = Partition::new(i64::from(last.number()) + 1);
+                    // The limit may have cut the last partition short, and would do so in every round. So the next claim
+                    // begins with it, unless it had this one to itself.
+                    let first = if let Source::DueFrom(first) = source { first } else { Partition::FIRST };
+                    self.due_from = Partition::new(i64::from(last.number()) + i64::from(last == first));
                 }
             }
             Source::DueFrom(_) => (self.due, self.due_wraps) = (true, true),
