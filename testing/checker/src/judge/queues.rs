@@ -1,11 +1,11 @@
 //! The time that a record spends behind the calls of others, which no setting bounds when work exceeds capacity.
 //!
 //! Only a fair wait is measured: each other record may go first once. And only before the calls that the record needs in order
-//! to end, which are its first and those that count. So neither starvation nor a restarted clock can hide here.
+//! to end, which are its first, its last and those that count. So neither starvation nor a restarted clock can hide here.
 
 use std::collections::HashMap;
 
-use crate::{CallKind, Event, What};
+use crate::{CallKind, Event, Status, What};
 
 #[derive(Debug, Default)]
 pub(super) struct Queues {
@@ -32,6 +32,8 @@ struct Call {
     is_transactional: bool,
     /// The earliest `served_at` of its records.
     queued_at: u64,
+    /// The lowest id among its records that had no outcome yet.
+    oldest_new: Option<i64>,
 }
 
 #[derive(Debug, Default)]
@@ -64,16 +66,19 @@ impl Queues {
             }
             What::CallBegan { call, kind, records, .. } if *kind != CallKind::Fallback => {
                 let is_transactional = matches!(kind, CallKind::Transactional | CallKind::TransactionalBatch);
-                let mut queued_at = *at;
+                let (mut queued_at, mut oldest_new) = (*at, None);
                 for record in records {
                     self.is_transactional.insert(record.handler.clone(), is_transactional);
                     let turns = self.records.entry(record.id).or_default();
                     (turns.is_called, queued_at) = (true, queued_at.min(turns.served_at));
+                    if turns.served_at == 0 {
+                        oldest_new = Some(record.id.min(oldest_new.unwrap_or(record.id)));
+                    }
                 }
-                self.calls.insert(*call, Call { began: *at, is_transactional, queued_at });
+                self.calls.insert(*call, Call { began: *at, is_transactional, queued_at, oldest_new });
             }
             What::CallEnded { call, .. } => self.ended(*call, *at),
-            What::Changed { id, attempts, .. } => self.changed(*id, *attempts, *at),
+            What::Changed { id, status, attempts, .. } => self.changed(*id, *status, *attempts, *at),
             _ => {}
         }
     }
@@ -85,13 +90,17 @@ impl Queues {
             if turns.and_then(|turns| self.is_transactional.get(&turns.handler))
                 == Some(&call.is_transactional)
             {
-                wait.current += now.saturating_sub(call.began.max(wait.counted_to));
+                // A backlog is also limited by its fetches, which take the time between the calls.
+                let is_in_backlog =
+                    wait.earlier.is_none() && call.oldest_new.is_some_and(|older| older < *id);
+                let from = if is_in_backlog { wait.counted_to } else { call.began.max(wait.counted_to) };
+                wait.current += now.saturating_sub(from);
                 wait.counted_to = now;
             }
         }
     }
 
-    fn changed(&mut self, id: i64, attempts: u32, now: u64) {
+    fn changed(&mut self, id: i64, status: Status, attempts: u32, now: u64) {
         let Some(turns) = self.records.get_mut(&id) else { return };
         let has_counted = std::mem::replace(&mut turns.attempts, attempts) < attempts;
         if !std::mem::take(&mut turns.is_called) {
@@ -99,9 +108,56 @@ impl Queues {
         }
         turns.served_at = now;
         if let Some(wait) = self.waits.get_mut(&id) {
-            let needed = if has_counted || wait.earlier.is_none() { wait.current } else { 0 };
+            let is_last = !matches!(status, Status::Pending | Status::Delayed);
+            let needed = if has_counted || is_last || wait.earlier.is_none() { wait.current } else { 0 };
             let earlier = Some(wait.earlier.unwrap_or(0) + needed);
             *wait = Wait { queued_at: now, counted_to: now, current: 0, earlier };
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use uuid::Uuid;
+
+    use super::*;
+    use crate::{Called, End};
+
+    const WAITER: i64 = 5;
+
+    /// How long the waiter has been queued after these events, which are 1 ns apart.
+    fn waited(events: &[Vec<What>]) -> u64 {
+        let mut queues = Queues::default();
+        queues.records.insert(WAITER, Turns::default());
+        queues.enter(WAITER, 0);
+        for (at, what) in (1..).zip(events.concat()) {
+            queues.take(&Event { at, process: String::new(), what });
+        }
+        queues.waited(WAITER)
+    }
+
+    fn call(id: i64) -> Vec<What> {
+        let (handler, key, instance) = Default::default();
+        let called = Called { id, event: Uuid::nil(), handler, key, partition: 0, generation: 1, attempt: 1 };
+        vec![
+            What::CallBegan { call: 0, instance, kind: CallKind::Single, records: vec![called] },
+            What::CallEnded { call: 0, ends: vec![End::Unavailable] },
+            What::Changed { id, status: Status::Delayed, attempts: 0, by: None },
+        ]
+    }
+
+    #[test]
+    fn only_first_calls_of_older_records_account_for_the_time_between_calls() {
+        assert_eq!(waited(&[call(1), call(2)]), 5);
+        assert_eq!(waited(&[call(1), call(1)]), 2);
+        assert_eq!(waited(&[call(6), call(7)]), 2);
+    }
+
+    #[test]
+    fn the_wait_for_an_uncounted_call_is_kept_only_if_it_ends_the_record() {
+        let mut last = call(WAITER);
+        last[2] = What::Changed { id: WAITER, status: Status::Gone, attempts: 0, by: None };
+        assert_eq!(waited(&[call(WAITER), call(6), call(WAITER)]), 0);
+        assert_eq!(waited(&[call(WAITER), call(6), last]), 1);
     }
 }
