@@ -10,6 +10,7 @@ pub(super) struct Syntax {
     trigger: &'static str,
     object: &'static str,
     now: &'static str,
+    statement_start: &'static str,
     /// A time in microseconds since 1970.
     micros: &'static str,
     session: &'static str,
@@ -22,6 +23,7 @@ pub(super) const POSTGRES: Syntax = Syntax {
               CREATE TRIGGER {name} {when} EXECUTE FUNCTION {outbox}{name}()",
     object: "json_build_object(@)",
     now: "(extract(epoch FROM clock_timestamp()) * 1000000)::int8",
+    statement_start: "(extract(epoch FROM statement_timestamp()) * 1000000)::int8",
     micros: "(extract(epoch FROM @) * 1000000)::int8",
     session: "pg_backend_pid()",
     uuid: "@",
@@ -32,6 +34,7 @@ pub(super) const MYSQL: Syntax = Syntax {
     trigger: "CREATE TRIGGER {outbox}{name} {when} @",
     object: "JSON_OBJECT(@)",
     now: "CAST(UNIX_TIMESTAMP(SYSDATE(6)) * 1000000 AS SIGNED)",
+    statement_start: "CAST(UNIX_TIMESTAMP(NOW(6)) * 1000000 AS SIGNED)",
     micros: "TIMESTAMPDIFF(MICROSECOND, '1970-01-01', @)",
     session: "CONNECTION_ID()",
     uuid: "HEX(@)",
@@ -42,6 +45,7 @@ pub(super) const SQLITE: Syntax = Syntax {
     trigger: "CREATE TRIGGER {outbox}{name} {when} BEGIN @; END",
     object: "json_object(@)",
     now: "CAST(round(unixepoch('subsec') * 1000) AS INTEGER) * 1000",
+    statement_start: "CAST(round(unixepoch('subsec') * 1000) AS INTEGER) * 1000",
     micros: "@",
     session: "0",
     uuid: "iif(typeof(@) = 'blob', hex(@), @)",
@@ -116,8 +120,12 @@ pub(super) fn statements(syntax: &Syntax) -> Vec<String> {
             "'fence', 'instance', NEW.instance_id, 'counter', NEW.counter",
         ),
     ];
+    // A claim is one statement, which checks its instance once. An eviction between two of its rows follows all of them.
+    let of_partition =
+        format!("CASE WHEN NEW.owner IS NULL THEN {} ELSE {} END", syntax.now, syntax.statement_start);
     let triggers = triggers.map(|(verb, table, condition, fields)| {
-        let fields = format!("'at', {}, 'session', {}, 'kind', {fields}", syntax.now, syntax.session);
+        let at = if table == "partition" { &of_partition } else { syntax.now };
+        let fields = format!("'at', {at}, 'session', {}, 'kind', {fields}", syntax.session);
         let line = syntax.object.replace('@', &fields);
         let insert =
             format!("INSERT INTO {{outbox}}journal SELECT {line} FROM (SELECT 1) one WHERE {condition}");
