@@ -110,6 +110,11 @@ async fn a_rotated_password_is_read_from_its_source() {
 async fn a_password_that_pgbouncer_denies_is_read_again() {
     use std::{net::TcpListener, os::unix::fs::MetadataExt, time::Duration};
 
+    // The verifiers of "first" and "second", with one iteration. An unoptimized build needs so long for the usual 4,096 that
+    // logins time out on a busy machine.
+    const FIRST: &str = "SCRAM-SHA-256$1:c2FsdA==$b6blYIadMDWG7OHeycu2fM2fzcepSqCnWWcZQLZa1Ws=:8rFMvdTpC1IBSuIoEjXZONv51WECKAhffkKWGIIlQ8A=";
+    const SECOND: &str = "SCRAM-SHA-256$1:c2FsdA==$kYR31404pO5gfdxTgu3sFpjQFyhGGbk6aldruYqmVEc=:d7l6qKFIj23048hVzZLLxAccKYPFxa3jsno+20bnBUA=";
+
     crate::keylane::on_postgres("relay_bouncer", async |url| {
         let (mut stream, folder) = (Stream::new().await, File::new("bouncer"));
         let (server, database) = url.rsplit(':').next().unwrap().split_once('/').unwrap();
@@ -122,8 +127,8 @@ async fn a_password_that_pgbouncer_denies_is_read_again() {
              ignore_startup_parameters = extra_float_digits\n{user}\n"
         );
         fs::write(folder.0.join("settings"), settings).unwrap();
-        let start = async |password: &str| {
-            fs::write(folder.0.join("users"), format!("\"postgres\" \"{password}\"\n")).unwrap();
+        let start = async |verifier: &str| {
+            fs::write(folder.0.join("users"), format!("\"postgres\" \"{verifier}\"\n")).unwrap();
             let mut command = tokio::process::Command::new("sh");
             command.args(["-c", "PATH=$PATH:/usr/sbin exec pgbouncer --quiet settings"]);
             let mut pooler = command.current_dir(&folder.0).kill_on_drop(true).spawn().unwrap();
@@ -133,7 +138,7 @@ async fn a_password_that_pgbouncer_denies_is_read_again() {
             }
             pooler
         };
-        let (mut pooler, path) = (start("first").await, folder.0.join("password"));
+        let (mut pooler, path) = (start(FIRST).await, folder.0.join("password"));
         fs::write(&path, "first").unwrap();
         let access = format!(
             "database_url = 'postgres://postgres@127.0.0.1:{port}/{database}'\n\
@@ -144,7 +149,7 @@ async fn a_password_that_pgbouncer_denies_is_read_again() {
         file.printed(&["migrate"]).await;
         let mut relay = file.start().await;
         pooler.kill().await.unwrap();
-        let _pooler = start("second").await;
+        let _pooler = start(SECOND).await;
         relay.says("the database rejects new connections").await;
         fs::write(&path, "second").unwrap();
         stream.flows(url, 0..3).await;
