@@ -154,7 +154,8 @@ pub(crate) async fn a_busy_file_is_told_to_try_again(outbox: &Outbox<SqliteTarge
     let worker = outbox.join().await;
     let mut writer = outbox.begin().await;
     outbox.insert(&mut writer, &[record("order-1")]).await;
-    let call_timeout = Duration::from_secs(1);
+    // SQLite gives up after four fifths of it. The rest must cover connecting, and oversleeping on a loaded machine.
+    let call_timeout = Duration::from_secs(15);
     let store = outbox.store_with(StoreSettings { call_timeout, ..outbox.settings(Completed::Delete) });
     match store.settle(worker.fence(), &[settlement((id, 0, Change::Complete))]).await {
         Err(SettleError::Store(error)) => assert_eq!(error.class, ErrorClass::Retry, "{}", error.chain()),

@@ -2,7 +2,7 @@
 //! commands, and have the same tables afterwards.
 //!
 //! Each seed is a run of up to sixty commands, every fourth one of claimed mode. A difference is shrunk to the
-//! fewest commands that show it. `KEYLANE_LIKENESS_SECONDS` is the time per database (5),
+//! fewest commands that show it. `KEYLANE_LIKENESS_SECONDS` is the time to explore beyond the fixed seeds,
 //! `KEYLANE_LIKENESS_SEED` the first seed. Commands that would wait for an open transaction are left out: other
 //! cases cover waits.
 
@@ -31,6 +31,8 @@ use crate::{outbox::Outbox, target::MemoryTarget};
 
 /// This one copies a record to the dead letters again after its payload was corrected.
 const FIRST_SEED: u64 = 53_854_544_988_488_932;
+/// A count, so that a slow machine tests the same as a fast one.
+const SEEDS: u64 = 24;
 const ALL_COMPLETED: [Completed; 3] = [Completed::Delete, Completed::Archive, Completed::Keep];
 
 fn setting(name: &str) -> Option<u64> {
@@ -63,7 +65,7 @@ async fn compare<T: Likened>(
     Ok(())
 }
 
-/// Compares for the set time, one seed after another.
+/// Compares one seed after another.
 pub(crate) fn memory_is_like_it<T: Likened>() {
     let runtime = tokio::runtime::Builder::new_multi_thread().worker_threads(2).enable_all().build().unwrap();
     let Some(outbox) = runtime.block_on(Outbox::<T>::open()) else { return };
@@ -71,10 +73,10 @@ pub(crate) fn memory_is_like_it<T: Likened>() {
         let _runtime = runtime.enter();
         ALL_COMPLETED.map(|completed| outbox.store_that(completed))
     };
-    let until = Instant::now() + Duration::from_secs(setting("KEYLANE_LIKENESS_SECONDS").unwrap_or(5));
+    let until = Instant::now() + Duration::from_secs(setting("KEYLANE_LIKENESS_SECONDS").unwrap_or(0));
     let first = setting("KEYLANE_LIKENESS_SEED").unwrap_or(FIRST_SEED);
     let mut seed = first;
-    while seed == first || Instant::now() < until {
+    while seed - first < SEEDS || Instant::now() < until {
         let place = (seed % 3) as usize;
         let (completed, store) = (ALL_COMPLETED[place], &stores[place]);
         let config = Config {
