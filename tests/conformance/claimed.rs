@@ -147,6 +147,19 @@ pub(crate) async fn a_claim_comes_again_after_its_lease_under_a_larger_token<T: 
     assert!(claim_due(&*outbox.store, one).await.is_empty());
 }
 
+pub(crate) async fn only_the_current_claim_marks_a_record_as_failing<T: Target>(outbox: &Outbox<T>) {
+    let (ids, owner) = (schedule(outbox, 2).await, InstanceId::generate());
+    let expired = outbox.store.claim_records(of(owner, pending(), SHORT, ALL)).await.unwrap().records;
+    a_moment().await;
+    let current = claim_due(&*outbox.store, owner).await;
+    let outcomes = [end(&expired[0], retry(LONG)), end(&current[1], retry(LONG))];
+    assert_eq!(outbox.store.settle_claims(owner, &outcomes).await.unwrap(), 1);
+    let foreign = [end(&current[0], retry(LONG))];
+    assert_eq!(outbox.store.settle_claims(InstanceId::generate(), &foreign).await.unwrap(), 0);
+    let failing = outbox.store.failing_for(&ids).await.unwrap().unwrap();
+    assert_eq!(Vec::from_iter(failing.into_keys()), [current[1].delivery.id]);
+}
+
 /// Claims what this source names, and lets the lease run out.
 async fn run_out<T: Target>(outbox: &Outbox<T>, source: Source, limit: usize) -> (Vec<RecordId>, u32) {
     let claim = of(InstanceId::generate(), source, SHORT, limit);

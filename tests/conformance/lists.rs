@@ -22,6 +22,7 @@ macro_rules! everywhere {
                 claims_go_on_where_the_last_one_ended
                 two_claimers_never_hold_one_record
                 a_claim_comes_again_after_its_lease_under_a_larger_token
+                only_the_current_claim_marks_a_record_as_failing
                 a_claim_that_outlived_its_lease_overwrites_nothing
                 a_renewed_claim_stays_and_one_that_is_gone_is_told
                 each_outcome_is_written_once

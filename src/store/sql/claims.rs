@@ -195,15 +195,14 @@ impl<D: Driver> ClaimStore for SqlStore<D> {
                 begin::<D>(&mut conn).await?;
             }
             if !only_completes {
-                let found = self.lock_records(&mut conn, outcomes.iter().map(|one| one.id).collect()).await?;
-                let event_of = |id| found.get(&id).and_then(|row| row.uuid(3));
+                // The marks that accompany these outcomes compare no token themselves.
+                self.lock_records(&mut conn, outcomes.iter().map(|one| one.id).collect()).await?;
+                let current =
+                    ignored::current_claims::<D>(&mut conn, &self.sql, owner, ignored::claims_of(outcomes))
+                        .await?;
                 sorted = Sorted::new(
-                    outcomes.iter().filter(|one| one.event.is_none() || one.event == event_of(one.id)),
+                    outcomes.iter().filter(|one| current.contains(&(one.id, one.token, one.event))),
                 );
-                // A later owner may have delivered the record.
-                sorted
-                    .undelivered
-                    .retain(|(id, _)| found.get(id).is_some_and(|row| row.int(2) == Status::Delayed.code()));
             }
             let written = self.write_claims(&mut conn, owner, &sorted).await?;
             if (written as usize) < outcomes.len() {
@@ -239,7 +238,7 @@ impl<D: Driver> SqlStore<D> {
             sorted.events.as_deref(),
         )
         .await?;
-        self.mark_failing(conn, &sorted.failing, Some(owner)).await?;
+        self.mark_failing(conn, &sorted.failing).await?;
         self.mark_undelivered(conn, &sorted.undelivered).await?;
         let released = sorted
             .released

@@ -11,7 +11,7 @@ use super::{
     statements::{fill, filled, list, of_handlers, together},
 };
 use crate::{
-    model::{instance::InstanceId, record::RecordId},
+    model::record::RecordId,
     partition::PartitionSet,
     store::{FailingStore, Handlers, StoreError, failing::is_failure},
 };
@@ -34,27 +34,21 @@ impl Failing {
 }
 
 impl<D: Driver> SqlStore<D> {
-    /// Call it before anything else changes the records. `owner` is that of their claims.
+    /// Call it after the records are locked and stale outcomes are left out, and before anything else changes them.
     pub(super) async fn mark_failing(
         &self,
         conn: &mut D::Connection,
         Failing { ids, held }: &Failing,
-        owner: Option<InstanceId>,
     ) -> Result<(), sqlx::Error> {
         if ids.is_empty() || !self.has_schema(conn, 9).await? {
             return Ok(());
         }
-        let owned =
-            ("{matching}", owner.map(|owner| format!(" AND lock_owner = '{owner}'")).unwrap_or_default());
-        let start = filled(&self.sql.start_failing, &[listed(ids), owned.clone()]);
+        let start = filled(&self.sql.start_failing, &[listed(ids)]);
         let backdate = (!held.is_empty()).then(|| {
             let cases =
                 held.iter().map(|(micros, ids)| format!(" WHEN id IN ({}) THEN {micros}", listed(ids).1));
             let given = ("{given}", format!("CASE{} END", String::from_iter(cases)));
-            filled(
-                &self.sql.backdate_failing,
-                &[("{ids}", list(held.values().flatten().copied())), given, owned],
-            )
+            filled(&self.sql.backdate_failing, &[("{ids}", list(held.values().flatten().copied())), given])
         });
         D::script(conn, together([start].into_iter().chain(backdate))).await
     }

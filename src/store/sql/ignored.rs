@@ -4,7 +4,7 @@
 //! fetched, a policy, trigger or rule has skipped it, and it would be delivered again without end. Such an outcome
 //! counts as refused. These checks run only after a write has changed fewer rows than it named.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use super::{
     decode::failures_of,
@@ -18,6 +18,9 @@ use crate::{
     },
     store::{ClaimOutcome, Ignored},
 };
+
+/// A record, the token of its claim, and its event.
+type Claim = (RecordId, i64, Option<uuid::Uuid>);
 
 /// The records that these settlements have left unchanged, although they match. `applied` rows were written.
 pub(super) async fn settlements<D: Driver>(
@@ -56,21 +59,31 @@ pub(super) async fn check_completed<D: Driver>(
     refuse_if(!settlements::<D>(conn, sql, &completions, 0).await?.is_empty())
 }
 
-/// Fails if one of these claims, each a record and its token, still exists after its outcome.
+/// Fails if one of these claims still exists after its outcome.
 pub(super) async fn check_claims<D: Driver>(
     conn: &mut D::Connection,
     sql: &Statements,
     owner: InstanceId,
-    claims: Vec<(RecordId, i64, Option<uuid::Uuid>)>,
+    claims: Vec<Claim>,
 ) -> Result<(), sqlx::Error> {
-    let (rows, owner) = (reread::<D>(conn, sql, claims.iter().map(|(id, ..)| *id)).await?, owner.to_string());
-    refuse_if(claims.iter().any(|(id, token, event)| {
-        let is_same = |row: &&Row| event.is_none() || row.uuid(3) == *event;
-        rows.get(id).filter(is_same).is_some_and(|row| row.text(4) == owner && row.int(5) == *token)
-    }))
+    refuse_if(!current_claims::<D>(conn, sql, owner, claims).await?.is_empty())
 }
 
-pub(super) fn claims_of(outcomes: &[ClaimOutcome]) -> Vec<(RecordId, i64, Option<uuid::Uuid>)> {
+/// Those of these claims that have neither ended nor been superseded.
+pub(super) async fn current_claims<D: Driver>(
+    conn: &mut D::Connection,
+    sql: &Statements,
+    owner: InstanceId,
+    claims: Vec<Claim>,
+) -> Result<BTreeSet<Claim>, sqlx::Error> {
+    let (rows, owner) = (reread::<D>(conn, sql, claims.iter().map(|(id, ..)| *id)).await?, owner.to_string());
+    Ok(BTreeSet::from_iter(claims.into_iter().filter(|(id, token, event)| {
+        let is_same = |row: &&Row| event.is_none() || row.uuid(3) == *event;
+        rows.get(id).filter(is_same).is_some_and(|row| row.text(4) == owner && row.int(5) == *token)
+    })))
+}
+
+pub(super) fn claims_of(outcomes: &[ClaimOutcome]) -> Vec<Claim> {
     outcomes.iter().map(|one| (one.id, one.token, one.event)).collect()
 }
 

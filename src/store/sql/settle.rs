@@ -262,7 +262,7 @@ impl<D: Driver> SqlStore<D> {
     /// Writes outcomes, stops and holds.
     async fn write_batch(&self, conn: &mut D::Connection, batch: &Batch) -> Result<Settled, sqlx::Error> {
         release_orphans::<D>(conn, &self.sql, &batch.stopping()).await?;
-        self.mark_failing(conn, &batch.failing, None).await?;
+        self.mark_failing(conn, &batch.failing).await?;
         let waiting = batch.failures.iter().map(|row| row.id).chain(batch.held.values().flatten().copied());
         self.mark_due(conn, waiting.chain(batch.unroutable.iter().copied()).collect()).await?;
         let applied = self.write_outcomes(conn, batch).await?;
