@@ -40,6 +40,8 @@ pub struct Expect {
     /// delays of its policy, and the time of its calls. A fair wait behind other calls comes on top.
     /// Only for histories in which workers keep running, apart from restarts.
     pub ends_within: Option<u64>,
+    /// The time in nanoseconds that one call takes of its handler's rate limit.
+    pub call_intervals: BTreeMap<String, u64>,
     /// Handlers whose calls share transactions. A first attempt may be repeated while its transaction is bisected.
     pub shared_transactions: BTreeSet<String>,
     /// Handlers whose lanes go on while a record waits for its next attempt (`stop_on_first_failure = false`).
@@ -96,6 +98,7 @@ impl Default for Expect {
             breakers: BTreeSet::new(),
             max_unavailable: None,
             ends_within: None,
+            call_intervals: BTreeMap::new(),
             shared_transactions: BTreeSet::new(),
             passes_failures: BTreeSet::new(),
             passes_failed: BTreeSet::new(),

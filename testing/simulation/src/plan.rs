@@ -295,7 +295,12 @@ impl Plan {
         let backoff = self.handlers.iter().map(|handler| (handler.id.clone(), self.backoff(handler)));
         let groups =
             self.handlers.iter().filter_map(|handler| Some((handler.id.clone(), handler.group?.to_owned())));
+        let call_intervals = self.handlers.iter().filter_map(|handler| {
+            let interval = handler.rate?.take(Duration::ZERO, Duration::ZERO).ok()?;
+            Some((handler.id.clone(), nanoseconds(interval)))
+        });
         Expect {
+            call_intervals: call_intervals.collect(),
             takeover: self.rests.then_some(takeover),
             head_waits: self.rests.then_some(settled),
             handover: settled,

@@ -27,7 +27,7 @@ impl Judge {
     pub(super) fn judge_endings(&mut self, line: &Line) -> Result<(), Violation> {
         let Some(limit) = self.expect.ends_within else { return Ok(()) };
         let (Endings { oldest, queues, .. }, now) = (&mut self.endings, line.event.at);
-        queues.take(&line.event);
+        queues.take(&line.event, &self.expect.call_intervals);
         let mut late = oldest.iter().take_while(|((since, _), _)| now > since + limit);
         if let Some(((_, id), began)) = late.find(|((since, id), _)| now > since + limit + queues.waited(*id))
         {

@@ -3,7 +3,7 @@
 //! Only a fair wait is measured: each other record may go first once. And only before the calls that the record needs in order
 //! to end, which are its first, its last and those that count. So neither starvation nor a restarted clock can hide here.
 
-use std::collections::HashMap;
+use std::collections::{BTreeMap, HashMap};
 
 use crate::{CallKind, Event, Status, What};
 
@@ -29,6 +29,7 @@ struct Turns {
 #[derive(Debug)]
 struct Call {
     began: u64,
+    handler: String,
     is_transactional: bool,
     /// The earliest `served_at` of its records.
     queued_at: u64,
@@ -59,7 +60,7 @@ impl Queues {
         self.waits.get(&id).map_or(0, |wait| wait.current + wait.earlier.unwrap_or(0))
     }
 
-    pub(super) fn take(&mut self, Event { at, what, .. }: &Event) {
+    pub(super) fn take(&mut self, Event { at, what, .. }: &Event, call_intervals: &BTreeMap<String, u64>) {
         match what {
             What::Stored { id, handler, .. } => {
                 self.records.insert(*id, Turns { handler: handler.clone(), ..Turns::default() });
@@ -75,15 +76,17 @@ impl Queues {
                         oldest_new = Some(record.id.min(oldest_new.unwrap_or(record.id)));
                     }
                 }
-                self.calls.insert(*call, Call { began: *at, is_transactional, queued_at, oldest_new });
+                let handler = records.first().map(|record| record.handler.clone()).unwrap_or_default();
+                self.calls
+                    .insert(*call, Call { began: *at, handler, is_transactional, queued_at, oldest_new });
             }
-            What::CallEnded { call, .. } => self.ended(*call, *at),
+            What::CallEnded { call, .. } => self.ended(*call, *at, call_intervals),
             What::Changed { id, status, attempts, .. } => self.changed(*id, *status, *attempts, *at),
             _ => {}
         }
     }
 
-    fn ended(&mut self, call: u64, now: u64) {
+    fn ended(&mut self, call: u64, now: u64, call_intervals: &BTreeMap<String, u64>) {
         let Some(call) = self.calls.remove(&call) else { return };
         for (id, wait) in self.waits.iter_mut().filter(|(_, wait)| call.queued_at <= wait.queued_at) {
             let turns = self.records.get(id).filter(|turns| !turns.is_called);
@@ -93,7 +96,11 @@ impl Queues {
                 // A backlog is also limited by its fetches, which take the time between the calls.
                 let is_in_backlog =
                     wait.earlier.is_none() && call.oldest_new.is_some_and(|older| older < *id);
-                let from = if is_in_backlog { wait.counted_to } else { call.began.max(wait.counted_to) };
+                // However short a call is, it has used one interval of its own handler's rate limit.
+                let is_same_handler = turns.is_some_and(|turns| turns.handler == call.handler);
+                let interval = call_intervals.get(&call.handler).filter(|_| is_same_handler);
+                let began = call.began.saturating_sub(interval.copied().unwrap_or(0));
+                let from = if is_in_backlog { wait.counted_to } else { began.max(wait.counted_to) };
                 wait.current += now.saturating_sub(from);
                 wait.counted_to = now;
             }
@@ -127,11 +134,15 @@ mod tests {
 
     /// How long the waiter has been queued after these events, which are 1 ns apart.
     fn waited(events: &[Vec<What>]) -> u64 {
+        waited_with(&BTreeMap::new(), events)
+    }
+
+    fn waited_with(call_intervals: &BTreeMap<String, u64>, events: &[Vec<What>]) -> u64 {
         let mut queues = Queues::default();
         queues.records.insert(WAITER, Turns::default());
         queues.enter(WAITER, 0);
         for (at, what) in (1..).zip(events.concat()) {
-            queues.take(&Event { at, process: String::new(), what });
+            queues.take(&Event { at, process: String::new(), what }, call_intervals);
         }
         queues.waited(WAITER)
     }
@@ -151,6 +162,13 @@ mod tests {
         assert_eq!(waited(&[call(1), call(2)]), 5);
         assert_eq!(waited(&[call(1), call(1)]), 2);
         assert_eq!(waited(&[call(6), call(7)]), 2);
+    }
+
+    #[test]
+    fn a_rate_limit_adds_one_interval_for_each_other_record() {
+        let intervals = BTreeMap::from([(String::new(), 1)]);
+        assert_eq!(waited_with(&intervals, &[call(6), call(7)]), 4);
+        assert_eq!(waited_with(&intervals, &[call(6), call(6)]), 2, "a second turn is unfair");
     }
 
     #[test]
