@@ -52,17 +52,24 @@ pub(crate) async fn a_purge_of_many_dedup_keys_comes_in_batches<T: Server>(outbo
     let mut holder = outbox.begin().await;
     let lock = outbox.sql("SELECT dedup_key FROM {outbox}dedup WHERE dedup_key = 'youngest' FOR UPDATE");
     T::execute(&mut holder, lock).await.unwrap();
-    let mut left = MANY + 1;
-    // On a busy machine, a batch may take longer than the first limits.
-    for call_timeout in [1, 4, 16].map(Duration::from_secs) {
-        let store = outbox.store_with(StoreSettings { call_timeout, ..outbox.settings(Completed::Delete) });
-        promptly(store.purge(Duration::ZERO, Duration::ZERO)).await.unwrap_err();
-        left = outbox.number("SELECT count(*) FROM {outbox}dedup").await;
-        if left < 2_000 {
-            break;
+    let store = |seconds| {
+        let call_timeout = Duration::from_secs(seconds);
+        outbox.store_with(StoreSettings { call_timeout, ..outbox.settings(Completed::Delete) })
+    };
+    let left = || outbox.number("SELECT count(*) FROM {outbox}dedup");
+    // A batch that times out is repeated in smaller parts, which would hide one that is too large.
+    let patient = store(600);
+    let two_batches = async {
+        while left().await > 2_000 {
+            a_moment().await;
         }
+    };
+    tokio::select! {
+        result = patient.purge(Duration::ZERO, Duration::ZERO) => drop(result.unwrap_err()),
+        () = promptly(two_batches) => {}
     }
-    assert!((1..=(MANY + 1) % 2_000).contains(&left), "the earlier batches are gone: {left}");
+    assert_eq!(left().await, (MANY + 1) % 2_000, "the batches before the locked row are committed");
+    promptly(store(1).purge(Duration::ZERO, Duration::ZERO)).await.unwrap_err();
     drop(holder);
     promptly(outbox.store.purge(Duration::ZERO, Duration::ZERO)).await.unwrap();
     assert_eq!(outbox.number("SELECT count(*) FROM {outbox}dedup").await, 0);
