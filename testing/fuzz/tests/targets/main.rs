@@ -16,7 +16,10 @@ use proptest::{
 };
 
 /// Inputs that are made for each target.
-const INPUTS: u32 = 2_000;
+const INPUTS: u32 = 250;
+
+/// Inputs for each target in `dev/test --full`.
+const MANY_INPUTS: u32 = 2_000;
 
 fn seed() -> u64 {
     let given = std::env::var("KEYLANE_FUZZ_SEED");
@@ -24,7 +27,7 @@ fn seed() -> u64 {
 }
 
 /// The seeds, and then inputs that are made from them; a failing one is shrunk.
-fn run(name: &str) {
+fn run(name: &str, cases: u32) {
     let target = keylane_fuzz::target(name).expect("a target");
     let seeds = corpus::seeds(name);
     for (file, input) in &seeds {
@@ -34,7 +37,7 @@ fn run(name: &str) {
     let mut bytes = [0; 32];
     bytes[..8].copy_from_slice(&seed().to_le_bytes());
     let random = TestRng::from_seed(RngAlgorithm::ChaCha, &bytes);
-    let config = Config { cases: INPUTS, failure_persistence: None, ..Config::default() };
+    let config = Config { cases, failure_persistence: None, ..Config::default() };
     let inputs = mutation::inputs(seeds.into_iter().map(|(_, input)| input).collect());
     let checked = TestRunner::new_with_rng(config, random).run(&inputs.prop_map(Input), |Input(input)| {
         let passed = catch_unwind(AssertUnwindSafe(|| (target.run)(&input)));
@@ -60,8 +63,15 @@ macro_rules! targets {
 
         $(#[test]
         fn $name() {
-            run(stringify!($name));
+            run(stringify!($name), INPUTS);
         })*
+
+        mod many_inputs {
+            $(#[test]
+            fn $name() {
+                super::run(stringify!($name), super::MANY_INPUTS);
+            })*
+        }
     };
 }
 
