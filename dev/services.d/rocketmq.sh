@@ -81,14 +81,15 @@ exec java -Xmx768m -XX:+UseSerialGC -XX:TieredStopAtLevel=1 -Djava.net.preferIPv
 SCRIPT
 }
 
-# mqadmin exits with 0 after an error, and its short timeouts expire on a loaded machine.
+# mqadmin exits with 0 after an error. It loads classes within a fixed timeout of five seconds, so it must not compete
+# with the tests' threads: Linux gives each session its own share of the CPUs.
 rocketmq_admin() {
   cat <<'SCRIPT'
 #!/bin/sh
 output=$(mktemp)
 trap 'rm "$output"' EXIT
 for _ in 1 2 3; do
-  errors=$("${0%/*}/java" org.apache.rocketmq.tools.command.MQAdminStartup "$@" 2>&1 >"$output") || continue
+  errors=$(setsid --wait "${0%/*}/java" org.apache.rocketmq.tools.command.MQAdminStartup "$@" 2>&1 >"$output") || continue
   case $errors in *Exception*) ;; *) cat "$output"; exit ;; esac
 done
 echo "$errors" >&2
