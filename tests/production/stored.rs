@@ -22,6 +22,7 @@ const SCHEMA_5: &str = include_str!("../golden/schema-5.sql");
 const SCHEMA_6: &str = include_str!("../golden/schema-6.sql");
 const SCHEMA_7: &str = include_str!("../golden/schema-7.sql");
 const SCHEMA_8: &str = include_str!("../golden/schema-8.sql");
+const SCHEMA_9: &str = include_str!("../golden/schema-9.sql");
 
 pub(crate) async fn data_of_schema_2_opens_whole<T: SqlTarget>(stage: &mut Stage<T>) {
     let (outbox, ledger) = upgraded(stage, 2, SCHEMA_2).await;
@@ -86,6 +87,19 @@ pub(crate) async fn data_of_schema_8_opens_whole<T: SqlTarget>(stage: &mut Stage
     let waiting = "UPDATE {outbox}record SET attempts = attempts WHERE id = 2 AND waiting_since IS NOT NULL";
     assert_eq!(stage.execute(waiting).await, 1);
     assert_eq!(stage.execute("DELETE FROM {outbox}archive WHERE id = 102 AND undelivered = 1").await, 1);
+    assert_rows_of_schema_2(stage, &outbox, &ledger).await;
+}
+
+pub(crate) async fn data_of_schema_9_opens_whole<T: SqlTarget>(stage: &mut Stage<T>) {
+    let (outbox, ledger) = upgraded(stage, 9, &[SCHEMA_2, SCHEMA_9].concat()).await;
+    let failing = stage.store().failing_for(&[1, 2]).await.unwrap().unwrap();
+    assert!(failing.len() == 1 && failing[&2] > Duration::from_secs(86_400), "{failing:?}");
+    assert_eq!(outbox.admin().erase_key("customer-42", false).await.unwrap().dedup_keys, 1);
+    let shared = "UPDATE {outbox}dedup SET shared_by = shared_by WHERE dedup_key = 'newsletter'";
+    for (key, left) in [("order-123", 1), ("user-456", 0)] {
+        let cancelled = outbox.transaction(async |tx| outbox.cancel_dedup_key(tx, key, "newsletter").await);
+        assert_eq!((cancelled.await.unwrap(), stage.execute(shared).await), (1, left));
+    }
     assert_rows_of_schema_2(stage, &outbox, &ledger).await;
 }
 
