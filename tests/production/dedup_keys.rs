@@ -54,6 +54,27 @@ pub(crate) async fn a_shared_dedup_key_is_freed_with_its_last_event<T: Target>(s
     }
 }
 
+pub(crate) async fn concurrent_cancels_free_a_shared_dedup_key<T: SqlTarget>(stage: &mut Stage<T>) {
+    let ledger = Ledger::default();
+    let outbox = stage.outbox([ledger.keeper("mail"), ledger.keeper("sms")]).await;
+    let keys = ["a", "b", "c", "d"];
+    for round in 0..24 {
+        let (dedup_key, cancels) = (&format!("round-{round}"), if round % 3 == 0 { 3 } else { 4 });
+        let events = remind(&outbox, &keys, dedup_key).await;
+        let cancel = async |(key, event): (&&str, &Scheduled)| {
+            let mut tx = T::Db::begin(outbox.pool()).await.unwrap();
+            if T::Db::NAME == "MySQL" && round % 2 == 0 {
+                let again = "ROLLBACK; SET TRANSACTION ISOLATION LEVEL READ COMMITTED; BEGIN";
+                T::execute(&mut tx, again.to_owned()).await.unwrap();
+            }
+            assert_eq!(outbox.cancel(&mut *tx, key, event.event_id).await.unwrap(), 2);
+            T::Db::commit(tx).await.unwrap();
+        };
+        futures::future::join_all(keys.iter().zip(&events).take(cancels).map(cancel)).await;
+        assert_eq!(remind(&outbox, &keys, dedup_key).await[0].duplicate, cancels < keys.len(), "{dedup_key}");
+    }
+}
+
 pub(crate) async fn sql_producers_store_the_owner_of_a_dedup_key<T: SqlTarget>(stage: &mut Stage<T>) {
     let outbox = stage.outbox([Ledger::default().keeper("mail")]).await;
     outbox.publish_handlers().await.unwrap();

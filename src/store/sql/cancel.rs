@@ -32,12 +32,15 @@ pub(super) async fn cancel_records<D: Driver>(
 ) -> Result<u64, sqlx::Error> {
     let sql = producer.statements::<D>(conn).await?;
     match D::FAMILY {
-        // One statement cancels, frees and counts.
+        // One statement cancels, and frees the dedup keys that are not shared.
         Family::Postgres => {
-            let keep_shared = if cancel.has_dedup_owners { &*sql.keep_shared } else { "" };
-            let (text, values) = naming::<D>(&sql.cancel.replace("{extra}", keep_shared), cancel);
-            let rows = conn.query(text, values, &[Kind::Int]).await?;
-            Ok(rows.first().map_or(0, |row| row.int(0).unsigned_abs()))
+            let is_unshared = if cancel.has_dedup_owners { " AND d.shared_by IS NULL" } else { "" };
+            let (text, values) = naming::<D>(&sql.cancel.replace("{extra}", is_unshared), cancel);
+            let cancelled = conn.query(text, values, &[Kind::Text, Kind::Text]).await?;
+            if cancel.has_dedup_owners {
+                replace_shared_keys(conn, sql, &cancelled).await?;
+            }
+            Ok(cancelled.len() as u64)
         }
         // Finds and locks the records, then deletes those that are not due at that moment.
         Family::MySql => {
@@ -74,15 +77,9 @@ fn naming<D: Driver>(sql: &str, cancel: &Cancel) -> (Arc<str>, Vec<Value>) {
     (sql.into(), vec![partition, key_value(D::FAMILY, &cancel.key), name])
 }
 
-/// Frees the dedup keys of cancelled records, unless other events share them. The keys are in this column of `rows`, the
-/// times of the records in the next one, as text.
-async fn free_dedup_keys(
-    conn: &mut dyn Wire,
-    sql: &Statements,
-    cancel: &Cancel,
-    rows: &[Row],
-    column: usize,
-) -> Result<(), sqlx::Error> {
+/// The dedup keys of cancelled records, each with the time of its latest record and their number. The keys are in this column
+/// of `rows`, the times in the next one, as text.
+fn dedup_keys(rows: &[Row], column: usize) -> BTreeMap<String, (String, usize)> {
     let mut keys: BTreeMap<String, (String, usize)> = BTreeMap::new();
     for row in rows {
         if let Some(dedup_key) = row.optional_text(column) {
@@ -92,13 +89,43 @@ async fn free_dedup_keys(
             *latest = std::mem::take(latest).max(row.text(column + 1));
         }
     }
-    for (dedup_key, (created, count)) in keys {
-        let values: Vec<Value> = vec![dedup_key.into(), created.into()];
+    keys
+}
+
+/// Frees the dedup keys of cancelled records, unless other events share them.
+async fn free_dedup_keys(
+    conn: &mut dyn Wire,
+    sql: &Statements,
+    cancel: &Cancel,
+    rows: &[Row],
+    column: usize,
+) -> Result<(), sqlx::Error> {
+    let free_up_to = |count: usize| {
         let is_last = cancel.has_dedup_owners.then(|| format!(" AND coalesce(shared_by, 0) <= {count}"));
-        let free = filled(&sql.free_dedup_key, &[("{extra}", is_last.unwrap_or_default())]);
-        if conn.execute(free.into(), values.clone()).await? == 0 && cancel.has_dedup_owners {
-            conn.execute(filled(&sql.keep_shared, &[("{returned}", count.to_string())]).into(), values)
-                .await?;
+        filled(&sql.free_dedup_key, &[("{extra}", is_last.unwrap_or_default())]).into()
+    };
+    for (dedup_key, (created, count)) in dedup_keys(rows, column) {
+        let values: Vec<Value> = vec![dedup_key.into(), created.into()];
+        if conn.execute(free_up_to(count), values.clone()).await? == 0 && cancel.has_dedup_owners {
+            let keep = filled(&sql.keep_shared, &[("{returned}", count.to_string())]);
+            conn.execute(keep.into(), values.clone()).await?;
+            // At READ COMMITTED the first delete has kept no lock, so the other events may have been cancelled since.
+            conn.execute(free_up_to(0), values).await?;
+        }
+    }
+    Ok(())
+}
+
+/// Counts cancelled records against their shared dedup keys, on PostgreSQL.
+async fn replace_shared_keys(conn: &mut dyn Wire, sql: &Statements, rows: &[Row]) -> Result<(), sqlx::Error> {
+    for (dedup_key, (created, count)) in dedup_keys(rows, 0) {
+        let keep = Arc::from(filled(&sql.keep_shared, &[("{returned}", count.to_string())]));
+        let (values, mut missed) = (vec![dedup_key.into(), created.into()], None);
+        // Each repeat follows the commit of another cancel. A row that is missed twice is protected by a policy or a trigger.
+        while let Some(row) = conn.query(Arc::clone(&keep), values.clone(), &[Kind::Text]).await?.pop()
+            && missed != row.optional_text(0)
+        {
+            missed = row.optional_text(0);
         }
     }
     Ok(())

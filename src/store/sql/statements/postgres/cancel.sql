@@ -17,7 +17,11 @@ WITH found AS MATERIALIZED (
 ), freed AS (
     -- A key that was inserted after the record is that of another event.
     DELETE FROM {outbox}dedup d USING cancelled
-    WHERE d.dedup_key = cancelled.dedup_key AND d.created_at <= cancelled.created_at
-    RETURNING d.*
-){extra}
-SELECT count(*)::int8 FROM cancelled
+    WHERE d.dedup_key = cancelled.dedup_key AND d.created_at <= cancelled.created_at{extra}
+    RETURNING d.dedup_key
+)
+-- Each cancelled record, with its dedup key if that is shared.
+SELECT (SELECT d.dedup_key FROM {outbox}dedup d
+        WHERE d.dedup_key = c.dedup_key AND d.created_at <= c.created_at AND d.dedup_key NOT IN (SELECT dedup_key FROM freed)),
+       (extract(epoch FROM c.created_at) * 1000000)::int8::text
+FROM cancelled c
