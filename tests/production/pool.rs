@@ -1,13 +1,16 @@
 //! `transact` and the limits of the user's pool.
 
-use std::{collections::BTreeSet, time::Duration};
+use std::{collections::BTreeSet, marker::PhantomData, time::Duration};
 
-use keylane::{OrderLevel, Outbox, ScheduleOptions, database::Database};
+use keylane::{
+    Delivery, HandlerError, OrderLevel, Outbox, Registration, ScheduleOptions, TransactionalHandler,
+    database::Database,
+};
 use sqlx::pool::PoolOptions;
 use tokio::time::timeout;
 
 use crate::{
-    ledger::{Ledger, placed},
+    ledger::{Ledger, Placed, placed},
     recorder::bounded,
     stage::Stage,
     target::{Connection, SqlTarget},
@@ -78,6 +81,63 @@ pub(crate) async fn dropped_transactions_stay_within_the_pool<T: SqlTarget>(stag
     let read = format!("SELECT cluster_changes FROM {meta} FOR UPDATE");
     let stored = outbox.transact(async |tx| Ok(T::number(tx, read).await)).await.unwrap();
     assert!(stored < 1000, "a dropped transaction has committed");
+}
+
+/// Locks the account, and gives up on a read in the middle of a row.
+async fn abandon_a_read<T: SqlTarget>(tx: &mut Connection<T>, outbox: &str) {
+    T::execute(tx, format!("UPDATE {outbox}account SET balance = 1")).await.unwrap();
+    let read = keylane_testkit::stalling_read(T::Db::NAME == "PostgreSQL");
+    drop(timeout(Duration::from_millis(500), T::execute(tx, read)).await);
+}
+
+const ACCOUNT: &str = "CREATE TABLE {outbox}account (balance INT); INSERT INTO {outbox}account VALUES (0)";
+
+/// The wait is shorter than the minute after which a silent connection is closed.
+async fn assert_rolled_back<T: SqlTarget>(stage: &Stage<T>) {
+    let update = stage.execute("UPDATE {outbox}account SET balance = 0 WHERE balance = 0");
+    assert_eq!(timeout(Duration::from_secs(30), update).await.expect("the row is still locked"), 1);
+}
+
+pub(crate) async fn a_transaction_that_abandons_a_read_releases_its_locks<T, DB>(stage: &mut Stage<T>)
+where
+    T: SqlTarget<Db = DB>,
+    DB: sqlx::Database + Database<Connection = <DB as sqlx::Database>::Connection>,
+{
+    stage.execute(ACCOUNT).await;
+    let (outbox, tables) = (stage.outbox([]).await, qualifier(&stage.tables));
+    for leaks_a_savepoint in [false, true] {
+        let failed = outbox.transact::<()>(async |tx| {
+            if leaks_a_savepoint {
+                T::execute(tx, format!("UPDATE {tables}account SET balance = 2")).await?;
+                std::mem::forget(sqlx::Connection::begin(&mut *tx).await?);
+            }
+            abandon_a_read::<T>(tx, &tables).await;
+            anyhow::bail!("the report is too slow")
+        });
+        failed.await.unwrap_err();
+        assert_rolled_back(stage).await;
+    }
+}
+
+struct Impatient<T>(String, PhantomData<fn() -> T>);
+
+impl<T: SqlTarget> TransactionalHandler<T::Db> for Impatient<T> {
+    type Event = Placed;
+
+    async fn handle(&self, _: Placed, tx: &mut Connection<T>, _: &Delivery) -> Result<(), HandlerError> {
+        abandon_a_read::<T>(tx, &self.0).await;
+        Err(HandlerError::permanent("the report is too slow"))
+    }
+}
+
+pub(crate) async fn a_handler_that_abandons_a_read_releases_its_locks<T: SqlTarget>(stage: &mut Stage<T>) {
+    stage.execute(ACCOUNT).await;
+    let handler = Impatient::<T>(qualifier(&stage.tables), PhantomData);
+    let (outbox, running) = stage.run([Registration::transactional("report", handler)]).await;
+    outbox.transaction(async |tx| outbox.schedule(tx, &placed("a", 1)).await).await.unwrap();
+    stage.signals.failed().await;
+    assert_rolled_back(stage).await;
+    running.shutdown().await;
 }
 
 pub(crate) async fn scheduling_and_cancelling_work_with_a_pool_of_one<T, DB>(stage: &mut Stage<T>)

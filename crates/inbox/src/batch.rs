@@ -4,7 +4,7 @@ use std::{collections::HashMap, time::Duration};
 
 use keylane_sql::TransactionManager;
 use sqlx::Connection;
-use tokio::time::Instant;
+use tokio::time::{Instant, timeout};
 
 use crate::{
     core::Shared,
@@ -13,6 +13,9 @@ use crate::{
     take::{Met, Taken},
     templates::Templates,
 };
+
+/// How long failed work waits for its rollback. It may have abandoned a statement, whose reply may never be complete.
+const ROLLBACK_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// The outcome of a batch. Each message is named by its place in the list of ids.
 #[derive(Debug)]
@@ -77,7 +80,7 @@ impl<DB: InboxDatabase> Inbox<DB> {
         match work(session.conn(), &batch.fresh).await {
             Ok(done) => batch.done = Some(done),
             Err(error) => {
-                session.roll_back().await;
+                timeout(ROLLBACK_TIMEOUT, session.roll_back()).await.unwrap_or_default();
                 return Err(OnceError::Work(error));
             }
         }
@@ -122,7 +125,8 @@ impl<DB: InboxDatabase> Inbox<DB> {
         match work(&mut inner, &batch.fresh).await {
             Ok(done) => batch.done = Some(done),
             Err(error) => {
-                inner.rollback().await.map_err(in_call)?;
+                // After a timeout, the rollback precedes the next statement of the connection.
+                timeout(ROLLBACK_TIMEOUT, inner.rollback()).await.unwrap_or(Ok(())).map_err(in_call)?;
                 return Err(OnceError::Work(error));
             }
         }

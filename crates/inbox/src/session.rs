@@ -54,9 +54,17 @@ impl<DB: InboxDatabase> Session<DB> {
 
     /// Returns whether the server confirmed the rollback.
     pub(crate) async fn roll_back(mut self) -> bool {
-        self.lent.depth() <= 1
-            && DB::TransactionManager::rollback(self.conn()).await.is_ok()
-            && self.release().await.is_ok()
+        if self.lent.depth() > 1 {
+            return false;
+        }
+        let rolled_back = if DB::DIALECT.family == Family::MySql {
+            // After an abandoned read, sqlx may wait forever for the rest of a packet. A queued rollback is sent before that.
+            DB::TransactionManager::start_rollback(self.conn());
+            sqlx::Connection::flush(self.conn()).await
+        } else {
+            DB::TransactionManager::rollback(self.conn()).await
+        };
+        rolled_back.is_ok() && self.release().await.is_ok()
     }
 
     async fn release(mut self) -> Result<(), sqlx::Error> {

@@ -135,7 +135,9 @@ impl<DB: SqlDatabase> Drop for Lent<DB> {
             return drop(conn.detach());
         };
         // The server then releases its locks even if its replies can no longer be parsed.
-        DB::TransactionManager::start_rollback(&mut conn);
+        for _ in 0..DB::TransactionManager::get_transaction_depth(&conn).max(1) {
+            DB::TransactionManager::start_rollback(&mut conn);
+        }
         let mut lent = Self { conn: Some(conn), is_transaction: false, pool: None };
         runtime.spawn(async move {
             tokio::select! {

@@ -83,7 +83,12 @@ macro_rules! sqlx_driver {
 
         fn roll_back_work(conn: &mut $connection) -> crate::store::sql::driver::DriverResult<'_, ()> {
             use sqlx_core::transaction::TransactionManager;
-            Box::pin(<$database as sqlx::Database>::TransactionManager::rollback(conn))
+            // SQLite would not report the failure of a queued rollback.
+            if Self::FAMILY == crate::store::sql::dialect::Family::Sqlite {
+                return Box::pin(<$database as sqlx::Database>::TransactionManager::rollback(conn));
+            }
+            crate::store::sql::connection::lent::queue_rollback::<$database>(conn);
+            Box::pin(sqlx::Connection::flush(conn))
         }
 
         fn depth(conn: &mut $connection) -> crate::store::sql::driver::DriverResult<'_, usize> {

@@ -20,6 +20,15 @@ pub fn url(variable: &str) -> String {
         .unwrap_or_else(|_| panic!("{variable} is not set: run `eval \"$(dev/services env)\"` first"))
 }
 
+/// A query that stalls for two seconds with a part of a row in the server's buffer. If it is dropped meanwhile, sqlx cannot
+/// parse any further reply of MySQL or MariaDB.
+pub fn stalling_read(is_postgres: bool) -> String {
+    let sleep = if is_postgres { "pg_sleep" } else { "sleep" };
+    format!(
+        "SELECT repeat('x', 10000), {sleep}(n) FROM (SELECT 0 AS n UNION ALL SELECT 0 UNION ALL SELECT 2) pauses"
+    )
+}
+
 /// Declares a test on the named store, as a server test unless the store is SQLite or memory.
 #[macro_export]
 macro_rules! test_on {

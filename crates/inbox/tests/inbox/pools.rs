@@ -11,6 +11,7 @@ use crate::{
 };
 
 on_each!(errors_return_their_connection, a_pool_of_one_is_enough);
+on_each!(@ work_that_abandons_a_read_is_rolled_back: postgres = OnPostgres, mariadb = OnMariaDb, mysql = OnMySql);
 
 /// The same tables, through a pool of one connection.
 fn narrow<T: Target>(stage: &Stage<T>) -> Inbox<T::Db> {
@@ -41,6 +42,32 @@ async fn errors_return_their_connection<T: Target>() {
         stage.execute("DROP TABLE {}tree").await;
     }
     target::execute(inbox.pool(), "", "SELECT * FROM same_session").await.unwrap();
+    stage.end().await;
+}
+
+async fn work_that_abandons_a_read_is_rolled_back<T: Target>() {
+    let Some(stage) = Stage::<T>::new().await else { return };
+    let read = keylane_testkit::stalling_read(T::Db::DIALECT.family == Family::Postgres);
+    let impatient = async |tx: &mut Connection<T>| {
+        stage.affect(tx, "event").await.unwrap();
+        drop(tokio::time::timeout(Duration::from_millis(500), T::Db::script(tx, &read)).await);
+        Err::<(), _>("the report is too slow")
+    };
+    // Each attempt needs the lock of the one before.
+    let attempts = async {
+        assert!(matches!(stage.inbox.run("event", "group", impatient).await, Err(OnceError::Work(_))));
+        let mut conn = stage.inbox.pool().acquire().await.unwrap().detach();
+        let mut tx = sqlx::Connection::begin(&mut conn).await.unwrap();
+        assert!(matches!(
+            stage.inbox.once(&mut tx, "event", "group", impatient).await,
+            Err(OnceError::Work(_))
+        ));
+        drop(tx);
+        drop(conn);
+        stage.inbox.run("event", "group", async |tx| stage.affect(tx, "event").await).await.unwrap()
+    };
+    let last = tokio::time::timeout(Duration::from_secs(45), attempts).await.expect("an attempt hangs");
+    assert_eq!((last, stage.effects_of("event").await), (Once::Done(()), 1));
     stage.end().await;
 }
 

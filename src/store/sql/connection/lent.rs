@@ -42,9 +42,16 @@ impl<DB: sqlx::Database> Lent<DB> {
     }
 }
 
+/// Queues the rollback of all open transactions, which the next call sends before it reads anything. After an abandoned read,
+/// sqlx may wait forever for the rest of a MySQL packet, and the server must release its locks even then.
+pub(crate) fn queue_rollback<DB: sqlx::Database>(conn: &mut DB::Connection) {
+    for _ in 0..DB::TransactionManager::get_transaction_depth(conn).max(1) {
+        DB::TransactionManager::start_rollback(conn);
+    }
+}
+
 fn abandon<DB: sqlx::Database>(conn: &mut DB::Connection) -> BoxFuture<'_, bool> {
-    // The server then releases its locks even if its replies can no longer be parsed.
-    DB::TransactionManager::start_rollback(conn);
+    queue_rollback::<DB>(conn);
     Box::pin(async {
         drop(conn.ping().await);
         false
