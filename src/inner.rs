@@ -22,4 +22,5 @@ pub use crate::{
         record::{BoxedError, Cancel, Change, Deadline, DedupKey, Due, Named, NewRecord, Settlement, Stop},
     },
     store::{memory::conditions, *},
+    support::availability::when_available,
 };

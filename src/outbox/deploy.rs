@@ -1,24 +1,29 @@
 //! The calls of a deploy before its first worker runs: tables, rights, handlers.
 
-use std::{ops::RangeInclusive, time::Duration};
-
-use tokio::time::{Instant, sleep};
+use std::ops::RangeInclusive;
 
 use crate::{
     database::Database,
     outbox::Outbox,
-    store::{Rights, SCHEMA_VERSIONS, SchemaError},
+    store::{ErrorClass, Rights, SCHEMA_VERSIONS, SchemaError, StoreError},
+    support::availability::when_available,
 };
 
-/// How long a migration waits for a database that is starting.
-const WAKE_UP: Duration = Duration::from_secs(60);
+/// Whether the database is starting or busy. A file can only be busy.
+fn is_waking<DB: Database>(error: &StoreError) -> bool {
+    let is_reply = matches!(error.cause.downcast_ref(), Some(sqlx::Error::Database(_)));
+    let may_pass =
+        if DB::NAME == "SQLite" { error.class == ErrorClass::Retry } else { error.class.may_pass() };
+    error.timed_out || is_reply && may_pass
+}
 
 impl<DB: Database> Outbox<DB> {
     /// Creates the tables or upgrades them to this build's version. Several processes may migrate at once.
     /// Tables that a DBA has created from [`migration_script`](Self::migration_script) are accepted, whatever
     /// their version. Tables of a newer build stay unchanged. Missing partition rows are inserted.
     ///
-    /// It waits up to a minute for a server that is starting or does not respond. A refused connection fails at once.
+    /// It waits up to a minute for a server that is starting or does not respond. A refused connection fails at once,
+    /// as does a SQLite file that cannot be opened.
     ///
     /// ```
     #[doc = include_str!("../doc/outbox.txt")]
@@ -28,20 +33,14 @@ impl<DB: Database> Outbox<DB> {
     /// ```
     ///
     /// # Errors
-    /// [`SchemaError`]. Each migration is done as a whole or not at all; on MySQL it may be half done, and
-    /// running it again completes it.
+    /// [`SchemaError`]. A migration on MySQL, and migration 9 on PostgreSQL, may be left half done; running it again
+    /// completes it. The others take effect as a whole or not at all.
     pub async fn migrate(&self) -> Result<(), SchemaError> {
-        let began = Instant::now();
-        while let Err(error) = self.inner.store.location().await
-            && (error.timed_out
-                || error.class.may_pass()
-                    && matches!(error.cause.downcast_ref(), Some(sqlx::Error::Database(_))))
+        // The migration reports other errors itself, with more detail.
+        if let Err(error) = when_available(|| self.inner.store.location(), is_waking::<DB>).await
+            && is_waking::<DB>(&error)
         {
-            if began.elapsed() > WAKE_UP {
-                return Err(error.into());
-            }
-            tracing::warn!(target: "keylane", error = %error, "the migration is waiting for the database");
-            sleep(Duration::from_secs(2)).await;
+            return Err(error.into());
         }
         self.inner.check_pool().await?;
         self.inner.store.migrate().await?;

@@ -1,5 +1,6 @@
 //! Clocks, wake-ups and other building blocks that know nothing about outboxes.
 
+pub(crate) mod availability;
 pub(crate) mod clock;
 pub(crate) mod commit_wake;
 pub(crate) mod duration;

@@ -1,23 +1,29 @@
 //! `keylane migrate`, on every chosen database.
 
-use std::{error::Error, process::ExitCode, time::Duration};
+use std::{error::Error, process::ExitCode};
 
-use keylane::{database::ErrorClass, failover::FailoverError};
-use tokio::time::{Instant, sleep};
+use keylane::{
+    database::ErrorClass,
+    failover::FailoverError,
+    inner::{StoreError, when_available},
+};
+use tracing::Instrument;
 
 use crate::{
-    database::Opened,
+    database::{Family, Opened},
     settings::{Settings, Shard},
 };
 
-/// How long it waits for a database that is unavailable.
-const LONGEST_WAIT: Duration = Duration::from_secs(60);
-
 /// A shard that fails does not keep the others from being migrated.
 pub(crate) async fn run(settings: &Settings, shards: &[Shard]) -> ExitCode {
+    // The library's warnings say what a migration waits for, and what it has left undone.
+    let log = tracing_subscriber::fmt().with_env_filter("keylane=warn").with_writer(std::io::stderr);
+    drop(log.without_time().with_target(false).with_ansi(false).log_internal_errors(false).try_init());
     let mut code = ExitCode::SUCCESS;
     for shard in shards {
-        if let Err(error) = migrate(settings, shard).await {
+        let span =
+            shard.name.as_ref().map_or_else(tracing::Span::none, |name| tracing::warn_span!("shard", name));
+        if let Err(error) = migrate(settings, shard).instrument(span).await {
             eprintln!("keylane: {}", shard.says(crate::output::chain(&*error)));
             code = ExitCode::FAILURE;
         }
@@ -27,10 +33,7 @@ pub(crate) async fn run(settings: &Settings, shards: &[Shard]) -> ExitCode {
 
 #[cfg_attr(not(feature = "relay"), expect(unused_variables, reason = "only the relay has routes"))]
 async fn migrate(settings: &Settings, shard: &Shard) -> Result<(), Box<dyn Error + Send + Sync>> {
-    let outbox = when_available(shard).await?.outbox;
-    outbox.migrate().await?;
-    crate::output::warn_of_location(&outbox.admin(), shard).await;
-    drop(outbox);
+    when_available(|| connect(shard), |error| is_unavailable(&**error)).await?.outbox.migrate().await?;
     println!("{}", shard.says("the outbox schema is up to date"));
     #[cfg(feature = "relay")]
     if settings.relay.is_some() {
@@ -40,27 +43,18 @@ async fn migrate(settings: &Settings, shard: &Shard) -> Result<(), Box<dyn Error
     Ok(())
 }
 
-/// Errors that waiting cannot fix are left to the migration.
-async fn when_available(shard: &Shard) -> Result<Opened, Box<dyn Error + Send + Sync>> {
-    let (began, mut has_said) = (Instant::now(), false);
-    loop {
-        let error = match Opened::on_primary(shard).await {
-            Ok(opened) => match opened.outbox.admin().instances(0).await {
-                Err(error) if error.class == ErrorClass::Reconnect => error.into(),
-                _ => return Ok(opened),
-            },
-            Err(error) if matches!(error.downcast_ref(), Some(FailoverError::NoPrimary(_))) => error,
-            Err(error) => return Err(error),
-        };
-        if began.elapsed() > LONGEST_WAIT {
-            return Err(error);
+/// Unlike the library, the command also waits for a server that refuses connections: a deploy may start both at once. Other
+/// errors are left to the migration.
+async fn connect(shard: &Shard) -> Result<Opened, Box<dyn Error + Send + Sync>> {
+    let opened = Opened::on_primary(shard).await?;
+    match opened.outbox.admin().instances(0).await {
+        Err(error) if error.class == ErrorClass::Reconnect && opened.outbox.family() != Family::Sqlite => {
+            Err(error.into())
         }
-        if !std::mem::replace(&mut has_said, true) {
-            eprintln!(
-                "keylane: {}",
-                shard.says(format!("waiting up to {LONGEST_WAIT:?} for the database: {error}"))
-            );
-        }
-        sleep(Duration::from_secs(1)).await;
+        _ => Ok(opened),
     }
+}
+
+fn is_unavailable(error: &(dyn Error + 'static)) -> bool {
+    error.is::<StoreError>() || matches!(error.downcast_ref(), Some(FailoverError::NoPrimary(_)))
 }

@@ -33,6 +33,18 @@ fn check_pool(pool: &sqlx::SqlitePool) -> Result<(), OpenError> {
     if in_memory { Err(OpenError::InMemory) } else { Ok(()) }
 }
 
+/// SQLite names neither the file that it cannot open nor the cause. It stays an error that workers wait out, because another
+/// process may create the file.
+fn with_path(error: sqlx::Error, path: &std::path::Path) -> sqlx::Error {
+    if error.as_database_error().and_then(|error| error.code()).is_none_or(|code| code != "14") {
+        return error;
+    }
+    sqlx::Error::Io(std::io::Error::other(format!(
+        "unable to open the database file {path:?}: check that its directory exists and is writable, and add `?mode=rwc` to \
+         the URL to create the file"
+    )))
+}
+
 /// The most rows that the thread of a connection reads ahead of its task. With the driver's 50, the two wait for each
 /// other during a batch. These rows are not counted in the byte limit of a fetch.
 const ROWS_AHEAD: usize = 100;
@@ -80,7 +92,9 @@ impl Driver for Sqlite {
             .row_buffer_size(ROWS_AHEAD)
             // Claims and evictions must not be lost, so this does not depend on the pool's setting.
             .synchronous(if lazy { SqliteSynchronous::Normal } else { SqliteSynchronous::Full });
-        Box::pin(async move { options.connect().await })
+        Box::pin(
+            async move { options.connect().await.map_err(|error| with_path(error, options.get_filename())) },
+        )
     }
 
     fn class_of(error: &dyn sqlx::error::DatabaseError) -> ErrorClass {
