@@ -21,8 +21,12 @@ pub(crate) async fn keep_auditing(parts: &WorkerParts, store: &dyn Store, owners
     let mut reported = Vec::new();
     match store.warnings().await {
         Ok(warnings) => {
-            let locations = warnings.iter().filter(|warning| warning.kind == WarningKind::Location);
-            locations.for_each(|warning| tracing::warn!(target: "keylane", "{warning}"));
+            let is_logged =
+                |warning: &&Warning| matches!(warning.kind, WarningKind::Location | WarningKind::Routines);
+            warnings
+                .iter()
+                .filter(is_logged)
+                .for_each(|warning| tracing::warn!(target: "keylane", "{warning}"));
             set_misconfigured(parts, ownership, hidden_rows(&warnings).collect());
         }
         Err(error) => parts.report(&error),

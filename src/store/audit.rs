@@ -41,6 +41,8 @@ pub enum WarningKind {
     Location,
     /// A migration has left an index to be rebuilt.
     Index,
+    /// The routines of this schema version can lose events of SQL producers.
+    Routines,
 }
 
 /// The checks that are repeated while the workers run.
@@ -49,7 +51,7 @@ pub enum WarningKind {
 pub trait AuditStore: Send + Sync + 'static {
     /// All settings that break a guarantee. Changes nothing.
     async fn findings(&self) -> Result<Vec<Finding>, StoreError>;
-    /// The warnings about the setup. Only PostgreSQL has any.
+    /// The warnings about the setup.
     async fn warnings(&self) -> Result<Vec<Warning>, StoreError> {
         Ok(Vec::new())
     }

@@ -141,7 +141,7 @@ pub(crate) async fn workers_start_on_schema_6<T: SqlTarget>(outbox: &Outbox<T>) 
     older.store.check().await.unwrap();
     older.schedule_keys(&["order-1"]).await;
     older.store.migrate().await.unwrap();
-    assert_eq!(older.number("SELECT schema_version FROM {outbox}meta").await, 9);
+    assert_eq!(older.number("SELECT schema_version FROM {outbox}meta").await, 10);
 }
 
 pub(crate) async fn the_documented_trigger_feeds_the_outbox_from_a_debezium_table<T: FromSql>(

@@ -24,6 +24,7 @@ mod replays;
 mod retention;
 mod searches;
 mod snapshots;
+mod sql_producers;
 mod stalls;
 mod stored;
 mod testing;
@@ -74,6 +75,9 @@ cases! {
         sql_producers_store_the_owner_of_a_dedup_key
         a_running_producer_stores_owners_after_the_migration
     }
+    sql_producers {
+        every_way_to_schedule_in_sql_writes_its_events
+    }
     erasure {
         an_erasure_evicts_a_silent_owner
     }
@@ -103,6 +107,11 @@ cases! {
     pool {
         a_failed_transaction_returns_its_connection
         dropped_transactions_stay_within_the_pool
+        a_transaction_that_abandons_a_read_releases_its_locks
+        a_handler_that_abandons_a_read_releases_its_locks
+    }
+    dedup_keys {
+        concurrent_cancels_free_a_shared_dedup_key
     }
     demoted {
         a_read_only_connection_costs_no_attempt
@@ -132,6 +141,9 @@ cases! {
     }
     migrating {
         a_migration_waits_for_a_database_that_wakes_up
+        a_migration_finishes_beside_producers_of_either_order
+        the_documented_statement_lets_a_script_run_beside_producers
+        half_of_migration_9_is_completed
     }
 }
 
@@ -144,6 +156,9 @@ cases! {
 
 cases! {
     [mariadb: MariaDbTarget, mysql: MySqlTarget]
+    sql_producers {
+        a_producer_keeps_its_grants_and_runs_through_migration_10
+    }
     mysql_family {
         an_open_sql_producer_does_not_block_a_start
         a_new_handler_does_not_block_sql_producers

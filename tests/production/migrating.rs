@@ -1,6 +1,6 @@
 //! Migrations beside open transactions, and on a database that is still starting.
 
-use std::{collections::BTreeSet, time::Duration};
+use std::{cell::Cell, collections::BTreeSet, time::Duration};
 
 use keylane::Outbox;
 use sqlx::{MySql, PgPool, Postgres};
@@ -10,7 +10,13 @@ use tokio::{
     time::{Instant, sleep, sleep_until},
 };
 
-use crate::{stage::Stage, stored::downgrade, target::SqlTarget, user::qualifier};
+use crate::{
+    recorder::{bounded, eventually},
+    stage::Stage,
+    stored::downgrade,
+    target::SqlTarget,
+    user::qualifier,
+};
 
 const BACKLOG: &str = "INSERT INTO {outbox}record (event_id, partition_no, record_key, handler, record_type, payload) \
                        SELECT unhex(md5(seq)), seq % 256, repeat(md5(seq), 6), 'mail', 't', '1' FROM seq_1_to_300000";
@@ -83,4 +89,89 @@ pub(crate) async fn a_migration_waits_for_a_database_that_wakes_up<T: SqlTarget<
     outbox.migrate().await.unwrap();
     outbox.check().await.unwrap();
     proxy.abort();
+}
+
+/// Runs a migration from schema 8 while eight clients schedule two events per transaction. An event with a dedup key locks the
+/// dedup table before the record table, so the clients with a plain event first lock them in the opposite order.
+async fn beside_producers<T: SqlTarget>(
+    stage: &mut Stage<T>,
+    plain_first: usize,
+    migrate: impl AsyncFnOnce(&Stage<T>),
+) {
+    downgrade(stage, 8, "INSERT INTO {outbox}handler (record_type, handler) VALUES ('t', 'mail')").await;
+    let (is_migrated, commits) = (Cell::new(false), Cell::new(0));
+    let produce = async |client: usize| {
+        let mut conn = T::connection(&stage.pool).await;
+        let [plain, keyed] = ["NULL", "gen_random_uuid()::text"].map(|key| {
+            format!("SELECT {}schedule_json('t', 'k', '1', dedup_key => {key})", qualifier(&stage.tables))
+        });
+        let events = if client < plain_first { [plain, keyed] } else { [keyed, plain] };
+        // The producer is then the first to notice a deadlock, and its victim.
+        T::execute(&mut conn, "SET deadlock_timeout = '20ms'".to_owned()).await.unwrap();
+        while !is_migrated.get() {
+            T::execute(&mut conn, events.join("; SELECT pg_sleep(0.02); ")).await.unwrap();
+            commits.set(commits.get() + 1);
+        }
+    };
+    let migration = async {
+        eventually("traffic", async || (commits.get() > 40).then_some(())).await;
+        bounded("the migration", migrate(stage)).await;
+        is_migrated.set(true);
+    };
+    tokio::join!(migration, futures::future::join_all((0..8).map(produce)));
+    assert_eq!(
+        stage.execute("DELETE FROM {outbox}record WHERE failing_since IS NULL").await,
+        2 * commits.get()
+    );
+    assert_eq!(stage.execute("DELETE FROM {outbox}dedup WHERE shared_by IS NULL").await, commits.get());
+}
+
+pub(crate) async fn a_migration_finishes_beside_producers_of_either_order<T: SqlTarget>(
+    stage: &mut Stage<T>,
+) {
+    for plain_first in [8, 4, 0] {
+        beside_producers(stage, plain_first, async |stage| stage.outbox([]).await.migrate().await.unwrap())
+            .await;
+    }
+    let released = include_str!("../../migrations/postgres/0009_owners_and_waits.sql")
+        .replace("{outbox}", &format!("\"{}\".outbox_", stage.unique()))
+        .replace("{index}", "outbox_");
+    let has_checksum = format!("checksum = sha384(convert_to($text${released}$text$, 'UTF8'))");
+    assert_eq!(stage.execute(&format!("DELETE FROM {{outbox}}migration WHERE {has_checksum}")).await, 1);
+}
+
+const AHEAD: &str = "ALTER TABLE outbox_record ADD COLUMN IF NOT EXISTS failing_since timestamptz;";
+
+pub(crate) async fn the_documented_statement_lets_a_script_run_beside_producers<T: SqlTarget>(
+    stage: &mut Stage<T>,
+) {
+    beside_producers(stage, 4, async |stage| {
+        stage.execute(&AHEAD.replace("outbox_", "{outbox}")).await;
+        stage.execute(&stage.store().script(8)).await;
+    })
+    .await;
+    assert!(include_str!("../../docs/upgrades.md").contains(AHEAD));
+}
+
+pub(crate) async fn half_of_migration_9_is_completed<T: SqlTarget>(stage: &mut Stage<T>) {
+    for damage in ["", "DELETE FROM {outbox}meta"] {
+        downgrade(stage, 8, &(AHEAD.replace("outbox_", "{outbox}") + damage)).await;
+        stage.outbox([]).await.migrate().await.unwrap();
+        assert_eq!(
+            stage.execute("INSERT INTO {outbox}dedup (dedup_key, shared_by) VALUES ('a', 2)").await,
+            1
+        );
+    }
+}
+
+#[tokio::test]
+async fn a_missing_sqlite_file_is_not_waited_for() {
+    let file = std::env::temp_dir().join(uuid::Uuid::now_v7().to_string()).display().to_string();
+    for url in [format!("sqlite://{file}.db"), format!("sqlite://{file}/shop.db?mode=rwc")] {
+        let outbox = Outbox::builder(sqlx::SqlitePool::connect_lazy(&url).unwrap()).build().await.unwrap();
+        let (log, _guard) = keylane_testkit::log::Log::begin();
+        let error = outbox.migrate().await.unwrap_err().to_string();
+        assert!(error.contains(&file) && error.contains("?mode=rwc"), "{error}");
+        assert_eq!(log.lines_with("waiting"), [""; 0]);
+    }
 }

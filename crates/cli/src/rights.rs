@@ -58,9 +58,8 @@ pub(crate) async fn missing(outbox: &dyn AnyOutbox, config: &Config) -> Result<O
             (Some("SEQUENCE"), _) => {
                 format!("SELECT '' WHERE NOT has_sequence_privilege('{table}', '{verb}')")
             }
-            (Some(_), _) => format!(
-                "SELECT '' FROM DUAL WHERE NOT EXISTS (SELECT 1 FROM information_schema.routines WHERE routine_name = '{own_name}')"
-            ),
+            // Only SQL producers call the procedures.
+            (Some(_), _) => continue,
             (None, "SELECT") => format!("SELECT {column} FROM {table} WHERE 1 = 0"),
             (None, "INSERT") => format!("INSERT INTO {table} SELECT * FROM {table} WHERE 1 = 0"),
             (None, "UPDATE") => format!("UPDATE {table} SET {column} = {column} WHERE 1 = 0"),
@@ -90,7 +89,7 @@ pub(crate) struct Missing {
 fn is_denied(error: &sqlx::Error) -> bool {
     let Some(error) = error.as_database_error() else { return false };
     match error.try_downcast_ref::<sqlx::mysql::MySqlDatabaseError>() {
-        Some(error) => matches!(error.number(), 1044 | 1142 | 1143),
+        Some(error) => matches!(error.number(), 1044 | 1142 | 1143 | 1370),
         None => error.code().as_deref() == Some("42501"),
     }
 }
@@ -125,18 +124,24 @@ pub(crate) async fn left_over(
     listed
 }
 
-/// Checks the routines that SQL producers call. The names were validated when the outbox was built.
-pub(crate) async fn routines(outbox: &dyn AnyOutbox, config: &Config) -> Result<(), String> {
+/// Checks the routines that SQL producers call, and says what it has found. The names were validated when the outbox was built.
+pub(crate) async fn routines(outbox: &dyn AnyOutbox, config: &Config) -> Result<&'static str, String> {
     if outbox.family() == Family::MySql {
         let schema = config.schema.as_ref().map_or("DATABASE()".to_owned(), |schema| format!("'{schema}'"));
-        for routine in ["schedule", "partition_of"] {
-            let routine = format!("{}{routine}", config.table_prefix);
+        for short in ["schedule", "partition_of"] {
+            let routine = format!("{}{short}", config.table_prefix);
             let sql = format!(
                 "SELECT 'found' FROM information_schema.routines \
                  WHERE routine_name = '{routine}' AND routine_schema = {schema}"
             );
             if outbox.texts(sql).await.map_err(|error| error.to_string())?.is_empty() {
-                return Err(format!("{routine} is missing, or this user may not execute it"));
+                // The catalog hides it from a user without the privilege. A call without arguments never runs.
+                return match outbox.try_statement(format!("CALL {}()", name(outbox, config, short))).await {
+                    Err(error) if is_denied(&error) => {
+                        Ok("not visible to this user; workers do not call them")
+                    }
+                    _ => Err(format!("{routine} is missing")),
+                };
             }
         }
     }
@@ -154,7 +159,7 @@ pub(crate) async fn routines(outbox: &dyn AnyOutbox, config: &Config) -> Result<
             outbox.try_statement(sql).await.map_err(|error| error.to_string())?;
         }
     }
-    Ok(())
+    Ok("the routines of SQL producers exist")
 }
 
 pub(crate) fn name(outbox: &dyn AnyOutbox, config: &Config, table: &str) -> String {

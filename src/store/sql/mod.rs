@@ -51,6 +51,7 @@ mod keys;
 mod letters;
 mod location;
 mod lock_file;
+mod lock_order;
 mod lookahead;
 mod marks;
 #[cfg(feature = "mysql")]

@@ -18,7 +18,7 @@ use super::{
     },
     dialect::Family,
     driver::{Driver, Kind},
-    grants, index_build, interrupted, location,
+    grants, index_build, interrupted, location, lock_order,
     script::{for_driver, guarded, removal},
     statements::{fill, safe},
     wire::Native,
@@ -82,6 +82,7 @@ migrations!(
     7 "0007_raw_events",
     8 "0008_keys_and_fallbacks",
     9 "0009_owners_and_waits",
+    10 "0010_dedup_in_triggers",
 );
 
 #[async_trait]
@@ -199,7 +200,7 @@ pub(crate) fn script<D: Driver>(tables: &crate::store::Tables, wanted: Script) -
         .filter(|_| tables.schema().is_none());
     let mut script = String::new();
     for (number, name, text) in all.into_iter().filter(|(number, ..)| from < *number && *number <= to) {
-        let guarded = guarded(D::FAMILY, number, text, enter.as_deref());
+        let guarded = guarded(D::FAMILY, number, &lock_order::for_script(text), enter.as_deref());
         let guarded = if for_shell { guarded } else { for_driver(number, &guarded) };
         script += &format!("-- {name}\n{}\n", named::<D>(&guarded, tables));
     }
@@ -224,6 +225,7 @@ impl<D: Driver> SqlStore<D> {
 
     async fn upgrade(&self) -> Result<(), SchemaError> {
         let (mut tries, mut builds, began) = (0, 0, tokio::time::Instant::now());
+        let mut warn_after = std::time::Duration::from_secs(2);
         loop {
             let found = self.found().await?;
             let from = match found {
@@ -240,7 +242,14 @@ impl<D: Driver> SqlStore<D> {
             };
             self.check_engine().await?;
             tries += 1;
-            match self.migrate_from(from, &mut builds).await {
+            let migrated = self.migrate_from(from, &mut builds).await;
+            if let Err(error @ StoreError { class: ErrorClass::Retry, .. }) = &migrated
+                && began.elapsed() > warn_after
+            {
+                tracing::warn!(target: "keylane", error = %error, "the migration is waiting for a lock; {LOCKED}");
+                warn_after = began.elapsed() + std::time::Duration::from_secs(30);
+            }
+            match migrated {
                 Ok(()) => return self.fits().await,
                 // The index was built ahead, or a printed script has failed halfway. The next try resumes the migration.
                 Err(error)
@@ -253,9 +262,6 @@ impl<D: Driver> SqlStore<D> {
                 Err(error) if error.class == ErrorClass::Retry => {
                     if began.elapsed() > MIGRATION_LIMIT {
                         return Err(StoreError { line: format!("{}; {LOCKED}", error.line), ..error }.into());
-                    }
-                    if tries == MIGRATION_TRIES {
-                        tracing::warn!(target: "keylane", error = %error, "the migration is waiting; {LOCKED}");
                     }
                     tokio::time::sleep(std::time::Duration::from_secs(2)).await;
                 }
@@ -322,8 +328,8 @@ impl<D: Driver> SqlStore<D> {
         }
     }
 
-    /// Writes and returns the oldest version that has the shape of the tables. Migration 7 may be repeated, and the shape
-    /// does not show whether it has run.
+    /// Writes and returns the oldest version that has the shape of the tables. Migrations 7 and 10 may be repeated, and
+    /// the shape does not show whether they have run.
     async fn take_over(&self) -> Result<i64, SchemaError> {
         self.fits().await?;
         let mut version = *SCHEMA_VERSIONS.start();
@@ -333,6 +339,11 @@ impl<D: Driver> SqlStore<D> {
                 Err(error) if error.class == ErrorClass::Setup => break,
                 Err(error) => return Err(error.into()),
             }
+        }
+        // sqlx would skip a migration that is in its history, which would then never set its version.
+        let history = self.read("shape", safe(&self.sql.history_of_10), Vec::new(), &[]).await;
+        if version == 9 && history.is_ok_and(|rows| !rows.is_empty()) {
+            version = 10;
         }
         let values = vec![version.into(), (PARTITION_COUNT as i64).into(), PARTITION_HASH.into()];
         match self.write("write version", &self.sql.write_version, values).await {
@@ -362,9 +373,11 @@ impl<D: Driver> SqlStore<D> {
         let tables = &self.settings.tables;
         let migrations = migrations(D::FAMILY).into_iter().filter(|(number, ..)| *number > from);
         let migrations = migrations.map(|(number, name, text)| {
-            let sql = AssertSqlSafe(named::<D>(text, tables)).into_sql_str();
+            let sql = |text: &str| AssertSqlSafe(named::<D>(text, tables)).into_sql_str();
             let name = name.get(5..).unwrap_or(name).replace('_', " ");
-            Migration::new(number, Cow::Owned(name), MigrationType::Simple, sql, false)
+            // The checksum is that of the released text.
+            let released = Migration::new(number, Cow::Owned(name), MigrationType::Simple, sql(text), false);
+            Migration { sql: sql(&lock_order::for_migrator(text)), ..released }
         });
         let mut migrator = Migrator::with_migrations(migrations.collect());
         migrator.set_ignore_missing(true);

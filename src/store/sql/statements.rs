@@ -106,7 +106,7 @@ statements! {
         "claimed/" [mode claimed_enter claimed_find_one claimed_take claimed_renew claimed_held claimed_delete
             claimed_keep claimed_archive claimed_release claimed_crashes]
         "schema/" [fill_partitions meta shape write_version identity count_change count_partitions probe_write
-            probe_primary shape_of_8 shape_of_9];
+            probe_primary shape_of_8 shape_of_9 history_of_10];
     own: publish_routes fetch_by_partition fetch_due cancel write_failures scan_by_id last_id find_head stops_by_key return_held held_of_lane track_call delete_old
         claimed_find_pending claimed_find_by_id claimed_find_due claimed_read claimed_fail read_ready census heads front history
         lock_session check_locks key_state first_passed dedup_columns keep_shared;
@@ -114,7 +114,8 @@ statements! {
         work_delete work_archive work_keep insert_many lock_hashes id_sequence ids_ahead policies locations enter_schema
         unkeyed_index;
     mysql: ahead below below_by_partition below_of_handlers pending_below crowded held_behind_stops late unlocked_keys find_cancelled claimed_lock lock_keys
-        id_settings record_definition other_engines erase_key lock_routes interrupted_migrations resumed_migration keyed_indexes add_keyed_index many_records;
+        id_settings record_definition other_engines erase_key lock_routes interrupted_migrations resumed_migration keyed_indexes add_keyed_index many_records
+        lossy_routines;
 }
 
 impl Statements {

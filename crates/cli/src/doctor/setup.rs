@@ -18,8 +18,11 @@ const GRANT: &str = "run the output of `keylane grants worker --to USER`";
 
 /// The checks of `Outbox::start`, which stop at the first problem.
 pub(super) async fn startup(outbox: &dyn AnyOutbox) -> Vec<Finding> {
-    let unavailable =
-        |error| vec![bad("database", error, "check the connection URL, the network and the server")];
+    let remedy = match outbox.family() {
+        Family::Sqlite => "check the path in the URL; to create the file, add `?mode=rwc` and migrate",
+        _ => "check the connection URL, the network and the server",
+    };
+    let unavailable = |error| vec![bad("database", error, remedy)];
     match timeout(LIMIT, outbox.connect()).await {
         Ok(Ok(())) => {}
         Ok(Err(error)) => return unavailable(error.to_string()),
@@ -55,6 +58,7 @@ pub(super) async fn warnings(admin: &Admin) -> Vec<Finding> {
     let check = |kind| match kind {
         WarningKind::Policies => "policies",
         WarningKind::Index => "indexes",
+        WarningKind::Routines => "routines",
         _ => "location",
     };
     match admin.warnings().await {
@@ -151,7 +155,7 @@ pub(super) fn is_record_table(config: &Config) -> String {
 pub(super) async fn routines(outbox: &dyn AnyOutbox, config: &Config) -> Checked {
     let remedy = "restore them from `keylane migrate --print`, and their privileges from `keylane grants`";
     Ok(match rights::routines(outbox, config).await {
-        Ok(()) => ok("routines", "SQL producers can schedule"),
+        Ok(found) => ok("routines", found),
         Err(problem) => warn("routines", problem, remedy),
     })
 }

@@ -109,7 +109,7 @@ async fn database(plan: &Plan, opened: &Opened, suggestions: &Suggestions, repor
 
 async fn routines(plan: &Plan, opened: &Opened, suggestions: &Suggestions, report: &mut Report) {
     match timeout(PATIENCE, rights::routines(&*opened.outbox, &plan.config)).await {
-        Ok(Ok(())) => report.good("routines", "SQL producers have what they need"),
+        Ok(Ok(found)) => report.good("routines", found),
         Ok(Err(problem)) => {
             let fix = "restore the routines from `keylane migrate --print`, and their privileges from `keylane grants`";
             report.bad("routines", &format!("{}; {}", plan.secrets.redact(&problem), suggestions.apply(fix)));

@@ -1,6 +1,7 @@
 //! A printed migration that fails, in a client that continues after errors, leaves a schema that can be migrated.
 
 use keylane::{Outbox, sqlx::Postgres};
+use keylane_testkit::outbox::recorder::eventually;
 use sqlx::{Connection, PgConnection, raw_sql};
 
 use crate::{
@@ -14,6 +15,7 @@ on_every_database! {
     #[cfg_attr(not(feature = "server-tests"), ignore = "needs the sqlite3 shell")]
     a_script_checks_the_version
     migrate_restores_the_partitions
+    doctor_warns_of_routines_that_lose_events
     a_tool_can_migrate_in_fixed_steps_and_remove_everything
 }
 
@@ -98,6 +100,54 @@ async fn a_lock_timeout_leaves_the_version() {
     .await;
 }
 
+async fn doctor_warns_of_routines_that_lose_events(url: &str) {
+    let shell = Shell::new(url);
+    create(&shell, url, 9).await;
+    let is_mariadb = url.starts_with("mysql") && sql(url, "SELECT version()").await[0].contains("MariaDB");
+    let said = shell.run("keylane doctor").await;
+    assert_eq!(said.out.contains("warn  routines") && said.out.contains("trigger"), is_mariadb, "{said:#?}");
+    shell.run("keylane migrate").await.has(0, "up to date");
+    shell.run("keylane doctor").await.lacks("warn  routines");
+}
+
+#[tokio::test]
+#[cfg_attr(not(feature = "server-tests"), ignore = "needs a server")]
+async fn migrate_says_what_it_waits_for() {
+    on_postgres("migrate_waits", async |url| {
+        let shell = Shell::new(url);
+        create(&shell, url, 8).await;
+        let mut report = PgConnection::connect(url).await.unwrap();
+        raw_sql("BEGIN; SELECT FROM outbox_record").execute(&mut report).await.unwrap();
+        let end_report = async {
+            until_said(&shell, "another transaction").await;
+            report.close().await.unwrap();
+        };
+        tokio::join!(shell.run("keylane migrate 2>said"), end_report).0.has(0, "up to date");
+    })
+    .await;
+}
+
+#[tokio::test]
+async fn migrate_waits_for_a_server_that_refuses_connections() {
+    let port = std::net::TcpListener::bind("127.0.0.1:0").unwrap().local_addr().unwrap().port();
+    let shell = Shell::new(&format!("postgres://nobody@127.0.0.1:{port}/none"));
+    let mut migrate = shell.command("exec keylane migrate 2>said").spawn().unwrap();
+    until_said(&shell, "waiting up to 60s").await;
+    assert!(migrate.try_wait().unwrap().is_none());
+}
+
+async fn until_said(shell: &Shell, text: &str) {
+    let said = || std::fs::read_to_string(shell.folder.0.join("said")).unwrap_or_default();
+    eventually(text, async || said().contains(text).then_some(())).await;
+}
+
+#[tokio::test]
+async fn migrate_does_not_wait_for_a_missing_file() {
+    let shell = Shell::new("sqlite://shop.db");
+    shell.run("keylane migrate").await.has(1, "?mode=rwc").has(1, "shop.db").lacks("waiting");
+    shell.run("keylane doctor").await.has(1, "?mode=rwc");
+}
+
 /// As after loading a dump of the schema without its data.
 async fn migrate_restores_the_partitions(url: &str) {
     let shell = Shell::new(url);
@@ -146,5 +196,5 @@ async fn a_tool_can_migrate_in_fixed_steps_and_remove_everything(url: &str) {
         apply(&format!("--tables {tables} --down")).await;
     }
     assert_eq!(sql(url, objects).await, [""; 0]);
-    shell.run("keylane migrate --print --to 99").await.has(1, "from 0 to 9");
+    shell.run("keylane migrate --print --to 99").await.has(1, "from 0 to 10");
 }

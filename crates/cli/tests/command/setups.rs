@@ -93,7 +93,7 @@ async fn an_outbox_further_down_the_search_path_is_named() {
                       UNION ALL SELECT relname FROM pg_class WHERE relnamespace = 'tenant'::regnamespace";
         assert_eq!(sql(url, strays).await, [""; 0], "the upgrade stays with its tables");
         tenant.write("own.toml", "schema = 'public'");
-        tenant.run("keylane migrate --config own.toml").await.has(0, "up to date").lacks("warning");
+        tenant.run("keylane migrate --config own.toml").await.has(0, "up to date").lacks("tables in schema");
         public.run("keylane doctor").await.has(1, "in schema public").lacks("location");
 
         sql(url, "ALTER TABLE outbox_lane SET SCHEMA tenant").await;
@@ -112,6 +112,23 @@ async fn an_outbox_further_down_the_search_path_is_named() {
         assert_eq!(said.out.contains("outbox_schedule writes to schema public"), is_astray, "{said:#?}");
     })
     .await;
+}
+
+#[tokio::test]
+#[cfg_attr(not(feature = "server-tests"), ignore = "needs a server")]
+async fn a_worker_needs_no_privilege_on_the_procedures() {
+    let test = async |url: &str| {
+        let shell = worker(url, "keylane_no_calls", "IDENTIFIED BY 'secret'").await;
+        for name in ["schedule_event", "schedule_raw", "schedule", "partition_of"] {
+            sql(url, &format!("REVOKE EXECUTE ON PROCEDURE outbox_{name} FROM keylane_no_calls")).await;
+        }
+        shell.run(CHECK).await.has(0, "what workers do").lacks("keylane grants");
+        shell.run("keylane doctor").await.has(1, "ok    privileges").lacks("keylane grants");
+        sql(url, "REVOKE DELETE ON outbox_lane FROM keylane_no_calls").await;
+        shell.run(CHECK).await.has(1, "DELETE on outbox_lane");
+    };
+    on_mariadb("no_calls", test).await;
+    crate::keylane::on_mysql("no_calls", test).await;
 }
 
 async fn a_connection_limit_is_named(url: &str, options: &str) {

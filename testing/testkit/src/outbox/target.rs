@@ -186,7 +186,7 @@ macro_rules! mysql_target {
                 // The tables of the case, and those of an outbox beside it.
                 let outboxes = tables.iter().filter_map(|table| table.strip_suffix("_meta"));
                 drop.extend(outboxes.flat_map(|outbox| {
-                    ["schedule", "schedule_raw", "partition_of"]
+                    ["schedule", "schedule_raw", "schedule_event", "partition_of"]
                         .map(|name| format!("DROP PROCEDURE IF EXISTS {outbox}_{name}"))
                 }));
                 if !drop.is_empty() {

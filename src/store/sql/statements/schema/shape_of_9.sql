@@ -1,2 +1,2 @@
 -- Fails unless migration 9 has run. Reads no row.
-SELECT failing_since FROM {outbox}record WHERE 1 = 0
+SELECT failing_since, shared_by FROM {outbox}record, {outbox}dedup WHERE 1 = 0
