@@ -1,6 +1,6 @@
 -- Version 10 alters no table, so builds of version 9 keep running during a rollout.
 
--- The procedures of version 9, which now store the dedup key by INSERT ... SELECT. Within a trigger or a function, MariaDB's
+-- The procedures of version 9, which now store the dedup key by INSERT ... SELECT. Within a trigger, MariaDB's
 -- ROW_COUNT() is 0 after INSERT ... VALUES, so every event looked like a duplicate. MySQL counts correctly, and keeps its procedures.
 SET @keylane_definition = CONCAT_WS(' ',
     '(',

@@ -18,13 +18,15 @@ impl<D: Driver> SqlStore<D> {
             remedy: format!("run `{}`", permit_all(row)),
         }));
         warnings.extend(self.index_warning().await?);
-        warnings.extend(self.read_catalog(&self.sql.lossy_routines, &[Kind::Int]).await?.pop().map(|row| Warning {
-            kind: WarningKind::Routines,
-            problem: format!(
-                "on MariaDB, schema {} drops events that a trigger or a stored function schedules with a dedup key",
-                row.int(0)
-            ),
-            remedy: "run `keylane migrate`, then resend such events as in docs/upgrades.md".to_owned(),
+        warnings.extend(self.read_catalog(&self.sql.lossy_routines, &[Kind::Int]).await?.pop().map(|row| {
+            Warning {
+                kind: WarningKind::Routines,
+                problem: format!(
+                    "on MariaDB, schema {} drops events that a trigger schedules with a dedup key",
+                    row.int(0)
+                ),
+                remedy: "run `keylane migrate`, then resend such events as in docs/upgrades.md".to_owned(),
+            }
         }));
         Ok(warnings)
     }
