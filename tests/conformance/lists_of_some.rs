@@ -109,6 +109,7 @@ macro_rules! on_servers {
             }
             plans {
                 statements_find_their_rows_by_a_key
+                repeated_statements_read_a_bounded_number_of_rows
                 an_open_user_transaction_holds_back_no_outcome
                 an_open_user_transaction_holds_back_no_repairing
                 an_open_user_transaction_holds_back_no_purge

@@ -1,5 +1,7 @@
 //! The plans of statements: rows are found by a key, however few rows there are. A table scan would wait for
-//! the rows of every open transaction that has scheduled.
+//! the rows of every open transaction that has scheduled. What workers repeat also reads a [`bounded`] number of rows.
+
+mod bounded;
 
 use std::time::Duration;
 
@@ -13,6 +15,32 @@ use crate::{
     outbox::{Outbox, promptly, record, retry_after, settlement, stop},
     target::{PostgresTarget, Server, SqlTarget, Tx},
 };
+
+/// Statements whose cost grows with the backlog: the name, the cases in which it does, and the reason.
+///
+/// Four more read a partition, and are tested on a small one. `first_passed`, `key_state` and `held_behind_stops` look for keys,
+/// by which no index orders the records. InnoDB has no index of completion times for `old_completed`. Any fetch also passes the
+/// records of the handlers that it excludes, and on PostgreSQL `fetch_due` sorts a partition's records with the same due time.
+const MUST_GROW: &[(&str, &str, &str)] = &[
+    (
+        "below_by_partition",
+        "pending",
+        "it returns every pending id below a scan, because any may have committed late",
+    ),
+    ("below_of_handlers", "mariadb, mysql", "it is the scan past a paused backlog"),
+    (
+        "return_held",
+        "mariadb held, mysql held",
+        "it reads the held records of a partition, once `crowded` has found few",
+    ),
+    ("below_by_partition", "mysql reloaded", INDEX_ALONE),
+    ("pending_below", "mysql reloaded", INDEX_ALONE),
+    ("crowded", "mysql reloaded", INDEX_ALONE),
+    ("old_dedup", "mysql reloaded completed", INDEX_ALONE),
+];
+
+const INDEX_ALONE: &str = "MySQL scans a covering index that it believes to be empty, in spite of any hint, until InnoDB has \
+                           recalculated its statistics; reading the rows too would make it slower with sound statistics";
 
 /// Statements on tables that no user's transaction writes, with one row per partition, instance, handler or
 /// stopped lane. Some have conditions without an index; for some, a scan of few rows is cheaper.
@@ -154,6 +182,18 @@ pub(crate) async fn statements_find_their_rows_by_a_key<T: Server>(outbox: &Outb
         scans(outbox, "a million").await.into_iter().filter(|scan| T::SCANS_WAIT || scan.contains("record")),
     );
     assert!(found.is_empty(), "{found:#?}");
+}
+
+pub(crate) async fn repeated_statements_read_a_bounded_number_of_rows<T: bounded::Counting>(
+    outbox: &Outbox<T>,
+) {
+    let must_grow = |name: &str, case: [&str; 3]| {
+        let mut listed =
+            MUST_GROW.iter().filter(|(of, ..)| *of == name).flat_map(|(_, cases, _)| cases.split(", "));
+        listed.any(|words| words.split(' ').all(|word| case.contains(&word)))
+    };
+    let unbounded = bounded::violations(outbox, must_grow).await;
+    assert!(unbounded.is_empty(), "{unbounded:#?}");
 }
 
 /// The statistics say that no record is delayed. By the index of delayed records, each statement about claims would

@@ -33,6 +33,8 @@ use crate::{
 /// How many candidates are read for each record of a claim, where they are read without locks: other claims may
 /// be about to take some of them.
 const CANDIDATES: usize = 4;
+/// The most ids that a claim passes. If they have too few pending records, the next claim reads the index.
+const ID_REACH: RecordId = 100_000;
 
 /// One element of the JSON that `claimed_fail` reads.
 #[derive(Serialize)]
@@ -295,6 +297,10 @@ fn bounds(claim: &Claiming) -> [(&'static str, String); 7] {
         Source::Pending(Reading::Ids { from }) | Source::Record(from) => (Partition::FIRST, from),
         Source::Due | Source::Suspect | Source::SuspectsBelow(_) => (Partition::FIRST, 0),
     };
+    let to = match claim.source {
+        Source::Pending(Reading::Ids { from }) => from.saturating_add(ID_REACH),
+        _ => PARTITION_COUNT as i64,
+    };
     let suspected = match claim.source {
         Source::Suspect => "IS NOT NULL".to_owned(),
         Source::SuspectsBelow(count) => format!("< {count}"),
@@ -304,7 +310,7 @@ fn bounds(claim: &Claiming) -> [(&'static str, String); 7] {
     let partitions = partitions.map(|partition| i64::from(partition.number()));
     [
         ("{from}", from.to_string()),
-        ("{to}", PARTITION_COUNT.to_string()),
+        ("{to}", to.to_string()),
         ("{partitions}", list(partitions)),
         ("{suspected}", suspected),
         ("{handlers}", of_handlers(&claim.handlers)),

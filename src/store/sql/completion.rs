@@ -19,8 +19,10 @@ use crate::{
     store::{Completed, FenceRow},
 };
 
-/// The counts of moved fence rows and of completed records.
-const COUNTS: &[Kind] = &[Kind::Int; 2];
+/// The counts of moved fence rows, of completed records and of scanned rows.
+const COUNTS: &[Kind] = &[Kind::Int; 3];
+/// A new plan would not scan a table with more rows than this to find one.
+const LONGEST_SCAN: i64 = 1_000;
 
 /// Completes the records of one store.
 pub(super) struct Completion {
@@ -81,7 +83,12 @@ impl Completion {
                 let mut values = vec![fence.instance.to_string().into()];
                 values.extend(numbers.map(Value::Int));
                 values.push(uuid_value(D::FAMILY, delivery.event_id));
-                D::query(conn, safe(of_one), values, COUNTS).await?
+                let rows = D::query(conn, safe(of_one), values, COUNTS).await?;
+                // The planner settings are the user's, so a plan for an empty table scans it until the next ANALYZE.
+                if rows.iter().any(|row| row.int(2) > LONGEST_SCAN) {
+                    D::script(conn, safe(&"DISCARD PLANS".into())).await?;
+                }
+                rows
             }
             _ => D::query_text(conn, together([filled(sql, &literals::<D>(fence, records))]), COUNTS).await?,
         };

@@ -37,6 +37,13 @@ pub(crate) struct Dialect {
     pub(crate) lock: &'static str,
     /// Forces an index in spite of the statistics; `@` is the index.
     pub(crate) by: &'static str,
+    /// A subquery for the lowest id, read from one end of the primary key; `@` is the table, with any condition.
+    pub(crate) min_id: &'static str,
+    /// The same for the highest id.
+    pub(crate) max_id: &'static str,
+    /// A join that looks up each row by the primary key, in spite of the statistics. `@1` is the table, which gets the alias
+    /// `l`, and `@2` the condition.
+    pub(crate) lookup: &'static str,
     /// The start of a DELETE that forces an index; `@1` is the table, `@2` the index.
     pub(crate) delete: &'static str,
     /// A text that identifies the tables of this row of `meta` among all databases.
@@ -109,6 +116,9 @@ impl Dialect {
             "later" => self.later,
             "int" => self.int,
             "by" => self.by,
+            "min_id" => self.min_id,
+            "max_id" => self.max_id,
+            "lookup" => self.lookup,
             "delete" => self.delete,
             _ => return None,
         })
@@ -193,6 +203,9 @@ mod tests {
         insert_new: ("INSERT IGNORE INTO", ""),
         lock: "FOR UPDATE",
         by: "BY(@)",
+        min_id: "",
+        max_id: "",
+        lookup: "",
         delete: "DELETE {outbox}@1 FROM {outbox}@1 BY(@2)",
         identity: "",
         server: "SERVER",

@@ -57,6 +57,9 @@ impl Driver for MySql {
         insert_new: ("INSERT IGNORE INTO", ""),
         lock: "FOR UPDATE",
         by: "FORCE INDEX (@)",
+        min_id: "(SELECT min(id) FROM @)",
+        max_id: "(SELECT max(id) FROM @)",
+        lookup: "STRAIGHT_JOIN @1 l FORCE INDEX (PRIMARY) ON @2",
         // MySQL takes a hint, and ignores FORCE INDEX in a DELETE of several tables. MariaDB takes the index
         // only as FORCE INDEX, in a comment that begins with M, which only MariaDB reads.
         delete: "DELETE /*+ INDEX({index}@1 @2) */ /*M! {outbox}@1 */ FROM {outbox}@1 /*M! FORCE INDEX (@2) */",

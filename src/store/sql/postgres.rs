@@ -49,7 +49,8 @@ impl Driver for Postgres {
         quote: "\"",
         now: "clock_timestamp()",
         age: "(extract(epoch FROM {since:@}) * 1000000)::int8",
-        ago: "clock_timestamp() - @ * interval '1 microsecond'",
+        // Unlike clock_timestamp(), it can bound an index scan.
+        ago: "statement_timestamp() - @ * interval '1 microsecond'",
         later: "clock_timestamp() + @::int8 * interval '1 microsecond'",
         at: "timestamptz 'epoch' + @::int8 * interval '1 microsecond'",
         unlocked: "FOR KEY SHARE SKIP LOCKED",
@@ -58,6 +59,10 @@ impl Driver for Postgres {
         insert_new: ("INSERT INTO", "ON CONFLICT DO NOTHING"),
         lock: "FOR UPDATE",
         by: "",
+        // min and max read the whole index if the statistics say that the table has no rows.
+        min_id: "(SELECT id FROM @ ORDER BY id LIMIT 1)",
+        max_id: "(SELECT id FROM @ ORDER BY id DESC LIMIT 1)",
+        lookup: "CROSS JOIN LATERAL (SELECT * FROM @1 l WHERE @2 OFFSET 0) l",
         delete: "DELETE FROM {outbox}@1",
         // A copy of a database has the same row on another server.
         identity: "format('database %s of server %s, made at %s', current_database(), \

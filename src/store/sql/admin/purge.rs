@@ -30,8 +30,8 @@ struct Old<'a> {
     find: &'a Arc<str>,
 }
 
-fn micros(duration: Duration) -> Value {
-    Value::Int(i64::try_from(duration.as_micros()).unwrap_or(i64::MAX))
+fn micros(duration: Duration) -> i64 {
+    i64::try_from(duration.as_micros()).unwrap_or(i64::MAX)
 }
 
 impl<D: Driver> SqlStore<D> {
@@ -42,18 +42,18 @@ impl<D: Driver> SqlStore<D> {
         let dedup = Old { table: "dedup", key: "dedup_key", kind: &[Kind::Text], find: &sql.old_dedup };
         let mut purged = 0;
         for (from, to) in completed_parts(D::FAMILY) {
-            let values = [Value::Int(from), Value::Int(to), micros(age)];
+            let values = [("{from}", from), ("{to}", to), ("{given}", micros(age))];
             purged += self.purge_old(&completed, &values).await?;
             if purged >= PURGED_AT_ONCE {
                 break;
             }
         }
-        purged += self.purge_old(&archived, &[micros(age)]).await?;
-        purged += self.purge_old(&dedup, &[micros(dedup_age)]).await?;
+        purged += self.purge_old(&archived, &[("{given}", micros(age))]).await?;
+        purged += self.purge_old(&dedup, &[("{given}", micros(dedup_age))]).await?;
         Ok(purged + self.purge_keys().await?)
     }
 
-    async fn purge_old(&self, old: &Old<'_>, values: &[Value]) -> Result<u64, StoreError> {
+    async fn purge_old(&self, old: &Old<'_>, values: &[(&str, i64)]) -> Result<u64, StoreError> {
         let (mut purged, mut limit) = (0, BatchLimit::default());
         while purged < PURGED_AT_ONCE {
             let (size, deleted) =
@@ -66,20 +66,27 @@ impl<D: Driver> SqlStore<D> {
         Ok(purged)
     }
 
-    async fn purge_batch(&self, old: &Old<'_>, values: &[Value], size: usize) -> Result<u64, StoreError> {
-        let values = [values, &[Value::Int(size as i64)]].concat();
+    /// The values are in the text, because a prepared statement could keep the plan for an empty table.
+    async fn purge_batch(
+        &self,
+        old: &Old<'_>,
+        values: &[(&str, i64)],
+        size: usize,
+    ) -> Result<u64, StoreError> {
+        let values = values.iter().map(|(token, value)| (*token, value.to_string()));
+        let find = filled(old.find, &Vec::from_iter(values.chain([("{limit}", size.to_string())])));
         match D::FAMILY {
-            Family::MySql => self.purge_found(old, values).await,
+            Family::MySql => self.purge_found(old, find).await,
             Family::Postgres | Family::Sqlite => {
-                self.write("purge", &self.delete_old(old, &[("{find}", old.find.to_string())]), values).await
+                self.write("purge", &self.delete_old(old, &[("{find}", find)]), Vec::new()).await
             }
         }
     }
 
     /// Reads the keys first, then deletes by the keys. If both were one statement, the search would lock the
     /// rows that it passes, and wait for rows of open transactions.
-    async fn purge_found(&self, old: &Old<'_>, values: Vec<Value>) -> Result<u64, StoreError> {
-        let found = self.read("purge", safe(old.find), values, old.kind).await?;
+    async fn purge_found(&self, old: &Old<'_>, find: String) -> Result<u64, StoreError> {
+        let found = self.read("purge", safe(&find.into()), Vec::new(), old.kind).await?;
         match found.is_empty() {
             true => Ok(0),
             false => self.write("purge", &self.delete_by_key(old, &found), Vec::new()).await,
@@ -148,7 +155,7 @@ impl<D: Driver> SqlStore<D> {
         &self,
         silent_for: Duration,
     ) -> Result<usize, StoreError> {
-        let values = vec![micros(silent_for), Value::Int(BATCH as i64)];
+        let values = vec![Value::Int(micros(silent_for)), Value::Int(BATCH as i64)];
         let gone = self.read("purge instances", safe(&self.sql.old_instances), values, &[Kind::Text]).await?;
         let gone = gone.iter().filter_map(|row| row.text(0).parse::<InstanceId>().ok());
         let gone: Vec<String> = gone.map(|instance| format!("'{instance}'")).collect();

@@ -1,2 +1,2 @@
 -- The lowest and the highest id in the table.
-SELECT (SELECT min(id) FROM {outbox}record), (SELECT max(id) FROM {outbox}record)
+SELECT {min_id:{outbox}record}, {max_id:{outbox}record}

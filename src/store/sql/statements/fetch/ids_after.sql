@@ -1,2 +1,2 @@
 -- The lowest id above a given one, and the highest id in the table.
-SELECT (SELECT min(id) FROM {outbox}record WHERE id > {from}), (SELECT max(id) FROM {outbox}record)
+SELECT {min_id:{outbox}record WHERE id > {from}}, {max_id:{outbox}record}

@@ -1,2 +1,2 @@
 -- The first record of any status after an id.
-SELECT min(id) FROM {outbox}record WHERE id > {from}
+SELECT {min_id:{outbox}record WHERE id > {from}}

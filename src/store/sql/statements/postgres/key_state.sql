@@ -2,7 +2,7 @@
 -- retry. The row without a key has the last id of the table.
 -- The range and the order pin the partial index, which has the hash.
 WITH x AS (SELECT * FROM json_to_recordset($1::text::json) AS x (p int2, k text))
-SELECT NULL::text, max(id), NULL::text FROM {outbox}record
+SELECT NULL::text, {max_id:{outbox}record}, NULL::text
 UNION ALL
 SELECT x.k, l.record_id, l.reason
 FROM x CROSS JOIN LATERAL (SELECT * FROM {outbox}lane WHERE partition_no = x.p AND record_key = x.k OFFSET 0) l

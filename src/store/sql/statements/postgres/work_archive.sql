@@ -13,4 +13,6 @@ WITH fence AS (
     SELECT id, created_at, event_id, attempts, partition_no, record_key, handler, record_type, content_type, payload, headers
     FROM done
 )
-SELECT (SELECT count(*) FROM fence), (SELECT count(*) FROM done)
+SELECT (SELECT count(*) FROM fence), (SELECT count(*) FROM done),
+       pg_stat_get_xact_tuples_returned('{outbox}record'::regclass) - scanned_before
+FROM pg_stat_get_xact_tuples_returned('{outbox}record'::regclass) AS scanned_before

@@ -8,4 +8,6 @@ WITH fence AS (
     WHERE id IN ({ids}) AND attempts = {attempts} AND status IN (0, 4){events} AND EXISTS (SELECT FROM fence)
     RETURNING 1
 )
-SELECT (SELECT count(*) FROM fence), (SELECT count(*) FROM done)
+SELECT (SELECT count(*) FROM fence), (SELECT count(*) FROM done),
+       pg_stat_get_xact_tuples_returned('{outbox}record'::regclass) - scanned_before
+FROM pg_stat_get_xact_tuples_returned('{outbox}record'::regclass) AS scanned_before

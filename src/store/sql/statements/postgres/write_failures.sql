@@ -1,7 +1,14 @@
 -- Failed attempts, counted or not: tried again later (status 4) or failed for good (status 2).
+-- Each record looks up its failure, because a join could be planned as a walk over all records.
+WITH failures AS (
+    SELECT array_agg((failure->>'id')::int8) AS ids, jsonb_object_agg(concat(failure->>'id', ' ', failure->>'attempts'), failure) AS by_record
+    FROM jsonb_array_elements($1::text::jsonb) AS failure
+)
 UPDATE {outbox}record r
-SET attempts = r.attempts + x.counted, status = x.status, last_error = x.error,
-    next_attempt_at = CASE x.status WHEN 4
-        THEN least(clock_timestamp() + x.delay * interval '1 microsecond', r.expires_at) END
-FROM json_to_recordset($1::text::json) AS x (id int8, attempts int4, counted int4, status int2, delay int8, error text)
-WHERE r.id = x.id AND r.attempts = x.attempts AND r.status IN (0, 4)
+SET (attempts, status, last_error, next_attempt_at) = (
+    SELECT r.attempts + x.counted, x.status, x.error,
+           CASE x.status WHEN 4 THEN least(clock_timestamp() + x.delay * interval '1 microsecond', r.expires_at) END
+    FROM jsonb_to_record((SELECT by_record FROM failures) -> concat(r.id, ' ', r.attempts))
+         AS x (counted int4, status int2, delay int8, error text))
+WHERE r.id = ANY ((SELECT ids FROM failures)::int8[]) AND r.status IN (0, 4)
+  AND jsonb_exists((SELECT by_record FROM failures), concat(r.id, ' ', r.attempts))

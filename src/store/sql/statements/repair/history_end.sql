@@ -1,2 +1,2 @@
 -- The highest ids that a replay starting now can include.
-SELECT (SELECT max(id) FROM {outbox}record), (SELECT max(id) FROM {outbox}archive)
+SELECT {max_id:{outbox}record}, {max_id:{outbox}archive}

@@ -1,2 +1,2 @@
 -- All ids below this one are unused in the archive.
-SELECT min(id) FROM {outbox}archive
+SELECT {min_id:{outbox}archive}
