@@ -116,6 +116,12 @@ pub struct Admin {
     pub(crate) announcer: Option<Arc<Announcer>>,
 }
 
+impl std::fmt::Debug for Admin {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.debug_struct("Admin").field("table_prefix", &self.table_prefix).finish_non_exhaustive()
+    }
+}
+
 /// The result of one step over many failed records.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]

@@ -36,6 +36,15 @@ pub struct Outbox<DB: Database> {
     pub(crate) inner: Arc<Parts<DB>>,
 }
 
+impl<DB: Database> std::fmt::Debug for Outbox<DB> {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.debug_struct("Outbox")
+            .field("database", &DB::NAME)
+            .field("table_prefix", &self.config().table_prefix)
+            .finish_non_exhaustive()
+    }
+}
+
 impl<DB: Database> Clone for Outbox<DB> {
     fn clone(&self) -> Self {
         Self { inner: Arc::clone(&self.inner) }

@@ -70,6 +70,12 @@ pub struct Running {
     poll_interval: Duration,
 }
 
+impl std::fmt::Debug for Running {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.debug_struct("Running").field("instance", &*self.instance.borrow()).finish_non_exhaustive()
+    }
+}
+
 /// The means to control the workers from outside.
 pub(crate) struct Controls {
     /// Stops the workers when it is cancelled.

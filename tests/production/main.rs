@@ -6,6 +6,7 @@
 mod dedup_keys;
 mod demoted;
 mod erasure;
+mod handles;
 mod handover;
 mod health;
 mod held;
@@ -23,6 +24,7 @@ mod repairs;
 mod replays;
 mod retention;
 mod searches;
+mod slow_statements;
 mod snapshots;
 mod sql_producers;
 mod stalls;
@@ -113,6 +115,9 @@ cases! {
     dedup_keys {
         concurrent_cancels_free_a_shared_dedup_key
     }
+    slow_statements {
+        housekeeping_that_times_out_does_not_stop_delivery
+    }
     demoted {
         a_read_only_connection_costs_no_attempt
         a_read_only_connection_costs_no_claimed_attempt
@@ -145,6 +150,9 @@ cases! {
         the_documented_statement_lets_a_script_run_beside_producers
         half_of_migration_9_is_completed
     }
+    slow_statements {
+        a_completion_planned_on_an_empty_table_is_planned_again
+    }
 }
 
 cases! {
@@ -173,6 +181,9 @@ cases! {
     testing {
         running_until_idle_skips_backoff_but_not_delays
         running_until_idle_works_in_claimed_mode
+    }
+    handles {
+        handles_print_no_url_or_payload
     }
     held {
         records_of_a_removed_handler_are_discarded

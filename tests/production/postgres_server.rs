@@ -25,7 +25,7 @@ async fn an_altered_sequence_is_refused_with_its_repair() {
         "ALTER TABLE {outbox}record ALTER id SET DEFAULT nextval('{outbox}record_id_seq')",
     ] {
         stage.execute(change).await;
-        let error = outbox.start().await.err().expect(change).to_string();
+        let error = outbox.start().await.expect_err(change).to_string();
         stage.execute(error.split('`').nth(1).expect(&error)).await;
         outbox.check().await.expect(change);
     }

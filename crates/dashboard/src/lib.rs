@@ -52,6 +52,12 @@ pub struct Dashboard {
     access: Access,
 }
 
+impl std::fmt::Debug for Dashboard {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.debug_struct("Dashboard").field("title", &self.title).finish_non_exhaustive()
+    }
+}
+
 impl Dashboard {
     /// Creates a read-only dashboard for loopback clients. The outbox needs no handlers or running workers.
     pub fn new(admin: Admin) -> Self {

@@ -17,9 +17,15 @@ use crate::{model::instance::InstanceId, store::StoreError};
 pub enum Memory {}
 
 /// The pool of a database in memory. All clones share one set of tables.
-#[derive(Clone, Debug)]
+#[derive(Clone)]
 pub struct MemoryPool {
     pub(super) client: Client,
+}
+
+impl std::fmt::Debug for MemoryPool {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.debug_struct("MemoryPool").finish_non_exhaustive()
+    }
 }
 
 /// A past state of the database, to which a failover can go back.

@@ -31,7 +31,7 @@ pub(crate) async fn is_detected(cluster: &str, change: &'static str, remedy: &st
         _ => None,
     });
     let repair = problem.await.split('`').nth(1).unwrap().to_owned();
-    let error = new().await.start().await.err().expect("a rejected start").to_string();
+    let error = new().await.start().await.expect_err("a rejected start").to_string();
     running.shutdown().await;
     admin.execute(sqlx::raw_sql(AssertSqlSafe(repair))).await.unwrap();
     assert!(error.contains(remedy), "{error}");
