@@ -35,6 +35,7 @@ pub(crate) async fn erasures_evict_no_live_worker<T: User>(stage: &mut Stage<T>)
 
 pub(crate) async fn an_erasure_evicts_a_silent_owner<T: SqlTarget>(stage: &mut Stage<T>) {
     stage.config.cluster.stale_instance_timeout = Duration::from_secs(6);
+    stage.config.database.call_timeout = Duration::from_secs(5);
     let id = InstanceId::generate();
     let join = "INSERT INTO {outbox}instance (instance_id, name, version, state) VALUES";
     let claim = format!("UPDATE {{outbox}}partition SET owner = '{id}', generation = 1");

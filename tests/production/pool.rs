@@ -132,6 +132,7 @@ impl<T: SqlTarget> TransactionalHandler<T::Db> for Impatient<T> {
 
 pub(crate) async fn a_handler_that_abandons_a_read_releases_its_locks<T: SqlTarget>(stage: &mut Stage<T>) {
     stage.execute(ACCOUNT).await;
+    stage.config.database.call_timeout = Duration::from_secs(5);
     let handler = Impatient::<T>(qualifier(&stage.tables), PhantomData);
     let (outbox, running) = stage.run([Registration::transactional("report", handler)]).await;
     outbox.transaction(async |tx| outbox.schedule(tx, &placed("a", 1)).await).await.unwrap();

@@ -30,7 +30,6 @@ use crate::{
 pub(crate) fn config<T: User>(stage: &Stage<T>) -> Config {
     let mut config = stage.config.clone();
     config.mode = Mode::Claimed;
-    config.database.call_timeout = Duration::from_secs(5);
     config
 }
 

@@ -36,6 +36,7 @@ impl Paused {
         config.cluster.handover_timeout = s(30);
         config.cluster.heartbeat_interval = s(1);
         config.cluster.stale_instance_timeout = s(10);
+        config.database.call_timeout = s(5);
         config.cluster.early_takeover = true;
         config.cluster.rebalance_interval = s(1);
         Self { pool: MemoryPool::new(), signals: Recorder::default(), config }

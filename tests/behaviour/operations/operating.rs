@@ -175,6 +175,7 @@ pub(crate) async fn no_call_starts_after_an_erasure_during_a_drain<T: User>(stag
         let (ledger, mut config, mut cluster) = (Ledger::default(), stage.config.clone(), Vec::new());
         (config.mode, config.retention.completed) = (mode, Completed::Archive);
         config.delivery.claim_lease = Duration::from_secs(10);
+        config.database.call_timeout = Duration::from_secs(5);
         for _ in 0..2 {
             let slow = ledger.keeper("slow").rate(keylane::handler::Rate::per_second(20));
             let failing = ledger.handler("failing", |event, _| {

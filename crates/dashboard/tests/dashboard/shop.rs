@@ -93,6 +93,7 @@ impl Shop {
         let pool = SqlitePool::connect_with(file.journal_mode(SqliteJournalMode::Wal)).await.unwrap();
         let mut config = Config::default();
         config.mode = mode;
+        config.database.call_timeout = Duration::from_secs(15);
         config.delivery.poll_interval = Duration::from_millis(100);
         if mode != Mode::Claimed {
             config.cluster.heartbeat_interval = Duration::from_millis(300);

@@ -36,6 +36,7 @@ pub fn quick_config(tables: &Tables) -> Config {
     config.delivery.transactional_concurrency = 2;
     config.cluster.heartbeat_interval = Duration::from_millis(300);
     config.cluster.stale_instance_timeout = Duration::from_secs(15);
+    config.database.call_timeout = Duration::from_secs(14);
     // Its short lease would cancel calls whenever the machine stalls.
     config.cluster.early_takeover = false;
     config.cluster.rebalance_interval = Duration::from_millis(100);
@@ -104,6 +105,7 @@ impl<T: Target> Stage<T> {
 pub fn store_of<DB: Database>(pool: &DB::Pool, config: &Config) -> Arc<dyn Store> {
     let settings = StoreSettings {
         tables: Tables::new(config.schema.as_deref(), &config.table_prefix).unwrap(),
+        call_timeout: config.database.call_timeout,
         async_settle: false,
         ..StoreSettings::default()
     };
