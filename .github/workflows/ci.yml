@@ -11,17 +11,36 @@ permissions:
   contents: read
 
 jobs:
-  # The suite on real servers, with the long runs at night. The script installs them itself, as root on Debian 12.
+  # The suite on real servers, a job per part. The script installs what it needs, as root on Debian 12.
   linux:
+    if: github.event_name != 'schedule'
+    strategy:
+      fail-fast: false
+      matrix:
+        part: [unit, core, cli, relay, consumer, web, docs]
     runs-on: ubuntu-latest
     container: rust:1.95-bookworm
-    timeout-minutes: 180
+    timeout-minutes: 60
+    steps:
+      - uses: actions/checkout@v4
+      - run: rustup component add clippy rustfmt
+      - run: ./.ci/run ${{ matrix.part }}
+
+  # All parts, with the long runs.
+  nightly:
+    if: github.event_name == 'schedule'
+    runs-on: ubuntu-latest
+    container:
+      image: rust:1.95-bookworm
+      options: --privileged # the database clusters run in network namespaces
+    timeout-minutes: 300
     steps:
       - uses: actions/checkout@v4
         with:
           fetch-depth: 0 # the API is compared with the last release
+      - uses: mamba-org/setup-micromamba@v2
       - run: rustup component add clippy rustfmt
-      - run: ./.ci/run ${{ github.event_name == 'schedule' && '--full' || '' }}
+      - run: ./.ci/run --full
 
   # A minute of the fuzzer. Its seeds, and inputs made from them, are among the tests.
   fuzz:

@@ -31,14 +31,18 @@ apt_install() { (
   fi
 ); }
 
-# One call for all names: apt's triggers then run once. What is there already is not installed again;
-# the programs themselves are the stamp.
-install_packages() {
-  local missing=() name
+# The packages that these servers lack. The programs themselves are the stamp of an installation.
+packages_of() {
+  local name
   for name; do
-    # shellcheck disable=SC2207
-    if declare -F "${name}_packages" >/dev/null; then missing+=($("${name}_packages")); fi
+    if declare -F "${name}_packages" >/dev/null; then "${name}_packages"; fi
   done
+}
+
+# One call for all names: apt's triggers then run once.
+install_packages() {
+  local missing
+  mapfile -t missing < <(packages_of "$@" | xargs -rn 1)
   [ ${#missing[@]} -gt 0 ] || return 0
   command -v apt-get >/dev/null || fail "please install by hand what these packages hold: ${missing[*]}"
   say "installing ${missing[*]}"
