@@ -82,7 +82,11 @@ impl RecordTypes {
 
 /// Whether a record type matches this pattern.
 pub(crate) fn is_of_pattern(record_type: &str, pattern: &str) -> bool {
-    let Some((start, rest)) = pattern.split_once(ANY_TEXT) else { return pattern == record_type };
+    // This runs for every record, and most handlers name its type exactly.
+    if pattern == record_type {
+        return true;
+    }
+    let Some((start, rest)) = pattern.split_once(ANY_TEXT) else { return false };
     let Some(text) = record_type.strip_prefix(start) else { return false };
     let mut ends = text.char_indices().map(|(at, _)| at).chain([text.len()]);
     ends.any(|at| is_of_pattern(&text[at..], rest))
