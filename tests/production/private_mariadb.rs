@@ -4,12 +4,15 @@ use std::{
     env,
     path::{Path, PathBuf},
     process::Stdio,
+    sync::atomic::{AtomicUsize, Ordering::SeqCst},
+    time::Duration,
 };
 
 use keylane::{
-    HandlerError, Outbox,
+    CircuitBreaker, HandlerError, Outbox,
     admin::{Filter, Status},
     inner::Tables,
+    partition::Partition,
 };
 use sqlx::{ConnectOptions, Executor, MySqlConnection, MySqlPool, mysql::MySqlConnectOptions};
 use tokio::process::{Child, Command};
@@ -135,4 +138,48 @@ async fn a_crash_during_a_call_costs_no_attempt() {
     server.kill().await.unwrap();
     std::fs::remove_dir_all(directory).unwrap();
     assert_eq!(error, None);
+}
+
+/// 64,000 records of 4,000 keys.
+fn due_reminders() -> String {
+    let partitions =
+        String::from_iter((0..4_000).map(|key| format!("{:03}", Partition::of(&key.to_string()).number())));
+    format!(
+        r#"INSERT INTO shop.outbox_record (event_id, partition_no, record_key, handler, record_type, payload, status, next_attempt_at)
+           SELECT unhex(md5(seq)), substr('{partitions}', seq % 4000 * 3 + 1, 3), seq % 4000, 'mailer', 'order.placed',
+                  '{{"key":"reminder","number":1}}', 4, utc_timestamp() - INTERVAL 1 MINUTE FROM shop.seq_1_to_64000"#
+    )
+}
+
+/// A probe that reads them all times out on a slow server, and then the circuit never closes. Fetches do read past them,
+/// but their time limit adapts.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[cfg_attr(not(feature = "server-tests"), ignore = "needs a server")]
+async fn probes_do_not_read_a_backlog_of_due_records() {
+    let (mut server, directory, options, mut root) = start("probes").await;
+    let setup = "CREATE DATABASE shop; SET GLOBAL log_output = 'TABLE', GLOBAL slow_query_log = 1, \
+                 GLOBAL long_query_time = 0, GLOBAL min_examined_row_limit = 60000";
+    root.execute(setup).await.unwrap();
+    let (ledger, calls) = (Ledger::default(), AtomicUsize::new(0));
+    let handler = ledger.handler("mailer", move |_, _| match calls.fetch_add(1, SeqCst) {
+        ..15 => Err(HandlerError::new("down")),
+        _ => Ok(()),
+    });
+    let handler = handler
+        .concurrency(1)
+        .circuit_breaker(CircuitBreaker::default().max_probe_interval(Duration::from_secs(1)));
+    let mut config = quick_config(&Tables::default());
+    (config.delivery.poll_interval, config.delivery.batch_size) = (Duration::from_secs(2), 100);
+    let pool = MySqlPool::connect_lazy_with(options.database("shop"));
+    let outbox = Outbox::builder(pool).config(config).handler(handler).build().await.unwrap();
+    outbox.migrate().await.unwrap();
+    root.execute(sqlx::AssertSqlSafe(due_reminders())).await.unwrap();
+    let running = bounded("the start", outbox.start()).await.unwrap();
+    ledger.until_done(20).await;
+    let scans = "SELECT sql_text FROM mysql.slow_log WHERE sql_text NOT LIKE '%payload%'";
+    let scans: Vec<String> = sqlx::query_scalar(scans).fetch_all(&mut root).await.unwrap();
+    running.shutdown().await;
+    server.kill().await.unwrap();
+    std::fs::remove_dir_all(directory).unwrap();
+    assert!(scans.is_empty(), "{scans:?}");
 }

@@ -2,6 +2,7 @@
 
 mod breaker;
 mod evidence;
+mod history;
 mod limit;
 mod partial;
 mod policy;

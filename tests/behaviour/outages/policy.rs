@@ -81,3 +81,41 @@ async fn the_macro_sets_the_limit_and_the_alarm() {
     sleep(s(35)).await;
     assert_eq!(service.failed().await, 1);
 }
+
+#[tokio::test]
+async fn build_logs_once_that_a_handler_without_retries_has_no_breaker() {
+    let (log, _guard) = Log::begin();
+    let never = |id| Ledger::default().keeper(id).retry(RetryPolicy::never());
+    let handlers = [
+        never("left-out"),
+        never("opted-out").without_circuit_breaker(),
+        never("opted-in").circuit_breaker(CircuitBreaker::default()),
+        Ledger::default().keeper("inherits"),
+    ];
+    Paused::new()
+        .builder()
+        .circuit_breaker(CircuitBreaker::default())
+        .handlers(handlers)
+        .build()
+        .await
+        .unwrap();
+    Paused::new().outbox([never("nothing-to-inherit")]).await;
+    let lines = log.lines_with("has no circuit breaker");
+    assert!(lines.len() == 1 && lines[0].contains("left-out"), "{lines:?}");
+}
+
+/// The consumer's side of the rule that it shares with the outbox.
+#[test]
+fn an_overdue_message_that_sent_nothing_keeps_its_requested_delay() {
+    use keylane::rules::lifecycle::Step;
+    let (policy, delay) = (RetryPolicy::default(), s(40));
+    for (waited, expected) in
+        [(s(0), (Step::Wait { delay }, 0)), (policy.max_unavailable, (Step::Retry { delay }, 1))]
+    {
+        let attempts = keylane::inner::Breaker::new(None, s(30)).track(1, 1);
+        attempts.resume(waited);
+        attempts.begin();
+        attempts.sends_nothing();
+        assert_eq!(attempts.failed(&HandlerError::unavailable(delay), "down", &policy), expected);
+    }
+}
