@@ -24,9 +24,7 @@ const RAMP_STEP: Duration = Duration::from_millis(20);
 /// For how long a circuit must have met no record before it may be taken for abandoned.
 const QUIET: Duration = Duration::from_secs(20);
 /// The longest wait of a record while an open circuit lets all calls through.
-pub(crate) const EXHAUSTED_WAIT: Duration = Duration::from_secs(60);
-/// The most records that must have been failing since some time to show that an outage had begun by then.
-pub(crate) const WITNESSES: usize = 10;
+pub(super) const EXHAUSTED_WAIT: Duration = Duration::from_secs(60);
 
 /// Where in a handler's backlog a probe is taken from.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -63,7 +61,6 @@ pub(crate) struct Circuit {
     idle_at: Duration,
     /// When a record last failed or was refused.
     met_at: Duration,
-    served_at: Option<Duration>,
     state: State,
 }
 
@@ -82,8 +79,6 @@ enum State {
 #[derive(Debug)]
 struct Open {
     since: Duration,
-    /// For how long the outage had lasted by then, according to the table. `None` until that was read.
-    earlier: Option<Duration>,
     /// The longest `max_unavailable` of the failures.
     limit: Duration,
     /// When the next record is known to reach its `max_unavailable`.
@@ -129,7 +124,6 @@ impl Open {
         Self {
             since: now,
             limit: Duration::ZERO,
-            earlier: None,
             deadline: Duration::MAX,
             is_exhausted: false,
             exhausted_until: Duration::ZERO,
@@ -154,7 +148,7 @@ impl Open {
 impl Circuit {
     pub(crate) fn new(settings: CircuitBreaker) -> Self {
         let state = State::Closed { failed: HashSet::new(), at: None, ramps: false };
-        Self { settings, turn: 0, idle_at: Duration::ZERO, met_at: Duration::ZERO, served_at: None, state }
+        Self { settings, turn: 0, idle_at: Duration::ZERO, met_at: Duration::ZERO, state }
     }
 
     /// Whether only probes may be called.
@@ -181,28 +175,10 @@ impl Circuit {
         matches!(self.state, State::Open(_))
     }
 
-    /// For how long it has held records back, including the time of its predecessors in other processes.
+    /// For how long it has held records back.
     pub(crate) fn held_for(&self, now: Duration) -> Duration {
         let State::Open(open) = &self.state else { return Duration::ZERO };
-        now.saturating_sub(open.since) + open.earlier.unwrap_or_default()
-    }
-
-    /// Whether it has opened, and has yet to [recall](Self::recall) what came before.
-    pub(crate) fn needs_recall(&self) -> bool {
-        matches!(self.state, State::Open(Open { earlier: None, .. }))
-    }
-
-    /// Takes the stored times for which the destination's records have been failing, longest first.
-    pub(crate) fn recall(&mut self, failing_for: &[Duration], now: Duration) {
-        let State::Open(open) = &mut self.state else { return };
-        // Fewer records would not have opened a circuit, and may just be bad.
-        let witnessed =
-            failing_for.get(self.settings.keys.clamp(1, WITNESSES) - 1).copied().unwrap_or_default();
-        let lasted = self.served_at.map_or(witnessed, |at| witnessed.min(now.saturating_sub(at)));
-        open.earlier = open.earlier.max(Some(lasted.saturating_sub(now.saturating_sub(open.since))));
-        if let Some(longest) = failing_for.first() {
-            open.deadline = open.deadline.min(now.saturating_add(open.limit.saturating_sub(*longest)));
-        }
+        now.saturating_sub(open.since)
     }
 
     /// When it opened, if that is worth an alarm.
@@ -260,7 +236,6 @@ impl Circuit {
 
     /// A call that began before the circuit opened does not close it: a target that shuts down finishes those.
     pub(crate) fn succeeded(&mut self, began: Duration, now: Duration) {
-        self.served_at = Some(now);
         match &mut self.state {
             State::Closed { failed, .. } => failed.clear(),
             State::Open(open) if began >= open.since => {
@@ -397,10 +372,8 @@ impl Circuit {
             }
             State::Closed { .. } => None,
             State::Open(open) => {
-                // The records that it lets through start their waits at `held_for`, so that must be known first.
-                let end = open
-                    .earlier
-                    .map_or(open.deadline.max(open.since.saturating_add(open.limit)), |_| open.deadline);
+                // A record that was overdue before the circuit is may just be bad, and says nothing about the others.
+                let end = open.deadline.max(open.since.saturating_add(open.limit));
                 if now >= end {
                     open.deadline = Duration::MAX;
                     open.exhausted_until = now + EXHAUSTED_WAIT + self.settings.max_probe_interval;

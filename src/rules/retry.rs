@@ -44,8 +44,9 @@ pub struct RetryPolicy {
     /// that no retry fixes.
     pub never_on: Vec<String>,
     /// How long a record waits for an unavailable target before all its failures count. The time runs from its first failure,
-    /// or from when an open circuit began to hold it back. From schema 9 on it is stored, so only an operator's retry
-    /// starts it anew. Default 24 h. With 0 failures always count. Shorten it if a record is useless after some time.
+    /// or from when the open circuit of the same process began to hold it back. From schema 9 on it is stored, so it includes
+    /// downtime, and only an operator's retry starts it anew. Default 24 h. With 0 failures always count. Shorten it if a record
+    /// is useless after some time.
     #[serde(with = "crate::support::duration::max_unavailable")]
     pub max_unavailable: Duration,
     /// How long a record waits for an unreachable target until [`Signal::TargetAway`](crate::Signal) raises

@@ -94,14 +94,9 @@ struct Alarm {
 }
 
 impl Targets {
-    /// For how long a record of this handler has been failing.
+    /// For how long a record of this handler has been failing, less the handler's last pause.
     pub(crate) fn failing_for(&self, handler: &str, delivery: &Delivery, now: Duration) -> Duration {
         let elapsed = delivery.failing_since.elapsed(now).unwrap_or_else(|| self.waited(delivery.id, || now));
-        self.unpaused(handler, elapsed, now)
-    }
-
-    /// The time that has `elapsed` until now, less the handler's last pause.
-    pub(crate) fn unpaused(&self, handler: &str, elapsed: Duration, now: Duration) -> Duration {
         let (began, ended) = self.waits().pauses.last(handler, now).unwrap_or_default();
         elapsed - began.min(elapsed).saturating_sub(ended)
     }

@@ -4,7 +4,7 @@ use std::{collections::BTreeMap, time::Duration};
 
 use async_trait::async_trait;
 
-use super::{Handlers, NO_HANDLER, StoreError};
+use super::{NO_HANDLER, StoreError};
 use crate::model::record::RecordId;
 
 /// The `last_error` of a record that only waits for its turn. Such a record is pending, although its status is delayed.
@@ -22,14 +22,6 @@ pub trait FailingStore: Send + Sync + 'static {
     /// For how long those of these records have been failing that are. `None` before schema 9, which stores it.
     async fn failing_for(&self, ids: &[RecordId])
     -> Result<Option<BTreeMap<RecordId, Duration>>, StoreError>;
-
-    /// The longest of those times, longest first, among the records of these handlers that are `due_within` some time.
-    async fn longest_failing(
-        &self,
-        handlers: &Handlers,
-        due_within: Duration,
-        limit: usize,
-    ) -> Result<Vec<Duration>, StoreError>;
 
     /// Those of these records that are still to be delivered.
     async fn still_waiting(&self, ids: &[RecordId]) -> Result<Vec<RecordId>, StoreError>;

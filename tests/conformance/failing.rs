@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use keylane::OnFailure;
-use keylane::inner::{Change, Due, Handlers, Repair};
+use keylane::inner::{Change, Due, Repair};
 use tokio::time::{Instant, sleep};
 
 use crate::{
@@ -36,12 +36,6 @@ pub(crate) async fn a_record_is_failing_from_its_first_failure_until_an_operator
     let time = failing_for(outbox, ids[0]).await.unwrap();
     assert!((WHILE..first.elapsed() + RESOLUTION).contains(&time), "{time:?}");
     assert_eq!(failing_for(outbox, ids[1]).await, None);
-    for (due_within, found) in [(WHILE, 0), (HOUR * 2, 1)] {
-        assert_eq!(
-            outbox.store.longest_failing(&Handlers::Every, due_within, 10).await.unwrap().len(),
-            found
-        );
-    }
 
     worker
         .settle([(
@@ -80,7 +74,5 @@ pub(crate) async fn a_circuit_backdates_a_failure_but_not_to_before_the_record_w
         let time = failing_for(outbox, id).await.unwrap();
         assert!((least - RESOLUTION..earliest.elapsed() + RESOLUTION).contains(&time), "{id}: {time:?}");
     }
-    let longest = outbox.store.longest_failing(&Handlers::Every, WHILE, 1).await.unwrap();
-    assert!(longest.len() == 1 && longest[0] >= WHILE * 2, "{longest:?}");
     assert_eq!(outbox.stops().await.len(), 3);
 }

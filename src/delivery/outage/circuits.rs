@@ -11,7 +11,7 @@ use std::{
 
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
-use super::probe::{Recall, Search};
+use super::probe::Search;
 use crate::{
     delivery::roll::roll,
     handler::{Admit, Entry, HandlerError, Postponed, Registry},
@@ -20,7 +20,7 @@ use crate::{
         record::{Delivery, Destination, Record, RecordId},
     },
     rules::{
-        circuit::{Circuit, Place},
+        circuit::Circuit,
         evidence::{Attempt, epoch},
         outage::{Failure, Refusal, Target, Verdict},
     },
@@ -206,9 +206,8 @@ impl Circuits {
     /// The search for a probe that is due. [`Circuits::found`] or [`Circuits::search_failed`] must follow.
     pub(in crate::delivery) fn seek(&self, is_paused: impl Fn(&str) -> bool) -> Option<Search> {
         self.restless().filter(|breaker| !is_paused(&breaker.entry.id)).find_map(|breaker| {
-            let ((place, avoid), needs_recall, now) = breaker
-                .change_whole(|circuit, now| Some((circuit.seek(now)?, circuit.needs_recall(), now)))??;
-            let recalls = needs_recall || !matches!(place, Place::After(_));
+            let ((place, avoid), now) =
+                breaker.change_whole(|circuit, now| Some((circuit.seek(now)?, now)))??;
             Some(Search {
                 handler: breaker.entry.number,
                 own: Handlers::AnyOf(breaker.entry.stored_ids().map(Name::from).collect()),
@@ -216,7 +215,6 @@ impl Circuits {
                 place,
                 roll: roll(now.as_micros() as i64, 0),
                 avoid,
-                recall: recalls.then(|| Arc::clone(breaker) as Arc<dyn Recall>),
             })
         })
     }
@@ -282,15 +280,6 @@ impl Breaker {
         };
         signals.into_iter().flatten().for_each(|signal| self.observers.emit(signal));
         result
-    }
-}
-
-impl Recall for Breaker {
-    fn recall(&self, failing_for: &[Duration]) {
-        self.change_whole(|circuit, now| {
-            let unpaused = failing_for.iter().map(|time| self.alarms.unpaused(&self.entry.id, *time, now));
-            circuit.recall(&Vec::from_iter(unpaused), now);
-        });
     }
 }
 

@@ -1,18 +1,11 @@
 //! Finds the record with which an open circuit tests its target.
 
-use std::{sync::Arc, time::Duration};
-
 use crate::{
     model::record::RecordId,
     partition::{PARTITION_COUNT, Partition, PartitionSet},
-    rules::circuit::{EXHAUSTED_WAIT, Place, WITNESSES},
+    rules::circuit::Place,
     store::{Handlers, Pick, Store, StoreError},
 };
-
-/// A circuit that learns from the table for how long its records have been failing.
-pub(super) trait Recall: Send + Sync {
-    fn recall(&self, failing_for: &[Duration]);
-}
 
 /// Where to look for a probe.
 pub(in crate::delivery) struct Search {
@@ -27,7 +20,6 @@ pub(in crate::delivery) struct Search {
     pub(in crate::delivery) roll: f64,
     /// Recent probes.
     pub(in crate::delivery) avoid: Vec<RecordId>,
-    pub(super) recall: Option<Arc<dyn Recall>>,
 }
 
 impl Search {
@@ -37,9 +29,6 @@ impl Search {
         store: &dyn Store,
         partitions: PartitionSet,
     ) -> Result<Option<RecordId>, StoreError> {
-        if let Some(circuit) = &self.recall {
-            circuit.recall(&store.longest_failing(&self.own, EXHAUSTED_WAIT, WITNESSES).await?);
-        }
         let pick = Pick { handlers: &self.own, ..Pick::new(&self.avoid, 1) };
         let sampled = match self.place {
             Place::Newest => store.sample(partitions, pick, 1.0).await?,

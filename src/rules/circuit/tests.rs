@@ -176,12 +176,11 @@ fn it_closes_when_nothing_is_left_to_probe() {
 }
 
 #[test]
-fn it_continues_an_outage_that_ten_records_witness_and_no_success_refutes() {
-    for (witnesses, served_at, held_for) in [(10, None, 500), (9, None, 1), (10, Some(second(40)), 11)] {
-        let mut circuit = circuit();
-        served_at.into_iter().for_each(|at| circuit.succeeded(at, at));
-        open(&mut circuit, 50);
-        circuit.recall(&vec![second(500); witnesses], second(51));
-        assert_eq!(circuit.held_for(second(51)), second(held_for));
+fn an_overdue_record_lifts_it_only_at_its_own_limit() {
+    let (mut circuit, limit) = (circuit(), POLICY.max_unavailable);
+    open_by(&mut circuit, FailedCall { waited: limit * 2, ..call(0) }, second(50));
+    for (age, stops_calls) in [(limit - second(1), true), (limit, false)] {
+        circuit.advance(second(50) + age);
+        assert_eq!((circuit.stops_calls(), circuit.held_for(second(50) + age)), (stops_calls, age));
     }
 }

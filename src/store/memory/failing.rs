@@ -1,13 +1,13 @@
 //! For how long records have been failing.
 
-use std::{cmp::Reverse, collections::BTreeMap, time::Duration};
+use std::{collections::BTreeMap, time::Duration};
 
 use async_trait::async_trait;
 
 use super::store::MemoryStore;
 use crate::{
     model::record::{RecordId, Status},
-    store::{FailingStore, Handlers, StoreError},
+    store::{FailingStore, StoreError},
 };
 
 #[async_trait]
@@ -22,24 +22,6 @@ impl FailingStore for MemoryStore {
                     .filter_map(|id| Some((*id, now - outbox.records.get(*id)?.failing_since?)))
                     .collect(),
             )
-        })
-        .await
-    }
-
-    async fn longest_failing(
-        &self,
-        handlers: &Handlers,
-        due_within: Duration,
-        limit: usize,
-    ) -> Result<Vec<Duration>, StoreError> {
-        self.call("longest failing", |outbox, now| {
-            let rows = outbox.records.all().map(|(_, row)| row);
-            let due = rows.filter(|row| row.next_attempt.is_some_and(|at| at - now <= due_within));
-            let own = due.filter(|row| handlers.include(&row.new.handler));
-            let mut times = Vec::from_iter(own.filter_map(|row| Some(now - row.failing_since?)));
-            times.sort_unstable_by_key(|time| Reverse(*time));
-            times.truncate(limit);
-            times
         })
         .await
     }

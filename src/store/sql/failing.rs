@@ -7,13 +7,11 @@ use async_trait::async_trait;
 use super::{
     SqlStore,
     driver::{Driver, Kind::Int},
-    records::numbers,
-    statements::{fill, filled, list, of_handlers, together},
+    statements::{fill, filled, list, together},
 };
 use crate::{
     model::record::RecordId,
-    partition::PartitionSet,
-    store::{FailingStore, Handlers, StoreError, failing::is_failure},
+    store::{FailingStore, StoreError, failing::is_failure},
 };
 
 /// The records of a settle that are to be tried again after a failure.
@@ -78,25 +76,6 @@ impl<D: Driver> FailingStore for SqlStore<D> {
         let rows =
             self.by_index("failing for", fill(&self.sql.failing_for, &[listed(ids)]), &[Int, Int]).await?;
         Ok(Some(rows.iter().map(|row| (row.int(0), age(row.int(1)))).collect()))
-    }
-
-    async fn longest_failing(
-        &self,
-        handlers: &Handlers,
-        due_within: Duration,
-        limit: usize,
-    ) -> Result<Vec<Duration>, StoreError> {
-        if !self.is_of(9).await? {
-            return Ok(Vec::new());
-        }
-        let values = [
-            ("{partitions}", numbers(PartitionSet::ALL)),
-            ("{given}", due_within.as_micros().to_string()),
-            ("{limit}", limit.to_string()),
-            ("{handlers}", of_handlers(handlers)),
-        ];
-        let rows = self.by_index("longest failing", fill(&self.sql.longest_failing, &values), &[Int]).await?;
-        Ok(rows.iter().map(|row| age(row.int(0))).collect())
     }
 
     async fn still_waiting(&self, ids: &[RecordId]) -> Result<Vec<RecordId>, StoreError> {
