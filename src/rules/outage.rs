@@ -191,7 +191,7 @@ impl Target {
             Some(settings) if !fault.unavailable => growing_wait(settings, &failure, uncounted, finding),
             _ => asked,
         };
-        Verdict::Waits(listed_wait(&failure, wait).unwrap_or(wait))
+        Verdict::Waits(wait.max(listed_wait(&failure).unwrap_or_default()))
     }
 
     /// Returns whether the circuit of the failure's destination is open, and whether it stops the calls.
@@ -236,7 +236,8 @@ impl Target {
     }
 }
 
-/// Never less than the delay if the failure had counted. From there it doubles up to `max_probe_interval`.
+/// Doubles up to `max_probe_interval`, from the delay if the failure had counted. Longer listed delays are left to
+/// [`listed_wait`].
 fn growing_wait(
     settings: &CircuitBreaker,
     failure: &Failure<'_>,
@@ -244,8 +245,11 @@ fn growing_wait(
     finding: Finding,
 ) -> Duration {
     let Failure { attempt, call, fault, roll, .. } = *failure;
-    let usual =
+    let mut usual =
         call.policy.backoff_after(attempt.failures.saturating_add(1), fault, roll).unwrap_or_default();
+    if !call.policy.delays.is_empty() {
+        usual = usual.min(settings.max_probe_interval.max(fault.retry_after.unwrap_or_default()));
+    }
     let wait = doubled(usual.max(settings.probe_interval), uncounted);
     // No circuit stops the calls to a target that serves some. If these records are bad, they must not crowd out the others.
     let longest = if finding == Finding::Doubtful { call.waited / 10 } else { Duration::ZERO };
@@ -262,14 +266,14 @@ fn up_to_limit(wait: Duration, least: Duration, call: FailedCall<'_>) -> Duratio
     least.max(if left < wait.max(least).saturating_add(least) { left } else { wait })
 }
 
-/// The delay that a listed schedule has reached by now. Beyond the list, the `usual` wait applies if it is longer.
-fn listed_wait(failure: &Failure<'_>, usual: Duration) -> Option<Duration> {
+/// The delay that a listed schedule has reached by now, but at most a tenth of the time for which the record has been failing,
+/// so that a short outage means a short delay.
+fn listed_wait(failure: &Failure<'_>) -> Option<Duration> {
     let Failure { attempt, call, fault, roll, .. } = *failure;
     let step = call
         .policy
         .listed_step(call.waited)
         .filter(|_| !call.is_pacing)?
         .max(attempt.failures.saturating_add(1));
-    let listed = call.policy.backoff_after(step, fault, roll)?;
-    Some(if step as usize > call.policy.delays.len() { listed.max(usual) } else { listed })
+    Some(call.policy.backoff_after(step, fault, roll)?.min(call.waited / 10))
 }

@@ -23,8 +23,8 @@ pub struct RetryPolicy {
     /// passes sooner or later.
     pub backoff: Backoff,
     /// The delay after each failure, in place of `backoff`; the last one repeats. `Retry-After` can only lengthen
-    /// them. A record that waits for its target advances through them too. Default: empty. Set it to follow a published
-    /// schedule.
+    /// them. After a failure that does not count, they lengthen the usual wait only up to a tenth of the time for which the record
+    /// has been failing. Default: empty. Set it to follow a published schedule.
     #[serde(with = "crate::support::duration::delays", skip_serializing_if = "Vec::is_empty")]
     pub delays: Vec<Duration>,
     /// The number of attempts after the first. Default 3. Failures that do not count cause further calls, even with 0;
