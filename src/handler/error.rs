@@ -3,8 +3,10 @@
 use std::{borrow::Cow, error::Error, fmt, sync::Arc, time::Duration};
 
 use crate::{
-    model::record::Destination,
-    rules::retry::{Fault, RetryPolicy},
+    rules::{
+        outage::Postponed,
+        retry::{Fault, RetryPolicy},
+    },
     support::unwind::caught,
 };
 
@@ -108,15 +110,6 @@ struct Meaning {
     postponed: Option<Postponed>,
     policy: Option<Arc<RetryPolicy>>,
     kind: FailureKind,
-}
-
-/// Why a call has not tried its record.
-#[derive(Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Postponed {
-    /// The circuit of this destination is open.
-    Circuit(Destination),
-    /// Its destination is busy with other records.
-    Turn,
 }
 
 /// What ended an attempt.

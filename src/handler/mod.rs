@@ -40,7 +40,6 @@ pub use calls::{BatchCall, BoxFuture, Call, FallbackCall, TransactionalBatchCall
 pub use context::{Context, State, States};
 pub use dead_letters::DeadLetterTable;
 pub(crate) use destination::{Admit, behind};
-pub(crate) use error::Postponed;
 pub use error::{ClassifiedError, Failure, FailureKind, HandlerError};
 pub use forms::{
     BatchHandler, BatchResults, FallbackHandler, GenericBatchHandler, GenericFallbackHandler, GenericHandler,

@@ -10,14 +10,14 @@ use std::{
 use tokio::time::Instant;
 
 use crate::{
-    handler::{HandlerError, Postponed},
+    handler::HandlerError,
     model::record::{Destination, RecordId},
     rules::{
         breaker::CircuitBreaker,
         circuit::{FailedCall, Place},
         evidence::Attempt,
         lifecycle::{Step, after_failure},
-        outage::{Failure, Refusal, Target, Verdict},
+        outage::{Failure, Postponed, Refusal, Target, Verdict},
         retry::RetryPolicy,
     },
 };
@@ -213,24 +213,19 @@ impl Attempts {
         let since = now.saturating_sub(held_for.saturating_sub(history.earlier));
         let waited = history.earlier + now.saturating_sub(*history.failing_since.get_or_insert(since));
         let (fault, roll) = (cause.fault(), roll());
-        let waits = Verdict::Waits(fault.retry_after.unwrap_or_default());
-        let verdict = match (self.attempt(&history), policy.may_be_outage(fault)) {
-            _ if cause.postponed().is_some() => waits,
-            (Some(attempt), true) => {
-                let (retry_after, is_pacing, is_refutable) =
-                    (fault.retry_after, cause.is_pacing(), cause.is_refutable());
-                let call = FailedCall { id: self.id, key: self.key, retry_after, is_pacing, policy, waited };
-                state.target.failed(
-                    Failure { attempt, call, fault, error, is_refutable, has_company: false, roll },
-                    now,
-                )
-            }
-            (None, true) if fault.unavailable && waited < policy.max_unavailable => waits,
-            _ => {
-                state.target.forget(self.id.cast_unsigned(), (history.destination, self.id), now);
-                Verdict::Counts
-            }
+        let (retry_after, is_pacing) = (fault.retry_after, cause.is_pacing());
+        let failure = Failure {
+            record: self.id.cast_unsigned(),
+            attempt: self.attempt(&history),
+            postponed: cause.postponed(),
+            call: FailedCall { id: self.id, key: self.key, retry_after, is_pacing, policy, waited },
+            fault,
+            error,
+            is_refutable: cause.is_refutable(),
+            has_company: false,
+            roll,
         };
+        let (verdict, _) = state.target.judge(failure, now);
         history.failures = history.failures.saturating_add((!matches!(verdict, Verdict::Waits(_))).into());
         (after_failure(fault, verdict, (history.failures, waited), policy, false, roll), history.failures)
     }

@@ -19,10 +19,23 @@ const MOST_CIRCUITS: usize = 4_096;
 /// The shortest time between two passes over those circuits.
 const PURGE_INTERVAL: Duration = Duration::from_secs(1);
 
-/// A failure that an outage could have caused.
+/// Why a call has not tried its record.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Postponed {
+    /// The circuit of this destination is open.
+    Circuit(Destination),
+    /// Its destination is busy with other records.
+    Turn,
+}
+
+/// A call that has returned an error.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Failure<'a> {
-    pub(crate) attempt: Attempt,
+    /// A hash of the record's identity.
+    pub(crate) record: u64,
+    /// `None` if the call has sent nothing.
+    pub(crate) attempt: Option<Attempt>,
+    pub(crate) postponed: Option<Postponed>,
     pub(crate) call: FailedCall<'a>,
     pub(crate) fault: Fault<'a>,
     pub(crate) error: &'a str,
@@ -43,6 +56,19 @@ pub(crate) enum Verdict {
     Waits(Duration),
     /// The record has waited for `max_unavailable`, so the failure counts without evidence.
     Overdue,
+}
+
+/// What a record waits for after a failure.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Waiting {
+    /// Only for its retry, if it has one.
+    Retry,
+    /// For a destination that may be down.
+    Target(Destination),
+    /// For as long as the destination, its circuit or the handler has asked. That alone raises no alarm.
+    Asked(Destination),
+    /// For its turn.
+    Turn,
 }
 
 /// A call that an open circuit does not let through.
@@ -157,13 +183,37 @@ impl Target {
         }
     }
 
-    pub(crate) fn failed(&mut self, failure: Failure<'_>, now: Duration) -> Verdict {
-        let Failure { attempt, call, fault, is_refutable, .. } = failure;
+    /// Decides whether a failure counts, and what its record waits for. The outbox and the consumer share this.
+    pub(crate) fn judge(&mut self, failure: Failure<'_>, now: Duration) -> (Verdict, Waiting) {
+        let Failure { record, attempt, postponed, call, fault, .. } = failure;
+        let waits = Verdict::Waits(fault.retry_after.unwrap_or_default());
+        match (postponed, attempt, call.policy.may_be_outage(fault)) {
+            (Some(Postponed::Turn), ..) => (waits, Waiting::Turn),
+            (Some(Postponed::Circuit(destination)), ..) => (waits, Waiting::Asked(destination)),
+            (None, Some(attempt), true) => match self.weigh(attempt, &failure, now) {
+                Verdict::Counts => (Verdict::Counts, Waiting::Retry),
+                verdict if call.is_pacing => (verdict, Waiting::Asked(attempt.destination)),
+                verdict => (verdict, Waiting::Target(attempt.destination)),
+            },
+            (None, None, true) if fault.unavailable => {
+                let verdict = if call.policy.is_overdue(call.waited) { Verdict::Overdue } else { waits };
+                (verdict, Waiting::Asked(Destination::WHOLE))
+            }
+            (None, ..) => {
+                self.forget(record, (attempt.map(|it| it.destination), call.id), now);
+                (Verdict::Counts, Waiting::Retry)
+            }
+        }
+    }
+
+    /// Weighs the evidence about a failure that an outage could have caused.
+    fn weigh(&mut self, attempt: Attempt, failure: &Failure<'_>, now: Duration) -> Verdict {
+        let Failure { call, fault, is_refutable, .. } = *failure;
         let is_disputed = if fault.unavailable { is_refutable } else { self.settings.is_some() };
         let finding = if is_disputed { self.evidence.finding(attempt) } else { Finding::Unknown };
-        let (is_open, stops_calls) =
-            self.feed_circuit(&failure, finding == Finding::Unknown && !failure.has_company, now);
-        let is_overdue = call.waited >= call.policy.max_unavailable;
+        let may_open = finding == Finding::Unknown && !failure.has_company;
+        let (is_open, stops_calls) = self.feed_circuit(attempt.destination, failure, may_open, now);
+        let is_overdue = call.policy.is_overdue(call.waited);
         // A first failure has no evidence yet. It counts if it leaves a retry, so that a bad record gets no extra call.
         let is_first = attempt.failures == 0 && call.policy.delay(1, fault, failure.roll).is_some();
         let is_presumed = !fault.unavailable && (!is_disputed || is_first || self.assumes_evidence);
@@ -188,15 +238,22 @@ impl Target {
             Some(settings) if is_open && !fault.unavailable => {
                 fault.retry_after.unwrap_or(settings.probe_interval)
             }
-            Some(settings) if !fault.unavailable => growing_wait(settings, &failure, uncounted, finding),
+            Some(settings) if !fault.unavailable => {
+                growing_wait(settings, attempt, failure, uncounted, finding)
+            }
             _ => asked,
         };
-        Verdict::Waits(wait.max(listed_wait(&failure).unwrap_or_default()))
+        Verdict::Waits(wait.max(listed_wait(attempt, failure).unwrap_or_default()))
     }
 
     /// Returns whether the circuit of the failure's destination is open, and whether it stops the calls.
-    fn feed_circuit(&mut self, failure: &Failure<'_>, may_open: bool, now: Duration) -> (bool, bool) {
-        let destination = failure.attempt.destination;
+    fn feed_circuit(
+        &mut self,
+        destination: Destination,
+        failure: &Failure<'_>,
+        may_open: bool,
+        now: Duration,
+    ) -> (bool, bool) {
         let has_room = self.named.len() < MOST_CIRCUITS || self.named.contains_key(&destination);
         let circuit = match &self.settings {
             _ if destination == Destination::WHOLE => self.whole.as_mut(),
@@ -240,11 +297,12 @@ impl Target {
 /// [`listed_wait`].
 fn growing_wait(
     settings: &CircuitBreaker,
+    attempt: Attempt,
     failure: &Failure<'_>,
     uncounted: u32,
     finding: Finding,
 ) -> Duration {
-    let Failure { attempt, call, fault, roll, .. } = *failure;
+    let Failure { call, fault, roll, .. } = *failure;
     let mut usual =
         call.policy.backoff_after(attempt.failures.saturating_add(1), fault, roll).unwrap_or_default();
     if !call.policy.delays.is_empty() {
@@ -268,8 +326,8 @@ fn up_to_limit(wait: Duration, least: Duration, call: FailedCall<'_>) -> Duratio
 
 /// The delay that a listed schedule has reached by now, but at most a tenth of the time for which the record has been failing,
 /// so that a short outage means a short delay.
-fn listed_wait(failure: &Failure<'_>) -> Option<Duration> {
-    let Failure { attempt, call, fault, roll, .. } = *failure;
+fn listed_wait(attempt: Attempt, failure: &Failure<'_>) -> Option<Duration> {
+    let Failure { call, fault, roll, .. } = *failure;
     let step = call
         .policy
         .listed_step(call.waited)

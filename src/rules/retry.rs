@@ -258,8 +258,13 @@ impl RetryPolicy {
     /// The time to wait for an unreachable target, or `None` if the failure counts. `waited` is the time since
     /// the record's first failure.
     pub fn wait(&self, fault: Fault<'_>, waited: Duration) -> Option<Duration> {
-        (fault.unavailable && !fault.permanent && waited < self.max_unavailable)
+        (fault.unavailable && !fault.permanent && !self.is_overdue(waited))
             .then(|| self.pause(fault.retry_after))
+    }
+
+    /// Whether all failures count once a record has been failing for this long.
+    pub(crate) fn is_overdue(&self, waited: Duration) -> bool {
+        waited >= self.max_unavailable
     }
 
     /// The delay after a failure that does not count.
@@ -311,7 +316,7 @@ impl RetryPolicy {
 
     /// The attempts that a record has used. One that has waited out `max_unavailable` does not begin its listed schedule again.
     pub(crate) fn attempts_used(&self, failures: u32, waited: Duration) -> u32 {
-        let has_waited_out = waited >= self.max_unavailable && !self.max_unavailable.is_zero();
+        let has_waited_out = self.is_overdue(waited) && !self.max_unavailable.is_zero();
         failures.max(self.listed_step(waited).filter(|_| has_waited_out).unwrap_or_default())
     }
 

@@ -2,12 +2,7 @@
 
 use std::{sync::Arc, time::Duration};
 
-use super::{
-    breaker::{Waiting, judge, track_wait},
-    call::fall_back,
-    context::ExecContext,
-    flight::Flight,
-};
+use super::{breaker::FailedAttempt, call::fall_back, context::ExecContext, flight::Flight};
 use crate::{
     delivery::{
         outcome::Outcome,
@@ -19,6 +14,7 @@ use crate::{
     rules::{
         lease,
         lifecycle::{self, Step},
+        outage::Waiting,
         retry::RetryPolicy,
     },
     store::DEFERRED,
@@ -71,8 +67,8 @@ async fn decide_failure(
     let waited =
         if fault.unavailable || entry.circuit_breaker.is_some() { failing_for } else { Duration::ZERO };
     let mut error = cause.text(ERROR_LIMIT_BYTES);
-    let (verdict, mut waiting) =
-        judge(flight, record, (&cause, &error, policy), (waited, roll), (entry, context));
+    let failed_attempt = FailedAttempt { record, cause: &cause, policy, waited, entry, context };
+    let (verdict, mut waiting) = failed_attempt.judge(flight, &error, roll);
     let mut step =
         lifecycle::after_failure(fault, verdict, (failures, waited), policy, fallback.is_some(), roll);
     if let (Step::Wait { delay }, Waiting::Turn) = (step, waiting) {
@@ -118,8 +114,7 @@ async fn decide_failure(
     };
     context.ended(entry, record, attempt, (flight.started(), flight.queued_for(lane)));
     report(record, failures, step, &error, entry, context);
-    let backdated =
-        track_wait(record, (step, waiting, &error), (waited, policy.unavailable_alarm), (entry, context));
+    let backdated = failed_attempt.track_wait(step, waiting, &error);
     let resume = flight.next(lane).is_some_and(|item| item.stops_lane);
     let change = backdated.or_else(|| lifecycle::change(step, resume, entry.lane_rules, &error));
     let change = change.filter(|_| attempt != Attempt::Fallback);

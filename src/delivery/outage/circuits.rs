@@ -14,7 +14,7 @@ use xxhash_rust::xxh3::xxh3_64_with_seed;
 use super::probe::Search;
 use crate::{
     delivery::roll::roll,
-    handler::{Admit, Entry, HandlerError, Postponed, Registry},
+    handler::{Admit, Entry, HandlerError, Registry},
     model::{
         name::Name,
         record::{Delivery, Destination, Record, RecordId},
@@ -22,7 +22,7 @@ use crate::{
     rules::{
         circuit::Circuit,
         evidence::{Attempt, epoch},
-        outage::{Failure, Refusal, Target, Verdict},
+        outage::{Failure, Postponed, Refusal, Target, Verdict, Waiting},
     },
     state::{ownership::Ownership, targets::Targets},
     store::Handlers,
@@ -69,7 +69,7 @@ struct Breaker {
 }
 
 /// Identifies a record even if its id is given out again.
-fn identity(record: &Record) -> u64 {
+pub(in crate::delivery) fn identity(record: &Record) -> u64 {
     xxh3_64_with_seed(record.delivery.event_id.as_bytes(), record.delivery.id.cast_unsigned())
 }
 
@@ -144,9 +144,9 @@ impl Circuits {
         });
     }
 
-    pub(in crate::delivery) fn failed(&self, entry: &Entry, failure: Failure<'_>) -> Verdict {
-        let Some(breaker) = self.0.get(entry.number) else { return Verdict::Counts };
-        breaker.change(true, |target, now| target.failed(failure, now))
+    pub(in crate::delivery) fn judge(&self, entry: &Entry, failure: Failure<'_>) -> (Verdict, Waiting) {
+        let Some(breaker) = self.0.get(entry.number) else { return (Verdict::Counts, Waiting::Retry) };
+        breaker.change(failure.postponed.is_none(), |target, now| target.judge(failure, now))
     }
 
     /// For how long an open circuit has held back the records of this destination, since the handler's last pause.
@@ -157,7 +157,7 @@ impl Circuits {
         })
     }
 
-    /// The record has ended without a success, or has failed for a reason of its own.
+    /// The record has ended without a success.
     pub(in crate::delivery) fn forget(&self, entry: &Entry, record: &Record) {
         if let Some(breaker) = self.0.get(entry.number) {
             let call = (record.delivery.destination.get(), record.delivery.id);

@@ -4,6 +4,6 @@ mod circuits;
 mod paused;
 mod probe;
 
-pub(super) use circuits::{Circuits, Review, attempt_of};
+pub(super) use circuits::{Circuits, Review, attempt_of, identity};
 pub(super) use paused::Paused;
 pub(super) use probe::Search;
