@@ -86,6 +86,8 @@ pub(crate) struct Entry {
     pub(crate) concurrency: Option<usize>,
     pub(crate) rate: Option<Rate>,
     pub(crate) circuit_breaker: Option<CircuitBreaker>,
+    /// Whether only its lack of retries keeps it from inheriting a breaker.
+    pub(crate) forgoes_breaker: bool,
     /// Whether its calls may survive a lapse of the short lease.
     pub(crate) suspendable: bool,
     pub(crate) lane_rules: LaneRules,
@@ -237,6 +239,9 @@ fn entry(id: String, takes: RecordTypes, form: Form, options: Options, defaults:
         timeout_origin: options.timeout_origin,
         concurrency: options.concurrency,
         rate: options.rate,
+        forgoes_breaker: never_retries
+            && options.circuit_breaker.is_none()
+            && defaults.circuit_breaker.is_some(),
         circuit_breaker: options.circuit_breaker.unwrap_or(inherited_breaker),
         lane_rules: LaneRules { stop_on_first_failure, on_failure },
         fallback: None,

@@ -5,7 +5,7 @@ use std::sync::{Arc, Once, atomic::AtomicBool};
 use tokio_util::sync::CancellationToken;
 
 use self::{
-    checks::{check_pool, check_timeouts, warn_of_repeated_calls, warn_of_ungrouped},
+    checks::{check_pool, check_timeouts, warn_of_no_retries, warn_of_ungrouped},
     pool::PoolSource,
 };
 use crate::{
@@ -364,7 +364,7 @@ impl<DB: Database> OutboxBuilder<DB> {
             check_timeouts(&config, &registry)?;
             warn_of_ungrouped(&registry);
         }
-        warn_of_repeated_calls(&registry);
+        warn_of_no_retries(&registry);
         check_pool(&config, &registry, DB::pool_size(&pool))?;
         let own = worker_pool.as_ref().map(|_| DB::open(&pool, settings.clone())).transpose()?;
         let store = DB::open(worker_pool.as_ref().unwrap_or(&pool), settings.clone())?;

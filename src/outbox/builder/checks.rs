@@ -58,14 +58,21 @@ pub(super) fn warn_of_ungrouped(registry: &Registry) {
     }
 }
 
-pub(super) fn warn_of_repeated_calls(registry: &Registry) {
-    for entry in
-        registry.entries().filter(|entry| entry.retry.max_retries == 0 && entry.circuit_breaker.is_some())
-    {
-        tracing::warn!(
-            handler = entry.id,
-            "this handler has no retries, but its circuit breaker calls a failed record again until the failure counts; \
-             set circuit_breaker = false to call it once"
-        );
+/// A handler without retries behaves surprisingly both with a circuit breaker and without the one that the others have.
+pub(super) fn warn_of_no_retries(registry: &Registry) {
+    for entry in registry.entries().filter(|entry| entry.retry.max_retries == 0) {
+        if entry.circuit_breaker.is_some() {
+            tracing::warn!(
+                handler = entry.id,
+                "this handler has no retries, but its circuit breaker calls a failed record again until the failure counts; \
+                 set circuit_breaker = false to call it once"
+            );
+        } else if entry.forgoes_breaker {
+            tracing::warn!(
+                handler = entry.id,
+                "this handler has no circuit breaker because it never retries, so an outage fails its records; set \
+                 circuit_breaker on the handler to make them wait, or circuit_breaker = false if that is intended"
+            );
+        }
     }
 }
