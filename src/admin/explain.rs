@@ -16,6 +16,7 @@ use crate::{
     },
     partition::Partition,
     store::{DEFERRED, EventRow, FailureSummary, Filter, History, Mode, NO_HANDLER, RecordState, StoreError},
+    telemetry::backlog::Stage,
 };
 
 /// How many pending and delayed records of a partition are searched for a key.
@@ -245,11 +246,8 @@ impl Admin {
 
 /// `cause` is the record that stops the lane, or the record itself.
 fn reason(record: &RecordState, cause: &RecordState, fleet: &Fleet) -> Reason {
-    let FailureSummary { id, lane, record_type, error, .. } = &cause.summary;
-    let is_set_aside = match cause.status {
-        Status::Held => cause.stopped_by == Some(*id),
-        status => status == Status::Delayed && !cause.claimed && error == NO_HANDLER,
-    };
+    let FailureSummary { lane, record_type, error, .. } = &cause.summary;
+    let is_set_aside = cause.is_set_aside();
     // Unroutable and undecodable records are stored alike. Only the handlers of the workers tell them apart.
     let handles = |member: &Member| {
         let handler = member.report.handler(&lane.handler);
@@ -264,8 +262,8 @@ fn reason(record: &RecordState, cause: &RecordState, fleet: &Fleet) -> Reason {
         (Status::Completed, _) => Reason::Delivered,
         (Status::Failed, _) => Reason::Failed,
         (_, Status::Failed) => Reason::BehindFailed,
-        _ if cause.due_in.is_some() && cause.claimed => Reason::InFlight,
-        _ if cause.due_in.is_some() && error.is_empty() => Reason::Delayed,
+        _ if cause.stage == Some(Stage::Claimed) => Reason::InFlight,
+        _ if cause.stage == Some(Stage::Scheduled) => Reason::Delayed,
         _ if fleet.paused.contains(&record.summary.lane.handler) => Reason::Paused,
         _ if cause.is_deferred() => {
             if is_served {

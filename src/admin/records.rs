@@ -4,6 +4,7 @@ use super::{Admin, Repairable};
 use crate::{
     model::record::{RecordId, Status},
     store::{FailedRecord, FailureSummary, Filter, Repair, StoreError},
+    telemetry::backlog::Stage,
 };
 
 const LARGEST_PAGE: usize = 10_000;
@@ -35,6 +36,17 @@ pub struct RecordDetail {
     pub repairable: Option<Repairable>,
     /// The time until it is due, if that is in the future.
     pub due_in: Option<std::time::Duration>,
+    stage: Option<Stage>,
+}
+
+impl RecordDetail {
+    /// The name of its state: that of its [`Stage`], or else `unroutable` or `completed`.
+    pub fn state(&self) -> &'static str {
+        match self.repairable {
+            Some(state @ Repairable::Unroutable) => state.as_str(),
+            _ => self.stage.map_or("completed", Stage::as_str),
+        }
+    }
 }
 
 impl Admin {
@@ -51,6 +63,7 @@ impl Admin {
         Ok(self.store.any_record(id).await?.map(|record| RecordDetail {
             record,
             status: state.status,
+            stage: state.stage,
             repairable: Repairable::of(&state),
             due_in: state.due_in.filter(|_| !state.claimed),
         }))

@@ -5,7 +5,8 @@ use std::collections::BTreeMap;
 use super::{Admin, STEP};
 use crate::{
     model::record::{RecordId, Status},
-    store::{NO_HANDLER, RecordState, Repair, StoreError},
+    store::{RecordState, Repair, StoreError},
+    telemetry::backlog::Stage,
 };
 
 /// A state in which a record can be [repaired](Admin::repair).
@@ -21,7 +22,8 @@ pub enum Repairable {
     Failed,
     /// It waits for another attempt. Its payload cannot be replaced.
     Retrying,
-    /// It was scheduled with a delay, and has had no attempt. Its payload cannot be replaced.
+    /// It was scheduled with a delay, and has had no attempt. Its payload cannot be replaced. Once it is due it is shown
+    /// as pending, but can still be repaired by its id.
     Scheduled,
     /// It is in the dead letter table. Its payload cannot be replaced.
     DeadLetter,
@@ -46,16 +48,13 @@ impl Repairable {
     }
 
     pub(super) fn of(state: &RecordState) -> Option<Self> {
-        let record = &state.summary;
-        Some(match state.status {
-            Status::Failed => Self::Failed,
-            Status::Held if state.stopped_by == Some(record.id) => Self::Unroutable,
-            Status::Held => Self::Held,
-            Status::Delayed if state.claimed || state.is_deferred() => return None,
-            Status::Delayed if record.error == NO_HANDLER => Self::Unroutable,
-            Status::Delayed if record.attempts > 0 || !record.error.is_empty() => Self::Retrying,
-            Status::Delayed => Self::Scheduled,
-            _ => return None,
+        Some(match state.stage? {
+            Stage::Failed => Self::Failed,
+            Stage::Held if state.is_set_aside() => Self::Unroutable,
+            Stage::Held => Self::Held,
+            Stage::Retrying => Self::Retrying,
+            _ if state.status == Status::Pending || state.claimed || state.is_deferred() => return None,
+            _ => Self::Scheduled,
         })
     }
 }

@@ -18,10 +18,6 @@ use crate::{
     rules::claim::Reading,
 };
 
-/// The stored error of a record that waits for an instance that can handle it. The statements on held records
-/// recognize it by this text.
-pub(crate) const NO_HANDLER: &str = "the instance that claimed it has no handler for it";
-
 /// How the records of an outbox are delivered. In settings: `partitioned` or `claimed`.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
 #[serde(rename_all = "snake_case")]

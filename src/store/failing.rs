@@ -4,11 +4,8 @@ use std::{collections::BTreeMap, time::Duration};
 
 use async_trait::async_trait;
 
-use super::{NO_HANDLER, StoreError};
+use super::{DEFERRED, NO_HANDLER, StoreError};
 use crate::model::record::RecordId;
-
-/// The `last_error` of a record that only waits for its turn. Such a record is pending, although its status is delayed.
-pub(crate) const DEFERRED: &str = "deferred until its destination has a free slot";
 
 /// Whether a retry with this error starts the time for which its record is failing.
 pub(super) fn is_failure(error: &str) -> bool {

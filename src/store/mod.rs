@@ -49,6 +49,7 @@ mod session_lock;
 mod settings;
 #[cfg(any(feature = "postgres", feature = "mysql", feature = "sqlite"))]
 pub(crate) mod sql;
+mod stage;
 mod tables;
 mod testing;
 mod transactional;
@@ -80,12 +81,11 @@ pub use transactional::{Transacted, TransactionalRun, Work};
 
 pub(crate) use admin::PURGED_AT_ONCE;
 pub(crate) use allowance::Allowance;
-pub(crate) use claims::NO_HANDLER;
 pub(crate) use error::Ignored;
-pub(crate) use failing::DEFERRED;
 pub(crate) use home::{HomeServer, OTHER_SERVER};
 pub(crate) use lookahead::LISTING_REACH;
 pub(crate) use records::{RETURNED_AT_ONCE, RETURNED_BY_A_STEP, STOPS_PER_READ, sampled_ids};
 pub(crate) use schema::{SCHEMA_VERSION, SCHEMA_VERSIONS, Script};
 pub(crate) use search::{RANKED, SEARCHED_FOR_EVENT};
+pub(crate) use stage::{DEFERRED, NO_HANDLER};
 pub(crate) use transactional::{ENDED, NESTED};

@@ -13,7 +13,7 @@ use crate::{
     },
     partition::Partition,
     telemetry::{
-        backlog::Census,
+        backlog::{Census, Stage},
         stalls::{Stall, StallCause},
     },
 };
@@ -50,6 +50,8 @@ impl From<FailedRecord> for FailureSummary {
 pub struct RecordState {
     pub summary: FailureSummary,
     pub status: Status,
+    /// `None` if it is completed.
+    pub stage: Option<Stage>,
     /// The time until its next attempt or the end of its claim, if that is in the future.
     pub due_in: Option<Duration>,
     pub claimed: bool,
@@ -66,6 +68,12 @@ impl RecordState {
     /// Whether it only waits for its turn, and so is pending.
     pub(crate) fn is_deferred(&self) -> bool {
         self.status == Status::Delayed && !self.claimed && self.summary.error == super::DEFERRED
+    }
+
+    /// Whether it is held for lack of a handler that can take it, and not behind another record.
+    pub(crate) fn is_set_aside(&self) -> bool {
+        self.stage == Some(Stage::Held)
+            && (self.status != Status::Held || self.stopped_by == Some(self.summary.id))
     }
 
     /// The wait in the lane that this record stops. `oldest_held` is the age of the oldest held record.

@@ -63,6 +63,7 @@ cases! {
         a_reused_id_inherits_no_crashes
     }
     stored {
+        counts_lists_and_details_agree_on_each_stored_state
         data_of_schema_2_opens_whole
         data_of_schema_5_opens_whole
         data_of_schema_6_opens_whole

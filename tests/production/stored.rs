@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use keylane::{
     Outbox, ScheduleOptions,
-    admin::{Filter, StallCause, Status},
+    admin::{Filter, Stage as State, StallCause, Status},
     database::Database,
     testing::{run_until_idle, scheduled},
 };
@@ -23,6 +23,7 @@ const SCHEMA_6: &str = include_str!("../golden/schema-6.sql");
 const SCHEMA_7: &str = include_str!("../golden/schema-7.sql");
 const SCHEMA_8: &str = include_str!("../golden/schema-8.sql");
 const SCHEMA_9: &str = include_str!("../golden/schema-9.sql");
+const STATES: &str = include_str!("../golden/states.sql");
 
 pub(crate) async fn data_of_schema_2_opens_whole<T: SqlTarget>(stage: &mut Stage<T>) {
     let (outbox, ledger) = upgraded(stage, 2, SCHEMA_2).await;
@@ -101,6 +102,22 @@ pub(crate) async fn data_of_schema_9_opens_whole<T: SqlTarget>(stage: &mut Stage
         assert_eq!((cancelled.await.unwrap(), stage.execute(shared).await), (1, left));
     }
     assert_rows_of_schema_2(stage, &outbox, &ledger).await;
+}
+
+pub(crate) async fn counts_lists_and_details_agree_on_each_stored_state<T: SqlTarget>(stage: &mut Stage<T>) {
+    let admin = upgraded(stage, 8, STATES).await.0.admin();
+    let all = admin.overview().await.unwrap().backlog;
+    let counts =
+        [all.pending, all.retrying, all.scheduled, all.claimed, all.held, all.failed].map(|it| it.value);
+    assert_eq!(counts, [4, 2, 1, 2, 2, 1]);
+    for (state, count) in State::ALL.into_iter().zip(counts) {
+        let listed = admin.records(state, &Filter::all(), 0, 20).await.unwrap().items;
+        assert_eq!(listed.len() as u64, count, "{state:?}");
+        for record in listed {
+            assert_eq!(record.record_type.replace("unroutable", "held"), state.as_str());
+            assert_eq!(admin.record(record.id).await.unwrap().unwrap().state(), record.record_type);
+        }
+    }
 }
 
 pub(crate) async fn a_waiting_migration_does_not_block_sql_producers<T: SqlTarget>(stage: &mut Stage<T>) {

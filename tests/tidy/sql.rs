@@ -37,6 +37,7 @@ const TOKENS: &[&str] = &[
     "reason",
     "since",
     "held",
+    "stage",
     "deferred",
     "token",
     "lease",

@@ -93,15 +93,11 @@ pub(crate) fn summary(record: &FailureSummary) -> Value {
 }
 
 /// Omits the payload and the headers, which need a permission.
-pub(crate) fn record(RecordDetail { record, status, repairable, due_in, .. }: &RecordDetail) -> Value {
+pub(crate) fn record(detail @ RecordDetail { record, status, due_in, .. }: &RecordDetail) -> Value {
     json!({
         "id": record.id,
         "dead": false,
-        "status": match repairable {
-            Some(state) => state.as_str().to_owned(),
-            None if *status == Status::Delayed => "pending".to_owned(),
-            None => status.to_string(),
-        },
+        "status": detail.state(),
         "due_at": due_in.map(format::time_in),
         "editable": matches!(status, Status::Failed | Status::Held),
         "event_id": record.event_id.to_string(),

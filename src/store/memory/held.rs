@@ -5,7 +5,8 @@ use async_trait::async_trait;
 use super::{admin::failed_record, outbox::Outbox, rows::Row, store::MemoryStore};
 use crate::{
     model::record::{RecordId, Status},
-    store::{FailedRecord, Filter, HeldStore, NO_HANDLER, Repair, StoreError},
+    store::{FailedRecord, Filter, HeldStore, Repair, StoreError},
+    telemetry::backlog::Stage,
 };
 
 #[async_trait]
@@ -48,8 +49,8 @@ impl HeldStore for MemoryStore {
 }
 
 pub(super) fn is_held(row: &Row) -> bool {
-    let is_unclaimed = row.status == Status::Delayed && row.lock_owner.is_none();
-    row.status == Status::Held || is_unclaimed && row.last_error.as_deref() == Some(NO_HANDLER)
+    // Any time will do.
+    row.stage(row.created) == Some(Stage::Held)
 }
 
 fn apply(outbox: &mut Outbox, id: RecordId, behind: RecordId, repair: &Repair) {

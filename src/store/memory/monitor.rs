@@ -21,7 +21,7 @@ use crate::{
         RecordState, Reported, StoreError,
         monitor::{HistoryRow, switch},
     },
-    telemetry::backlog::{Census, Stage},
+    telemetry::backlog::Census,
 };
 
 #[async_trait]
@@ -41,11 +41,12 @@ impl MonitorStore for MemoryStore {
     async fn census(&self, _: u64) -> Result<Census, StoreError> {
         self.call("census", |outbox, now| {
             let mut census = Census::default();
-            for (_, row) in outbox.records.all().filter(|(_, row)| row.status != Status::Completed) {
+            for (_, row) in outbox.records.all() {
+                let Some(stage) = row.stage(now) else { continue };
                 let overdue = row.next_attempt.and_then(|at| now.checked_duration_since(at));
                 let age = now.saturating_duration_since(row.waiting_since);
                 let ready_for = overdue.or(row.is_deferred().then_some(age));
-                census.add(&row.new.handler, stage(row, overdue.is_some()), 1, ready_for);
+                census.add(&row.new.handler, stage, 1, ready_for);
                 if row.status == Status::Pending {
                     census.add_head(&row.lane(), age);
                 } else if row.status == Status::Delayed && is_held(row) {
@@ -195,6 +196,7 @@ fn state(outbox: &Outbox, id: RecordId, now: Instant) -> Option<RecordState> {
     outbox.records.get(id).map(|row| RecordState {
         summary: summary(id, row, now),
         status: row.status,
+        stage: row.stage(now),
         due_in: row.next_attempt.filter(|at| *at > now).map(|at| at - now),
         claimed: row.lock_owner.is_some(),
         stopped_by: outbox.stopped_by.get(&row.lane()).copied().filter(stops),
@@ -220,18 +222,6 @@ fn add_undelivered(census: &mut Census, outbox: &Outbox, now: Instant) {
             let state = state(outbox, *id, now);
             census.add_undelivered(state.and_then(|state| state.stall_of_lane(stopped_for, held.copied())));
         }
-    }
-}
-
-pub(super) fn stage(row: &Row, is_due: bool) -> Stage {
-    match row.status {
-        Status::Failed => Stage::Failed,
-        _ if is_held(row) => Stage::Held,
-        _ if row.is_deferred() => Stage::Pending,
-        Status::Delayed if row.lock_owner.is_none() && row.last_error.is_some() => Stage::Retrying,
-        Status::Delayed if !is_due && row.lock_owner.is_some() => Stage::Claimed,
-        Status::Delayed if !is_due => Stage::Scheduled,
-        _ => Stage::Pending,
     }
 }
 

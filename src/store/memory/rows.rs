@@ -16,7 +16,8 @@ use crate::{
         record::{Delivery, Lane, NewRecord, Record, RecordId, Status, Undelivered},
     },
     partition::{Partition, PartitionSet},
-    store::{DEFERRED, RETURNED_BY_A_STEP},
+    store::{DEFERRED, RETURNED_BY_A_STEP, stage::stage},
+    telemetry::backlog::Stage,
 };
 
 /// One row of `outbox_record`.
@@ -82,6 +83,15 @@ impl Row {
             key: self.new.key.as_str().into(),
             handler: self.new.handler.clone(),
         }
+    }
+
+    pub(super) fn stage(&self, now: Instant) -> Option<Stage> {
+        stage(
+            self.status,
+            self.lock_owner.is_some(),
+            self.last_error.as_deref(),
+            self.next_attempt <= Some(now),
+        )
     }
 
     /// Whether it only waits for its turn.

@@ -5,7 +5,7 @@ use std::cmp::Reverse;
 use async_trait::async_trait;
 use uuid::Uuid;
 
-use super::{monitor::stage, rows::Row, store::MemoryStore};
+use super::{rows::Row, store::MemoryStore};
 use crate::{
     model::record::{RecordId, Status, StopReason},
     store::{AdminStore, EventRow, EventTable, Filter, Holdup, SearchStore, StoppedLane, StoreError},
@@ -66,9 +66,7 @@ impl SearchStore for MemoryStore {
         self.call("records", |outbox, now| {
             let open =
                 outbox.records.all().filter(|(id, row)| *id > after && row.status != Status::Completed);
-            let matching = open.filter(|(_, row)| {
-                stage(row, row.next_attempt.is_some_and(|at| at <= now)) == wanted && filter.fits(&row.lane())
-            });
+            let matching = open.filter(|(_, row)| row.stage(now) == Some(wanted) && filter.fits(&row.lane()));
             (matching.take(limit).map(|(id, _)| id).collect(), true)
         })
         .await

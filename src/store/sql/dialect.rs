@@ -112,6 +112,7 @@ impl Dialect {
         Some(match name {
             "age" => self.age,
             "since" => SINCE,
+            "stage" => STAGE,
             "ago" => self.ago,
             "later" => self.later,
             "int" => self.int,
@@ -179,6 +180,12 @@ fn end_of_token(text: &str) -> usize {
     };
     text.char_indices().find(closes).map_or(text.len(), |(at, _)| at + 1)
 }
+
+/// The name of an undelivered record's [stage](crate::store::stage::stage); `@` is whether it is due.
+const STAGE: &str = "CASE WHEN status = 2 THEN 'failed' WHEN {held} THEN 'held' \
+    WHEN status = 0 OR lock_owner IS NULL AND last_error = {deferred} THEN 'pending' \
+    WHEN lock_owner IS NULL AND last_error IS NOT NULL THEN 'retrying' WHEN @ THEN 'pending' \
+    WHEN lock_owner IS NOT NULL THEN 'claimed' ELSE 'scheduled' END";
 
 /// The condition that a record is held. Claimed mode has no lanes, and delays an unroutable record instead.
 fn held() -> String {

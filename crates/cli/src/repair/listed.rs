@@ -76,10 +76,10 @@ impl Payload {
 }
 
 impl Listed {
-    pub(super) fn in_state(self, state: Repairable, due_in: Option<Duration>) -> Self {
+    pub(super) fn in_state(self, state: &'static str, due_in: Option<Duration>) -> Self {
         let due_at = due_in
             .map(|left| humantime::format_rfc3339_seconds(SystemTime::now() + left.min(LATEST)).to_string());
-        Self { state: Some(state.as_str()), due_at, ..self }
+        Self { state: Some(state), due_at, ..self }
     }
 
     /// The same without payload and headers.

@@ -35,7 +35,7 @@ impl Target {
             Self::Held => admin.held(filter, after, limit).await?.into_iter().map(Listed::from).collect(),
             Self::Failed => {
                 let page = admin.failed(filter, after, limit).await?.into_iter();
-                page.map(|record| Listed::from(record).in_state(Repairable::Failed, None)).collect()
+                page.map(|record| Listed::from(record).in_state(Stage::Failed.as_str(), None)).collect()
             }
             Self::Waiting(_) => {
                 let page = self.summaries(admin, filter, after, limit).await?;
@@ -55,8 +55,9 @@ impl Target {
                 let next = admin.dead_letters(&Filter::all(), id - 1, 1).await?;
                 listed.extend(next.into_iter().filter(|letter| letter.id == *id).map(Listed::from));
             } else if let Some(found) = admin.record(*id).await?
-                && let Some(state) = found.repairable.filter(|state| self.states(true).contains(state))
+                && found.repairable.is_some_and(|state| self.states(true).contains(&state))
             {
+                let state = found.state();
                 listed.push(Listed::from(found.record).in_state(state, found.due_in));
             }
         }

@@ -270,3 +270,16 @@ async fn repairs_name_the_real_state_and_list_shows_their_selection() {
     let both = "1 failed record deleted\n1 retrying record deleted\n";
     assert_eq!(run(url, "failed discard 2 3").await, (0, both.to_owned()));
 }
+
+#[tokio::test]
+async fn a_due_reminder_is_pending_everywhere_and_can_still_be_discarded() {
+    let (_file, url, pool) = &database("due");
+    service(pool.clone(), &["mail"]).await.publish_handlers().await.unwrap();
+    schedule(pool, "a", 1).await;
+    execute(pool, "UPDATE outbox_record SET status = 4, next_attempt_at = (unixepoch() - 1) * 1000000").await;
+    assert_eq!(json(url, "status").await[0]["pending"]["value"], 1);
+    assert_eq!(json(url, "failed list 1").await[0]["state"], "pending");
+    assert!(json(url, "failed list --state scheduled").await.is_empty());
+    assert_eq!(run(url, "failed discard 1").await.0, 0);
+    assert_eq!(json(url, "status").await[0]["pending"]["value"], 0);
+}

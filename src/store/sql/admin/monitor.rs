@@ -35,6 +35,7 @@ use crate::{
             records::numbers,
             statements::{fill, list, safe},
         },
+        stage::stage,
     },
     telemetry::backlog::{Census, Count, Stage},
 };
@@ -229,11 +230,14 @@ impl<D: Driver> SqlStore<D> {
         let sql = fill(sql, &[("{ids}", list(ids.iter().copied()))]);
         let rows = self.by_index("record states", sql, STATE).await?;
         let states = rows.iter().filter_map(|row| {
+            let (status, claimed) = (Status::from_code(row.int(8))?, row.optional_text(10).is_some());
+            let due_in = (row.int(9) < 0).then(|| micros(row.int(9).saturating_neg()));
             Some(RecordState {
                 summary: summary(row)?,
-                status: Status::from_code(row.int(8))?,
-                due_in: (row.int(9) < 0).then(|| micros(row.int(9).saturating_neg())),
-                claimed: row.optional_text(10).is_some(),
+                status,
+                stage: stage(status, claimed, row.optional_text(6).as_deref(), due_in.is_none()),
+                due_in,
+                claimed,
                 stopped_by: row.optional_int(11),
             })
         });

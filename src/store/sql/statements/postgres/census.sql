@@ -15,26 +15,20 @@ UNION ALL SELECT 'held', handler, count(*), {int:0}, 'held', {age:min(created_at
 ) r GROUP BY handler
 UNION ALL SELECT stage, handler, count(*), {age:min(next_attempt_at)}, 'due', {age:min(created_at)},
                  min(CASE WHEN last_error <> {deferred} THEN id END) FROM (
-    SELECT id, handler, last_error, created_at, next_attempt_at,
-           CASE WHEN lock_owner IS NOT NULL THEN 'pending' WHEN {held} THEN 'held'
-           WHEN last_error = {deferred} THEN 'pending' WHEN last_error IS NOT NULL THEN 'retrying' ELSE 'pending' END AS stage
+    SELECT id, handler, last_error, created_at, next_attempt_at, {stage:TRUE} AS stage
     FROM {outbox}record
     WHERE partition_no IN ({partitions}) AND status = 4 AND next_attempt_at <= statement_timestamp()
     ORDER BY partition_no, next_attempt_at LIMIT {limit}
 ) r GROUP BY stage, handler
 UNION ALL SELECT stage, handler, count(*), 0, 'soon', {age:min(created_at)},
                  min(CASE WHEN last_error <> {deferred} THEN id END) FROM (
-    SELECT id, handler, last_error, created_at, next_attempt_at,
-           CASE WHEN lock_owner IS NOT NULL THEN 'claimed' WHEN {held} THEN 'held'
-           WHEN last_error = {deferred} THEN 'pending' WHEN last_error IS NOT NULL THEN 'retrying' ELSE 'scheduled' END AS stage
+    SELECT id, handler, last_error, created_at, next_attempt_at, {stage:FALSE} AS stage
     FROM {outbox}record
     WHERE partition_no IN ({partitions}) AND status = 4 AND next_attempt_at > statement_timestamp() AND next_attempt_at <= statement_timestamp() + interval '10 minutes'
     ORDER BY partition_no, next_attempt_at LIMIT {limit}
 ) r GROUP BY stage, handler
 UNION ALL SELECT stage, handler, count(*), 0, 'later', 0, min(CASE WHEN last_error <> {deferred} THEN id END) FROM (
-    SELECT id, handler, last_error,
-           CASE WHEN lock_owner IS NOT NULL THEN 'claimed' WHEN {held} THEN 'held'
-           WHEN last_error = {deferred} THEN 'pending' WHEN last_error IS NOT NULL THEN 'retrying' ELSE 'scheduled' END AS stage
+    SELECT id, handler, last_error, {stage:FALSE} AS stage
     FROM {outbox}record
     WHERE partition_no IN ({partitions}) AND status = 4 AND next_attempt_at > statement_timestamp() + interval '10 minutes'
     ORDER BY partition_no, next_attempt_at LIMIT {limit}

@@ -1,0 +1,22 @@
+//! The state of a record as operators see it, derived from its row. The two error texts are stored formats.
+
+use crate::{model::record::Status, telemetry::backlog::Stage};
+
+/// The `last_error` of a record that only waits for its turn.
+pub(crate) const DEFERRED: &str = "deferred until its destination has a free slot";
+/// The `last_error` of an unroutable record in claimed mode, which has no lanes to hold it.
+pub(crate) const NO_HANDLER: &str = "the instance that claimed it has no handler for it";
+
+/// `None` for a completed record. Statements use `{stage:…}`, which must agree.
+pub(super) fn stage(status: Status, is_claimed: bool, error: Option<&str>, is_due: bool) -> Option<Stage> {
+    Some(match (status, is_claimed, error) {
+        (Status::Completed, ..) => return None,
+        (Status::Failed, ..) => Stage::Failed,
+        (Status::Held, ..) | (Status::Delayed, false, Some(NO_HANDLER)) => Stage::Held,
+        (Status::Pending, ..) | (_, false, Some(DEFERRED)) => Stage::Pending,
+        (_, false, Some(_)) => Stage::Retrying,
+        _ if is_due => Stage::Pending,
+        (_, true, _) => Stage::Claimed,
+        (_, false, None) => Stage::Scheduled,
+    })
+}
