@@ -36,12 +36,12 @@ pub struct Expect {
     pub breakers: BTreeSet<String>,
     /// The `max_unavailable` of all handlers in nanoseconds, if an outage can last that long.
     pub max_unavailable: Option<u64>,
-    /// The longest time in nanoseconds until a record that is first in its key ends or fails permanently: `max_unavailable`, the
-    /// delays of its policy, and the time of its calls. A fair wait behind other calls comes on top.
-    /// Only for histories in which workers keep running, apart from restarts.
-    pub ends_within: Option<u64>,
-    /// The time in nanoseconds that one call takes of its handler's rate limit.
-    pub call_intervals: BTreeMap<String, u64>,
+    /// The time in nanoseconds from a record's first stored failure after which all its failures count. Only for histories in
+    /// which the database stays available.
+    pub counts_after: Option<u64>,
+    /// The longest time in nanoseconds without a call of a handler for which the first record of a key waits. Only for
+    /// histories in which workers keep running, apart from restarts.
+    pub called_within: Option<u64>,
     /// Handlers whose calls share transactions. A first attempt may be repeated while its transaction is bisected.
     pub shared_transactions: BTreeSet<String>,
     /// Handlers whose lanes go on while a record waits for its next attempt (`stop_on_first_failure = false`).
@@ -97,8 +97,8 @@ impl Default for Expect {
             adopts_groups: false,
             breakers: BTreeSet::new(),
             max_unavailable: None,
-            ends_within: None,
-            call_intervals: BTreeMap::new(),
+            counts_after: None,
+            called_within: None,
             shared_transactions: BTreeSet::new(),
             passes_failures: BTreeSet::new(),
             passes_failed: BTreeSet::new(),

@@ -79,7 +79,8 @@ pub enum Invariant {
     /// What must happen in some run of a class has happened. Otherwise the runs prove nothing.
     Sometimes = 22,
     /// Behind a circuit breaker, one outage costs a record at most one attempt, and never fails a record, or sends it to
-    /// its fallback, that had not failed before it. After `max_unavailable` the record ends, whatever restarts happen.
+    /// its fallback, that had not failed before it. Calls continue, and after `max_unavailable` each failure counts,
+    /// whatever restarts happen.
     Outage = 23,
 }
 

@@ -20,7 +20,6 @@ mod members;
 mod names;
 mod outages;
 mod ownership;
-mod queues;
 mod records;
 mod rows;
 mod shares;

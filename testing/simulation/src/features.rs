@@ -43,8 +43,8 @@ pub(crate) struct Features {
     /// The delay of half of the events. Equal delays oblige the delayed events of a key to keep their order.
     pub(crate) usual_delay: Option<Duration>,
     pub(crate) outages: Vec<Outage>,
-    /// The time in which each record must end, if an outage outlasts `max_unavailable`.
-    pub(crate) ends_within: Option<Duration>,
+    /// The longest time without a call of a handler whose records wait, if an outage outlasts `max_unavailable`.
+    pub(crate) called_within: Option<Duration>,
     /// When single calls take most of their timeout, so that some are in flight as the short lease lapses.
     pub(crate) slow: Vec<Range<Duration>>,
 }
@@ -76,7 +76,7 @@ pub(crate) fn with_features(mut plan: Plan, dice: &mut Rng) -> Plan {
         waits: one_of(3),
         usual_delay: one_of(3).then_some(plan.config.delivery.poll_interval),
         outages: Vec::new(),
-        ends_within: None,
+        called_within: None,
         slow: cuts.map(|cut| cut.at - Duration::from_secs(1)..cut.at + Duration::from_secs(2)).collect(),
     };
     let has_rates = one_of(4);

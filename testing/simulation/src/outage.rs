@@ -62,7 +62,7 @@ pub(crate) fn quiet(mut plan: Plan, dice: &mut Rng) -> Plan {
 }
 
 /// The same plan with a target that stays down far beyond `max_unavailable`, and restarts that come more often than that.
-/// Whatever else would keep workers from a record is left out, so that the time until its end can be judged.
+/// Whatever else would keep workers from a record is left out, so that its calls can be judged.
 pub(crate) fn outlasting(mut plan: Plan, dice: &mut Rng) -> Plan {
     let limit = ms(dice, 6_000, 15_000);
     let retry = &mut plan.config.retry;
@@ -72,8 +72,8 @@ pub(crate) fn outlasting(mut plan: Plan, dice: &mut Rng) -> Plan {
     for handler in &mut plan.handlers {
         (handler.builds, handler.retry) = ((true, true), None);
     }
-    let ends_within = ends_within(&plan);
-    plan.run = ends_within * 2;
+    let called_within = called_within(&plan);
+    plan.run = (limit + called_within) * 2;
     (plan.writers, plan.pause) = (1, ms(dice, 1_000, 4_000) * (plan.rates.len() as u32 + 1));
     plan.turn = plan.turn.max(Duration::from_millis(20));
     let interval = limit * dice.u32(5..9) / 10;
@@ -91,19 +91,16 @@ pub(crate) fn outlasting(mut plan: Plan, dice: &mut Rng) -> Plan {
         replays: false,
         slow: Vec::new(),
         outages,
-        ends_within: Some(ends_within),
+        called_within: Some(called_within),
         ..plan.features
     };
     plan
 }
 
-/// `max_unavailable` and the policy's delays, plus a poll and a call for each attempt, and the time to recover from the crash.
-fn ends_within(plan: &Plan) -> Duration {
+/// The policy's delays, plus a poll and a call for each attempt, and the time to recover from the crash.
+fn called_within(plan: &Plan) -> Duration {
     let (retry, delivery) = (&plan.config.retry, &plan.config.delivery);
     let delays: Duration = (1..).map_while(|failures| retry.delay(failures, Default::default(), 0.5)).sum();
     let attempts = (delivery.poll_interval + delivery.handler_timeout) * (retry.max_retries + 2);
-    retry.max_unavailable
-        + delays
-        + attempts
-        + if plan.is_claimed() { delivery.claim_lease * 2 } else { plan.bounds().takeover }
+    delays + attempts + if plan.is_claimed() { delivery.claim_lease * 2 } else { plan.bounds().takeover }
 }

@@ -295,12 +295,8 @@ impl Plan {
         let backoff = self.handlers.iter().map(|handler| (handler.id.clone(), self.backoff(handler)));
         let groups =
             self.handlers.iter().filter_map(|handler| Some((handler.id.clone(), handler.group?.to_owned())));
-        let call_intervals = self.handlers.iter().filter_map(|handler| {
-            let interval = handler.rate?.take(Duration::ZERO, Duration::ZERO).ok()?;
-            Some((handler.id.clone(), nanoseconds(interval)))
-        });
+        let called_within = self.features.called_within.filter(|_| self.server.is_none());
         Expect {
-            call_intervals: call_intervals.collect(),
             takeover: self.rests.then_some(takeover),
             head_waits: self.rests.then_some(settled),
             handover: settled,
@@ -320,9 +316,10 @@ impl Plan {
             transactional: ids(&|plan| plan.form.is_transactional()),
             breakers: ids(&|plan| plan.breaker.is_some()),
             shared_transactions: ids(&|plan| plan.shared_transaction.is_some()),
-            unavailable_counts: self.features.ends_within.is_some(),
+            unavailable_counts: self.features.called_within.is_some(),
             max_unavailable: Some(nanoseconds(self.config.retry.max_unavailable * 96 / 100)),
-            ends_within: self.features.ends_within.filter(|_| self.server.is_none()).map(nanoseconds),
+            counts_after: called_within.map(|_| nanoseconds(self.config.retry.max_unavailable * 104 / 100)),
+            called_within: called_within.map(nanoseconds),
             adopts_groups: self.features.adopts,
             // A suspended call is open until its instance learns of the eviction. `judge_evictions` sees that it rests.
             excusing: Expect::default().excusing.into_iter().chain(["cut".to_owned()]).collect(),

@@ -1,4 +1,5 @@
-//! Every wait ends: a record that is first in its key ends or fails permanently in time, whatever restarts happen.
+//! Every wait ends, whatever restarts happen: a handler with waiting records keeps being called, if only by probes, and each
+//! failure of a record that has been failing for `max_unavailable` counts.
 
 use std::{
     collections::{BTreeMap, HashMap},
@@ -8,32 +9,77 @@ use std::{
 use super::{
     Judge,
     line::{Line, violation},
-    queues::Queues,
     records::State,
 };
-use crate::{Invariant, Status, Violation, What};
+use crate::{CallKind, End, Invariant, Status, Violation, What};
 
-/// The records whose time runs.
 #[derive(Debug, Default)]
 pub(super) struct Endings {
-    since: HashMap<i64, u64>,
-    queues: Queues,
-    /// The event that has started the time of each, oldest first.
-    oldest: BTreeMap<(u64, i64), Line>,
+    /// The records that are first in their keys, each with the later of that event and the last call of its handler.
+    waiting: BTreeMap<i64, Line>,
+    handlers: HashMap<i64, String>,
+    calls: HashMap<u64, Line>,
+    /// The beginning of a record's failed call whose outcome is yet to be stored, and the number of that attempt.
+    unwritten: HashMap<i64, (Line, u32)>,
+    /// The write of each record's first failure.
+    failing_since: HashMap<i64, Line>,
+}
+
+impl Endings {
+    fn judge_counting(&mut self, line: &Line, limit: u64) -> Result<(), Violation> {
+        match &line.event.what {
+            What::CallBegan { call, kind, records, .. } => {
+                records.iter().for_each(|called| drop(self.unwritten.remove(&called.id)));
+                // A fallback has a wait of its own.
+                self.calls.extend((*kind != CallKind::Fallback).then(|| (*call, Arc::clone(line))));
+            }
+            What::CallEnded { call, ends } => {
+                let Some(began) = self.calls.remove(call) else { return Ok(()) };
+                let What::CallBegan { records, .. } = &began.event.what else { return Ok(()) };
+                let failed =
+                    records.iter().zip(ends).filter(|(_, end)| !matches!(end, End::Ok | End::Dropped));
+                self.unwritten
+                    .extend(failed.map(|(called, _)| (called.id, (Arc::clone(&began), called.attempt))));
+            }
+            What::Changed { id, status: Status::Delayed, attempts, by: Some(_) } => {
+                let Some((began, attempt)) = self.unwritten.remove(id) else { return Ok(()) };
+                let first = &*self.failing_since.entry(*id).or_insert_with(|| Arc::clone(line));
+                if began.event.at > first.event.at + limit && *attempts < attempt {
+                    let text =
+                        format!("record {id} has been failing for {limit} ns, but no attempt has counted");
+                    return Err(violation(Invariant::Outage, text, [Some(first), Some(&began), Some(line)]));
+                }
+            }
+            What::Changed { id, status, .. } => {
+                self.unwritten.remove(id);
+                if matches!(status, Status::Failed | Status::Completed | Status::Gone) {
+                    self.failing_since.remove(id);
+                }
+            }
+            _ => {}
+        }
+        Ok(())
+    }
 }
 
 impl Judge {
     /// Takes each event after the rest of the judge has.
     pub(super) fn judge_endings(&mut self, line: &Line) -> Result<(), Violation> {
-        let Some(limit) = self.expect.ends_within else { return Ok(()) };
-        let (Endings { oldest, queues, .. }, now) = (&mut self.endings, line.event.at);
-        queues.take(&line.event, &self.expect.call_intervals);
-        let mut late = oldest.iter().take_while(|((since, _), _)| now > since + limit);
-        if let Some(((_, id), began)) = late.find(|((since, id), _)| now > since + limit + queues.waited(*id))
-        {
-            let text = format!("record {id} is first in its key, and has not ended within {limit} ns");
-            let changed = self.records.get(*id).and_then(|record| record.changed.as_ref());
-            return Err(violation(Invariant::Outage, text, [Some(began), changed, Some(line)]));
+        self.expect.counts_after.map_or(Ok(()), |limit| self.endings.judge_counting(line, limit))?;
+        let Some(limit) = self.expect.called_within else { return Ok(()) };
+        let Endings { waiting, handlers, .. } = &mut self.endings;
+        if let Some((id, since)) = waiting.iter().find(|(_, since)| line.event.at > since.event.at + limit) {
+            let text =
+                format!("record {id} is first in its key, and its handler has had no call for {limit} ns");
+            return Err(violation(Invariant::Outage, text, [Some(since), Some(line)]));
+        }
+        match &line.event.what {
+            What::Stored { id, handler, .. } => drop(handlers.insert(*id, handler.clone())),
+            What::CallBegan { records, .. } => waiting
+                .iter_mut()
+                .filter(|(id, _)| handlers.get(id) == records.first().map(|called| &called.handler))
+                .for_each(|(_, since)| *since = Arc::clone(line)),
+            _ => {}
         }
         let (What::Stored { id, status, .. } | What::Changed { id, status, .. }) = line.event.what else {
             return Ok(());
@@ -44,17 +90,12 @@ impl Judge {
         for other in
             lane.into_iter().flat_map(|lane| lane.open.range(id + 1..)).chain(record.is_none().then_some(&id))
         {
-            if let Some(since) = self.endings.since.remove(other) {
-                self.endings.oldest.remove(&(since, *other));
-                self.endings.queues.leave(*other);
-            }
+            waiting.remove(other);
         }
         let is_first = lane.is_some_and(|lane| lane.open.first() == Some(&id));
         let is_due = status == Status::Pending || record.is_some_and(|record| record.state != State::New);
-        if is_first && is_due && !self.endings.since.contains_key(&id) {
-            self.endings.since.insert(id, line.event.at);
-            self.endings.queues.enter(id, now);
-            self.endings.oldest.insert((line.event.at, id), Arc::clone(line));
+        if is_first && is_due && !waiting.contains_key(&id) {
+            waiting.insert(id, Arc::clone(line));
             self.count(Invariant::Outage);
         }
         Ok(())

@@ -34,41 +34,37 @@ fn a_shared_transaction_excuses_only_its_bisection() {
     assert_eq!(caught(&retry(1..3), shared()), Some(Invariant::Attempts), "a retry shares no transaction");
 }
 
+fn later(history: Script) -> Script {
+    (0..30).fold(history, |history, _| history.then(What::Saw { what: "nothing".to_owned() }))
+}
+
+fn with_breaker() -> Expect {
+    Expect { breakers: ["worker".to_owned()].into(), ..Expect::default() }
+}
+
 #[test]
-fn the_first_record_of_a_key_must_end_in_time_whether_or_not_it_is_called() {
-    let expect =
-        || Expect { breakers: ["worker".to_owned()].into(), ends_within: Some(20), ..Expect::default() };
-    let later = |history| {
-        (0..30).fold(history, |history: Script, _| history.then(What::Saw { what: "nothing".to_owned() }))
-    };
-    assert_eq!(caught(&failing(stored(), 0..10, 1), expect()), None);
-    assert_eq!(caught(&failing(stored(), 0..11, 1), expect()), Some(Invariant::Outage));
+fn a_handler_must_be_called_while_the_first_record_of_a_key_waits() {
+    let expect = || Expect { called_within: Some(20), ..with_breaker() };
+    assert_eq!(caught(&failing(stored(), 0..30, 1), expect()), None);
+    assert_eq!(caught(&later(failing(stored(), 0..30, 1)), expect()), Some(Invariant::Outage));
     assert_eq!(caught(&later(stored()), expect()), Some(Invariant::Outage));
     let two = Script::default().scheduled(2).stored(1).stored(2);
     assert_eq!(caught(&later(failing(two, 0..1, 1).changed(1, Status::Failed)), expect()), None);
 }
 
 #[test]
-fn a_record_may_wait_for_one_turn_of_each_other_but_not_starve() {
-    // Record 2 has a key of its own, and becomes due only by its first call, of 15 ns.
-    let turn = |history: Script, call: u64| {
-        let history = history.begin(call, "a", 2, 1);
-        let history = (0..14).fold(history, |it, _| it.then(What::Saw { what: "nothing".to_owned() }));
-        history.end(call, End::Unavailable).changed(2, Status::Delayed)
+fn failures_must_count_once_the_first_is_older_than_the_limit() {
+    let fails = |history, call, attempts| {
+        let by = Some("a".to_owned());
+        failing(history, call..call + 1, 1).then(What::Changed {
+            id: 1,
+            status: Status::Delayed,
+            attempts,
+            by,
+        })
     };
-    let verdict = |turns| {
-        let mut history = (0..turns).fold(Script::default().scheduled(2).stored(1).stored(2), turn);
-        for event in &mut history.0 {
-            match &mut event.what {
-                What::Scheduling { tx: 2, key, delayed, .. } => (*key, *delayed) = ("other".to_owned(), true),
-                What::Stored { id: 2, key, status, .. } => {
-                    (*key, *status) = ("other".to_owned(), Status::Delayed)
-                }
-                What::CallBegan { records, .. } => records[0].key = "other".to_owned(),
-                _ => {}
-            }
-        }
-        caught(&history, Expect { ends_within: Some(34), ..Expect::default() })
-    };
-    assert_eq!([2, 3].map(verdict), [None, Some(Invariant::Outage)]);
+    let verdict = |history| caught(&history, Expect { counts_after: Some(20), ..with_breaker() });
+    assert_eq!(verdict(fails(later(fails(stored(), 0, 0)), 1, 0)), Some(Invariant::Outage));
+    assert_eq!(verdict(fails(later(fails(stored(), 0, 0)), 1, 1)), None);
+    assert_eq!(verdict(fails(fails(later(stored()), 0, 0), 1, 0)), None, "it was only queued");
 }
