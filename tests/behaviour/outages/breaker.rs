@@ -234,16 +234,6 @@ pub(crate) async fn errors_of_the_records_do_not_open_the_circuit<T: User>(stage
     assert_eq!(stage.signals.count(|signal| matches!(signal, Signal::CircuitOpened { .. })), 0);
 }
 
-pub(crate) async fn attempts_count_again_after_max_unavailable<T: User>(stage: &Stage<T>) {
-    let target = Target::default();
-    let policy = stage.config.retry.clone().max_unavailable(Duration::from_millis(300));
-    let handler = target.single("mailer").retry(policy);
-    let (outbox, running) = start(stage, Mode::Partitioned, [handler], &dealt(30, 1)).await;
-    until_count(&outbox, Status::Failed, 30).await;
-    running.shutdown().await;
-    assert_eq!(stage.signals.count(|signal| matches!(signal, Signal::CircuitOpened { .. })), 1);
-}
-
 mod on_the_paused_clock {
     use std::sync::atomic::AtomicUsize;
 

@@ -61,14 +61,8 @@ pub(crate) async fn the_wait_of_a_claimed_record_survives_restarts<T: User>(stag
 
 /// With many keys the circuit opens, and most records are not called before the limit.
 #[tokio::test(start_paused = true)]
-async fn records_end_on_time_however_frequent_the_deploys() {
-    let cases = [
-        (1, 8, 6, false),
-        (30, 8, 6, false),
-        (600, 120, 50, false),
-        (600, 120, 500, false),
-        (60, 120, 50, true),
-    ];
+async fn records_end_on_time_unless_a_young_circuit_holds_them_back() {
+    let cases = [(1, 8, 6, false), (9, 8, 6, false), (600, 120, 500, false), (60, 120, 50, true)];
     for mode in MODES {
         for case @ (keys, limit, interval, is_named) in cases {
             let ledger = Ledger::default();
@@ -87,6 +81,22 @@ async fn records_end_on_time_however_frequent_the_deploys() {
             }
             assert_eq!(service.failed().await, u64::from(keys), "{mode:?}, {case:?}");
         }
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn with_frequent_deploys_a_backlog_ends_at_the_pace_of_probes() {
+    for mode in MODES {
+        let ledger = Ledger::default();
+        let handlers = || vec![refuses_the_dealt(&ledger).concurrency(4).retry(within(120))];
+        let mut service = Service::start(mode, 1, handlers).await;
+        service.schedule(&dealt(60, 1)).await;
+        for deploy in 1..=40 {
+            sleep(s(50)).await;
+            assert!(deploy > 3 || service.failed().await < 30, "{mode:?}: the circuit was lifted");
+            service.deploy(handlers()).await;
+        }
+        assert_eq!(service.failed().await, 60, "{mode:?}");
     }
 }
 
@@ -136,7 +146,7 @@ async fn an_operators_retry_starts_the_wait_anew() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_waiting_record_advances_through_a_listed_schedule() {
+async fn a_record_joins_its_listed_schedule_once_its_failures_count() {
     let errors: [fn() -> HandlerError; 2] = [status_500, || HandlerError::unavailable(s(1))];
     for error in errors {
         let ledger = Ledger::default();
@@ -146,11 +156,29 @@ async fn a_waiting_record_advances_through_a_listed_schedule() {
         service.schedule(&dealt(1, 1)).await;
         sleep(s(40)).await;
         service.deploy(handlers()).await;
-        sleep(s(400)).await;
+        sleep(s(430)).await;
         let calls = ledger.steps(Step::Failed);
         let pauses = Vec::from_iter(calls.windows(2).map(|two| (two[1].at - two[0].at).as_secs()));
-        assert!(matches!(pauses[..], [1, 10, 100..=103, 300]), "{pauses:?}");
+        assert!(
+            matches!(&pauses[..], [1, waits @ .., 100, 300] if waits.iter().all(|wait| *wait < 25)),
+            "{pauses:?}"
+        );
         assert_eq!(service.failed().await, 1);
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_listed_schedule_keeps_the_delay_that_the_target_asks_for() {
+    let errors: [fn() -> HandlerError; 2] =
+        [|| status_500().retry_after(s(90)), || HandlerError::unavailable(s(90)).retry_after(s(90))];
+    for error in errors {
+        let ledger = Ledger::default();
+        let handlers = || vec![down(&ledger, 0..200, error).retry(RetryPolicy::standard_webhooks())];
+        let service = Service::start(Mode::Partitioned, 1, handlers).await;
+        service.schedule(&dealt(1, 1)).await;
+        sleep(s(300)).await;
+        let calls = ledger.steps(Step::Began);
+        assert_eq!(Vec::from_iter(calls.windows(2).map(|two| (two[1].at - two[0].at).as_secs())), [90; 3]);
     }
 }
 

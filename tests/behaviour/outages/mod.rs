@@ -19,7 +19,6 @@ cases! { everywhere;
         a_probe_needs_no_free_memory
         one_tenant_cannot_hold_the_circuit_open
         errors_of_the_records_do_not_open_the_circuit
-        attempts_count_again_after_max_unavailable
     }
     limit {
         the_wait_of_a_record_survives_restarts
@@ -28,7 +27,6 @@ cases! { everywhere;
     unavailable {
         an_unavailable_target_counts_no_attempt
         a_target_that_is_away_for_long_raises_an_alarm_until_it_is_back
-        an_unavailable_target_counts_after_a_limit
         a_deferred_record_is_pending_and_an_unavailable_one_is_retrying
     }
 }

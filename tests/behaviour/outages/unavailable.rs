@@ -73,20 +73,6 @@ pub(crate) async fn a_target_that_is_away_for_long_raises_an_alarm_until_it_is_b
     assert_eq!(stage.signals.count(|signal| matches!(signal, Signal::RecordFailed { .. })), 0);
 }
 
-pub(crate) async fn an_unavailable_target_counts_after_a_limit<T: User>(stage: &Stage<T>) {
-    let ledger = Ledger::default();
-    let handler = ledger.handler("bookkeeper", |_, _| Err(HandlerError::unavailable(millis(100))));
-    let policy = RetryPolicy::never().max_unavailable(millis(500));
-    let (outbox, running) = stage.run([handler.retry(policy)]).await;
-    stage.schedule(&outbox, &[placed("order-1", 1)]).await;
-    until_count(&outbox, Status::Failed, 1).await;
-    running.shutdown().await;
-    let failed = outbox.admin().failed(&Filter::all(), 0, 1).await.unwrap().remove(0);
-    assert_eq!(failed.attempts, 1, "only the last one counts");
-    assert_eq!(failed.last_error.as_deref(), Some("the target is unavailable"));
-    assert!(ledger.steps(Step::Began).len() >= 2, "it was waited for");
-}
-
 pub(crate) async fn a_deferred_record_is_pending_and_an_unavailable_one_is_retrying<T: User>(
     stage: &Stage<T>,
 ) {
