@@ -73,7 +73,7 @@ pub(crate) fn outlasting(mut plan: Plan, dice: &mut Rng) -> Plan {
         (handler.builds, handler.retry) = ((true, true), None);
     }
     let called_within = called_within(&plan);
-    plan.run = (limit + called_within) * 2;
+    plan.run = called_within * 2;
     (plan.writers, plan.pause) = (1, ms(dice, 1_000, 4_000) * (plan.rates.len() as u32 + 1));
     plan.turn = plan.turn.max(Duration::from_millis(20));
     let interval = limit * dice.u32(5..9) / 10;
@@ -97,10 +97,14 @@ pub(crate) fn outlasting(mut plan: Plan, dice: &mut Rng) -> Plan {
     plan
 }
 
-/// The policy's delays, plus a poll and a call for each attempt, and the time to recover from the crash.
+/// `max_unavailable` and the policy's delays, plus a poll and a call for each attempt, and the time to recover from the crash.
+/// Behind a circuit that lets all calls through, one wait can last until the limit.
 fn called_within(plan: &Plan) -> Duration {
     let (retry, delivery) = (&plan.config.retry, &plan.config.delivery);
     let delays: Duration = (1..).map_while(|failures| retry.delay(failures, Default::default(), 0.5)).sum();
     let attempts = (delivery.poll_interval + delivery.handler_timeout) * (retry.max_retries + 2);
-    delays + attempts + if plan.is_claimed() { delivery.claim_lease * 2 } else { plan.bounds().takeover }
+    retry.max_unavailable
+        + delays
+        + attempts
+        + if plan.is_claimed() { delivery.claim_lease * 2 } else { plan.bounds().takeover }
 }

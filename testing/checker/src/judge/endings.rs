@@ -50,6 +50,7 @@ impl Endings {
                     return Err(violation(Invariant::Outage, text, [Some(first), Some(&began), Some(line)]));
                 }
             }
+            What::Retried { id } => drop(self.failing_since.remove(id)),
             What::Changed { id, status, .. } => {
                 self.unwritten.remove(id);
                 if matches!(status, Status::Failed | Status::Completed | Status::Gone) {
