@@ -355,6 +355,10 @@ impl Circuit {
         let is_meant = |probe: Probe| if id.is_some() { probe.id() == id } else { probe == Probe::Sought };
         open.inconclusive = open.inconclusive.saturating_add(1);
         if is_meant(open.scheduled) {
+            // If the first records of all keys are avoided, searches find only those behind them, which cannot be called.
+            if id.is_some() {
+                open.probed.truncate(1);
+            }
             open.scheduled = next;
             self.turn = (self.turn + 1) % PLACES.len();
         }

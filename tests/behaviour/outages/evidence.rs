@@ -29,6 +29,20 @@ async fn three_keys_wait_through_an_outage_at_growing_intervals() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn probes_keep_their_pace_when_few_keys_have_long_backlogs() {
+    let ledger = Ledger::default();
+    let service = Service::start(Mode::Partitioned, 1, || vec![down(&ledger, 0..200, status_500)]).await;
+    service.schedule(&dealt(12, 1)).await;
+    sleep(s(5)).await;
+    service.schedule(&dealt(12, 10)[12..]).await;
+    sleep(s(200)).await;
+    service.assert_unharmed(&ledger, 120).await;
+    let longest = ledger.steps(Step::Began).windows(2).map(|two| two[1].at - two[0].at).max().unwrap();
+    assert!(longest <= s(11), "{longest:?}");
+    assert!(ledger.steps(Step::Failed).len() <= 40);
+}
+
+#[tokio::test(start_paused = true)]
 async fn an_outage_fails_nothing_at_any_traffic_with_any_replicas() {
     for mode in MODES {
         for (replicas, events, interval) in [(1, 14, 3), (3, 42, 1), (8, 42, 1), (2, 3, 60)] {
