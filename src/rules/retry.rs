@@ -23,8 +23,8 @@ pub struct RetryPolicy {
     /// passes sooner or later.
     pub backoff: Backoff,
     /// The delay after each failure, in place of `backoff`; the last one repeats. `Retry-After` can only lengthen
-    /// them. A record that waits for its target advances through them too. Default: empty. Set it to follow a published
-    /// schedule.
+    /// them. After a failure that does not count, they lengthen the usual wait only up to a tenth of the time for which the record
+    /// has been failing. Default: empty. Set it to follow a published schedule.
     #[serde(with = "crate::support::duration::delays", skip_serializing_if = "Vec::is_empty")]
     pub delays: Vec<Duration>,
     /// The number of attempts after the first. Default 3. Failures that do not count cause further calls, even with 0;
@@ -44,8 +44,9 @@ pub struct RetryPolicy {
     /// that no retry fixes.
     pub never_on: Vec<String>,
     /// How long a record waits for an unavailable target before all its failures count. The time runs from its first failure,
-    /// or from when an open circuit began to hold it back. From schema 9 on it is stored, so only an operator's retry
-    /// starts it anew. Default 24 h. With 0 failures always count. Shorten it if a record is useless after some time.
+    /// or from when the open circuit of the same process began to hold it back. From schema 9 on it is stored, so it includes
+    /// downtime, and only an operator's retry starts it anew. Default 24 h. With 0 failures always count. Shorten it if a record
+    /// is useless after some time.
     #[serde(with = "crate::support::duration::max_unavailable")]
     pub max_unavailable: Duration,
     /// How long a record waits for an unreachable target until [`Signal::TargetAway`](crate::Signal) raises
@@ -257,8 +258,13 @@ impl RetryPolicy {
     /// The time to wait for an unreachable target, or `None` if the failure counts. `waited` is the time since
     /// the record's first failure.
     pub fn wait(&self, fault: Fault<'_>, waited: Duration) -> Option<Duration> {
-        (fault.unavailable && !fault.permanent && waited < self.max_unavailable)
+        (fault.unavailable && !fault.permanent && !self.is_overdue(waited))
             .then(|| self.pause(fault.retry_after))
+    }
+
+    /// Whether all failures count once a record has been failing for this long.
+    pub(crate) fn is_overdue(&self, waited: Duration) -> bool {
+        waited >= self.max_unavailable
     }
 
     /// The delay after a failure that does not count.
@@ -310,7 +316,7 @@ impl RetryPolicy {
 
     /// The attempts that a record has used. One that has waited out `max_unavailable` does not begin its listed schedule again.
     pub(crate) fn attempts_used(&self, failures: u32, waited: Duration) -> u32 {
-        let has_waited_out = waited >= self.max_unavailable && !self.max_unavailable.is_zero();
+        let has_waited_out = self.is_overdue(waited) && !self.max_unavailable.is_zero();
         failures.max(self.listed_step(waited).filter(|_| has_waited_out).unwrap_or_default())
     }
 

@@ -11,18 +11,18 @@ use std::{
 
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
-use super::probe::{Recall, Search};
+use super::probe::Search;
 use crate::{
     delivery::roll::roll,
-    handler::{Admit, Entry, HandlerError, Postponed, Registry},
+    handler::{Admit, Entry, HandlerError, Registry},
     model::{
         name::Name,
         record::{Delivery, Destination, Record, RecordId},
     },
     rules::{
-        circuit::{Circuit, Place},
+        circuit::Circuit,
         evidence::{Attempt, epoch},
-        outage::{Failure, Refusal, Target, Verdict},
+        outage::{Failure, Postponed, Refusal, Target, Verdict, Waiting},
     },
     state::{ownership::Ownership, targets::Targets},
     store::Handlers,
@@ -69,7 +69,7 @@ struct Breaker {
 }
 
 /// Identifies a record even if its id is given out again.
-fn identity(record: &Record) -> u64 {
+pub(in crate::delivery) fn identity(record: &Record) -> u64 {
     xxh3_64_with_seed(record.delivery.event_id.as_bytes(), record.delivery.id.cast_unsigned())
 }
 
@@ -144,9 +144,9 @@ impl Circuits {
         });
     }
 
-    pub(in crate::delivery) fn failed(&self, entry: &Entry, failure: Failure<'_>) -> Verdict {
-        let Some(breaker) = self.0.get(entry.number) else { return Verdict::Counts };
-        breaker.change(true, |target, now| target.failed(failure, now))
+    pub(in crate::delivery) fn judge(&self, entry: &Entry, failure: Failure<'_>) -> (Verdict, Waiting) {
+        let Some(breaker) = self.0.get(entry.number) else { return (Verdict::Counts, Waiting::Retry) };
+        breaker.change(failure.postponed.is_none(), |target, now| target.judge(failure, now))
     }
 
     /// For how long an open circuit has held back the records of this destination, since the handler's last pause.
@@ -157,7 +157,7 @@ impl Circuits {
         })
     }
 
-    /// The record has ended without a success, or has failed for a reason of its own.
+    /// The record has ended without a success.
     pub(in crate::delivery) fn forget(&self, entry: &Entry, record: &Record) {
         if let Some(breaker) = self.0.get(entry.number) {
             let call = (record.delivery.destination.get(), record.delivery.id);
@@ -206,9 +206,8 @@ impl Circuits {
     /// The search for a probe that is due. [`Circuits::found`] or [`Circuits::search_failed`] must follow.
     pub(in crate::delivery) fn seek(&self, is_paused: impl Fn(&str) -> bool) -> Option<Search> {
         self.restless().filter(|breaker| !is_paused(&breaker.entry.id)).find_map(|breaker| {
-            let ((place, avoid), needs_recall, now) = breaker
-                .change_whole(|circuit, now| Some((circuit.seek(now)?, circuit.needs_recall(), now)))??;
-            let recalls = needs_recall || !matches!(place, Place::After(_));
+            let ((place, avoid), now) =
+                breaker.change_whole(|circuit, now| Some((circuit.seek(now)?, now)))??;
             Some(Search {
                 handler: breaker.entry.number,
                 own: Handlers::AnyOf(breaker.entry.stored_ids().map(Name::from).collect()),
@@ -216,7 +215,6 @@ impl Circuits {
                 place,
                 roll: roll(now.as_micros() as i64, 0),
                 avoid,
-                recall: recalls.then(|| Arc::clone(breaker) as Arc<dyn Recall>),
             })
         })
     }
@@ -282,15 +280,6 @@ impl Breaker {
         };
         signals.into_iter().flatten().for_each(|signal| self.observers.emit(signal));
         result
-    }
-}
-
-impl Recall for Breaker {
-    fn recall(&self, failing_for: &[Duration]) {
-        self.change_whole(|circuit, now| {
-            let unpaused = failing_for.iter().map(|time| self.alarms.unpaused(&self.entry.id, *time, now));
-            circuit.recall(&Vec::from_iter(unpaused), now);
-        });
     }
 }
 
