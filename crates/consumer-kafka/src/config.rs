@@ -184,15 +184,17 @@ impl ConsumerConfig {
         self
     }
 
-    /// Sets the most bytes of messages in memory. Default 32 MiB. At the limit, the consumer asks Kafka for
-    /// no more. The client also buffers a 32nd of it and one fetch per partition.
+    /// Sets the most bytes of messages in memory. Default 32 MiB. At the limit, the partitions that hold them
+    /// pause. The client also buffers a 32nd of it and one decompressed fetch per partition.
     pub fn queue_bytes(mut self, bytes: usize) -> Self {
         self.queue_bytes = bytes;
         self
     }
 
-    /// Sets the most messages of a partition behind an unfinished one. Default 5,000. At the limit, the
-    /// partition waits.
+    /// Sets the most uncommitted messages of a partition. Default 5,000. At the limit, the partition pauses.
+    ///
+    /// Behind a [circuit breaker](Self::circuit_breaker), only unfinished messages count. A restart can then redeliver
+    /// any number of finished ones.
     pub fn max_ahead(mut self, messages: usize) -> Self {
         self.max_ahead = messages;
         self

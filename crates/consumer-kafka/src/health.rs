@@ -80,6 +80,16 @@ pub enum Degradation {
         #[serde(with = "humantime_serde")]
         waiting_for: Duration,
     },
+    /// Waiting messages fill a partition up to `max_ahead` or `queue_bytes`, and none has finished for 30 s. The
+    /// partition is not read, so its other keys are blocked too.
+    #[non_exhaustive]
+    PartitionFull {
+        /// The topic.
+        topic: String,
+        /// The longest wait, as this member has seen it.
+        #[serde(with = "humantime_serde")]
+        waiting_for: Duration,
+    },
 }
 
 impl fmt::Display for Degradation {
@@ -100,6 +110,9 @@ impl fmt::Display for Degradation {
             Self::PartitionStalled { topic, waiting_for } => {
                 (topic, waiting_for, "a partition does not advance")
             }
+            Self::PartitionFull { topic, waiting_for } => {
+                (topic, waiting_for, "a partition is full of waiting messages")
+            }
         };
         write!(f, "{text} (topic {topic}, for {} s)", waited.as_secs())
     }
@@ -113,10 +126,12 @@ pub(crate) enum Stall {
     Target,
     Blocked,
     Partition,
+    Full,
 }
 
 impl Stall {
-    pub(crate) const ALL: [Self; 5] = [Self::Inbox, Self::Held, Self::Target, Self::Blocked, Self::Partition];
+    pub(crate) const ALL: [Self; 6] =
+        [Self::Inbox, Self::Held, Self::Target, Self::Blocked, Self::Partition, Self::Full];
 
     pub(crate) fn name(self) -> &'static str {
         match self {
@@ -125,6 +140,7 @@ impl Stall {
             Self::Target => "target_away",
             Self::Blocked => "keys_blocked",
             Self::Partition => "partition_stalled",
+            Self::Full => "partition_full",
         }
     }
 
@@ -136,6 +152,7 @@ impl Stall {
             Self::Target => Degradation::TargetAway { topic, waiting_for },
             Self::Blocked => Degradation::KeysBlocked { topic, waiting_for },
             Self::Partition => Degradation::PartitionStalled { topic, waiting_for },
+            Self::Full => Degradation::PartitionFull { topic, waiting_for },
         }
     }
 }

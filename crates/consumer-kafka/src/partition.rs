@@ -1,14 +1,10 @@
-//! The messages of a partition in memory: the finished ones, and those that wait behind others of their key.
+//! The messages of a partition in memory: their offsets, and their order within each key.
 //! Plain data, without clock and broker.
 
 use std::{
-    collections::{HashMap, VecDeque},
+    collections::{BTreeMap, HashMap, VecDeque},
     sync::Arc,
 };
-
-/// How many more messages are read for evidence after a failure, and the most that this adds to `max_ahead`.
-const FURTHER: usize = 64;
-const FURTHEST: usize = 100_000;
 
 /// The lane of a message. A message without a key has a lane of its own.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
@@ -37,11 +33,23 @@ pub(crate) struct Lane<M> {
 }
 
 #[derive(Debug)]
+struct Unfinished {
+    /// How many messages arrived before it. Offsets cannot tell, because they may have gaps.
+    position: u64,
+    /// Whether its failures count only if other messages succeed.
+    needs_evidence: bool,
+}
+
+#[derive(Debug)]
 pub(crate) struct Partition<M> {
     /// The number of the assignment, which differs from that of the next assignment of the partition.
     pub(crate) epoch: u64,
-    /// The offsets of messages that are not committed, and whether each message is finished.
-    offsets: VecDeque<(i64, bool)>,
+    /// By offset. A finished message leaves nothing behind.
+    unfinished: BTreeMap<i64, Unfinished>,
+    /// The number of messages that have arrived.
+    received: u64,
+    /// The size of the messages in memory.
+    pub(crate) bytes: usize,
     lanes: HashMap<LaneKey, Lane<M>>,
     /// The number of messages with handlers.
     busy: usize,
@@ -52,14 +60,22 @@ pub(crate) struct Partition<M> {
     stamp: Option<i64>,
     /// How often the offsets have gone back.
     pub(crate) rewinds: u32,
-    /// How far ahead to read while the first message needs evidence.
-    wanted: usize,
 }
 
 impl<M> Partition<M> {
     pub(crate) fn new(epoch: u64) -> Self {
-        let (offsets, lanes) = (VecDeque::new(), HashMap::new());
-        Self { epoch, offsets, lanes, busy: 0, revoked: false, last: -1, stamp: None, rewinds: 0, wanted: 0 }
+        Self {
+            epoch,
+            unfinished: BTreeMap::new(),
+            received: 0,
+            bytes: 0,
+            lanes: HashMap::new(),
+            busy: 0,
+            revoked: false,
+            last: -1,
+            stamp: None,
+            rewinds: 0,
+        }
     }
 
     /// Notes the arrival of a message, and returns whether the offsets have gone back. A pause can make the client
@@ -71,14 +87,14 @@ impl<M> Partition<M> {
 
     /// Forgets the offsets so far. Their messages are still handled, in order, but they move no commit.
     pub(crate) fn rewind(&mut self) {
-        self.offsets.clear();
+        self.unfinished.clear();
         (self.last, self.rewinds) = (-1, self.rewinds + 1);
     }
 
     /// Whether everything before the client's position is finished. After a rewind the position is stale until a
     /// message arrives.
     pub(crate) fn is_caught_up(&self) -> bool {
-        self.offsets.is_empty() && !self.revoked && (self.rewinds == 0 || self.last >= 0)
+        self.unfinished.is_empty() && !self.revoked && (self.rewinds == 0 || self.last >= 0)
     }
 
     /// Adds a message. Returns whether its lane has become ready, or `None` if the message was added before.
@@ -87,7 +103,8 @@ impl<M> Partition<M> {
             return None;
         }
         self.last = offset;
-        self.offsets.push_back((offset, false));
+        self.unfinished.insert(offset, Unfinished { position: self.received, needs_evidence: false });
+        self.received += 1;
         if let Some(lane) = self.lanes.get_mut(key) {
             lane.queue.push_back(message);
             return Some(false);
@@ -103,8 +120,8 @@ impl<M> Partition<M> {
             return None;
         }
         self.last = offset;
-        self.offsets.push_back((offset, true));
-        self.advance()
+        self.received += 1;
+        self.commit_after(offset)
     }
 
     /// The first message of a ready lane.
@@ -134,20 +151,13 @@ impl<M> Partition<M> {
         if rewinds != self.rewinds {
             return None;
         }
-        if let Ok(place) = self.offsets.binary_search_by_key(&offset, |(offset, _)| *offset) {
-            self.offsets[place].1 = true;
-        }
-        self.advance()
+        self.unfinished.remove(&offset)?;
+        self.commit_after(offset)
     }
 
-    fn advance(&mut self) -> Option<i64> {
-        let mut next = None;
-        while let Some((offset, true)) = self.offsets.front() {
-            next = Some(offset + 1);
-            self.offsets.pop_front();
-            self.wanted = 0;
-        }
-        next
+    /// The next offset to commit, unless an earlier message than this finished one holds it back.
+    fn commit_after(&self, offset: i64) -> Option<i64> {
+        Some(self.first_unfinished().unwrap_or(self.last + 1)).filter(|next| *next > offset)
     }
 
     /// Returns taken messages to the head of their lane, in order. Returns the messages that are dropped
@@ -200,21 +210,31 @@ impl<M> Partition<M> {
     }
 
     /// The number of messages that were added and are not committed.
-    pub(crate) fn ahead(&self) -> usize {
-        self.offsets.len()
+    fn ahead(&self) -> u64 {
+        self.unfinished.first_key_value().map_or(0, |(_, first)| self.received - first.position)
+    }
+
+    pub(crate) fn unfinished(&self) -> usize {
+        self.unfinished.len()
+    }
+
+    pub(crate) fn finished(&self) -> u64 {
+        self.received - self.unfinished.len() as u64
     }
 
     pub(crate) fn first_unfinished(&self) -> Option<i64> {
-        self.offsets.front().map(|(offset, _)| *offset)
+        self.unfinished.first_key_value().map(|(offset, _)| *offset)
     }
 
-    /// Only other messages can show that the first one is bad, and a paused partition would have none.
-    pub(crate) fn look_further(&mut self) {
-        self.wanted = self.ahead() + FURTHER;
+    pub(crate) fn set_needs_evidence(&mut self, offset: i64, needs_evidence: bool) {
+        self.unfinished.entry(offset).and_modify(|message| message.needs_evidence = needs_evidence);
     }
 
+    /// Whether more than `limit` messages are uncommitted. Never while the first one needs evidence, which a paused
+    /// partition would not provide.
     pub(crate) fn is_too_far_ahead(&self, limit: usize) -> bool {
-        self.ahead() > self.wanted.clamp(limit, limit + FURTHEST)
+        self.ahead() > limit as u64
+            && self.unfinished.first_key_value().is_some_and(|(_, first)| !first.needs_evidence)
     }
 
     pub(crate) fn is_revoked(&self) -> bool {
@@ -246,6 +266,17 @@ mod tests {
         }
         assert_eq!((partition.finish(6, 0), partition.finish(5, 0), partition.ahead()), (None, None, 3));
         assert_eq!((partition.finish(3, 0), partition.ahead(), partition.is_idle()), (Some(7), 0, true));
+    }
+
+    #[test]
+    fn finished_messages_are_counted_but_not_kept() {
+        let mut partition = Partition::new(0);
+        partition.receive(0, &key("a"), Arc::new(0));
+        assert_eq!((1..=100).find_map(|number| partition.skip(number * 10)), None);
+        assert_eq!((partition.unfinished(), partition.finished()), (1, 100));
+        assert!(partition.is_too_far_ahead(100) && !partition.is_too_far_ahead(101));
+        partition.take(&key("a"), 1, |_| true);
+        assert_eq!((partition.finish(0, 0), partition.skip(1001)), (Some(1001), Some(1002)));
     }
 
     #[test]

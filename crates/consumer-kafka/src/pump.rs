@@ -184,7 +184,7 @@ impl Pump {
         for _ in 0..EVENTS_IN_A_ROW {
             let Some(event) = next.take().or_else(|| self.source.events.try_recv().ok()) else { break };
             match event {
-                Event::Message(message) => self.receive(message),
+                Event::Message(message, _permit) => self.receive(message),
                 Event::Revoked { places, lost, drained } => self.revoke(&places, lost, drained),
                 Event::Progress(progress) => self.progress(progress),
                 Event::Recreated(place) => self.rewind(&place, 0),
@@ -221,7 +221,9 @@ impl Pump {
         (message.number, message.handler) = (self.number.cast_signed(), handler);
         let (hash, size) = (message.raw_key().map_or(self.number, xxh3_64), message.size());
         message.attempts = Some(self.handlers[handler].gate.breaker.track(message.number, hash));
-        let Some(ready) = self.partition_at(&place).receive(offset, &key, Arc::new(message)) else { return };
+        let partition = self.partition_at(&place);
+        let Some(ready) = partition.receive(offset, &key, Arc::new(message)) else { return };
+        partition.bytes += size;
         self.shares.receive(&place.0, size);
         if ready {
             self.shares.push(&place.0, Arc::new(Lane { place: place.clone(), epoch, key }));

@@ -11,6 +11,10 @@ use keylane::rules::sharing;
 /// A topic may have so many bytes for each one that is free.
 const PER_FREE: usize = 3;
 
+/// One of this many parts of the memory is reserved for the partitions in equal shares, so that a blocked partition
+/// cannot pause the others.
+const PARTS: usize = 8;
+
 /// One topic.
 struct Topic<L> {
     /// Lanes that are ready, in the order in which they became so. Pushed by `push`, popped by `next` and `next_of`.
@@ -27,8 +31,9 @@ struct Topic<L> {
 pub(crate) struct Shares<L> {
     /// The most calls at once. Never changes.
     most_calls: usize,
-    /// The most bytes in memory. Never changes.
+    /// The most bytes in memory, without the reserve. Never changes.
     most_bytes: usize,
+    reserved_bytes: usize,
     /// By name. Added by `new`.
     topics: BTreeMap<Arc<str>, Topic<L>>,
     /// The topic that had the last turn. Moved on by `next`.
@@ -41,7 +46,14 @@ impl<L> Shares<L> {
         (most_calls, most_bytes): (usize, usize),
     ) -> Self {
         let topic = |name| (name, Topic { ready: VecDeque::new(), calls: 0, bytes: 0, full: false });
-        Self { most_calls, most_bytes, topics: topics.map(topic).collect(), turn: None }
+        let reserved_bytes = most_bytes / PARTS;
+        Self {
+            most_calls,
+            most_bytes: most_bytes - reserved_bytes,
+            reserved_bytes,
+            topics: topics.map(topic).collect(),
+            turn: None,
+        }
     }
 
     /// The lane is ready.
@@ -107,20 +119,24 @@ impl<L> Shares<L> {
         }
     }
 
-    /// Whether no more messages of the topic are to come.
-    pub(crate) fn is_full(&self, topic: &str) -> bool {
+    /// Whether a partition of the topic that holds these bytes must pause, if the consumer has this many partitions.
+    pub(crate) fn pauses(&self, topic: &str, bytes: usize, partitions: usize) -> bool {
+        self.is_full(topic) && bytes > self.reserved_bytes / partitions.max(1)
+    }
+
+    fn is_full(&self, topic: &str) -> bool {
         self.topics.get(topic).is_some_and(|topic| topic.full)
     }
 
     /// Compares all topics with their shares of the memory. Returns those that are full since, or no longer. A topic
-    /// that is full stays so until it has half of its share.
+    /// that is full stays so until it has half of its share, or nothing to run: the rest may wait for hours.
     pub(crate) fn refill(&mut self) -> Vec<Arc<str>> {
         let bytes: usize = self.topics.values().map(|topic| topic.bytes).sum();
         let free = self.most_bytes.saturating_sub(bytes);
         let share = if self.topics.len() < 2 { self.most_bytes } else { PER_FREE.saturating_mul(free) };
         let mut changed = Vec::new();
         for (name, topic) in &mut self.topics {
-            let full = topic.bytes > if topic.full { share / 2 } else { share };
+            let full = topic.bytes > if topic.full && !topic.ready.is_empty() { share / 2 } else { share };
             if full != topic.full {
                 topic.full = full;
                 changed.push(Arc::clone(name));
@@ -136,6 +152,13 @@ mod tests {
 
     fn shares(topics: &[&str], most: (usize, usize)) -> Shares<usize> {
         Shares::new(topics.iter().map(|name| Arc::from(*name)), most)
+    }
+
+    /// Topics that share 1,000 bytes beside a reserve of 142. The topic `a` has a ready lane.
+    fn memory(topics: &[&str]) -> Shares<usize> {
+        let mut shares = shares(topics, (1, 1142));
+        shares.push("a", 0);
+        shares
     }
 
     /// Begins calls until there is none to begin. Returns the topics.
@@ -176,7 +199,7 @@ mod tests {
 
     #[test]
     fn a_topic_leaves_memory_to_the_others() {
-        let mut shares = shares(&["a", "b"], (1, 1000));
+        let mut shares = memory(&["a", "b"]);
         shares.receive("a", 750);
         assert!(shares.refill().is_empty());
         shares.receive("a", 1);
@@ -190,8 +213,17 @@ mod tests {
     }
 
     #[test]
+    fn a_full_topic_pauses_only_partitions_beyond_their_reserve() {
+        let mut shares = memory(&["a"]);
+        assert!(!shares.pauses("a", 900, 2));
+        shares.receive("a", 5000);
+        shares.refill();
+        assert_eq!([0, 71, 72].map(|bytes| shares.pauses("a", bytes, 2)), [false, false, true]);
+    }
+
+    #[test]
     fn a_topic_that_is_alone_has_the_whole_memory() {
-        let mut shares = shares(&["a"], (1, 1000));
+        let mut shares = memory(&["a"]);
         shares.receive("a", 1000);
         assert!(shares.refill().is_empty());
         shares.receive("a", 1);

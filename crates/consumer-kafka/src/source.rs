@@ -24,7 +24,8 @@ use rdkafka::{
     message::OwnedMessage,
 };
 use tokio::{
-    sync::{mpsc, oneshot},
+    runtime::Handle,
+    sync::{OwnedSemaphorePermit, mpsc, oneshot},
     time::Instant,
 };
 
@@ -75,7 +76,8 @@ pub(crate) struct Progress {
 
 /// An event from the thread.
 pub(crate) enum Event {
-    Message(OwnedMessage),
+    /// The permit is kept until the task has decided whether the partition pauses.
+    Message(OwnedMessage, OwnedSemaphorePermit),
     /// Partitions go to another consumer. The thread waits for the answer: the offsets to commit.
     Revoked {
         places: Vec<(String, i32)>,
@@ -304,6 +306,7 @@ impl Source {
             topics,
             events: sender,
             paused: Paused::default(),
+            runtime: Handle::current(),
         };
         let paused = Arc::clone(&opener.paused);
         let client = opener.open().map_err(ConfigError::client)?;

@@ -28,8 +28,7 @@ pub(super) struct Drain {
 }
 
 impl Pump {
-    /// Pauses partitions that have run too far ahead, and all partitions of topics that have their share of the
-    /// memory. Resumes them at half of the limit.
+    /// Pauses or resumes this partition, and those of topics that have just reached or left their share of the memory.
     pub(super) fn throttle(&mut self, changed: &Place) {
         let topics = self.shares.refill();
         let changed: Vec<Place> = match topics.is_empty() {
@@ -45,11 +44,18 @@ impl Pump {
             };
             let is_paused = self.source.is_paused(&place);
             let limit = if is_paused { self.config.max_ahead / 2 } else { self.config.max_ahead };
-            let pauses = self.shares.is_full(&place.0) || partition.is_too_far_ahead(limit);
+            let pauses = self.is_full(&place, partition)
+                || (self.config.circuit_breaker.is_none() && partition.is_too_far_ahead(limit));
             if pauses != is_paused {
                 self.source.set_paused(&place, pauses);
             }
         }
+    }
+
+    /// Whether the unfinished messages of the partition leave no room for more.
+    pub(super) fn is_full(&self, place: &Place, partition: &Partition<Message>) -> bool {
+        partition.unfinished() > self.config.max_ahead
+            || self.shares.pauses(&place.0, partition.bytes, self.partitions.len())
     }
 
     pub(super) fn revoke(
@@ -134,7 +140,7 @@ impl Pump {
                     Event::Revoked { places, lost, drained } => self.revoke(&places, lost, drained),
                     Event::Reopened { client, before } => self.reopened(client, &before),
                     Event::Recreated(place) => self.rewind(&place, 0),
-                    Event::Message(_) | Event::Progress(_) | Event::Ended(_) => {}
+                    Event::Message(..) | Event::Progress(_) | Event::Ended(_) => {}
                 },
                 () = tokio::time::sleep_until(wait) => {
                     if Instant::now() >= deadline {

@@ -39,12 +39,9 @@ impl Pump {
             return self.release(lane, vec![message], Some(max_delay));
         };
         let (step, failures) = attempts.failed(&error, &text, policy);
-        let needs_evidence = self.config.circuit_breaker.is_some() || keylane::inner::is_refutable(&error);
         if let Some(partition) = self.partition(lane) {
             partition.lane(&lane.key).into_iter().for_each(|state| state.failures = failures);
-            if needs_evidence && partition.first_unfinished() == Some(message.offset()) {
-                partition.look_further();
-            }
+            partition.set_needs_evidence(message.offset(), keylane::inner::is_refutable(&error));
         }
         let delay = match step {
             Step::Wait { delay } => {

@@ -40,6 +40,7 @@ impl Pump {
         self.shares.release(message.topic(), message.size());
         self.stalls.waits.remove(&message.number);
         let Some(partition) = self.partition(lane) else { return };
+        partition.bytes = partition.bytes.saturating_sub(message.size());
         if let Some(state) = partition.lane(&lane.key) {
             state.failures = 0;
         }

@@ -1,7 +1,7 @@
 //! Turns what messages wait for into health, metrics and log lines.
 
 use std::{
-    collections::{BTreeMap, HashMap},
+    collections::{BTreeMap, HashMap, HashSet},
     sync::Arc,
     time::Duration,
 };
@@ -13,6 +13,8 @@ use crate::{health::Stall, message::Message, source::Place, telemetry::export_st
 
 /// How long the inbox must keep messages waiting until it is reported.
 pub(super) const GRACE: Duration = Duration::from_secs(5);
+/// How long a full partition must finish nothing until it is reported.
+const FULL_FOR: Duration = Duration::from_secs(30);
 /// The time between two log lines about the same trouble.
 pub(super) const LOG_EVERY: Duration = Duration::from_secs(60);
 
@@ -33,6 +35,8 @@ pub(super) struct Stalls {
     pub(super) waits: HashMap<i64, Wait>,
     /// The first unfinished offset of each partition, and since when it has been that.
     heads: HashMap<Place, (i64, Instant)>,
+    /// How many messages each full partition has finished, and since when it has been that many.
+    full: HashMap<Place, (u64, Instant)>,
     /// The current stalls, with the time of their last log line.
     logged: HashMap<(Stall, Arc<str>), Instant>,
 }
@@ -116,6 +120,24 @@ impl Pump {
             self.stalls.heads.insert(place.clone(), (head, since));
             note(Stall::Partition, &place.0, now - since, self.config.retry.unavailable_alarm);
         }
+        self.stalls.full = self.full_partitions(now);
+        for (place, (_, since)) in &self.stalls.full {
+            note(Stall::Full, &place.0, now - *since, FULL_FOR);
+        }
         longest
+    }
+
+    /// A backlog fills partitions too, so only those with a failed message count.
+    fn full_partitions(&self, now: Instant) -> HashMap<Place, (u64, Instant)> {
+        let failed =
+            self.stalls.waits.values().filter(|wait| matches!(wait.stall, Stall::Target | Stall::Blocked));
+        let places: HashSet<&Place> = failed.map(|wait| &wait.place).collect();
+        let full = places.into_iter().filter_map(|place| {
+            let finished =
+                self.partitions.get(place).filter(|partition| self.is_full(place, partition))?.finished();
+            let before = self.stalls.full.get(place).filter(|(before, _)| *before == finished);
+            Some((place.clone(), before.copied().unwrap_or((finished, now))))
+        });
+        full.collect()
     }
 }

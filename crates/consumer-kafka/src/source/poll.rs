@@ -14,7 +14,7 @@ use rdkafka::{
     consumer::Consumer,
     error::{KafkaError, KafkaResult, RDKafkaErrorCode as Code},
 };
-use tokio::{sync::mpsc, time::Instant};
+use tokio::{runtime::Handle, sync::mpsc, time::Instant};
 
 use super::{
     Client, Context, Event,
@@ -40,6 +40,7 @@ pub(super) struct Opener {
     pub(super) topics: Vec<String>,
     pub(super) events: mpsc::Sender<Event>,
     pub(super) paused: Paused,
+    pub(super) runtime: Handle,
 }
 
 impl Opener {
@@ -88,11 +89,11 @@ impl Opener {
 }
 
 pub(super) fn poll(opener: &Opener, mut client: Arc<Client>, in_use: &InUse, stop: &AtomicBool) {
-    let (mut queues, mut served) = (Queues::default(), Instant::now());
+    let (mut queues, mut served) = (Queues::new(&opener.runtime), Instant::now());
     while !stop.load(Relaxed) && !opener.events.is_closed() {
         if let Some(problem) = client.context().broken.get() {
             tracing::warn!(target: "keylane_consumer", "{problem}: reopening it");
-            queues = Queues::default();
+            queues = Queues::new(&opener.runtime);
             let Some(reopened) = opener.reopen(client) else { return };
             client = reopened;
             in_use.replace(&client);

@@ -34,6 +34,7 @@ mod stage;
 mod stalls;
 mod supervision;
 mod traced;
+mod waiting;
 mod without_broker;
 
 use keylane_testkit::{

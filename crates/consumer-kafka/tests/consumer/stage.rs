@@ -21,8 +21,13 @@ const LIMIT: Duration = Duration::from_secs(180);
 /// Tells a process of this test binary what it is to do.
 const WORKER: &str = "KEYLANE_CONSUMER_TEST_WORKER";
 
-pub(crate) async fn bounded<T>(what: impl Future<Output = T>) -> T {
-    tokio::time::timeout(LIMIT, what).await.expect("nothing has come for three minutes")
+#[track_caller]
+pub(crate) fn bounded<T>(what: impl Future<Output = T>) -> impl Future<Output = T> {
+    let caller = std::panic::Location::caller();
+    async move {
+        let result = tokio::time::timeout(LIMIT, what).await;
+        result.unwrap_or_else(|_| panic!("nothing has come for three minutes at {caller}"))
+    }
 }
 
 pub(crate) fn config(group: &str) -> ConsumerConfig {
@@ -98,6 +103,13 @@ pub(crate) async fn until(holds: impl Fn() -> bool) {
         }
     })
     .await;
+}
+
+/// Lets virtual time pass. No request to a server may be in flight, or it would time out.
+pub(crate) async fn skip_seconds(seconds: u64) {
+    tokio::time::pause();
+    tokio::time::sleep(Duration::from_secs(seconds)).await;
+    tokio::time::resume();
 }
 
 /// A consumer whose handler accepts every message.
