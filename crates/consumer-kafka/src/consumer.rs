@@ -17,7 +17,7 @@ use crate::{
     handler::{Declared, MessageHandler, TransactionalMessageHandler},
     health::{Degradation, Finished, Health, HealthHandle, HealthState},
     pump::{Pump, Status},
-    route::{self, Route},
+    route::{self, HandlerType, Route},
     source::{PartitionLag, Source},
 };
 
@@ -71,7 +71,7 @@ impl Consumer {
 impl ConsumerBuilder {
     /// Adds a topic whose handler has no inbox: at least once.
     pub fn topic(self, topic: impl Into<String>, handler: impl MessageHandler) -> Self {
-        self.execute(topic, handler.record_types(), Arc::new(Plain(handler)))
+        self.execute(topic, HandlerType::of(&handler), handler.record_types(), Arc::new(Plain(handler)))
     }
 
     /// Adds a topic whose messages are claimed in the inbox, for effects outside the database: at least once,
@@ -82,7 +82,12 @@ impl ConsumerBuilder {
         inbox: Inbox<DB>,
         handler: impl MessageHandler,
     ) -> Self {
-        self.execute(topic, handler.record_types(), Arc::new(Claimed(handler, inbox)))
+        self.execute(
+            topic,
+            HandlerType::of(&handler),
+            handler.record_types(),
+            Arc::new(Claimed(handler, inbox)),
+        )
     }
 
     /// Adds a topic whose handler writes in the transaction of the inbox: exactly once.
@@ -92,7 +97,12 @@ impl ConsumerBuilder {
         inbox: Inbox<DB>,
         handler: impl TransactionalMessageHandler<DB>,
     ) -> Self {
-        self.execute(topic, handler.record_types(), Arc::new(Transactional(handler, inbox)))
+        self.execute(
+            topic,
+            HandlerType::of(&handler),
+            handler.record_types(),
+            Arc::new(Transactional(handler, inbox)),
+        )
     }
 
     /// Like [`topic`](Self::topic), for the topic that the handler is declared with.
@@ -139,8 +149,14 @@ impl ConsumerBuilder {
         self
     }
 
-    fn execute(mut self, topic: impl Into<String>, types: RecordTypes, execute: Arc<dyn Execute>) -> Self {
-        self.routes.push(Route { topic: topic.into().into(), types, execute });
+    fn execute(
+        mut self,
+        topic: impl Into<String>,
+        handler: HandlerType,
+        types: RecordTypes,
+        execute: Arc<dyn Execute>,
+    ) -> Self {
+        self.routes.push(Route { handler, topic: topic.into().into(), types, execute });
         self
     }
 

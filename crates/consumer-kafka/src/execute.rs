@@ -62,6 +62,8 @@ pub(crate) trait Execute: Send + Sync {
 /// What the calls of one handler share.
 pub(crate) struct Call {
     pub(crate) group: String,
+    /// The name of the handler's type.
+    pub(crate) handler: &'static str,
     pub(crate) timeout: Duration,
     pub(crate) separates_topics: bool,
     pub(crate) inbox: Watch,

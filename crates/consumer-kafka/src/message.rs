@@ -41,10 +41,21 @@ pub struct Message {
     pub(crate) number: i64,
     /// The index of its handler.
     pub(crate) handler: usize,
+    pub(crate) reader: Reader,
     /// `None` in a user's test.
     pub(crate) attempts: Option<Attempts>,
     /// Whether its dead letter has been sent.
     is_dead: AtomicBool,
+}
+
+/// Whether a message is with the handler of its event. That is in doubt only in a dead-letter topic.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Reader {
+    Owner,
+    /// Another handler has it, such as an archive.
+    Other,
+    /// This consumer has no handler for the original topic and type to compare with.
+    Unknown,
 }
 
 /// Where an event id is unique.
@@ -114,6 +125,7 @@ impl Message {
             unreadable: None,
             number: 0,
             handler: 0,
+            reader: Reader::Owner,
             attempts: None,
             is_dead: AtomicBool::new(false),
             raw: OwnedMessage::new(None, None, String::new(), rdkafka::Timestamp::NotAvailable, 0, 0, None),
@@ -193,10 +205,15 @@ impl Message {
         format!("{topic}\0{}\0{}", self.event_id, self.scoped_id().map_or("", |(_, scope)| scope))
     }
 
+    /// The original topic, if the message is a dead letter or a copy of one.
+    pub(crate) fn failed_in(&self) -> Option<&str> {
+        self.headers.get("keylane-target").map(String::as_str)
+    }
+
     /// The topic in which the message failed, if it is a dead letter of this group or a copy of one.
     pub(crate) fn replayed_from(&self, group: &str) -> Option<&str> {
-        let header = |name: &str| self.headers.get(name).map(String::as_str);
-        header("keylane-target").filter(|_| header("keylane-handler") == Some(group))
+        self.failed_in()
+            .filter(|_| self.headers.get("keylane-handler").is_some_and(|handler| handler == group))
     }
 
     /// Whether an operator has sent the message again, from the dead letters or from the outbox.

@@ -32,7 +32,7 @@ use crate::{
     health::{Degradation, Finished},
     message::Message,
     partition::{LaneKey, Partition},
-    route::Route,
+    route::{self, Route},
     shares::Shares,
     source::{Client, Event, PartitionLag, Place, Source},
     telemetry,
@@ -112,16 +112,17 @@ impl Pump {
         topics.iter().for_each(|topic| telemetry::register(&config.group, topic));
         let shares = Shares::new(topics.iter().cloned(), limits);
         let timeout = config.handler_timeout;
-        let handler = |route| Handler {
-            route,
+        let handler = |route: Route| Handler {
             call: Arc::new(Call {
                 group: config.group.clone(),
+                handler: route.handler.name,
                 timeout,
                 separates_topics,
                 inbox: Watch::default(),
             }),
             gate: Gate::new(Breaker::new(config.circuit_breaker.clone(), timeout)),
             wait_logged: None,
+            route,
         };
         Self {
             handlers: routes.into_iter().map(handler).collect(),
@@ -214,11 +215,12 @@ impl Pump {
             partition = self.partition_at(&place);
         }
         let (epoch, mut message) = (partition.epoch, Message::read(&place.0, raw, partition.rewinds));
-        let Some(handler) = self.handlers.iter().position(|handler| handler.route.takes(&message)) else {
+        let routes = self.handlers.iter().map(|handler| &handler.route);
+        let Some((handler, reader)) = route::select(routes, &message, &self.config.group) else {
             return self.skip(&place, &message);
         };
         self.number += 1;
-        (message.number, message.handler) = (self.number.cast_signed(), handler);
+        (message.number, message.handler, message.reader) = (self.number.cast_signed(), handler, reader);
         let (hash, size) = (message.raw_key().map_or(self.number, xxh3_64), message.size());
         message.attempts = Some(self.handlers[handler].gate.breaker.track(message.number, hash));
         let partition = self.partition_at(&place);

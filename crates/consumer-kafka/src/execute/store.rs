@@ -14,7 +14,10 @@ use tokio::time::{Instant, timeout};
 use xxhash_rust::xxh3::xxh3_128;
 
 use super::{Call, Done, Failure, Outcome, Setback};
-use crate::{message::Message, telemetry::count_skipped};
+use crate::{
+    message::{Message, Reader},
+    telemetry::count_skipped,
+};
 
 /// The time limit of a step, including the wait for a connection, unless `handler_timeout` is longer.
 const STEP_LIMIT: Duration = Duration::from_secs(30);
@@ -103,7 +106,21 @@ impl<'a, DB: InboxDatabase> Store<'a, DB> {
         })
     }
 
-    /// Whether version 0.1.0 has consumed a message under one of these ids.
+    /// The id under which a dead letter is recorded for one reader, which leaves the event's own row open.
+    fn letter_id(&self, message: &Message, reader: &str) -> String {
+        let identity = format!("{reader}\0{}", message.identity_in(self.steps.topic));
+        format!("letter:{:032x}", xxh3_128(identity.as_bytes()))
+    }
+
+    /// The other ids under which the handler may have consumed the message: in version 0.1.0, or as a subscriber of
+    /// the dead letters.
+    pub(super) fn former_ids(&self, message: &Message) -> Vec<String> {
+        let as_letter =
+            message.is_replay(self.steps.group).then(|| self.letter_id(message, self.call.handler));
+        message.former_id().into_iter().chain(as_letter).collect()
+    }
+
+    /// Whether a message was consumed under one of these ids.
     pub(super) async fn consumed_formerly(&self, ids: Vec<String>) -> Result<bool, Failure> {
         Ok(!ids.is_empty()
             && self.step(self.steps.inbox.any_consumed_without_source(ids, self.steps.group)).await?)
@@ -121,7 +138,7 @@ impl<'a, DB: InboxDatabase> Store<'a, DB> {
 
     /// Takes a message, and returns the id of its row too. `None` if it is to be skipped.
     pub(super) async fn open(&self, message: &Message) -> Result<Option<(Open<DB>, String)>, Failure> {
-        if self.consumed_formerly(message.former_id().into_iter().collect()).await? {
+        if self.consumed_formerly(self.former_ids(message)).await? {
             return Ok(None);
         }
         let Steps { group, topic, .. } = self.steps;
@@ -129,6 +146,15 @@ impl<'a, DB: InboxDatabase> Store<'a, DB> {
         let mut opened = self.step(self.steps.open(&[&id], &delivery)).await?;
         if self.call.separates_topics && matches!(opened, Err(Untaken::OtherTopic)) {
             id = format!("topic:{:032x}", xxh3_128(message.identity_in(topic).as_bytes()));
+            opened = self.step(self.steps.open(&[&id], &delivery)).await?;
+        }
+        if message.reader != Reader::Owner
+            && let Ok(event) = opened
+        {
+            self.bounded(event.roll_back()).await?;
+            // Only a reader that may be the event's own handler must be recognised by a later replay.
+            let reader = if message.reader == Reader::Unknown { self.call.handler } else { message.topic() };
+            id = self.letter_id(message, reader);
             opened = self.step(self.steps.open(&[&id], &delivery)).await?;
         }
         let reason = match opened {

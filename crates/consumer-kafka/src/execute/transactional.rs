@@ -17,7 +17,11 @@ use super::{
     Call, Done, Execute, Failure, Outcome, Setback, failure_of,
     store::{Store, mark_dead},
 };
-use crate::{handler::TransactionalMessageHandler, message::Message, telemetry::observed};
+use crate::{
+    handler::TransactionalMessageHandler,
+    message::{Message, Reader},
+    telemetry::observed,
+};
 
 /// How soon the session of a call that timed out must respond to show that the database was not the cause.
 const LAST_ANSWER: Duration = Duration::from_secs(1);
@@ -85,8 +89,10 @@ impl<H: TransactionalMessageHandler<DB>, DB: InboxDatabase> Execute for Transact
         Box::pin(async move {
             let (first, others) = messages.split_first()?;
             let store = Store::new(&self.1, first, others, call);
-            let former = messages.iter().filter_map(|message| message.former_id()).collect();
-            let has_replay = messages.iter().any(|message| message.replayed_from(&call.group).is_some());
+            let former = messages.iter().flat_map(|message| store.former_ids(message)).collect();
+            let has_replay = messages.iter().any(|message| {
+                message.replayed_from(&call.group).is_some() || message.reader != Reader::Owner
+            });
             if has_replay || share_an_id(messages) || store.consumed_formerly(former).await.ok()? {
                 return None;
             }

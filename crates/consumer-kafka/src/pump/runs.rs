@@ -13,7 +13,7 @@ impl Pump {
     pub(super) fn start_runs(&mut self) {
         for handler in &mut self.handlers {
             for lane in handler.gate.review(self.config.concurrency) {
-                self.shares.push(&handler.route.topic, lane);
+                self.shares.push(&lane.place.0.clone(), lane);
             }
         }
         while let Some((topic, lane)) = self.shares.next() {
@@ -63,7 +63,9 @@ impl Pump {
         items: Items,
         run: impl Future<Output = Report> + Send + 'static,
     ) {
-        self.shares.begin(&self.handlers[handler].route.topic);
+        if let Some((lane, _)) = items.first() {
+            self.shares.begin(&lane.place.0);
+        }
         self.handlers[handler].gate.running += 1;
         let handle = self.runs.spawn(unhindered(run));
         self.under_way.insert(handle.id(), (handler, items, handle));
@@ -74,7 +76,9 @@ impl Pump {
         let (id, report) = ended.unwrap_or_else(|error| (error.id(), Report::Ran(Vec::new())));
         let Some((handler, items, _)) = self.under_way.remove(&id) else { return };
         let handler = &mut self.handlers[handler];
-        self.shares.end(&handler.route.topic);
+        if let Some((lane, _)) = items.first() {
+            self.shares.end(&lane.place.0);
+        }
         handler.gate.running -= 1;
         items.iter().flat_map(|(_, taken)| taken).for_each(|message| handler.gate.ended(message.number));
         match report {

@@ -77,6 +77,15 @@ pub(crate) async fn send_raw(topic: &str, headers: &[(&str, &str)], body: Option
     producer.send(record, SILENCE).await.map_err(|(error, _)| error).unwrap();
 }
 
+/// Sends a message again, with its key and headers.
+pub(crate) async fn copy(message: &OwnedMessage, topic: &str) {
+    let producer: FutureProducer = client().create().unwrap();
+    let mut record = FutureRecord::to(topic);
+    (record.key, record.payload, record.headers) =
+        (message.key(), message.payload(), message.headers().cloned());
+    producer.send(record, SILENCE).await.map_err(|(error, _)| error).unwrap();
+}
+
 async fn create(name: &str, partitions: i32) -> TopicResult {
     let admin: AdminClient<DefaultClientContext> = client().create().unwrap();
     let topic = NewTopic::new(name, partitions, TopicReplication::Fixed(1));

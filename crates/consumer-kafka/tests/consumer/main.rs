@@ -32,6 +32,7 @@ mod secure;
 mod settings;
 mod stage;
 mod stalls;
+mod subscribers;
 mod supervision;
 mod traced;
 mod waiting;
