@@ -6,6 +6,7 @@ mod gate;
 mod offsets;
 mod runs;
 mod settle;
+mod skipped;
 mod stalls;
 
 use std::{
@@ -23,7 +24,7 @@ use tokio::{
 };
 use xxhash_rust::xxh3::xxh3_64;
 
-use self::{drain::Drain, gate::Gate, stalls::Stalls};
+use self::{drain::Drain, gate::Gate, skipped::SkippedTypes, stalls::Stalls};
 use crate::{
     config::ConsumerConfig,
     consumer::ShutdownReport,
@@ -78,8 +79,7 @@ pub(crate) struct Pump {
     pub(crate) config: ConsumerConfig,
     handlers: Vec<Handler>,
     topics: HashSet<Arc<str>>,
-    /// The topics of which a message without a type was skipped.
-    untyped: HashSet<Arc<str>>,
+    skipped: SkippedTypes,
     pub(crate) dead: Option<DeadLetters>,
     pub(crate) source: Source,
     status: watch::Sender<Status>,
@@ -133,7 +133,7 @@ impl Pump {
             status,
             partitions: HashMap::new(),
             finished: HashMap::new(),
-            untyped: HashSet::new(),
+            skipped: SkippedTypes::default(),
             shares,
             waiting: BTreeMap::new(),
             stalls: Stalls::default(),
@@ -242,12 +242,7 @@ impl Pump {
 
     /// Finishes a message whose type no handler takes.
     fn skip(&mut self, place: &Place, message: &Message) {
-        if message.record_type().is_none() && self.untyped.insert(Arc::clone(&place.0)) {
-            tracing::warn!(
-                target: "keylane_consumer", topic = &*place.0, partition = place.1, offset = message.offset(),
-                "a message without an event type was skipped: add a handler without `types` to get it (logged once)"
-            );
-        }
+        self.skipped.log(message);
         telemetry::count_skipped(&self.config.group, &place.0, "type");
         if let Some(next) = self.partition_at(place).skip(message.offset()) {
             self.store(place, next);

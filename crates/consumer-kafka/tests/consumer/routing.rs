@@ -112,3 +112,31 @@ async fn binary_keys_and_headers_can_be_read() {
     scene.until_committed(1).await;
     assert_eq!(script.handled(), ["body"]);
 }
+
+#[tokio::test]
+#[cfg_attr(not(feature = "server-tests"), ignore = "needs a server")]
+async fn each_skipped_type_is_logged_once_up_to_a_limit() {
+    let (log, _guard) = Log::begin();
+    let (scene, script) = (Scene::new().await, Script::accepting().of_type("order.plced"));
+    scene.send(0..20).await;
+    let running = scene.builder(|config| config).topic(&scene.topic, script).start().unwrap();
+    scene.until_committed(20).await;
+    assert_eq!(log.lines_with("order.placed").len(), 1);
+
+    let producer: FutureProducer = broker::client().create().unwrap();
+    for number in 0..150 {
+        let name = format!("{number}\n{}", "é".repeat(1000));
+        let headers = [("ce_specversion", "1.0"), ("ce_id", "1"), ("ce_source", "/"), ("ce_type", &name)];
+        let headers = headers.map(|(key, value)| Header { key, value: Some(value) });
+        let headers = headers.into_iter().fold(OwnedHeaders::new(), OwnedHeaders::insert);
+        producer
+            .send(FutureRecord::to(&scene.topic).key("key").payload("").headers(headers), None)
+            .await
+            .unwrap();
+    }
+    scene.until_committed(170).await;
+    running.shutdown().await;
+    let lines = log.lines_with("é");
+    assert_eq!((lines.len(), log.lines_with("further skipped types").len()), (99, 1));
+    assert!(lines.iter().all(|line| line.contains("WARN") && line.len() < 1000), "{lines:?}");
+}
