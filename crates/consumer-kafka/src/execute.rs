@@ -1,6 +1,7 @@
 //! Runs messages through a handler.
 
 mod claimed;
+mod pool;
 mod store;
 mod transactional;
 
@@ -9,7 +10,12 @@ use std::{sync::Arc, time::Duration};
 use keylane::{HandlerError, handler::BoxFuture};
 use keylane_inbox::consumer::Blame;
 
-pub(crate) use self::{claimed::Claimed, store::Watch, transactional::Transactional};
+pub(crate) use self::{
+    claimed::Claimed,
+    pool::{PoolId, PoolUsage},
+    store::Watch,
+    transactional::Transactional,
+};
 use crate::{handler::MessageHandler, message::Message, telemetry::observed};
 
 /// A run ends after this many failures in a row, so that the circuit learns of them.
@@ -43,6 +49,11 @@ pub(crate) type Outcome = Result<Done, Failure>;
 pub(crate) trait Execute: Send + Sync {
     fn one<'a>(&'a self, message: &'a Message, call: &'a Call) -> BoxFuture<'a, Outcome>;
 
+    /// The pool of the inbox, if there is one.
+    fn pool(&self) -> Option<PoolId> {
+        None
+    }
+
     /// Whether several messages may share a run.
     fn batches(&self) -> bool {
         false
@@ -67,6 +78,7 @@ pub(crate) struct Call {
     pub(crate) timeout: Duration,
     pub(crate) separates_topics: bool,
     pub(crate) inbox: Watch,
+    pub(crate) pool: Arc<PoolUsage>,
 }
 
 impl Call {

@@ -35,7 +35,8 @@ pub enum Degradation {
     Stopping,
     /// The consumer is not connected, or not a member of its group.
     NotJoined,
-    /// The inbox has failed, or has had no free connection, for more than 5 s.
+    /// The inbox has failed, or has had no free connection, for more than 5 s. Time in which the consumer's own slow
+    /// handlers hold at least half of the pool does not count.
     #[non_exhaustive]
     InboxUnavailable {
         /// The topic.

@@ -112,6 +112,7 @@ impl Pump {
         topics.iter().for_each(|topic| telemetry::register(&config.group, topic));
         let shares = Shares::new(topics.iter().cloned(), limits);
         let timeout = config.handler_timeout;
+        let mut pools = HashMap::new();
         let handler = |route: Route| Handler {
             call: Arc::new(Call {
                 group: config.group.clone(),
@@ -119,6 +120,7 @@ impl Pump {
                 timeout,
                 separates_topics,
                 inbox: Watch::default(),
+                pool: Arc::clone(pools.entry(route.execute.pool()).or_default()),
             }),
             gate: Gate::new(Breaker::new(config.circuit_breaker.clone(), timeout)),
             wait_logged: None,

@@ -4,7 +4,7 @@ use keylane::{HandlerError, handler::BoxFuture};
 use keylane_inbox::{ClaimError, Inbox, InboxDatabase};
 
 use super::{
-    Call, Done, Execute, Failure, Outcome, Setback,
+    Call, Done, Execute, Failure, Outcome, PoolId, Setback,
     store::{Store, mark_dead},
 };
 use crate::{handler::MessageHandler, message::Message};
@@ -32,6 +32,10 @@ impl<H: MessageHandler, DB: InboxDatabase> Execute for Claimed<H, DB> {
             }
             outcome
         })
+    }
+
+    fn pool(&self) -> Option<PoolId> {
+        Some(PoolId::of(&self.1))
     }
 
     fn mark_dead<'a>(&'a self, message: &'a Message, call: &'a Call) -> BoxFuture<'a, Outcome> {

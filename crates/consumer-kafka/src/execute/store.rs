@@ -29,6 +29,8 @@ const SERVER_MARGIN: Duration = Duration::from_secs(5);
 pub(crate) struct Watch {
     /// The number of steps in flight, and since when none has ended.
     steps: Mutex<(usize, Option<Instant>)>,
+    /// When the inbox last let a message through to the handler.
+    opened: Mutex<Option<Instant>>,
     topics_warning: OnceLock<()>,
 }
 
@@ -37,6 +39,14 @@ struct InFlight<'a>(&'a Watch);
 impl Watch {
     pub(crate) fn silent_for(&self) -> Duration {
         self.steps().1.map(|since| since.elapsed()).unwrap_or_default()
+    }
+
+    pub(crate) fn has_opened_since(&self, time: Instant) -> bool {
+        self.opened.lock().unwrap_or_else(PoisonError::into_inner).is_some_and(|opened| opened > time)
+    }
+
+    pub(super) fn note_opened(&self) {
+        *self.opened.lock().unwrap_or_else(PoisonError::into_inner) = Some(Instant::now());
     }
 
     fn begin(&self) -> InFlight<'_> {
@@ -158,7 +168,10 @@ impl<'a, DB: InboxDatabase> Store<'a, DB> {
             opened = self.step(self.steps.open(&[&id], &delivery)).await?;
         }
         let reason = match opened {
-            Ok(open) => return Ok(Some((open, id))),
+            Ok(open) => {
+                self.call.inbox.note_opened();
+                return Ok(Some((open, id)));
+            }
             Err(Untaken::Held) => {
                 let error = HandlerError::new("another consumer holds the message in the inbox");
                 return Err((Setback::Held, error.class("in-progress")));

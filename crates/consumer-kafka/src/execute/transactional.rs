@@ -14,7 +14,7 @@ use keylane_inbox::{
 use tokio::time::{Instant, timeout};
 
 use super::{
-    Call, Done, Execute, Failure, Outcome, Setback, failure_of,
+    Call, Done, Execute, Failure, Outcome, PoolId, Setback, failure_of,
     store::{Store, mark_dead},
 };
 use crate::{
@@ -30,6 +30,11 @@ const AFTER_CONFLICT: Duration = Duration::from_millis(100);
 pub(crate) struct Transactional<H, DB: InboxDatabase>(pub(crate) H, pub(crate) Inbox<DB>);
 
 impl<H: TransactionalMessageHandler<DB>, DB: InboxDatabase> Transactional<H, DB> {
+    async fn guarded<T>(&self, call: &Call, work: BoxFuture<'_, T>) -> Result<T, HandlerError> {
+        let _held = call.pool.hold(&self.1);
+        call.guarded(work).await
+    }
+
     async fn handle(&self, open: &mut Open<DB>, message: &Message) -> Result<(), Failure> {
         message.begin_call();
         self.0.handle(open.conn(), message).await.map_err(|error| {
@@ -65,7 +70,7 @@ impl<H: TransactionalMessageHandler<DB>, DB: InboxDatabase> Execute for Transact
             let store = Store::new(&self.1, message, &[], call);
             let Some((mut open, id)) = store.open(message).await? else { return Ok(Done::Skipped) };
             let began = Instant::now();
-            let result = call.guarded(Box::pin(self.handle(&mut open, message))).await;
+            let result = self.guarded(call, Box::pin(self.handle(&mut open, message))).await;
             let error = match end(&store, open, result).await {
                 Err((Setback::Failed, error)) => error,
                 ended => return ended.map(|()| Done::Handled),
@@ -103,6 +108,7 @@ impl<H: TransactionalMessageHandler<DB>, DB: InboxDatabase> Execute for Transact
                 Ok(open) => open,
                 Err(untaken) => return (untaken == Untaken::Seen).then_some(done),
             };
+            call.inbox.note_opened();
             let work = async {
                 for place in std::mem::take(&mut open.fresh) {
                     let message = &messages[place];
@@ -111,9 +117,13 @@ impl<H: TransactionalMessageHandler<DB>, DB: InboxDatabase> Execute for Transact
                 }
                 Ok(())
             };
-            let result = call.guarded(Box::pin(work)).await;
+            let result = self.guarded(call, Box::pin(work)).await;
             end(&store, open, result).await.ok().map(|()| done)
         })
+    }
+
+    fn pool(&self) -> Option<PoolId> {
+        Some(PoolId::of(&self.1))
     }
 
     fn mark_dead<'a>(&'a self, message: &'a Message, call: &'a Call) -> BoxFuture<'a, Outcome> {

@@ -23,6 +23,10 @@ pub(super) struct Wait {
     pub(super) place: Place,
     pub(super) stall: Stall,
     pub(super) since: Instant,
+    /// The time of the latest failure.
+    failed_at: Instant,
+    /// The index of its handler.
+    handler: usize,
     /// The wait that is worth a report.
     alarm: Duration,
     /// The calls that lost their connection although the inbox was available afterwards.
@@ -50,8 +54,17 @@ impl Stalls {
         alarm: Duration,
     ) -> &mut Wait {
         let since = Instant::now();
-        let new = || Wait { place: place.clone(), stall, since, alarm, interruptions: 0 };
+        let new = || Wait {
+            place: place.clone(),
+            stall,
+            since,
+            failed_at: since,
+            handler: message.handler,
+            alarm,
+            interruptions: 0,
+        };
         let wait = self.waits.entry(message.number).or_insert_with(new);
+        wait.failed_at = since;
         // Behind a breaker, further failures of a blocked key look like an outage.
         if wait.stall != stall && (wait.stall, stall) != (Stall::Blocked, Stall::Target) {
             (wait.stall, wait.since) = (stall, since);
@@ -105,11 +118,22 @@ impl Pump {
             }
         };
         for wait in self.stalls.waits.values() {
-            note(wait.stall, &wait.place.0, now - wait.since, wait.alarm);
+            let call = &self.handlers[wait.handler].call;
+            let waited = match wait.stall {
+                // The inbox has recovered, and the message is with a slow handler or queued behind one.
+                Stall::Inbox
+                    if now - wait.failed_at > GRACE && call.inbox.has_opened_since(wait.failed_at) =>
+                {
+                    continue;
+                }
+                Stall::Inbox => call.pool.unexplained(now - wait.since),
+                _ => now - wait.since,
+            };
+            note(wait.stall, &wait.place.0, waited, wait.alarm);
         }
         for handler in &self.handlers {
             let topic = &handler.route.topic;
-            note(Stall::Inbox, topic, handler.call.inbox.silent_for(), GRACE);
+            note(Stall::Inbox, topic, handler.call.pool.unexplained(handler.call.inbox.silent_for()), GRACE);
             note(Stall::Target, topic, handler.gate.breaker.outage().unwrap_or_default(), Duration::ZERO);
         }
         let before = std::mem::take(&mut self.stalls.heads);

@@ -21,7 +21,7 @@ use crate::{
     log::Log,
     proxy::{Link, Proxy},
     scene::{Scene, Script, reasons},
-    stage::{Effects, until},
+    stage::{Effects, skip_seconds, until},
 };
 
 pub(crate) const POSTGRES: &str = "KEYLANE_TEST_POSTGRES_URL";
@@ -248,5 +248,47 @@ async fn a_conflict_with_another_transaction_is_no_attempt() {
     until(|| handler.calls.load(SeqCst) > 5).await;
     running.shutdown().await;
     assert_eq!(scene.letters().await, [""; 0]);
+    effects.end().await;
+}
+
+#[tokio::test]
+#[cfg_attr(not(feature = "server-tests"), ignore = "needs a server")]
+async fn slow_handlers_that_hold_the_pool_are_no_outage_of_the_inbox() {
+    let (log, _guard) = Log::begin();
+    let (scene, other, effects) = (Scene::new().await, broker::topic_of(1).await, Effects::new().await);
+    let pool = PoolOptions::<Postgres>::new().max_connections(2).acquire_timeout(3 * SECOND);
+    let inbox = Inbox::builder(pool.connect_lazy(&url(POSTGRES)).unwrap());
+    let (inbox, slow) = (inbox.table_prefix(&*effects.prefix).build().unwrap(), Gated::new());
+    scene.send(selects(0..5)).await;
+    let builder = scene.builder(|config| config.handler_timeout(600 * SECOND));
+    let builder = builder.transactional(&scene.topic, inbox.clone(), slow.clone());
+    let _running = builder.claimed(&other, inbox, Script::accepting()).start().unwrap();
+    until(|| slow.calls.load(SeqCst) == 2).await;
+    crate::scene::send(&other, ["shares the pool"]).await;
+    sleep(SECOND).await;
+    skip_seconds(40).await;
+    assert_eq!(log.lines_with("[ALERT]"), [""; 0]);
+    slow.gate.close();
+    scene.until_committed(5).await;
+    assert_eq!(scene.letters().await, [""; 0]);
+    effects.end().await;
+}
+
+#[tokio::test]
+#[cfg_attr(not(feature = "server-tests"), ignore = "needs a server")]
+async fn a_slow_call_does_not_prolong_an_outage_of_the_inbox() {
+    let (log, _guard) = Log::begin();
+    let (scene, effects, slow) = (Scene::new().await, Effects::new().await, Gated::new());
+    effects.execute("ALTER TABLE {}message RENAME TO {}moved").await;
+    scene.send(selects(0..1)).await;
+    let builder = scene.builder(|config| config.handler_timeout(600 * SECOND));
+    let running = builder.transactional(&scene.topic, effects.inbox.clone(), slow.clone()).start().unwrap();
+    until(|| !log.lines_with("a message waits").is_empty()).await;
+    effects.execute("ALTER TABLE {}moved RENAME TO {}message").await;
+    until(|| slow.calls.load(SeqCst) == 1).await;
+    skip_seconds(12).await;
+    assert!(!reasons(&running).contains(&"inbox_unavailable".into()));
+    slow.gate.close();
+    scene.until_committed(1).await;
     effects.end().await;
 }
