@@ -162,6 +162,12 @@ impl Stall {
 #[derive(Clone)]
 pub struct HealthHandle(pub(crate) Arc<dyn Fn() -> Health + Send + Sync>);
 
+impl fmt::Debug for HealthHandle {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_tuple("HealthHandle").field(&self.health()).finish()
+    }
+}
+
 impl HealthHandle {
     /// The current health.
     pub fn health(&self) -> Health {

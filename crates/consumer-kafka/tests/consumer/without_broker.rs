@@ -55,3 +55,12 @@ fn a_test_message_is_parsed_like_a_real_one() {
     assert_eq!(built.headers()["tenant"], "a");
     assert!(built.is_tombstone());
 }
+
+#[tokio::test]
+async fn the_handles_of_a_consumer_print_no_address_or_secret() {
+    let listener = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
+    let config = crate::stage::config_at(listener.local_addr().unwrap().to_string(), "billing");
+    let (running, _) = crate::stage::accepting(config.property("sasl.password", "hunter2"), "orders");
+    let text = format!("{running:?} {:?}", running.health_handle());
+    assert!(text.contains("NotJoined") && !text.contains("hunter2") && !text.contains("127.0.0.1"), "{text}");
+}
