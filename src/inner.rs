@@ -14,6 +14,8 @@ pub use crate::store::sql::class_of_code;
 pub use crate::store::sql::class_of_number;
 #[cfg(feature = "postgres")]
 pub use crate::store::sql::class_of_state;
+#[cfg(feature = "otel")]
+pub use crate::telemetry::otel::within as within_trace;
 pub use crate::{model::record::Undelivered, outbox::companion::with_companion, store::Companion};
 pub use crate::{
     model::{

@@ -18,7 +18,7 @@ mod log;
 pub(crate) mod meter;
 mod observers;
 #[cfg_attr(not(feature = "otel"), path = "no_otel.rs")]
-mod otel;
+pub(crate) mod otel;
 mod outage;
 pub(crate) mod report;
 mod routine;

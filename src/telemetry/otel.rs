@@ -67,7 +67,7 @@ pub(super) fn fail(span: &Span, error_type: &str) {
 }
 
 /// Keeps the spans of a call in the record's trace if the exporter filters out the span around it.
-pub(super) fn within<'a, T: 'a>(
+pub fn within<'a, T: 'a>(
     span: &Span,
     traceparent: Option<&str>,
     tracestate: Option<&str>,

@@ -1,7 +1,7 @@
 //! The span around a handler call, and the trace that events scheduled from it inherit.
 
 use futures::future::BoxFuture;
-use tracing::{Instrument, Level, Span};
+use tracing::{Instrument, Span};
 
 use super::otel;
 use crate::model::record::{Headers, Record, TRACE_ID_HEADER};
@@ -89,22 +89,15 @@ fn trace_of(record: &Record) -> [Option<&str>; 3] {
 }
 
 fn span(record: &Record, records: usize) -> Span {
-    let (delivery, trace_id) = (&record.delivery, trace_id(record));
-    macro_rules! span_at {
-        ($level:expr) => {
-            tracing::span!(
-                target: "keylane",
-                $level,
-                "handle",
-                handler = delivery.handler.as_str(),
-                event_id = %delivery.event_id,
-                trace_id,
-                attempt = delivery.attempt,
-                records = (records > 1).then_some(records),
-                otel.kind = otel::KIND,
-            )
-        };
-    }
-    // No level filter may pass a line without its trace id. Untraced records cost a quiet log nothing.
-    if trace_id.is_some() { span_at!(Level::ERROR) } else { span_at!(Level::INFO) }
+    let delivery = &record.delivery;
+    tracing::info_span!(
+        target: "keylane",
+        "handle",
+        handler = delivery.handler.as_str(),
+        event_id = %delivery.event_id,
+        trace_id = trace_id(record),
+        attempt = delivery.attempt,
+        records = (records > 1).then_some(records),
+        otel.kind = otel::KIND,
+    )
 }

@@ -333,7 +333,7 @@ impl Message {
 
     /// A span that restores the trace.
     pub(crate) fn span(&self, group: &str) -> tracing::Span {
-        tracing::error_span!(
+        tracing::info_span!(
             target: "keylane_consumer",
             "consume",
             topic = &*self.topic,

@@ -12,11 +12,20 @@ use crate::message::Message;
 pub(crate) async fn observed<T, S>(
     message: &Message,
     group: &str,
-    work: impl Future<Output = Result<T, (S, HandlerError)>>,
+    work: impl Future<Output = Result<T, (S, HandlerError)>> + Send,
 ) -> Result<T, (S, HandlerError)> {
     let (span, began) = (message.span(group), Instant::now());
     #[cfg(feature = "otel")]
-    describe(&span, message, group);
+    let work = {
+        describe(&span, message, group);
+        let trace = message.trace();
+        keylane::inner::within_trace(
+            &span,
+            trace.traceparent.as_deref(),
+            trace.tracestate.as_deref(),
+            Box::pin(work),
+        )
+    };
     let result = work.instrument(span.clone()).await;
     let (took, outcome) = (began.elapsed(), if result.is_ok() { "ok" } else { "error" });
     tracing::debug!(target: "keylane_consumer", parent: &span, ?took, outcome, "message consumed");

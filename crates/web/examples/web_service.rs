@@ -172,7 +172,7 @@ async fn send_orders(address: SocketAddr) -> Result<(), Box<dyn Error>> {
 
 #[tokio::main]
 async fn main() -> Result<(), Box<dyn Error>> {
-    tracing_subscriber::fmt().with_max_level(tracing::Level::WARN).with_writer(std::io::stderr).init();
+    tracing_subscriber::fmt().with_env_filter("warn,keylane=info").with_writer(std::io::stderr).init();
     let redis = std::env::var("KEYLANE_TEST_REDIS_URL").unwrap_or_else(|_| "redis://127.0.0.1/".to_owned());
     let file = std::env::temp_dir().join(format!("keylane-web-service-{}.db", std::process::id()));
     let shown = show(&file, Redis::open(&redis).await?).await;

@@ -33,6 +33,7 @@ use crate::{
     away::BROKER,
     broker,
     log::Log,
+    scene::{Scene, Script},
     stage::{Told, config, take},
 };
 
@@ -247,4 +248,24 @@ async fn logs_carry_the_trace_and_metrics_the_lag_and_cost() {
     assert!(
         has("keylane_consumer_duration_seconds_count", " 1") && has("keylane_consumer_lag_messages", " NaN")
     );
+}
+
+#[tokio::test]
+#[cfg_attr(not(feature = "server-tests"), ignore = "needs a server")]
+async fn a_filter_of_warnings_drops_the_consume_span_but_keeps_its_trace() {
+    use tracing_subscriber::{EnvFilter, Layer};
+
+    let (scene, (provider, spans)) = (Scene::new().await, receiver().await);
+    let layer = tracing_opentelemetry::layer().with_tracer(provider.tracer("test"));
+    let layer = layer.with_filter(EnvFilter::new("warn,consumer=info"));
+    let _second = tracing::Dispatch::new(tracing_subscriber::registry());
+    let _guard = tracing::subscriber::set_default(tracing_subscriber::registry().with(layer));
+    broker::send_raw(&scene.topic, &[("traceparent", CALLER)], Some("order")).await;
+    let script = Script::new(|_| tracing::info_span!("bill").in_scope(|| Ok(())));
+    let running = scene.builder(|config| config).topic(&scene.topic, script).start().unwrap();
+    scene.until_committed(1).await;
+    running.shutdown().await;
+    tokio::task::spawn_blocking(move || provider.shutdown()).await.unwrap().unwrap();
+    let spans = Vec::from_iter(spans.try_iter().map(|span| (span.name, span.parent_span_id)));
+    assert_eq!(spans, [("bill".to_owned(), vec![0x22; 8])]);
 }

@@ -58,9 +58,8 @@ where
         let mut inner = exchange(&mut self.inner);
         // The span is created in the future, because an outer layer may enter its own span only there.
         Box::pin(async move {
-            // At the highest level, so that no level filter passes a line without its trace id.
             let span =
-                tracing::error_span!(target: "keylane_web", "request", trace_id = Empty, otel.kind = Empty);
+                tracing::info_span!(target: "keylane_web", "request", trace_id = Empty, otel.kind = Empty);
             let trace = Trace::start(&span, request.headers());
             span.record("trace_id", trace.id());
             request.extensions_mut().insert(trace.clone());

@@ -141,11 +141,18 @@ async fn an_exporter_of_only_the_services_spans_gets_one_trace() {
 }
 
 #[tokio::test]
-async fn a_log_of_warnings_has_the_trace_id() {
+async fn the_manuals_filter_keeps_the_trace_id() {
     for exported in ["info", "off"] {
-        let (_, log, _guard) = Exported::begin(exported, "warn");
+        let (_, log, _guard) = Exported::begin(exported, "warn,keylane=info");
         let id = order(None, Span::none()).await;
         let lines = log.lines_with("at work");
         assert!(lines.len() == 2 && lines.iter().all(|line| line.contains(&id)), "{lines:?}");
     }
+}
+
+#[tokio::test]
+async fn a_filter_of_warnings_drops_our_spans_but_keeps_their_trace() {
+    let (spans, _, _guard) = Exported::begin("warn,web=info", "warn");
+    let id = order(Some(CALLER), Span::none()).await;
+    assert_eq!(spans.path(), (id, "place < caller".into()));
 }
