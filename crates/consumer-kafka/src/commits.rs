@@ -6,7 +6,6 @@
 mod ledger;
 
 use std::{
-    convert::Infallible,
     io,
     sync::{
         Arc, Mutex, MutexGuard, PoisonError,
@@ -43,40 +42,25 @@ impl Turn {
     }
 }
 
-/// The client in use. Replaced when the client is opened again.
-#[derive(Clone)]
-pub(crate) struct InUse(Arc<Mutex<Arc<Client>>>);
-
-impl InUse {
-    pub(crate) fn new(client: &Arc<Client>) -> Self {
-        Self(Arc::new(Mutex::new(Arc::clone(client))))
-    }
-
-    pub(crate) fn replace(&self, client: &Arc<Client>) {
-        let before = std::mem::replace(&mut *self.client(), Arc::clone(client));
-        // The last holder closes it, which takes a moment: not under the lock.
-        drop(before);
-    }
-
-    fn client(&self) -> MutexGuard<'_, Arc<Client>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-}
-
-/// The running thread.
+/// The thread of one client. A client that forgets its brokers may never return from a commit, so its successor needs
+/// another thread.
 pub(crate) struct Commits {
-    /// Nothing is sent: the thread ends when this is dropped.
-    ends: mpsc::Sender<Infallible>,
+    /// A message ends the thread. So does dropping this, but with a last commit.
+    ends: mpsc::Sender<()>,
     thread: JoinHandle<()>,
 }
 
 impl Commits {
-    pub(crate) fn start(client: InUse) -> io::Result<Self> {
+    pub(crate) fn start(client: Arc<Client>) -> io::Result<Self> {
         let (ends, ended) = mpsc::channel();
         let commits = move || {
             let mut fails = false;
-            while let Err(RecvTimeoutError::Timeout) = ended.recv_timeout(COMMIT_EVERY) {
-                let client = Arc::clone(&client.client());
+            loop {
+                match ended.recv_timeout(COMMIT_EVERY) {
+                    Ok(()) => return,
+                    Err(RecvTimeoutError::Disconnected) => break,
+                    Err(RecvTimeoutError::Timeout) => {}
+                }
                 client.context().ends.refresh(&client);
                 let _turn = client.context().turn.take();
                 let failed = commit_stored(&client).err();
@@ -89,11 +73,15 @@ impl Commits {
                 }
                 fails = failed.is_some();
             }
-            let client = Arc::clone(&client.client());
             patiently(&client, || commit_stored(&client));
         };
         let thread = thread::Builder::new().name("kafka-commits".to_owned()).spawn(commits)?;
         Ok(Self { ends, thread })
+    }
+
+    /// Lets the thread close a client that has been replaced, without waiting for it.
+    pub(crate) fn abandon(self) {
+        let _ = self.ends.send(());
     }
 
     /// Commits what is finished, and ends the thread.

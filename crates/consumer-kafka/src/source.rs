@@ -35,7 +35,7 @@ use self::{
     queues::{Change, Paused},
 };
 use crate::{
-    commits::{Commits, InUse, Ledger, Turn, release},
+    commits::{Commits, Ledger, Turn, release},
     config::{ConfigError, ConsumerConfig},
     health::Finished,
     oauth::Tokens,
@@ -89,7 +89,8 @@ pub(crate) enum Event {
     Recreated(Place),
     /// The thread has ended by itself.
     Ended(Finished),
-    /// Another client takes over, without partitions at first. The thread waits for the one before, to close it.
+    /// Another client takes over, without partitions at first. The thread waits until the task has dropped the
+    /// one before, because the last holder closes it, which can block.
     Reopened {
         client: Arc<Client>,
         before: sync_mpsc::SyncSender<Arc<Client>>,
@@ -289,8 +290,7 @@ pub(crate) struct Source {
     pub(crate) events: mpsc::Receiver<Event>,
     paused: Paused,
     stop: Arc<AtomicBool>,
-    thread: std::thread::JoinHandle<()>,
-    commits: Commits,
+    thread: std::thread::JoinHandle<Commits>,
 }
 
 impl Source {
@@ -311,16 +311,16 @@ impl Source {
         let paused = Arc::clone(&opener.paused);
         let client = opener.open().map_err(ConfigError::client)?;
         let stop = Arc::new(AtomicBool::new(false));
-        let in_use = InUse::new(&client);
-        let commits = Commits::start(in_use.clone()).map_err(ConfigError::Thread)?;
+        let mut commits = Commits::start(Arc::clone(&client)).map_err(ConfigError::Thread)?;
         let (polled, stopped) = (Arc::clone(&client), Arc::clone(&stop));
         let poll = move || {
-            if catch_unwind(AssertUnwindSafe(|| poll(&opener, polled, &in_use, &stopped))).is_err() {
+            if catch_unwind(AssertUnwindSafe(|| poll(&opener, polled, &mut commits, &stopped))).is_err() {
                 let _ = opener.events.blocking_send(Event::Ended(Finished::unexpectedly()));
             }
+            commits
         };
         let thread = std::thread::Builder::new().name("kafka-consumer".to_owned()).spawn(poll);
-        Ok(Self { client, events, paused, stop, thread: thread.map_err(ConfigError::Thread)?, commits })
+        Ok(Self { client, events, paused, stop, thread: thread.map_err(ConfigError::Thread)? })
     }
 
     pub(crate) fn is_paused(&self, place: &Place) -> bool {
@@ -339,13 +339,14 @@ impl Source {
     /// partitions are drained by then.
     pub(crate) async fn end(self) {
         self.stop.store(true, Relaxed);
-        let Self { client, events, thread, commits, .. } = self;
+        let Self { client, events, thread, .. } = self;
         // The thread may be about to send an event.
         drop(events);
         let (ends, ended) = oneshot::channel();
         let close = move || {
-            let _ = thread.join();
-            commits.end();
+            if let Ok(commits) = thread.join() {
+                commits.end();
+            }
             drop(client);
             let _ = ends.send(());
         };

@@ -1,6 +1,7 @@
 //! The thread that polls the client, and replaces it when that is safe.
 
 use std::{
+    io,
     sync::{
         Arc, Mutex, OnceLock,
         atomic::{AtomicBool, AtomicU32, Ordering::Relaxed},
@@ -23,7 +24,7 @@ use super::{
     queues::{Paused, Queues},
 };
 use crate::{
-    commits::{InUse, Ledger, Turn},
+    commits::{Commits, Ledger, Turn},
     health::Finished,
     oauth::Tokens,
 };
@@ -67,11 +68,14 @@ impl Opener {
 
     /// Opens a client in the place of a broken one, once the calls of its partitions have ended. `None` if
     /// the task has ended.
-    fn reopen(&self, before: Arc<Client>) -> Option<Arc<Client>> {
+    fn reopen(&self, before: Arc<Client>, commits: &mut Commits) -> Option<Arc<Client>> {
         let places = before.assignment().as_ref().map(places_of).unwrap_or_default();
         before.context().hand_over(places, true)?;
-        let client = match self.open() {
-            Ok(client) => client,
+        let opened = self.open().map_err(io::Error::other);
+        let (next, client) = match opened
+            .and_then(|client| Ok((Commits::start(Arc::clone(&client))?, client)))
+        {
+            Ok(opened) => opened,
             Err(error) => {
                 tracing::warn!(target: "keylane_consumer", %error, "the kafka client could not be reopened");
                 std::thread::park_timeout(20 * POLL);
@@ -81,22 +85,21 @@ impl Opener {
         let (sender, held) = sync_mpsc::sync_channel(1);
         let reopened = Event::Reopened { client: Arc::clone(&client), before: sender };
         self.events.blocking_send(reopened).ok()?;
-        // The last holder closes the client, which takes a moment and would block the task.
         drop(held.recv());
         drop(before);
+        std::mem::replace(commits, next).abandon();
         Some(client)
     }
 }
 
-pub(super) fn poll(opener: &Opener, mut client: Arc<Client>, in_use: &InUse, stop: &AtomicBool) {
+pub(super) fn poll(opener: &Opener, mut client: Arc<Client>, commits: &mut Commits, stop: &AtomicBool) {
     let (mut queues, mut served) = (Queues::new(&opener.runtime), Instant::now());
     while !stop.load(Relaxed) && !opener.events.is_closed() {
         if let Some(problem) = client.context().broken.get() {
             tracing::warn!(target: "keylane_consumer", "{problem}: reopening it");
             queues = Queues::new(&opener.runtime);
-            let Some(reopened) = opener.reopen(client) else { return };
+            let Some(reopened) = opener.reopen(client, commits) else { return };
             client = reopened;
-            in_use.replace(&client);
             continue;
         }
         let progress = lock(&client.context().progress).take();

@@ -14,6 +14,16 @@ use crate::{
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[cfg_attr(not(feature = "server-tests"), ignore = "needs a server")]
 async fn a_client_that_forgets_its_brokers_is_opened_again() {
+    forget_brokers(false).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[cfg_attr(not(feature = "server-tests"), ignore = "needs a server")]
+async fn a_commit_that_never_returns_does_not_block_those_of_the_next_client() {
+    forget_brokers(true).await;
+}
+
+async fn forget_brokers(during_commit: bool) {
     let _shared = BROKER.read().await;
     let (topic, group, relay) = (broker::topic().await, broker::unused_name(), Arc::new(Relay::default()));
     let messages = |from: usize| {
@@ -28,7 +38,12 @@ async fn a_client_that_forgets_its_brokers_is_opened_again() {
         .property("metadata.recovery.strategy", "none")
         .property("session.timeout.ms", "6000");
     let running = Consumer::builder(config).topic(topic.as_str(), handler).start().unwrap();
-    broker::send(&topic, messages(0)).await;
+    let commit = async {
+        if during_commit {
+            bounded(relay.withhold_commit()).await;
+        }
+    };
+    tokio::join!(commit, broker::send(&topic, messages(0)));
     let mut handled = take(&mut seen, 50).await;
     bounded(relay.until_forgotten()).await;
     broker::send(&topic, messages(50)).await;

@@ -18,6 +18,7 @@ use tokio::{
 
 const FETCH: i16 = 1;
 const METADATA: i16 = 3;
+const OFFSET_COMMIT: i16 = 8;
 const FIND_COORDINATOR: i16 = 10;
 
 /// A relay to the broker, to which it leads each client back. Asked to, it says that there are no brokers.
@@ -27,6 +28,8 @@ pub struct Relay {
     pub denies: AtomicBool,
     /// The bytes of all responses to fetches.
     pub fetched: AtomicUsize,
+    /// Whether the next commit is withheld from the broker, so that it stays in flight.
+    withholds: watch::Sender<bool>,
     /// The number of open connections.
     connections: watch::Sender<usize>,
 }
@@ -41,6 +44,12 @@ impl Relay {
         self.denies.store(true, Relaxed);
         connections.wait_for(|open| *open == 0).await.unwrap();
         self.denies.store(false, Relaxed);
+    }
+
+    /// Waits for the next commit, which never gets a response.
+    pub async fn withhold_commit(&self) {
+        self.withholds.send_replace(true);
+        self.withholds.subscribe().wait_for(|withholds| !withholds).await.unwrap();
     }
 
     /// Returns its address.
@@ -70,6 +79,9 @@ impl Relay {
             loop {
                 let request = frame(&mut client_reads).await?;
                 let what = i16::from_be_bytes(number(&request, 0));
+                if what == OFFSET_COMMIT && self.withholds.send_replace(false) {
+                    continue;
+                }
                 asked.lock().unwrap().insert(number::<4>(&request, 4), what);
                 server_writes.write_all(&framed(&request)).await?;
             }
