@@ -89,17 +89,19 @@ async fn in_a_quiet_service_messages_wait_until_max_unavailable() {
     assert_eq!(scene.letters().await.len(), 3);
 }
 
-/// The partition pauses behind the bad message, which would leave it without evidence.
+/// A partition that paused behind the bad message would leave it without evidence.
 #[tokio::test]
 #[cfg_attr(not(feature = "server-tests"), ignore = "needs a server")]
 async fn a_bad_message_ends_although_its_partition_is_at_max_ahead() {
     let scene = Scene::new().await;
-    scene.send((0..6000).map(|n| n.to_string())).await;
+    scene.send((0..1000).map(|n| n.to_string()).chain(["0/next".into()])).await;
     let script = Script::new(|message| if message.event_id() == "0" { refused(message) } else { Ok(()) });
     let retry = RetryPolicy::fixed(5 * TICK).max_retries(3);
     let builder = scene.builder(|config| with_breaker(config).max_ahead(50).retry(retry));
-    let _running = builder.topic(&scene.topic, script).start().unwrap();
-    scene.until_committed(6000).await;
+    let _running = builder.topic(&scene.topic, script.clone()).start().unwrap();
+    // The backlog may be finished before the first retry.
+    let sent = traffic_until(&scene, || script.handled().contains(&"0/next".into())).await;
+    scene.until_committed(1001 + sent).await;
     assert_eq!(scene.letters().await, ["0"]);
 }
 
