@@ -7,11 +7,14 @@
 mod broker;
 
 use std::{
+    process::Command,
     sync::{Arc, atomic::Ordering::Relaxed},
     time::Duration,
 };
 
-use keylane_consumer::{Consumer, ConsumerConfig, HandlerError, Message, MessageHandler};
+use keylane_consumer::{
+    CircuitBreaker, Consumer, ConsumerConfig, HandlerError, Message, MessageHandler, RecordTypes,
+};
 use keylane_testkit::kafka::{away::BROKER, clients, leaders, relay::Relay};
 use tokio::{
     sync::Semaphore,
@@ -22,6 +25,8 @@ use tokio::{
 const ROUNDS: usize = 3;
 const CONCURRENCY: u32 = 32;
 const KEYS: u32 = 1_000;
+/// The messages behind the one that waits.
+const BEHIND: u32 = 500_000;
 
 struct Sleep(Duration, Arc<Semaphore>);
 
@@ -83,6 +88,76 @@ async fn throughput() -> Vec<f64> {
     ratios
 }
 
+/// Returns at once, so that the consumer's own cost is measured.
+struct Count(Arc<Semaphore>);
+
+impl MessageHandler for Count {
+    async fn handle(&self, _: &Message) -> Result<(), HandlerError> {
+        self.0.add_permits(1);
+        Ok(())
+    }
+
+    fn record_types(&self) -> RecordTypes {
+        RecordTypes::types(["order.placed"])
+    }
+}
+
+/// Gets a single message, so no success ever shows that a failure should count.
+struct Rare {
+    fails: bool,
+}
+
+impl MessageHandler for Rare {
+    async fn handle(&self, _: &Message) -> Result<(), HandlerError> {
+        if self.fails { Err(HandlerError::new("rejected")) } else { Ok(()) }
+    }
+}
+
+/// Prints the messages per second and the peak resident memory, for which it needs a process of its own.
+async fn pass_first_message(topic: &str, fails: bool) {
+    let (handled, group) = (Arc::new(Semaphore::new(0)), broker::unused_name());
+    let config = ConsumerConfig::new(broker::address(), &group).circuit_breaker(CircuitBreaker::default());
+    let builder = Consumer::builder(config).topic(topic, Count(Arc::clone(&handled)));
+    let running = builder.topic(topic, Rare { fails }).start().unwrap();
+    drop(handled.acquire().await);
+    let began = Instant::now();
+    drop(handled.acquire_many(BEHIND).await);
+    let rate = f64::from(BEHIND) / began.elapsed().as_secs_f64();
+    let status = std::fs::read_to_string("/proc/self/status").unwrap();
+    let peak = status.split_whitespace().skip_while(|word| *word != "VmHWM:").nth(1).unwrap();
+    running.shutdown().await;
+    assert_eq!(broker::committed(topic, &group).await == 0, fails);
+    println!("{rate} {peak}");
+}
+
+/// The ratios of throughput and of memory. In the baseline, the first message succeeds.
+async fn behind_a_waiting_message() -> (Vec<f64>, Vec<f64>) {
+    const CHUNK: u32 = 50_000;
+    let topic = broker::topic_of(1).await;
+    broker::send_raw(&topic, &[], Some("rare")).await;
+    let message = |number| (format!("key-{}", number % KEYS), format!("{number}"), "x".repeat(100));
+    // The producer's queue does not take all of them.
+    for first in (0..BEHIND).step_by(CHUNK as usize) {
+        broker::send(&topic, (first..first + CHUNK).map(message)).await;
+    }
+    let measure = |outcome| -> Vec<f64> {
+        let output = Command::new(std::env::current_exe().unwrap())
+            .args(["--first", outcome, &topic])
+            .output()
+            .unwrap();
+        assert!(output.status.success(), "{output:?}");
+        String::from_utf8_lossy(&output.stdout)
+            .split_whitespace()
+            .map(|number| number.parse().unwrap())
+            .collect()
+    };
+    let round = |_| {
+        let (baseline, waiting) = (measure("succeeds"), measure("fails"));
+        (waiting[0] / baseline[0], waiting[1] / baseline[1])
+    };
+    (0..ROUNDS).map(round).unzip()
+}
+
 fn report(name: &str, mut ratios: Vec<f64>) {
     ratios.sort_by(f64::total_cmp);
     println!("{name}: {:.2} ({:.2} to {:.2})", ratios[ROUNDS / 2], ratios[0], ratios[ROUNDS - 1]);
@@ -90,10 +165,18 @@ fn report(name: &str, mut ratios: Vec<f64>) {
 
 #[tokio::main]
 async fn main() {
+    if let [_, flag, outcome, topic] = &*Vec::from_iter(std::env::args())
+        && flag == "--first"
+    {
+        return pass_first_message(topic, outcome == "fails").await;
+    }
     // `cargo test --all-targets` runs this program too, without the flag.
     if std::env::args().any(|argument| argument == "--bench") {
         let _shared = BROKER.read().await;
         report("bytes fetched / payload bytes of the backlog", fetched_bytes().await);
         report("throughput / what the concurrency permits", throughput().await);
+        let (throughput, memory) = behind_a_waiting_message().await;
+        report("throughput behind a waiting message / without it", throughput);
+        report("peak memory behind a waiting message / without it", memory);
     }
 }
