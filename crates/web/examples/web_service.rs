@@ -110,10 +110,10 @@ fn service(shop: Arc<Shop>, redis: Redis) -> Result<(Router, IdempotencyLayer), 
         .layer(EnvelopeLayer::new())
         // Outside `once`, a timeout ends the client's wait but not the handler.
         .layer(TimeoutLayer::with_status_code(StatusCode::GATEWAY_TIMEOUT, TIMEOUT))
-        .layer(limit)
-        .layer(once.clone())
-        .layer(GlobalConcurrencyLimitLayer::new(100));
-    Ok((Router::new().route("/orders", post(place_order)).layer(guards).with_state(shop), once))
+        .layer(limit);
+    // In a `Router::layer` of their own, so that the wait for a free slot is within the timeout.
+    let inner = ServiceBuilder::new().layer(once.clone()).layer(GlobalConcurrencyLimitLayer::new(100));
+    Ok((Router::new().route("/orders", post(place_order)).layer(inner).layer(guards).with_state(shop), once))
 }
 
 #[cfg(unix)]
