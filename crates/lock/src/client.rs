@@ -29,6 +29,8 @@ const LONGEST_LIST: i64 = 1000;
 const STEP: u64 = 1000;
 
 /// A client of locks. Clones are cheap and count as the same client.
+///
+/// Create one per process, because each client opens connections of its own beside the pool.
 pub struct LockClient<DB: LockDatabase> {
     pub(crate) shared: Arc<Shared<DB>>,
     pub(crate) owners: Arc<Mutex<Owners<DB>>>,

@@ -8,8 +8,11 @@
 //! # async fn run(pool: sqlx::PgPool) -> Result<(), Box<dyn std::error::Error>> {
 //! use keylane_lock::LockClient;
 //!
+//! // Once per process: each client opens connections of its own.
 //! let locks = LockClient::new(pool.clone());
 //! locks.migrate().await?;
+//!
+//! // For each request:
 //! let guard = locks.lock("invoice-7").await?;
 //! // The condition refuses a holder that was frozen for longer than its lease.
 //! sqlx::query("UPDATE invoice SET sent = true, fence = $1 WHERE id = 7 AND fence <= $1")
