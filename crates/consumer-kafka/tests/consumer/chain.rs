@@ -141,6 +141,15 @@ async fn have_ended(orders: &[String], pool: &PgPool, dead: &str) -> bool {
     orders.iter().all(|name| ended.contains(name))
 }
 
+/// Sends duplicates, as a relay does after a crash. The faults alone do not always redeliver a dead letter.
+async fn repeat_bad_orders(topic: &str) {
+    for message in broker::read(topic).await {
+        if !is_sound(serde_json::from_slice(message.payload().unwrap()).unwrap()) {
+            broker::copy(&message, topic).await;
+        }
+    }
+}
+
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[cfg_attr(not(feature = "server-tests"), ignore = "needs a server")]
 async fn each_order_has_one_effect_in_order_and_only_bad_ones_become_dead_letters() {
@@ -183,6 +192,7 @@ async fn each_order_has_one_effect_in_order_and_only_bad_ones_become_dead_letter
         while !have_ended(&client.log, &pool, &dead).await {
             sleep(Duration::from_millis(500)).await;
         }
+        repeat_bad_orders(&topic).await;
         broker::until_committed(&topic, &topic, broker::read(&topic).await.len()).await;
     })
     .await;

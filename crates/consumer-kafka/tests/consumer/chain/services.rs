@@ -75,6 +75,11 @@ struct Bill(String);
 impl TransactionalMessageHandler<Postgres> for Bill {
     async fn handle(&self, tx: &mut PgConnection, message: &Message) -> Result<(), HandlerError> {
         let name: String = message.json()?;
+        // A bad order would succeed once its key has moved on, so only the inbox's mark keeps it a dead letter.
+        if !super::is_sound(&name) && is_overtaken(tx, &name).await? {
+            sqlx::query("INSERT INTO effects (name) VALUES ($1)").bind(&name).execute(tx).await?;
+            return Ok(());
+        }
         let order = if name.ends_with("orphan") { "missing" } else { &name };
         sqlx::query("INSERT INTO effects (name) VALUES ($1)").bind(order).execute(tx).await?;
         if name.ends_with("invalid") {
@@ -82,6 +87,13 @@ impl TransactionalMessageHandler<Postgres> for Bill {
         }
         request(&self.0, &name).await.map_err(HandlerError::from_anyhow)
     }
+}
+
+/// Whether a later order of the same key has had its effect.
+async fn is_overtaken(tx: &mut PgConnection, name: &str) -> sqlx::Result<bool> {
+    let sql = "SELECT EXISTS (SELECT FROM effects WHERE split_part(name, '-', 1) = split_part($1, '-', 1) \
+        AND split_part(name, '-', 2)::int > split_part($1, '-', 2)::int)";
+    sqlx::query_scalar(sql).bind(name).fetch_one(tx).await
 }
 
 pub(super) fn member([url, topic, dead, target]: [&str; 4]) -> Running {
