@@ -27,6 +27,9 @@ pub struct Failover;
 #[doc = include_str!("../docs/recipes.md")]
 pub struct Recipes;
 
+#[doc = include_str!("../docs/runbook.md")]
+pub struct Runbook;
+
 #[doc = include_str!("../docs/hosted.md")]
 pub struct Hosted;
 
