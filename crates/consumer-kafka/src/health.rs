@@ -35,7 +35,8 @@ pub enum Degradation {
     Stopping,
     /// The consumer is not connected, or not a member of its group.
     NotJoined,
-    /// The inbox has failed, or has had no free connection, for more than 5 s.
+    /// The inbox has failed, or has had no free connection, for more than 5 s. Time in which the consumer's own slow
+    /// handlers hold at least half of the pool does not count.
     #[non_exhaustive]
     InboxUnavailable {
         /// The topic.
@@ -80,6 +81,16 @@ pub enum Degradation {
         #[serde(with = "humantime_serde")]
         waiting_for: Duration,
     },
+    /// Waiting messages fill a partition up to `max_ahead` or `queue_bytes`, and none has finished for 30 s. The
+    /// partition is not read, so its other keys are blocked too.
+    #[non_exhaustive]
+    PartitionFull {
+        /// The topic.
+        topic: String,
+        /// The longest wait, as this member has seen it.
+        #[serde(with = "humantime_serde")]
+        waiting_for: Duration,
+    },
 }
 
 impl fmt::Display for Degradation {
@@ -100,6 +111,9 @@ impl fmt::Display for Degradation {
             Self::PartitionStalled { topic, waiting_for } => {
                 (topic, waiting_for, "a partition does not advance")
             }
+            Self::PartitionFull { topic, waiting_for } => {
+                (topic, waiting_for, "a partition is full of waiting messages")
+            }
         };
         write!(f, "{text} (topic {topic}, for {} s)", waited.as_secs())
     }
@@ -113,10 +127,12 @@ pub(crate) enum Stall {
     Target,
     Blocked,
     Partition,
+    Full,
 }
 
 impl Stall {
-    pub(crate) const ALL: [Self; 5] = [Self::Inbox, Self::Held, Self::Target, Self::Blocked, Self::Partition];
+    pub(crate) const ALL: [Self; 6] =
+        [Self::Inbox, Self::Held, Self::Target, Self::Blocked, Self::Partition, Self::Full];
 
     pub(crate) fn name(self) -> &'static str {
         match self {
@@ -125,6 +141,7 @@ impl Stall {
             Self::Target => "target_away",
             Self::Blocked => "keys_blocked",
             Self::Partition => "partition_stalled",
+            Self::Full => "partition_full",
         }
     }
 
@@ -136,6 +153,7 @@ impl Stall {
             Self::Target => Degradation::TargetAway { topic, waiting_for },
             Self::Blocked => Degradation::KeysBlocked { topic, waiting_for },
             Self::Partition => Degradation::PartitionStalled { topic, waiting_for },
+            Self::Full => Degradation::PartitionFull { topic, waiting_for },
         }
     }
 }
@@ -143,6 +161,12 @@ impl Stall {
 /// Reads the health of a consumer without owning it. It stays usable after the consumer has ended.
 #[derive(Clone)]
 pub struct HealthHandle(pub(crate) Arc<dyn Fn() -> Health + Send + Sync>);
+
+impl fmt::Debug for HealthHandle {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_tuple("HealthHandle").field(&self.health()).finish()
+    }
+}
 
 impl HealthHandle {
     /// The current health.

@@ -6,6 +6,7 @@ mod gate;
 mod offsets;
 mod runs;
 mod settle;
+mod skipped;
 mod stalls;
 
 use std::{
@@ -23,7 +24,7 @@ use tokio::{
 };
 use xxhash_rust::xxh3::xxh3_64;
 
-use self::{drain::Drain, gate::Gate, stalls::Stalls};
+use self::{drain::Drain, gate::Gate, skipped::SkippedTypes, stalls::Stalls};
 use crate::{
     config::ConsumerConfig,
     consumer::ShutdownReport,
@@ -32,7 +33,7 @@ use crate::{
     health::{Degradation, Finished},
     message::Message,
     partition::{LaneKey, Partition},
-    route::Route,
+    route::{self, Route},
     shares::Shares,
     source::{Client, Event, PartitionLag, Place, Source},
     telemetry,
@@ -78,8 +79,7 @@ pub(crate) struct Pump {
     pub(crate) config: ConsumerConfig,
     handlers: Vec<Handler>,
     topics: HashSet<Arc<str>>,
-    /// The topics of which a message without a type was skipped.
-    untyped: HashSet<Arc<str>>,
+    skipped: SkippedTypes,
     pub(crate) dead: Option<DeadLetters>,
     pub(crate) source: Source,
     status: watch::Sender<Status>,
@@ -112,16 +112,19 @@ impl Pump {
         topics.iter().for_each(|topic| telemetry::register(&config.group, topic));
         let shares = Shares::new(topics.iter().cloned(), limits);
         let timeout = config.handler_timeout;
-        let handler = |route| Handler {
-            route,
+        let mut pools = HashMap::new();
+        let handler = |route: Route| Handler {
             call: Arc::new(Call {
                 group: config.group.clone(),
+                handler: route.handler.name,
                 timeout,
                 separates_topics,
                 inbox: Watch::default(),
+                pool: Arc::clone(pools.entry(route.execute.pool()).or_default()),
             }),
             gate: Gate::new(Breaker::new(config.circuit_breaker.clone(), timeout)),
             wait_logged: None,
+            route,
         };
         Self {
             handlers: routes.into_iter().map(handler).collect(),
@@ -132,7 +135,7 @@ impl Pump {
             status,
             partitions: HashMap::new(),
             finished: HashMap::new(),
-            untyped: HashSet::new(),
+            skipped: SkippedTypes::default(),
             shares,
             waiting: BTreeMap::new(),
             stalls: Stalls::default(),
@@ -184,7 +187,7 @@ impl Pump {
         for _ in 0..EVENTS_IN_A_ROW {
             let Some(event) = next.take().or_else(|| self.source.events.try_recv().ok()) else { break };
             match event {
-                Event::Message(message) => self.receive(message),
+                Event::Message(message, _permit) => self.receive(message),
                 Event::Revoked { places, lost, drained } => self.revoke(&places, lost, drained),
                 Event::Progress(progress) => self.progress(progress),
                 Event::Recreated(place) => self.rewind(&place, 0),
@@ -214,14 +217,17 @@ impl Pump {
             partition = self.partition_at(&place);
         }
         let (epoch, mut message) = (partition.epoch, Message::read(&place.0, raw, partition.rewinds));
-        let Some(handler) = self.handlers.iter().position(|handler| handler.route.takes(&message)) else {
+        let routes = self.handlers.iter().map(|handler| &handler.route);
+        let Some((handler, reader)) = route::select(routes, &message, &self.config.group) else {
             return self.skip(&place, &message);
         };
         self.number += 1;
-        (message.number, message.handler) = (self.number.cast_signed(), handler);
+        (message.number, message.handler, message.reader) = (self.number.cast_signed(), handler, reader);
         let (hash, size) = (message.raw_key().map_or(self.number, xxh3_64), message.size());
         message.attempts = Some(self.handlers[handler].gate.breaker.track(message.number, hash));
-        let Some(ready) = self.partition_at(&place).receive(offset, &key, Arc::new(message)) else { return };
+        let partition = self.partition_at(&place);
+        let Some(ready) = partition.receive(offset, &key, Arc::new(message)) else { return };
+        partition.bytes += size;
         self.shares.receive(&place.0, size);
         if ready {
             self.shares.push(&place.0, Arc::new(Lane { place: place.clone(), epoch, key }));
@@ -238,12 +244,7 @@ impl Pump {
 
     /// Finishes a message whose type no handler takes.
     fn skip(&mut self, place: &Place, message: &Message) {
-        if message.record_type().is_none() && self.untyped.insert(Arc::clone(&place.0)) {
-            tracing::warn!(
-                target: "keylane_consumer", topic = &*place.0, partition = place.1, offset = message.offset(),
-                "a message without an event type was skipped: add a handler without `types` to get it (logged once)"
-            );
-        }
+        self.skipped.log(message);
         telemetry::count_skipped(&self.config.group, &place.0, "type");
         if let Some(next) = self.partition_at(place).skip(message.offset()) {
             self.store(place, next);

@@ -110,10 +110,10 @@ fn service(shop: Arc<Shop>, redis: Redis) -> Result<(Router, IdempotencyLayer), 
         .layer(EnvelopeLayer::new())
         // Outside `once`, a timeout ends the client's wait but not the handler.
         .layer(TimeoutLayer::with_status_code(StatusCode::GATEWAY_TIMEOUT, TIMEOUT))
-        .layer(limit)
-        .layer(once.clone())
-        .layer(GlobalConcurrencyLimitLayer::new(100));
-    Ok((Router::new().route("/orders", post(place_order)).layer(guards).with_state(shop), once))
+        .layer(limit);
+    // In a `Router::layer` of their own, so that the wait for a free slot is within the timeout.
+    let inner = ServiceBuilder::new().layer(once.clone()).layer(GlobalConcurrencyLimitLayer::new(100));
+    Ok((Router::new().route("/orders", post(place_order)).layer(inner).layer(guards).with_state(shop), once))
 }
 
 #[cfg(unix)]
@@ -172,7 +172,7 @@ async fn send_orders(address: SocketAddr) -> Result<(), Box<dyn Error>> {
 
 #[tokio::main]
 async fn main() -> Result<(), Box<dyn Error>> {
-    tracing_subscriber::fmt().with_max_level(tracing::Level::WARN).with_writer(std::io::stderr).init();
+    tracing_subscriber::fmt().with_env_filter("warn,keylane=info").with_writer(std::io::stderr).init();
     let redis = std::env::var("KEYLANE_TEST_REDIS_URL").unwrap_or_else(|_| "redis://127.0.0.1/".to_owned());
     let file = std::env::temp_dir().join(format!("keylane-web-service-{}.db", std::process::id()));
     let shown = show(&file, Redis::open(&redis).await?).await;

@@ -14,7 +14,10 @@ use tokio::time::{Instant, timeout};
 use xxhash_rust::xxh3::xxh3_128;
 
 use super::{Call, Done, Failure, Outcome, Setback};
-use crate::{message::Message, telemetry::count_skipped};
+use crate::{
+    message::{Message, Reader},
+    telemetry::count_skipped,
+};
 
 /// The time limit of a step, including the wait for a connection, unless `handler_timeout` is longer.
 const STEP_LIMIT: Duration = Duration::from_secs(30);
@@ -26,6 +29,8 @@ const SERVER_MARGIN: Duration = Duration::from_secs(5);
 pub(crate) struct Watch {
     /// The number of steps in flight, and since when none has ended.
     steps: Mutex<(usize, Option<Instant>)>,
+    /// When the inbox last let a message through to the handler.
+    opened: Mutex<Option<Instant>>,
     topics_warning: OnceLock<()>,
 }
 
@@ -34,6 +39,14 @@ struct InFlight<'a>(&'a Watch);
 impl Watch {
     pub(crate) fn silent_for(&self) -> Duration {
         self.steps().1.map(|since| since.elapsed()).unwrap_or_default()
+    }
+
+    pub(crate) fn has_opened_since(&self, time: Instant) -> bool {
+        self.opened.lock().unwrap_or_else(PoisonError::into_inner).is_some_and(|opened| opened > time)
+    }
+
+    pub(super) fn note_opened(&self) {
+        *self.opened.lock().unwrap_or_else(PoisonError::into_inner) = Some(Instant::now());
     }
 
     fn begin(&self) -> InFlight<'_> {
@@ -103,7 +116,21 @@ impl<'a, DB: InboxDatabase> Store<'a, DB> {
         })
     }
 
-    /// Whether version 0.1.0 has consumed a message under one of these ids.
+    /// The id under which a dead letter is recorded for one reader, which leaves the event's own row open.
+    fn letter_id(&self, message: &Message, reader: &str) -> String {
+        let identity = format!("{reader}\0{}", message.identity_in(self.steps.topic));
+        format!("letter:{:032x}", xxh3_128(identity.as_bytes()))
+    }
+
+    /// The other ids under which the handler may have consumed the message: in version 0.1.0, or as a subscriber of
+    /// the dead letters.
+    pub(super) fn former_ids(&self, message: &Message) -> Vec<String> {
+        let as_letter =
+            message.is_replay(self.steps.group).then(|| self.letter_id(message, self.call.handler));
+        message.former_id().into_iter().chain(as_letter).collect()
+    }
+
+    /// Whether a message was consumed under one of these ids.
     pub(super) async fn consumed_formerly(&self, ids: Vec<String>) -> Result<bool, Failure> {
         Ok(!ids.is_empty()
             && self.step(self.steps.inbox.any_consumed_without_source(ids, self.steps.group)).await?)
@@ -121,7 +148,7 @@ impl<'a, DB: InboxDatabase> Store<'a, DB> {
 
     /// Takes a message, and returns the id of its row too. `None` if it is to be skipped.
     pub(super) async fn open(&self, message: &Message) -> Result<Option<(Open<DB>, String)>, Failure> {
-        if self.consumed_formerly(message.former_id().into_iter().collect()).await? {
+        if self.consumed_formerly(self.former_ids(message)).await? {
             return Ok(None);
         }
         let Steps { group, topic, .. } = self.steps;
@@ -131,8 +158,20 @@ impl<'a, DB: InboxDatabase> Store<'a, DB> {
             id = format!("topic:{:032x}", xxh3_128(message.identity_in(topic).as_bytes()));
             opened = self.step(self.steps.open(&[&id], &delivery)).await?;
         }
+        if message.reader != Reader::Owner
+            && let Ok(event) = opened
+        {
+            self.bounded(event.roll_back()).await?;
+            // Only a reader that may be the event's own handler must be recognised by a later replay.
+            let reader = if message.reader == Reader::Unknown { self.call.handler } else { message.topic() };
+            id = self.letter_id(message, reader);
+            opened = self.step(self.steps.open(&[&id], &delivery)).await?;
+        }
         let reason = match opened {
-            Ok(open) => return Ok(Some((open, id))),
+            Ok(open) => {
+                self.call.inbox.note_opened();
+                return Ok(Some((open, id)));
+            }
             Err(Untaken::Held) => {
                 let error = HandlerError::new("another consumer holds the message in the inbox");
                 return Err((Setback::Held, error.class("in-progress")));

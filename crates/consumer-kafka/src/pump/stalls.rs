@@ -1,7 +1,7 @@
 //! Turns what messages wait for into health, metrics and log lines.
 
 use std::{
-    collections::{BTreeMap, HashMap},
+    collections::{BTreeMap, HashMap, HashSet},
     sync::Arc,
     time::Duration,
 };
@@ -13,6 +13,8 @@ use crate::{health::Stall, message::Message, source::Place, telemetry::export_st
 
 /// How long the inbox must keep messages waiting until it is reported.
 pub(super) const GRACE: Duration = Duration::from_secs(5);
+/// How long a full partition must finish nothing until it is reported.
+const FULL_FOR: Duration = Duration::from_secs(30);
 /// The time between two log lines about the same trouble.
 pub(super) const LOG_EVERY: Duration = Duration::from_secs(60);
 
@@ -21,6 +23,10 @@ pub(super) struct Wait {
     pub(super) place: Place,
     pub(super) stall: Stall,
     pub(super) since: Instant,
+    /// The time of the latest failure.
+    failed_at: Instant,
+    /// The index of its handler.
+    handler: usize,
     /// The wait that is worth a report.
     alarm: Duration,
     /// The calls that lost their connection although the inbox was available afterwards.
@@ -33,6 +39,8 @@ pub(super) struct Stalls {
     pub(super) waits: HashMap<i64, Wait>,
     /// The first unfinished offset of each partition, and since when it has been that.
     heads: HashMap<Place, (i64, Instant)>,
+    /// How many messages each full partition has finished, and since when it has been that many.
+    full: HashMap<Place, (u64, Instant)>,
     /// The current stalls, with the time of their last log line.
     logged: HashMap<(Stall, Arc<str>), Instant>,
 }
@@ -46,8 +54,17 @@ impl Stalls {
         alarm: Duration,
     ) -> &mut Wait {
         let since = Instant::now();
-        let new = || Wait { place: place.clone(), stall, since, alarm, interruptions: 0 };
+        let new = || Wait {
+            place: place.clone(),
+            stall,
+            since,
+            failed_at: since,
+            handler: message.handler,
+            alarm,
+            interruptions: 0,
+        };
         let wait = self.waits.entry(message.number).or_insert_with(new);
+        wait.failed_at = since;
         // Behind a breaker, further failures of a blocked key look like an outage.
         if wait.stall != stall && (wait.stall, stall) != (Stall::Blocked, Stall::Target) {
             (wait.stall, wait.since) = (stall, since);
@@ -101,11 +118,22 @@ impl Pump {
             }
         };
         for wait in self.stalls.waits.values() {
-            note(wait.stall, &wait.place.0, now - wait.since, wait.alarm);
+            let call = &self.handlers[wait.handler].call;
+            let waited = match wait.stall {
+                // The inbox has recovered, and the message is with a slow handler or queued behind one.
+                Stall::Inbox
+                    if now - wait.failed_at > GRACE && call.inbox.has_opened_since(wait.failed_at) =>
+                {
+                    continue;
+                }
+                Stall::Inbox => call.pool.unexplained(now - wait.since),
+                _ => now - wait.since,
+            };
+            note(wait.stall, &wait.place.0, waited, wait.alarm);
         }
         for handler in &self.handlers {
             let topic = &handler.route.topic;
-            note(Stall::Inbox, topic, handler.call.inbox.silent_for(), GRACE);
+            note(Stall::Inbox, topic, handler.call.pool.unexplained(handler.call.inbox.silent_for()), GRACE);
             note(Stall::Target, topic, handler.gate.breaker.outage().unwrap_or_default(), Duration::ZERO);
         }
         let before = std::mem::take(&mut self.stalls.heads);
@@ -116,6 +144,24 @@ impl Pump {
             self.stalls.heads.insert(place.clone(), (head, since));
             note(Stall::Partition, &place.0, now - since, self.config.retry.unavailable_alarm);
         }
+        self.stalls.full = self.full_partitions(now);
+        for (place, (_, since)) in &self.stalls.full {
+            note(Stall::Full, &place.0, now - *since, FULL_FOR);
+        }
         longest
+    }
+
+    /// A backlog fills partitions too, so only those with a failed message count.
+    fn full_partitions(&self, now: Instant) -> HashMap<Place, (u64, Instant)> {
+        let failed =
+            self.stalls.waits.values().filter(|wait| matches!(wait.stall, Stall::Target | Stall::Blocked));
+        let places: HashSet<&Place> = failed.map(|wait| &wait.place).collect();
+        let full = places.into_iter().filter_map(|place| {
+            let finished =
+                self.partitions.get(place).filter(|partition| self.is_full(place, partition))?.finished();
+            let before = self.stalls.full.get(place).filter(|(before, _)| *before == finished);
+            Some((place.clone(), before.copied().unwrap_or((finished, now))))
+        });
+        full.collect()
     }
 }

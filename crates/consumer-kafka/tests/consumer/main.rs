@@ -32,8 +32,10 @@ mod secure;
 mod settings;
 mod stage;
 mod stalls;
+mod subscribers;
 mod supervision;
 mod traced;
+mod waiting;
 mod without_broker;
 
 use keylane_testkit::{
