@@ -86,7 +86,7 @@ fn filled(name: &str, sql: &str, home: i64) -> String {
         .replace("{table}", "record")
         .replace("{key}", "id")
         .replace("{keys}", "1,2")
-        .replace("{find}", "1,2")
+        .replace("{find}", "SELECT 1")
         .replace("{column}", "BIGINT")
         .replace("{given}", "x.k")
         .replace("{causes}", "1, 'target', 'error', NULL, 'kind'")

@@ -155,7 +155,7 @@ pub(crate) async fn a_dba_brings_tables_up_by_the_script_from_their_version<T: S
     by_hand.execute(&without_delimiters(&by_hand.store.script(2))).await;
     by_hand.store.check().await.unwrap();
     by_hand.store.migrate().await.unwrap();
-    assert_eq!(by_hand.store.script(9), "");
+    assert_eq!(by_hand.store.script(10), "");
 }
 
 pub(crate) async fn tables_without_a_version_are_taken_over<T: SqlTarget>(outbox: &Outbox<T>) {
