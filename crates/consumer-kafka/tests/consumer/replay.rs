@@ -75,7 +75,26 @@ async fn a_redelivery_does_not_revive_a_dead_letter_and_a_replay_does() {
     }
 }
 
-/// The manual's recipe, first with a handler that still fails.
+/// The id of the mark is a stored format. Never change it here.
+#[tokio::test]
+#[cfg_attr(not(feature = "server-tests"), ignore = "needs a server")]
+async fn a_mark_stored_by_0_1_4_keeps_its_letter_dead() {
+    let (scene, prefix, script) = (Scene::new().await, tables::prefix("tr"), Script::accepting());
+    let pool = OnSqlite::open(&prefix, "REPEATABLE READ").await.unwrap();
+    let inbox = Inbox::builder(pool).table_prefix(&*prefix).build().unwrap();
+    inbox.migrate().await.unwrap();
+    let digest = xxhash_rust::xxh3::xxh3_128(format!("{}\0key/1\0/test", scene.topic).as_bytes());
+    let mark = format!("!dead-letter:{digest:032x}");
+    inbox.write_failure(&mark, &scene.group, "key/1", Duration::ZERO).await.unwrap();
+    scene.send(["key/1", "key/2"]).await;
+    let builder = scene.builder(|config| config).transactional(&scene.topic, inbox.clone(), script.clone());
+    let _running = builder.start().unwrap();
+    scene.until_committed(2).await;
+    assert_eq!(script.handled(), ["key/2"]);
+    tables::end(inbox.pool(), &prefix, &["message", "meta"]).await;
+}
+
+/// The first handler still fails.
 #[tokio::test]
 #[cfg_attr(not(feature = "server-tests"), ignore = "needs a server")]
 async fn subscribing_to_the_dead_letters_replays_them_and_never_loops() {
