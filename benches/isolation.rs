@@ -32,6 +32,7 @@ const LONG_CALL: Duration = Duration::from_secs(10);
 /// Beside long calls, orders arrive twice as fast and for 20 s.
 const BESIDE_LONG_CALLS: usize = 4_000;
 const AFTER_IMPORT: Duration = Duration::from_secs(8);
+const MAILS_AT_ONCE: usize = 100_000;
 const OPEN_RECORDS: usize = 300_000;
 const HOT_KEYS: usize = 20;
 const HOT_RECORDS: usize = 200_000;
@@ -48,6 +49,8 @@ enum Backlog {
     HotKeys,
     /// Like `ThrottledMember`, but they arrive while the worker runs.
     Import,
+    /// Like `ThrottledMember`, but PostgreSQL's statistics are taken while the first mails are uncommitted.
+    StaleStatistics,
     /// Their transaction is still open.
     OpenImport,
     /// Three replicas start ten long calls per second.
@@ -86,11 +89,12 @@ async fn main() -> anyhow::Result<()> {
     let size: usize = arguments.next().map_or(Ok(200_000), |text| text.parse())?;
     let named = Vec::from_iter(arguments);
     let many_keys = [Backlog::ThrottledMember, Backlog::ThrottledHandler, Backlog::PausedHandler];
-    let tables: [(&[Backlog], usize, usize); 5] = [
+    let tables: [(&[Backlog], usize, usize); 6] = [
         (&[Backlog::None, Backlog::LongCalls, Backlog::Join], 0, 1),
         (&[Backlog::HotKeys], HOT_RECORDS, HOT_RECORDS / HOT_KEYS),
         (&many_keys, size, 1),
         (&[Backlog::Import], size, 1),
+        (if url.starts_with("postgres") { &[Backlog::StaleStatistics] } else { &[] }, size, 1),
         (&[Backlog::OpenImport], OPEN_RECORDS, 1),
     ];
     for (backlogs, size, per_key) in tables {
@@ -100,7 +104,8 @@ async fn main() -> anyhow::Result<()> {
             let mut runs = Vec::new();
             for _ in 0..RUNS {
                 runs.push(on_database(&url, *backlog, (!is_filled).then_some(&mails)).await?);
-                is_filled = many_keys.contains(backlog) || *backlog == Backlog::HotKeys;
+                is_filled = many_keys.contains(backlog)
+                    || matches!(backlog, Backlog::HotKeys | Backlog::StaleStatistics);
             }
             let [p50, p99, rate] = [0, 1, 2].map(|figure| {
                 runs.sort_unstable_by_key(|run| run[figure]);
@@ -119,12 +124,34 @@ async fn on_database(url: &str, backlog: Backlog, mails: Option<&[Mail]>) -> any
     if url.starts_with("postgres") {
         let pool = sqlx::PgPool::connect(url).await?;
         drop(empty.execute(&pool).await);
-        run::<Postgres>(&pool, backlog, mails.unwrap_or_default()).await
+        let mut mails = mails.unwrap_or_default();
+        if backlog == Backlog::StaleStatistics && !mails.is_empty() {
+            mails = spoil_statistics(&pool, mails).await?;
+        } else if !mails.is_empty() {
+            sqlx::raw_sql("ALTER TABLE IF EXISTS keylane_isolation_record RESET (autovacuum_enabled)")
+                .execute(&pool)
+                .await?;
+        }
+        run::<Postgres>(&pool, backlog, mails).await
     } else {
         let pool = sqlx::MySqlPool::connect(url).await?;
         drop(empty.execute(&pool).await);
         run::<MySql>(&pool, backlog, mails.unwrap_or_default()).await
     }
+}
+
+/// Leaves statistics of many pages and no rows. Returns the mails that it has not imported.
+async fn spoil_statistics<'a>(pool: &sqlx::PgPool, mails: &'a [Mail]) -> anyhow::Result<&'a [Mail]> {
+    let outbox = replica::<Postgres>(pool, Backlog::StaleStatistics, &mpsc::unbounded_channel().0).await?;
+    outbox.migrate().await?;
+    sqlx::raw_sql("ALTER TABLE keylane_isolation_record SET (autovacuum_enabled = off)")
+        .execute(pool)
+        .await?;
+    let ((first, rest), mut tx) = (mails.split_at(mails.len().min(MAILS_AT_ONCE)), pool.begin().await?);
+    outbox.schedule_all(&mut tx, first).await?;
+    sqlx::raw_sql("VACUUM ANALYZE keylane_isolation_record").execute(pool).await?;
+    tx.commit().await?;
+    Ok(rest)
 }
 
 async fn replica<DB: Database>(
@@ -136,7 +163,7 @@ async fn replica<DB: Database>(
         |id, takes| Registration::generic(id, RecordTypes::types([id]), Handler(calls.clone(), takes));
     let [order, mail] = ["order", "mail"].map(|id| handler(id, CALL));
     let handlers = match backlog {
-        Backlog::ThrottledMember | Backlog::Import => {
+        Backlog::ThrottledMember | Backlog::Import | Backlog::StaleStatistics => {
             [order.group("all"), mail.group("all").rate(Rate::per_second(50))]
         }
         Backlog::ThrottledHandler => [order, mail.rate(Rate::per_second(50))],
@@ -149,7 +176,7 @@ async fn replica<DB: Database>(
 }
 
 async fn import<DB: Database>(outbox: &Outbox<DB>, mails: &[Mail]) -> anyhow::Result<()> {
-    for mails in mails.chunks(100_000) {
+    for mails in mails.chunks(MAILS_AT_ONCE) {
         outbox.transaction(async |tx| outbox.schedule_all(tx, mails).await).await?;
     }
     Ok(())

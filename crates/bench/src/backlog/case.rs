@@ -22,7 +22,7 @@ pub(crate) enum Case {
     Plain,
     /// Many more pending records.
     Pending,
-    /// Many more pending records, with planner statistics from when the table was empty.
+    /// Many more pending records, with planner statistics that say the table has no rows.
     Stale,
     /// Many older pending records, in the partitions of a stalled instance.
     Others,
@@ -104,7 +104,13 @@ impl Case {
                 for statement in E::FREEZE_STATISTICS {
                     E::execute(&mut conn, *statement).await?;
                 }
-                return pile.add(records.max(drained), Keys::All, Stored::Pending).await;
+                let mut import = E::connect(&stage.pool).await?;
+                E::execute(&mut import, E::BEGIN).await?;
+                pile.add_on(&mut import, records.max(drained), Keys::All, Stored::Pending).await?;
+                for statement in E::SPOIL_STATISTICS {
+                    E::execute(&mut conn, *statement).await?;
+                }
+                return E::execute(&mut import, "COMMIT").await;
             }
             Self::Others => {
                 pile.add(records, Keys::Odd, Stored::Pending).await?;

@@ -76,6 +76,8 @@ pub(crate) trait Engine: Census + Insert {
     const RECORD_BYTES: &'static str;
     /// Takes statistics now, and turns off later ones for this table.
     const FREEZE_STATISTICS: &'static [&'static str];
+    /// Makes them worse than those of an empty table, if it runs while an import is open.
+    const SPOIL_STATISTICS: &'static [&'static str] = &[];
 
     /// Opens a connection with the options of the pool.
     fn connect(pool: &Self::Pool) -> impl Future<Output = Result<Self::Connection>> + Send;

@@ -47,6 +47,7 @@ impl Engine for Postgres {
         "ALTER TABLE keylane_bench_record SET (autovacuum_enabled = false)",
         "ANALYZE keylane_bench_record",
     ];
+    const SPOIL_STATISTICS: &'static [&'static str] = &["VACUUM ANALYZE keylane_bench_record"];
 
     by_sqlx!(PgRow);
 
