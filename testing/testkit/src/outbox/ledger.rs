@@ -137,11 +137,14 @@ impl Ledger {
         of_key.map(|entry| entry.event.number).collect()
     }
 
-    /// Waits until `count` steps of this kind are listed, for a key or for all.
+    /// Waits until `count` steps of this kind are listed, for a key or for all. The time limit applies to
+    /// every 500 steps, because a busy machine needs minutes for a large backlog.
     pub async fn until(&self, step: Step, key: Option<&str>, count: usize) {
-        let what = format!("{count} times {step:?} of {key:?}");
         let is = |entry: &&Entry| entry.step == step && key.is_none_or(|key| key == entry.event.key);
-        self.0.until(&what, |all| (all.iter().filter(is).count() >= count).then_some(())).await;
+        for next in (500..count).step_by(500).chain([count]) {
+            let what = format!("{next} of {count} times {step:?} of {key:?}");
+            self.0.until(&what, |all| (all.iter().filter(is).count() >= next).then_some(())).await;
+        }
     }
 
     pub async fn until_done(&self, count: usize) {
