@@ -4,6 +4,7 @@ use keylane::{
     Completed, SchemaError,
     inner::{Change, History},
 };
+use keylane_testkit::log::Log;
 
 use crate::{
     outbox::Outbox,
@@ -187,20 +188,13 @@ pub(crate) async fn tables_that_differ_are_refused_with_what_they_lack<T: SqlTar
 }
 
 pub(crate) async fn a_migration_that_cannot_succeed_fails_at_once<T: SqlTarget>(outbox: &Outbox<T>) {
-    let began = tokio::time::Instant::now();
     let by_hand = made_by_hand(outbox, 2).await;
     by_hand.execute("DROP TABLE {outbox}lane").await;
-    // If it were tried again, the pauses alone would take over 8 s. The time of the earlier migrations allows for a busy
-    // machine.
-    let limit = std::time::Duration::from_secs(8) + began.elapsed();
-    for _ in 0..3 {
-        let migrating = tokio::time::timeout(limit, by_hand.store.migrate());
-        if let Ok(migrated) = migrating.await {
-            migrated.unwrap_err();
-            return;
-        }
-    }
-    panic!("tried again though nothing could change");
+    // Each retry logs its cause.
+    let (log, _guard) = Log::begin_at(tracing::Level::DEBUG);
+    let refused = by_hand.store.migrate().await.unwrap_err();
+    let SchemaError::Store(cause) = &refused else { panic!("{refused:?}") };
+    assert_eq!(log.lines_with(&cause.to_string()), [""; 0], "tried again though nothing could change");
 }
 
 /// A build that is one version older than the tables.

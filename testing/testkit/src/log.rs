@@ -5,7 +5,7 @@ use std::{
     sync::{Arc, LazyLock, Mutex},
 };
 
-use tracing::{Dispatch, subscriber::DefaultGuard};
+use tracing::{Dispatch, Level, subscriber::DefaultGuard};
 
 /// As long as a process has one subscriber only, tracing asks the thread that first comes by a line of the log
 /// whether anybody wants it: a thread of another test, without a subscriber, would turn the line off for all.
@@ -17,11 +17,16 @@ pub struct Log(Arc<Mutex<Vec<u8>>>);
 impl Log {
     /// Takes what this thread logs while the guard lives.
     pub fn begin() -> (Self, DefaultGuard) {
+        Self::begin_at(Level::INFO)
+    }
+
+    /// Like `begin`, with the lines down to this level.
+    pub fn begin_at(level: Level) -> (Self, DefaultGuard) {
         LazyLock::force(&SECOND);
         let log = Self::default();
         let writer = log.clone();
-        let subscriber =
-            tracing_subscriber::fmt().with_writer(move || writer.clone()).with_ansi(false).finish();
+        let format = tracing_subscriber::fmt().with_max_level(level).with_ansi(false);
+        let subscriber = format.with_writer(move || writer.clone()).finish();
         (log, tracing::subscriber::set_default(subscriber))
     }
 
