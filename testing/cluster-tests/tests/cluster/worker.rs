@@ -92,11 +92,18 @@ impl Worker {
         self.instance()
     }
 
-    /// Whether the lease of the worker has lapsed so late that an eviction may have come after this time.
+    /// Whether the lease of the worker has lapsed so late that an eviction may have come after this time, or has led to an
+    /// eviction from which it has not rejoined. On a busy database, rejoining takes seconds.
     fn has_lapsed(&self, from: u64) -> bool {
-        let history = history::read([&self.journal]).expect("journal");
-        let late = history.iter().filter(|event| event.at + STALE.as_nanos() as u64 >= from);
-        late.into_iter().any(|event| matches!(&event.what, What::FaultBegan { fault, .. } if fault == LAPSE))
+        let (history, me) = (history::read([&self.journal]).expect("journal"), self.instance());
+        let log = fs::read_to_string(self.journal.with_extension("log")).expect("log");
+        let is_evicted = log.lines().any(|line| line.contains("evicted by another") && line.contains(&me));
+        history.iter().any(|event| match &event.what {
+            What::FaultBegan { fault, instance, .. } if fault == LAPSE => {
+                event.at + STALE.as_nanos() as u64 >= from || is_evicted && instance.as_ref() == Some(&me)
+            }
+            _ => false,
+        })
     }
 
     /// Asks for a graceful shutdown. Returns whether the shutdown was graceful, or an eviction may have cut it short.
