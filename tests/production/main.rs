@@ -70,6 +70,7 @@ cases! {
         data_of_schema_7_opens_whole
         data_of_schema_8_opens_whole
         data_of_schema_9_opens_whole
+        data_of_schema_10_opens_whole
     }
     pool {
         scheduling_and_cancelling_work_with_a_pool_of_one

@@ -23,6 +23,7 @@ const SCHEMA_6: &str = include_str!("../golden/schema-6.sql");
 const SCHEMA_7: &str = include_str!("../golden/schema-7.sql");
 const SCHEMA_8: &str = include_str!("../golden/schema-8.sql");
 const SCHEMA_9: &str = include_str!("../golden/schema-9.sql");
+const SCHEMA_10: &str = include_str!("../golden/schema-10.sql");
 const STATES: &str = include_str!("../golden/states.sql");
 
 pub(crate) async fn data_of_schema_2_opens_whole<T: SqlTarget>(stage: &mut Stage<T>) {
@@ -102,6 +103,15 @@ pub(crate) async fn data_of_schema_9_opens_whole<T: SqlTarget>(stage: &mut Stage
         assert_eq!((cancelled.await.unwrap(), stage.execute(shared).await), (1, left));
     }
     assert_rows_of_schema_2(stage, &outbox, &ledger).await;
+}
+
+pub(crate) async fn data_of_schema_10_opens_whole<T: SqlTarget>(stage: &mut Stage<T>) {
+    let (outbox, ledger) = upgraded(stage, 10, &[SCHEMA_2, SCHEMA_10].concat()).await;
+    let (event, once) = (placed("order-123", 13), ScheduleOptions::new().dedup_key("order-123-placed"));
+    let again = outbox.transaction(async |tx| outbox.schedule_with(tx, &event, once).await);
+    assert!(again.await.unwrap().duplicate);
+    assert_rows_of_schema_2(stage, &outbox, &ledger).await;
+    assert_eq!(ledger.done_of("order-123"), [12]);
 }
 
 pub(crate) async fn counts_lists_and_details_agree_on_each_stored_state<T: SqlTarget>(stage: &mut Stage<T>) {

@@ -134,3 +134,21 @@ async fn a_consumer_of_only_the_letters_skips_those_that_were_replayed() {
     assert_eq!(billing.handled(), ["order", "refund"]);
     billing.effects.end().await;
 }
+
+/// These ids are a stored format. Never change them here.
+#[tokio::test]
+#[cfg_attr(not(feature = "server-tests"), ignore = "needs a server")]
+async fn letters_that_0_1_5_has_recorded_are_not_handled_again() {
+    let (billing, archive) = (Billing::new(Script::accepting()).await, Script::accepting());
+    let Scene { topic, dead, group, .. } = &billing.scene;
+    for reader in [dead, std::any::type_name::<Distinct<0>>()] {
+        let digest = xxhash_rust::xxh3::xxh3_128(format!("{reader}\0{topic}\0order\0/").as_bytes());
+        let id = format!("letter:{digest:032x}");
+        billing.effects.inbox.run(&id, group, async |_| Ok::<_, sqlx::Error>(())).await.unwrap();
+    }
+    billing.subscribe(billing.service(), archive.clone()).await;
+    assert_eq!(archive.handled(), ["refund"]);
+    billing.copy_back().await;
+    assert_eq!(billing.handled(), ["", "refund"]);
+    billing.effects.end().await;
+}
