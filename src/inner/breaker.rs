@@ -200,6 +200,15 @@ impl Attempts {
         }
     }
 
+    /// The message is a duplicate, and needed no call. That is no evidence, but it resets the circuit, behind which the other
+    /// duplicates of a redelivery would leave only as probes.
+    pub fn skipped(&self) {
+        let (mut state, now) = self.breaker.state();
+        if let Some((circuit, _)) = &mut state.target.whole {
+            circuit.succeeded(now, now);
+        }
+    }
+
     /// The call has failed with this error and its text. Returns the next step and the failures that have counted.
     pub fn failed(&self, cause: &HandlerError, error: &str, policy: &RetryPolicy) -> (Step, u32) {
         let (mut history, (mut state, now)) = (lock(&self.history), self.breaker.state());

@@ -79,6 +79,8 @@ pub(crate) struct Pump {
     pub(crate) config: ConsumerConfig,
     handlers: Vec<Handler>,
     topics: HashSet<Arc<str>>,
+    /// The assigned topics without a handler that were logged.
+    unhandled: HashSet<Arc<str>>,
     skipped: SkippedTypes,
     pub(crate) dead: Option<DeadLetters>,
     pub(crate) source: Source,
@@ -130,6 +132,7 @@ impl Pump {
             handlers: routes.into_iter().map(handler).collect(),
             config,
             topics,
+            unhandled: HashSet::new(),
             dead,
             source,
             status,
@@ -204,7 +207,9 @@ impl Pump {
     }
 
     fn receive(&mut self, raw: OwnedMessage) {
-        let Some(topic) = self.topics.get(raw.topic()) else { return };
+        let Some(topic) = self.topics.get(raw.topic()) else {
+            return self.leave_unread(&(raw.topic().into(), raw.partition()));
+        };
         let place = (Arc::clone(topic), raw.partition());
         let key = match raw.key() {
             Some(key) => LaneKey::Key(key.to_vec()),
@@ -233,6 +238,18 @@ impl Pump {
             self.shares.push(&place.0, Arc::new(Lane { place: place.clone(), epoch, key }));
         }
         self.throttle(&place);
+    }
+
+    /// Kafka gives a static member its old assignment, even if a deploy has removed one of its topics.
+    fn leave_unread(&mut self, place: &Place) {
+        self.source.set_paused(place, true);
+        if self.unhandled.insert(Arc::clone(&place.0)) {
+            tracing::warn!(
+                target: "keylane_consumer", topic = &*place.0,
+                "an assigned topic has no handler, so its messages stay unread: change each group.instance.id when \
+                 a deploy changes the topics (logged once)"
+            );
+        }
     }
 
     fn partition_at(&mut self, place: &Place) -> &mut Partition<Message> {

@@ -33,8 +33,11 @@ impl Pump {
     pub(super) fn progress(&mut self, progress: Progress) {
         let mut lags = Vec::new();
         for (mut lag, end) in progress.lags {
-            let place = (lag.topic.as_str().into(), lag.partition);
-            if let Some(&position) = progress.positions.get(&place)
+            let place: Place = (lag.topic.as_str().into(), lag.partition);
+            if !self.topics.contains(&place.0) {
+                // Its position may be past messages that were dropped.
+                self.leave_unread(&place);
+            } else if let Some(&position) = progress.positions.get(&place)
                 && self.partitions.get(&place).is_none_or(Partition::is_caught_up)
             {
                 self.store(&place, position);

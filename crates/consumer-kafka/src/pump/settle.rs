@@ -2,7 +2,6 @@
 
 use std::{sync::Arc, time::Duration};
 
-use keylane::inner::Attempts;
 use tokio::time::Instant;
 
 use super::{Lane, Pump};
@@ -23,7 +22,11 @@ impl Pump {
         for message in messages {
             match outcomes.next().flatten().filter(|_| failed.is_none()) {
                 Some(Ok(done)) => {
-                    message.attempts.iter().filter(|_| done == Done::Handled).for_each(Attempts::succeeded);
+                    match (&message.attempts, done) {
+                        (Some(attempts), Done::Handled) => attempts.succeeded(),
+                        (Some(attempts), Done::Skipped) if !message.is_dead() => attempts.skipped(),
+                        _ => {}
+                    }
                     self.finish(lane, &message);
                 }
                 Some(Err(failure)) if self.partition(lane).is_some() => failed = Some((message, failure)),
