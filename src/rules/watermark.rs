@@ -17,9 +17,12 @@ use super::{
 };
 use crate::{model::record::RecordId, partition::PartitionSet};
 
-/// The least and the most ids that one scan covers.
+/// The least and the most ids that one scan usually covers.
 const LEAST_REACH: i64 = 4_096;
 const MOST_REACH: i64 = 65_536;
+/// Far below the last id, a scan may cover the distance divided by this. Fetches cannot always go by partition, and a gap
+/// of billions of ids must not take them minutes.
+const GAP_DIVISOR: i64 = 64;
 /// If a scan finds fewer records than one per this many ids, a fetch by partition is cheaper.
 const LEAN: i64 = 16;
 /// So it is during a backlog for the owner of at most this many partitions, whose scans mostly pass the records of others.
@@ -70,7 +73,7 @@ pub(super) struct LowWatermark {
     next: Option<RecordId>,
     /// The bounds by which fetches may go on behind the low watermark.
     witnesses: Witnesses,
-    /// The highest id that scans have read. Raised by `scanned`, reset when knowledge is lost.
+    /// The highest id that scans have read. Raised by `scanned`, lowered by `head_found`, reset when knowledge is lost.
     furthest: RecordId,
     /// The last id at the last query for bystanders, and its result, which the next scan takes.
     asked_at: RecordId,
@@ -199,6 +202,8 @@ impl LowWatermark {
         } else if let Some(first) = head.first {
             self.next = self.next.map(|next| next.min(first));
             self.witnesses.lower(first);
+            // The head may be an old record that was retried. Lean scans after it must give way to fetches by partition.
+            self.furthest = self.furthest.min(first);
         }
         self.covers = owned;
         self.first().map_or(Plan::ByPartition, |from| self.scan(from))
@@ -329,7 +334,9 @@ impl LowWatermark {
             self.reach = if full && (last - from) < reach / 4 { reach / 2 } else { reach }.min(MOST_REACH);
             full && self.covers.len() <= SMALL_SHARE
         } else {
-            self.reach = (reach * 2).min(MOST_REACH);
+            self.reach = reach
+                .saturating_mul(2)
+                .min(MOST_REACH.max(horizon.last_id.saturating_sub(end) / GAP_DIVISOR));
             reach >= MOST_REACH && i64::try_from(found).unwrap_or(i64::MAX) < reach / LEAN
         };
         if is_lean && !self.is_held_back() && !self.leaves_out && !again {

@@ -4,16 +4,17 @@ use std::time::Duration;
 
 use keylane::{
     HandlerError, Mode, RawEvent, ScheduleOptions,
-    admin::{Failures, Filter},
+    admin::{Failures, Filter, Status},
+    database::Database,
     handler::Rate,
 };
 use tokio::time::{Instant, sleep};
 
 use crate::{
-    ledger::{Ledger, Step, dealt, typed},
+    ledger::{Ledger, Step, dealt, placed, typed},
     recorder::eventually,
-    stage::{Stage, until_empty},
-    target::MemoryTarget,
+    stage::{Stage, until_count, until_empty},
+    target::{MemoryTarget, SqlTarget},
     user::User,
 };
 
@@ -37,6 +38,52 @@ pub(crate) async fn bulk_repairs_reach_an_undecodable_record<T: User>(stage: &mu
         assert_eq!(admin.discard_records(Failures::Records, &held().await).await.unwrap(), 1);
         until_empty(&outbox).await;
     }
+}
+
+/// Scans of the usual length would need hours for this gap.
+pub(crate) async fn retrying_a_very_old_record_does_not_stall_new_ones<T: SqlTarget + User>(
+    stage: &mut Stage<T>,
+) {
+    let ledger = Ledger::default();
+    let calls = ledger.clone();
+    let orders = ledger.handler("orders", move |event, _| {
+        let has_failed = calls.steps(Step::Failed).iter().any(|call| call.event == *event);
+        if event.key.starts_with("old") && !has_failed {
+            Err(HandlerError::permanent("declined"))
+        } else {
+            Ok(())
+        }
+    });
+    let (outbox, running) = stage.run([orders]).await;
+    let admin = outbox.admin();
+    stage.schedule(&outbox, &[placed("old-1", 1), placed("old-2", 1)]).await;
+    until_count(&outbox, Status::Failed, 2).await;
+    let skip_ids = match T::Db::NAME {
+        "PostgreSQL" => "SELECT setval('{outbox}record_id_seq', 5000000000000)",
+        "MySQL" => "ALTER TABLE {outbox}record AUTO_INCREMENT = 5000000000000",
+        _ => "UPDATE sqlite_sequence SET seq = 5000000000000",
+    };
+    stage.execute(skip_ids).await;
+    let mut number = 0;
+    // Enough fetches to return to scans by id.
+    let mut deliver_new_orders = async || {
+        for _ in 0..25 {
+            number += 1;
+            stage.schedule(&outbox, &[placed("new", number)]).await;
+            ledger.until(Step::Done, Some("new"), number as usize).await;
+        }
+    };
+    deliver_new_orders().await;
+    for record in admin.failed(&Filter::all(), 0, 2).await.unwrap() {
+        assert!(admin.retry(record.id).await.unwrap());
+        ledger.until(Step::Done, Some(&record.lane.key), 1).await;
+        deliver_new_orders().await;
+        // While any handler is paused, all fetches are scans.
+        admin.publish_handler("mailer", &["mail.requested".to_owned()]).await.unwrap();
+        assert!(admin.pause_handler("mailer").await.unwrap());
+        deliver_new_orders().await;
+    }
+    running.shutdown().await;
 }
 
 /// Discards due records while a slow handler works through them. Returns how many it has called, and the last such call's
