@@ -56,7 +56,7 @@ async fn decide_failure(
     context: &ExecContext,
 ) -> Outcome {
     if is_excused(&cause, flight, context) {
-        return Outcome::Lost;
+        return repeat(&cause, entry);
     }
     let (fault, fallback) = (cause.fault(), entry.fallback.as_deref());
     let failures = record.failures() + u32::from(!fault.expired);
@@ -82,14 +82,15 @@ async fn decide_failure(
         let may_start = may_fall_back(flight, lane, entry, context);
         let Some(failure) = may_start.map(|took| failure(record, failures, &cause, took, (policy, waited)))
         else {
-            // The next owner calls the handler again, and then the fallback.
-            return Outcome::Lost;
+            // The handler is called again, here or by the next owner, and then the fallback.
+            let stays = flight.next(lane).is_some_and(|item| item.permit.may_start());
+            return if stays { repeat(&cause, entry) } else { Outcome::Lost };
         };
         let signal = Signal::FallbackTaken { record: record.delivery.id, lane: record.lane() };
         context.observers.emit(signal);
         let called = flight.wait(fall_back(fallback, record, failure, (entry, context))).await;
         if called.as_ref().is_err_and(|cause| is_excused(cause, flight, context)) {
-            return Outcome::Lost;
+            return repeat(&cause, entry);
         }
         waiting = Waiting::Target(Destination::WHOLE);
         // Long retries must leave the fallback its time to wait.
@@ -139,6 +140,16 @@ fn is_excused(cause: &HandlerError, flight: &Flight<'_>, context: &ExecContext) 
     !cause.fault().permanent && context.suspension.has_met(flight.started())
 }
 
+/// Repeats a failed call without counting it. Only a stored stop keeps the key waiting, because a fetch can return newer
+/// records before a delayed one.
+fn repeat(cause: &HandlerError, entry: &Entry) -> Outcome {
+    if !entry.lane_rules.stop_on_first_failure {
+        return Outcome::Lost;
+    }
+    let error = cause.text(ERROR_LIMIT_BYTES);
+    Outcome::of(Change::Retry { delay: Duration::ZERO, error, stop: true, counted: false })
+}
+
 /// How long the handler took, if its fallback may start now: the lease holds, and others that want the
 /// partition do not wait too long.
 fn may_fall_back(flight: &Flight<'_>, lane: usize, entry: &Entry, context: &ExecContext) -> Option<Duration> {
@@ -147,7 +158,7 @@ fn may_fall_back(flight: &Flight<'_>, lane: usize, entry: &Entry, context: &Exec
     // A call that began during a handover has only the rest of its time.
     let held = took.max(permit.wanted_for());
     let fits = lease::fallback_fits(held, entry.timeout, context.longest_hold);
-    let may_start = if fits { permit.may_go_on() } else { flight.may_start() };
+    let may_start = if fits { permit.may_go_on() } else { permit.may_start() && !flight.is_awaited() };
     may_start.then_some(took)
 }
 
@@ -312,12 +323,25 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn no_fallback_delays_the_handover_of_another_lane_of_its_run() {
         let drain = |ownership: &Ownership| ownership.drain(PartitionSet::from_iter([Partition::of("b")]));
-        assert!(matches!(fallback_after(55, drain).await, (false, Outcome::Lost)));
+        let (false, Outcome::Changed(change)) = fallback_after(55, drain).await else { panic!("no stop") };
+        assert!(matches!(*change, Change::Retry { stop: true, counted: false, .. }), "{change:?}");
         let (ownership, done) = (fixtures::owning_all(), unbounded_channel().0);
         let (context, mut run) = (fixtures::context(&ownership), beside_another_key(&ownership));
         run.lanes[0].items[0].0.expires = Some(context.clock.now());
         drain(&ownership);
         assert!(!end_expired(&mut Flight::new(&mut run, None, &done), &fixtures::entry(), 0, &context).await);
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_discarded_record_cancels_only_its_own_fallback() {
+        for (discarded, is_allowed) in [(0, false), (1, true)] {
+            let (ownership, done) = (fixtures::owning_all(), unbounded_channel().0);
+            let context = ExecContext { longest_hold: Duration::ZERO, ..fixtures::context(&ownership) };
+            let mut run = beside_another_key(&ownership);
+            run.lanes[discarded].items[0].0.permit.discard_flag().upgrade().unwrap().store(true, SeqCst);
+            let flight = Flight::new(&mut run, None, &done);
+            assert_eq!(may_fall_back(&flight, 0, &fixtures::entry(), &context).is_some(), is_allowed);
+        }
     }
 
     #[tokio::test(start_paused = true)]

@@ -108,6 +108,11 @@ impl<'a> Flight<'a> {
         permits.next().is_none_or(|first| first.may_start()) && permits.all(|permit| permit.is_callable())
     }
 
+    /// Whether a handover waits for any lane of this run.
+    pub(super) fn is_awaited(&self) -> bool {
+        self.lanes.iter().flat_map(LaneRun::rest).any(|item| item.permit.is_withdrawn())
+    }
+
     /// A call with the next `count` records of a lane begins. If the call is cut off, its effect is unknown
     /// and the records are lost.
     pub(super) fn begin(&mut self, lane: usize, count: usize, started: Duration) {

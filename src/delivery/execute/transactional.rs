@@ -79,7 +79,9 @@ fn parts(flight: &Flight<'_>) -> Vec<Vec<PartRecord>> {
         records.extend(flight.rest(lane).map(|item| PartRecord {
             lane,
             record: Arc::clone(&item.record),
-            stops_lane: item.stops_lane || item.record.failures() > 0,
+            stops_lane: item.stops_lane
+                || item.record.failures() > 0
+                || item.record.delivery.failing_since.is_failing(),
             expires: item.expires,
         }));
     }
@@ -344,6 +346,18 @@ mod tests {
         let (tried, ended) = run(&ownership, lanes, |_| Ran::Committed).await;
         assert_eq!(tried, [(vec![1, 3, 2], vec![])]);
         assert_eq!(ended, [(1, "written"), (3, "written"), (2, "written")]);
+    }
+
+    /// The failure of a shared transaction never counts, and a circuit may open before its halves are tried.
+    #[tokio::test(start_paused = true)]
+    async fn a_record_whose_failures_have_not_counted_is_tried_alone() {
+        let ownership = fixtures::owning_all();
+        let lanes = vec![items(&ownership, "a", &[1]), items(&ownership, "b", &[2, 3])];
+        for (lane, failing_for) in lanes.iter().zip([Some(Duration::from_secs(60)), None]) {
+            lane[0].record.delivery.failing_since.set(failing_for, ownership.clock().now());
+        }
+        let (tried, _) = run(&ownership, lanes, |_| Ran::Committed).await;
+        assert_eq!(Vec::from_iter(tried.into_iter().map(|(ids, _)| ids)), [vec![1], vec![2, 3]]);
     }
 
     #[tokio::test(start_paused = true)]

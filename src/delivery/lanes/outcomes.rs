@@ -47,6 +47,8 @@ impl Lanes {
                     }
                 }
             }
+            // A lost record may be a delayed one, which only a read of the due records returns.
+            self.wishes.due |= lost;
             if over {
                 self.take_back(lane, untried, lost);
                 if let Some(state) = self.table.get_mut(lane) {

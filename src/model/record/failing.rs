@@ -17,6 +17,10 @@ impl FailingSince {
         self.0.store(failing_for.map_or(NOT_FAILING, |time| micros(now) - micros(time)), Relaxed);
     }
 
+    pub(crate) fn is_failing(&self) -> bool {
+        !matches!(self.0.load(Relaxed), UNREAD | NOT_FAILING)
+    }
+
     /// Zero if the record is not failing, and `None` if that was not read.
     pub(crate) fn elapsed(&self, now: Duration) -> Option<Duration> {
         let since = Some(self.0.load(Relaxed)).filter(|since| *since != UNREAD)?;

@@ -50,6 +50,11 @@ impl Permit {
         self.0.is_callable()
     }
 
+    /// Whether this worker is giving up its partition, or its handler in that partition.
+    pub(crate) fn is_withdrawn(&self) -> bool {
+        !self.0.is_current() || self.0.is_barred()
+    }
+
     pub(crate) fn is_discarded(&self) -> bool {
         self.0.is_discarded()
     }

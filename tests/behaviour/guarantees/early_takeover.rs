@@ -14,7 +14,7 @@ use tokio::time::{Instant, sleep};
 
 use crate::{
     guarantees::leases::{Paused, s},
-    ledger::{Ledger, Placed, Step, dealt, typed},
+    ledger::{Ledger, Placed, Step, dealt, placed, typed},
     target::{Connection, MemoryTarget},
 };
 
@@ -341,5 +341,37 @@ async fn only_a_permanent_failure_of_a_suspended_call_counts() {
         stage.pool.fail_next("declare lock", 30, Fault::NotApplied);
         sleep(s(30)).await;
         assert_eq!(ledger.steps(Step::Done).len(), delivered);
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_delayed_record_whose_call_meets_a_stall_is_repeated_before_its_key_continues() {
+    for stall in [24, 27, 30] {
+        let (mut stage, ledger) = (Paused { config: Config::default(), ..Paused::new() }, Ledger::default());
+        let (next_check, calls) = (Arc::new(NextCheck::default()), ledger.clone());
+        stage.pool = stage.pool.under(next_check.clone());
+        let handler = typed("mailer", move |event, delivery| {
+            let calls = calls.clone();
+            async move {
+                calls.push(Step::Began, &event, &delivery);
+                if calls.all().len() == 1 {
+                    sleep(s(20)).await;
+                    calls.push(Step::Failed, &event, &delivery);
+                    return Err(HandlerError::new("the request timed out"));
+                }
+                calls.push(Step::Done, &event, &delivery);
+                Ok(())
+            }
+        });
+        let (outbox, _running) = stage.run([handler.retry(keylane::RetryPolicy::never())]).await;
+        let (reminder, soon) = (placed("a", 1), keylane::ScheduleOptions::new().after(s(1)));
+        outbox.transaction(async |tx| outbox.schedule_with(tx, &reminder, soon).await).await.unwrap();
+        ledger.until(Step::Began, None, 1).await;
+        stage.schedule(&outbox, &[placed("a", 2)]).await;
+        *next_check.0.lock().unwrap() = Some(Passage { before: s(3_600), ..Passage::default() });
+        stage.pool.fail_next("declare lock", stall, Fault::NotApplied);
+        ledger.until_done(2).await;
+        assert_eq!(ledger.assert_in_order(), 2);
+        assert!(ledger.all().iter().all(|call| call.delivery.attempt == 1));
     }
 }
