@@ -42,6 +42,18 @@ jobs:
       - run: rustup component add clippy rustfmt
       - run: ./.ci/run --full
 
+  # Each run plays seeds that no earlier run has played. A rerun repeats them.
+  new-seeds:
+    if: github.event_name == 'schedule'
+    runs-on: ubuntu-latest
+    container: rust:1.95-bookworm
+    timeout-minutes: 120
+    steps:
+      - uses: actions/checkout@v4
+      - run: ./dev/simulate --seeds 20000 --first-seed $((1000000000 + GITHUB_RUN_NUMBER * 20000))
+      - if: failure()
+        run: echo "::error::To replay, check out $GITHUB_SHA and run the 'dev/simulate --replay' command that the previous step printed"
+
   # A minute of the fuzzer. Its seeds, and inputs made from them, are among the tests.
   fuzz:
     runs-on: ubuntu-latest

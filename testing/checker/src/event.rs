@@ -271,6 +271,12 @@ pub enum What {
         /// The end of the lease, on the clock of the history.
         until: u64,
     },
+    /// A lease of an instance has lapsed, so its calls in flight are suspended or cancelled. The short lease of early takeover
+    /// shows in no other event.
+    LeaseLapsed {
+        /// The instance.
+        instance: String,
+    },
     /// A sample that must stay within a bound of [`Expect::bounds`](crate::Expect::bounds).
     Sampled {
         /// The name of the sample.

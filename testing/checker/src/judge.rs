@@ -211,6 +211,7 @@ impl Judge {
                 Ok(())
             }
             What::LeaseUntil { instance, until } => self.lease(instance, *until, line),
+            What::LeaseLapsed { instance } => self.suspend_calls(instance, line),
             What::Sampled { .. } | What::Remains { .. } | What::Logged { .. } => self.sampled(line),
             What::FaultBegan { .. } | What::FaultEnded { .. } => self.of_faults(line),
             What::FailedOver { back_to } => {

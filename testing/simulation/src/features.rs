@@ -47,6 +47,8 @@ pub(crate) struct Features {
     pub(crate) called_within: Option<Duration>,
     /// When single calls take most of their timeout, so that some are in flight as the short lease lapses.
     pub(crate) slow: Vec<Range<Duration>>,
+    /// Whether the plan has a [stall](crate::takeover::with_stall), in which some calls of the other kinds are slow too.
+    pub(crate) stalls: bool,
 }
 
 /// The same plan with a random subset of the features.
@@ -77,6 +79,7 @@ pub(crate) fn with_features(mut plan: Plan, dice: &mut Rng) -> Plan {
         usual_delay: one_of(3).then_some(plan.config.delivery.poll_interval),
         outages: Vec::new(),
         called_within: None,
+        stalls: false,
         slow: cuts.map(|cut| cut.at - Duration::from_secs(1)..cut.at + Duration::from_secs(2)).collect(),
     };
     let has_rates = one_of(4);

@@ -205,7 +205,8 @@ impl<E, DB: Backend> Act<E, DB> {
         }
         let repaired = repaired || self.kind == CallKind::Fallback && !seed.is_multiple_of(4);
         let fate = fate(seed, call, repaired, self.timeout, self.habits.strays, world.is_resting());
-        let is_slow = self.kind == CallKind::Single && world.is_slow();
+        let may_be_slow = self.kind == CallKind::Single || world.has_stall() && seed.is_multiple_of(3);
+        let is_slow = may_be_slow && world.is_slow();
         let fate = if is_slow { Fate { takes: self.timeout * 3 / 4, ..fate } } else { fate };
         let Some((outage, serves)) =
             world.outage_of(handler, &delivery.key).filter(|_| self.kind != CallKind::Fallback)

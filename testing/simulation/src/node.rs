@@ -355,7 +355,7 @@ impl Observer for Watch {
             }
             Signal::LeaseLapsed => {
                 process.lapses.fetch_add(1, Relaxed);
-                saw("lease lapsed");
+                process.note(What::LeaseLapsed { instance: process.identity.instance() });
             }
             Signal::Evicted { .. } => saw("evicted"),
             Signal::ClaimsLost { .. } => saw("claims lost"),

@@ -196,7 +196,9 @@ impl Plan {
         if !plan.is_claimed() && nodes > 1 && dice.u8(..5) < 2 {
             plan = crate::takeover::with_early_takeover(plan, &mut dice);
         }
-        with_features(plan, &mut dice)
+        let plan = with_features(plan, &mut dice);
+        let may_stall = !plan.is_claimed() && plan.features.called_within.is_none();
+        if may_stall && seed % 8 == 7 { crate::takeover::with_stall(plan, &mut dice) } else { plan }
     }
 
     /// Whether either build can deliver every record.

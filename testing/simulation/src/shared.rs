@@ -167,6 +167,10 @@ impl Shared {
         self.features.names_destinations
     }
 
+    pub(crate) fn has_stall(&self) -> bool {
+        self.features.stalls
+    }
+
     /// Whether single calls are slow now.
     pub(crate) fn is_slow(&self) -> bool {
         let now = Duration::from_nanos(self.time.now());

@@ -9,6 +9,7 @@ use crate::{
     fault::{Fault, Kind},
     node::{Node, Process, lock},
     plan::Plan,
+    settings::ms,
     shared::Shared,
 };
 
@@ -31,6 +32,20 @@ pub(crate) fn with_early_takeover(mut plan: Plan, dice: &mut Rng) -> Plan {
         plan.faults.extend((0..plan.rates.len()).map(|node| Fault { at, lasts, kind: Kind::Crash(node) }));
     }
     plan.faults.sort_by_key(|fault| fault.at);
+    plan
+}
+
+/// The same plan with a database that stalls for longer than the short lease, but not for the stale timeout. No lock is
+/// lost, so the calls in flight are suspended and then resume.
+pub(crate) fn with_stall(mut plan: Plan, dice: &mut Rng) -> Plan {
+    plan.config.cluster.stale_instance_timeout = ms(dice, 7_000, 9_000);
+    let at = ms(dice, 1_500, plan.run.as_millis() as u64);
+    let kind = if dice.bool() { Kind::Hang(None) } else { Kind::Deaf(None) };
+    plan.faults.push(Fault { at, lasts: ms(dice, 1_900, 3_000), kind });
+    plan.faults.sort_by_key(|fault| fault.at);
+    plan.features.slow.push(at - Duration::from_secs(1)..at + Duration::from_secs(2));
+    plan.features.cancels = false;
+    plan.features.stalls = true;
     plan
 }
 

@@ -22,6 +22,7 @@ pub(super) struct OpenCall {
     kind: CallKind,
     /// Whether the instance had lost the partition when the call began.
     former: bool,
+    was_suspended: bool,
     /// The records, in their order; none for a record that is excused and not judged.
     records: Vec<Option<i64>>,
 }
@@ -69,6 +70,16 @@ impl Judge {
         Ok(())
     }
 
+    pub(super) fn suspend_calls(&mut self, instance: &str, line: &Line) -> Result<(), Violation> {
+        let instance = self.names.of(instance);
+        self.judge_crashed(instance, line)?;
+        self.reach("lease lapsed");
+        for call in self.calls.open.values_mut().filter(|call| call.instance == instance) {
+            call.was_suspended = true;
+        }
+        Ok(())
+    }
+
     /// Whether the instance has had a lease and its process has not joined again, or the history has no leases.
     /// An instance without a lease may have crashed before its name was known.
     pub(super) fn may_have_a_lease(&self, instance: Name) -> bool {
@@ -107,7 +118,14 @@ impl Judge {
             }
             self.lanes.open_call(lane, *call);
         }
-        let open = OpenCall { line: Arc::clone(line), instance, kind: *kind, records: found, former };
+        let open = OpenCall {
+            line: Arc::clone(line),
+            instance,
+            kind: *kind,
+            records: found,
+            former,
+            was_suspended: false,
+        };
         self.calls.open.insert(*call, open);
         Ok(())
     }
@@ -283,6 +301,7 @@ impl Judge {
         };
         record.ended = Some(Arc::clone(line));
         record.end = Some(end);
+        record.was_suspended = open.was_suspended;
         match end {
             End::Ok => {
                 if !record.succeeded.contains(&open.instance) {

@@ -64,10 +64,30 @@ impl Endings {
 }
 
 impl Judge {
+    /// Each instance times the silence of a crashed one on its own clock. Once an instance has left, the records of the crashed
+    /// one therefore wait from the join of the oldest that remains.
+    fn restart_takeover(&mut self, left: &Line) {
+        let has_crashed = |instance| self.calls.crashes.contains_key(&instance);
+        let observers = self.members.live().filter(|(instance, _)| !has_crashed(*instance));
+        let joins = observers.filter_map(|(instance, _)| self.members.end(instance));
+        let oldest = joins.min_by_key(|joined| joined.position).unwrap_or(left);
+        for (id, since) in &mut self.endings.waiting {
+            let claim = self.records.get(*id).and_then(|record| self.ownership.get(record.partition?));
+            let awaits_takeover =
+                claim.is_some_and(|claim| claim.released.is_none() && has_crashed(claim.instance));
+            if awaits_takeover && since.position < oldest.position {
+                *since = Arc::clone(oldest);
+            }
+        }
+    }
+
     /// Takes each event after the rest of the judge has.
     pub(super) fn judge_endings(&mut self, line: &Line) -> Result<(), Violation> {
         self.expect.counts_after.map_or(Ok(()), |limit| self.endings.judge_counting(line, limit))?;
         let Some(limit) = self.expect.called_within else { return Ok(()) };
+        if matches!(line.event.what, What::Left { .. }) {
+            self.restart_takeover(line);
+        }
         let Endings { waiting, handlers, .. } = &mut self.endings;
         if let Some((id, since)) = waiting.iter().find(|(_, since)| line.event.at > since.event.at + limit) {
             let text =

@@ -45,6 +45,8 @@ pub(super) struct Record {
     pub(super) generation: i64,
     pub(super) attempt: u32,
     pub(super) end: Option<End>,
+    /// Whether the lease lapsed during the call with that end.
+    pub(super) was_suspended: bool,
     pub(super) stored: Option<Line>,
     pub(super) changed: Option<Line>,
     pub(super) began: Option<Line>,
@@ -100,6 +102,7 @@ impl Record {
             generation: 0,
             attempt: 0,
             end: None,
+            was_suspended: false,
             stored: None,
             changed: None,
             began: None,

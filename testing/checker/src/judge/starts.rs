@@ -259,6 +259,7 @@ impl Judge {
         let Some(since) = since.as_ref().map(|line| line.event.at) else { return false };
         self.has_rows()
             && counts
+            && (!record.was_suspended || record.end == Some(End::Permanent))
             && !self.expect.breakers.contains(&called.handler)
             && same
             && record.state == State::Failed

@@ -68,3 +68,32 @@ fn failures_must_count_once_the_first_is_older_than_the_limit() {
     assert_eq!(verdict(fails(later(fails(stored(), 0, 0)), 1, 1)), None);
     assert_eq!(verdict(fails(fails(later(stored()), 0, 0), 1, 0)), None, "it was only queued");
 }
+
+#[test]
+fn a_lapse_excuses_only_an_ordinary_failure_of_a_call_that_it_has_suspended() {
+    let lapse = |instance: &str| What::LeaseLapsed { instance: instance.to_owned() };
+    let repeated = |history: Script| caught(&history.begin(9, "a", 1, 1), Expect::default());
+    let during = |instance, end| stored().begin(1, "a", 1, 1).then(lapse(instance)).end(1, end);
+    assert_eq!(repeated(during("a", End::Failed)), None);
+    assert_eq!(repeated(during("a", End::Permanent)), Some(Invariant::Attempts));
+    assert_eq!(repeated(during("b", End::Failed)), Some(Invariant::Attempts));
+    assert_eq!(repeated(failing(during("a", End::Failed), 2..3, 1)), Some(Invariant::Attempts));
+}
+
+#[test]
+fn deploys_delay_a_takeover_only_if_no_instance_outlasts_them() {
+    let deploys = |history: Script| {
+        (0..15)
+            .map(|number| format!("new-{number}"))
+            .fold(history, |history, instance| history.joined(&[&instance]).then(What::Left { instance }))
+    };
+    let verdict = |history| caught(&history, Expect { called_within: Some(20), ..with_breaker() });
+    let owned = || stored().joined(&["a"]).claim("a", 1);
+    let crashed = || owned().fault("crash", "a");
+    assert_eq!(verdict(deploys(crashed())), None);
+    assert_eq!(verdict(later(deploys(crashed()).joined(&["b"]))), Some(Invariant::Outage));
+    assert_eq!(verdict(deploys(crashed().joined(&["b"]))), Some(Invariant::Outage));
+    assert_eq!(verdict(deploys(owned())), Some(Invariant::Outage));
+    let evicted = crashed().then(What::Evicted { instance: "a".to_owned() });
+    assert_eq!(verdict(deploys(evicted)), Some(Invariant::Outage));
+}
