@@ -37,6 +37,8 @@ pub(super) enum Life {
     Undisturbed,
     Deploys,
     WeekendOff,
+    /// From Friday afternoon to Monday morning.
+    LongWeekendOff,
     WeekendPaused,
 }
 
@@ -95,12 +97,16 @@ enum Action {
 
 impl Day {
     pub(super) fn has_weekend(&self) -> bool {
-        matches!(self.life, Life::WeekendOff | Life::WeekendPaused)
+        matches!(self.life, Life::WeekendOff | Life::LongWeekendOff | Life::WeekendPaused)
+    }
+
+    fn weekend(&self) -> Duration {
+        if self.life == Life::LongWeekendOff { 64 * HOUR } else { WEEKEND }
     }
 
     fn recovers_at(&self) -> Option<Duration> {
         let (Trouble::Down(lasts) | Trouble::HalfFail(lasts)) = self.trouble else { return None };
-        Some(if self.has_weekend() { lasts + WEEKEND } else { lasts })
+        Some(if self.has_weekend() { lasts + self.weekend() } else { lasts })
     }
 
     fn is_bad(&self, key: u32) -> bool {
@@ -108,13 +114,14 @@ impl Day {
     }
 
     fn actions(&self) -> Vec<(Duration, Action)> {
-        let seconds = self.recovers_at().map_or(60, |at| at.as_secs().min(60) as u32);
+        let last = if self.life == Life::LongWeekendOff { Some(WEEKEND_BEGINS) } else { self.recovers_at() };
+        let seconds = last.map_or(60, |at| at.as_secs().min(60) as u32);
         let keys_of = |second| (0..self.keys).filter(|key| key * seconds / self.keys == second).collect();
         let mut actions =
             Vec::from_iter((0..seconds).map(|at| (s(at.into()), Action::Schedule(keys_of(at)))));
         let hours = (1..).take_while(|hour| self.keys >= 1_000 && Some(HOUR * *hour) < self.recovers_at());
         actions.extend(hours.map(|hour| (HOUR * hour, Action::Schedule(vec![self.keys + hour]))));
-        let weekend = [WEEKEND_BEGINS, WEEKEND_BEGINS + WEEKEND].into_iter();
+        let weekend = [WEEKEND_BEGINS, WEEKEND_BEGINS + self.weekend()].into_iter();
         match self.life {
             Life::Undisturbed => {}
             Life::Deploys => {
@@ -122,7 +129,9 @@ impl Day {
                 let times = (0..).map(|number| HOUR * (2 + 6 * number)).take_while(|at| *at < HORIZON);
                 actions.extend(times.flat_map(|at| [(at, Action::Stop), (at, Action::Start)]));
             }
-            Life::WeekendOff => actions.extend(weekend.zip([Action::Stop, Action::Start])),
+            Life::WeekendOff | Life::LongWeekendOff => {
+                actions.extend(weekend.zip([Action::Stop, Action::Start]))
+            }
             Life::WeekendPaused => actions.extend(weekend.zip([Action::Pause, Action::Resume])),
         }
         actions.sort();

@@ -26,7 +26,9 @@ fn day(case: &str) -> Day {
     let [trouble, error, policy, keys, life] = Vec::from_iter(case.split('|').map(str::trim))[..] else {
         panic!("not a case: {case}")
     };
-    Day {
+    let (policy, limit) =
+        policy.split_once(" up to ").map_or((policy, None), |(policy, limit)| (policy, number(limit)));
+    let mut day = Day {
         trouble: match (trouble, trouble.split_once(" for ")) {
             (_, Some(("down", time))) => Trouble::Down(s(number(time).unwrap())),
             (_, Some(("half fail", time))) => Trouble::HalfFail(s(number(time).unwrap())),
@@ -49,9 +51,14 @@ fn day(case: &str) -> Day {
             "deploys" => Life::Deploys,
             "off" => Life::WeekendOff,
             "paused" => Life::WeekendPaused,
+            "off 64h" => Life::LongWeekendOff,
             _ => panic!("unknown life: {case}"),
         },
+    };
+    if let Some(limit) = limit {
+        day.policy = day.policy.max_unavailable(s(limit));
     }
+    day
 }
 
 /// Keeps two digits.
