@@ -291,3 +291,29 @@ fn every_example_is_listed_and_its_output_recorded() {
     }
     report(problems);
 }
+
+/// Users copy these, and an old schema lacks the fixes of the later ones.
+#[test]
+fn examples_install_the_current_schema() {
+    let latest = keylane::sql::Migrations::LATEST;
+    let diesel: String = files("crates/adapters/examples/diesel/migrations", "sql")
+        .into_iter()
+        .map(|(_, text)| text)
+        .collect();
+    let mut problems = Vec::new();
+    if !diesel.contains(&format!("SET schema_version = {latest} ")) {
+        problems.push(format!("the migrations of the Diesel service do not reach schema {latest}"));
+    }
+    for (file, wanted) in [
+        ("docs/adapters.md", format!(".up(0, {latest})")),
+        ("docs/adapters.md", format!("(sql --to {latest};")),
+        ("docs/schema.md", format!("at schema version {latest}.")),
+        ("src/sql/migrations.rs", format!(".up(0, {latest})")),
+        ("crates/adapters/examples/sea_orm/src/migrations.rs", format!(", {latest})?")),
+    ] {
+        if !page(file).contains(&wanted) {
+            problems.push(format!("{file} does not install schema {latest}: it lacks `{wanted}`"));
+        }
+    }
+    report(problems);
+}

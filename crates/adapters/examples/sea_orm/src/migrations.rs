@@ -33,6 +33,11 @@ impl MigratorTrait for Migrator {
                 up: || Ok(Outbox::<Postgres>::migrations().up(7, 8)?),
                 down: || Ok("SELECT 1".into()),
             }),
+            Box::new(Sql {
+                name: "m0004_keylane_10",
+                up: || Ok(Outbox::<Postgres>::migrations().up(8, 10)?),
+                down: || Ok("SELECT 1".into()),
+            }),
         ]
     }
 }
