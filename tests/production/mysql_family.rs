@@ -1,9 +1,21 @@
 //! Locks, privileges and migrations on MariaDB and MySQL.
 
-use keylane::{Outbox, Signal};
-use sqlx::{MySql, MySqlConnection, MySqlPool};
+use std::sync::Arc;
 
-use crate::{ledger::Ledger, recorder::bounded, stage::Stage, target::SqlTarget, user::qualifier};
+use keylane::{
+    Delivery, HandlerError, Outbox, Registration, RetryPolicy, Signal, TransactionalHandler,
+    admin::{Filter, Status},
+};
+use sqlx::{AssertSqlSafe, MySql, MySqlConnection, MySqlPool, raw_sql};
+use tokio::sync::{Notify, Semaphore};
+
+use crate::{
+    ledger::{Ledger, Placed, placed},
+    recorder::{bounded, eventually},
+    stage::{Stage, until_count},
+    target::SqlTarget,
+    user::qualifier,
+};
 
 /// Schedules from SQL and leaves the transaction open. Fails if it waits for a lock.
 async fn open_producer<T: SqlTarget<Db = MySql>>(stage: &Stage<T>) -> MySqlConnection {
@@ -87,4 +99,61 @@ pub(crate) async fn a_table_without_transactions_is_refused<T: SqlTarget<Db = My
     let error = outbox.check().await.unwrap_err().to_string();
     stage.execute(error.split('`').nth(1).expect(&error)).await;
     outbox.check().await.unwrap();
+}
+
+/// Locks the last account, and writes to the journal once the test lets it.
+#[derive(Clone)]
+struct Booking {
+    tables: String,
+    has_locked: Arc<Notify>,
+    may_write: Arc<Semaphore>,
+}
+
+impl TransactionalHandler<MySql> for Booking {
+    type Event = Placed;
+
+    async fn handle(&self, _: Placed, tx: &mut MySqlConnection, _: &Delivery) -> Result<(), HandlerError> {
+        let lock = format!("SELECT id FROM {}account WHERE id = 100 FOR UPDATE", self.tables);
+        sqlx::query(AssertSqlSafe(lock)).execute(&mut *tx).await?;
+        self.has_locked.notify_one();
+        drop(self.may_write.acquire().await);
+        let write = format!("INSERT INTO {}journal (account) SELECT 0", self.tables);
+        sqlx::query(AssertSqlSafe(write)).execute(tx).await?;
+        Ok(())
+    }
+}
+
+/// MariaDB reports it as error 1467. With `innodb_autoinc_lock_mode = 2` there is no such lock.
+pub(crate) async fn a_deadlock_on_the_auto_increment_lock_costs_no_attempt<T: SqlTarget<Db = MySql>>(
+    stage: &mut Stage<T>,
+) {
+    let (tables, ids) = (qualifier(&stage.tables), Vec::from_iter((1..=100).map(|id| format!("({id})"))));
+    stage.execute("CREATE TABLE {outbox}account (id INT PRIMARY KEY)").await;
+    stage.execute("CREATE TABLE {outbox}journal (id SERIAL PRIMARY KEY, account INT)").await;
+    stage.execute(&format!("INSERT INTO {tables}account VALUES {}", ids.join(", "))).await;
+    let booking = Booking {
+        tables: tables.clone(),
+        has_locked: Arc::default(),
+        may_write: Arc::new(Semaphore::new(0)),
+    };
+    let handler = Registration::transactional("booking", booking.clone()).retry(RetryPolicy::never());
+    let (outbox, running) = stage.run([handler]).await;
+    outbox.transaction(async |tx| outbox.schedule(tx, &placed("a", 1)).await).await.unwrap();
+    bounded("the handler's lock", booking.has_locked.notified()).await;
+
+    let mut observer = T::connection(&stage.pool).await;
+    raw_sql("SET SESSION TRANSACTION ISOLATION LEVEL READ UNCOMMITTED").execute(&mut observer).await.unwrap();
+    let mut journal =
+        async || T::number(&mut observer, format!("SELECT count(*) FROM {tables}journal")).await;
+    let batch_job =
+        stage.execute("INSERT INTO {outbox}journal (account) SELECT id FROM {outbox}account FOR UPDATE");
+    let deadlock = async {
+        eventually("the batch job to wait", async || (journal().await == 99).then_some(())).await;
+        booking.may_write.add_permits(1);
+    };
+    tokio::join!(batch_job, deadlock);
+    until_count(&outbox, Status::Pending, 0).await;
+    running.shutdown().await;
+    let failed = outbox.admin().failed(&Filter::all(), 0, 1).await.unwrap().pop();
+    assert_eq!((failed.and_then(|record| record.last_error), journal().await), (None, 101));
 }

@@ -6,6 +6,7 @@ use keylane::{
     Delivery, HandlerError, OrderLevel, Outbox, Registration, ScheduleOptions, TransactionalHandler,
     database::Database,
 };
+use keylane_testkit::{NARROW_AND_WIDE, drop_after_polls};
 use sqlx::pool::PoolOptions;
 use tokio::time::timeout;
 
@@ -116,6 +117,51 @@ where
         });
         failed.await.unwrap_err();
         assert_rolled_back(stage).await;
+    }
+}
+
+/// The pool gives up on a connection after 30 s, which is sooner than a silent one is closed.
+pub(crate) async fn a_query_dropped_at_any_poll_leaves_the_pool_usable<T, DB>(stage: &mut Stage<T>)
+where
+    T: SqlTarget<Db = DB>,
+    DB: sqlx::Database + Database<Pool = sqlx::Pool<DB>>,
+    sqlx::Pool<DB>: keylane::database::Pool<Database = DB>,
+{
+    stage.execute(ACCOUNT).await;
+    let (outbox, account) = (with_pool_of(stage, 1).await, qualifier(&stage.tables) + "account");
+    for (is_cached, is_cancelled) in [(false, false), (true, false), (false, true), (true, true)] {
+        for query in NARROW_AND_WIDE {
+            for polls in 1.. {
+                let query = format!("{query} /* {is_cached} {is_cancelled} {polls} */");
+                let (mut has_finished, cancel) = (false, tokio::sync::Notify::new());
+                let request = outbox.transact::<()>(async |tx| {
+                    T::execute(tx, format!("UPDATE {account} SET balance = 1")).await?;
+                    let query = format!("{query} FROM {account} WHERE balance < 0");
+                    if is_cached {
+                        T::numbers(tx, query.clone()).await?;
+                    }
+                    has_finished = drop_after_polls(polls, T::numbers(tx, query)).await;
+                    if is_cancelled {
+                        cancel.notify_one();
+                        std::future::pending::<()>().await;
+                    }
+                    anyhow::bail!("out of stock")
+                });
+                tokio::select! {
+                    failed = request => assert!(failed.unwrap_err().to_string().ends_with("out of stock")),
+                    () = cancel.notified() => {}
+                }
+                assert_rolled_back(stage).await;
+                let count = format!("SELECT count(*) FROM {account} WHERE balance = 0");
+                assert_eq!(
+                    outbox.transact(async |tx| Ok(T::number(tx, count).await)).await.expect(&query),
+                    1
+                );
+                if has_finished {
+                    break;
+                }
+            }
+        }
     }
 }
 

@@ -118,6 +118,7 @@ fn code(family: Family, kind: DatabaseErrorKind, about: &dyn DatabaseErrorInform
         (Family::MySql, Some(state)) => match state {
             _ if starts("Lock wait timeout") => "1205",
             _ if starts("Record has changed since last read") => "1020",
+            _ if starts("Failed to read auto-increment value") => "1467",
             _ if starts("Lost connection") || about.message().ends_with("has gone away") => return None,
             _ if about.message().contains("command denied to user") => "1142",
             _ if kind == DatabaseErrorKind::ReadOnlyTransaction => "1792",

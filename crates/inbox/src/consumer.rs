@@ -25,7 +25,7 @@ use crate::{
 /// Begins a token that names its topic. Other tokens are hexadecimal.
 const TOPIC_TAG: char = 't';
 /// The codes of deadlocks and serialization failures.
-const CONFLICTS: [&str; 5] = ["40001", "40P01", "1020", "1213", "6235"];
+const CONFLICTS: [&str; 6] = ["40001", "40P01", "1020", "1213", "1467", "6235"];
 
 /// An inbox as one topic of a consumer uses it.
 pub struct Steps<'a, DB: InboxDatabase> {

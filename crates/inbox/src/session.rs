@@ -58,9 +58,7 @@ impl<DB: InboxDatabase> Session<DB> {
             return false;
         }
         let rolled_back = if DB::DIALECT.family == Family::MySql {
-            // After an abandoned read, sqlx may wait forever for the rest of a packet. A queued rollback is sent before that.
-            DB::TransactionManager::start_rollback(self.conn());
-            sqlx::Connection::flush(self.conn()).await
+            self.lent.roll_back_abandoned().await
         } else {
             DB::TransactionManager::rollback(self.conn()).await
         };

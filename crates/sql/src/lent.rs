@@ -9,6 +9,8 @@ use crate::{database::SqlDatabase, dialect::Family, value::Kind};
 
 /// How long a server may take to finish an abandoned statement. It exceeds InnoDB's default lock timeout.
 const LONGEST_WAIT_SECONDS: u32 = 60;
+/// How long a rollback waits for the reply to an abandoned statement, before it is queued behind it.
+const PENDING_REPLY_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// A connection that is lent from a pool, with or without a transaction.
 ///
@@ -89,6 +91,28 @@ impl<DB: SqlDatabase> Lent<DB> {
         }
     }
 
+    /// Rolls back all open transactions, in which a query may have been dropped.
+    ///
+    /// # Errors
+    /// The connection is unusable, and closing it rolls back.
+    #[doc(hidden)]
+    pub async fn roll_back_abandoned(&mut self) -> Result<(), sqlx::Error> {
+        // sqlx does not skip the metadata of a MySQL statement that it was preparing, and would take it for a result set that
+        // never ends. A ping reads only one packet, so it fails at once.
+        if DB::DIALECT.family == Family::MySql
+            && let Ok(flushed) = tokio::time::timeout(PENDING_REPLY_TIMEOUT, self.conn().flush()).await
+        {
+            flushed?;
+            self.conn().ping().await?;
+        }
+        // A queued rollback is sent before anything is read, so the server releases its locks even if its replies can no
+        // longer be parsed.
+        for _ in 0..self.depth().max(1) {
+            DB::TransactionManager::start_rollback(self.conn());
+        }
+        self.conn().flush().await
+    }
+
     /// Makes a drop close the socket at once. Use it if the server then ends the session even during a statement.
     pub fn disconnect_on_drop(&mut self) {
         self.pool = None;
@@ -130,18 +154,18 @@ async fn given_up<DB: SqlDatabase>(pool: Pool<DB>) {
 
 impl<DB: SqlDatabase> Drop for Lent<DB> {
     fn drop(&mut self) {
-        let Some(mut conn) = self.conn.take() else { return };
+        let Some(conn) = self.conn.take() else { return };
         let Some((pool, runtime)) = self.pool.take().zip(tokio::runtime::Handle::try_current().ok()) else {
             return drop(conn.detach());
         };
-        // The server then releases its locks even if its replies can no longer be parsed.
-        for _ in 0..DB::TransactionManager::get_transaction_depth(&conn).max(1) {
-            DB::TransactionManager::start_rollback(&mut conn);
-        }
         let mut lent = Self { conn: Some(conn), is_transaction: false, pool: None };
         runtime.spawn(async move {
+            let finish = async {
+                lent.roll_back_abandoned().await?;
+                lent.conn().ping().await
+            };
             tokio::select! {
-                _ = lent.conn().ping() => {}
+                _ = finish => {}
                 () = given_up(pool) => {}
             }
         });

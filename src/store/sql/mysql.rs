@@ -241,6 +241,8 @@ fn lock_text(sql: &str, keys: usize) -> String {
 pub fn class_of_number(number: u16) -> ErrorClass {
     match number {
         1213 | 1205 | 1020 | 3024 | 1969 | 3572 | 6235 | 9007 => ErrorClass::Retry,
+        // A deadlock on the AUTO-INC lock, which InnoDB reports as a failure to read the counter.
+        1467 => ErrorClass::Retry,
         // Group Replication rejected the commit. 3100 also answers an oversized transaction, so it must not be in a
         // class that a transactional handler repeats without limit.
         3100 | 3101 => ErrorClass::Retry,
@@ -300,7 +302,7 @@ mod tests {
     fn every_number_has_a_class() {
         use ErrorClass::{Duplicate, Reconnect, Record, Refused, Resource, Retry, Setup, WrongNode};
         let table: [(ErrorClass, &[u16]); 8] = [
-            (Retry, &[1213, 1205, 1020, 3024, 1969, 3572, 3100, 3101]),
+            (Retry, &[1213, 1467, 1205, 1020, 3024, 1969, 3572, 3100, 3101]),
             (Reconnect, &[2002, 2006, 2013, 1053, 1077, 1927, 4012, 4031, 9001]),
             (WrongNode, &[1290, 1792, 1836, 1047, 3032, 3796, 4094]),
             (Resource, &[1040, 1041, 1021, 1114, 1203]),

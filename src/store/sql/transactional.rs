@@ -40,7 +40,7 @@ use crate::{
 const LAST_ANSWER: Duration = Duration::from_millis(500);
 
 /// The codes of deadlocks and serialization failures. Lock and statement timeouts are the handler's own limits, and count.
-const CONFLICTS: [&str; 5] = ["40001", "40P01", "1020", "1213", "6235"];
+const CONFLICTS: [&str; 6] = ["40001", "40P01", "1020", "1213", "1467", "6235"];
 
 /// What refuses the completions of a stale instance.
 #[derive(Clone, Copy)]

@@ -14,6 +14,8 @@ pub mod outbox;
 #[cfg(feature = "tables")]
 pub mod tables;
 
+use std::task::Poll;
+
 /// The URL of a server, from the environment. A missing URL is a failure, never a skip.
 pub fn url(variable: &str) -> String {
     std::env::var(variable)
@@ -48,4 +50,18 @@ macro_rules! test_on {
         #[cfg_attr(not(feature = "server-tests"), ignore = "needs a server")]
         $test
     };
+}
+
+/// Queries without parameters. What a dropped one leaves unread on its connection depends on the number of its columns.
+pub const NARROW_AND_WIDE: [&str; 2] = ["SELECT 1", "SELECT 1, 2, 3, 4, 5, 6"];
+
+/// Drops a future after this many polls, as `try_join!` does when another one fails. Returns whether it has finished.
+pub async fn drop_after_polls(polls: usize, future: impl Future) -> bool {
+    let (mut future, mut polled) = (std::pin::pin!(future), 0);
+    std::future::poll_fn(|context| {
+        let is_ready = future.as_mut().poll(context).is_ready();
+        polled += 1;
+        if is_ready || polled >= polls { Poll::Ready(is_ready) } else { Poll::Pending }
+    })
+    .await
 }

@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use keylane_inbox::{Inbox, Once, OnceError};
 use keylane_sql::{Family, SqlDatabase};
+use keylane_testkit::{NARROW_AND_WIDE, drop_after_polls};
 
 use crate::{
     stage::Stage,
@@ -12,6 +13,7 @@ use crate::{
 
 on_each!(errors_return_their_connection, a_pool_of_one_is_enough);
 on_each!(@ work_that_abandons_a_read_is_rolled_back: postgres = OnPostgres, mariadb = OnMariaDb, mysql = OnMySql);
+on_each!(@ a_query_dropped_at_any_poll_leaves_the_pool_usable: postgres = OnPostgres, mariadb = OnMariaDb, mysql = OnMySql);
 
 /// The same tables, through a pool of one connection.
 fn narrow<T: Target>(stage: &Stage<T>) -> Inbox<T::Db> {
@@ -68,6 +70,47 @@ async fn work_that_abandons_a_read_is_rolled_back<T: Target>() {
     };
     let last = tokio::time::timeout(Duration::from_secs(45), attempts).await.expect("an attempt hangs");
     assert_eq!((last, stage.effects_of("event").await), (Once::Done(()), 1));
+    stage.end().await;
+}
+
+async fn a_query_dropped_at_any_poll_leaves_the_pool_usable<T: Target>() {
+    let Some(stage) = Stage::<T>::new().await else { return };
+    let inbox = narrow(&stage);
+    for (is_cached, is_cancelled) in [(false, false), (true, false), (false, true), (true, true)] {
+        for query in NARROW_AND_WIDE {
+            for polls in 1.. {
+                let event = format!("{} {is_cached} {is_cancelled} {polls}", query.len());
+                let query = format!("{query} /* {event} */");
+                let (mut has_finished, cancel) = (false, tokio::sync::Notify::new());
+                let first = inbox.run(&event, "group", async |tx| {
+                    stage.affect(tx, &event).await.unwrap();
+                    if is_cached {
+                        T::Db::execute(tx, &query, Vec::new(), true).await.unwrap();
+                    }
+                    has_finished =
+                        drop_after_polls(polls, T::Db::execute(tx, &query, Vec::new(), true)).await;
+                    if is_cancelled {
+                        cancel.notify_one();
+                        std::future::pending::<()>().await;
+                    }
+                    Err::<(), _>("out of stock")
+                });
+                // The second attempt needs the lock and the connection of the first.
+                let attempts = async {
+                    tokio::select! {
+                        failed = first => assert!(matches!(failed, Err(OnceError::Work(_)))),
+                        () = cancel.notified() => {}
+                    }
+                    inbox.run(&event, "group", async |tx| stage.affect(tx, &event).await).await.unwrap()
+                };
+                let last = tokio::time::timeout(Duration::from_secs(45), attempts).await.expect(&query);
+                assert_eq!((last, stage.effects_of(&event).await), (Once::Done(()), 1));
+                if has_finished {
+                    break;
+                }
+            }
+        }
+    }
     stage.end().await;
 }
 

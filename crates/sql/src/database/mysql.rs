@@ -19,7 +19,7 @@ impl SqlDatabase for MySql {
     };
 
     fn is_passing(error: &dyn sqlx::error::DatabaseError) -> bool {
-        matches!(number_of(error), 1020 | 1205 | 1213 | 3101 | 3572 | 6235)
+        matches!(number_of(error), 1020 | 1205 | 1213 | 1467 | 3101 | 3572 | 6235)
     }
 
     fn is_failover(error: &dyn sqlx::error::DatabaseError) -> bool {

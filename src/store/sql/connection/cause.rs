@@ -112,7 +112,7 @@ fn is_missing_right(family: Family, code: &str) -> bool {
 /// The error numbers of MySQL and MariaDB whose texts name only tables, columns, users, hosts and limits.
 const PLAIN_ON_MYSQL: &str = "1020 1021 1040 1041 1044 1045 1047 1049 1050 1053 1054 \
      1060 1061 1067 1077 1104 1114 1130 1142 1143 1146 \
-     1153 1203 1205 1213 1226 1227 1290 1305 1364 1370 1406 1792 1836 1927 1969 3024 3032 3100 3101 3572 4031 4094";
+     1153 1203 1205 1213 1226 1227 1290 1305 1364 1370 1406 1467 1792 1836 1927 1969 3024 3032 3100 3101 3572 4031 4094";
 
 /// Whether the text is known to hold only names and numbers. An unknown text is treated as one that may quote
 /// values.

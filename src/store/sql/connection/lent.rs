@@ -12,6 +12,8 @@ use sqlx_core::transaction::TransactionManager;
 
 /// How long a server may take to finish an abandoned statement. It exceeds InnoDB's default lock timeout.
 const LONGEST_WAIT_SECONDS: u32 = 60;
+/// How long a rollback waits for the reply to an abandoned statement, before it is queued behind it.
+const PENDING_REPLY_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// Finishes what is in flight on a connection, and returns whether it may be reused.
 type Finish<DB> = for<'c> fn(&'c mut <DB as sqlx::Database>::Connection) -> BoxFuture<'c, bool>;
@@ -42,6 +44,18 @@ impl<DB: sqlx::Database> Lent<DB> {
     }
 }
 
+/// Fails if a dropped query has left unread packets on a MySQL connection. sqlx does not skip the metadata of a statement that
+/// it was preparing, and would take it for a result set that never ends. A ping reads only one packet, so it notices at once.
+pub(crate) async fn check_stream<DB: sqlx::Database>(conn: &mut DB::Connection) -> Result<(), sqlx::Error> {
+    if DB::NAME == "MySQL"
+        && let Ok(flushed) = tokio::time::timeout(PENDING_REPLY_TIMEOUT, conn.flush()).await
+    {
+        flushed?;
+        conn.ping().await?;
+    }
+    Ok(())
+}
+
 /// Queues the rollback of all open transactions, which the next call sends before it reads anything. After an abandoned read,
 /// sqlx may wait forever for the rest of a MySQL packet, and the server must release its locks even then.
 pub(crate) fn queue_rollback<DB: sqlx::Database>(conn: &mut DB::Connection) {
@@ -51,9 +65,11 @@ pub(crate) fn queue_rollback<DB: sqlx::Database>(conn: &mut DB::Connection) {
 }
 
 fn abandon<DB: sqlx::Database>(conn: &mut DB::Connection) -> BoxFuture<'_, bool> {
-    queue_rollback::<DB>(conn);
     Box::pin(async {
-        drop(conn.ping().await);
+        if check_stream::<DB>(conn).await.is_ok() {
+            queue_rollback::<DB>(conn);
+            drop(conn.ping().await);
+        }
         false
     })
 }

@@ -25,7 +25,7 @@ const MARK: &str = "keylane_work";
 
 /// The errors of the MySQL family that can roll back a whole transaction. 1305 follows them if a nested transaction then
 /// misses its savepoint.
-const ROLLBACKS: [i64; 11] = [1020, 1180, 1205, 1206, 1213, 1305, 1317, 3101, 4012, 6002, 6235];
+const ROLLBACKS: [i64; 12] = [1020, 1180, 1205, 1206, 1213, 1305, 1317, 1467, 3101, 4012, 6002, 6235];
 
 /// Whether the fence row has moved, and if not, why.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
