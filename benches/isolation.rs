@@ -45,6 +45,8 @@ enum Backlog {
     ThrottledMember,
     ThrottledHandler,
     PausedHandler,
+    /// Their handler is paused, and orders arrive until an operator has discarded them all.
+    Discard,
     /// They have few keys, one after another.
     HotKeys,
     /// Like `ThrottledMember`, but they arrive while the worker runs.
@@ -89,10 +91,11 @@ async fn main() -> anyhow::Result<()> {
     let size: usize = arguments.next().map_or(Ok(200_000), |text| text.parse())?;
     let named = Vec::from_iter(arguments);
     let many_keys = [Backlog::ThrottledMember, Backlog::ThrottledHandler, Backlog::PausedHandler];
-    let tables: [(&[Backlog], usize, usize); 6] = [
+    let tables: [(&[Backlog], usize, usize); 7] = [
         (&[Backlog::None, Backlog::LongCalls, Backlog::Join], 0, 1),
         (&[Backlog::HotKeys], HOT_RECORDS, HOT_RECORDS / HOT_KEYS),
         (&many_keys, size, 1),
+        (&[Backlog::Discard], size, 1),
         (&[Backlog::Import], size, 1),
         (if url.starts_with("postgres") { &[Backlog::StaleStatistics] } else { &[] }, size, 1),
         (&[Backlog::OpenImport], OPEN_RECORDS, 1),
@@ -167,7 +170,7 @@ async fn replica<DB: Database>(
             [order.group("all"), mail.group("all").rate(Rate::per_second(50))]
         }
         Backlog::ThrottledHandler => [order, mail.rate(Rate::per_second(50))],
-        Backlog::PausedHandler | Backlog::OpenImport => [order, mail],
+        Backlog::PausedHandler | Backlog::Discard | Backlog::OpenImport => [order, mail],
         Backlog::None | Backlog::HotKeys => [order.group("all"), mail.group("all")],
         Backlog::LongCalls | Backlog::Join => [order, handler("mail", LONG_CALL)],
     };
@@ -197,11 +200,11 @@ async fn start_long_calls<DB: Database>(
 /// Returns when each order was committed.
 async fn order<DB: Database>(
     outbox: &Outbox<DB>,
-    count: usize,
+    numbers: impl Iterator<Item = usize>,
     apart: Duration,
 ) -> anyhow::Result<Vec<Instant>> {
     let (mut ticks, mut committed) = (interval(apart), Vec::new());
-    for number in 0..count {
+    for number in numbers {
         ticks.tick().await;
         let order = RawEvent::new("order", format!("quiet-{number}"), "{}");
         outbox
@@ -222,7 +225,7 @@ async fn run<DB: Database>(pool: &DB::Pool, backlog: Backlog, mails: &[Mail]) ->
         import(&outbox, mails).await?;
     }
     outbox.admin().resume_handler("mail").await?;
-    if backlog == Backlog::PausedHandler {
+    if matches!(backlog, Backlog::PausedHandler | Backlog::Discard) {
         outbox.admin().pause_handler("mail").await?;
     }
     let (mut running, began, mut open) = (vec![outbox.start().await?], Instant::now(), None);
@@ -241,9 +244,20 @@ async fn run<DB: Database>(pool: &DB::Pool, backlog: Backlog, mails: &[Mail]) ->
         if backlog == Backlog::Join {
             running.push(join().await?);
         }
-        tokio::try_join!(order(&outbox, BESIDE_LONG_CALLS, APART / 2), start_long_calls(&outbox, 100..300))?.0
+        tokio::try_join!(
+            order(&outbox, 0..BESIDE_LONG_CALLS, APART / 2),
+            start_long_calls(&outbox, 100..300)
+        )?
+        .0
+    } else if backlog == Backlog::Discard {
+        let admin = replica::<DB>(pool, backlog, &sender).await?.admin();
+        let discard = tokio::spawn(async move { admin.discard_backlog("mail", drop).await });
+        let numbers = (0..).take_while(|number| *number < QUIET || !discard.is_finished());
+        let committed = order(&outbox, numbers, APART).await?;
+        println!("discarded {} mails within {:.0?}", discard.await??, began.elapsed());
+        committed
     } else {
-        order(&outbox, QUIET, APART).await?
+        order(&outbox, 0..QUIET, APART).await?
     };
     let (mut waits, mut sent) = (Vec::new(), 0);
     while waits.len() < committed.len()

@@ -71,6 +71,11 @@ impl Fleet {
         live.flat_map(|of| of.report.outages.iter().map(|outage| outage.stall(of.report_age))).collect()
     }
 
+    /// Whether a live worker has a handler with this id or alias.
+    pub(super) fn has_handler(&self, id: &str) -> bool {
+        self.members.iter().any(|member| member.live && member.report.handler(id).is_some())
+    }
+
     pub(super) fn is_served(&self, partition: Partition) -> bool {
         self.has_silent_workers || self.serving(partition).next().is_some()
     }
@@ -114,7 +119,7 @@ pub(crate) async fn missing_handlers(
 impl Admin {
     /// Pauses a handler and the rest of its group on all workers, within about two poll intervals. Calls in flight
     /// finish. Events are still scheduled, and the pause survives restarts. Returns false if no such handler is
-    /// published.
+    /// published, and no live worker has it.
     ///
     /// ```
     #[doc = include_str!("../doc/failed.txt")]
@@ -123,13 +128,14 @@ impl Admin {
     /// # }
     /// ```
     pub async fn pause_handler(&self, handler: &str) -> Result<bool, StoreError> {
-        let group = self.fleet().await?.group(handler);
-        let published =
-            self.store.routes().await?.iter().any(|route| group.contains(&route.handler.as_str().into()));
-        if published {
+        let fleet = self.fleet().await?;
+        let group = fleet.group(handler);
+        let is_known = fleet.has_handler(handler)
+            || self.store.routes().await?.iter().any(|route| group.contains(&route.handler.as_str().into()));
+        if is_known {
             self.store.set_paused(&[handler.into()], true).await?;
         }
-        Ok(published)
+        Ok(is_known)
     }
 
     /// Resumes a handler and the rest of its group. Returns false if it was not paused.

@@ -60,8 +60,7 @@ impl Admin {
     ///
     /// ```
     #[doc = include_str!("../doc/failed.txt")]
-    /// admin.retire_handler("mailer").await?;
-    /// admin.discard_all_held(&Filter::all().handler("mailer")).await?;
+    /// admin.discard_all_held(&Filter::all().key("order-42")).await?;
     /// # Ok(())
     /// # }
     /// ```

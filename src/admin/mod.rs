@@ -24,6 +24,7 @@
 //! # }
 //! ```
 
+mod backlog;
 mod dead_letters;
 mod erase;
 mod explain;
@@ -96,6 +97,7 @@ const STEP: usize = 100;
 /// | one failed, retrying, scheduled, unroutable or undecodable record | `retry`, `discard`, `replace_payload` |
 /// | failed records | `failed`, `retry_records`, `discard_records`; `retry_all`, `discard_all` and `replace_all` change 100 per call |
 /// | held records | `held`, `replace_held_payload`, `discard_held`, `discard_all_held`; `discard_all_held_with` reports progress |
+/// | all undelivered records of a handler | `count_backlog`, `discard_backlog` |
 /// | dead letters | `dead_letters`, `retry_dead_letter`, `retry_dead_letters`, `discard_dead_letter`, `discard_dead_letters` |
 /// | diagnosis | `explain_key`, `explain_record`, `explain_event`, `record`, `records`, `failures`, `held_behind`, `warnings`, `unpublished` |
 /// | maintenance | `pause_handler`, `resume_handler`, `replay`, `drain`, `retire_handler`, `publish_handler`, `purge`, `erase_key` |
@@ -112,6 +114,7 @@ pub struct Admin {
     pub(crate) monitoring: MonitoringConfig,
     /// The stale timeout for workers that do not report their own.
     pub(crate) stale_after: Duration,
+    pub(crate) poll_interval: Duration,
     pub(crate) wake: CommitWake,
     pub(crate) announcer: Option<Arc<Announcer>>,
 }

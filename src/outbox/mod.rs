@@ -407,6 +407,7 @@ impl<DB: Database> Outbox<DB> {
             table_prefix: config.table_prefix.clone(),
             retention: config.retention.clone(),
             monitoring: config.monitoring.clone(),
+            poll_interval: config.delivery.poll_interval,
             stale_after: config.cluster.stale_instance_timeout,
             wake: wake.clone(),
             announcer: announcer.clone(),

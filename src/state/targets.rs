@@ -8,7 +8,7 @@ use std::{
     collections::{BTreeMap, BTreeSet, HashMap},
     sync::{
         Arc, Mutex, MutexGuard, PoisonError,
-        atomic::{AtomicUsize, Ordering::Relaxed},
+        atomic::{AtomicU64, AtomicUsize, Ordering::Relaxed},
     },
     time::Duration,
 };
@@ -50,6 +50,8 @@ pub(crate) struct TargetOutage {
 struct Shared {
     /// The number of waiting records, so that a call that succeeds takes no lock. Follows `waits`.
     waiting: AtomicUsize,
+    /// When the pauses last changed, in microseconds on the clock, so that later calls take no lock.
+    pauses_changed_at: AtomicU64,
     waits: Mutex<Waits>,
 }
 
@@ -109,6 +111,18 @@ impl Targets {
     /// Takes the handlers that are paused now.
     pub(crate) fn follow_pauses(&self, paused: &[Name], now: Duration) {
         self.waits().pauses.follow(paused, now);
+        self.0.pauses_changed_at.store(now.as_micros() as u64, Relaxed);
+    }
+
+    /// Whether a pause of the handler has begun after this time.
+    pub(crate) fn was_paused_after(&self, handler: &str, time: Duration) -> bool {
+        let changed_at = Duration::from_micros(self.0.pauses_changed_at.load(Relaxed));
+        changed_at > time
+            && self
+                .waits()
+                .pauses
+                .last(handler, changed_at)
+                .is_some_and(|(began, _)| changed_at - began > time)
     }
 
     /// How long this record has waited for its target, or zero if it does not wait. The clock is read only if

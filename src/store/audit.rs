@@ -41,7 +41,7 @@ pub enum WarningKind {
     Location,
     /// A migration has left an index to be rebuilt.
     Index,
-    /// The routines of this schema version can lose events of SQL producers.
+    /// The installed routines can lose events of SQL producers.
     Routines,
 }
 

@@ -68,7 +68,7 @@ pub use keys::{KeyState, KeyStates, KeyStore};
 pub use lookahead::{Listed, Listing, LookaheadStore};
 pub use monitor::{FailureSummary, History, HistoryRow, MonitorStore, RecordState, Reported};
 pub use notifier::{Listener, Notifier};
-pub use operator::{Erased, OperatorStore, Requests};
+pub use operator::{BacklogPage, Erased, OperatorStore, Requests};
 pub use overview::{Counts, FailedRecord, Filter, Instance, PartitionOwner, StoppedLane};
 pub use records::{Handlers, IdScan, Pick, RecordStore, SettleError, Settled, Suspicion};
 pub use schema::{Companion, Rights, SchemaStore};

@@ -6,7 +6,7 @@ use async_trait::async_trait;
 use serde::{Deserialize, Serialize};
 
 use super::{History, StoreError};
-use crate::model::record::RecordId;
+use crate::{model::record::RecordId, telemetry::backlog::Stage};
 
 /// What operators have asked of the workers. Following a request twice is harmless, so none is ever removed.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
@@ -34,6 +34,16 @@ pub struct Erased {
     pub(crate) claimed_for: Duration,
 }
 
+/// The undelivered records of a handler within a range of ids.
+#[derive(Debug, Default)]
+#[doc(hidden)]
+pub struct BacklogPage {
+    /// The newest first.
+    pub(crate) records: Vec<(RecordId, Stage)>,
+    /// The highest id of the next page, if there may be one.
+    pub(crate) next: Option<RecordId>,
+}
+
 #[async_trait]
 #[doc(hidden)]
 pub trait OperatorStore: Send + Sync + 'static {
@@ -43,6 +53,10 @@ pub trait OperatorStore: Send + Sync + 'static {
     async fn request(&self, change: &(dyn for<'r> Fn(&'r mut Requests) + Sync)) -> Result<(), StoreError>;
     /// Makes those records due, or deletes them, that wait for a retry or their due time. Returns their number.
     async fn repair_waiting(&self, ids: &[RecordId], discard: bool) -> Result<usize, StoreError>;
+    /// Reads a bounded number of rows, from the id `to` downwards.
+    async fn undelivered(&self, handler: &str, to: RecordId) -> Result<BacklogPage, StoreError>;
+    /// Deletes those of the records that are not completed, and resumes the lanes that they have stopped. Returns their number.
+    async fn discard_undelivered(&self, ids: &[RecordId]) -> Result<usize, StoreError>;
     /// The count of the cluster's changes, which every discard raises in its transaction.
     async fn changes(&self) -> Result<i64, StoreError>;
     /// Those of the records that have not been deleted.

@@ -3,6 +3,7 @@
 
 #![allow(clippy::unwrap_used, clippy::expect_used, clippy::panic, reason = "a case fails by panicking")]
 
+mod backlogs;
 mod dedup_keys;
 mod demoted;
 mod erasure;
@@ -85,6 +86,9 @@ cases! {
     erasure {
         an_erasure_evicts_a_silent_owner
     }
+    repairs {
+        retrying_a_very_old_record_does_not_stall_new_ones
+    }
     retention {
         a_start_does_not_postpone_the_purge
     }
@@ -113,6 +117,7 @@ cases! {
         dropped_transactions_stay_within_the_pool
         a_transaction_that_abandons_a_read_releases_its_locks
         a_handler_that_abandons_a_read_releases_its_locks
+        a_query_dropped_at_any_poll_leaves_the_pool_usable
     }
     dedup_keys {
         concurrent_cancels_free_a_shared_dedup_key
@@ -175,6 +180,7 @@ cases! {
         a_migration_names_the_missing_privilege_and_resumes
         an_interrupted_migration_resumes
         a_table_without_transactions_is_refused
+        a_deadlock_on_the_auto_increment_lock_costs_no_attempt
     }
 }
 
@@ -183,6 +189,13 @@ cases! {
     testing {
         running_until_idle_skips_backoff_but_not_delays
         running_until_idle_works_in_claimed_mode
+    }
+    backlogs {
+        a_backlog_is_discarded_in_every_state
+        a_group_resumes_in_order_after_the_backlog_of_a_member
+        a_backlog_is_discarded_in_claimed_mode
+        a_discarded_backlog_leaves_dead_letters_and_the_stop_of_another_member
+        an_interrupted_discard_continues_and_spares_newer_records
     }
     handles {
         handles_print_no_url_or_payload

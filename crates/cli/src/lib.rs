@@ -194,7 +194,7 @@ async fn on_outbox(
     let (admin, suggestions) = (&outbox.admin(), origin.options(shard));
     output::warn_of_location(admin, shard).await;
     let done = match command {
-        OnOutbox::Operate(command) => command.run(outbox, &suggestions).await,
+        OnOutbox::Operate(command) => command.run(outbox, shard, &suggestions).await,
         OnOutbox::Failed(command) => repair::failed(admin, command).await.map(|()| ExitCode::SUCCESS),
         OnOutbox::Held(command) => repair::held(admin, command).await.map(|()| ExitCode::SUCCESS),
         OnOutbox::DeadLetters(command) => {

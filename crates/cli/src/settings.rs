@@ -23,6 +23,9 @@ pub(crate) use self::{
     shards::{Choice, Shard},
 };
 
+/// The default of `relay.handler`.
+pub(crate) const RELAY_HANDLER: &str = "relay";
+
 /// The most records that a relay has in memory, unless the file sets it. Brokers answer in batches, and several
 /// batches are under way at once.
 const RELAY_IN_FLIGHT: i64 = 16_000;

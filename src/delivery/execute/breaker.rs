@@ -6,7 +6,10 @@ use xxhash_rust::xxh3::xxh3_64;
 
 use super::{context::ExecContext, flight::Flight};
 use crate::{
-    delivery::outage::{attempt_of, identity},
+    delivery::{
+        outage::{attempt_of, identity},
+        outcome::Outcome,
+    },
     handler::{Entry, HandlerError},
     model::record::{Change, Record},
     rules::{
@@ -27,12 +30,18 @@ pub(super) fn stop_if_open(
     lane: usize,
     context: &ExecContext,
 ) -> bool {
-    let is_forbidden = |id| context.vitals.is_paused(&entry.id) || context.circuits.stops(entry, id);
-    let stops = flight.next(lane).is_some_and(|item| is_forbidden(item.id()));
-    if stops {
+    let Some(item) = flight.next(lane) else { return false };
+    if context.vitals.is_paused(&entry.id) || context.circuits.stops(entry, item.id()) {
         flight.stop(lane);
+        return true;
     }
-    stops
+    // The run has outlasted a pause, in which its records may have been discarded, so they are fetched again. Claims are
+    // checked by their renewal.
+    let is_stale = !context.is_claimed && context.targets.was_paused_after(&entry.id, item.fetched_at);
+    if is_stale {
+        flight.end(lane, Outcome::Lost);
+    }
+    is_stale
 }
 
 /// An attempt whose handler has returned an error.

@@ -5,7 +5,7 @@ use async_trait::async_trait;
 use super::{dedup::DedupRow, outbox::Outbox, rows::Row, store::MemoryStore};
 use crate::{
     model::record::{RecordId, Status, Undelivered},
-    store::{Erased, History, OperatorStore, Requests, StoreError},
+    store::{BacklogPage, Erased, History, OperatorStore, Requests, StoreError},
 };
 
 #[async_trait]
@@ -37,6 +37,37 @@ impl OperatorStore for MemoryStore {
                 }
             }
             ids.len()
+        })
+        .await
+    }
+
+    async fn undelivered(&self, handler: &str, to: RecordId) -> Result<BacklogPage, StoreError> {
+        self.call("list backlog", |outbox, now| {
+            let rows = outbox.records.all().filter(|(id, row)| *id <= to && row.lane().handler == handler);
+            let mut records = Vec::from_iter(rows.filter_map(|(id, row)| Some((id, row.stage(now)?))));
+            records.reverse();
+            BacklogPage { records, next: None }
+        })
+        .await
+    }
+
+    async fn discard_undelivered(&self, ids: &[RecordId]) -> Result<usize, StoreError> {
+        self.call("repair", |outbox, _| {
+            let mut count = 0;
+            for id in ids {
+                let Some(row) = outbox.records.get(*id).filter(|row| row.status != Status::Completed) else {
+                    continue;
+                };
+                if row.status == Status::Held
+                    && let Some(behind) = outbox.stopped_by.get(&row.lane()).filter(|behind| *behind != id)
+                    && let Some(stop) = outbox.lanes.get_mut(behind)
+                {
+                    stop.held = stop.held.saturating_sub(1);
+                }
+                delete(outbox, *id);
+                count += 1;
+            }
+            count
         })
         .await
     }

@@ -29,6 +29,7 @@ use crate::{
 };
 
 mod audit;
+mod backlog;
 mod dead_letters;
 mod erase;
 mod held;

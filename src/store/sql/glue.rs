@@ -87,8 +87,11 @@ macro_rules! sqlx_driver {
             if Self::FAMILY == crate::store::sql::dialect::Family::Sqlite {
                 return Box::pin(<$database as sqlx::Database>::TransactionManager::rollback(conn));
             }
-            crate::store::sql::connection::lent::queue_rollback::<$database>(conn);
-            Box::pin(sqlx::Connection::flush(conn))
+            Box::pin(async {
+                crate::store::sql::connection::lent::check_stream::<$database>(conn).await?;
+                crate::store::sql::connection::lent::queue_rollback::<$database>(conn);
+                sqlx::Connection::flush(conn).await
+            })
         }
 
         fn depth(conn: &mut $connection) -> crate::store::sql::driver::DriverResult<'_, usize> {

@@ -1,6 +1,7 @@
 //! The commands that show and steer a running outbox.
 
 mod combined;
+mod discard;
 mod erase;
 mod explain;
 mod instances;
@@ -19,6 +20,7 @@ pub(crate) use self::{publish::publish_command, status::Status};
 use crate::{
     database::AnyOutbox,
     output::{Format, plain},
+    settings::Shard,
     suggestions::Suggestions,
 };
 
@@ -34,7 +36,7 @@ pub(crate) enum Command {
     Partitions(Format),
     /// Lists and drains workers.
     Instances(instances::Instances),
-    /// Lists, pauses, resumes, retires and publishes handlers.
+    /// Lists, pauses, resumes, retires and publishes handlers, and discards their backlogs.
     Handlers {
         #[command(subcommand)]
         action: Option<Handlers>,
@@ -55,10 +57,12 @@ pub(crate) enum Handlers {
     Pause { id: String },
     /// Ends a pause.
     Resume { id: String },
+    /// Deletes the undelivered records of a handler, including delayed ones. Pause it first, if a live worker has it.
+    Discard(discard::Discard),
     /// Stops scheduling events for a handler. Its records stay, unless --discard is given.
     Retire {
         id: String,
-        /// Also deletes its undelivered records, which unblocks their keys. Refused while a live worker has the handler.
+        /// Also deletes its undelivered records, including delayed ones. Refused while a live worker has the handler.
         #[arg(long)]
         discard: bool,
     },
@@ -72,7 +76,12 @@ pub(crate) enum Handlers {
 }
 
 impl Command {
-    pub(crate) async fn run(self, outbox: &dyn AnyOutbox, suggestions: &Suggestions) -> Outcome<ExitCode> {
+    pub(crate) async fn run(
+        self,
+        outbox: &dyn AnyOutbox,
+        shard: &Shard,
+        suggestions: &Suggestions,
+    ) -> Outcome<ExitCode> {
         let admin = &outbox.admin();
         match self {
             Self::Explain(explain) => explain.run(admin, suggestions).await?,
@@ -84,23 +93,35 @@ impl Command {
             }
             Self::Instances(instances) => instances.run(admin).await?,
             Self::Handlers { action: Some(Handlers::Retire { id, discard }), format } => {
-                let retire = Handlers::Retire { id: id.clone(), discard }.run(outbox, format);
+                let retire =
+                    Handlers::Retire { id: id.clone(), discard }.run(outbox, shard, suggestions, format);
                 publish::with_undo(admin, &id, suggestions, retire).await?;
             }
-            Self::Handlers { action, format } => action.unwrap_or(Handlers::List).run(outbox, format).await?,
+            Self::Handlers { action, format } => {
+                action.unwrap_or(Handlers::List).run(outbox, shard, suggestions, format).await?
+            }
         }
         Ok(ExitCode::SUCCESS)
     }
 }
 
 impl Handlers {
-    async fn run(self, outbox: &dyn AnyOutbox, format: Format) -> Outcome {
+    async fn run(
+        self,
+        outbox: &dyn AnyOutbox,
+        shard: &Shard,
+        suggestions: &Suggestions,
+        format: Format,
+    ) -> Outcome {
         let admin = &outbox.admin();
         let (done, id, needs, state) = match self {
             Self::List => {
                 let columns = format!("handler state {} {} record_types", rows::BACKLOG, rows::ACTIVITY);
                 format.print(&rows::handlers(&admin.overview().await?), &columns);
                 return Ok(());
+            }
+            Self::Discard(discard) => {
+                return discard.run(admin, &shard.relay_handler, suggestions, format).await;
             }
             Self::Pause { id } => (admin.pause_handler(&id).await?, id, "published", "paused"),
             Self::Resume { id } => (admin.resume_handler(&id).await?, id, "paused", "resumed"),

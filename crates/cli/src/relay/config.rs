@@ -149,5 +149,5 @@ impl RelayConfig {
 }
 
 fn handler() -> String {
-    "relay".to_owned()
+    crate::settings::RELAY_HANDLER.to_owned()
 }

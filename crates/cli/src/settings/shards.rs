@@ -40,12 +40,21 @@ pub(crate) struct Shard {
     pub(crate) warnings: Vec<String>,
     /// Replaces the password of the URL.
     pub(crate) password: Option<Password>,
+    /// The setting `relay.handler`.
+    pub(crate) relay_handler: String,
 }
 
 impl Shard {
     /// A database that no file names.
     pub(crate) fn unnamed(url: String, config: Config) -> Self {
-        Self { name: None, url, config, warnings: Vec::new(), password: None }
+        Self {
+            name: None,
+            url,
+            config,
+            warnings: Vec::new(),
+            password: None,
+            relay_handler: super::RELAY_HANDLER.to_owned(),
+        }
     }
 
     /// The URL with the current password, for commands that open their own connections.
@@ -101,7 +110,9 @@ impl Settings {
         };
         let password = self.password()?.filter(|_| !url.starts_with("sqlite"));
         let password = password.map(|source| source.of_shard(name.as_deref().unwrap_or_default()));
-        Ok(Shard { name, url, config, warnings, password })
+        let relay_handler = self.relay.as_ref().and_then(|relay| relay.get("handler")?.as_str());
+        let relay_handler = relay_handler.unwrap_or(super::RELAY_HANDLER).to_owned();
+        Ok(Shard { name, url, config, warnings, password, relay_handler })
     }
 
     fn password(&self) -> Result<Option<Password>, String> {

@@ -9,6 +9,7 @@ mod conditions;
 #[cfg(feature = "dashboard")]
 mod dashboard;
 mod deploy;
+mod discard;
 mod doctor;
 mod finding;
 mod goals;

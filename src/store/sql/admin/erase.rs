@@ -23,7 +23,7 @@ use crate::{
 const WINDOW: usize = 25_000;
 const DELETED_AT_ONCE: usize = 500;
 /// A settle locks the same records in another order, so the two can deadlock.
-const TRIES: usize = 6;
+pub(super) const TRIES: usize = 6;
 const CHECKPOINT_WAIT: Duration = Duration::from_millis(200);
 
 impl<D: Driver> SqlStore<D> {

@@ -42,13 +42,8 @@ impl<D: Driver> HeldStore for SqlStore<D> {
                 begin::<D>(&mut conn).await?;
                 let lock = fill(&self.sql.lock_held, &[("{ids}", list(ids.iter().copied()))]);
                 let locked = D::query_text(&mut conn, lock, &[Kind::Int]).await?;
-                let read =
-                    fill(&self.sql.held_behind, &[("{ids}", list(locked.iter().map(|row| row.int(0))))]);
-                let rows = D::query_text(&mut conn, read, &[Kind::Int; 2]).await?;
-                let records: Vec<_> = rows.iter().map(|row| (row.int(0), row.int(1))).collect();
-                if !records.is_empty() {
-                    self.repair_locked(&mut conn, &records, repair).await?;
-                }
+                let records = Vec::from_iter(locked.iter().map(|row| row.int(0)));
+                self.repair_locked(&mut conn, &records, repair).await?;
                 commit::<D>(&mut conn).await?;
                 conn.keep();
                 Ok(records.len())
@@ -59,21 +54,25 @@ impl<D: Driver> HeldStore for SqlStore<D> {
 }
 
 impl<D: Driver> SqlStore<D> {
-    /// `records` are the ids, each with the record that stops its lane.
-    async fn repair_locked(
+    /// Repairs held records that this transaction has locked.
+    pub(super) async fn repair_locked(
         &self,
         conn: &mut D::Connection,
-        records: &[(RecordId, RecordId)],
+        ids: &[RecordId],
         repair: &Repair,
     ) -> Result<(), sqlx::Error> {
+        if ids.is_empty() {
+            return Ok(());
+        }
+        let all = [("{ids}", list(ids.iter().copied()))];
         let (mut stopping, mut waiting) = (BTreeSet::new(), BTreeMap::<RecordId, usize>::new());
-        for (id, behind) in records {
+        for row in D::query_text(conn, fill(&self.sql.held_behind, &all), &[Kind::Int; 2]).await? {
+            let (id, behind) = (row.int(0), row.int(1));
             match id == behind {
-                true => drop(stopping.insert(*id)),
-                false => *waiting.entry(*behind).or_default() += 1,
+                true => drop(stopping.insert(id)),
+                false => *waiting.entry(behind).or_default() += 1,
             }
         }
-        let all = [("{ids}", list(records.iter().map(|(id, _)| *id)))];
         match repair {
             Repair::Retry => 0,
             Repair::Replace(payload) => {

@@ -7,7 +7,7 @@ use async_trait::async_trait;
 use crate::{
     model::record::RecordId,
     store::{
-        Erased, History, OperatorStore, Requests, StoreError,
+        BacklogPage, Erased, History, OperatorStore, Requests, StoreError,
         sql::{
             SqlStore,
             connection::call::{begin, commit},
@@ -79,6 +79,14 @@ impl<D: Driver> OperatorStore for SqlStore<D> {
             })
         });
         Ok(parts.await?.into_iter().sum())
+    }
+
+    async fn undelivered(&self, handler: &str, to: RecordId) -> Result<BacklogPage, StoreError> {
+        self.backlog_page(handler, to).await
+    }
+
+    async fn discard_undelivered(&self, ids: &[RecordId]) -> Result<usize, StoreError> {
+        self.discard_in_any_state(ids).await
     }
 
     async fn changes(&self) -> Result<i64, StoreError> {
