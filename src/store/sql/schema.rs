@@ -199,8 +199,13 @@ pub(crate) fn script<D: Driver>(tables: &crate::store::Tables, wanted: Script) -
         .enter_schema
         .filter(|_| tables.schema().is_none());
     let mut script = String::new();
-    for (number, name, text) in all.into_iter().filter(|(number, ..)| from < *number && *number <= to) {
-        let guarded = guarded(D::FAMILY, number, &lock_order::for_script(text), enter.as_deref());
+    let wanted = Vec::from_iter(all.into_iter().filter(|(number, ..)| from < *number && *number <= to));
+    // Every migration begins with the check, so that the script fails before it has changed anything.
+    let needs_comments = for_shell && wanted.iter().any(|(.., text)| text.contains("/*M!"));
+    let check = if needs_comments { include_str!("scripts/mysql_comments.sql") } else { "" };
+    for (number, name, text) in wanted {
+        let steps = format!("{check}{}", lock_order::for_script(text));
+        let guarded = guarded(D::FAMILY, number, &steps, enter.as_deref());
         let guarded = if for_shell { guarded } else { for_driver(number, &guarded) };
         script += &format!("-- {name}\n{}\n", named::<D>(&guarded, tables));
     }

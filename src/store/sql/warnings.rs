@@ -18,17 +18,29 @@ impl<D: Driver> SqlStore<D> {
             remedy: format!("run `{}`", permit_all(row)),
         }));
         warnings.extend(self.index_warning().await?);
-        warnings.extend(self.read_catalog(&self.sql.lossy_routines, &[Kind::Int]).await?.pop().map(|row| {
-            Warning {
-                kind: WarningKind::Routines,
-                problem: format!(
-                    "on MariaDB, schema {} drops events that a trigger schedules with a dedup key",
-                    row.int(0)
-                ),
-                remedy: "run `keylane migrate`, then resend such events as in docs/upgrades.md".to_owned(),
-            }
-        }));
+        warnings.extend(self.routines_warning().await?);
         Ok(warnings)
+    }
+
+    async fn routines_warning(&self) -> Result<Option<Warning>, StoreError> {
+        let tables = &self.settings.tables;
+        let database = tables.schema().map_or("database()".to_owned(), |name| format!("'{name}'"));
+        let sql = self.sql.lossy_routines.as_ref().map(|sql| sql.replace("{given}", &database).into());
+        let Some(row) = self.read_catalog(&sql, &[Kind::Int]).await?.pop() else { return Ok(None) };
+        let reset = format!("UPDATE {}meta SET schema_version = 9", tables.quoted(D::DIALECT.quote));
+        let (cause, repair) = match row.int(0) {
+            version @ ..10 => (format!("schema {version} drops"), "run `keylane migrate`".to_owned()),
+            // `migrate` would skip the migration if its history lists it.
+            _ => (
+                "migration 10 has not replaced the routines, which drop".to_owned(),
+                format!("run `{reset}`, pipe `keylane migrate --print --from 9` into `mariadb --comments`"),
+            ),
+        };
+        Ok(Some(Warning {
+            kind: WarningKind::Routines,
+            problem: format!("on MariaDB, {cause} events that a trigger schedules with a dedup key"),
+            remedy: format!("{repair}, then resend such events as in docs/upgrades.md"),
+        }))
     }
 
     /// Rejects policies under which nothing can be delivered. Others may be deliberate, and are only warnings.

@@ -91,6 +91,7 @@ impl Command {
             let standbys = limited("standbys", space::standbys(outbox, self.max_transaction)).await;
             findings.extend([exposure, standbys].into_iter().filter(|found| found.level > Level::Ok));
         }
+        findings.extend(server::triggers(outbox).await);
         findings.extend(server::citus(outbox).await);
         findings.extend(cluster::mode(&outbox.admin(), config).await);
         findings.extend(cluster::check(&outbox.admin(), config, self.max_rollout).await);

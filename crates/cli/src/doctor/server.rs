@@ -65,6 +65,20 @@ pub(super) async fn citus(outbox: &dyn AnyOutbox) -> Option<Finding> {
     ))
 }
 
+/// Advice rather than a warning: it is MariaDB's default, and harmless without triggers, which this user may not see.
+pub(super) async fn triggers(outbox: &dyn AnyOutbox) -> Option<Finding> {
+    if outbox.family() != Family::MySql {
+        return None;
+    }
+    let sql = "SELECT CAST(@@innodb_autoinc_lock_mode AS CHAR) FROM DUAL WHERE @@innodb_autoinc_lock_mode IN (0, 1)";
+    let mode = timeout(LIMIT, outbox.texts(sql.to_owned())).await.ok()?.ok()?.pop()?;
+    let advice = format!(
+        "if a trigger schedules events, set innodb_autoinc_lock_mode = 2 and restart the server: in mode {mode}, a \
+         statement on many rows blocks or fails other producers"
+    );
+    Some(ok("triggers", advice))
+}
+
 pub(super) async fn transactions(outbox: &dyn AnyOutbox, longest: Duration) -> Checked {
     let seconds = longest.as_secs_f64();
     let (sql, remedy) = match outbox.family() {

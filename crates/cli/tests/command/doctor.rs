@@ -23,7 +23,8 @@ async fn finds(url: &str, options: &str, check: &str, text: &str) {
 async fn rolling_deploy<P: Pool<Database: Database<Pool = P>> + Clone>(url: &str, pool: &P) {
     let is_healthy = async || {
         let mut rows = json(url, "doctor --max-transaction 1h").await;
-        assert_eq!(rows.len(), 16, "{rows:#?}");
+        // The advice on triggers depends on the server's settings.
+        assert_eq!(rows.iter().filter(|row| row["check"] != "triggers").count(), 16, "{rows:#?}");
         // The test servers do not flush.
         rows.retain(|row| {
             row["level"] != "ok" && !row["remedy"].as_str().unwrap().contains("a crash can lose")

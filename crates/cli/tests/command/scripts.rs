@@ -5,7 +5,7 @@ use keylane_testkit::outbox::recorder::eventually;
 use sqlx::{Connection, PgConnection, raw_sql};
 
 use crate::{
-    keylane::on_postgres,
+    keylane::{on_mariadb, on_mysql, on_postgres},
     scene::{Shell, on_every_database, sql},
 };
 
@@ -108,6 +108,61 @@ async fn doctor_warns_of_routines_that_lose_events(url: &str) {
     assert_eq!(said.out.contains("warn  routines") && said.out.contains("trigger"), is_mariadb, "{said:#?}");
     shell.run("keylane migrate").await.has(0, "up to date");
     shell.run("keylane doctor").await.lacks("warn  routines");
+}
+
+/// Removes MariaDB's executable comments, as the client of MySQL 8.0 does by default.
+const STRIP_COMMENTS: &str = r"sed 's|/\*M![^*]*\*/||g'";
+
+#[tokio::test]
+#[cfg_attr(not(feature = "server-tests"), ignore = "needs a server")]
+async fn a_client_that_strips_comments_fails_only_on_mariadb() {
+    let upgrade = async |url: &str| {
+        let shell = Shell::new(url);
+        create(&shell, url, 9).await;
+        let said = shell
+            .run(&format!("keylane migrate --print --from 9 | {STRIP_COMMENTS} | {}", client(url)))
+            .await;
+        (sql(url, VERSION).await.concat(), said.err.contains("--comments"))
+    };
+    on_mariadb("stripped", async |url| assert_eq!(upgrade(url).await, ("9".to_owned(), true))).await;
+    on_mysql("stripped", async |url| assert_eq!(upgrade(url).await, ("10".to_owned(), false))).await;
+}
+
+/// The script of 0.1.5 set the version even if the client had stripped its steps.
+#[tokio::test]
+#[cfg_attr(not(feature = "server-tests"), ignore = "needs a server")]
+async fn doctor_names_the_repair_of_routines_that_migration_10_has_missed() {
+    on_mariadb("missed_routines", async |url| {
+        let shell = Shell::new(url);
+        create(&shell, url, 9).await;
+        sql(url, "UPDATE outbox_meta SET schema_version = 10").await;
+        let said = shell.run("keylane doctor | grep -A 1 'warn  routines'").await;
+        let steps = Vec::from_iter(said.has(0, "trigger").out.split('`').skip(1).step_by(2));
+        sql(url, steps[0]).await;
+        shell.run(&format!("{} | {} --comments", steps[1], client(url))).await.has(0, "").lacks("ERROR");
+        shell.run("keylane doctor").await.lacks("warn  routines");
+        let order = "INSERT INTO outbox_handler (record_type, handler) VALUES ('t', 'h'); CREATE TABLE orders (id INT); \
+            CREATE TRIGGER placed AFTER INSERT ON orders FOR EACH ROW \
+            CALL outbox_schedule_event('t', 'k', '1', 'text/plain', NULL, NULL, NULL, NULL, 'once', @count); \
+            INSERT INTO orders VALUES (1); SELECT count(*) FROM outbox_record";
+        assert_eq!([sql(url, order).await, sql(url, VERSION).await], [["1"], ["10"]]);
+    })
+    .await;
+}
+
+/// It is not a warning, because `--strict` would then fail on a default MariaDB.
+#[tokio::test]
+#[cfg_attr(not(feature = "server-tests"), ignore = "needs a server")]
+async fn doctor_advises_interleaved_auto_increment() {
+    let check = async |url: &str| {
+        let said = Shell::new(url).run("keylane migrate && keylane doctor").await;
+        let is_needed = sql(url, "SELECT @@innodb_autoinc_lock_mode").await != ["2"];
+        let is_advised =
+            said.out.contains("ok    triggers") && said.out.contains("innodb_autoinc_lock_mode = 2");
+        assert_eq!(is_advised, is_needed, "{said:#?}");
+    };
+    on_mariadb("autoinc", check).await;
+    on_mysql("autoinc", check).await;
 }
 
 #[tokio::test]
