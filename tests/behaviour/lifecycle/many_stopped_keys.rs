@@ -244,3 +244,29 @@ async fn endless_retries(mode: keylane::Mode) {
     let retried = ledger.steps(Step::Failed).into_iter().filter(|call| call.delivery.attempt == 2);
     assert_eq!((ledger.steps(Step::Done).len(), retried.count()), (50, 400), "{mode:?}");
 }
+
+/// The checker takes any call of a handler for progress, so the simulation would not notice one record that starves.
+#[tokio::test(start_paused = true)]
+async fn a_retry_is_on_time_while_its_handler_is_never_idle() {
+    for mode in [Mode::Partitioned, Mode::Claimed] {
+        let (mut stage, ledger) = (Paused::new(), Ledger::default());
+        stage.config.mode = mode;
+        let calls = ledger.clone();
+        let handler = typed("h", move |event: Placed, delivery| {
+            let fails = event.key == "retried" && delivery.attempt == 1;
+            calls.push(if fails { Step::Failed } else { Step::Done }, &event, &delivery);
+            async move {
+                sleep(Duration::from_millis(500)).await;
+                if fails { Err(HandlerError::new("busy")) } else { Ok(()) }
+            }
+        });
+        let outbox = stage.outbox([handler.retry(RetryPolicy::fixed(s(2)))]).await;
+        let _running = outbox.start().await.unwrap();
+        stage.schedule(&outbox, &[placed("retried", 1)]).await;
+        for key in 0..50 {
+            stage.schedule(&outbox, &[placed(&format!("other-{key}"), 1)]).await;
+            sleep(Duration::from_millis(100)).await;
+        }
+        assert_eq!(ledger.done_of("retried"), [1], "{mode:?}");
+    }
+}
