@@ -20,12 +20,14 @@ CREATE DATABASE IF NOT EXISTS keylane_test;
 SQL
 }
 
+MARIADB_OPTIONS=()
+
 mariadb_init() {
   local D=$S/mariadb
   rm -rf "$S/data/mariadb" "$S/data/mariadb.new"
   # --no-defaults comes first everywhere, or the distribution's own settings (socket, user) leak in.
-  mariadb-install-db --no-defaults --user="$(id -un)" --datadir="$S/data/mariadb.new" --skip-test-db \
-    --auth-root-authentication-method=normal --tmpdir="$D" --skip-name-resolve \
+  "$(mariadb_program mariadb-install-db)" --no-defaults --user="$(id -un)" --datadir="$S/data/mariadb.new" --skip-test-db \
+    --auth-root-authentication-method=normal --tmpdir="$D" --skip-name-resolve "${MARIADB_OPTIONS[@]}" \
     >"$D/init.log" 2>&1 || { tail -n 20 "$D/init.log" >&2; fail "mariadb: mariadb-install-db failed"; }
   mv "$S/data/mariadb.new" "$S/data/mariadb" # only now: an interrupted init is not taken for a finished one
 }
@@ -39,7 +41,7 @@ mariadb_start() {
     --tmpdir="$D/tmp" --socket="$D/s.sock" --pid-file="$D/server.pid" --init-file="$D/init.sql" \
     --bind-address=127.0.0.1 --port="$(<"$D/port")" --skip-name-resolve --max-connections=300 \
     --innodb-buffer-pool-size=512M --innodb-log-file-size=256M --performance-schema=OFF \
-    --character-set-server=utf8mb4 --collation-server=utf8mb4_bin
+    --character-set-server=utf8mb4 --collation-server=utf8mb4_bin "${MARIADB_OPTIONS[@]}"
 }
 
 mariadb_ready() {

@@ -2,15 +2,7 @@
 
 mgr_packages() { cluster_packages; mariadb_packages; }
 
-mgr_install() {
-  local D=$S/mgr
-  [ ! -e "$D/root.ok" ] || return 0
-  command -v micromamba >/dev/null || fail "mgr: install micromamba, which fetches MySQL 8.4 from conda-forge"
-  rm -rf "$D/root"
-  micromamba create -y -p "$D/root" --override-channels -c conda-forge mysql-server=8.4 >"$D/install.log" 2>&1 ||
-    { tail -n 20 "$D/install.log" >&2; return 1; }
-  touch "$D/root.ok"
-}
+mgr_install() { conda_install mgr mysql-server=8.4; }
 
 mgr_launch() {
   local data=$S/data/mgr/$1

@@ -9,46 +9,11 @@ mysql_unavailable() {
 }
 
 mysql_program() {
-  local R=$S/mysql/root loader libs
-  # Where the loader lies and what it is called depends on the processor.
-  loader=$(find "$R"/{usr/,}lib{64,}/ -maxdepth 1 -name 'ld-linux-*.so.*' 2>/dev/null | sed q) || true
-  libs=$(find "$R/usr/lib/" -maxdepth 1 -name '*-linux-gnu' | sed q) || true
-  MYSQLD=("$loader" --library-path "$libs" "$R/usr/sbin/mysqld" --no-defaults --user="$(id -un)"
+  local R=$S/mysql/root
+  set_loader "$R"
+  MYSQLD=("${LOADER[@]}" "$R/usr/sbin/mysqld" --no-defaults --user="$(id -un)"
     --basedir="$R/usr" --lc-messages-dir="$R/usr/share/mysql" --plugin-dir="$R/usr/lib/mysql/plugin"
-    --character-sets-dir="$R/usr/share/mysql/charsets" --secure-file-priv=NULL)
-}
-
-# unstable_apt COMMAND...: apt with the unstable branch as its only source, on a system where nothing is installed.
-# Its lists and packages lie in a folder of their own, and nothing of this system changes.
-unstable_apt() {
-  local A=$S/mysql/apt
-  apt-get -qq -o Dir::Etc::SourceList="$A/sources.list" -o Dir::Etc::SourceParts=/dev/null -o Dir::State="$A/state" \
-    -o Dir::State::Status="$A/status" -o Dir::Cache="$A/cache" -o APT::Sandbox::User="$(id -un)" \
-    -o APT::Install-Recommends=false "$@"
-}
-
-# The address this machine takes its Debian packages from, which serves the other branches as well. Known once apt has
-# read its lists.
-debian_source() {
-  # shellcheck disable=SC2016
-  apt-get indextargets --format '$(REPO_URI)' 'Created-By: Packages' 'Label: Debian' | sed q
-}
-
-# unpack_unstable PACKAGE FOLDER: with all that it depends on. Scripts of the packages are not run.
-unpack_unstable() {
-  local A=$S/mysql/apt source keys=/usr/share/keyrings/debian-archive-keyring.gpg package
-  source=$(debian_source)
-  [ -n "$source" ] || { as_root apt-get -qq -o DPkg::Lock::Timeout=300 update && source=$(debian_source); }
-  [ -n "$source" ] || { echo "E: this system has no source of Debian packages"; return 1; }
-  # One file system only: a broken attempt of an earlier form of this script may have left a mount there.
-  rm -rf --one-file-system "$A" "$2"
-  mkdir -p "$A/state/lists/partial" "$A/cache/archives/partial" "$2"
-  : >"$A/status" # apt locks a file beside it
-  echo "deb [signed-by=$keys] $source sid main" >"$A/sources.list"
-  unstable_apt update || return 1
-  unstable_apt install --yes --download-only "$1" || return 1
-  for package in "$A"/cache/archives/*.deb; do dpkg-deb --extract "$package" "$2" || return 1; done
-  rm -rf "$A"
+    --character-sets-dir="$R/usr/share/mysql/charsets" --secure-file-priv=NULL --skip-log-bin)
 }
 
 mysql_install() {
@@ -56,7 +21,7 @@ mysql_install() {
   [ ! -e "$D/root.ok" ] || return 0
   command -v apt-get >/dev/null || { mysql_unavailable "no Debian packages on this system"; return; }
   say "mysql: unpacking mysql-server-core"
-  if ! unpack_unstable mysql-server-core "$D/root" >"$log" 2>&1 </dev/null; then
+  if ! unpack_suite sid "$D/root" mysql-server-core >"$log" 2>&1 </dev/null; then
     reason=$(grep '^E: ' "$log" | tail -n 1)
     mysql_unavailable "${reason:-its packages cannot be had, see $log}"
     return
@@ -82,7 +47,7 @@ mysql_start() {
   write_init_sql "$D/init.sql"
   launch mysql "${MYSQLD[@]}" --datadir="$S/data/mysql" --socket="$D/s.sock" --pid-file="$D/server.pid" \
     --init-file="$D/init.sql" --bind-address=127.0.0.1 --port="$(<"$D/port")" --mysqlx=OFF \
-    --skip-log-bin --skip-name-resolve --max-connections=300 --innodb-buffer-pool-size=256M \
+    --skip-name-resolve --max-connections=300 --innodb-buffer-pool-size=256M \
     --performance-schema=OFF
 }
 

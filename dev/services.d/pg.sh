@@ -20,13 +20,15 @@ pg_set_user() {
     PG_AS=(setpriv --reuid="$(pg_user)" --regid="$(id -gn "$(pg_user)")" --clear-groups)
 }
 
+PG_LOCALE=(--locale=C)
+
 pg_init() {
   local D=$S/pg
   rm -rf "$S/data/pg" "$S/data/pg.new"
   install -d -m 700 "$S/data/pg.new"
   [ "$(id -u)" != 0 ] || chown "$(pg_user)" "$S/data/pg.new"
   "${PG_AS[@]}" test -x "$D" || fail "pg: the user $(pg_user) cannot enter $D; set KEYLANE_SERVICES"
-  "${PG_AS[@]}" "$(pg_bin)/initdb" -D "$S/data/pg.new" -U postgres -A trust -E UTF8 --locale=C --no-sync \
+  "${PG_AS[@]}" "$(pg_bin)/initdb" -D "$S/data/pg.new" -U postgres -A trust -E UTF8 "${PG_LOCALE[@]}" --no-sync \
     >"$D/init.log" 2>&1 || { tail -n 20 "$D/init.log" >&2; fail "pg: initdb failed"; }
   # fsync stays on: the tests kill the server and count what is left.
   cat >>"$S/data/pg.new/postgresql.conf" <<'CONF'
@@ -74,5 +76,6 @@ pg_take_copy() {
 }
 
 pg_env() {
+  echo "export KEYLANE_TEST_PG_DUMP='$(pg_bin)/pg_dump'"
   echo "export KEYLANE_TEST_POSTGRES_URL='postgres://postgres@127.0.0.1:$(<"$S/pg/port")/postgres'"
 }

@@ -6,6 +6,8 @@ pgbouncer_program() { PATH=$PATH:/usr/sbin:/usr/local/sbin command -v pgbouncer;
 pgbouncer_packages() {
   pgbouncer_program >/dev/null || echo pgbouncer
   command -v openssl >/dev/null || echo openssl
+  # Newer versions load the system's certificates at startup.
+  [ ! -e /etc/debian_version ] || [ -e /etc/ssl/certs/ca-certificates.crt ] || echo ca-certificates
 }
 
 pgbouncer_install() { pgbouncer_program >/dev/null && command -v openssl >/dev/null; }

@@ -146,7 +146,7 @@ pub(crate) async fn routines_follow_their_schema_through_a_dump(outbox: &Outbox<
     let other = outbox.beside();
     let (original, copy) = (outbox.tables.schema().unwrap(), other.tables.schema().unwrap());
     let script = format!(
-        r#"psql -qc 'ALTER SCHEMA {original} RENAME TO {copy}' "$0" && dump=$(pg_dump -n {copy} "$0") &&
+        r#"psql -qc 'ALTER SCHEMA {original} RENAME TO {copy}' "$0" && dump=$("${{KEYLANE_TEST_PG_DUMP:-pg_dump}}" -n {copy} "$0") &&
            psql -qc 'ALTER SCHEMA {copy} RENAME TO {original}' "$0" && printf '%s\n' "$dump" | psql -qv ON_ERROR_STOP=1 "$0""#
     );
     let url = keylane_testkit::url("KEYLANE_TEST_POSTGRES_URL");

@@ -66,7 +66,10 @@ async fn dead_letter_through(stage: &Stage<PostgresTarget>, pool: PgPool) -> Str
 async fn in_new_database(stage: &Stage<PostgresTarget>, encoding: &str) -> String {
     let name = stage.unique();
     let run = async |sql| sqlx::raw_sql(AssertSqlSafe::<String>(sql)).execute(&stage.pool).await.unwrap();
-    run(format!("CREATE DATABASE {name} ENCODING '{encoding}' TEMPLATE template0")).await;
+    run(format!(
+        "CREATE DATABASE {name} ENCODING '{encoding}' LOCALE_PROVIDER libc LOCALE 'C' TEMPLATE template0"
+    ))
+    .await;
     let pool = PgPool::connect_lazy_with((*stage.pool.connect_options()).clone().database(name));
     let error = dead_letter_through(stage, pool).await;
     run(format!("DROP DATABASE {name} WITH (FORCE)")).await;

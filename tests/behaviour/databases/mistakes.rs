@@ -156,9 +156,12 @@ async fn postgres_a_tls_mode_that_the_server_does_not_have_is_told() {
 #[cfg_attr(not(feature = "server-tests"), ignore = "needs a server")]
 async fn mariadb_a_tls_mode_that_the_server_does_not_have_is_told() {
     let Some(stage) = Stage::<MariaDbTarget>::open().await else { return };
-    let options = (*stage.pool.connect_options()).clone().ssl_mode(MySqlSslMode::Required);
+    // Since 11.4, MariaDB offers TLS without setup, with a certificate that it has signed itself.
+    let has_tls = sqlx::query_scalar("SELECT @@have_ssl = 'YES'").fetch_one(&stage.pool).await.unwrap();
+    let mode = if has_tls { MySqlSslMode::VerifyCa } else { MySqlSslMode::Required };
+    let options = (*stage.pool.connect_options()).clone().ssl_mode(mode);
     let error = told(&stage, MySqlPoolOptions::new().max_connections(3).connect_lazy_with(options)).await;
-    assert!(error.contains("TLS"), "{error}");
+    assert!(error.contains("TLS") || has_tls && error.contains("certificate"), "{error}");
     stage.erase().await;
 }
 
