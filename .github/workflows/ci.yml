@@ -11,15 +11,16 @@ permissions:
   contents: read
 
 jobs:
-  # The suite on real servers, a job per part. The script installs what it needs, as root on Debian 12.
+  # The suite on real servers, a job per part. The script installs what it needs, as root on Debian 12 and 13.
   linux:
     if: github.event_name != 'schedule'
     strategy:
       fail-fast: false
       matrix:
         part: [unit, core, cli, relay, consumer, web, docs]
+        debian: [bookworm, trixie]
     runs-on: ubuntu-latest
-    container: rust:1.95-bookworm
+    container: rust:1.95-${{ matrix.debian }}
     timeout-minutes: 60
     steps:
       - uses: actions/checkout@v4
