@@ -43,6 +43,9 @@ impl Admin {
     /// The handler must be paused, unless no live worker has it. Live workers first get three poll intervals to notice the
     /// pause. Each transaction then deletes up to 500 records, the newest first, and passes their number to `progress`.
     ///
+    /// Calls in flight still finish. In claimed mode, wait for them before you resume the handler, or a worker may deliver
+    /// records that it had already claimed.
+    ///
     /// ```
     #[doc = include_str!("../doc/failed.txt")]
     /// admin.pause_handler("mailer").await?;
