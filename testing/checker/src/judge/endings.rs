@@ -19,8 +19,8 @@ pub(super) struct Endings {
     waiting: BTreeMap<i64, Line>,
     handlers: HashMap<i64, String>,
     calls: HashMap<u64, Line>,
-    /// The beginning of a record's failed call whose outcome is yet to be stored, and the number of that attempt.
-    unwritten: HashMap<i64, (Line, u32)>,
+    /// The beginning of a record's failed call whose outcome is yet to be stored, with its attempt and generation.
+    unwritten: HashMap<i64, (Line, u32, i64)>,
     /// The write of each record's first failure.
     failing_since: HashMap<i64, Line>,
 }
@@ -38,17 +38,26 @@ impl Endings {
                 let What::CallBegan { records, .. } = &began.event.what else { return Ok(()) };
                 let failed =
                     records.iter().zip(ends).filter(|(_, end)| !matches!(end, End::Ok | End::Dropped));
-                self.unwritten
-                    .extend(failed.map(|(called, _)| (called.id, (Arc::clone(&began), called.attempt))));
+                self.unwritten.extend(
+                    failed.map(|(called, _)| {
+                        (called.id, (Arc::clone(&began), called.attempt, called.generation))
+                    }),
+                );
             }
             What::Changed { id, status: Status::Delayed, attempts, by: Some(_) } => {
-                let Some((began, attempt)) = self.unwritten.remove(id) else { return Ok(()) };
+                let Some((began, attempt, _)) = self.unwritten.remove(id) else { return Ok(()) };
                 let first = &*self.failing_since.entry(*id).or_insert_with(|| Arc::clone(line));
                 if began.event.at > first.event.at + limit && *attempts < attempt {
                     let text =
                         format!("record {id} has been failing for {limit} ns, but no attempt has counted");
                     return Err(violation(Invariant::Outage, text, [Some(first), Some(&began), Some(line)]));
                 }
+            }
+            // A new claim changes the row too, but is not the outcome of a call under an earlier one.
+            What::RecordClaimed { id, token, .. }
+                if self.unwritten.get(id).is_some_and(|(.., generation)| generation != token) =>
+            {
+                self.unwritten.remove(id);
             }
             What::Retried { id } => drop(self.failing_since.remove(id)),
             What::Changed { id, status, .. } => {

@@ -143,7 +143,11 @@ impl Judge {
             *status == Status::Failed && (fails_with_another || passes_failed.contains(&record.handler));
         record.was_failed |= *status == Status::Failed;
         (record.status, record.attempts) = (*status, *attempts);
-        record.changed = Some(Arc::clone(line));
+        // An operator who makes a delayed record due does not store its failure.
+        let is_made_due = by.is_none() && *status == Status::Delayed && record.person.is_some();
+        if record.changed.is_some() || !is_made_due {
+            record.changed = Some(Arc::clone(line));
+        }
         let (lane, is_untried) = (record.lane, record.state == State::New);
         match status {
             Status::Failed if is_untried && record.expires => self.reach("expired"),

@@ -4,7 +4,7 @@
 use keylane_checker::{End, Expect, Invariant, Judge, Order, Status, Takeover, Truth, What};
 use uuid::Uuid;
 
-use crate::script::{Script, processes};
+use crate::script::{Script, caught, processes};
 
 fn rows() -> Expect {
     Expect { ownership: false, ..Expect::default() }
@@ -307,4 +307,26 @@ fn a_discarded_record_is_called_once_at_most_and_only_if_it_was_waiting() {
     };
     assert_eq!([1, 2].map(|calls| caught(Status::Delayed, calls)), [None, Some(Invariant::Replays)]);
     assert_eq!([0, 1].map(|calls| caught(Status::Failed, calls)), [None, Some(Invariant::Replays)]);
+}
+
+#[test]
+fn a_retry_by_an_operator_does_not_store_a_failure_that_a_crash_has_lost() {
+    let failed = || {
+        let mut history = Script::default().scheduled(2).stored(1).stored(2);
+        for event in &mut history.0 {
+            match &mut event.what {
+                What::Scheduling { tx: 1, delayed, .. } => *delayed = true,
+                What::Stored { id: 1, status, .. } => *status = Status::Delayed,
+                _ => {}
+            }
+        }
+        history.begin(1, "a", 1, 1).end(1, End::Failed)
+    };
+    let overtaken = |history: Script| {
+        let retried = history.fault("crash", "a").then(What::Retried { id: 1 }).changed(1, Status::Delayed);
+        caught(&retried.begin(2, "b", 2, 2), Expect::default())
+    };
+    let stored = What::Changed { id: 1, status: Status::Delayed, attempts: 0, by: Some("a".to_owned()) };
+    assert_eq!(overtaken(failed().then(stored)), Some(Invariant::StopOnFailure));
+    assert_eq!(overtaken(failed()), None);
 }

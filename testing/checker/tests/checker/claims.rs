@@ -3,7 +3,7 @@
 use keylane_checker::{CallKind, Called, End, Expect, Invariant, Status, What};
 use uuid::Uuid;
 
-use crate::script::Script;
+use crate::script::{Script, caught};
 
 /// The length of a lease.
 const LEASE: u64 = 20;
@@ -123,4 +123,23 @@ fn what_a_failover_has_lost_is_claimed_anew() {
     let beside = kept().after_the_lease().begin(1, "a", 1, 1).claimed("b", 2).called(2, "b", 1, 2);
     let beside = beside.written("b", Status::Gone, 0).end(1, End::Dropped);
     assert_eq!(beside.caught_by_claim(), None);
+}
+
+#[test]
+fn the_claim_of_a_successor_is_not_the_outcome_of_a_failed_call() {
+    let fails = |history: Script, token: i64| {
+        history.claimed("a", token).begin(token as u64, "a", 1, token).end(token as u64, End::Failed)
+    };
+    let overdue = || {
+        let first = fails(Script::default().scheduled(1).stored(1), 1);
+        fails(first.written("a", Status::Delayed, 0).unclaimed(1).after_the_lease(), 2)
+    };
+    let verdict = |history: Script, writer| {
+        let breakers = ["worker".to_owned()].into();
+        let expect = Expect { claimed: true, counts_after: Some(LEASE), breakers, ..Expect::default() };
+        caught(&history.written(writer, Status::Delayed, 0), expect)
+    };
+    assert_eq!(verdict(overdue(), "a"), Some(Invariant::Outage));
+    assert_eq!(verdict(overdue().claimed("a", 2), "a"), Some(Invariant::Outage), "a renewal is no excuse");
+    assert_eq!(verdict(overdue().fault("crash", "a").after_the_lease().claimed("b", 3), "b"), None);
 }

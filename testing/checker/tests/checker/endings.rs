@@ -1,8 +1,8 @@
 //! Histories in which a record fails again and again, and no attempt counts.
 
-use keylane_checker::{End, Expect, Invariant, Judge, Status, What};
+use keylane_checker::{End, Expect, Invariant, Status, What};
 
-use crate::script::Script;
+use crate::script::{Script, caught};
 
 fn stored() -> Script {
     Script::default().scheduled(1).stored(1)
@@ -16,11 +16,6 @@ fn failing(history: Script, calls: std::ops::Range<u64>, attempt: u32) -> Script
         }
         history.end(call, End::Failed)
     })
-}
-
-fn caught(history: &Script, expect: Expect) -> Option<Invariant> {
-    let mut judge = Judge::new(Expect { ownership: false, ..expect });
-    history.0.iter().find_map(|event| judge.take(event).err()).map(|violation| violation.invariant)
 }
 
 #[test]

@@ -91,3 +91,9 @@ impl Script {
 pub(crate) fn processes() -> Expect {
     Expect { truth: Truth::Calls, repeats: Repeats::Explained, ownership: false, ..Expect::default() }
 }
+
+/// The first violation in a history that has not finished.
+pub(crate) fn caught(history: &Script, expect: Expect) -> Option<Invariant> {
+    let mut judge = Judge::new(Expect { ownership: false, ..expect });
+    history.0.iter().find_map(|event| judge.take(event).err()).map(|violation| violation.invariant)
+}
