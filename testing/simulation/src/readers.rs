@@ -57,7 +57,9 @@ impl<E: OutboxEvent, DB: Backend> Reads<E, DB> {
 
 impl<E: OutboxEvent, DB: Backend> Call for Reads<E, DB> {
     fn call<'a>(&'a self, context: Context<'a>) -> BoxFuture<'a, Result<(), HandlerError>> {
-        Box::pin(async move { Handler::handle(&self.0, self.one(context)?, context.delivery()).await })
+        // Outside the future, so that some calls panic before they have returned one.
+        let event = self.one(context);
+        Box::pin(async move { Handler::handle(&self.0, event?, context.delivery()).await })
     }
 }
 
