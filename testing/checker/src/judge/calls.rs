@@ -233,7 +233,12 @@ impl Judge {
         let others = self.lanes.get(lane).map(|lane| lane.calls.clone()).unwrap_or_default();
         for other in others.into_iter().filter(|other| *other != call) {
             let Some(open) = self.calls.open.get(&other) else { continue };
-            if open.called().iter().all(|other| other.handler != called.handler) && self.is_adopting(lane) {
+            // A worker keeps the members separate until it learns that their records are gone.
+            let were_ungrouped =
+                open.called().iter().chain([called]).all(|it| self.deletions.was_ungrouped(it));
+            if open.called().iter().all(|other| other.handler != called.handler)
+                && (were_ungrouped || self.is_adopting(lane))
+            {
                 continue;
             }
             let shown = [Some(&open.line), Some(line)];

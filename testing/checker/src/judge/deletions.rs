@@ -30,6 +30,7 @@ struct Deleted {
     /// `None` for an erasure, after whose return no call may start.
     discarded_at: Option<u64>,
     was_called: bool,
+    was_ungrouped: bool,
 }
 
 impl Deletions {
@@ -45,9 +46,14 @@ impl Deletions {
     pub(super) fn note(&mut self, record: &Record, at: u64) {
         let is_erased = self.current().is_some_and(|(_, erases)| erases);
         if is_erased || record.status == Status::Delayed {
-            self.deleted
-                .insert(record.id, Deleted { discarded_at: (!is_erased).then_some(at), was_called: false });
+            let (discarded_at, was_ungrouped) = ((!is_erased).then_some(at), record.ungrouped);
+            self.deleted.insert(record.id, Deleted { discarded_at, was_called: false, was_ungrouped });
         }
+    }
+
+    /// Whether this record was deleted before its key had adopted a new group.
+    pub(super) fn was_ungrouped(&self, called: &Called) -> bool {
+        self.deleted.get(&called.id).is_some_and(|record| record.was_ungrouped)
     }
 }
 

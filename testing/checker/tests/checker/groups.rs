@@ -3,7 +3,7 @@
 use keylane_checker::{Backoff, CallKind, Called, End, Expect, Invariant, Status, What};
 use uuid::Uuid;
 
-use crate::script::{Script, processes};
+use crate::script::{Script, caught, processes};
 
 /// The id, event and handler of a record.
 type Row = (i64, u64, &'static str);
@@ -133,4 +133,21 @@ fn a_due_record_waits_for_older_ones_and_newer_ones_do_not_wait_for_it() {
     };
     only_a_group_violates(Invariant::FirstAttempts, history(2));
     assert_eq!(history(1).violates(grouped(processes())), None);
+}
+
+#[test]
+fn deleted_records_overlap_only_if_they_predate_their_group() {
+    let stored = |history: Script| {
+        [PLACED, PAID].into_iter().fold(history, |history, row @ (id, tx, handler)| {
+            let history = history.event_for(tx, &[handler]).then(What::Committing { tx });
+            history.row(row).then(What::Committed { tx }).changed(id, Status::Delayed)
+        })
+    };
+    let overlap = |history: Script| {
+        let discard = |history: Script, id| history.then(What::Discarded { id }).changed(id, Status::Gone);
+        let history = [1, 2].into_iter().fold(history, discard).attempt(1, PAID, 1).attempt(2, PLACED, 1);
+        caught(&history, grouped(Expect { adopts_groups: true, discard_noticed: 10, ..Expect::default() }))
+    };
+    assert_eq!(overlap(stored(Script::default().then(What::RolledOut))), Some(Invariant::StopOnFailure));
+    assert_eq!(overlap(stored(Script::default()).then(What::RolledOut)), None);
 }
