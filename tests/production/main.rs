@@ -73,6 +73,9 @@ cases! {
         data_of_schema_9_opens_whole
         data_of_schema_10_opens_whole
     }
+    migrating {
+        a_start_on_current_tables_waits_for_no_transaction
+    }
     pool {
         scheduling_and_cancelling_work_with_a_pool_of_one
     }

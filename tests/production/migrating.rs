@@ -2,7 +2,7 @@
 
 use std::{cell::Cell, collections::BTreeSet, time::Duration};
 
-use keylane::Outbox;
+use keylane::{Outbox, ScheduleOptions, database::Database};
 use sqlx::{MySql, PgPool, Postgres};
 use tokio::{
     io::copy_bidirectional,
@@ -11,11 +11,12 @@ use tokio::{
 };
 
 use crate::{
+    ledger::{Ledger, placed},
     recorder::{bounded, eventually},
     stage::Stage,
     stored::downgrade,
     target::SqlTarget,
-    user::qualifier,
+    user::{User, qualifier},
 };
 
 const BACKLOG: &str = "INSERT INTO {outbox}record (event_id, partition_no, record_key, handler, record_type, payload) \
@@ -171,7 +172,31 @@ async fn a_missing_sqlite_file_is_not_waited_for() {
         let outbox = Outbox::builder(sqlx::SqlitePool::connect_lazy(&url).unwrap()).build().await.unwrap();
         let (log, _guard) = keylane_testkit::log::Log::begin();
         let error = outbox.migrate().await.unwrap_err().to_string();
-        assert!(error.contains(&file) && error.contains("?mode=rwc"), "{error}");
+        assert!(error.replace(r"\\", r"\").contains(&file) && error.contains("?mode=rwc"), "{error}");
         assert_eq!(log.lines_with("waiting"), [""; 0]);
     }
+}
+
+pub(crate) async fn a_start_on_current_tables_waits_for_no_transaction<T: User + SqlTarget>(
+    stage: &mut Stage<T>,
+) {
+    let (ledger, reminder) = (Ledger::default(), placed("reminder", 1));
+    let (outbox, running) = stage.run([ledger.keeper("books")]).await;
+    let later = ScheduleOptions::new().after(Duration::from_secs(3_600)).dedup_key("once");
+    outbox.transaction(async |tx| outbox.schedule_with(tx, &reminder, later).await).await.unwrap();
+    let replica = stage.outbox([ledger.keeper("books")]).await;
+
+    let mut open = T::begin(&stage.pool).await;
+    outbox.schedule(&mut open, &placed("open", 1)).await.unwrap();
+    assert_eq!(outbox.cancel_dedup_key(&mut open, "reminder", "once").await.unwrap(), 1);
+    bounded("the migration", replica.migrate()).await.unwrap();
+    // A join writes, and SQLite has one writer.
+    if T::Db::NAME != "SQLite" {
+        let joined = bounded("the start", replica.start()).await.unwrap();
+        stage.schedule(&replica, &[placed("other", 1)]).await;
+        ledger.until_done(1).await;
+        joined.shutdown().await;
+    }
+    T::commit(open).await;
+    running.shutdown().await;
 }

@@ -145,7 +145,8 @@ impl<DB: InboxDatabase> Inbox<DB> {
         session.end(done.map(|done| done.rows).map_err(InboxError::of::<DB>(call))).await
     }
 
-    /// Creates the tables if they do not exist. Several processes may call this at once.
+    /// Creates the tables if they do not exist. Several processes may call this at once. On current tables it only
+    /// reads, so it neither waits for a transaction nor blocks one.
     ///
     /// # Errors
     /// The database's, and [`InboxError::Schema`] if a newer build has made the tables.

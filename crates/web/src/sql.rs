@@ -151,7 +151,8 @@ impl<DB: SqlDatabase> SqlStore<DB> {
         }
     }
 
-    /// Creates the tables if they do not exist. Several processes may call this at once.
+    /// Creates the tables if they do not exist. Several processes may call this at once. On current tables it only
+    /// reads, so it neither waits for a transaction nor blocks one.
     ///
     /// # Errors
     /// The database's, and [`StoreError::Schema`] if a newer build has made the tables.

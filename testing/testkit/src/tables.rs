@@ -68,6 +68,36 @@ pub async fn end<DB: SqlDatabase>(pool: &Pool<DB>, prefix: &str, tables: &[&str]
     }
 }
 
+/// Checks the `migrate` of a crate whose current tables are `meta` and these: it waits for no open transaction, and restores
+/// whatever is missing.
+pub async fn check_repeated_migration<DB: SqlDatabase>(
+    pool: &Pool<DB>,
+    prefix: &str,
+    tables: &[&str],
+    indexes: &[&str],
+    migrate: impl AsyncFn(),
+) {
+    let mut open = pool.begin().await.unwrap();
+    for table in tables {
+        DB::script(&mut open, &format!("DELETE FROM {prefix}{table}")).await.unwrap();
+    }
+    tokio::time::timeout(PATIENCE, migrate()).await.expect("migrate waits for an open transaction");
+    open.rollback().await.unwrap();
+
+    let mut damages = Vec::from_iter(tables.iter().map(|table| format!("DROP TABLE {{}}{table}")));
+    // On MySQL, an index is part of its table's statement.
+    if DB::DIALECT.family != Family::MySql {
+        damages.extend(indexes.iter().map(|index| format!("DROP INDEX {{}}{index}")));
+    }
+    // A first script that was interrupted before its last statement.
+    damages.push("DELETE FROM {}meta".to_owned());
+    // The second round fails unless the first has been repaired.
+    for damage in damages.iter().flat_map(|damage| [damage, damage]) {
+        execute(pool, prefix, damage).await.expect(damage);
+        tokio::join!(migrate(), migrate(), migrate());
+    }
+}
+
 /// A statement after which a session waits for a lock for no longer than this database has to.
 pub fn impatient<DB: SqlDatabase>() -> &'static str {
     match DB::DIALECT.family {

@@ -8,6 +8,7 @@ mod claims;
 mod crashes;
 mod duplicates;
 mod failures;
+mod migrations;
 mod poolers;
 mod pools;
 mod redis;

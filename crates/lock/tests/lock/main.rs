@@ -11,6 +11,7 @@ mod history;
 mod journal;
 mod leases;
 mod linear;
+mod migrations;
 mod outages;
 mod poolers;
 mod pools;

@@ -31,6 +31,7 @@ on_each!(
     a_repeat_is_answered_and_a_failure_frees_the_key,
     a_purge_deletes_what_has_expired_and_nothing_else,
     tables_are_made_once_and_have_a_version,
+    a_repeated_migration_waits_for_nothing_and_repairs,
 );
 
 const REPEATS: usize = 200;
@@ -281,5 +282,13 @@ async fn a_response_stored_by_the_handler_is_not_replayed_to_another_caller<T: T
     assert_eq!(send(&service, with("key", "authorization", "bob")).await.status(), 422);
     let repeat = send(&service, with("key", "authorization", "ann")).await;
     assert_eq!((repeat.body(), header(&repeat, "idempotent-replayed")), (first.body(), Some("true")));
+    stage.end().await;
+}
+
+async fn a_repeated_migration_waits_for_nothing_and_repairs<T: Target>() {
+    let Some(stage) = Stage::<T>::new().await else { return };
+    let migrate = async || stage.store.migrate().await.unwrap();
+    target::check_repeated_migration(&stage.pool, &stage.prefix, &["request"], &["request_expires"], migrate)
+        .await;
     stage.end().await;
 }
