@@ -36,3 +36,6 @@ pub struct Hosted;
 /// `dev/tutorial.py` compiles the later steps.
 #[doc = include_str!("../docs/tutorial.md")]
 pub struct Tutorial;
+
+#[doc = include_str!("../docs/databases.md")]
+pub struct Databases;

@@ -37,6 +37,8 @@ mariadb_start() {
   [ -d "$S/data/mariadb" ] || mariadb_init
   mkdir -p "$D/tmp"
   write_init_sql "$D/init.sql"
+  # A test with a server of its own may add options, one per line.
+  [ ! -e "$D/options" ] || mapfile -t -O ${#MARIADB_OPTIONS[@]} MARIADB_OPTIONS <"$D/options"
   launch mariadb "$(mariadb_program mariadbd)" --no-defaults --user="$(id -un)" --datadir="$S/data/mariadb" \
     --tmpdir="$D/tmp" --socket="$D/s.sock" --pid-file="$D/server.pid" --init-file="$D/init.sql" \
     --bind-address=127.0.0.1 --port="$(<"$D/port")" --skip-name-resolve --max-connections=300 \

@@ -2,7 +2,7 @@
 
 use std::{sync::Arc, time::Duration};
 
-use sqlx::{ConnectOptions, Pool, pool::PoolOptions};
+use sqlx::{Pool, pool::PoolOptions};
 use tokio::{
     sync::watch,
     time::{Instant, sleep},
@@ -52,7 +52,7 @@ impl<DB: Replicated> Follower<DB> {
                 sleep(INTERVAL).await;
                 continue;
             }
-            pool.set_connect_options(primary.options.clone());
+            pool.set_connect_options(DB::reload_tls(&primary.options));
             known = pool.connect_options();
             self.moved_at.send_replace(Some(Instant::now()));
             tracing::warn!(target: "keylane", from = self.current.address, to = primary.address, "the primary has moved");
@@ -76,7 +76,7 @@ impl<DB: Replicated> Follower<DB> {
 
     /// Uses a connection outside of the pool, so that an exhausted pool is not mistaken for an outage.
     async fn until_demoted(&self) -> Result<(), sqlx::Error> {
-        let mut conn = within(self.timeout, self.current.options.connect()).await?;
+        let mut conn = within(self.timeout, self.current.connect()).await?;
         while within(self.timeout, DB::writer(&mut conn)).await?.is_some() {
             sleep(INTERVAL).await;
         }

@@ -21,6 +21,9 @@ pub trait Replicated: sqlx::Database + Sealed {
     /// `options` with the address of `host`.
     #[doc(hidden)]
     fn redirect(options: &Options<Self>, host: &Options<Self>) -> Options<Self>;
+    /// Options whose next connection reads the TLS files again.
+    #[doc(hidden)]
+    fn reload_tls(options: &Options<Self>) -> Options<Self>;
     /// The identity of the server, if it accepts writes. Prepares no statement, so it works behind a pooler.
     #[doc(hidden)]
     fn writer(conn: &mut Self::Connection) -> BoxFuture<'_, Result<Option<String>, sqlx::Error>>;
@@ -111,8 +114,12 @@ impl<DB: Replicated> Host<DB> {
         &self.url
     }
 
+    pub(super) async fn connect(&self) -> Result<DB::Connection, sqlx::Error> {
+        DB::reload_tls(&self.options).connect().await
+    }
+
     async fn role(&self) -> Result<Role, sqlx::Error> {
-        let mut conn = self.options.connect().await?;
+        let mut conn = self.connect().await?;
         let writer = DB::writer(&mut conn).await?;
         // Servers log, and MySQL counts, connections that end without notice.
         drop(conn.close().await);

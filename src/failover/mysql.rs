@@ -4,7 +4,10 @@ use futures::future::BoxFuture;
 use sqlx::{MySql, MySqlConnection, Row, mysql::MySqlConnectOptions};
 
 use super::host::Replicated;
-use crate::store::{StoreError, sql::store_error};
+use crate::store::{
+    StoreError,
+    sql::{connection::tls, store_error},
+};
 
 /// `super_read_only` implies `read_only`. As text, a switch is a number on MySQL and a word on MariaDB.
 const WRITER: &str = "SELECT CASE WHEN concat(@@global.read_only) IN ('0', 'OFF') \
@@ -21,6 +24,10 @@ impl Replicated for MySql {
 
     fn redirect(options: &MySqlConnectOptions, host: &MySqlConnectOptions) -> MySqlConnectOptions {
         options.clone().host(host.get_host()).port(host.get_port())
+    }
+
+    fn reload_tls(options: &MySqlConnectOptions) -> MySqlConnectOptions {
+        tls::reload_mysql(options)
     }
 
     fn writer(conn: &mut MySqlConnection) -> BoxFuture<'_, Result<Option<String>, sqlx::Error>> {

@@ -4,7 +4,10 @@ use futures::future::BoxFuture;
 use sqlx::{PgConnection, Postgres, Row, postgres::PgConnectOptions};
 
 use super::host::Replicated;
-use crate::store::{StoreError, sql::store_error};
+use crate::store::{
+    StoreError,
+    sql::{connection::tls, store_error},
+};
 
 /// A standby shares the system identifier of its primary, but not its start time.
 const WRITER: &str = "SELECT CASE WHEN current_setting('transaction_read_only') = 'off' \
@@ -28,6 +31,10 @@ impl Replicated for Postgres {
             // sqlx cannot remove a socket from options, and prefers it to the host.
             (Some(_), None) => host.clone(),
         }
+    }
+
+    fn reload_tls(options: &PgConnectOptions) -> PgConnectOptions {
+        tls::reload_postgres(options)
     }
 
     fn writer(conn: &mut PgConnection) -> BoxFuture<'_, Result<Option<String>, sqlx::Error>> {

@@ -9,9 +9,9 @@ use keylane::{
     Config, Outbox, Registration, Running, SchemaError, StartError,
     admin::{Admin, Rights},
     database::{Database, Pool},
-    failover::{FailoverError, Hosts},
+    failover::{FailoverError, Hosts, Replicated},
     sqlx::{
-        self, AssertSqlSafe, Connection, MySql, Postgres, Row, Sqlite, SqlitePool,
+        self, AssertSqlSafe, ConnectOptions, Connection, MySql, Postgres, Row, Sqlite, SqlitePool,
         mysql::MySqlConnectOptions, postgres::PgConnectOptions,
     },
     tokio_util::sync::CancellationToken,
@@ -161,13 +161,17 @@ where
 }
 
 macro_rules! on_each {
-    ($($database:ident),*) => {$(
+    ($($database:ident: $reload_tls:path),*) => {$(
         impl On<$database> {
+            async fn open(&self) -> Result<<$database as sqlx::Database>::Connection, sqlx::Error> {
+                $reload_tls(&*self.pool.connect_options()).connect().await
+            }
+
             async fn rows(&self, sql: String) -> Result<Vec<<$database as sqlx::Database>::Row>, sqlx::Error> {
                 let mut direct = self.direct.lock().await;
                 let mut conn = match direct.take() {
                     Some(conn) => conn,
-                    None => <$database as sqlx::Database>::Connection::connect_with(&self.pool.connect_options()).await?,
+                    None => self.open().await?,
                 };
                 let rows = sqlx::query(AssertSqlSafe(sql)).persistent(false).fetch_all(&mut conn).await;
                 // It is dropped after a cancellation or an I/O error.
@@ -229,8 +233,7 @@ macro_rules! on_each {
 
             async fn connect(&self) -> Result<(), FailoverError> {
                 self.follow().await?;
-                let options = self.pool.connect_options();
-                Ok(<$database as sqlx::Database>::Connection::connect_with(&options).await?.close().await?)
+                Ok(self.open().await?.close().await?)
             }
 
             async fn try_statement(&self, sql: String) -> Result<(), sqlx::Error> {
@@ -245,4 +248,4 @@ macro_rules! on_each {
     )*};
 }
 
-on_each! { Postgres, MySql, Sqlite }
+on_each! { Postgres: Postgres::reload_tls, MySql: MySql::reload_tls, Sqlite: Clone::clone }

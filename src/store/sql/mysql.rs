@@ -8,7 +8,7 @@ use sqlx::{
 };
 
 use super::{
-    connection::files::blame,
+    connection::{files::blame, tls::reload_mysql},
     decode::{records, records_and_changes},
     dialect::{Dialect, Family, Mark},
     driver::{Driver, DriverResult, Kind, Role, Session, Value},
@@ -78,7 +78,7 @@ impl Driver for MySql {
 
     fn open_session(pool: &sqlx::MySqlPool, _: Session) -> DriverResult<'static, MySqlConnection> {
         // Workers count matched rows: a write that changes nothing must not look like a lost claim.
-        let options = (*pool.connect_options()).clone().found_rows(true);
+        let options = reload_mysql(&pool.connect_options()).found_rows(true);
         Box::pin(async move {
             let connected = options.connect().await;
             let printable = || options.clone().host("host").username("user");

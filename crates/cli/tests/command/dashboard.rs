@@ -21,13 +21,13 @@ use crate::{
 
 const ADA: &str = "ada:correct-horse";
 
-struct Server {
+pub(crate) struct Server {
     process: Child,
     address: String,
 }
 
 impl Server {
-    async fn start(url: &str, flags: &[&str], users: Option<&str>) -> Self {
+    pub(crate) async fn start(url: &str, flags: &[&str], users: Option<&str>) -> Self {
         let mut process = Command::new(env!("CARGO_BIN_EXE_keylane"))
             .args(["dashboard", "--listen", "127.0.0.1:0"])
             .env_remove("DATABASE_URL")
@@ -43,7 +43,7 @@ impl Server {
         Self { process, address: line.expect("the dashboard exited").split('/').nth(2).unwrap().to_owned() }
     }
 
-    async fn responds(&self, credentials: &str, request: &str, expected: &str) {
+    pub(crate) async fn responds(&self, credentials: &str, request: &str, expected: &str) {
         let credentials = BASE64_STANDARD.encode(credentials);
         let headers =
             format!("Host: localhost\r\nOrigin: http://localhost\r\nAuthorization: Basic {credentials}");

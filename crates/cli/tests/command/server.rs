@@ -9,7 +9,7 @@ use crate::keylane::url;
 /// Dropping it stops the server and deletes its data.
 pub(crate) struct Server {
     name: &'static str,
-    folder: PathBuf,
+    pub(crate) folder: PathBuf,
     port_base: u16,
 }
 

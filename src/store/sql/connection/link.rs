@@ -101,7 +101,9 @@ impl<D: Driver> Link<D> {
             }
             place = Arc::clone(&self.place).lock_owned().await;
         }
-        let error = match self.open(self.session).await {
+        let opened = self.open(self.session).await;
+        self.places.handshakes.record(&opened);
+        let error = match opened {
             Err(error) if cause::lacks_connections::<D>(&error) => error,
             opened => {
                 place.refused_at = None;

@@ -11,4 +11,5 @@ pub(crate) mod link;
 pub(crate) mod patience;
 pub(crate) mod places;
 pub(crate) mod proof;
+pub(crate) mod tls;
 pub(crate) mod work;

@@ -10,6 +10,7 @@ use tokio::{
     time::Instant,
 };
 
+use super::tls::HandshakeLog;
 use crate::{
     rules::horizon::Server,
     store::sql::driver::{Driver, Role, Session},
@@ -52,18 +53,21 @@ impl<D: Driver> Place<D> {
 type Listed<D> = Vec<Weak<Mutex<Place<D>>>>;
 
 /// All places, oldest first. The heartbeat's is therefore the last resort.
-pub(crate) struct Places<D: Driver>(std::sync::Mutex<Listed<D>>);
+pub(crate) struct Places<D: Driver> {
+    all: std::sync::Mutex<Listed<D>>,
+    pub(super) handshakes: HandshakeLog,
+}
 
 impl<D: Driver> Default for Places<D> {
     fn default() -> Self {
-        Self(std::sync::Mutex::default())
+        Self { all: std::sync::Mutex::default(), handshakes: HandshakeLog::default() }
     }
 }
 
 impl<D: Driver> Places<D> {
     pub(super) fn add(&self) -> Arc<Mutex<Place<D>>> {
         let place = Arc::new(Mutex::new(Place { idle: None, used_at: Instant::now(), refused_at: None }));
-        let mut all = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut all = self.all.lock().unwrap_or_else(PoisonError::into_inner);
         all.retain(|place| place.strong_count() > 0);
         all.push(Arc::downgrade(&place));
         place
@@ -71,7 +75,7 @@ impl<D: Driver> Places<D> {
 
     /// Waits for the first place that has a connection.
     pub(super) async fn any(&self, role: Role) -> Option<(OwnedMutexGuard<Place<D>>, Open<D>)> {
-        let all = self.0.lock().unwrap_or_else(PoisonError::into_inner).clone();
+        let all = self.all.lock().unwrap_or_else(PoisonError::into_inner).clone();
         for place in all {
             let Some(place) = place.upgrade() else { continue };
             let mut place = place.lock_owned().await;

@@ -11,7 +11,7 @@ use uuid::Uuid;
 use crate::store::{
     SchemaError,
     sql::{
-        connection::files::blame,
+        connection::{files::blame, tls::reload_postgres},
         driver::{Role, Session},
     },
 };
@@ -35,7 +35,8 @@ const NO_TRANSACTIONS: &str = "statement pooling mode";
 /// not needed. The workers have few statements, which are prepared once where sessions are kept, whatever the
 /// pool does.
 pub(super) fn options(pool: &PgPool) -> PgConnectOptions {
-    let options = (*pool.connect_options()).clone().application_name("keylane").extra_float_digits(None);
+    let options =
+        reload_postgres(&pool.connect_options()).application_name("keylane").extra_float_digits(None);
     options.statement_cache_capacity(STATEMENTS)
 }
 

@@ -23,7 +23,7 @@ async fn verify<D: Destination, B: Broker + Debug>(
     let trusted = Tls::default().ca_file(variable(ca_variable));
     let sink = |broker| BrokerSink::new(broker, SinkConfig::default()).unwrap();
     for (broker, cause) in
-        [(broker(Tls::default(), "keylane"), "certificate"), (broker(trusted.clone(), "hunter2"), denial)]
+        [(broker(Tls::default(), "keylane"), "certificate"), (broker(trusted, "hunter2"), denial)]
     {
         assert!(!format!("{broker:?}").contains("hunter2"));
         // As with templated routes, there is no target to look up.
@@ -31,12 +31,20 @@ async fn verify<D: Destination, B: Broker + Debug>(
         let Err(SendError::Unavailable(text)) = probed else { panic!("{cause}: {probed:?}") };
         assert!(text.to_lowercase().contains(cause) && !text.contains("hunter2"), "{text}");
     }
-    let sink = sink(broker(trusted, "keylane"));
+    // The same sink reads its file again once that has been completed.
+    let renewed = std::env::temp_dir().join(format!("keylane-ca-{}.pem", uuid::Uuid::now_v7()));
+    let certificate = std::fs::read(variable(ca_variable)).unwrap();
+    std::fs::write(&renewed, &certificate).unwrap();
+    let sink = sink(broker(Tls::default().ca_file(&renewed), "keylane"));
+    std::fs::write(&renewed, &certificate[..200]).unwrap();
+    assert!(matches!(sink.probe(&[]).await, Err(SendError::Unavailable(_))));
+    std::fs::write(&renewed, &certificate).unwrap();
     assert_eq!(sink.probe(&[]).await, Ok(vec![]));
     let worker = Worker::start(handler(sink, [Route::to(to.target())])).await;
     worker.schedule(numbered(5, 0..5)).await;
     worker.drain().await;
     assert_complete(&to.read().await, 5, 5);
+    std::fs::remove_file(renewed).unwrap();
 }
 
 #[tokio::test]

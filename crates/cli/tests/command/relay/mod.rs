@@ -5,6 +5,8 @@ mod aws;
 mod broker;
 #[cfg(all(feature = "nats", feature = "rabbitmq", feature = "rocketmq"))]
 mod brokers;
+#[cfg(all(unix, feature = "dashboard", feature = "tls"))]
+mod certificates;
 mod check;
 mod check_elsewhere;
 mod check_routes;

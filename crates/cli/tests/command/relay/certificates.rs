@@ -1,0 +1,108 @@
+//! Database certificates that are renewed under a running relay and dashboard.
+
+use std::fs;
+
+use tokio::process::Command;
+
+use super::{process::Settings, stream::Stream};
+use crate::{dashboard, server::Server};
+
+async fn run_in_folder(server: &Server, script: &str) {
+    let output = Command::new("sh").args(["-ec", script]).current_dir(&server.folder).output().await.unwrap();
+    assert!(output.status.success(), "{output:?}");
+}
+
+/// Writes `NAME.pem` and `NAME.key` for the server. The certificate is its own authority.
+async fn issue(server: &Server, name: &str) {
+    let script = format!(
+        "openssl req -x509 -newkey ec -pkeyopt ec_paramgen_curve:P-256 -nodes -subj /CN={name}-$$ -keyout {name}.key \
+           -out {name}.pem -addext subjectAltName=IP:127.0.0.1 -addext basicConstraints=critical,CA:FALSE
+         [ ! -d data/pg ] || chown --reference=data/pg {name}.key"
+    );
+    run_in_folder(server, &script).await;
+}
+
+/// Gives the clients the files that the server has.
+async fn distribute(server: &Server) {
+    run_in_folder(server, "mkdir -p app; cp server.pem client.pem client.key app").await;
+}
+
+/// Creates a user who needs a client certificate, and returns its URL.
+async fn require_certificates(server: &Server, hosts: &str) -> String {
+    let folder = server.folder.display();
+    if server.url().starts_with("postgres") {
+        server.sql("CREATE USER app SUPERUSER").await;
+        let settings = format!(
+            "ssl = on\nssl_cert_file = '{folder}/server.pem'\nssl_key_file = '{folder}/server.key'\n\
+             ssl_ca_file = '{folder}/client.pem'\n"
+        );
+        fs::write(server.folder.join("data/pg/postgresql.auto.conf"), settings).unwrap();
+        let access = "host all postgres all trust\nhostssl all app all trust clientcert=verify-ca\n";
+        fs::write(server.folder.join("data/pg/pg_hba.conf"), access).unwrap();
+        return format!(
+            "postgres://app@{hosts}/postgres?sslmode=verify-full&sslrootcert={folder}/app/server.pem\
+             &sslcert={folder}/app/client.pem&sslkey={folder}/app/client.key"
+        );
+    }
+    server.sql("CREATE USER app REQUIRE X509; GRANT ALL ON keylane_test.* TO app").await;
+    let options = format!(
+        "--ssl-cert={folder}/server.pem\n--ssl-key={folder}/server.key\n--ssl-ca={folder}/client.pem\n"
+    );
+    fs::write(server.folder.join("mariadb/options"), options).unwrap();
+    format!(
+        "mysql://app@{hosts}/keylane_test?ssl-mode=VERIFY_IDENTITY&ssl-ca={folder}/app/server.pem\
+         &ssl-cert={folder}/app/client.pem&ssl-key={folder}/app/client.key"
+    )
+}
+
+async fn renew(name: &'static str, port_base: u16, hosts: usize) {
+    let (server, mut stream) = (Server::start(name, port_base).await, Stream::new().await);
+    let url = require_certificates(&server, &vec![server.address(); hosts].join(",")).await;
+    tokio::join!(issue(&server, "server"), issue(&server, "client"));
+    distribute(&server).await;
+    server.run("restart").await;
+    let file = Settings::new("certificates", &stream.settings(&format!("database_url = '{url}'")));
+    file.printed(&["migrate"]).await;
+    let (mut relay, dashboard) = (file.start().await, dashboard::Server::start(&url, &[], None).await);
+    stream.flows(&server.url(), 0..3).await;
+    dashboard.responds("", "GET /records?state=held", "No records").await;
+
+    for (side, cause, numbers) in [("client", "UnknownCA", 3..6), ("server", "UnknownIssuer", 6..9)] {
+        issue(&server, side).await;
+        server.run("restart").await;
+        relay.says(cause).await;
+        relay.catch_up();
+        run_in_folder(&server, &format!("head -c 200 {side}.pem >app/{side}.pem")).await;
+        relay.says("error occurred while attempting to establish a TLS connection").await;
+        distribute(&server).await;
+        stream.flows(&server.url(), numbers).await;
+        dashboard.responds("", "GET /records?state=held", "No records").await;
+    }
+    // The search for the primary has its own connection.
+    if hosts > 1 {
+        let watch = "SELECT 1 FROM pg_stat_activity WHERE query LIKE 'SELECT CASE WHEN current_setting%'";
+        let are_watching = async || (server.sql(watch).await.len() == 2).then_some(());
+        keylane_testkit::outbox::recorder::eventually("both to watch the primary", are_watching).await;
+    }
+    relay.signal("TERM").await;
+    assert_eq!(relay.ended().await, Some(0));
+    assert_eq!(server.sql("SELECT record_key FROM outbox_record").await, [""; 0]);
+}
+
+#[tokio::test]
+#[cfg_attr(not(feature = "server-tests"), ignore = "needs a server")]
+async fn renewed_certificates_are_read_on_postgres() {
+    renew("pg", 18_760, 1).await;
+}
+
+#[tokio::test]
+#[cfg_attr(not(feature = "server-tests"), ignore = "needs a server")]
+async fn renewed_certificates_are_read_with_several_hosts() {
+    renew("pg", 18_763, 2).await;
+}
+
+#[tokio::test]
+#[cfg_attr(not(feature = "server-tests"), ignore = "needs a server")]
+async fn renewed_certificates_are_read_on_mariadb() {
+    renew("mariadb", 18_766, 1).await;
+}
