@@ -62,6 +62,7 @@ impl Commits {
                     Err(RecvTimeoutError::Timeout) => {}
                 }
                 client.context().ends.refresh(&client);
+                client.context().denials.refresh(&client);
                 let _turn = client.context().turn.take();
                 let failed = commit_stored(&client).err();
                 let failed = failed.filter(|error| error.rdkafka_error_code() != Some(Code::NoOffset));

@@ -91,6 +91,24 @@ pub enum Degradation {
         #[serde(with = "humantime_serde")]
         waiting_for: Duration,
     },
+    /// The consumer lacks the Read or Describe permission on this topic. Its other topics continue.
+    #[non_exhaustive]
+    TopicUnauthorized {
+        /// The topic.
+        topic: String,
+        /// The time since this member was first denied.
+        #[serde(with = "humantime_serde")]
+        waiting_for: Duration,
+    },
+    /// The consumer lacks the Read or Describe permission on its group. This is reported for each of its topics.
+    #[non_exhaustive]
+    GroupUnauthorized {
+        /// The topic.
+        topic: String,
+        /// The time since this member was first denied.
+        #[serde(with = "humantime_serde")]
+        waiting_for: Duration,
+    },
 }
 
 impl fmt::Display for Degradation {
@@ -114,6 +132,12 @@ impl fmt::Display for Degradation {
             Self::PartitionFull { topic, waiting_for } => {
                 (topic, waiting_for, "a partition is full of waiting messages")
             }
+            Self::TopicUnauthorized { topic, waiting_for } => {
+                (topic, waiting_for, "the consumer lacks the Read permission on a topic")
+            }
+            Self::GroupUnauthorized { topic, waiting_for } => {
+                (topic, waiting_for, "the consumer lacks the Read permission on its group")
+            }
         };
         write!(f, "{text} (topic {topic}, for {} s)", waited.as_secs())
     }
@@ -128,11 +152,21 @@ pub(crate) enum Stall {
     Blocked,
     Partition,
     Full,
+    TopicDenied,
+    GroupDenied,
 }
 
 impl Stall {
-    pub(crate) const ALL: [Self; 6] =
-        [Self::Inbox, Self::Held, Self::Target, Self::Blocked, Self::Partition, Self::Full];
+    pub(crate) const ALL: [Self; 8] = [
+        Self::Inbox,
+        Self::Held,
+        Self::Target,
+        Self::Blocked,
+        Self::Partition,
+        Self::Full,
+        Self::TopicDenied,
+        Self::GroupDenied,
+    ];
 
     pub(crate) fn name(self) -> &'static str {
         match self {
@@ -142,6 +176,8 @@ impl Stall {
             Self::Blocked => "keys_blocked",
             Self::Partition => "partition_stalled",
             Self::Full => "partition_full",
+            Self::TopicDenied => "topic_unauthorized",
+            Self::GroupDenied => "group_unauthorized",
         }
     }
 
@@ -154,6 +190,8 @@ impl Stall {
             Self::Blocked => Degradation::KeysBlocked { topic, waiting_for },
             Self::Partition => Degradation::PartitionStalled { topic, waiting_for },
             Self::Full => Degradation::PartitionFull { topic, waiting_for },
+            Self::TopicDenied => Degradation::TopicUnauthorized { topic, waiting_for },
+            Self::GroupDenied => Degradation::GroupUnauthorized { topic, waiting_for },
         }
     }
 }

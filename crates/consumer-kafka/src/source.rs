@@ -1,6 +1,7 @@
 //! The client. A separate thread polls it, so that a rebalance can wait for calls under way, and no handler
 //! keeps the client from the broker.
 
+mod denials;
 mod ends;
 mod poll;
 mod queues;
@@ -29,7 +30,9 @@ use tokio::{
     time::Instant,
 };
 
+pub(crate) use self::denials::Resource;
 use self::{
+    denials::Denials,
     ends::Ends,
     poll::{Opener, poll},
     queues::{Change, Paused},
@@ -117,6 +120,7 @@ pub(crate) struct Context {
     /// Taken for each commit of this client.
     pub(crate) turn: Turn,
     pub(crate) ends: Ends,
+    pub(crate) denials: Denials,
     /// The client of this context.
     client: OnceLock<Weak<Client>>,
     /// What a rebalance has changed, until the poll returns.
@@ -204,6 +208,7 @@ impl ClientContext for Context {
             .map(|broker| broker.state.as_str());
         let (knows, connected) = (states.clone().next().is_some(), states.any(|state| state == "UP"));
         self.reported(knows, connected);
+        self.denials.review(&statistics);
         // A rebalance does not interrupt a member that keeps partitions. The coordinator has a connection of its own.
         let ready = statistics.cgrp.is_some_and(|group| {
             group.state == "up" && (group.join_state == "steady" || group.assignment_size > 0)
@@ -237,6 +242,7 @@ impl ClientContext for Context {
     }
 
     fn error(&self, error: KafkaError, reason: &str) {
+        self.denials.client_failed(&error, reason);
         self.failed(&error, reason);
     }
 }

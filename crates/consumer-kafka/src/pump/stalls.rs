@@ -6,10 +6,16 @@ use std::{
     time::Duration,
 };
 
+use rdkafka::consumer::Consumer;
 use tokio::time::Instant;
 
 use super::Pump;
-use crate::{health::Stall, message::Message, source::Place, telemetry::export_stall};
+use crate::{
+    health::Stall,
+    message::Message,
+    source::{Place, Resource},
+    telemetry::export_stall,
+};
 
 /// How long the inbox must keep messages waiting until it is reported.
 pub(super) const GRACE: Duration = Duration::from_secs(5);
@@ -135,6 +141,20 @@ impl Pump {
             let topic = &handler.route.topic;
             note(Stall::Inbox, topic, handler.call.pool.unexplained(handler.call.inbox.silent_for()), GRACE);
             note(Stall::Target, topic, handler.gate.breaker.outage().unwrap_or_default(), Duration::ZERO);
+        }
+        for (resource, lasted) in self.source.client.context().denials.current() {
+            match resource {
+                Resource::Group => {
+                    self.topics
+                        .iter()
+                        .for_each(|topic| note(Stall::GroupDenied, topic, lasted, Duration::ZERO));
+                }
+                // A static member keeps the partitions of a topic that a deploy has removed.
+                Resource::Partition((topic, _)) if !self.topics.contains(&topic) => {}
+                Resource::Topic(topic) | Resource::Partition((topic, _)) => {
+                    note(Stall::TopicDenied, &topic, lasted, Duration::ZERO);
+                }
+            }
         }
         let before = std::mem::take(&mut self.stalls.heads);
         for (place, partition) in &self.partitions {

@@ -19,6 +19,7 @@ use tokio::{runtime::Handle, sync::mpsc, time::Instant};
 
 use super::{
     Client, Context, Event,
+    denials::Denials,
     ends::Ends,
     lock, offsets_of, places_of,
     queues::{Paused, Queues},
@@ -57,6 +58,7 @@ impl Opener {
             outage: Mutex::default(),
             turn: Turn::default(),
             ends: Ends::default(),
+            denials: Denials::default(),
             client: OnceLock::new(),
             changes: Mutex::default(),
         };

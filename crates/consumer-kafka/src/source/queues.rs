@@ -67,6 +67,9 @@ impl Queues {
         for (place, queue) in &self.queues {
             let is_paused = || lock(paused).contains(place);
             for polled in (0..TURN).take_while(|_| !is_paused()).map_while(|_| queue.poll(Duration::ZERO)) {
+                if let Err(error) = &polled {
+                    client.context().denials.fetch_failed(place, error);
+                }
                 let sent = polled.map(|message| self.send(client.context(), message.detach()));
                 result = result.and(sent).map(|()| true);
             }

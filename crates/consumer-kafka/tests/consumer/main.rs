@@ -2,6 +2,8 @@
 
 #![allow(clippy::unwrap_used, clippy::expect_used, clippy::panic, missing_docs)]
 
+#[cfg(feature = "ssl")]
+mod acls;
 mod backoff;
 mod bounds;
 mod breaker;

@@ -20,7 +20,7 @@ fn variable(name: &str) -> String {
 }
 
 /// The settings of a user whose password is its name.
-fn signed_in(group: &str, user: &str) -> ConsumerConfig {
+pub(crate) fn signed_in(group: &str, user: &str) -> ConsumerConfig {
     ConsumerConfig::new(variable("KEYLANE_TEST_KAFKA_TLS"), group)
         .property("heartbeat.interval.ms", "500")
         .property("security.protocol", "sasl_ssl")
