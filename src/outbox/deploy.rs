@@ -21,6 +21,7 @@ impl<DB: Database> Outbox<DB> {
     /// Creates the tables or upgrades them to this build's version. Several processes may migrate at once.
     /// Tables that a DBA has created from [`migration_script`](Self::migration_script) are accepted, whatever
     /// their version. Tables of a newer build stay unchanged. Missing partition rows are inserted.
+    /// On MariaDB and MySQL, missing procedures are created, or a warning is logged if this user may not create them.
     ///
     /// It waits up to a minute for a server that is starting or does not respond. A refused connection fails at once,
     /// as does a SQLite file that cannot be opened.

@@ -128,11 +128,15 @@ pub(crate) async fn left_over(
 pub(crate) async fn routines(outbox: &dyn AnyOutbox, config: &Config) -> Result<&'static str, String> {
     if outbox.family() == Family::MySql {
         let schema = config.schema.as_ref().map_or("DATABASE()".to_owned(), |schema| format!("'{schema}'"));
-        for short in ["schedule", "partition_of"] {
+        for (short, since) in
+            [("schedule", 4), ("partition_of", 4), ("schedule_raw", 7), ("schedule_event", 9)]
+        {
             let routine = format!("{}{short}", config.table_prefix);
             let sql = format!(
                 "SELECT 'found' FROM information_schema.routines \
-                 WHERE routine_name = '{routine}' AND routine_schema = {schema}"
+                 WHERE routine_name = '{routine}' AND routine_schema = {schema} \
+                 UNION ALL SELECT 'not needed' FROM {} WHERE schema_version < {since}",
+                name(outbox, config, "meta")
             );
             if outbox.texts(sql).await.map_err(|error| error.to_string())?.is_empty() {
                 // The catalog hides it from a user without the privilege. A call without arguments never runs.
@@ -160,6 +164,23 @@ pub(crate) async fn routines(outbox: &dyn AnyOutbox, config: &Config) -> Result<
         }
     }
     Ok("the routines of SQL producers exist")
+}
+
+/// How to get missing routines back.
+pub(crate) fn routines_remedy(family: Family) -> &'static str {
+    match family {
+        Family::MySql => {
+            "run `keylane migrate` as a user with CREATE ROUTINE, and then the output of `keylane grants ROLE --to USER` for \
+             each producer and worker"
+        }
+        // Their dumps include the routines. The printed migrations also have outdated versions of them.
+        Family::Postgres => {
+            "copy the missing functions and their grants from `pg_dump --schema-only` of an outbox with the same schema version"
+        }
+        Family::Sqlite => {
+            "copy the missing views and triggers from `.schema` of an outbox with the same schema version"
+        }
+    }
 }
 
 pub(crate) fn name(outbox: &dyn AnyOutbox, config: &Config, table: &str) -> String {

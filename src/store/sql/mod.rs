@@ -66,6 +66,7 @@ mod ranges;
 mod records;
 mod release;
 mod reused_ids;
+mod routines;
 mod rows;
 mod schema;
 mod script;

@@ -39,7 +39,7 @@ const MIGRATION_TRIES: u32 = 20;
 
 /// A statement that waits for a table's lock makes all later users of the table wait behind it, the business
 /// transactions included. So a migration gives up quickly, and tries again.
-fn lock_timeout(family: Family) -> Option<&'static str> {
+pub(super) fn lock_timeout(family: Family) -> Option<&'static str> {
     match family {
         Family::Postgres => Some("SET lock_timeout = '250ms'"),
         Family::MySql => Some("SET SESSION lock_wait_timeout = 1"),
@@ -58,7 +58,7 @@ const PRIVILEGES: &str = "a migration needs SELECT, INSERT, UPDATE, CREATE, ALTE
 macro_rules! migrations {
     ($($number:literal $name:literal),* $(,)?) => {
         /// The number, name and text of each migration.
-        fn migrations(family: Family) -> Vec<(i64, &'static str, &'static str)> {
+        pub(super) fn migrations(family: Family) -> Vec<(i64, &'static str, &'static str)> {
             vec![$((
                 $number,
                 $name,
@@ -91,6 +91,10 @@ impl<D: Driver> SchemaStore for SqlStore<D> {
         self.prove().await?;
         self.upgrade().await?;
         self.fill_partitions().await?;
+        // This build does not know the routines of a newer schema.
+        if D::FAMILY == Family::MySql && self.found().await? == Found::Version(SCHEMA_VERSION) {
+            self.restore_routines().await;
+        }
         self.rebuild_pending_index().await;
         self.log_location().await;
         Ok(())
@@ -445,7 +449,7 @@ async fn has_schema<D: Driver>(conn: &mut D::Connection, schema: &str) -> Result
     Ok(found.first().is_some_and(|row| row.int(0) > 0))
 }
 
-fn named<D: Driver>(text: &str, tables: &crate::store::Tables) -> String {
+pub(super) fn named<D: Driver>(text: &str, tables: &crate::store::Tables) -> String {
     let text = text.replace("{channel}", &tables.channel());
     text.replace("{outbox}", &tables.quoted(D::DIALECT.quote)).replace("{index}", tables.prefix())
 }

@@ -115,7 +115,7 @@ statements! {
         unkeyed_index;
     mysql: ahead below below_by_partition below_of_handlers pending_below crowded held_behind_stops late unlocked_keys find_cancelled claimed_lock lock_keys
         id_settings record_definition other_engines erase_key lock_routes interrupted_migrations resumed_migration keyed_indexes add_keyed_index many_records
-        lossy_routines;
+        lossy_routines routines;
 }
 
 impl Statements {

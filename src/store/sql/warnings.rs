@@ -24,8 +24,7 @@ impl<D: Driver> SqlStore<D> {
 
     async fn routines_warning(&self) -> Result<Option<Warning>, StoreError> {
         let tables = &self.settings.tables;
-        let database = tables.schema().map_or("database()".to_owned(), |name| format!("'{name}'"));
-        let sql = self.sql.lossy_routines.as_ref().map(|sql| sql.replace("{given}", &database).into());
+        let sql = self.in_database(&self.sql.lossy_routines);
         let Some(row) = self.read_catalog(&sql, &[Kind::Int]).await?.pop() else { return Ok(None) };
         let reset = format!("UPDATE {}meta SET schema_version = 9", tables.quoted(D::DIALECT.quote));
         let (cause, repair) = match row.int(0) {
@@ -76,6 +75,13 @@ impl<D: Driver> SqlStore<D> {
     async fn location_warnings(&self) -> Result<Vec<Warning>, StoreError> {
         let rows = self.read_catalog(&self.sql.locations, &[Kind::Text; 2]).await?;
         Ok(misplaced(rows.iter().map(|row| (row.text(0), row.text(1))).collect(), &self.settings.tables))
+    }
+
+    /// Restricts a query of MySQL's catalog to the database of the tables.
+    pub(super) fn in_database(&self, sql: &Option<Arc<str>>) -> Option<Arc<str>> {
+        let database =
+            self.settings.tables.schema().map_or("database()".to_owned(), |name| format!("'{name}'"));
+        sql.as_ref().map(|sql| sql.replace("{given}", &database).into())
     }
 
     pub(super) async fn read_catalog(

@@ -153,7 +153,7 @@ pub(super) fn is_record_table(config: &Config) -> String {
 
 /// Only a warning, like `privileges`: an operator's user needs neither.
 pub(super) async fn routines(outbox: &dyn AnyOutbox, config: &Config) -> Checked {
-    let remedy = "restore them from `keylane migrate --print`, and their privileges from `keylane grants`";
+    let remedy = rights::routines_remedy(outbox.family());
     Ok(match rights::routines(outbox, config).await {
         Ok(found) => ok("routines", found),
         Err(problem) => warn("routines", problem, remedy),

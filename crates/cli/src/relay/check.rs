@@ -111,7 +111,7 @@ async fn routines(plan: &Plan, opened: &Opened, suggestions: &Suggestions, repor
     match timeout(PATIENCE, rights::routines(&*opened.outbox, &plan.config)).await {
         Ok(Ok(found)) => report.good("routines", found),
         Ok(Err(problem)) => {
-            let fix = "restore the routines from `keylane migrate --print`, and their privileges from `keylane grants`";
+            let fix = rights::routines_remedy(opened.outbox.family());
             report.bad("routines", &format!("{}; {}", plan.secrets.redact(&problem), suggestions.apply(fix)));
         }
         Err(_) => report.bad("routines", &format!("no response within {PATIENCE:?}")),

@@ -22,7 +22,7 @@ on_every_database! {
 const VERSION: &str = "SELECT schema_version FROM outbox_meta";
 
 /// The command line of the database's own client, set to continue after an error.
-fn client(url: &str) -> String {
+pub(crate) fn client(url: &str) -> String {
     match url.split_once("://").unwrap() {
         ("postgres", _) => format!("psql -Xq -v ON_ERROR_ROLLBACK=on '{url}'"),
         ("sqlite", rest) => format!("sqlite3 '{}'", rest.split('?').next().unwrap()),
@@ -39,7 +39,7 @@ fn client(url: &str) -> String {
 }
 
 /// Creates the tables of this version.
-async fn create(shell: &Shell, url: &str, version: i64) {
+pub(crate) async fn create(shell: &Shell, url: &str, version: i64) {
     let whole = shell.run("keylane migrate --print").await.out;
     let rest = shell.run(&format!("keylane migrate --print --from {version}")).await.out;
     let script = whole.strip_suffix(&rest).unwrap();
