@@ -1,17 +1,23 @@
 //! Counts and discards all undelivered records of a handler.
 
+use std::time::Duration;
+
 use tokio::time::{Instant, sleep};
 
-use super::{Admin, Backlog};
+use super::{Admin, Backlog, fleet::Fleet};
 use crate::{
     model::record::RecordId,
     store::{ErrorClass, StoreError},
+    telemetry::report::Report,
 };
 
 /// The most records that one transaction deletes.
 const DISCARDED_AT_ONCE: usize = 500;
-/// Workers notice a pause within about two poll intervals.
-const POLLS_UNTIL_PAUSED: u32 = 3;
+/// The wait for workers that cannot confirm a pause. They usually notice it within two poll intervals.
+const POLLS_WITHOUT_CONFIRMATION: u32 = 3;
+/// A worker whose memory has just filled up reads the pauses only after this many of its poll intervals.
+const MOST_POLLS_UNTIL_PAUSED: u32 = 4;
+const CHECK_INTERVAL: Duration = Duration::from_millis(250);
 
 impl Admin {
     /// Counts the records that [`discard_backlog`](Self::discard_backlog) would delete. Unlike
@@ -37,14 +43,14 @@ impl Admin {
     }
 
     /// Deletes the undelivered records that are stored under this handler id, in every state, and returns their number. That
-    /// includes delayed records which are not due yet. Records that are scheduled after it has begun stay, as do dead letters,
+    /// includes delayed records which are not due yet. Records that are created after it has begun stay, as do dead letters,
     /// completed records and dedup keys. The other members of its group resume in order.
     ///
-    /// The handler must be paused, unless no live worker has it. Live workers first get three poll intervals to notice the
-    /// pause. Each transaction then deletes up to 500 records, the newest first, and passes their number to `progress`.
+    /// The handler must be paused, unless no live worker has it. This first waits until each live worker that has it has
+    /// confirmed the pause. Workers older than 0.1.7 cannot confirm, and get three of this outbox's poll intervals instead.
     ///
-    /// Calls in flight still finish. In claimed mode, wait for them before you resume the handler, or a worker may deliver
-    /// records that it had already claimed.
+    /// Each transaction then deletes up to 500 records, the newest first, and passes their number to `progress`. Calls in
+    /// flight still finish.
     ///
     /// ```
     #[doc = include_str!("../doc/failed.txt")]
@@ -57,19 +63,17 @@ impl Admin {
     ///
     /// # Errors
     /// The database's, or [`ErrorClass::Refused`] if a live worker may call the handler. Earlier transactions stay committed,
-    /// so call it again.
+    /// so call it again. If a worker has not confirmed within four of its poll intervals plus twice its stale timeout, the error
+    /// names it, and nothing is deleted.
     pub async fn discard_backlog(
         &self,
         handler: &str,
         mut progress: impl FnMut(usize),
     ) -> Result<u64, StoreError> {
-        let has_workers = self.require_inactive(handler).await?;
+        self.require_inactive(handler).await?;
         // Pages descend, so the first one excludes all later records. Held records also go before those that would release them.
         let mut page = self.store.undelivered(handler, RecordId::MAX).await?;
-        if has_workers {
-            // Until then, they could still deliver pending records from memory.
-            sleep(self.poll_interval * POLLS_UNTIL_PAUSED).await;
-        }
+        self.await_pause(handler).await?;
         let mut discarded = 0;
         loop {
             if !page.records.is_empty() {
@@ -90,16 +94,74 @@ impl Admin {
         Ok(discarded)
     }
 
-    /// Fails if a live worker may call the handler. Returns whether one has it.
-    async fn require_inactive(&self, handler: &str) -> Result<bool, StoreError> {
+    /// Until a worker has applied the pause, it can deliver deleted records from its memory.
+    async fn await_pause(&self, handler: &str) -> Result<(), StoreError> {
+        let (changes, began) = (self.store.changes().await?, Instant::now());
+        loop {
+            let waited = began.elapsed();
+            let fleet = self.require_inactive(handler).await?;
+            let mut is_pending = false;
+            for member in fleet.members.iter().filter(|member| member.live) {
+                match confirmation(&member.report, handler, changes) {
+                    Confirmation::NotNeeded | Confirmation::Given => {}
+                    Confirmation::Unsupported => {
+                        is_pending |= waited < self.poll_interval * POLLS_WITHOUT_CONFIRMATION
+                    }
+                    Confirmation::DueWithin(limit) if waited < limit => is_pending = true,
+                    Confirmation::DueWithin(limit) => {
+                        let problem = format!(
+                            "the worker {:?} ({}) has not confirmed the pause of {handler} within {} s, so nothing was \
+                             deleted; check its log or stop it, and try again",
+                            member.instance.name,
+                            member.instance.id,
+                            limit.as_secs()
+                        );
+                        return Err(StoreError::new("discard", ErrorClass::Refused, problem));
+                    }
+                }
+            }
+            if !is_pending {
+                return Ok(());
+            }
+            sleep(CHECK_INTERVAL).await;
+        }
+    }
+
+    /// Fails if a live worker has the handler, and it is not paused.
+    async fn require_inactive(&self, handler: &str) -> Result<Fleet, StoreError> {
         let fleet = self.fleet().await?;
-        let has_workers = fleet.has_handler(handler);
-        if has_workers && !fleet.paused.iter().any(|id| id.as_str() == handler) {
+        if fleet.has_handler(handler) && !fleet.paused.iter().any(|id| id.as_str() == handler) {
             let problem = format!(
                 "a live worker has the handler; pause it first with `keylane handlers pause {handler}`"
             );
             return Err(StoreError::new("discard", ErrorClass::Refused, problem));
         }
-        Ok(has_workers)
+        Ok(fleet)
     }
+}
+
+/// What a worker's report says about a pause.
+enum Confirmation {
+    NotNeeded,
+    Given,
+    Unsupported,
+    DueWithin(Duration),
+}
+
+/// `changes` is a count of the cluster's changes that includes the pause.
+fn confirmation(report: &Report, handler: &str, changes: i64) -> Confirmation {
+    // A worker that has not reported its handlers may have any.
+    if !report.handlers.is_empty() && report.handler(handler).is_none() {
+        return Confirmation::NotNeeded;
+    }
+    let Some(poll_interval) = report.poll_interval_ms.map(Duration::from_millis) else {
+        return Confirmation::Unsupported;
+    };
+    if report.paused.changes >= changes && report.paused.ids.iter().any(|id| id == handler) {
+        return Confirmation::Given;
+    }
+    // Leaves time for the next report, and for a worker that crashes just before it to count as dead.
+    Confirmation::DueWithin(
+        poll_interval * MOST_POLLS_UNTIL_PAUSED + Duration::from_millis(report.stale_after_ms) * 2,
+    )
 }

@@ -23,6 +23,8 @@ pub(super) enum Outcome {
     Written,
     /// Not tried. The record keeps its place.
     Untried,
+    /// Not tried, because it may have been discarded during a pause. The record is fetched or claimed again.
+    Stale,
     /// Rolled back because of a failure of the database. No attempt counts, and the record is fetched again.
     Aborted(Box<StoreError>),
     /// Unknown: the call was cut off, or another owner may have settled the record. The record is fetched
@@ -122,7 +124,7 @@ impl LaneRun {
         self.goes_on &= match &outcome {
             Outcome::Completed | Outcome::Written => true,
             Outcome::Changed(change) => lane_goes_on(change),
-            Outcome::Untried | Outcome::Aborted(_) | Outcome::Lost => false,
+            Outcome::Untried | Outcome::Stale | Outcome::Aborted(_) | Outcome::Lost => false,
         };
         item.1 = outcome;
         self.ended += 1;

@@ -2,8 +2,10 @@
 
 use std::{collections::BTreeSet, time::Duration};
 
-use futures::TryFutureExt;
-use tokio::time::{Instant, sleep, timeout};
+use tokio::{
+    sync::watch,
+    time::{Instant, sleep, timeout},
+};
 
 use super::parts::WorkerParts;
 use crate::{
@@ -21,7 +23,7 @@ use crate::{
         backlog::Census,
         export::Gauges,
         meter::Meter,
-        report::{HandlerReport, OutageReport, Report},
+        report::{HandlerReport, OutageReport, PauseReport, Report},
     },
 };
 
@@ -62,8 +64,12 @@ impl<'a> Monitor<'a> {
         ownership.vitals().set_meters(meters.collect());
 
         let stale_after_ms = config.cluster.stale_instance_timeout.as_millis() as u64;
-        let mut report =
-            Report { stale_after_ms, groups_unknown: registry.groups.has_unknown(), ..Report::default() };
+        let mut report = Report {
+            stale_after_ms,
+            groups_unknown: registry.groups.has_unknown(),
+            poll_interval_ms: Some(config.delivery.poll_interval.as_millis() as u64),
+            ..Report::default()
+        };
         for entry in entries {
             let lane = registry.groups.lane_name(&entry.id.as_str().into()).to_string();
             let handler = HandlerReport { lane, aliases: entry.aliases.clone(), ..HandlerReport::default() };
@@ -82,11 +88,12 @@ impl<'a> Monitor<'a> {
     /// Never ends.
     pub(super) async fn run(&mut self) {
         let (session, handlers) = (self.session, self.report.clone());
+        let applied = watch::Sender::default();
         tokio::join!(
-            session.follow_pauses(&handlers),
+            session.follow_pauses(&handlers, &applied),
             session.keep_sampling(),
             session.keep_reviewing(),
-            self.keep_reporting()
+            self.keep_reporting(applied.subscribe())
         );
     }
 
@@ -98,12 +105,14 @@ impl<'a> Monitor<'a> {
         }
     }
 
-    async fn keep_reporting(&mut self) {
+    async fn keep_reporting(&mut self, applied: watch::Receiver<PauseReport>) {
         let mut outdated = true;
         loop {
             outdated = outdated && !self.write().await;
             sleep(self.session.parts.config.cluster.heartbeat_interval).await;
-            outdated |= self.count();
+            let paused = applied.borrow().clone();
+            outdated |= self.count() || paused != self.report.paused;
+            self.report.paused = paused;
         }
     }
 
@@ -138,17 +147,16 @@ impl<'a> Monitor<'a> {
 
 impl Session<'_> {
     /// Polls show when the pauses and requests may have changed. Without polls, as in claimed mode, they are read regularly.
-    async fn follow_pauses(self, report: &Report) {
-        let Self { parts, store, ownership } = self;
+    async fn follow_pauses(self, report: &Report, applied: &watch::Sender<PauseReport>) {
+        let Self { parts, ownership, .. } = self;
         let mut changes = ownership.changes();
         let mut outdated = *changes.borrow_and_update() != 0;
         loop {
             if outdated {
-                match requests::follow(store, ownership).and_then(|()| store.switches()).await {
-                    Ok((_, paused)) => {
+                match self.read_pauses(report).await {
+                    Ok(paused) => {
                         outdated = false;
-                        parts.paused.send_replace(paused);
-                        self.apply_pauses(report);
+                        applied.send_replace(paused);
                     }
                     Err(error) => parts.report(&error),
                 }
@@ -157,6 +165,18 @@ impl Session<'_> {
             let changed = timeout(parts.config.delivery.poll_interval * 2, changes.changed()).await.is_ok();
             outdated |= changed || !ownership.has_polled_since(since);
         }
+    }
+
+    async fn read_pauses(self, report: &Report) -> Result<PauseReport, StoreError> {
+        let Self { parts, store, ownership } = self;
+        requests::follow(store, ownership).await?;
+        let (_, paused) = store.switches().await?;
+        parts.paused.send_replace(paused);
+        self.apply_pauses(report);
+        let ids = Vec::from_iter(ownership.vitals().paused().iter().map(Name::to_string));
+        // The count may be newer than the pauses. That is safe, because they hold until a read that is newer still.
+        let changes = if ids.is_empty() { 0 } else { store.changes().await? };
+        Ok(PauseReport { ids, changes })
     }
 
     /// Decides by the report, as [`Admin`](crate::admin::Admin) does for this worker.

@@ -41,6 +41,19 @@ pub(crate) struct Report {
     pub(crate) outages: Vec<OutageReport>,
     /// Whether the records of handlers that the worker lacks share the lanes of its group.
     pub(crate) groups_unknown: bool,
+    /// `None` before version 0.1.7, whose workers are the first to confirm pauses.
+    pub(crate) poll_interval_ms: Option<u64>,
+    pub(crate) paused: PauseReport,
+}
+
+/// The pauses that a worker has applied.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[serde(default)]
+pub(crate) struct PauseReport {
+    /// The stored ids for which it starts no call.
+    pub(crate) ids: Vec<String>,
+    /// The count of the cluster's changes at that time. It tells this pause from an earlier one that has ended unreported.
+    pub(crate) changes: i64,
 }
 
 /// An open circuit or an unavailable target.

@@ -5,8 +5,9 @@ use std::time::Duration;
 use keylane::{
     CircuitBreaker, Completed, Config, HandlerError, Mode, Outbox, Registration, RetryPolicy,
     ScheduleOptions,
-    admin::{Admin, Filter, Status},
+    admin::{Admin, Filter, InstanceId, Status},
     database::ErrorClass,
+    inner::NewInstance,
 };
 use tokio::{sync::Notify, time::sleep};
 
@@ -217,4 +218,116 @@ async fn the_alarm_of_an_outage_ends_with_its_backlog() {
         assert_eq!(outbox.admin().overview().await.unwrap().alarms, []);
         assert_eq!(running.health().state.to_string(), "healthy");
     }
+}
+
+/// A worker with 500 records, and an operator who has the default settings.
+async fn polling_every(seconds: u64, mode: Mode, handler: Registration) -> (Admin, keylane::Running) {
+    let mut stage = Stage::<MemoryTarget>::open().await.unwrap();
+    stage.config = Config::default();
+    let admin = stage.outbox([]).await.admin();
+    stage.config.mode = mode;
+    stage.config.delivery.poll_interval = Duration::from_secs(seconds);
+    // No renewal notices the discard.
+    stage.config.delivery.claim_lease = HOUR;
+    let (outbox, running) = stage.run([handler]).await;
+    stage.schedule(&outbox, &dealt(100, 5)).await;
+    (admin, running)
+}
+
+#[tokio::test(start_paused = true)]
+async fn no_call_starts_after_a_discard_whatever_the_poll_interval() {
+    let mut late = Vec::new();
+    for mode in [Mode::Partitioned, Mode::Claimed] {
+        for (poll, offset) in
+            [2, 10, 30].into_iter().flat_map(|poll| (0..6).map(move |step| (poll, 1 + 7 * step)))
+        {
+            let ledger = Ledger::default();
+            let (admin, _running) = polling_every(poll, mode, slow_mailer(&ledger)).await;
+            sleep(Duration::from_secs(offset)).await;
+            assert!(pause_discard_and_resume(&admin).await > 450);
+            let calls = ledger.steps(Step::Began).len();
+            sleep(Duration::from_secs(200)).await;
+            if ledger.steps(Step::Began).len() > calls {
+                late.push((mode, poll, offset));
+            }
+        }
+    }
+    assert_eq!(late, []);
+}
+
+/// Quick calls make for long runs, so records wait behind the one call that outlasts the pause.
+#[tokio::test(start_paused = true)]
+async fn a_run_that_outlasts_a_pause_calls_only_what_still_exists() {
+    for (mode, discards) in
+        [Mode::Partitioned, Mode::Claimed].into_iter().flat_map(|mode| [(mode, true), (mode, false)])
+    {
+        let ledger = Ledger::default();
+        let calls = ledger.clone();
+        let handler = typed("mail", move |event, delivery| {
+            calls.push(Step::Began, &event, &delivery);
+            let is_slow = calls.steps(Step::Began).len() == 202;
+            async move {
+                if is_slow {
+                    sleep(Duration::from_secs(25)).await;
+                }
+                Ok(())
+            }
+        });
+        let (admin, _running) = polling_every(2, mode, handler.concurrency(1)).await;
+        sleep(Duration::from_secs(1)).await;
+        if discards {
+            pause_discard_and_resume(&admin).await;
+        } else {
+            admin.pause_handler("mail").await.unwrap();
+            sleep(Duration::from_secs(10)).await;
+            admin.resume_handler("mail").await.unwrap();
+        }
+        sleep(Duration::from_secs(40)).await;
+        assert_eq!(ledger.steps(Step::Began).len(), if discards { 202 } else { 500 }, "{mode:?}");
+    }
+}
+
+/// Discards beside a live worker whose report never changes. Returns the result, and how many records are left.
+async fn discard_beside(fields: &str) -> (Result<u64, String>, u64) {
+    let mut stage = Stage::<MemoryTarget>::open().await.unwrap();
+    stage.config = Config::default();
+    let outbox = stage.outbox([Ledger::default().keeper("mail")]).await;
+    stage.schedule(&outbox, &run_of("a", 3)).await;
+    let worker = NewInstance {
+        id: InstanceId::generate(),
+        name: "shop-7".into(),
+        version: String::new(),
+        fence_rows: 0,
+    };
+    let report = format!(r#"{{"handlers":{{"mail":{{}}}}{fields}}}"#);
+    let (admin, store) = (outbox.admin(), stage.store());
+    let reporting = async {
+        loop {
+            store.write_report(&worker, Mode::Claimed, report.clone()).await.unwrap();
+            sleep(Duration::from_secs(5)).await;
+        }
+    };
+    let discarding = async {
+        until_reported(&admin).await;
+        admin.pause_handler("mail").await.unwrap();
+        admin.discard_backlog("mail", drop).await.map_err(|error| error.to_string())
+    };
+    let result = tokio::select! { result = discarding => result, never = reporting => never };
+    (result, counts(&admin, "mail").await[0])
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_worker_that_never_confirms_the_pause_is_named_and_nothing_is_deleted() {
+    let of_an_earlier_pause = r#","poll_interval_ms":2000,"paused":{"ids":["mail"],"changes":0}"#;
+    for fields in [r#","poll_interval_ms":2000"#, of_an_earlier_pause] {
+        let (result, left) = discard_beside(fields).await;
+        assert!(result.unwrap_err().contains("shop-7") && left == 3);
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_worker_of_an_earlier_release_gets_three_poll_intervals() {
+    let began = tokio::time::Instant::now();
+    assert_eq!(discard_beside("").await, (Ok(3), 0));
+    assert_eq!(began.elapsed().as_secs(), 6);
 }

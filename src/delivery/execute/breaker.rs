@@ -35,11 +35,10 @@ pub(super) fn stop_if_open(
         flight.stop(lane);
         return true;
     }
-    // The run has outlasted a pause, in which its records may have been discarded, so they are fetched again. Claims are
-    // checked by their renewal.
-    let is_stale = !context.is_claimed && context.targets.was_paused_after(&entry.id, item.fetched_at);
+    // The run has outlasted a pause, in which its records may have been discarded, so they are fetched again.
+    let is_stale = context.targets.was_paused_after(&entry.id, item.fetched_at);
     if is_stale {
-        flight.end(lane, Outcome::Lost);
+        flight.end(lane, Outcome::Stale);
     }
     is_stale
 }

@@ -189,6 +189,7 @@ mod tests {
             Outcome::Untried => "untried",
             Outcome::Aborted(_) => "aborted",
             Outcome::Lost => "lost",
+            Outcome::Stale => "stale",
         });
         outcomes.collect()
     }

@@ -320,6 +320,7 @@ mod tests {
                     Outcome::Completed => "completed",
                     Outcome::Untried => "untried",
                     Outcome::Lost => "lost",
+                    Outcome::Stale => "stale",
                     _ => "other",
                 })
                 .collect();

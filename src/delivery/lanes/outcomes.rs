@@ -34,7 +34,7 @@ impl Lanes {
                     }
                     Outcome::Written => self.written_by_its_handler(lane, &item),
                     Outcome::Untried => untried.push(item),
-                    Outcome::Lost => {
+                    Outcome::Lost | Outcome::Stale => {
                         self.requeue(item.id());
                         lost = true;
                     }

@@ -58,6 +58,8 @@ pub(crate) enum Handlers {
     /// Ends a pause.
     Resume { id: String },
     /// Deletes the undelivered records of a handler, including delayed ones. Pause it first, if a live worker has it.
+    ///
+    /// Nothing is deleted until those workers have confirmed the pause, which takes a few of their poll intervals.
     Discard(discard::Discard),
     /// Stops scheduling events for a handler. Its records stay, unless --discard is given.
     Retire {

@@ -29,6 +29,7 @@ impl Claims {
                 Outcome::Completed => self.end(&item.record, ClaimEnd::Complete),
                 Outcome::Changed(change) => self.change(&item.record, *change, now),
                 Outcome::Written | Outcome::Lost => self.remove(id, token),
+                Outcome::Stale => self.release(&item),
                 Outcome::Untried if self.stopping => self.end(&item.record, ClaimEnd::Release),
                 // A lapse has removed it.
                 Outcome::Untried if !self.holds(id, token) => {}
