@@ -19,7 +19,7 @@ pub enum ErrorClass {
     /// A unique key exists already.
     Duplicate,
     /// The server answers and refuses the statement or the commit: a trigger that raises, or a check of the
-    /// user's schema.
+    /// user's schema. `Admin::discard_backlog` and `Admin::erase_key` also use it when they refuse to proceed.
     Refused,
     /// Tables, rights or versions are wrong: an operator must fix them.
     Setup,
