@@ -16,6 +16,10 @@ async fn a_replaced_sqlite_file_ends_the_relay_with_the_cause() {
     file.printed(&["migrate"]).await;
     file.printed(&["--database-url", &restored.url(), "migrate"]).await;
     let mut relay = file.start().await;
+    // A connection to the new file would truncate the old index, which open connections have mapped, and cause a SIGBUS.
+    for name in ["bench.sqlite-wal", "bench.sqlite-shm"] {
+        fs::remove_file(database.0.join(name)).unwrap();
+    }
     fs::rename(restored.0.join("bench.sqlite"), database.0.join("bench.sqlite")).unwrap();
     relay.says("bench.sqlite was replaced or removed").await;
     assert_eq!(relay.ended().await, Some(1));
