@@ -2,7 +2,7 @@
 
 use std::{sync::Arc, time::Duration};
 
-use sqlx::{Pool, pool::PoolOptions};
+use sqlx::{ConnectOptions, Pool, pool::PoolOptions};
 use tokio::{
     sync::watch,
     time::{Instant, sleep},
@@ -52,7 +52,7 @@ impl<DB: Replicated> Follower<DB> {
                 sleep(INTERVAL).await;
                 continue;
             }
-            pool.set_connect_options(DB::reload_tls(&primary.options));
+            pool.set_connect_options(primary.renewed_options());
             known = pool.connect_options();
             self.moved_at.send_replace(Some(Instant::now()));
             tracing::warn!(target: "keylane", from = self.current.address, to = primary.address, "the primary has moved");
@@ -68,7 +68,7 @@ impl<DB: Replicated> Follower<DB> {
             return false;
         }
         for host in self.hosts.iter_mut().chain([&mut self.current]) {
-            host.options = DB::redirect(&options, &host.options);
+            host.set_options(DB::redirect(&options, &host.options));
         }
         *known = options;
         true
@@ -76,7 +76,7 @@ impl<DB: Replicated> Follower<DB> {
 
     /// Uses a connection outside of the pool, so that an exhausted pool is not mistaken for an outage.
     async fn until_demoted(&self) -> Result<(), sqlx::Error> {
-        let mut conn = within(self.timeout, self.current.connect()).await?;
+        let mut conn = within(self.timeout, self.current.renewed_options().connect()).await?;
         while within(self.timeout, DB::writer(&mut conn)).await?.is_some() {
             sleep(INTERVAL).await;
         }
@@ -92,7 +92,7 @@ impl<DB: Replicated> Follower<DB> {
                 // A move must not undo a change that was made during the search.
                 Ok(mut primary) => {
                     if self.adopt(pool, known) {
-                        primary.options = DB::redirect(known, &primary.options);
+                        primary.set_options(DB::redirect(known, &primary.options));
                     }
                     return primary;
                 }

@@ -1,6 +1,6 @@
 //! One host, its role, and the choice of the primary.
 
-use std::{fmt, io, time::Duration};
+use std::{fmt, io, sync::Arc, time::Duration};
 
 use futures::future::{BoxFuture, join_all};
 use sqlx::{ConnectOptions, Connection};
@@ -21,9 +21,9 @@ pub trait Replicated: sqlx::Database + Sealed {
     /// `options` with the address of `host`.
     #[doc(hidden)]
     fn redirect(options: &Options<Self>, host: &Options<Self>) -> Options<Self>;
-    /// Options whose next connection reads the TLS files again.
+    /// The options for a new connection, which uses the TLS files as they are now.
     #[doc(hidden)]
-    fn reload_tls(options: &Options<Self>) -> Options<Self>;
+    fn renewed(options: &Arc<Options<Self>>) -> Options<Self>;
     /// The identity of the server, if it accepts writes. Prepares no statement, so it works behind a pooler.
     #[doc(hidden)]
     fn writer(conn: &mut Self::Connection) -> BoxFuture<'_, Result<Option<String>, sqlx::Error>>;
@@ -62,6 +62,8 @@ pub struct Host<DB: Replicated> {
     pub address: String,
     /// The options for a connection to this host.
     pub options: Options<DB>,
+    /// The same options, shared with its clones, so that they read renewed TLS files only once.
+    shared: Arc<Options<DB>>,
     url: String,
 }
 
@@ -92,7 +94,12 @@ impl fmt::Display for Role {
 
 impl<DB: Replicated> Clone for Host<DB> {
     fn clone(&self) -> Self {
-        Self { address: self.address.clone(), options: self.options.clone(), url: self.url.clone() }
+        Self {
+            address: self.address.clone(),
+            options: self.options.clone(),
+            shared: Arc::clone(&self.shared),
+            url: self.url.clone(),
+        }
     }
 }
 
@@ -106,7 +113,12 @@ impl<DB: Replicated> Host<DB> {
     pub(super) fn parse(url: String) -> Result<Self, FailoverError> {
         let (address, options) =
             DB::parse_host(&url).map_err(|error| FailoverError::Url(error.to_string()))?;
-        Ok(Self { address, options, url })
+        Ok(Self { address, shared: Arc::new(options.clone()), options, url })
+    }
+
+    pub(super) fn set_options(&mut self, options: Options<DB>) {
+        self.shared = Arc::new(options.clone());
+        self.options = options;
     }
 
     /// The URL with this host alone, including any password.
@@ -114,12 +126,12 @@ impl<DB: Replicated> Host<DB> {
         &self.url
     }
 
-    pub(super) async fn connect(&self) -> Result<DB::Connection, sqlx::Error> {
-        DB::reload_tls(&self.options).connect().await
+    pub(super) fn renewed_options(&self) -> Options<DB> {
+        DB::renewed(&self.shared)
     }
 
     async fn role(&self) -> Result<Role, sqlx::Error> {
-        let mut conn = self.connect().await?;
+        let mut conn = self.renewed_options().connect().await?;
         let writer = DB::writer(&mut conn).await?;
         // Servers log, and MySQL counts, connections that end without notice.
         drop(conn.close().await);

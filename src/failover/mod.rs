@@ -72,7 +72,7 @@ impl<DB: Replicated> Hosts<DB> {
     /// Changes the options of every host, for example to add a password that is not in the URL.
     #[must_use]
     pub fn map_options(mut self, change: impl Fn(Options<DB>) -> Options<DB>) -> Self {
-        self.hosts.iter_mut().for_each(|host| host.options = change(host.options.clone()));
+        self.hosts.iter_mut().for_each(|host| host.set_options(change(host.options.clone())));
         self
     }
 
@@ -91,10 +91,10 @@ impl<DB: Replicated> Hosts<DB> {
     pub async fn connect(&self, options: PoolOptions<DB>) -> Result<Pool<DB>, FailoverError> {
         let primary = self.primary().await?;
         if !self.follows {
-            return Ok(options.connect_with(primary.options.clone()).await?);
+            return Ok(options.connect_with(primary.renewed_options()).await?);
         }
         let follower = Follower::new(self.hosts.clone(), primary.clone(), self.timeout);
-        let pool = follower.guard(options).connect_with(primary.options.clone()).await?;
+        let pool = follower.guard(options).connect_with(primary.renewed_options()).await?;
         follower.spawn(pool.clone());
         Ok(pool)
     }
@@ -106,7 +106,7 @@ impl<DB: Replicated> Hosts<DB> {
     /// Those of [`primary`](Self::primary). The pool is then unchanged.
     pub async fn follow(&self, pool: &Pool<DB>) -> Result<(), FailoverError> {
         let primary = self.primary().await?;
-        pool.set_connect_options(primary.options.clone());
+        pool.set_connect_options(primary.renewed_options());
         if self.follows {
             Follower::new(self.hosts.clone(), primary.clone(), self.timeout).spawn(pool.clone());
         }

@@ -1,12 +1,14 @@
 //! The hosts of MySQL and MariaDB.
 
+use std::sync::Arc;
+
 use futures::future::BoxFuture;
 use sqlx::{MySql, MySqlConnection, Row, mysql::MySqlConnectOptions};
 
 use super::host::Replicated;
 use crate::store::{
     StoreError,
-    sql::{connection::tls, store_error},
+    sql::{connection::files, store_error},
 };
 
 /// `super_read_only` implies `read_only`. As text, a switch is a number on MySQL and a word on MariaDB.
@@ -26,8 +28,8 @@ impl Replicated for MySql {
         options.clone().host(host.get_host()).port(host.get_port())
     }
 
-    fn reload_tls(options: &MySqlConnectOptions) -> MySqlConnectOptions {
-        tls::reload_mysql(options)
+    fn renewed(options: &Arc<MySqlConnectOptions>) -> MySqlConnectOptions {
+        files::renewed(options)
     }
 
     fn writer(conn: &mut MySqlConnection) -> BoxFuture<'_, Result<Option<String>, sqlx::Error>> {

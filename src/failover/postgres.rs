@@ -1,12 +1,14 @@
 //! The hosts of PostgreSQL.
 
+use std::sync::Arc;
+
 use futures::future::BoxFuture;
 use sqlx::{PgConnection, Postgres, Row, postgres::PgConnectOptions};
 
 use super::host::Replicated;
 use crate::store::{
     StoreError,
-    sql::{connection::tls, store_error},
+    sql::{connection::files, store_error},
 };
 
 /// A standby shares the system identifier of its primary, but not its start time.
@@ -33,8 +35,8 @@ impl Replicated for Postgres {
         }
     }
 
-    fn reload_tls(options: &PgConnectOptions) -> PgConnectOptions {
-        tls::reload_postgres(options)
+    fn renewed(options: &Arc<PgConnectOptions>) -> PgConnectOptions {
+        files::renewed(options)
     }
 
     fn writer(conn: &mut PgConnection) -> BoxFuture<'_, Result<Option<String>, sqlx::Error>> {

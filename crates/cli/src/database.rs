@@ -161,10 +161,10 @@ where
 }
 
 macro_rules! on_each {
-    ($($database:ident: $reload_tls:path),*) => {$(
+    ($($database:ident: $renewed:path),*) => {$(
         impl On<$database> {
             async fn open(&self) -> Result<<$database as sqlx::Database>::Connection, sqlx::Error> {
-                $reload_tls(&*self.pool.connect_options()).connect().await
+                $renewed(&self.pool.connect_options()).connect().await
             }
 
             async fn rows(&self, sql: String) -> Result<Vec<<$database as sqlx::Database>::Row>, sqlx::Error> {
@@ -248,4 +248,4 @@ macro_rules! on_each {
     )*};
 }
 
-on_each! { Postgres: Postgres::reload_tls, MySql: MySql::reload_tls, Sqlite: Clone::clone }
+on_each! { Postgres: Postgres::renewed, MySql: MySql::renewed, Sqlite: Arc::clone }

@@ -8,7 +8,7 @@ use sqlx::{
 };
 
 use super::{
-    connection::{files::blame, tls::reload_mysql},
+    connection::files::{TlsFiles, blame, renewed},
     decode::{records, records_and_changes},
     dialect::{Dialect, Family, Mark},
     driver::{Driver, DriverResult, Kind, Role, Session, Value},
@@ -38,6 +38,18 @@ const SESSION: &str = "SET NAMES utf8mb4, SESSION sql_mode = 'STRICT_ALL_TABLES,
 sqlx_codec!(MySql, MySqlArguments);
 sqlx_cells!(MySqlRow);
 sqlx_database!(MySql, MySqlConnection, "MySQL", |_| Ok(()));
+
+impl TlsFiles for sqlx::mysql::MySqlConnectOptions {
+    const PARAMETERS: [&str; 3] = ["ssl-ca", "ssl-cert", "ssl-key"];
+
+    fn printable(&self) -> Self {
+        self.clone().host("host").username("user")
+    }
+
+    fn detached(&self) -> Self {
+        self.clone().ssl_mode(self.get_ssl_mode())
+    }
+}
 
 impl Driver for MySql {
     const FAMILY: Family = Family::MySql;
@@ -78,12 +90,9 @@ impl Driver for MySql {
 
     fn open_session(pool: &sqlx::MySqlPool, _: Session) -> DriverResult<'static, MySqlConnection> {
         // Workers count matched rows: a write that changes nothing must not look like a lost claim.
-        let options = reload_mysql(&pool.connect_options()).found_rows(true);
+        let options = renewed(&pool.connect_options()).found_rows(true);
         Box::pin(async move {
-            let connected = options.connect().await;
-            let printable = || options.clone().host("host").username("user");
-            let mut conn =
-                connected.map_err(|error| blame(error, &printable(), &["ssl-ca", "ssl-cert", "ssl-key"]))?;
+            let mut conn = options.connect().await.map_err(|error| blame(error, &options))?;
             // Before the statements of the user, which would otherwise open a transaction.
             Self::script(&mut conn, AssertSqlSafe("SET SESSION autocommit = 1".into())).await?;
             Ok(conn)

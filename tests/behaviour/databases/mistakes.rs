@@ -197,6 +197,8 @@ async fn postgres_a_certificate_that_is_not_there_is_told() {
     });
     for options in [
         options.clone().ssl_root_cert("/no/such.pem"),
+        // A readable file is not blamed.
+        options.clone().ssl_root_cert(file!()).ssl_client_cert(file!()).ssl_client_key("/no/such.pem"),
         options.ssl_client_cert("/no/such.pem").ssl_client_key("/no/key.pem"),
     ] {
         let error = told(&stage, PgPoolOptions::new().max_connections(3).connect_lazy_with(options)).await;

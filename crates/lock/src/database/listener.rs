@@ -159,14 +159,12 @@ impl Sessions {
     /// A connection that listens, as one notification has shown.
     async fn open(&self) -> Result<PgListener, Silence> {
         let options = self.direct.connect_options();
-        // Setting the mode makes sqlx read renewed certificates.
-        let options = (*options).clone().ssl_mode(options.get_ssl_mode());
         if !sessions::are_kept(&options).await? {
             return Err(Silence::Pooled);
         }
         // A pool of its own: the user's pool would lack the connection.
         let own = PgPoolOptions::new().max_connections(1).idle_timeout(None).max_lifetime(None);
-        let mut listener = PgListener::connect_with(&own.connect_lazy_with(options)).await?;
+        let mut listener = PgListener::connect_with(&own.connect_lazy_with((*options).clone())).await?;
         // The next connection may lead elsewhere, and is tested before it listens.
         listener.eager_reconnect(false);
         listener.listen(CHANNEL).await?;

@@ -4,10 +4,7 @@
 use std::{sync::Arc, time::Duration};
 
 use keylane_sql::Lent;
-use sqlx::{
-    ConnectOptions, Connection, MySql, MySqlConnection, MySqlPool,
-    mysql::{MySqlConnectOptions, MySqlPoolOptions},
-};
+use sqlx::{ConnectOptions, Connection, MySql, MySqlConnection, MySqlPool, mysql::MySqlPoolOptions};
 use tokio::{
     sync::Mutex,
     time::{sleep, timeout},
@@ -82,12 +79,6 @@ impl Wake<MySql> for Names {
 }
 
 impl Names {
-    /// The options change with a new primary or a new password. Setting the mode makes sqlx read renewed certificates.
-    fn options(&self) -> MySqlConnectOptions {
-        let options = self.direct.connect_options();
-        (*options).clone().ssl_mode(options.get_ssl_mode())
-    }
-
     /// Runs the statement in the session that holds the names. If that fails, other clients poll.
     async fn hold(&self, ticket: &str, sql: &'static str) {
         let mut holding = self.holding.lock().await;
@@ -96,7 +87,7 @@ impl Names {
         let held = async {
             let mut session = match session {
                 Some(session) => session,
-                None => self.options().connect().await?,
+                None => self.direct.connect_options().connect().await?,
             };
             sqlx::query(sql).bind(name(ticket)).execute(&mut session).await?;
             Ok::<_, sqlx::Error>(session)
@@ -121,7 +112,8 @@ impl Names {
 
     /// Whether the session got the name. It gives the name back at once, for the next waiter.
     async fn got(&self, ticket: &str) -> Result<bool, sqlx::Error> {
-        self.waiting.set_connect_options(self.options());
+        // The options change with a new primary or a new password.
+        self.waiting.set_connect_options((*self.direct.connect_options()).clone());
         let mut session = Lent::<MySql>::from(&self.waiting, true).await?;
         // The server ends a wait for a name when its socket closes.
         session.disconnect_on_drop();

@@ -6,10 +6,10 @@ pub(crate) mod cause;
 pub(crate) mod connecting;
 #[cfg(any(feature = "mysql", feature = "postgres"))]
 pub(crate) mod files;
+mod handshakes;
 pub(crate) mod lent;
 pub(crate) mod link;
 pub(crate) mod patience;
 pub(crate) mod places;
 pub(crate) mod proof;
-pub(crate) mod tls;
 pub(crate) mod work;

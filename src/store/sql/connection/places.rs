@@ -10,7 +10,7 @@ use tokio::{
     time::Instant,
 };
 
-use super::tls::HandshakeLog;
+use super::handshakes::HandshakeLog;
 use crate::{
     rules::horizon::Server,
     store::sql::driver::{Driver, Role, Session},

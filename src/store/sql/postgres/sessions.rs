@@ -11,7 +11,7 @@ use uuid::Uuid;
 use crate::store::{
     SchemaError,
     sql::{
-        connection::{files::blame, tls::reload_postgres},
+        connection::files::{TlsFiles, blame, renewed},
         driver::{Role, Session},
     },
 };
@@ -35,26 +35,32 @@ const NO_TRANSACTIONS: &str = "statement pooling mode";
 /// not needed. The workers have few statements, which are prepared once where sessions are kept, whatever the
 /// pool does.
 pub(super) fn options(pool: &PgPool) -> PgConnectOptions {
-    let options =
-        reload_postgres(&pool.connect_options()).application_name("keylane").extra_float_digits(None);
+    let options = renewed(&pool.connect_options()).application_name("keylane").extra_float_digits(None);
     options.statement_cache_capacity(STATEMENTS)
 }
 
 pub(super) async fn open(options: &PgConnectOptions) -> Result<PgConnection, sqlx::Error> {
     let opened = options.connect().await;
-    opened.map_err(|error| blame(error, &printable(options), &["sslrootcert", "sslcert", "sslkey"]))
+    opened.map_err(|error| blame(error, options))
 }
 
 /// Whether connections of the pool keep prepared statements, which is not so behind a pooler that loses
 /// them. The options show this setting only in their address.
 pub(super) fn caches_statements(pool: &PgPool) -> bool {
-    let address = printable(&pool.connect_options()).to_url_lossy();
+    let address = pool.connect_options().printable().to_url_lossy();
     address.query_pairs().all(|(name, value)| name != "statement-cache-capacity" || value != "0")
 }
 
-/// Options that `to_url_lossy` accepts: it panics on a host such as a socket directory or an IPv6 address.
-fn printable(options: &PgConnectOptions) -> PgConnectOptions {
-    options.clone().host("host").username("user")
+impl TlsFiles for PgConnectOptions {
+    const PARAMETERS: [&str; 3] = ["sslrootcert", "sslcert", "sslkey"];
+
+    fn printable(&self) -> Self {
+        self.clone().host("host").username("user")
+    }
+
+    fn detached(&self) -> Self {
+        self.clone().ssl_mode(self.get_ssl_mode())
+    }
 }
 
 /// Sets up a connection for its role, in one round trip.

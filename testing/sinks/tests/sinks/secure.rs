@@ -39,6 +39,7 @@ async fn verify<D: Destination, B: Broker + Debug>(
     std::fs::write(&renewed, &certificate[..200]).unwrap();
     assert!(matches!(sink.probe(&[]).await, Err(SendError::Unavailable(_))));
     std::fs::write(&renewed, &certificate).unwrap();
+    tokio::time::sleep(SinkConfig::default().retry_after).await;
     assert_eq!(sink.probe(&[]).await, Ok(vec![]));
     let worker = Worker::start(handler(sink, [Route::to(to.target())])).await;
     worker.schedule(numbered(5, 0..5)).await;

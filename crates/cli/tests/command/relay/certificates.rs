@@ -55,6 +55,15 @@ async fn require_certificates(server: &Server, hosts: &str) -> String {
     )
 }
 
+/// With several hosts, each process watches the primary on a connection of its own.
+async fn await_watchers(server: &Server, hosts: usize) {
+    if hosts > 1 {
+        let watch = "SELECT 1 FROM pg_stat_activity WHERE query LIKE 'SELECT CASE WHEN current_setting%'";
+        let are_watching = async || (server.sql(watch).await.len() == 2).then_some(());
+        keylane_testkit::outbox::recorder::eventually("both to watch the primary", are_watching).await;
+    }
+}
+
 async fn renew(name: &'static str, port_base: u16, hosts: usize) {
     let (server, mut stream) = (Server::start(name, port_base).await, Stream::new().await);
     let url = require_certificates(&server, &vec![server.address(); hosts].join(",")).await;
@@ -78,12 +87,12 @@ async fn renew(name: &'static str, port_base: u16, hosts: usize) {
         stream.flows(&server.url(), numbers).await;
         dashboard.responds("", "GET /records?state=held", "No records").await;
     }
-    // The search for the primary has its own connection.
-    if hosts > 1 {
-        let watch = "SELECT 1 FROM pg_stat_activity WHERE query LIKE 'SELECT CASE WHEN current_setting%'";
-        let are_watching = async || (server.sql(watch).await.len() == 2).then_some(());
-        keylane_testkit::outbox::recorder::eventually("both to watch the primary", are_watching).await;
-    }
+    // Files that have been read are no longer needed.
+    await_watchers(&server, hosts).await;
+    run_in_folder(&server, "rm app/*").await;
+    server.run("restart").await;
+    stream.flows(&server.url(), 9..12).await;
+    await_watchers(&server, hosts).await;
     relay.signal("TERM").await;
     assert_eq!(relay.ended().await, Some(0));
     assert_eq!(server.sql("SELECT record_key FROM outbox_record").await, [""; 0]);

@@ -1,7 +1,4 @@
-//! Certificates that are renewed on disk, and the handshakes that fail until then.
-//!
-//! sqlx reads them once, and caches the result in the connect options and all their clones. Setting any TLS option detaches
-//! a clone from that cache, and leaves the original alone.
+//! The log of failed TLS handshakes.
 
 use std::{
     io::ErrorKind,
@@ -9,20 +6,6 @@ use std::{
 };
 
 use crate::store::SchemaError;
-
-/// Options whose next connection reads the TLS files again.
-#[cfg(feature = "postgres")]
-pub(crate) fn reload_postgres(
-    options: &sqlx::postgres::PgConnectOptions,
-) -> sqlx::postgres::PgConnectOptions {
-    options.clone().ssl_mode(options.get_ssl_mode())
-}
-
-/// Options whose next connection reads the TLS files again.
-#[cfg(feature = "mysql")]
-pub(crate) fn reload_mysql(options: &sqlx::mysql::MySqlConnectOptions) -> sqlx::mysql::MySqlConnectOptions {
-    options.clone().ssl_mode(options.get_ssl_mode())
-}
 
 /// Logs each cause once, until a connection succeeds. The log of an outage samples one error a minute, and may miss it.
 #[derive(Default)]
