@@ -67,7 +67,8 @@ async fn main() -> Result<(), Box<dyn Error>> {
     let dir = std::env::temp_dir().join(format!("keylane-admin-page-{}", std::process::id()));
     std::fs::create_dir(&dir)?;
     let shown = show(&dir).await;
-    std::fs::remove_dir_all(&dir)?;
+    // Windows refuses this while a connection is still closing.
+    let _ = std::fs::remove_dir_all(&dir);
     shown
 }
 
@@ -98,5 +99,6 @@ async fn show(dir: &Path) -> Result<(), Box<dyn Error>> {
     }
     print!("{}", page(&admin).await?);
     running.shutdown().await;
+    outbox.pool().close().await;
     Ok(())
 }

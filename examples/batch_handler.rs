@@ -62,7 +62,8 @@ async fn main() -> Result<(), Box<dyn Error>> {
     let dir = std::env::temp_dir().join(format!("keylane-batch-handler-{}", std::process::id()));
     std::fs::create_dir(&dir)?;
     let shown = show(&dir).await;
-    std::fs::remove_dir_all(&dir)?;
+    // Windows refuses this while a connection is still closing.
+    let _ = std::fs::remove_dir_all(&dir);
     shown
 }
 
@@ -93,5 +94,6 @@ async fn show(dir: &Path) -> Result<(), Box<dyn Error>> {
         println!("{}", total_called.recv().await.ok_or("the handlers are gone")?);
     }
     running.shutdown().await;
+    outbox.pool().close().await;
     Ok(())
 }

@@ -59,7 +59,8 @@ async fn main() -> Result<(), Box<dyn Error>> {
     let dir = std::env::temp_dir().join(format!("keylane-blocked-keys-{}", std::process::id()));
     std::fs::create_dir(&dir)?;
     let shown = show(&dir).await;
-    std::fs::remove_dir_all(&dir)?;
+    // Windows refuses this while a connection is still closing.
+    let _ = std::fs::remove_dir_all(&dir);
     shown
 }
 
@@ -117,5 +118,6 @@ async fn show(dir: &Path) -> Result<(), Box<dyn Error>> {
     }
     by_key.iter().for_each(|(to, texts)| println!("{to} got {}", texts.join(", then ")));
     running.shutdown().await;
+    outbox.pool().close().await;
     Ok(())
 }

@@ -59,7 +59,7 @@ async fn main() -> Result<(), Box<dyn Error>> {
     let file = std::env::temp_dir().join(format!("keylane-claimed-jobs-{}.db", std::process::id()));
     let (done, mut told) = unbounded_channel();
     let (outbox, first) = instance(&file, Instance { name: "first", done: done.clone() }).await?;
-    let (_, second) = instance(&file, Instance { name: "second", done }).await?;
+    let (other, second) = instance(&file, Instance { name: "second", done }).await?;
 
     let jobs: Vec<ThumbnailWanted> = (1..=60).map(|picture| ThumbnailWanted { picture }).collect();
     outbox.transaction(async |tx| outbox.schedule_all(tx, &jobs).await).await?;
@@ -75,6 +75,8 @@ async fn main() -> Result<(), Box<dyn Error>> {
     println!("the last one was picture {}, in its attempt {}", last.0, last.1);
     first.shutdown().await;
     second.shutdown().await;
-    std::fs::remove_file(file)?;
+    tokio::join!(outbox.pool().close(), other.pool().close());
+    // Windows refuses this while a connection is still closing.
+    let _ = std::fs::remove_file(file);
     Ok(())
 }

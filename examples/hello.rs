@@ -61,6 +61,8 @@ async fn main() -> Result<(), Box<dyn Error>> {
         println!("{}", greetings.recv().await.unwrap_or_default());
     }
     running.shutdown().await;
-    std::fs::remove_file(file)?;
+    pool.close().await;
+    // Windows refuses this while a connection is still closing.
+    let _ = std::fs::remove_file(file);
     Ok(())
 }

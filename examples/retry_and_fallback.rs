@@ -74,7 +74,8 @@ async fn main() -> Result<(), Box<dyn Error>> {
     let dir = std::env::temp_dir().join(format!("keylane-retry-and-fallback-{}", std::process::id()));
     std::fs::create_dir(&dir)?;
     let shown = show(&dir).await;
-    std::fs::remove_dir_all(&dir)?;
+    // Windows refuses this while a connection is still closing.
+    let _ = std::fs::remove_dir_all(&dir);
     shown
 }
 
@@ -104,5 +105,6 @@ async fn show(dir: &Path) -> Result<(), Box<dyn Error>> {
         println!("{}", printed.recv().await.ok_or("the handlers are gone")?);
     }
     running.shutdown().await;
+    outbox.pool().close().await;
     Ok(())
 }

@@ -110,7 +110,8 @@ async fn main() -> Result<(), Box<dyn Error>> {
     let dir = std::env::temp_dir().join(format!("keylane-sink-{}", std::process::id()));
     std::fs::create_dir(&dir)?;
     let shown = show(&dir).await;
-    std::fs::remove_dir_all(&dir)?;
+    // Windows refuses this while a connection is still closing.
+    let _ = std::fs::remove_dir_all(&dir);
     shown
 }
 
@@ -153,5 +154,6 @@ async fn show(dir: &Path) -> Result<(), Box<dyn Error>> {
     let (by_key, attempt) = broker.read();
     by_key.iter().for_each(|(key, texts)| println!("{key}: {}", texts.join(" ")));
     println!("highest attempt: {attempt}");
+    outbox.pool().close().await;
     Ok(())
 }

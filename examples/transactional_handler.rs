@@ -50,7 +50,8 @@ async fn main() -> Result<(), Box<dyn Error>> {
     let dir = std::env::temp_dir().join(format!("keylane-transactional-handler-{}", std::process::id()));
     std::fs::create_dir(&dir)?;
     let shown = show(&dir).await;
-    std::fs::remove_dir_all(&dir)?;
+    // Windows refuses this while a connection is still closing.
+    let _ = std::fs::remove_dir_all(&dir);
     shown
 }
 
@@ -85,5 +86,6 @@ async fn show(dir: &Path) -> Result<(), Box<dyn Error>> {
     running.shutdown().await;
     let balance: i64 = sqlx::query_scalar("SELECT balance FROM account").fetch_one(&pool).await?;
     println!("at the end: {balance}");
+    outbox.pool().close().await;
     Ok(())
 }

@@ -59,7 +59,8 @@ async fn main() -> Result<(), Box<dyn Error>> {
     let dir = std::env::temp_dir().join(format!("keylane-two-databases-{}", std::process::id()));
     std::fs::create_dir(&dir)?;
     let shown = show(&dir).await;
-    std::fs::remove_dir_all(&dir)?;
+    // Windows refuses this while a connection is still closing.
+    let _ = std::fs::remove_dir_all(&dir);
     shown
 }
 
@@ -105,5 +106,6 @@ async fn show(dir: &Path) -> Result<(), Box<dyn Error>> {
     packed.iter().for_each(|line| println!("{line}"));
     tokio::join!(shop_running.shutdown(), warehouse_running.shutdown());
     assert!(warehouse_done.try_recv().is_err(), "packed once more");
+    tokio::join!(shop.pool().close(), warehouse.pool().close());
     Ok(())
 }

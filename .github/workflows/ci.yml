@@ -72,7 +72,7 @@ jobs:
       - run: rustup toolchain install 1.94 --profile minimal
       - run: cargo +1.94 check --locked --all-features
 
-  # The library with each driver, and what needs no server: rules, the memory store, SQLite.
+  # The library with each driver, and what needs no server: rules, the memory store, SQLite and the examples.
   other-systems:
     strategy:
       fail-fast: false
@@ -84,6 +84,9 @@ jobs:
       - uses: actions/checkout@v4
       - run: rustup component add clippy
       - run: cargo clippy --locked --lib --features postgres,mysql,sqlite -- -D warnings
+      - run: cargo test --locked --no-run
+      - run: cargo run --locked --example hello
+      - run: cargo run --locked --example quickstart
       - run: cargo test --locked --lib
       - run: cargo test --locked --test conformance -- sqlite memory
       - run: "cargo test --locked --test behaviour -- sqlite:: memory::"

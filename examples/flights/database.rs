@@ -45,7 +45,7 @@ pub(crate) trait Place:
     /// The owner of each partition, in their order.
     async fn owners(pool: &Self::Pool, prefix: &str) -> Result<Vec<Option<Owner>>, sqlx::Error>;
 
-    /// Removes everything whose name begins with the prefix.
+    /// Removes everything whose name begins with the prefix, and closes the pool.
     async fn remove(pool: &Self::Pool, prefix: &str) -> Result<(), sqlx::Error>;
 }
 
@@ -99,6 +99,7 @@ macro_rules! place {
                 for (statement,) in statements {
                     Self::execute(pool, statement).await?;
                 }
+                pool.close().await;
                 Ok(())
             }
         }

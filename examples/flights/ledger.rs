@@ -10,19 +10,27 @@ use std::{
 
 use keylane::{Delivery, Observer, Signal};
 use keylane_checker::{CallKind, Called, Event, Journal, OpenCall};
-use rustix::time::{ClockId, clock_gettime};
 
 use crate::settings::name_of;
 
-/// Nanoseconds of a clock that all processes of this machine share and that is never set.
+/// Nanoseconds of a clock that all processes of this machine share.
 pub(crate) type Nanos = u64;
 
 /// The name of a lapsed lease among the faults of a history.
 pub(crate) const LAPSE: &str = "lapse";
 
+#[cfg(unix)]
 pub(crate) fn now() -> Nanos {
+    use rustix::time::{ClockId, clock_gettime};
+
     let time = clock_gettime(ClockId::Monotonic);
     time.tv_sec.cast_unsigned() * 1_000_000_000 + time.tv_nsec.cast_unsigned()
+}
+
+/// An `Instant` cannot be passed between processes, so this is the wall clock. Setting it during a run can spoil the verdict.
+#[cfg(not(unix))]
+pub(crate) fn now() -> Nanos {
+    std::time::UNIX_EPOCH.elapsed().unwrap_or_default().as_nanos() as Nanos
 }
 
 /// The writing end. What is written survives a `kill -9` of the process.

@@ -112,7 +112,8 @@ async fn run<DB: Place>(arguments: Arguments, url: String) -> Result<bool, Box<d
     }
     let good = play::<DB>(url, prefix, &dir).await;
     if matches!(good, Ok(true)) {
-        std::fs::remove_dir_all(&dir)?;
+        // Windows refuses this while a connection is still closing.
+        let _ = std::fs::remove_dir_all(&dir);
     } else if std::fs::remove_dir(&dir).is_err() {
         // It is not empty.
         println!("\nThe logs of the replicas and their ledgers are in {}", dir.display());

@@ -1,5 +1,7 @@
 //! The architecture as a test: layers, sizes, names, statements, and docs in step with the code.
 
+// These check the repository rather than a build, and compare paths that contain `/`.
+#![cfg(unix)]
 #![allow(clippy::unwrap_used, clippy::expect_used, clippy::panic, missing_docs)]
 
 mod circles;

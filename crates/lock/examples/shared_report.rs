@@ -14,7 +14,8 @@ use sqlx::{Sqlite, SqlitePool, sqlite::SqliteConnectOptions};
 async fn main() -> Result<(), Box<dyn Error>> {
     let file = std::env::temp_dir().join(format!("keylane-shared-report-{}.db", std::process::id()));
     let shown = show(&file).await;
-    std::fs::remove_file(&file)?;
+    // Windows refuses this while a connection is still closing.
+    let _ = std::fs::remove_file(&file);
     shown
 }
 

@@ -176,7 +176,8 @@ async fn main() -> Result<(), Box<dyn Error>> {
     let redis = std::env::var("KEYLANE_TEST_REDIS_URL").unwrap_or_else(|_| "redis://127.0.0.1/".to_owned());
     let file = std::env::temp_dir().join(format!("keylane-web-service-{}.db", std::process::id()));
     let shown = show(&file, Redis::open(&redis).await?).await;
-    std::fs::remove_file(&file)?;
+    // Windows refuses this while a connection is still closing.
+    let _ = std::fs::remove_file(&file);
     shown
 }
 

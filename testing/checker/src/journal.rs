@@ -4,7 +4,10 @@ use std::{
     fs::{File, OpenOptions},
     io::{self, Write},
     path::Path,
-    sync::atomic::{AtomicU64, Ordering},
+    sync::{
+        Mutex, PoisonError,
+        atomic::{AtomicU64, Ordering},
+    },
 };
 
 use crate::{CallKind, Called, End, Event, What, history::line};
@@ -12,7 +15,8 @@ use crate::{CallKind, Called, End, Event, What, history::line};
 /// A file to which each event is appended in one write, so that the events survive a kill of the process.
 #[derive(Debug)]
 pub struct Journal {
-    file: File,
+    /// Not every system makes concurrent appends atomic.
+    file: Mutex<File>,
     process: String,
     clock: fn() -> u64,
     calls: AtomicU64,
@@ -26,7 +30,7 @@ impl Journal {
     pub fn open(path: &Path, process: impl Into<String>, clock: fn() -> u64) -> io::Result<Self> {
         let file = OpenOptions::new().create(true).append(true).open(path)?;
         let calls = AtomicU64::new(u64::from(std::process::id()) << 32);
-        Ok(Self { file, process: process.into(), clock, calls })
+        Ok(Self { file: Mutex::new(file), process: process.into(), clock, calls })
     }
 
     /// Appends an event with the present time.
@@ -35,7 +39,8 @@ impl Journal {
     /// The error of the file system.
     pub fn tell(&self, what: What) -> io::Result<()> {
         let event = Event { at: (self.clock)(), process: self.process.clone(), what };
-        (&self.file).write_all(&line(&event)?)
+        let line = line(&event)?;
+        self.file.lock().unwrap_or_else(PoisonError::into_inner).write_all(&line)
     }
 
     /// Appends a fault of an instance that is over at once.

@@ -37,7 +37,8 @@ async fn main() -> Result<()> {
     let dir = env::temp_dir().join(format!("keylane-dashboard-{}", process::id()));
     fs::create_dir(&dir)?;
     let result = show(&dir.join("flights.db")).await;
-    fs::remove_dir_all(&dir)?;
+    // Windows refuses this while a connection is still closing.
+    let _ = fs::remove_dir_all(&dir);
     result
 }
 
