@@ -59,6 +59,7 @@ fn acceptor(authority: &Authority, params: CertificateParams) -> TlsAcceptor {
     let key = KeyPair::generate().unwrap();
     let certificate = params.signed_by(&key, authority).unwrap();
     let key = PrivateKeyDer::Pkcs8(key.serialize_der().into());
+    #[allow(deprecated, reason = "rustls prefers aws-lc, which needs more build tools than ring")]
     let config = ServerConfig::builder_with_provider(Arc::new(rustls::crypto::ring::default_provider()))
         .with_safe_default_protocol_versions()
         .unwrap()

@@ -115,6 +115,7 @@ async fn only_a_response_with_a_stream_completes_a_record() {
 async fn tls_can_precede_the_greeting() {
     let certificate = PathBuf::from(variable("KEYLANE_TEST_NATS_CA"));
     let key = PemObject::from_pem_file(certificate.with_file_name("key.pem")).unwrap();
+    #[allow(deprecated, reason = "rustls prefers aws-lc, which needs more build tools than ring")]
     let config = ServerConfig::builder_with_provider(Arc::new(ring::default_provider()));
     let config = config.with_safe_default_protocol_versions().unwrap().with_no_client_auth();
     let config = config.with_single_cert(vec![PemObject::from_pem_file(&certificate).unwrap()], key).unwrap();

@@ -21,7 +21,8 @@ async fn verify<D: Destination, B: Broker + Debug>(
 ) {
     let (_lock, to) = (shared(D::SERVER).await, D::create().await);
     let trusted = Tls::default().ca_file(variable(ca_variable));
-    let sink = |broker| BrokerSink::new(broker, SinkConfig::default()).unwrap();
+    let retry_after = std::time::Duration::from_millis(100);
+    let sink = |broker| BrokerSink::new(broker, SinkConfig::default().retry_after(retry_after)).unwrap();
     for (broker, cause) in
         [(broker(Tls::default(), "keylane"), "certificate"), (broker(trusted, "hunter2"), denial)]
     {
@@ -39,7 +40,7 @@ async fn verify<D: Destination, B: Broker + Debug>(
     std::fs::write(&renewed, &certificate[..200]).unwrap();
     assert!(matches!(sink.probe(&[]).await, Err(SendError::Unavailable(_))));
     std::fs::write(&renewed, &certificate).unwrap();
-    tokio::time::sleep(SinkConfig::default().retry_after).await;
+    tokio::time::sleep(retry_after).await;
     assert_eq!(sink.probe(&[]).await, Ok(vec![]));
     let worker = Worker::start(handler(sink, [Route::to(to.target())])).await;
     worker.schedule(numbered(5, 0..5)).await;
