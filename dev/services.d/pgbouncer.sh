@@ -20,11 +20,13 @@ pgbouncer_settings() {
   echo '[databases]'
   for mode in session transaction statement; do echo "$mode = $server pool_mode=$mode"; done
   echo "single = $server pool_mode=transaction pool_size=1"
+  echo "cold = $server pool_mode=transaction" # a test closes all its connections
   cat <<CONF
 [pgbouncer]
 listen_addr = 127.0.0.1
 listen_port = $(<"$S/pgbouncer/port")
 unix_socket_dir =
+admin_users = postgres
 auth_type = trust
 auth_file = $S/data/pgbouncer/users
 client_tls_sslmode = allow

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use keylane::{Config, Outbox, OutboxBuilder, SchemaError, Signal, StartError};
 use sqlx::{
-    PgPool, Postgres, Row,
+    ConnectOptions, PgPool, Postgres, Row,
     postgres::{PgConnectOptions, PgPoolOptions, PgSslMode},
 };
 
@@ -133,6 +133,27 @@ async fn postgres_workers_behind_a_pooler_without_sessions_are_refused() {
         }
     }
     stage.erase().await;
+}
+
+/// As when all replicas start together: the pooler opens its server connections during the probe, also for other clients.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[cfg_attr(not(feature = "server-tests"), ignore = "needs a server")]
+async fn postgres_a_busy_pooler_with_only_new_connections_is_detected() {
+    let mut console = options("SESSION").database("pgbouncer").connect().await.unwrap();
+    for _ in 0..100 {
+        for command in ["KILL cold", "RESUME cold"] {
+            sqlx::raw_sql(command).execute(&mut console).await.unwrap();
+        }
+        let pool = pool_with(options("TRANSACTION").database("cold"));
+        let outbox = Outbox::builder(pool.clone()).build().await.unwrap();
+        let admin = outbox.admin();
+        let client = async |_| while sqlx::raw_sql("SELECT 1").execute(&pool).await.is_ok() {};
+        let error = tokio::select! {
+            counted = admin.counts() => counted.unwrap_err().to_string(),
+            _ = futures::future::join_all((0..4).map(client)) => panic!("the other clients failed"),
+        };
+        assert!(error.contains("builder.worker_pool(pool)"), "{error}");
+    }
 }
 
 /// No setting of the process is left to other clients on the same connection of the server.

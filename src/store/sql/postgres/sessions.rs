@@ -108,9 +108,9 @@ fn settings(session: Session) -> String {
 pub(super) async fn find_pooler(pool: &PgPool) -> Result<Option<SchemaError>, sqlx::Error> {
     let (options, began) = (options(pool), Instant::now());
     let (mut one, mut other) = futures::try_join!(open(&options), open(&options))?;
-    // A pooler that had to start both processes has no others to lend, so one round shows it.
-    let (is_new, is_other_new) = futures::join!(is_younger(&mut one, began), is_younger(&mut other, began));
-    let mode = match stay(&mut one, &mut other, if is_new && is_other_new { 1 } else { ROUNDS }).await {
+    // Processes that were started for these connections suggest a direct route, which one round confirms.
+    let own = futures::join!(is_own(&mut one, began), is_own(&mut other, began));
+    let mode = match stay(&mut one, &mut other, if own == (true, true) { 1 } else { ROUNDS }).await {
         Ok(stayed) => (!stayed).then_some("transaction"),
         Err(sqlx::Error::Database(refusal)) if refusal.message().contains(NO_TRANSACTIONS) => {
             Some("statement")
@@ -160,11 +160,13 @@ async fn stay(one: &mut PgConnection, other: &mut PgConnection, rounds: usize) -
     Ok(true)
 }
 
-/// Whether the server's process has started since then.
-async fn is_younger(conn: &mut PgConnection, than: Instant) -> bool {
+/// Whether the server's process has started since then, from a start-up packet of the workers. Its age alone is not enough,
+/// because a pooler also starts processes for other clients. PgBouncer sets the client's name only afterward.
+async fn is_own(conn: &mut PgConnection, since: Instant) -> bool {
     const AGE: &str = "SELECT floor(least(extract(epoch FROM now() - backend_start), 3600) * 1000)::int4 \
-                       FROM pg_stat_get_activity(pg_backend_pid())";
-    ask(conn, AGE).await.is_ok_and(|millis| u128::from(millis.unsigned_abs()) <= than.elapsed().as_millis())
+                       FROM pg_stat_get_activity(pg_backend_pid()), pg_settings \
+                       WHERE name = 'application_name' AND reset_val = 'keylane'";
+    ask(conn, AGE).await.is_ok_and(|millis| u128::from(millis.unsigned_abs()) <= since.elapsed().as_millis())
 }
 
 async fn ask(conn: &mut PgConnection, sql: &'static str) -> Result<i32, sqlx::Error> {
