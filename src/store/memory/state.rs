@@ -62,7 +62,8 @@ impl Shared {
         let (instant, wall) = self.started;
         match time.duration_since(wall) {
             Ok(after) => instant.checked_add(after),
-            Err(before) => instant.checked_sub(before.duration()),
+            // On Windows, an instant cannot precede the system's boot. The store's start is in the past as well.
+            Err(before) => instant.checked_sub(before.duration()).or(Some(instant)),
         }
     }
 }
