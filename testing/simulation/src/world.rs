@@ -75,8 +75,8 @@ struct World<'a, DB> {
     producer: Node,
     /// The faults to come, and the active ones by their end.
     to_come: VecDeque<(usize, Fault)>,
-    /// With the instance that each fault concerns.
-    under_way: BTreeMap<(Duration, usize), (Fault, Option<String>)>,
+    /// With the instances that each fault has struck. `None` stands for all.
+    under_way: BTreeMap<(Duration, usize), (Fault, Vec<Option<String>>)>,
     moments: BTreeMap<usize, (Moment, u64)>,
     /// The nodes that shut down, and those to be replaced by the second build.
     leaving: BTreeSet<usize>,
@@ -137,6 +137,7 @@ impl<'a, DB: Backend> World<'a, DB> {
                 return self.end();
             }
             self.faults_begin();
+            self.strike_new_instances();
             self.faults_end();
             self.see_to_departures();
             self.turns();
@@ -213,7 +214,7 @@ impl<'a, DB: Backend> World<'a, DB> {
         let name = fault.name().to_owned();
         let at =
             self.shared.recorder.note("world", What::FaultBegan { fault: name, instance: instance.clone() });
-        self.under_way.insert((self.now + fault.lasts, place), (fault, instance));
+        self.under_way.insert((self.now + fault.lasts, place), (fault, vec![instance]));
         match fault.kind {
             Kind::Crash(node) => {
                 self.leaving.remove(&node);
@@ -239,11 +240,25 @@ impl<'a, DB: Backend> World<'a, DB> {
         }
     }
 
+    /// A network fault belongs to a node, so it also affects the instances that join there while it lasts.
+    fn strike_new_instances(&mut self) {
+        for (fault, struck) in self.under_way.values_mut().filter(|(fault, _)| fault.is_of_network()) {
+            let Some(node) = fault.node().and_then(|node| self.nodes[node].as_ref()) else { continue };
+            let instance = Some(node.process.label());
+            if !struck.contains(&instance) {
+                struck.push(instance.clone());
+                self.shared
+                    .recorder
+                    .note("world", What::FaultBegan { fault: fault.name().to_owned(), instance });
+            }
+        }
+    }
+
     fn faults_end(&mut self) {
         while let Some(first) = self.under_way.first_entry()
             && first.key().0 <= self.now
         {
-            let ((_, place), (fault, instance)) = first.remove_entry();
+            let ((_, place), (fault, struck)) = first.remove_entry();
             match fault.kind {
                 Kind::Crash(node) | Kind::Leave(node) => {
                     if self.nodes[node].is_none() && !self.is_away(node) {
@@ -255,11 +270,8 @@ impl<'a, DB: Backend> World<'a, DB> {
                 Kind::Evict(_) | Kind::Cut(_) | Kind::Deploy => {}
                 _ => lock(&self.shared.weather).end(place),
             }
-            let of_same = |(other, struck): &(Fault, Option<String>)| {
-                other.name() == fault.name() && *struck == instance
-            };
-            // A crash has no end. A node with several faults has them until the last one ends.
-            if !matches!(fault.kind, Kind::Crash(_)) && !self.under_way.values().any(of_same) {
+            // A crash has no end. The checker counts the others, so each needs its own.
+            for instance in struck.into_iter().filter(|_| !matches!(fault.kind, Kind::Crash(_))) {
                 let fault = fault.name().to_owned();
                 self.shared.recorder.note("world", What::FaultEnded { fault, instance });
             }
@@ -337,5 +349,30 @@ impl<'a, DB: Backend> World<'a, DB> {
 fn judge_panics(world: &Shared) {
     if let Some(text) = panics::take() {
         world.recorder.object(Violation { invariant: Invariant::Crash, text, excerpt: Vec::new() });
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn overlapping_faults_each_begin_and_end_for_an_instance_that_joins_during_them() {
+        let slow = |seconds| Fault {
+            at: Duration::ZERO,
+            lasts: Duration::from_secs(seconds),
+            kind: Kind::Slow(Some(0), 5),
+        };
+        let plan = (0..).map(Plan::draw).find(|plan| !plan.is_claimed()).unwrap();
+        let history = play(&Plan { faults: vec![slow(2), slow(3)], ..plan }, true, false).history;
+        let instance = history.iter().find_map(|event| match &event.what {
+            What::LeaseUntil { instance, .. } if event.process == "node-0.1" && !instance.is_empty() => {
+                Some(instance.clone())
+            }
+            _ => None,
+        });
+        let count = |what| history.iter().filter(|event| event.what == what).count();
+        assert_eq!(count(What::FaultBegan { fault: "slow".to_owned(), instance: instance.clone() }), 2);
+        assert_eq!(count(What::FaultEnded { fault: "slow".to_owned(), instance }), 2);
     }
 }
