@@ -40,6 +40,8 @@ autoCreateTopicEnable=false
 mappedFileSizeCommitLog=16777216
 mappedFileSizeConsumeQueue=600000
 mappedFileSizeTimerLog=10485760
+# Each flush compares the whole timer wheel, which keeps an idle broker busy.
+timerFlushIntervalMs=30000
 maxIndexNum=500000
 maxHashSlotNum=10000
 diskMaxUsedSpaceRatio=95
