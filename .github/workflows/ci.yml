@@ -27,9 +27,18 @@ jobs:
       - run: rustup component add clippy rustfmt
       - run: ./.ci/run ${{ matrix.part }}
 
-  # All parts, with the long runs.
+  # Together, these are `dev/test --full`. Steps that share a build are in one job.
   nightly:
     if: github.event_name == 'schedule'
+    strategy:
+      fail-fast: false
+      matrix:
+        include:
+          - names: unit cli relay consumer web
+          - names: core released-worker versions
+          - names: engines
+          - names: docs adapters days river rocketmq-consumer
+          - names: install planted semver without-servers
     runs-on: ubuntu-latest
     container:
       image: rust:1.95-bookworm
@@ -41,7 +50,8 @@ jobs:
           fetch-depth: 0 # the API is compared with the last release
       - uses: mamba-org/setup-micromamba@v2
       - run: rustup component add clippy rustfmt
-      - run: ./.ci/run --full
+      - run: git config --global --add safe.directory '*' # the checkout belongs to the runner's user, not to root
+      - run: ./.ci/run --full ${{ matrix.names }}
 
   # Each run plays seeds that no earlier run has played. A rerun repeats them.
   new-seeds:
