@@ -62,6 +62,9 @@ pub(crate) fn play_on<DB: Backend>(plan: &Plan, keep: Keep) -> Outcome {
     Outcome { verdict, events: count, hash, history: events }
 }
 
+/// The instances that a fault has affected. `None` stands for all.
+type Struck = Vec<Option<String>>;
+
 struct World<'a, DB> {
     database: PhantomData<DB>,
     plan: &'a Plan,
@@ -75,8 +78,7 @@ struct World<'a, DB> {
     producer: Node,
     /// The faults to come, and the active ones by their end.
     to_come: VecDeque<(usize, Fault)>,
-    /// With the instances that each fault has struck. `None` stands for all.
-    under_way: BTreeMap<(Duration, usize), (Fault, Vec<Option<String>>)>,
+    under_way: BTreeMap<(Duration, usize), (Fault, Struck)>,
     moments: BTreeMap<usize, (Moment, u64)>,
     /// The nodes that shut down, and those to be replaced by the second build.
     leaving: BTreeSet<usize>,
