@@ -36,7 +36,7 @@ jobs:
         include:
           - names: unit cli relay consumer web
           - names: core released-worker versions
-          - names: engines
+          - names: engines speed
           - names: docs adapters days river rocketmq-consumer
           - names: install planted semver without-servers
     runs-on: ubuntu-latest
