@@ -143,6 +143,9 @@ macro_rules! on_a_file {
                 a_busy_file_is_told_to_try_again
                 a_database_in_memory_is_refused
             }
+            schema {
+                what_is_missing_is_named_during_another_migration
+            }
         }
     };
 }

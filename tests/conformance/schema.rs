@@ -8,7 +8,7 @@ use keylane_testkit::log::Log;
 
 use crate::{
     outbox::Outbox,
-    target::{SqlTarget, Target},
+    target::{SqlTarget, SqliteTarget, Target},
 };
 
 /// The tables that every database has.
@@ -56,6 +56,26 @@ pub(crate) async fn a_missing_schema_is_named<T: SqlTarget>(outbox: &Outbox<T>) 
     let refused = outbox.beside().store.check().await.unwrap_err();
     assert!(matches!(refused, SchemaError::Missing), "{refused:?}");
     assert!(refused.to_string().contains("migrate"), "{refused}");
+}
+
+/// SQLite reports an unknown name with another code if the schema changes twice while it prepares the statement.
+pub(crate) async fn what_is_missing_is_named_during_another_migration(outbox: &Outbox<SqliteTarget>) {
+    let fresh = outbox.beside();
+    outbox.execute("ALTER TABLE {outbox}instance RENAME COLUMN name TO renamed").await;
+    let mut other = outbox.pool.acquire().await.unwrap();
+    // Fewer changes than the 50 after which SQLite gives up on a valid statement.
+    let changes = "CREATE TABLE other (id INTEGER); DROP TABLE other;".repeat(20);
+    SqliteTarget::execute(&mut other, "PRAGMA synchronous = OFF".to_owned()).await.unwrap();
+    for _ in 0..20 {
+        let (changed, table, column) = tokio::join!(
+            SqliteTarget::execute(&mut other, changes.clone()),
+            fresh.store.check(),
+            outbox.store.check()
+        );
+        changed.unwrap();
+        assert!(matches!(table, Err(SchemaError::Missing)), "{table:?}");
+        assert!(matches!(column, Err(SchemaError::Differs { .. })), "{column:?}");
+    }
 }
 
 pub(crate) async fn a_newer_schema_is_refused<T: SqlTarget>(outbox: &Outbox<T>) {

@@ -53,7 +53,9 @@ impl std::error::Error for SqlError {}
 fn refusal<DB: SqlDatabase>(answer: &dyn DatabaseError) -> String {
     let code = DB::code_of(answer);
     // These texts hold only the table's name.
-    if matches!(&*code, "42P01" | "1146") || code == "1" && answer.message().starts_with("no such table") {
+    if matches!(&*code, "42P01" | "1146")
+        || matches!(&*code, "1" | "17") && answer.message().starts_with("no such table")
+    {
         return format!(
             "{} (code {code}): call `migrate`, or run the SQL of `migrations()`; if the table is in another schema, set `schema`",
             answer.message()

@@ -103,8 +103,8 @@ impl Driver for Sqlite {
     fn class_of(error: &dyn sqlx::error::DatabaseError) -> ErrorClass {
         let code = error.code().and_then(|code| code.parse().ok()).unwrap_or(0);
         match class_of_code(code) {
-            // SQLite has one code for all mistakes in a statement.
-            _ if code == 1 && error.message().starts_with("no such") => ErrorClass::Setup,
+            // An unknown name gets SQLITE_SCHEMA instead of SQLITE_ERROR while another connection is changing the schema.
+            _ if code == 17 && error.message().starts_with("no such") => ErrorClass::Setup,
             class => class,
         }
     }

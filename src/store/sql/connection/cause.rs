@@ -97,7 +97,7 @@ fn is_missing_table(family: Family, code: &str, text: &str) -> bool {
     match family {
         Family::Postgres => matches!(code, "42P01" | "3F000"),
         Family::MySql => code == "1146",
-        Family::Sqlite => code == "1" && text.starts_with("no such table"),
+        Family::Sqlite => matches!(code, "1" | "17") && text.starts_with("no such table"),
     }
 }
 
