@@ -1,5 +1,7 @@
 //! The events of a history: one event per line.
 
+use std::collections::BTreeMap;
+
 use serde::{Deserialize, Serialize};
 use uuid::Uuid;
 
@@ -276,6 +278,13 @@ pub enum What {
     LeaseLapsed {
         /// The instance.
         instance: String,
+    },
+    /// The limits that follow from this process's own settings. For it, they replace those of [`Expect`](crate::Expect).
+    Limits {
+        /// Bounds of samples, by their names.
+        bounds: BTreeMap<String, u64>,
+        /// The longest time in nanoseconds from a discard to a call of its record.
+        discard_noticed: u64,
     },
     /// A sample that must stay within a bound of [`Expect::bounds`](crate::Expect::bounds).
     Sampled {

@@ -60,6 +60,8 @@ pub struct Expect {
     /// The longest time in nanoseconds between an excusing or delaying fault, which may have kept an instance from releasing
     /// partitions, and the eviction of the instance. Its calls then go on until it learns of the eviction.
     pub handover: u64,
+    /// Whether the history has every fault and lease, so that an eviction during a lease needs a recent fault.
+    pub explains_evictions: bool,
     /// Bounds of the cluster's changes.
     pub takeover: Option<Takeover>,
     /// The longest time in nanoseconds that the head of a lane may wait for its call after the faults.
@@ -107,6 +109,7 @@ impl Default for Expect {
             delaying: ["slow".to_owned()].into(),
             forgets: None,
             handover: 0,
+            explains_evictions: false,
             takeover: None,
             head_waits: None,
             discard_noticed: 0,

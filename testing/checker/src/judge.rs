@@ -52,10 +52,19 @@ use self::{
 };
 use crate::{Event, Expect, Invariant, Report, Truth, Violation, What};
 
+/// See [`What::Limits`].
+#[derive(Debug)]
+struct Limits {
+    bounds: BTreeMap<String, u64>,
+    discard_noticed: u64,
+}
+
 /// A judge of one history.
 #[derive(Debug)]
 pub struct Judge {
     expect: Expect,
+    /// By process.
+    limits: HashMap<String, Limits>,
     report: Report,
     judged: [u64; Invariant::ALL.len()],
     reached: BTreeMap<&'static str, u64>,
@@ -110,6 +119,7 @@ impl Judge {
             .map(|(handler, group)| (names.of(handler), names.of(&format!("group {group}"))))
             .collect();
         Self {
+            limits: HashMap::new(),
             report: Report::default(),
             judged: [0; Invariant::ALL.len()],
             reached: BTreeMap::new(),
@@ -181,9 +191,8 @@ impl Judge {
             | What::Undone { .. } => self.of_writer(line),
             What::CallBegan { .. } => self.call_began(line),
             What::CallEnded { call, ends } => self.call_ended(*call, ends, line),
-            What::MetOutage { .. } => Ok(()),
             What::Settled { event } => self.judge_settled(event, line),
-            What::Deleting { .. } | What::Deleted => Ok(()),
+            What::MetOutage { .. } | What::Deleting { .. } | What::Deleted => Ok(()),
             What::Stored { .. } => self.stored(line),
             What::Changed { .. } => self.changed(line),
             What::Claimed { .. }
@@ -212,7 +221,9 @@ impl Judge {
             }
             What::LeaseUntil { instance, until } => self.lease(instance, *until, line),
             What::LeaseLapsed { instance } => self.suspend_calls(instance, line),
-            What::Sampled { .. } | What::Remains { .. } | What::Logged { .. } => self.sampled(line),
+            What::Limits { .. } | What::Sampled { .. } | What::Remains { .. } | What::Logged { .. } => {
+                self.sampled(line)
+            }
             What::FaultBegan { .. } | What::FaultEnded { .. } => self.of_faults(line),
             What::FailedOver { back_to } => {
                 self.failed_over(*back_to, line);
@@ -273,8 +284,14 @@ impl Judge {
     /// Judges samples and log lines.
     fn sampled(&mut self, line: &Line) -> Result<(), Violation> {
         match &line.event.what {
+            What::Limits { bounds, discard_noticed } => {
+                let limits = Limits { bounds: bounds.clone(), discard_noticed: *discard_noticed };
+                self.limits.insert(line.event.process.clone(), limits);
+            }
             What::Sampled { name, value } => {
-                let Some(bound) = self.expect.bounds.get(name).copied() else { return Ok(()) };
+                let bounds =
+                    self.limits.get(&line.event.process).map_or(&self.expect.bounds, |own| &own.bounds);
+                let Some(bound) = bounds.get(name).copied() else { return Ok(()) };
                 self.count(Invariant::Bounds);
                 if *value > bound {
                     let text = format!("{value} {name}, where {bound} are allowed");

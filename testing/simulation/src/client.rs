@@ -18,6 +18,7 @@ use tokio::time::Instant;
 use crate::{
     features::first_id,
     node::{Identity, lock},
+    plan::Plan,
     shared::Shared,
 };
 
@@ -30,6 +31,7 @@ pub(crate) struct Client {
     /// The identity of the workers that use the client, if any. Never changes.
     identity: Option<Arc<Identity>>,
     is_operator: bool,
+    call_timeout: Duration,
     dice: Mutex<Rng>,
     /// The calls whose last try was in conflict with another transaction.
     in_conflict: Mutex<BTreeSet<&'static str>>,
@@ -38,19 +40,37 @@ pub(crate) struct Client {
 impl Client {
     pub(crate) fn new(
         world: &Arc<Shared>,
+        plan: &Plan,
         node: Option<usize>,
         identity: Option<Arc<Identity>>,
         dice: Rng,
     ) -> Arc<Self> {
         let (world, dice) = (Arc::clone(world), Mutex::new(dice));
-        Arc::new(Self { world, node, identity, is_operator: false, dice, in_conflict: Mutex::default() })
+        let call_timeout = plan.config.database.call_timeout;
+        Arc::new(Self {
+            world,
+            node,
+            identity,
+            is_operator: false,
+            call_timeout,
+            dice,
+            in_conflict: Mutex::default(),
+        })
     }
 
     /// The client of a person, whose changes are repairs.
     pub(crate) fn of_operator(world: &Arc<Shared>, dice: Rng) -> Arc<Self> {
         let (world, dice) = (Arc::clone(world), Mutex::new(dice));
         let (node, identity, in_conflict) = (None, None, Mutex::default());
-        Arc::new(Self { world, node, identity, is_operator: true, dice, in_conflict })
+        Arc::new(Self {
+            call_timeout: world.call_timeout,
+            world,
+            node,
+            identity,
+            is_operator: true,
+            dice,
+            in_conflict,
+        })
     }
 
     fn saw(&self, what: &str) {
@@ -105,7 +125,7 @@ impl Conditions for Client {
             _ => {}
         }
         let mut dice = lock(&self.dice);
-        let (usual, limit) = (self.world.latency, self.world.call_timeout);
+        let (usual, limit) = (self.world.latency, self.call_timeout);
         let weather = lock(&self.world.weather);
         let mut passage = weather.passage(self.node, usual, limit, &mut dice);
         drop(weather);

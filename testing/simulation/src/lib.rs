@@ -38,6 +38,7 @@ mod stray;
 mod takeover;
 mod time;
 mod told;
+mod tuning;
 mod weather;
 mod world;
 mod writer;

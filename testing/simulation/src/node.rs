@@ -171,7 +171,8 @@ impl Node {
             kept: Mutex::default(),
         });
         let runtime = runtime(world.seed_of(&process.name), world.server.is_none());
-        let plan = plan.clone();
+        let plan = plan.of_build(start.second);
+        process.note(plan.limits());
         runtime.spawn(run::<DB>(Arc::clone(&process), plan, start));
         Self {
             process,
@@ -277,10 +278,10 @@ pub(crate) fn runtime(seed: u64, is_paused: bool) -> Runtime {
 async fn run<DB: Backend>(process: Arc<Process>, plan: Plan, start: Start) {
     let world = &process.world;
     let dice = |what: &str| Rng::with_seed(world.seed_of(&format!("{} {what}", process.name)));
-    let own = DB::pool(Client::new(world, start.node, None, dice("writes")));
-    let workers = Client::new(world, start.node, Some(Arc::clone(&process.identity)), dice("works"));
+    let own = DB::pool(Client::new(world, &plan, start.node, None, dice("writes")));
+    let workers = Client::new(world, &plan, start.node, Some(Arc::clone(&process.identity)), dice("works"));
     let workers = DB::pool(workers);
-    let handling = DB::pool(Client::new(world, start.node, None, dice("handles")));
+    let handling = DB::pool(Client::new(world, &plan, start.node, None, dice("handles")));
     let handlers =
         start.node.map(|_| handlers::of::<DB>(&process, &plan, start, &handling)).unwrap_or_default();
     let stale = plan.config.cluster.stale_instance_timeout;

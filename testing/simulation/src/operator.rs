@@ -75,7 +75,7 @@ async fn delete(process: &Process, admin: &Admin, plan: &Plan, dice: &mut Rng) {
         while admin.erase_key(&key, false).await.is_err() {
             // As the runbook says: the next try cannot see the claims of the records that this one has deleted.
             sleep(if plan.is_claimed() {
-                plan.config.delivery.claim_lease
+                plan.longest(|config| config.delivery.claim_lease)
             } else {
                 Duration::from_millis(300)
             })

@@ -11,7 +11,7 @@ use keylane::{
     CircuitBreaker, Config, Mode, OnFailure, OrderLevel, RetryPolicy,
     handler::{OnUndecodable, Rate},
 };
-use keylane_checker::{Backoff, Expect, Order, Takeover};
+use keylane_checker::{Backoff, Expect, Order, Takeover, What};
 
 use crate::{
     client::USUAL,
@@ -42,6 +42,10 @@ pub struct Plan {
     pub(crate) rates: Vec<u32>,
     pub(crate) handlers: Vec<HandlerPlan>,
     pub(crate) config: Config,
+    /// The settings of the second build, if it has its own.
+    pub(crate) tuned: Option<Config>,
+    /// The least time between the replacements of two nodes in a deploy.
+    pub(crate) deploy_pause: Duration,
     pub(crate) latency: Duration,
     pub(crate) writers: usize,
     pub(crate) keys: usize,
@@ -171,6 +175,8 @@ impl Plan {
             rates,
             handlers,
             config,
+            tuned: None,
+            deploy_pause: Duration::ZERO,
             latency,
             writers,
             keys,
@@ -198,7 +204,32 @@ impl Plan {
         }
         let plan = with_features(plan, &mut dice);
         let may_stall = !plan.is_claimed() && plan.features.called_within.is_none();
-        if may_stall && seed % 8 == 7 { crate::takeover::with_stall(plan, &mut dice) } else { plan }
+        if may_stall && seed % 8 == 7 {
+            return crate::takeover::with_stall(plan, &mut dice);
+        }
+        let may_tune = plan.features.called_within.is_none();
+        if may_tune && seed % 5 == 2 { crate::tuning::with_tuning(plan, &mut dice) } else { plan }
+    }
+
+    /// The plan as a process of the first or the second build sees it.
+    pub(crate) fn of_build(&self, second: bool) -> Self {
+        let config = self.tuned.as_ref().filter(|_| second).unwrap_or(&self.config);
+        Self { config: config.clone(), ..self.clone() }
+    }
+
+    /// The longer value of a setting in the two builds.
+    pub(crate) fn longest(&self, setting: impl Fn(&Config) -> Duration) -> Duration {
+        setting(&self.config).max(self.tuned.as_ref().map(setting).unwrap_or_default())
+    }
+
+    /// What a process with these settings promises the judge.
+    pub(crate) fn limits(&self) -> What {
+        let delivery = &self.config.delivery;
+        let bounds = [
+            (PLAIN_CALLS.to_owned(), delivery.concurrency as u64),
+            (TRANSACTIONAL_CALLS.to_owned(), delivery.transactional_concurrency as u64),
+        ];
+        What::Limits { bounds: bounds.into(), discard_noticed: nanoseconds(self.discard_noticed()) }
     }
 
     /// Whether either build can deliver every record.
@@ -257,10 +288,11 @@ impl Plan {
     /// The bounds of a takeover as in `docs/guarantees.md`, on clocks that are up to 3 % slow. A handover
     /// also waits for calls.
     pub(crate) fn bounds(&self) -> Bounds {
-        let cluster = &self.config.cluster;
-        let takeover =
-            cluster.stale_instance_timeout + 3 * cluster.rebalance_interval + Duration::from_secs(2);
-        Bounds { takeover: slow(takeover), settled: slow(takeover + cluster.handover_timeout) }
+        let takeover = self.longest(|config| config.cluster.stale_instance_timeout)
+            + 3 * self.longest(|config| config.cluster.rebalance_interval)
+            + Duration::from_secs(2);
+        let handover = self.longest(|config| config.cluster.handover_timeout);
+        Bounds { takeover: slow(takeover), settled: slow(takeover + handover) }
     }
 
     /// One poll interval, unless the statements take more than half of it. A real machine may stall any of them.
@@ -289,11 +321,6 @@ impl Plan {
         let Bounds { takeover, settled } = self.bounds();
         let settled = nanoseconds(settled);
         let takeover = Takeover { bound: nanoseconds(takeover), settled };
-        let delivery = &self.config.delivery;
-        let bounds = [
-            (PLAIN_CALLS.to_owned(), delivery.concurrency as u64),
-            (TRANSACTIONAL_CALLS.to_owned(), delivery.transactional_concurrency as u64),
-        ];
         let backoff = self.handlers.iter().map(|handler| (handler.id.clone(), self.backoff(handler)));
         let groups =
             self.handlers.iter().filter_map(|handler| Some((handler.id.clone(), handler.group?.to_owned())));
@@ -302,11 +329,10 @@ impl Plan {
             takeover: self.rests.then_some(takeover),
             head_waits: self.rests.then_some(settled),
             handover: settled,
-            discard_noticed: nanoseconds(self.discard_noticed()),
+            explains_evictions: self.server.is_none(),
             joins: (self.features.joins && self.server.is_none()).then(crate::joins::bounds),
             backoff: backoff.collect(),
             groups: groups.collect(),
-            bounds: bounds.into(),
             order: match self.config.schedule.order {
                 OrderLevel::Strict => Order::Strict,
                 _ => Order::Causal,

@@ -54,8 +54,10 @@ impl Engine {
 fn verdict<T: SqlTarget<Db: Driver>>(seed: u64) -> Result<Report, Box<dyn std::error::Error>> {
     let (runtime, unique) = (runtime(seed, false), format!("s{:012x}", Uuid::now_v7().as_u128() % (1 << 48)));
     let (mut plan, tables) = (in_real_time(Plan::draw(seed)), T::tables(&unique));
-    plan.config.schema = tables.schema().map(str::to_owned);
-    plan.config.table_prefix = tables.prefix().to_owned();
+    for config in plan.tuned.iter_mut().chain([&mut plan.config]) {
+        config.schema = tables.schema().map(str::to_owned);
+        config.table_prefix = tables.prefix().to_owned();
+    }
     let qualifier = tables.qualifier();
     let pool = runtime.block_on(T::open(&unique)).ok_or("the server is unavailable")?;
     runtime.block_on(async {
@@ -74,7 +76,8 @@ fn verdict<T: SqlTarget<Db: Driver>>(seed: u64) -> Result<Report, Box<dyn std::e
     let lines = |table| runtime.block_on(T::Db::texts(&pool, format!("SELECT line FROM {qualifier}{table}")));
     let (entries, effects) = (journal::parse(&lines("journal")?, epoch)?, lines("effect")?);
     runtime.block_on(T::erase(&pool, &unique));
-    let history = merge::merge(outcome.history, entries, &effects, plan.config.database.call_timeout);
+    let history =
+        merge::merge(outcome.history, entries, &effects, plan.longest(|config| config.database.call_timeout));
     let mut judge = Judge::new(plan.expect());
     let judged = history.iter().try_for_each(|event| judge.take(event));
     judged.and(outcome.verdict).and_then(|_| judge.finish()).or_else(|violation| {
@@ -92,20 +95,21 @@ fn in_real_time(mut plan: Plan) -> Plan {
     (plan.run, plan.pause) = (plan.run / speedup, plan.pause / speedup);
     plan.faults.retain(|fault| !matches!(fault.kind, Kind::FailOver | Kind::Cut(_)));
     plan.faults.iter_mut().for_each(|fault| fault.at /= speedup);
-    plan.config.retry.max_unavailable /= speedup;
     plan.rates.fill(TRUE);
     // Bounds in time would judge the machine, and a handler could not tell a replayed record from its original.
     (plan.rests, plan.features.replays, plan.turn) = (false, false, Duration::from_millis(150));
     // A call of the model is one round trip, whereas a real one takes up to twenty.
     plan.latency /= 10;
-    let config = &mut plan.config;
-    config.database.call_timeout += Duration::from_secs(1);
-    config.cluster.stale_instance_timeout += Duration::from_secs(1);
-    let (delivery, call_timeout) = (&mut config.delivery, config.database.call_timeout);
-    delivery.claim_lease = delivery.claim_lease.max(2 * call_timeout);
-    let longest = lease::longest_hold(delivery.handler_timeout, call_timeout, true);
-    config.cluster.handover_timeout = config.cluster.handover_timeout.max(longest);
-    delivery.batch_size = delivery.batch_size.div_ceil(4);
-    delivery.max_in_flight = delivery.max_in_flight.div_ceil(4).max(8);
+    for config in plan.tuned.iter_mut().chain([&mut plan.config]) {
+        config.retry.max_unavailable /= speedup;
+        config.database.call_timeout += Duration::from_secs(1);
+        config.cluster.stale_instance_timeout += Duration::from_secs(1);
+        let (delivery, call_timeout) = (&mut config.delivery, config.database.call_timeout);
+        delivery.claim_lease = delivery.claim_lease.max(2 * call_timeout);
+        let longest = lease::longest_hold(delivery.handler_timeout, call_timeout, true);
+        config.cluster.handover_timeout = config.cluster.handover_timeout.max(longest);
+        delivery.batch_size = delivery.batch_size.div_ceil(4);
+        delivery.max_in_flight = delivery.max_in_flight.div_ceil(4).max(8);
+    }
     plan
 }

@@ -83,6 +83,7 @@ struct World<'a, DB> {
     /// The nodes that shut down, and those to be replaced by the second build.
     leaving: BTreeSet<usize>,
     to_deploy: VecDeque<usize>,
+    next_replacement: Duration,
     second: bool,
 }
 
@@ -105,6 +106,7 @@ impl<'a, DB: Backend> World<'a, DB> {
             moments: BTreeMap::new(),
             leaving: BTreeSet::new(),
             to_deploy: VecDeque::new(),
+            next_replacement: Duration::ZERO,
             second: false,
         };
         world.hire_operator();
@@ -315,7 +317,7 @@ impl<'a, DB: Backend> World<'a, DB> {
             ..StoreSettings::default()
         };
         let dice = Rng::with_seed(self.dice.clone().u64(..));
-        let client = Client::new(&self.shared, None, None, dice);
+        let client = Client::new(&self.shared, self.plan, None, None, dice);
         self.producer.spawn(async move {
             if let Ok(store) = DB::open(&DB::pool(client), settings) {
                 let _ = store.evict(instance, None).await;
@@ -335,8 +337,10 @@ impl<'a, DB: Backend> World<'a, DB> {
             }
         }
         if self.leaving.is_empty()
+            && self.now >= self.next_replacement
             && let Some(node) = self.to_deploy.pop_front()
         {
+            self.next_replacement = self.now + self.plan.deploy_pause;
             self.leave(node);
         }
     }

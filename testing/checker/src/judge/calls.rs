@@ -87,6 +87,18 @@ impl Judge {
         leases.is_empty() || leases.contains_key(&instance) && !left_behind.contains(&instance)
     }
 
+    /// An instance whose lease holds is evicted only after a fault, whatever the settings of its peers.
+    pub(super) fn judge_eviction(&mut self, instance: &str, line: &Line) -> Result<(), Violation> {
+        let (name, at) = (self.names.of(instance), line.event.at);
+        let Some((until, lease)) = self.calls.leases.get(&name) else { return Ok(()) };
+        let is_explained = *until <= at || self.faults.delay(name, at.saturating_sub(self.expect.handover));
+        if is_explained || !self.expect.explains_evictions {
+            return Ok(());
+        }
+        let text = format!("{instance} is evicted during its lease, without a fault");
+        Err(violation(Invariant::OneOwner, text, [Some(lease), Some(line)]))
+    }
+
     /// Whether the lease of the instance has lapsed since this time.
     pub(super) fn has_lapsed(&self, instance: Name, since: u64) -> bool {
         self.calls.lapses.get(&instance).is_some_and(|at| *at > since)
@@ -207,7 +219,7 @@ impl Judge {
         line: &Line,
     ) -> Result<(), Violation> {
         self.count(Invariant::Replays);
-        if self.may_call_deleted(called.id, (instance, kind), line.event.at) {
+        if self.may_call_deleted(called.id, (instance, kind), line) {
             return Ok(());
         }
         if (self.expect.ownership || self.expect.claimed)
@@ -233,9 +245,9 @@ impl Judge {
         let others = self.lanes.get(lane).map(|lane| lane.calls.clone()).unwrap_or_default();
         for other in others.into_iter().filter(|other| *other != call) {
             let Some(open) = self.calls.open.get(&other) else { continue };
-            // A worker keeps the members separate until it learns that their records are gone.
-            let were_ungrouped =
-                open.called().iter().chain([called]).all(|it| self.deletions.was_ungrouped(it));
+            // A worker keeps the members separate until it learns that their records are gone, so the call of a
+            // deleted record holds back no other member.
+            let were_ungrouped = open.called().iter().all(|it| self.deletions.was_ungrouped(it));
             if open.called().iter().all(|other| other.handler != called.handler)
                 && (were_ungrouped || self.is_adopting(lane))
             {

@@ -125,14 +125,23 @@ impl Judge {
     }
 
     /// Whether a worker may call a record that an operator has deleted: once, and only before it can know.
-    pub(super) fn may_call_deleted(&mut self, id: i64, (instance, kind): (Name, CallKind), at: u64) -> bool {
+    pub(super) fn may_call_deleted(
+        &mut self,
+        id: i64,
+        (instance, kind): (Name, CallKind),
+        line: &Line,
+    ) -> bool {
         let Some(record) = self.deletions.deleted.get_mut(&id) else { return false };
         // A fallback belongs to its call. A transaction is repeated while it is bisected, and must leave no effect. The
         // records that a batch has not reached are passed again.
         let is_repeat = kind == CallKind::Single && std::mem::replace(&mut record.was_called, true);
         let Some(discarded_at) = record.discarded_at else { return true };
         self.reach("call after a discard");
-        let bound = self.expect.discard_noticed;
+        let at = line.event.at;
+        let bound = self
+            .limits
+            .get(&line.event.process)
+            .map_or(self.expect.discard_noticed, |own| own.discard_noticed);
         !is_repeat
             && (at <= discarded_at + bound
                 || self.faults.delay(instance, at.saturating_sub(bound + self.expect.handover)))

@@ -68,6 +68,7 @@ impl Judge {
             What::Left { instance } => (instance, Membership::Gone),
             What::Evicted { instance } => {
                 self.reach("eviction");
+                self.judge_eviction(instance, line)?;
                 (instance, Membership::Gone)
             }
             _ => return Ok(()),

@@ -151,3 +151,30 @@ fn deleted_records_overlap_only_if_they_predate_their_group() {
     assert_eq!(overlap(stored(Script::default().then(What::RolledOut))), Some(Invariant::StopOnFailure));
     assert_eq!(overlap(stored(Script::default()).then(What::RolledOut)), None);
 }
+
+#[test]
+fn a_new_record_overlaps_only_another_members_deleted_record_that_predates_the_group() {
+    let stored = |history: Script, row @ (_, tx, handler): Row| {
+        history.event_for(tx, &[handler]).then(What::Committing { tx }).row(row).then(What::Committed { tx })
+    };
+    let erased = |history: Script| {
+        let history = history.then(What::Deleting { key: "key".to_owned(), erases: true });
+        history.then(What::Discarded { id: 1 }).changed(1, Status::Gone)
+    };
+    let judged =
+        |history: Script| caught(&history, grouped(Expect { adopts_groups: true, ..Expect::default() }));
+    let beside =
+        |history: Script, new| judged(stored(erased(history.attempt(1, PLACED, 1)), new).attempt(2, new, 1));
+    let old = || stored(Script::default(), PLACED).then(What::RolledOut);
+    assert_eq!(beside(old(), PAID), None);
+
+    let rejected = Some(Invariant::StopOnFailure);
+    assert_eq!(beside(old(), (2, 2, "placed")), rejected, "the same member");
+    assert_eq!(
+        beside(stored(Script::default().then(What::RolledOut), PLACED), PAID),
+        rejected,
+        "already grouped"
+    );
+    let late = stored(erased(old()), PAID).attempt(1, PAID, 1).attempt(2, PLACED, 1);
+    assert_eq!(judged(late), rejected, "the call in flight is of the new record");
+}

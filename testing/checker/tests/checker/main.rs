@@ -15,4 +15,5 @@ mod model;
 mod mutations;
 mod producers;
 mod script;
+mod settings;
 mod valid;

@@ -51,7 +51,7 @@ impl<DB: Backend> World<'_, DB> {
     {
         let (world, process) = (&self.shared, Arc::clone(&self.producer.process));
         let dice = |what: &str| Rng::with_seed(world.seed_of(what));
-        let client = Client::new(world, None, None, dice("the trickler's calls"));
+        let client = Client::new(world, self.plan, None, None, dice("the trickler's calls"));
         let (dice, plan) = (dice("the trickler"), self.plan.clone());
         self.producer.spawn(async move {
             let pool = DB::pool(client);

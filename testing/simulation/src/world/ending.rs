@@ -24,7 +24,7 @@ impl<DB: Backend> World<'_, DB> {
         (0..self.nodes.len()).for_each(|node| self.replace(node));
         let until = self.now + TO_REST;
         // A process that could not leave is evicted by then, by members of the cluster.
-        let to_evict = 2 * self.plan.config.cluster.stale_instance_timeout;
+        let to_evict = 2 * self.plan.longest(|config| config.cluster.stale_instance_timeout);
         let mut evicted = self.now + to_evict;
         while !self.shared.is_done() || self.now < evicted {
             // A process that was told to leave during a fault may leave late. It must be back before the cluster is
