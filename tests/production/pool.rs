@@ -6,7 +6,7 @@ use keylane::{
     Delivery, HandlerError, OrderLevel, Outbox, Registration, ScheduleOptions, TransactionalHandler,
     database::Database,
 };
-use keylane_testkit::{NARROW_AND_WIDE, drop_after_polls};
+use keylane_testkit::{NARROW_AND_WIDE, TRICKLING_READ, drop_after_polls};
 use sqlx::pool::PoolOptions;
 use tokio::time::timeout;
 
@@ -14,7 +14,7 @@ use crate::{
     ledger::{Ledger, Placed, placed},
     recorder::bounded,
     stage::Stage,
-    target::{Connection, SqlTarget},
+    target::{Connection, MariaDbTarget, SqlTarget},
     user::qualifier,
 };
 
@@ -62,7 +62,8 @@ pub(crate) async fn dropped_transactions_stay_within_the_pool<T: SqlTarget>(stag
     let update = format!("UPDATE {meta} SET cluster_changes = 1000");
     let (mut holder, mut observer) = (T::connection(&stage.pool).await, T::connection(&stage.pool).await);
     T::execute(&mut holder, format!("BEGIN; SELECT id FROM {meta} FOR UPDATE")).await.unwrap();
-    for _ in 0..3 {
+    // Well beyond the second after which a rollback stops parsing replies.
+    for _ in 0..10 {
         let request = |_| {
             timeout(
                 Duration::from_millis(300),
@@ -204,4 +205,28 @@ where
         Ok((both, outbox.cancel(tx, "a", again.event_id).await?))
     });
     assert_eq!(bounded("the transaction", cancelled).await.unwrap(), (2, 1));
+}
+
+/// The pool gives up on a connection after 30 s, which is sooner than a silent one is closed.
+pub(crate) async fn slow_reads_that_time_out_leave_the_pool_usable(stage: &mut Stage<MariaDbTarget>) {
+    let outbox = with_pool_of(stage, 1).await;
+    for read in [TRICKLING_READ.to_owned(), keylane_testkit::stalling_read(false)] {
+        for is_cancelled in [true, false] {
+            let cancel = tokio::sync::Notify::new();
+            let request = outbox.transact::<()>(async |tx| {
+                let rows = sqlx::query(sqlx::AssertSqlSafe(&*read)).fetch_all(&mut *tx);
+                drop(timeout(Duration::from_millis(500), rows).await);
+                if is_cancelled {
+                    cancel.notify_one();
+                    std::future::pending::<()>().await;
+                }
+                anyhow::bail!("the report is too slow")
+            });
+            tokio::select! {
+                failed = request => drop(failed.unwrap_err()),
+                () = cancel.notified() => {}
+            }
+            outbox.transact(async |_| Ok(())).await.expect(&read);
+        }
+    }
 }

@@ -67,7 +67,7 @@ impl<DB: InboxDatabase> Open<DB> {
         self.session.conn()
     }
 
-    /// Returns whether the server confirmed the rollback.
+    /// Returns whether the server has responded.
     pub async fn roll_back(self) -> bool {
         self.session.roll_back().await
     }

@@ -52,7 +52,7 @@ impl<DB: InboxDatabase> Session<DB> {
         error
     }
 
-    /// Returns whether the server confirmed the rollback.
+    /// Returns whether the server has responded.
     pub(crate) async fn roll_back(mut self) -> bool {
         if self.lent.depth() > 1 {
             return false;
@@ -60,9 +60,10 @@ impl<DB: InboxDatabase> Session<DB> {
         let rolled_back = if DB::DIALECT.family == Family::MySql {
             self.lent.roll_back_abandoned().await
         } else {
-            DB::TransactionManager::rollback(self.conn()).await
+            DB::TransactionManager::rollback(self.conn()).await.map(|()| true)
         };
-        rolled_back.is_ok() && self.release().await.is_ok()
+        let Ok(is_reusable) = rolled_back else { return false };
+        !is_reusable || self.release().await.is_ok()
     }
 
     async fn release(mut self) -> Result<(), sqlx::Error> {

@@ -5,7 +5,7 @@ use std::{sync::Arc, time::Duration};
 use sqlx::{Connection, Pool, SqlSafeStr, pool::PoolConnection};
 use sqlx_core::transaction::TransactionManager;
 
-use crate::{database::SqlDatabase, dialect::Family, value::Kind};
+use crate::{database::SqlDatabase, dialect::Family, readiness::Readiness, value::Kind};
 
 /// How long a server may take to finish an abandoned statement. It exceeds InnoDB's default lock timeout.
 const LONGEST_WAIT_SECONDS: u32 = 60;
@@ -23,6 +23,8 @@ pub struct Lent<DB: SqlDatabase> {
     is_transaction: bool,
     /// `None` if a drop closes the socket at once.
     pool: Option<Pool<DB>>,
+    /// Set while a read of a rollback may have ended within a packet, after which nothing can be parsed.
+    cut_read: Option<Arc<Readiness>>,
 }
 
 impl<DB: SqlDatabase> Lent<DB> {
@@ -33,8 +35,12 @@ impl<DB: SqlDatabase> Lent<DB> {
     /// # Errors
     /// The database's.
     pub async fn from(pool: &Pool<DB>, named: bool) -> Result<Self, sqlx::Error> {
-        let mut lent =
-            Self { conn: Some(pool.acquire().await?), is_transaction: !named, pool: Some(pool.clone()) };
+        let mut lent = Self {
+            conn: Some(pool.acquire().await?),
+            is_transaction: !named,
+            cut_read: None,
+            pool: Some(pool.clone()),
+        };
         if lent.is_transaction {
             DB::TransactionManager::begin(lent.conn(), None).await?;
         }
@@ -46,8 +52,12 @@ impl<DB: SqlDatabase> Lent<DB> {
     /// # Errors
     /// The database's.
     pub async fn begin(pool: &Pool<DB>, statement: &'static str) -> Result<Self, sqlx::Error> {
-        let mut lent =
-            Self { conn: Some(pool.acquire().await?), is_transaction: true, pool: Some(pool.clone()) };
+        let mut lent = Self {
+            conn: Some(pool.acquire().await?),
+            is_transaction: true,
+            cut_read: None,
+            pool: Some(pool.clone()),
+        };
         DB::TransactionManager::begin(lent.conn(), Some(statement.into_sql_str())).await?;
         Ok(lent)
     }
@@ -91,26 +101,35 @@ impl<DB: SqlDatabase> Lent<DB> {
         }
     }
 
-    /// Rolls back all open transactions, in which a query may have been dropped.
+    /// Rolls back all open transactions, in which a query may have been dropped. Returns false if the server has responded,
+    /// but the connection must be closed.
     ///
     /// # Errors
     /// The connection is unusable, and closing it rolls back.
     #[doc(hidden)]
-    pub async fn roll_back_abandoned(&mut self) -> Result<(), sqlx::Error> {
-        // sqlx does not skip the metadata of a MySQL statement that it was preparing, and would take it for a result set that
-        // never ends. A ping reads only one packet, so it fails at once.
-        if DB::DIALECT.family == Family::MySql
-            && let Ok(flushed) = tokio::time::timeout(PENDING_REPLY_TIMEOUT, self.conn().flush()).await
-        {
-            flushed?;
-            self.conn().ping().await?;
+    pub async fn roll_back_abandoned(&mut self) -> Result<bool, sqlx::Error> {
+        if DB::DIALECT.family == Family::MySql && self.cut_read.is_none() {
+            let readiness = Arc::clone(self.cut_read.insert(Arc::default()));
+            if let Ok(flushed) =
+                tokio::time::timeout(PENDING_REPLY_TIMEOUT, readiness.flush(self.conn())).await
+            {
+                self.cut_read = None;
+                flushed?;
+                // sqlx does not skip the metadata of a statement that it was preparing, and would take it for a result set
+                // that never ends. A ping reads only one packet, so it fails at once.
+                self.conn().ping().await?;
+            }
         }
         // A queued rollback is sent before anything is read, so the server releases its locks even if its replies can no
         // longer be parsed.
         for _ in 0..self.depth().max(1) {
             DB::TransactionManager::start_rollback(self.conn());
         }
-        self.conn().flush().await
+        let Some(readiness) = self.cut_read.clone() else { return self.conn().flush().await.map(|()| true) };
+        // Once the server writes, it will notice that the connection is closed.
+        readiness.send_and_wait(self.conn()).await;
+        self.disconnect_on_drop();
+        Ok(false)
     }
 
     /// Makes a drop close the socket at once. Use it if the server then ends the session even during a statement.
@@ -158,14 +177,16 @@ impl<DB: SqlDatabase> Drop for Lent<DB> {
         let Some((pool, runtime)) = self.pool.take().zip(tokio::runtime::Handle::try_current().ok()) else {
             return drop(conn.detach());
         };
-        let mut lent = Self { conn: Some(conn), is_transaction: false, pool: None };
+        let mut lent =
+            Self { conn: Some(conn), is_transaction: false, cut_read: self.cut_read.take(), pool: None };
         runtime.spawn(async move {
             let finish = async {
-                lent.roll_back_abandoned().await?;
-                lent.conn().ping().await
+                if let Ok(true) = lent.roll_back_abandoned().await {
+                    drop(lent.conn().ping().await);
+                }
             };
             tokio::select! {
-                _ = finish => {}
+                () = finish => {}
                 () = given_up(pool) => {}
             }
         });

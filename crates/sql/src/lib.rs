@@ -34,6 +34,7 @@ mod error;
 mod lent;
 mod migrations;
 mod outcome;
+mod readiness;
 mod schema;
 mod tables;
 mod value;

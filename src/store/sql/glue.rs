@@ -87,11 +87,7 @@ macro_rules! sqlx_driver {
             if Self::FAMILY == crate::store::sql::dialect::Family::Sqlite {
                 return Box::pin(<$database as sqlx::Database>::TransactionManager::rollback(conn));
             }
-            Box::pin(async {
-                crate::store::sql::connection::lent::check_stream::<$database>(conn).await?;
-                crate::store::sql::connection::lent::queue_rollback::<$database>(conn);
-                sqlx::Connection::flush(conn).await
-            })
+            Box::pin(crate::store::sql::connection::lent::roll_back_abandoned::<$database>(conn))
         }
 
         fn depth(conn: &mut $connection) -> crate::store::sql::driver::DriverResult<'_, usize> {

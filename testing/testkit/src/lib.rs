@@ -31,6 +31,10 @@ pub fn stalling_read(is_postgres: bool) -> String {
     )
 }
 
+/// A query for MariaDB that sends nothing for 0.7 s, and then rows for two seconds, in pieces that end within a row.
+pub const TRICKLING_READ: &str =
+    "SELECT seq, repeat('x', 200), sleep(if(seq = 1, 0.7, 0.002)) FROM seq_1_to_1000";
+
 /// Declares a test on the named store, as a server test unless the store is SQLite or memory.
 #[macro_export]
 macro_rules! test_on {

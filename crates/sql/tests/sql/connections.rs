@@ -6,7 +6,7 @@ use keylane_sql::{Lent, SqlDatabase};
 use sqlx::Connection;
 use tokio::time::{sleep, timeout};
 
-use crate::target::{Target, end, execute, number, on_each, prefix};
+use crate::target::{OnMariaDb, Target, end, execute, number, on_each, prefix};
 
 on_each!(a_connection_is_given_back_clean_or_closed, a_dropped_call_keeps_its_slot_until_the_server_responds);
 
@@ -30,7 +30,7 @@ async fn a_dropped_call_keeps_its_slot_until_the_server_responds<T: Target>() {
     timeout(Duration::from_millis(200), T::Db::script(waiter.conn(), &insert)).await.unwrap_err();
     let size = pool.size();
     drop(waiter);
-    sleep(Duration::from_millis(200)).await;
+    sleep(Duration::from_millis(2_500)).await;
     assert_eq!(pool.size(), size);
     holder.roll_back().await;
     until_size(&pool, size - 1).await;
@@ -82,4 +82,22 @@ async fn a_connection_is_given_back_clean_or_closed<T: Target>() {
     }
     assert_eq!(rows().await, 3);
     end(&pool, &prefix, &["row"]).await;
+}
+
+#[tokio::test]
+#[cfg_attr(not(feature = "server-tests"), ignore = "needs a server")]
+async fn a_slow_read_that_is_abandoned_frees_its_slot() {
+    let pool = OnMariaDb::open(&prefix("ts"), "READ COMMITTED").await.unwrap();
+    for read in [keylane_testkit::TRICKLING_READ.to_owned(), keylane_testkit::stalling_read(false)] {
+        // A caller may drop it at once, give up on the rollback, or wait for that.
+        for waits in [0, 1_200, 20_000].map(Duration::from_millis) {
+            let mut lent = Lent::begin(&pool, "BEGIN").await.unwrap();
+            let rows = sqlx::query(sqlx::AssertSqlSafe(&*read)).fetch_all(lent.conn());
+            drop(timeout(Duration::from_millis(500), rows).await);
+            drop(timeout(waits, lent.roll_back_abandoned()).await);
+            let size = pool.size();
+            drop(lent);
+            until_size(&pool, size - 1).await;
+        }
+    }
 }

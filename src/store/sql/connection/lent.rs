@@ -10,6 +10,8 @@ use futures::future::BoxFuture;
 use sqlx::{Connection, Pool, pool::PoolConnection};
 use sqlx_core::transaction::TransactionManager;
 
+use super::readiness::Readiness;
+
 /// How long a server may take to finish an abandoned statement. It exceeds InnoDB's default lock timeout.
 const LONGEST_WAIT_SECONDS: u32 = 60;
 /// How long a rollback waits for the reply to an abandoned statement, before it is queued behind it.
@@ -44,21 +46,30 @@ impl<DB: sqlx::Database> Lent<DB> {
     }
 }
 
-/// Fails if a dropped query has left unread packets on a MySQL connection. sqlx does not skip the metadata of a statement that
-/// it was preparing, and would take it for a result set that never ends. A ping reads only one packet, so it notices at once.
-pub(crate) async fn check_stream<DB: sqlx::Database>(conn: &mut DB::Connection) -> Result<(), sqlx::Error> {
-    if DB::NAME == "MySQL"
-        && let Ok(flushed) = tokio::time::timeout(PENDING_REPLY_TIMEOUT, conn.flush()).await
-    {
+/// Rolls back all open transactions, in which a query may have been dropped. After an error, the connection must be closed.
+pub(crate) async fn roll_back_abandoned<DB: sqlx::Database>(
+    conn: &mut DB::Connection,
+) -> Result<(), sqlx::Error> {
+    if DB::NAME == "MySQL" {
+        let readiness = Arc::<Readiness>::default();
+        let Ok(flushed) = tokio::time::timeout(PENDING_REPLY_TIMEOUT, readiness.flush(conn)).await else {
+            // The timeout may have cut a packet. Once the server writes, it will notice that the connection is closed.
+            queue_rollback::<DB>(conn);
+            readiness.send_and_wait(conn).await;
+            return Err(sqlx::Error::Protocol("the reply to an abandoned statement was cut off".to_owned()));
+        };
         flushed?;
+        // sqlx does not skip the metadata of a statement that it was preparing, and would take it for a result set that never
+        // ends. A ping reads only one packet, so it fails at once.
         conn.ping().await?;
     }
-    Ok(())
+    queue_rollback::<DB>(conn);
+    conn.flush().await
 }
 
 /// Queues the rollback of all open transactions, which the next call sends before it reads anything. After an abandoned read,
 /// sqlx may wait forever for the rest of a MySQL packet, and the server must release its locks even then.
-pub(crate) fn queue_rollback<DB: sqlx::Database>(conn: &mut DB::Connection) {
+fn queue_rollback<DB: sqlx::Database>(conn: &mut DB::Connection) {
     for _ in 0..DB::TransactionManager::get_transaction_depth(conn).max(1) {
         DB::TransactionManager::start_rollback(conn);
     }
@@ -66,8 +77,7 @@ pub(crate) fn queue_rollback<DB: sqlx::Database>(conn: &mut DB::Connection) {
 
 fn abandon<DB: sqlx::Database>(conn: &mut DB::Connection) -> BoxFuture<'_, bool> {
     Box::pin(async {
-        if check_stream::<DB>(conn).await.is_ok() {
-            queue_rollback::<DB>(conn);
+        if roll_back_abandoned::<DB>(conn).await.is_ok() {
             drop(conn.ping().await);
         }
         false

@@ -12,4 +12,5 @@ pub(crate) mod link;
 pub(crate) mod patience;
 pub(crate) mod places;
 pub(crate) mod proof;
+mod readiness;
 pub(crate) mod work;
