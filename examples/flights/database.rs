@@ -146,7 +146,13 @@ async fn connect_sqlite(url: &str) -> Result<SqlitePool, sqlx::Error> {
 }
 
 async fn connect_postgres(url: &str) -> Result<PgPool, sqlx::Error> {
-    PgPoolOptions::new().acquire_timeout(PATIENCE).max_connections(5).connect(url).await
+    // Unlike sqlx, this accepts a Unix socket without a host.
+    let hosts: keylane::failover::Hosts<sqlx::Postgres> = url.parse().map_err(sqlx::Error::config)?;
+    PgPoolOptions::new()
+        .acquire_timeout(PATIENCE)
+        .max_connections(5)
+        .connect_with(hosts.first().options.clone())
+        .await
 }
 
 async fn connect_mysql(url: &str) -> Result<MySqlPool, sqlx::Error> {

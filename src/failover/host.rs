@@ -51,7 +51,13 @@ pub enum FailoverError {
     Rejected(String),
     /// The pool could not open its first connections.
     #[error(transparent)]
-    Pool(#[from] sqlx::Error),
+    Pool(sqlx::Error),
+}
+
+impl From<sqlx::Error> for FailoverError {
+    fn from(error: sqlx::Error) -> Self {
+        Self::Pool(crate::store::sql::url::explain_cleartext(error))
+    }
 }
 
 crate::support::report::debug_as_display!(FailoverError);

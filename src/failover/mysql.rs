@@ -8,7 +8,7 @@ use sqlx::{MySql, MySqlConnection, Row, mysql::MySqlConnectOptions};
 use super::host::Replicated;
 use crate::store::{
     StoreError,
-    sql::{connection::files, store_error},
+    sql::{connection::files, store_error, url::ParseUrl},
 };
 
 /// `super_read_only` implies `read_only`. As text, a switch is a number on MySQL and a word on MariaDB.
@@ -18,7 +18,7 @@ const WRITER: &str = "SELECT CASE WHEN concat(@@global.read_only) IN ('0', 'OFF'
 
 impl Replicated for MySql {
     fn parse_host(url: &str) -> Result<(String, MySqlConnectOptions), sqlx::Error> {
-        let options: MySqlConnectOptions = url.parse()?;
+        let options = MySqlConnectOptions::parse_url(url)?;
         let host = options.get_host().to_owned();
         // sqlx would look up an IPv6 address with its brackets.
         Ok((format!("{host}:{}", options.get_port()), options.host(host.trim_matches(['[', ']']))))

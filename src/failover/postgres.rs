@@ -8,7 +8,7 @@ use sqlx::{PgConnection, Postgres, Row, postgres::PgConnectOptions};
 use super::host::Replicated;
 use crate::store::{
     StoreError,
-    sql::{connection::files, store_error},
+    sql::{connection::files, store_error, url::ParseUrl},
 };
 
 /// A standby shares the system identifier of its primary, but not its start time.
@@ -17,7 +17,7 @@ const WRITER: &str = "SELECT CASE WHEN current_setting('transaction_read_only') 
 
 impl Replicated for Postgres {
     fn parse_host(url: &str) -> Result<(String, PgConnectOptions), sqlx::Error> {
-        let options: PgConnectOptions = url.parse()?;
+        let options = PgConnectOptions::parse_url(url)?;
         let host = options.get_host().to_owned();
         let socket = options.get_socket().map(|directory| directory.display().to_string());
         let address = format!("{}:{}", socket.as_ref().unwrap_or(&host), options.get_port());

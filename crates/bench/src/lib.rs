@@ -138,6 +138,11 @@ enum Measurement {
     Scale(scale::Options),
 }
 
+/// Reads the URL as all other commands do.
+fn options<DB: keylane::failover::Replicated>(url: &str) -> Result<keylane::failover::Options<DB>> {
+    Ok(url.parse::<keylane::failover::Hosts<DB>>()?.first().options.clone())
+}
+
 /// Measures on the database at this address, in tables of its own, which are dropped afterwards, and prints the
 /// figures. The settings are those of the outbox, except the names of its tables.
 ///
@@ -146,9 +151,11 @@ enum Measurement {
 pub async fn run(url: &str, config: Config, Command { bench }: Command) -> Result<()> {
     match url.split(':').next() {
         Some("postgres" | "postgresql") => {
-            run_on::<Postgres>(PgPool::connect_lazy(url)?, config, bench).await
+            run_on::<Postgres>(PgPool::connect_lazy_with(options::<Postgres>(url)?), config, bench).await
         }
-        Some("mysql" | "mariadb") => run_on::<MySql>(MySqlPool::connect_lazy(url)?, config, bench).await,
+        Some("mysql" | "mariadb") => {
+            run_on::<MySql>(MySqlPool::connect_lazy_with(options::<MySql>(url)?), config, bench).await
+        }
         Some("sqlite") => run_on::<Sqlite>(SqlitePool::connect_lazy(url)?, config, bench).await,
         _ => Err("the database url must begin with postgres://, mysql:// or sqlite://".into()),
     }

@@ -79,7 +79,7 @@ mod sqlite;
 pub(crate) mod statements;
 mod stops;
 mod transactional;
-mod url;
+pub(crate) mod url;
 mod warnings;
 mod window;
 mod wire;

@@ -113,3 +113,26 @@ async fn a_pool_moves_with_its_rotated_password() {
     })
     .await;
 }
+
+#[tokio::test]
+#[cfg(unix)]
+#[cfg_attr(not(feature = "server-tests"), ignore = "needs a server")]
+async fn a_url_with_a_user_and_no_host_reaches_a_unix_socket() {
+    let server = crate::server::Server::start("pg", 18_777).await;
+    let (folder, address) = (server.folder.join("data/pg"), server.address());
+    server.sql("CREATE USER app SUPERUSER PASSWORD 'a+b&c@d'").await;
+    std::fs::write(folder.join("pg_hba.conf"), "local all app password\nhost all postgres all trust\n")
+        .unwrap();
+    let (folder, port) = (folder.display(), address.rsplit(':').next().unwrap());
+    server.sql(&format!("ALTER SYSTEM SET unix_socket_directories = '{folder}'")).await;
+    server.run("restart").await;
+    for rest in [
+        format!("/postgres?host={folder}&port={port}"),
+        format!(":{port}/postgres?host={folder}"),
+        format!(":{port}/postgres?host={folder}&target_session_attrs=read-write"),
+    ] {
+        let url = format!("postgres://app:a+b&c%40d@{rest}");
+        crate::scene::Shell::new(&url).run("keylane migrate && keylane status").await.has(0, "pending");
+        keylane::Outbox::<sqlx::Postgres>::from_url(url).build().await.unwrap().check().await.unwrap();
+    }
+}

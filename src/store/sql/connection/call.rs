@@ -34,6 +34,7 @@ pub(crate) async fn within<D: Driver, T>(
 /// Classifies an error of sqlx. The dialect's table classifies errors of the server; any other error is a
 /// broken connection, a value that does not fit, or a mistake of setup.
 pub(crate) fn store_error<D: Driver>(call: &'static str, error: sqlx::Error) -> StoreError {
+    let error = crate::store::sql::url::explain_cleartext(error);
     let class = match &error {
         sqlx::Error::Database(server) => D::class_of(&**server),
         sqlx::Error::Configuration(cause) if cause.is::<Ignored>() => ErrorClass::Refused,

@@ -115,3 +115,53 @@ async fn renewed_certificates_are_read_with_several_hosts() {
 async fn renewed_certificates_are_read_on_mariadb() {
     renew("mariadb", 18_766, 1).await;
 }
+
+/// RDS asks for an IAM token in the same way as this plugin of MariaDB's own tests.
+#[tokio::test]
+#[cfg_attr(not(feature = "server-tests"), ignore = "needs a server")]
+async fn a_token_is_sent_in_cleartext_only_to_a_verified_server() {
+    let (server, mut stream) = (Server::start("mariadb", 18_769).await, Stream::new().await);
+    issue(&server, "server").await;
+    // Installing the package would install a system service too.
+    let install = "apt-get download mariadb-test
+        dpkg-deb --fsys-tarfile mariadb-test_*.deb | tar -xO --wildcards '*/auth_test_plugin.so' >auth_test_plugin.so
+        printf '%s\n' --plugin-dir=$PWD --plugin-load-add=auth_test_plugin --plugin-maturity=unknown \
+          --ssl-cert=$PWD/server.pem --ssl-key=$PWD/server.key >mariadb/options";
+    run_in_folder(&server, install).await;
+    server.run("restart").await;
+    server.sql("CREATE USER app; GRANT ALL ON keylane_test.* TO app").await;
+    let issue_token = async |part: &str| {
+        let token = part.repeat(90);
+        fs::write(server.folder.join("token"), &token).unwrap();
+        server
+            .sql(&format!(
+                "ALTER USER app IDENTIFIED VIA cleartext_plugin_server USING '{token}'; KILL USER app"
+            ))
+            .await;
+    };
+    issue_token("first=%2F&").await;
+    let (folder, address) = (server.folder.display(), server.address());
+    let settings = |mode: &str| {
+        let url = format!("mysql://app@{address}/keylane_test?ssl-mode={mode}&ssl-ca={folder}/server.pem");
+        Settings::new(
+            "token",
+            &stream.settings(&format!("database_url = '{url}'\npassword_file = '{folder}/token'")),
+        )
+    };
+    for mode in ["DISABLED", "PREFERRED", "REQUIRED", "VERIFY_CA"] {
+        for command in [&["doctor"][..], &["relay", "--check"], &["migrate"], &["relay"]] {
+            let output = settings(mode).run(command).await;
+            let said = format!("{output:?}");
+            assert!(
+                !output.status.success() && said.contains("VERIFY_IDENTITY") && !said.contains("first="),
+                "{said}"
+            );
+        }
+    }
+    let file = settings("VERIFY_IDENTITY");
+    file.printed(&["migrate"]).await;
+    let _relay = file.start().await;
+    stream.flows(&server.url(), 0..3).await;
+    issue_token("later=%2F&").await;
+    stream.flows(&server.url(), 3..6).await;
+}
