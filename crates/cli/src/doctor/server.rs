@@ -79,6 +79,9 @@ pub(super) async fn triggers(outbox: &dyn AnyOutbox) -> Option<Finding> {
     Some(ok("triggers", advice))
 }
 
+const PREPARED: &str = "a prepared transaction keeps delivered records from being cleaned up, and has no session to end: have its \
+                        transaction manager commit it or roll it back, because only that knows what the other participants did";
+
 pub(super) async fn transactions(outbox: &dyn AnyOutbox, longest: Duration) -> Checked {
     let seconds = longest.as_secs_f64();
     let (sql, remedy) = match outbox.family() {
@@ -115,7 +118,20 @@ pub(super) async fn transactions(outbox: &dyn AnyOutbox, longest: Duration) -> C
         Err(error) if innodb::is_unlistable(&error) => innodb::long_transactions(outbox, longest).await?,
         listed => listed?,
     };
-    Ok(judge("transactions", &problems, &fine, remedy))
+    let (mut lines, mut remedies) = (Vec::new(), Vec::new());
+    for problem in problems {
+        // InnoDB lists a prepared transaction that has outlived its connection under this id.
+        let line = match problem.strip_prefix("connection 0 has had a transaction") {
+            Some(age) => format!("prepared transaction (XA RECOVER shows its id) has been{age}"),
+            None => problem,
+        };
+        let remedy = if line.starts_with("prepared") { PREPARED } else { remedy };
+        if !remedies.contains(&remedy) {
+            remedies.push(remedy);
+        }
+        lines.push(line);
+    }
+    Ok(judge("transactions", &lines, &fine, &remedies.join("; ")))
 }
 
 pub(super) fn judge(check: &'static str, problems: &[String], fine: &str, remedy: &str) -> Finding {

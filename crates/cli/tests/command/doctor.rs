@@ -210,3 +210,30 @@ async fn every_privilege_that_grants_prints_is_checked() {
     };
     tokio::join!(on_postgres("revoked", revoke_each), on_mariadb("revoked", revoke_each));
 }
+
+/// Each has a server of its own, because the other tests would find its transaction.
+#[tokio::test]
+#[cfg_attr(not(feature = "server-tests"), ignore = "needs a server")]
+async fn a_prepared_transaction_is_left_to_its_manager() {
+    for (name, port, prepare, named) in [
+        ("pg", 18_772, "BEGIN; INSERT INTO payment VALUES (7); PREPARE TRANSACTION 'pay-7'", "'pay-7'"),
+        (
+            "mariadb",
+            18_774,
+            "XA START 'a'; INSERT INTO payment VALUES (7); XA END 'a'; XA PREPARE 'a'",
+            "XA RECOVER",
+        ),
+    ] {
+        let server = crate::server::Server::start(name, port).await;
+        run(&server.url(), "migrate").await;
+        server.sql("CREATE TABLE payment (id INT)").await;
+        server.sql(prepare).await;
+        let found = eventually("the finding", async || {
+            let rows = json(&server.url(), "doctor --max-transaction 1s").await;
+            rows.into_iter().find(|row| row["check"] == "transactions" && row["level"] == "warn")
+        });
+        let found = found.await.to_string();
+        assert!(found.contains(named) && found.contains("transaction manager"), "{found}");
+        assert!(!found.contains("pg_terminate_backend") && !found.contains("KILL"), "{found}");
+    }
+}
