@@ -16,7 +16,7 @@ const DISCARDED_AT_ONCE: usize = 500;
 /// The wait for workers that cannot confirm a pause. They usually notice it within two poll intervals.
 const POLLS_WITHOUT_CONFIRMATION: u32 = 3;
 /// A worker whose memory has just filled up reads the pauses only after this many of its poll intervals.
-const MOST_POLLS_UNTIL_PAUSED: u32 = 4;
+pub(super) const MOST_POLLS_UNTIL_PAUSED: u32 = 4;
 const CHECK_INTERVAL: Duration = Duration::from_millis(250);
 
 impl Admin {

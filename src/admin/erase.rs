@@ -4,15 +4,15 @@ use std::time::Duration;
 
 use tokio::time::{Instant, sleep};
 
-use super::{Admin, Erased, InstanceId};
+use super::{Admin, Erased, InstanceId, backlog::MOST_POLLS_UNTIL_PAUSED, fleet::Member};
 use crate::{
     partition::Partition,
     state::{caller::DELIVERING, ownership::Ticket},
     store::{ErrorClass, StoreError},
 };
 
-/// Twice the default of `cluster.handover_timeout`, within which an owner finishes its calls.
-const LONGEST_WAIT: Duration = Duration::from_secs(120);
+/// For owners that report no handover timeout: twice its default.
+const LEAST_WAIT: Duration = Duration::from_secs(120);
 
 const OWN_KEY: &str = "a handler cannot erase the key of its own record, which it needs to be retried; nothing was deleted: \
                        schedule the event under another key, such as \"erasure-{id}\"";
@@ -35,7 +35,8 @@ impl Admin {
     /// ```
     ///
     /// # Errors
-    /// The database's, a schema before version 8, or an owner that has not responded in two minutes. Call it again.
+    /// The database's, a schema before version 8, or an owner that has not responded in twice its handover or stale
+    /// timeout, and in at least two minutes. Call it again.
     /// A handler that erases the key of its own record gets an error before anything is deleted.
     pub async fn erase_key(&self, key: &str, dry_run: bool) -> Result<Erased, StoreError> {
         if self.store.requests().await?.is_none() {
@@ -88,6 +89,7 @@ impl Admin {
             ticket.drain();
             return Ok(());
         }
+        let Some(reported) = self.member(owner).await? else { return Ok(()) };
         let (began, mut last_beat) = (Instant::now(), None);
         loop {
             let view = self.store.view().await?;
@@ -97,11 +99,14 @@ impl Admin {
             };
             last_beat = last_beat.filter(|(beat, _)| *beat == member.beat);
             let (beat, seen_at) = *last_beat.get_or_insert((member.beat, Instant::now()));
+            // After a database outage every heartbeat is old, so the owner first gets the time for another one.
+            let is_silent = seen_at.elapsed() >= reported.stale / 2
+                && self.member(owner).await?.is_some_and(|member| !member.live);
             // A frozen owner could otherwise wake up, renew its lease and continue from memory.
-            if self.is_silent(owner, seen_at.elapsed()).await? && self.store.evict(owner, Some(beat)).await? {
+            if is_silent && self.store.evict(owner, Some(beat)).await? {
                 return Ok(());
             }
-            if began.elapsed() > LONGEST_WAIT {
+            if began.elapsed() > release_limit(&reported) {
                 let problem = format!(
                     "the rows are deleted, but instance {owner} may still deliver them from memory, as versions before 0.1.3 \
                      do: restart it, and erase again"
@@ -112,9 +117,14 @@ impl Admin {
         }
     }
 
-    /// After a database outage every heartbeat is old, so an instance first gets the time for another one.
-    async fn is_silent(&self, id: InstanceId, watched_for: Duration) -> Result<bool, StoreError> {
-        Ok(watched_for >= self.stale_after / 2
-            && self.fleet().await?.members.iter().any(|member| member.instance.id == id && !member.live))
+    async fn member(&self, id: InstanceId) -> Result<Option<Member>, StoreError> {
+        Ok(self.fleet().await?.members.into_iter().find(|member| member.instance.id == id))
     }
+}
+
+/// Leaves an owner the time to read the request and finish its calls, or to count as dead.
+fn release_limit(owner: &Member) -> Duration {
+    let polls = Duration::from_millis(owner.report.poll_interval_ms.unwrap_or(0)) * MOST_POLLS_UNTIL_PAUSED;
+    let handover = Duration::from_millis(owner.report.handover_within_ms);
+    LEAST_WAIT.max(polls + handover.max(owner.stale) * 2)
 }

@@ -30,6 +30,8 @@ pub(super) struct Fleet {
 pub(super) struct Member {
     pub(super) instance: Instance,
     pub(super) live: bool,
+    /// Its own stale timeout, if it has reported one.
+    pub(super) stale: Duration,
     /// Empty for a version that writes none.
     pub(super) report: Report,
     pub(super) report_age: Duration,
@@ -38,7 +40,7 @@ pub(super) struct Member {
 impl Member {
     fn new(Reported { mut instance, report }: Reported, owners: &[PartitionOwner], stale: Duration) -> Self {
         let (json, report_age) = report.unwrap_or_default();
-        let mut report: Report = serde_json::from_str(&json).unwrap_or_default();
+        let mut report = Report::parse(&json);
         instance.partitions = owners.iter().filter(|partition| partition.owner == Some(instance.id)).count();
         if report.stopped {
             instance.state = InstanceState::Stopped;
@@ -49,7 +51,7 @@ impl Member {
         if !live {
             report.handlers.values_mut().for_each(|of| (of.per_second, of.errors_per_second) = (0.0, 0.0));
         }
-        Self { instance, live, report, report_age }
+        Self { instance, live, stale, report, report_age }
     }
 
     pub(super) fn handlers(&self) -> impl Iterator<Item = (&HandlerReport, Duration)> {
@@ -117,8 +119,9 @@ pub(crate) async fn missing_handlers(
 }
 
 impl Admin {
-    /// Pauses a handler and the rest of its group on all workers, within about two poll intervals. Calls in flight
-    /// finish. Events are still scheduled, and the pause survives restarts. Returns false if no such handler is
+    /// Pauses a handler and the rest of its group on all workers, usually within two poll intervals, or four if a
+    /// worker's memory is full. Calls in flight finish.
+    /// Events are still scheduled, and the pause survives restarts. Returns false if no such handler is
     /// published, and no live worker has it.
     ///
     /// ```

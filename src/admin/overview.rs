@@ -51,8 +51,12 @@ pub struct Overview {
 pub struct Worker {
     /// Its row.
     pub instance: Instance,
-    /// Whether its last heartbeat is within `cluster.stale_instance_timeout`.
+    /// Whether its last heartbeat is within its own `cluster.stale_instance_timeout`.
     pub live: bool,
+    /// Its `cluster.rebalance_interval`, or zero before version 0.1.8.
+    pub rebalance_interval: Duration,
+    /// Its `schedule.route_refresh`, or zero before version 0.1.8.
+    pub route_refresh: Duration,
     /// Its handler ids and their aliases. Empty until it has reported them.
     pub handlers: Vec<Name>,
     /// Its calls.
@@ -117,6 +121,8 @@ impl Admin {
             fleet.members.iter().filter(|member| member.instance.state.is_live()).map(|member| Worker {
                 instance: member.instance.clone(),
                 live: member.live,
+                rebalance_interval: Duration::from_millis(member.report.rebalance_interval_ms),
+                route_refresh: Duration::from_millis(member.report.route_refresh_ms),
                 handlers: member.report.stored_ids().map(|(id, _)| id.into()).collect(),
                 activity: Activity::of(member.handlers()),
             });

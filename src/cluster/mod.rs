@@ -24,6 +24,7 @@ use serde::{Deserialize, Serialize};
 mod heartbeat;
 mod rebalancer;
 mod takeover;
+mod timeouts;
 
 pub(crate) use heartbeat::{Heartbeat, Pulse};
 pub(crate) use rebalancer::{Departure, Rebalancer};
@@ -43,7 +44,7 @@ pub struct ClusterConfig {
     /// a tenth earlier. Default 30 s. A shorter time means a faster takeover where
     /// [`early_takeover`](field@Self::early_takeover) does not apply, as after a freeze or the loss of a host, and
     /// evictions after shorter pauses of a process. Nine tenths of the time must be at least two heartbeats, and the
-    /// whole time at least two rebalance intervals.
+    /// whole time at least two rebalance intervals. If an instance and its observer differ, the longer time applies.
     #[serde(with = "crate::support::duration::stale_instance_timeout")]
     pub stale_instance_timeout: Duration,
     /// Whether a crashed instance is taken over about three seconds after its database session ends, instead of
@@ -65,7 +66,8 @@ pub struct ClusterConfig {
     /// The time after which an instance is evicted that beats, but does not release partitions that others
     /// wait for. Default 1 min. Raise it for slow handlers: the timeout of each handler plus
     /// [`DatabaseConfig::call_timeout`](crate::DatabaseConfig::call_timeout) (twice, if the handler is
-    /// transactional) must fit.
+    /// transactional) must fit. The instance gets about one more heartbeat to notice the wait. If it and the waiting
+    /// instance differ, the longer time applies.
     #[serde(with = "crate::support::duration::handover_timeout")]
     pub handover_timeout: Duration,
     /// The time after which rows of stopped and dead instances are deleted. Default 1 day. Lengthen it for a
@@ -104,6 +106,11 @@ impl ClusterConfig {
                 self.purge_instances_after, self.stale_instance_timeout
             ));
         }
+    }
+
+    /// How long a peer may have been waiting for a partition before this instance notices.
+    pub(crate) fn handover_notice(&self) -> Duration {
+        self.heartbeat_interval + self.rebalance_interval / rebalancer::AWAITING_SHARE
     }
 
     /// The time between two views above which the observer counts as interrupted. The limit is well above the

@@ -15,7 +15,7 @@ use std::{
 
 use tokio::{sync::watch, time::Instant};
 
-use super::{ClusterConfig, heartbeat::ViewSnapshot, takeover::Peers};
+use super::{ClusterConfig, heartbeat::ViewSnapshot, takeover::Peers, timeouts::PeerTimeouts};
 use crate::{
     model::instance::{ClusterView, Generation, InstanceId, InstanceState},
     partition::{Partition, PartitionSet},
@@ -38,7 +38,7 @@ pub(crate) enum Departure {
 }
 
 /// An instance that waits for others reads the next view after the interval divided by this number.
-const AWAITING_SHARE: u32 = 10;
+pub(super) const AWAITING_SHARE: u32 = 10;
 /// If the cluster has changed, the next view may be read after the interval divided by this number.
 const CHANGED_SHARE: u32 = 20;
 
@@ -51,6 +51,13 @@ enum Ticked {
     /// Other instances still hold partitions that are assigned to this one.
     Awaiting,
     Settled,
+}
+
+/// What is remembered about the peers between views.
+#[derive(Default)]
+struct Seen {
+    observations: Observations,
+    timeouts: PeerTimeouts,
 }
 
 /// The task that claims and releases the partitions of one instance.
@@ -74,7 +81,7 @@ pub(crate) struct Rebalancer {
 impl Rebalancer {
     /// Claims and releases partitions until this instance is evicted or drained.
     pub(crate) async fn run(mut self) -> Departure {
-        let mut observations = Observations::default();
+        let mut seen = Seen::default();
         let mut changes = self.ownership.changes();
         let interval = self.config.rebalance_interval;
         loop {
@@ -85,7 +92,7 @@ impl Rebalancer {
             if *self.draining.borrow() {
                 return self.leave().await;
             }
-            let pause = match self.heeding(self.tick(&mut observations)).await {
+            let pause = match self.heeding(self.tick(&mut seen)).await {
                 Ok(Ticked::Evicted) => return Departure::Evicted,
                 Ok(Ticked::Drained) => {
                     self.drained.send_replace(true);
@@ -99,7 +106,7 @@ impl Rebalancer {
                 }
             };
             let soonest = began_at + interval / CHANGED_SHARE;
-            self.wait_until(began_at + pause, soonest, &mut observations, &mut changes, crashed).await;
+            self.wait_until(began_at + pause, soonest, &mut seen, &mut changes, crashed).await;
         }
     }
 
@@ -110,7 +117,7 @@ impl Rebalancer {
         &mut self,
         mut next: Instant,
         soonest: Instant,
-        observations: &mut Observations,
+        seen: &mut Seen,
         changes: &mut watch::Receiver<i64>,
         mut crashed: watch::Receiver<Vec<Suspect>>,
     ) {
@@ -127,7 +134,7 @@ impl Rebalancer {
                 () = ownership.permit_returned() => self.heeding(self.release_drained()).await,
                 Ok(()) = changes.changed() => changed = true,
                 Ok(()) = crashed.changed() => changed = true,
-                Ok(()) = self.views.changed() => match self.is_at_rest(observations) {
+                Ok(()) = self.views.changed() => match self.is_at_rest(seen) {
                     true if !changed => next = next.max(Instant::now() + self.config.rebalance_interval),
                     true => {}
                     false => changed = true,
@@ -140,12 +147,12 @@ impl Rebalancer {
     }
 
     /// Whether the view of the last beat shows that there is nothing to do.
-    fn is_at_rest(&mut self, observations: &mut Observations) -> bool {
+    fn is_at_rest(&mut self, seen: &mut Seen) -> bool {
         let Some(ViewSnapshot { at, view }) = self.views.borrow_and_update().clone() else { return false };
         if self.state_in(&view) != Some(InstanceState::Active) {
             return false;
         }
-        if !self.suspects(&view, at, observations).is_empty() {
+        if !self.suspects(&view, at, seen).is_empty() {
             return false;
         }
         let own = Partition::all().filter(|partition| view.claims[partition.index()].owner == Some(self.me));
@@ -174,14 +181,27 @@ impl Rebalancer {
         moves(self.me, &assignment, &alive(InstanceState::is_live), &view.claims)
     }
 
-    /// The other instances that have been silent for too long at the time of a view.
-    fn suspects(&self, view: &ClusterView, at: Duration, observations: &mut Observations) -> Vec<Suspect> {
+    /// The other instances that have been silent for too long at the time of a view, as far as their timeouts are known.
+    fn suspects(&self, view: &ClusterView, at: Duration, seen: &mut Seen) -> Vec<Suspect> {
         let stale = self.config.stale_instance_timeout;
-        let (suspects, interrupted) = observations.observe(&view.members, at, stale, self.gap_limit);
+        let (suspects, interrupted) = seen.observations.observe(&view.members, at, stale, self.gap_limit);
         if interrupted {
             self.observers.emit(Signal::ObservationInterrupted);
         }
-        suspects.into_iter().filter(|suspect| suspect.id != self.me).collect()
+        suspects
+            .into_iter()
+            .filter(|suspect| {
+                suspect.id != self.me && suspect.silent_for >= seen.timeouts.known(suspect.id).stale
+            })
+            .collect()
+    }
+
+    /// Reads the timeouts of these peers. Returns false if their eviction must wait for another try. A permanent error
+    /// does not postpone it, or the partitions of a dead peer would never be taken over.
+    async fn read_timeouts(&self, peers: &[InstanceId], seen: &mut Seen) -> bool {
+        let Err(error) = seen.timeouts.read(&*self.store, peers).await else { return true };
+        self.report(&error);
+        !error.class.may_pass()
     }
 
     /// Waits for calls of the database. If this instance is told to leave meanwhile, no further call of a handler
@@ -198,7 +218,7 @@ impl Rebalancer {
     }
 
     /// Reads one view and carries out this instance's part.
-    async fn tick(&self, observations: &mut Observations) -> Result<Ticked, StoreError> {
+    async fn tick(&self, seen: &mut Seen) -> Result<Ticked, StoreError> {
         let mut view = self.store.view().await?;
         let Some(state) = self.state_in(&view) else { return Ok(Ticked::Evicted) };
         if self.has_lost_claims(&view) {
@@ -215,10 +235,10 @@ impl Rebalancer {
         self.grant(&Partition::all().filter(own).map(claim).collect::<Vec<_>>());
         // A pause between two statements must not make the view younger than it is.
         let at = self.ownership.clock().now();
-        self.evict_silent(&mut view, at, observations).await?;
+        self.evict_silent(&mut view, at, seen).await?;
         let moves = self.moves(&view);
         self.carry_out(&moves, &view).await?;
-        self.evict_overdue(&moves, (&view, at), observations).await?;
+        self.evict_overdue(&moves, (&view, at), seen).await?;
         Ok(if moves.awaited.is_empty() { Ticked::Settled } else { Ticked::Awaiting })
     }
 
@@ -246,10 +266,14 @@ impl Rebalancer {
         &self,
         view: &mut ClusterView,
         at: Duration,
-        observations: &mut Observations,
+        seen: &mut Seen,
     ) -> Result<(), StoreError> {
+        let mut silent = self.suspects(view, at, seen);
+        let may_evict =
+            self.read_timeouts(&Vec::from_iter(silent.iter().map(|suspect| suspect.id)), seen).await;
+        silent.retain(|suspect| may_evict && suspect.silent_for >= seen.timeouts.known(suspect.id).stale);
         let crashed = self.peers.crashed.borrow().clone();
-        for suspect in self.suspects(view, at, observations).into_iter().chain(crashed) {
+        for suspect in silent.into_iter().chain(crashed) {
             if self.store.evict(suspect.id, Some(suspect.beat)).await? {
                 let silent_for = Some(suspect.silent_for);
                 self.observers.emit(Signal::PeerEvicted { instance: suspect.id, silent_for });
@@ -268,10 +292,7 @@ impl Rebalancer {
         }
         if !moves.release.is_empty() {
             // The other instance has been waiting since before this one could notice.
-            self.ownership.hand_over(
-                moves.release,
-                self.config.heartbeat_interval + self.config.rebalance_interval / AWAITING_SHARE,
-            );
+            self.ownership.hand_over(moves.release, self.config.handover_notice());
         }
         self.release_drained().await;
         if moves.claim.is_empty() {
@@ -299,7 +320,7 @@ impl Rebalancer {
         &self,
         moves: &Moves,
         (view, at): (&ClusterView, Duration),
-        observations: &mut Observations,
+        seen: &mut Seen,
     ) -> Result<(), StoreError> {
         let mut holders: BTreeMap<InstanceId, PartitionSet> = BTreeMap::new();
         for partition in moves.awaited.iter() {
@@ -307,8 +328,14 @@ impl Rebalancer {
                 holders.entry(owner).or_default().insert(partition);
             }
         }
-        for instance in observations.overdue(&holders, at, self.config.handover_timeout) {
-            if self.store.evict(instance, None).await? {
+        let overdue = seen.observations.overdue(&holders, at, self.config.handover_timeout);
+        if !self.read_timeouts(&overdue, seen).await {
+            return Ok(());
+        }
+        for instance in overdue {
+            let is_late =
+                seen.observations.awaited_for(instance, at) >= seen.timeouts.known(instance).handover;
+            if is_late && self.store.evict(instance, None).await? {
                 self.observers.emit(Signal::PeerEvicted { instance, silent_for: None });
             }
         }
@@ -395,7 +422,7 @@ mod tests {
             let (me, other) = (InstanceId::generate(), InstanceId::generate());
             for id in [me, other] {
                 let (name, version) = (String::new(), String::new());
-                store.join(&NewInstance { id, name, version, fence_rows: 1 }).await.unwrap();
+                store.join(&NewInstance { id, name, version, fence_rows: 1, report: None }).await.unwrap();
             }
             let (config, lost) = (ClusterConfig::default(), Arc::default());
             let rebalancer = Rebalancer {
@@ -417,7 +444,7 @@ mod tests {
         }
 
         async fn tick(&self) -> Ticked {
-            self.rebalancer.tick(&mut Observations::default()).await.unwrap()
+            self.rebalancer.tick(&mut Seen::default()).await.unwrap()
         }
 
         /// The first owned partition and its generation.
@@ -474,18 +501,18 @@ mod tests {
         store.claim(stage.other, &free).await.unwrap();
         let (claim, release) = (PartitionSet::EMPTY, PartitionSet::EMPTY);
         let moves = Moves { claim, release, awaited: PartitionSet::from_iter([free[0].0]) };
-        let (view, mut observations) = (store.view().await.unwrap(), Observations::default());
-        let lives = async |at, observations: &mut Observations| {
-            stage.rebalancer.evict_overdue(&moves, (&view, at), observations).await.unwrap();
+        let (view, mut seen) = (store.view().await.unwrap(), Seen::default());
+        let lives = async |at, seen: &mut Seen| {
+            stage.rebalancer.evict_overdue(&moves, (&view, at), seen).await.unwrap();
             let members = store.view().await.unwrap().members;
             members.iter().any(|member| member.id == stage.other && member.state.is_live())
         };
-        assert!(lives(ownership.clock().now(), &mut observations).await);
+        assert!(lives(ownership.clock().now(), &mut seen).await);
         tokio::time::advance(config.handover_timeout / 2).await;
         let at = ownership.clock().now();
         tokio::time::advance(config.handover_timeout).await;
-        assert!(lives(at, &mut observations).await, "at the time of the view it was not overdue");
-        assert!(!lives(ownership.clock().now(), &mut observations).await);
+        assert!(lives(at, &mut seen).await, "at the time of the view it was not overdue");
+        assert!(!lives(ownership.clock().now(), &mut seen).await);
     }
 
     /// The release was written, and only the reply was lost.

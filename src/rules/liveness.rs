@@ -8,7 +8,7 @@ use std::{collections::BTreeMap, time::Duration};
 
 use crate::{
     model::instance::{InstanceId, Member},
-    partition::PartitionSet,
+    partition::{Partition, PartitionSet},
 };
 
 /// The observations that are kept between views.
@@ -16,7 +16,8 @@ use crate::{
 pub struct Observations {
     observed_at: Option<Duration>,
     beats: BTreeMap<InstanceId, (i64, Duration)>,
-    awaited: BTreeMap<InstanceId, Duration>,
+    /// By partition, because the next step of a deploy may ask an instance for more just before it releases the first ones.
+    awaited: BTreeMap<(InstanceId, Partition), Duration>,
 }
 
 /// An instance that should be evicted.
@@ -65,19 +66,23 @@ impl Observations {
     }
 
     /// Observes which live instances hold partitions that others wait for. Returns those that have held such
-    /// partitions for `limit`: they beat, but do not release, so the whole instance is evicted.
+    /// a partition for `limit`: they beat, but do not release, so the whole instance is evicted.
     pub fn overdue(
         &mut self,
         holders: &BTreeMap<InstanceId, PartitionSet>,
         now: Duration,
         limit: Duration,
     ) -> Vec<InstanceId> {
-        self.awaited.retain(|id, _| holders.contains_key(id));
-        for id in holders.keys() {
-            self.awaited.entry(*id).or_insert(now);
-        }
-        let overdue = self.awaited.iter().filter(|(_, since)| now.saturating_sub(**since) >= limit);
-        overdue.map(|(id, _)| *id).collect()
+        let held =
+            holders.iter().flat_map(|(id, partitions)| partitions.iter().map(|partition| (*id, partition)));
+        self.awaited = held.map(|key| (key, self.awaited.get(&key).copied().unwrap_or(now))).collect();
+        holders.keys().copied().filter(|id| self.awaited_for(*id, now) >= limit).collect()
+    }
+
+    /// The longest wait for a partition of this instance.
+    pub(crate) fn awaited_for(&self, holder: InstanceId, now: Duration) -> Duration {
+        let waits = self.awaited.iter().filter(|((id, _), _)| *id == holder);
+        waits.map(|(_, since)| now.saturating_sub(*since)).max().unwrap_or_default()
     }
 }
 
@@ -124,6 +129,17 @@ mod tests {
         let mut seen = Observations::default();
         let mut interrupted = |now| seen.observe(&[], s(now), s(30), s(20)).1;
         assert_eq!([0, 20, 40, 61, 81].map(&mut interrupted), [false, false, false, true, false]);
+    }
+
+    #[test]
+    fn each_partition_has_the_whole_limit() {
+        let (mut seen, holder) = (Observations::default(), member(1, 0).id);
+        let first = PartitionSet::from_iter(Partition::all().take(128));
+        let mut overdue = |held, now| seen.overdue(&BTreeMap::from([(holder, held)]), s(now), s(60));
+        assert_eq!(overdue(first, 0), []);
+        assert_eq!(overdue(PartitionSet::ALL, 50), []);
+        assert_eq!(overdue(PartitionSet::ALL.without(first), 100), []);
+        assert_eq!(overdue(PartitionSet::ALL, 110), [holder]);
     }
 
     #[test]

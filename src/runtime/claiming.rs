@@ -22,7 +22,7 @@ use crate::{
     state::{notifications::listen, ownership::Ownership},
     store::{FenceRow, Store},
     support::clock::Clock,
-    telemetry::Signal,
+    telemetry::{Signal, report::WINDOW},
 };
 
 /// The generation of all partitions: no other instance owns one. No stored claim has it, so a request to release a
@@ -134,7 +134,9 @@ impl Worker {
             self.0.close_unused(store).await;
             if Instant::now() >= purge_at {
                 purge_at = self.0.purge(store).await;
-                if let Err(error) = store.purge_instances(config.cluster.purge_instances_after).await {
+                // A live peer may report less often than this worker.
+                let silent_for = config.cluster.purge_instances_after.max(WINDOW);
+                if let Err(error) = store.purge_instances(silent_for).await {
                     self.0.report(&error);
                 }
             }

@@ -7,9 +7,10 @@ use tokio::{
     time::{Instant, sleep, timeout},
 };
 
-use super::parts::WorkerParts;
+use super::{parts::WorkerParts, patience::Patience};
 use crate::{
     admin::fleet::missing_handlers,
+    config::Config,
     model::{
         instance::{InstanceId, default_name},
         name::Name,
@@ -23,7 +24,7 @@ use crate::{
         backlog::Census,
         export::Gauges,
         meter::Meter,
-        report::{HandlerReport, OutageReport, PauseReport, Report},
+        report::{HandlerReport, OutageReport, PauseReport, Report, WINDOW},
     },
 };
 
@@ -34,6 +35,32 @@ const LONGEST_PAUSE: Duration = Duration::from_secs(60);
 const REVIEW_INTERVAL: Duration = Duration::from_secs(15);
 /// How long a shutdown waits for the last report.
 const LAST_REPORT: Duration = Duration::from_secs(1);
+
+/// The settings that other processes need in order to judge this worker, or to wait for it.
+pub(super) fn report_of_settings(config: &Config) -> Report {
+    let cluster = &config.cluster;
+    let stale_after = match config.mode {
+        Mode::Partitioned => cluster.stale_instance_timeout,
+        // This mode accepts a stale timeout that is shorter than the heartbeat.
+        Mode::Claimed => cluster.stale_instance_timeout.max(report_interval(config) * 3),
+    };
+    Report {
+        stale_after_ms: stale_after.as_millis() as u64,
+        handover_within_ms: (cluster.handover_notice() + cluster.handover_timeout).as_millis() as u64,
+        rebalance_interval_ms: cluster.rebalance_interval.as_millis() as u64,
+        route_refresh_ms: config.schedule.route_refresh.as_millis() as u64,
+        poll_interval_ms: Some(config.delivery.poll_interval.as_millis() as u64),
+        ..Report::default()
+    }
+}
+
+fn report_interval(config: &Config) -> Duration {
+    match config.mode {
+        Mode::Partitioned => config.cluster.heartbeat_interval,
+        // Readers find such a worker only by a report within the window.
+        Mode::Claimed => config.cluster.heartbeat_interval.min(WINDOW / 3),
+    }
+}
 
 pub(super) struct Monitor<'a> {
     session: Session<'a>,
@@ -63,13 +90,8 @@ impl<'a> Monitor<'a> {
         let meters = entries.iter().map(|entry| Meter::new(&config.label(), &entry.id).into());
         ownership.vitals().set_meters(meters.collect());
 
-        let stale_after_ms = config.cluster.stale_instance_timeout.as_millis() as u64;
-        let mut report = Report {
-            stale_after_ms,
-            groups_unknown: registry.groups.has_unknown(),
-            poll_interval_ms: Some(config.delivery.poll_interval.as_millis() as u64),
-            ..Report::default()
-        };
+        let mut report =
+            Report { groups_unknown: registry.groups.has_unknown(), ..report_of_settings(config) };
         for entry in entries {
             let lane = registry.groups.lane_name(&entry.id.as_str().into()).to_string();
             let handler = HandlerReport { lane, aliases: entry.aliases.clone(), ..HandlerReport::default() };
@@ -79,7 +101,13 @@ impl<'a> Monitor<'a> {
             report.handlers.entry(route.handler).or_default().record_types.push(route.record_type);
         }
         let name = config.cluster.instance_name.clone().unwrap_or_else(default_name);
-        let me = NewInstance { id, name, version: env!("CARGO_PKG_VERSION").to_owned(), fence_rows: 0 };
+        let me = NewInstance {
+            id,
+            name,
+            version: env!("CARGO_PKG_VERSION").to_owned(),
+            fence_rows: 0,
+            report: None,
+        };
         let session = Session { parts, store, ownership };
         session.apply_pauses(&report);
         Self { session, me, report, counted_at: Instant::now() }
@@ -106,10 +134,12 @@ impl<'a> Monitor<'a> {
     }
 
     async fn keep_reporting(&mut self, applied: watch::Receiver<PauseReport>) {
-        let mut outdated = true;
+        let interval = report_interval(&self.session.parts.config);
+        let (mut outdated, mut backoff) = (true, Patience::default());
         loop {
             outdated = outdated && !self.write().await;
-            sleep(self.session.parts.config.cluster.heartbeat_interval).await;
+            // In claimed mode, a worker without a current report is taken for dead.
+            sleep(if outdated { backoff.next().min(interval) } else { interval }).await;
             let paused = applied.borrow().clone();
             outdated |= self.count() || paused != self.report.paused;
             self.report.paused = paused;

@@ -16,7 +16,7 @@ use crate::{
     runtime::{
         audit::keep_auditing,
         membership::Membership,
-        monitor::Monitor,
+        monitor::{Monitor, report_of_settings},
         parts::{Parts, WorkerParts},
         patience::Patience,
         readiness::{StartError, prepare},
@@ -230,6 +230,7 @@ impl Worker {
             name: self.parts.config.cluster.instance_name.clone().unwrap_or_else(default_name),
             version: env!("CARGO_PKG_VERSION").to_owned(),
             fence_rows: 1 + self.parts.config.delivery.transactional_concurrency as u32 + SPARE_ROWS,
+            report: serde_json::to_string(&report_of_settings(&self.parts.config)).ok(),
         };
         if *self.parts.stopped.borrow() {
             return None;

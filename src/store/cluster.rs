@@ -61,4 +61,6 @@ pub struct NewInstance {
     pub version: String,
     /// The number of fence rows that the instance needs.
     pub fence_rows: u32,
+    /// The report that is stored with its row, so that no peer sees the instance without its timeouts.
+    pub report: Option<String>,
 }

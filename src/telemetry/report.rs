@@ -36,6 +36,10 @@ pub struct Activity {
 pub(crate) struct Report {
     /// After this silence the worker counts as dead.
     pub(crate) stale_after_ms: u64,
+    /// How long it may keep a partition that a peer waits for. Zero before version 0.1.8, like the next two.
+    pub(crate) handover_within_ms: u64,
+    pub(crate) rebalance_interval_ms: u64,
+    pub(crate) route_refresh_ms: u64,
     pub(crate) stopped: bool,
     pub(crate) handlers: BTreeMap<String, HandlerReport>,
     pub(crate) outages: Vec<OutageReport>,
@@ -119,6 +123,11 @@ impl Tally {
 }
 
 impl Report {
+    /// An unreadable report is treated like a missing one.
+    pub(crate) fn parse(json: &str) -> Self {
+        serde_json::from_str(json).unwrap_or_default()
+    }
+
     /// The handler that takes the records of this stored id.
     pub(crate) fn handler(&self, id: &str) -> Option<&HandlerReport> {
         let renamed =

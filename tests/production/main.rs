@@ -31,6 +31,7 @@ mod sql_producers;
 mod stalls;
 mod stored;
 mod testing;
+mod tuning;
 
 use keylane_testkit::outbox::{ledger, recorder, stage, target, user};
 
@@ -139,6 +140,13 @@ cases! {
     }
 }
 
+cases! {
+    [postgres: PostgresTarget, mariadb: MariaDbTarget]
+    tuning {
+        a_deploy_that_changes_the_heartbeat_evicts_nobody
+    }
+}
+
 // A trigger on MySQL cannot skip a row.
 cases! {
     [postgres: PostgresTarget, sqlite: SqliteTarget]
@@ -169,6 +177,9 @@ cases! {
     [mariadb: MariaDbTarget]
     migrating {
         index_builds_are_bounded
+    }
+    pool {
+        slow_reads_that_time_out_leave_the_pool_usable
     }
 }
 

@@ -36,6 +36,9 @@ impl ClusterStore for MemoryStore {
                     last_beat: now,
                 };
                 outbox.instances.insert(instance.id, row);
+                if let Some(report) = &instance.report {
+                    outbox.reports.insert(instance.id, (instance.clone(), report.clone(), now..now));
+                }
                 outbox.write_state(instance.id, InstanceState::Active);
                 outbox.cluster_changes += 1;
                 outbox.fences.extend((0..instance.fence_rows).map(|slot| ((instance.id, slot), 0)));

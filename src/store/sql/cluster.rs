@@ -71,8 +71,12 @@ impl<D: Driver> ClusterStore for SqlStore<D> {
         self.call("join", async {
             let mut conn = self.control.borrow().await?;
             begin::<D>(&mut conn).await?;
-            let values =
-                vec![id(instance.id), instance.name.as_str().into(), instance.version.as_str().into()];
+            let values = vec![
+                id(instance.id),
+                instance.name.as_str().into(),
+                instance.version.as_str().into(),
+                instance.report.clone().unwrap_or_default().into(),
+            ];
             D::execute(&mut conn, safe(&self.sql.join_instance), values).await?;
             let rows = Vec::from_iter(
                 (0..instance.fence_rows).map(|slot| format!("('{}', {slot}, 0)", instance.id)),

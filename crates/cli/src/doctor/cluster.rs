@@ -37,9 +37,9 @@ pub(super) async fn mode(admin: &Admin, config: &Config) -> Option<Finding> {
 }
 
 /// A deploy leaves partitions unowned, and publishes handlers, a moment before a worker takes them. Such a problem
-/// counts only if it lasts for a rebalance interval.
+/// counts only if it lasts for the longest rebalance interval.
 pub(super) async fn check(admin: &Admin, config: &Config, rollout: Duration) -> Vec<Finding> {
-    let deadline = Instant::now() + config.cluster.rebalance_interval;
+    let began = Instant::now();
     let mut unowned = BTreeSet::from_iter(Partition::all());
     loop {
         let overview = match admin.overview().await {
@@ -69,7 +69,10 @@ pub(super) async fn check(admin: &Admin, config: &Config, rollout: Duration) -> 
             0 => vec![silent_workers(&overview)],
             _ => vec![workers, handlers(&overview, rollout)],
         };
-        if Instant::now() >= deadline || findings.iter().all(|found| found.level < Level::Bad) {
+        let intervals =
+            overview.workers.iter().filter(|worker| worker.live).map(|worker| worker.rebalance_interval);
+        let limit = intervals.fold(config.cluster.rebalance_interval, Duration::max);
+        if began.elapsed() >= limit || findings.iter().all(|found| found.level < Level::Bad) {
             return findings;
         }
         sleep(Duration::from_millis(250)).await;

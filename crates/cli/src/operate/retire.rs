@@ -31,6 +31,9 @@ pub(super) async fn with_records(
     if !overview.handlers.iter().any(|handler| handler.id.as_str() == id) {
         return Err(format!("no handler {id:?} is published or has records: see `keylane handlers`").into());
     }
+    // Only workers report their setting, but they are usually the producers too.
+    let route_refresh =
+        overview.workers.iter().map(|worker| worker.route_refresh).fold(route_refresh, Duration::max);
     admin.retire_handler(id).await?;
     let (bar, unlisted) = (progress(), Instant::now() + route_refresh);
     loop {
