@@ -352,6 +352,9 @@ impl ConsumerConfig {
         // A thread commits the stored offsets. An offset is stored when all messages before it are finished.
         client.set("enable.auto.commit", "false");
         client.set("enable.auto.offset.store", "false");
+        // Whatever librdkafka's default becomes. Under the new protocol, a live group cannot be converted, and the
+        // successor of a killed static member cannot join.
+        client.set("group.protocol", "classic");
         client.set("partition.assignment.strategy", "cooperative-sticky");
         client.set("queued.max.messages.kbytes", (self.queue_bytes / 32 / 1024).to_string());
         client.set("statistics.interval.ms", "5000");

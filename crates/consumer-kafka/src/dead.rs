@@ -11,14 +11,16 @@ use std::{
 use keylane::HandlerError;
 use keylane_message::Cause;
 use rdkafka::{
-    ClientContext, Message as _,
+    ClientContext, Message as _, Statistics,
     client::OAuthToken,
+    config::RDKafkaLogLevel,
     error::{KafkaError, RDKafkaErrorCode as Code},
     message::{Header, OwnedHeaders},
     producer::{FutureProducer, FutureRecord, Producer},
 };
 
 use crate::{
+    client_log::ClientLog,
     config::{ConfigError, ConsumerConfig},
     message::{Message, headers_of},
     oauth::Tokens,
@@ -31,7 +33,7 @@ const LONGEST_ERROR: usize = 1000;
 
 #[derive(Clone)]
 pub(crate) struct DeadLetters {
-    producer: FutureProducer<Tokens>,
+    producer: FutureProducer<Context>,
     /// Whether a message failed for a reason other than its size. The producer may have forgotten its brokers, or
     /// cached an error of the topic.
     suspect: Arc<AtomicBool>,
@@ -39,17 +41,37 @@ pub(crate) struct DeadLetters {
     group: Arc<str>,
 }
 
-impl ClientContext for Tokens {
+struct Context {
+    tokens: Tokens,
+    log: ClientLog,
+}
+
+impl ClientContext for Context {
     const ENABLE_REFRESH_OAUTH_TOKEN: bool = true;
 
     fn generate_oauth_token(&self, _: Option<&str>) -> Result<OAuthToken, Box<dyn std::error::Error>> {
-        self.fetch()
+        self.tokens.fetch()
+    }
+
+    fn log(&self, level: RDKafkaLogLevel, facility: &str, text: &str) {
+        self.log.forward(level, facility, text);
+    }
+
+    fn error(&self, error: KafkaError, reason: &str) {
+        self.log.failed(&error, reason);
+    }
+
+    fn stats(&self, statistics: Statistics) {
+        let mut brokers = statistics.brokers.values().filter(|broker| broker.source != "internal");
+        self.log.reported(brokers.any(|broker| broker.state == "UP"));
     }
 }
 
 impl DeadLetters {
     pub(crate) fn new(config: &ConsumerConfig, topic: &str) -> Result<Self, ConfigError> {
-        let producer = config.producer().create_with_context(config.tokens.clone());
+        let context = Context { tokens: config.tokens.clone(), log: ClientLog::new("dead letters") };
+        // The reports tell the log when an outage has ended.
+        let producer = config.producer().set("statistics.interval.ms", "5000").create_with_context(context);
         let producer = producer.map_err(ConfigError::client)?;
         let (topic, group) = (topic.into(), config.group.as_str().into());
         Ok(Self { producer, suspect: Arc::default(), topic, group })

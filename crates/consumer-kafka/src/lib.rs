@@ -37,6 +37,7 @@
 pub mod convert;
 pub mod testing;
 
+mod client_log;
 mod commits;
 mod config;
 mod consumer;

@@ -20,6 +20,7 @@ use std::{
 use rdkafka::{
     ClientContext, Offset, Statistics, TopicPartitionList,
     client::OAuthToken,
+    config::RDKafkaLogLevel,
     consumer::{BaseConsumer, Consumer, ConsumerContext, Rebalance},
     error::KafkaError,
     message::OwnedMessage,
@@ -27,7 +28,6 @@ use rdkafka::{
 use tokio::{
     runtime::Handle,
     sync::{OwnedSemaphorePermit, mpsc, oneshot},
-    time::Instant,
 };
 
 pub(crate) use self::denials::Resource;
@@ -38,11 +38,11 @@ use self::{
     queues::{Change, Paused},
 };
 use crate::{
+    client_log::ClientLog,
     commits::{Commits, Ledger, Turn, release},
     config::{ConfigError, ConsumerConfig},
     health::Finished,
     oauth::Tokens,
-    outage::{Line, Outage, is_away},
     start,
 };
 
@@ -115,8 +115,7 @@ pub(crate) struct Context {
     /// The number of reports in a row in which the client knew no broker. A client that is told of no brokers, as by a
     /// broker that has just started, forgets all of them and never connects again (librdkafka, issue 5301).
     reports_of_nobody: AtomicU32,
-    /// Written by each failure and each report.
-    outage: Mutex<Outage>,
+    log: ClientLog,
     /// Taken for each commit of this client.
     pub(crate) turn: Turn,
     pub(crate) ends: Ends,
@@ -160,28 +159,6 @@ impl Context {
         }
     }
 
-    /// Logs a failure of the client. The client goes on by itself.
-    fn failed(&self, error: &KafkaError, reason: &str) {
-        if !error.rdkafka_error_code().is_some_and(is_away) {
-            return tracing::warn!(target: "keylane_consumer", %error, reason, "the kafka client reports a problem");
-        }
-        match self.outage(|outage| outage.failed(Instant::now())) {
-            Some(Line::Begins) => tracing::warn!(
-                target: "keylane_consumer", %error, reason,
-                "a broker is unavailable; retrying (logged once a minute)"
-            ),
-            Some(Line::GoesOn { lasted, failures }) => tracing::warn!(
-                target: "keylane_consumer", %error, reason, ?lasted, failures,
-                "a broker is still unavailable; retrying"
-            ),
-            Some(Line::Ends { .. }) | None => tracing::debug!(target: "keylane_consumer", %error, reason),
-        }
-    }
-
-    fn outage(&self, changes: impl FnOnce(&mut Outage) -> Option<Line>) -> Option<Line> {
-        changes(&mut lock(&self.outage))
-    }
-
     /// The client reports whether it knows a broker, and whether it is connected to one.
     fn reported(&self, knows: bool, connected: bool) {
         match knows {
@@ -189,9 +166,7 @@ impl Context {
             false if self.reports_of_nobody.fetch_add(1, Relaxed) + 1 < REPORTS_OF_NOBODY => {}
             false => self.set_broken("the kafka client has lost all brokers"),
         }
-        if let Some(Line::Ends { lasted, failures }) = self.outage(|outage| outage.reported(connected)) {
-            tracing::warn!(target: "keylane_consumer", ?lasted, failures, "the brokers are available again");
-        }
+        self.log.reported(connected);
     }
 }
 
@@ -200,6 +175,10 @@ impl ClientContext for Context {
 
     fn generate_oauth_token(&self, _: Option<&str>) -> Result<OAuthToken, Box<dyn std::error::Error>> {
         self.tokens.fetch()
+    }
+
+    fn log(&self, level: RDKafkaLogLevel, facility: &str, text: &str) {
+        self.log.forward(level, facility, text);
     }
 
     fn stats(&self, statistics: Statistics) {
@@ -243,7 +222,7 @@ impl ClientContext for Context {
 
     fn error(&self, error: KafkaError, reason: &str) {
         self.denials.client_failed(&error, reason);
-        self.failed(&error, reason);
+        self.log.failed(&error, reason);
     }
 }
 
@@ -259,7 +238,7 @@ impl ConsumerContext for Context {
             self.split(places_of(assigned));
             self.ledger.forget(&places_of(assigned));
             if let Some(Err(error)) = self.since_ms.map(|since| start::position(client, assigned, since)) {
-                self.failed(&error, "the first offsets could not be determined");
+                self.log.failed(&error, "the first offsets could not be determined");
                 self.set_broken("the kafka client does not know where to start");
             }
         }

@@ -25,14 +25,18 @@ use super::{
     queues::{Paused, Queues},
 };
 use crate::{
+    client_log::ClientLog,
     commits::{Commits, Ledger, Turn},
     health::Finished,
     oauth::Tokens,
+    outage::is_away,
 };
 
 /// How often the client's own queue is served, which has rebalances, errors and reports, and for how long.
 const POLL: Duration = Duration::from_millis(50);
 const SERVE: Duration = Duration::from_millis(1);
+/// The most errors that are taken from that queue before the partitions get their turn.
+const ERRORS_AT_ONCE: u32 = 256;
 
 /// Opens the clients of a consumer, one after another.
 pub(super) struct Opener {
@@ -55,7 +59,7 @@ impl Opener {
             progress: Mutex::default(),
             ledger: Ledger::default(),
             reports_of_nobody: AtomicU32::new(0),
-            outage: Mutex::default(),
+            log: ClientLog::new("consumer"),
             turn: Turn::default(),
             ends: Ends::default(),
             denials: Denials::default(),
@@ -96,6 +100,7 @@ impl Opener {
 
 pub(super) fn poll(opener: &Opener, mut client: Arc<Client>, commits: &mut Commits, stop: &AtomicBool) {
     let (mut queues, mut served) = (Queues::new(&opener.runtime), Instant::now());
+    let mut errors = 0;
     while !stop.load(Relaxed) && !opener.events.is_closed() {
         if let Some(problem) = client.context().broken.get() {
             tracing::warn!(target: "keylane_consumer", "{problem}: reopening it");
@@ -113,7 +118,11 @@ pub(super) fn poll(opener: &Opener, mut client: Arc<Client>, commits: &mut Commi
         let polled = if served.elapsed() >= POLL {
             let polled = client.poll(SERVE).transpose();
             queues.update(&client);
-            served = Instant::now();
+            // A poll returns one error. In an outage they come faster, and the next assignment would wait behind them.
+            errors = if polled.is_err() { (errors + 1) % ERRORS_AT_ONCE } else { 0 };
+            if errors == 0 {
+                served = Instant::now();
+            }
             polled.map(|message| {
                 if message.is_some() {
                     // It could neither be paused nor kept in order with its partition's queue.
@@ -131,7 +140,10 @@ pub(super) fn poll(opener: &Opener, mut client: Arc<Client>, commits: &mut Commi
                 if let Err(error) = recover(&client, &error) {
                     return client.context().send(Event::Ended(Finished::Failed { error }));
                 }
-                client.context().failed(&error, "a poll has failed");
+                // The context has logged these already, with their cause.
+                if !error.rdkafka_error_code().is_some_and(is_away) {
+                    client.context().log.failed(&error, "a poll has failed");
+                }
             }
         }
     }
@@ -153,7 +165,7 @@ fn recover(client: &Client, error: &KafkaError) -> Result<(), String> {
     match code {
         // Around an outage, a repeated join request can fence its own member. The new client has seen no outage, so
         // two processes with one id do not keep fencing each other.
-        Code::FencedInstanceId if lock(&context.outage).is_ongoing() => {
+        Code::FencedInstanceId if context.log.is_in_outage() => {
             context.set_broken("the kafka client was fenced during an outage");
             Ok(())
         }

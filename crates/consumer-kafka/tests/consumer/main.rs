@@ -25,6 +25,8 @@ mod outages;
 mod poison;
 mod proxy;
 mod rebalance;
+#[cfg(target_os = "linux")]
+mod recovery;
 mod redelivery;
 mod redis;
 mod replay;
