@@ -1,7 +1,7 @@
 //! A place in the queue of a resource: entered, waited in, left.
 
 use std::sync::{
-    Arc,
+    Arc, Weak,
     atomic::{AtomicBool, Ordering::SeqCst},
 };
 
@@ -30,7 +30,7 @@ pub(crate) struct Place<DB: LockDatabase> {
 }
 
 impl<DB: LockDatabase> Place<DB> {
-    /// Queues a ticket, in a task of its own: if the caller is dropped meanwhile, the task still ends, and the
+    /// Queues a ticket, in a task of its own: if the caller is dropped meanwhile, the task ends its attempt, and the
     /// place is dropped after it. A request that must not wait fails with [`LockError::Held`] behind a transaction.
     pub(crate) async fn enter(
         shared: &Arc<Shared<DB>>,
@@ -46,7 +46,9 @@ impl<DB: LockDatabase> Place<DB> {
             owner: owner.to_owned(),
             lease: shared.lease,
         };
-        let entered = tokio::spawn(Arc::clone(shared).enter(new, deadline, waits)).await;
+        let caller = Arc::new(());
+        let entered =
+            tokio::spawn(Arc::clone(shared).enter(new, deadline, waits, Arc::downgrade(&caller))).await;
         entered.unwrap_or_else(|error| Err(LockError::of::<DB>("queue")(task_error(error))))
     }
 
@@ -100,23 +102,30 @@ impl<DB: LockDatabase> Shared<DB> {
         new: NewTicket,
         deadline: Instant,
         waits: bool,
+        caller: Weak<()>,
     ) -> Result<Place<DB>, LockError> {
         let sent_at = clock::now();
         self.wake.open(&new.ticket).await;
         let (mut failed, mut may_be_queued) = (0, false);
         let token = loop {
             let left = waits.then(|| deadline.saturating_duration_since(Instant::now()));
-            let error = match self.queue(&new, Attempt { left, is_first: failed == 0 }).await {
-                Ok(token) => break token,
-                Err(error) => error,
-            };
+            let mut has_connected = false;
+            let error =
+                match self.queue(&new, Attempt { left, is_first: failed == 0 }, &mut has_connected).await {
+                    Ok(token) => break token,
+                    Err(error) => error,
+                };
             let is_held = matches!(error, LockError::Held { .. });
             // The ticket may be in the queue although the answer was lost.
-            may_be_queued |= !is_held;
-            if may_be_queued && let Ok(Some(token)) = again(|| self.find(&new.ticket)).await {
+            may_be_queued |= has_connected && !is_held;
+            let is_wanted = || caller.strong_count() > 0;
+            if may_be_queued
+                && is_wanted()
+                && let Ok(Some(token)) = again(|| self.find(&new.ticket)).await
+            {
                 break token;
             }
-            if !error.is_retryable() || (is_held && !waits) || Instant::now() >= deadline {
+            if !error.is_retryable() || (is_held && !waits) || Instant::now() >= deadline || !is_wanted() {
                 let trust = Arc::new(Trust::since(sent_at, self.lease));
                 match may_be_queued {
                     true => drop(Arc::clone(&self).leave(new.ticket, trust).await),
@@ -270,9 +279,12 @@ pub(crate) mod tests {
             owner: "owner".to_owned(),
             lease: Duration::from_secs(30),
         };
-        let token = shared.queue(&new, Attempt { left: None, is_first: true }).await.unwrap();
-        let place =
-            Arc::clone(shared).enter(new, Instant::now() + Duration::from_secs(10), true).await.unwrap();
+        let token = shared.queue(&new, Attempt { left: None, is_first: true }, &mut false).await.unwrap();
+        let caller = Arc::new(());
+        let place = Arc::clone(shared)
+            .enter(new, Instant::now() + Duration::from_secs(10), true, Arc::downgrade(&caller))
+            .await
+            .unwrap();
         assert_eq!(place.token, token);
         assert_eq!(locks.queue("one").await.unwrap().len(), 1);
         assert!(place.wait().await.unwrap() && place.leave().await.unwrap());

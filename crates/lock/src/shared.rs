@@ -59,12 +59,18 @@ pub(crate) fn tickets(rows: Vec<Row>) -> Vec<Ahead> {
 pub(crate) const READ_QUEUE: &[Kind] = &[Kind::Int, Kind::Text, Kind::Text, Kind::Int];
 
 impl<DB: LockDatabase> Shared<DB> {
-    /// Fails with [`LockError::Held`] if the resource's row stayed locked.
-    pub(crate) async fn queue(&self, new: &NewTicket, attempt: Attempt) -> Result<i64, LockError> {
+    /// Fails with [`LockError::Held`] if the resource's row stayed locked. Sets `has_connected` before it sends anything.
+    pub(crate) async fn queue(
+        &self,
+        new: &NewTicket,
+        attempt: Attempt,
+        has_connected: &mut bool,
+    ) -> Result<i64, LockError> {
         let queued = async {
             // Only a pooled connection may wait in the row's queue, which keeps the order of arrival.
             let (mut lent, source) =
                 self.connections.acquire((!attempt.is_first).then_some(Source::Pool)).await?;
+            *has_connected = true;
             let limit = rules::row_wait(attempt, source == Source::Spare, self.lease);
             let restore = row_wait::limit::<DB>(lent.conn(), limit).await?;
             let token = ticket::queue::<DB>(lent.conn(), &self.sql, new, limit, self.named).await;

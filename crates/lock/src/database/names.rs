@@ -7,7 +7,7 @@ use keylane_sql::Lent;
 use sqlx::{ConnectOptions, Connection, MySql, MySqlConnection, MySqlPool, mysql::MySqlPoolOptions};
 use tokio::{
     sync::Mutex,
-    time::{sleep, timeout},
+    time::{Instant, sleep, timeout},
 };
 
 use crate::{
@@ -22,13 +22,22 @@ const WAITING_SESSIONS: u32 = 64;
 const LONGEST_WAIT_SECONDS: i64 = 100_000;
 /// How long a call that does not wait for a name may take.
 const CALL_LIMIT: Duration = Duration::from_secs(5);
+/// The pause after a failed attempt to connect. Calls take turns, so they would pile up if each waited for an attempt of its own.
+const RECONNECT_PAUSE: Duration = Duration::from_secs(1);
+
+#[derive(Debug, Default)]
+struct Holding {
+    session: Option<MySqlConnection>,
+    /// When the last attempt to open a session failed, unless one has succeeded since.
+    failed_at: Option<Instant>,
+}
 
 /// The sessions of a client that hold names and wait for names.
 #[derive(Debug)]
 pub struct Names {
     direct: MySqlPool,
     /// Holds the names of all tickets of this client.
-    holding: Mutex<Option<MySqlConnection>>,
+    holding: Mutex<Holding>,
     /// Each session asks for one name.
     waiting: MySqlPool,
 }
@@ -49,11 +58,15 @@ impl Wake<MySql> for Names {
     }
 
     async fn open(&self, ticket: &str) {
-        self.hold(ticket, "SELECT GET_LOCK(?, 0)").await;
+        self.hold(&mut *self.holding.lock().await, ticket, "SELECT GET_LOCK(?, 0)").await;
     }
 
     async fn close(&self, ticket: &str) {
-        self.hold(ticket, "SELECT RELEASE_LOCK(?)").await;
+        // A name ends with its session.
+        let mut holding = self.holding.lock().await;
+        if holding.session.is_some() {
+            self.hold(&mut holding, ticket, "SELECT RELEASE_LOCK(?)").await;
+        }
     }
 
     /// A server, and sometimes a network, closes sessions that send nothing for long.
@@ -80,10 +93,13 @@ impl Wake<MySql> for Names {
 
 impl Names {
     /// Runs the statement in the session that holds the names. If that fails, other clients poll.
-    async fn hold(&self, ticket: &str, sql: &'static str) {
-        let mut holding = self.holding.lock().await;
+    async fn hold(&self, holding: &mut Holding, ticket: &str, sql: &'static str) {
         // The session is taken out, so that a call that is dropped leaves none with a half-read answer.
-        let session = holding.take();
+        let session = holding.session.take();
+        let connects = session.is_none();
+        if holding.failed_at.is_some_and(|at| at.elapsed() < RECONNECT_PAUSE) {
+            return;
+        }
         let held = async {
             let mut session = match session {
                 Some(session) => session,
@@ -92,21 +108,23 @@ impl Names {
             sqlx::query(sql).bind(name(ticket)).execute(&mut session).await?;
             Ok::<_, sqlx::Error>(session)
         };
-        match timeout(CALL_LIMIT, held).await {
-            Ok(Ok(session)) => *holding = Some(session),
-            Ok(Err(error)) => {
-                tracing::warn!(target: "keylane_lock", %error, "could not lock the ticket names");
-            }
-            Err(_) => tracing::warn!(target: "keylane_lock", "could not lock the ticket names: no response"),
+        let error = match timeout(CALL_LIMIT, held).await {
+            Ok(Ok(session)) => return *holding = Holding { session: Some(session), failed_at: None },
+            Ok(Err(error)) => error.to_string(),
+            Err(_) => "no response".to_owned(),
+        };
+        if holding.failed_at.is_none() {
+            tracing::warn!(target: "keylane_lock", %error, "could not lock the ticket names");
         }
+        holding.failed_at = connects.then(Instant::now);
     }
 
     /// Whether the session that holds the names answers.
     async fn is_alive(&self) -> bool {
         let mut holding = self.holding.lock().await;
-        let Some(mut session) = holding.take() else { return false };
+        let Some(mut session) = holding.session.take() else { return false };
         let is_alive = matches!(timeout(CALL_LIMIT, session.ping()).await, Ok(Ok(())));
-        *holding = is_alive.then_some(session);
+        holding.session = is_alive.then_some(session);
         is_alive
     }
 
@@ -129,7 +147,7 @@ impl Names {
 
 impl Drop for Names {
     fn drop(&mut self) {
-        let Some(session) = self.holding.get_mut().take() else { return };
+        let Some(session) = self.holding.get_mut().session.take() else { return };
         if let Ok(runtime) = tokio::runtime::Handle::try_current() {
             runtime.spawn(session.close());
         }

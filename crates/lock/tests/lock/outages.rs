@@ -62,3 +62,42 @@ async fn waiter<T: Remote>() {
 async fn a_waiter_keeps_its_place_during_a_restart() {
     tokio::join!(waiter::<OnPostgres>(), waiter::<OnMariaDb>(), waiter::<OnMySql>());
 }
+
+async fn abandoned<T: Remote>(is_silent: bool) {
+    const SECOND: Duration = Duration::from_secs(1);
+    let Some(stage) = Stage::<T>::new().await else { return };
+    let (locks, relay) = client(&stage, SECOND * 2).await;
+    if is_silent {
+        relay.freeze()
+    } else {
+        relay.leave()
+    }
+    let mut requests = tokio::task::JoinSet::new();
+    for _ in 0..30 {
+        let locks = locks.clone();
+        requests.spawn(async move { timeout(SECOND / 2, locks.lock("abandoned")).await.is_err() });
+    }
+    assert_eq!(requests.join_all().await, [true; 30]);
+    // What is in flight ends within a lease, on MySQL after five seconds for the session of the ticket names.
+    sleep(SECOND * 10).await;
+    let before = relay.connections();
+    relay.come_back();
+    sleep(SECOND * 3).await;
+    assert_eq!(relay.connections(), before, "silent: {is_silent}");
+    drop(locks.lock("one").await.unwrap());
+    assert!(!relay.has_seen("abandoned"));
+    stage.end().await;
+}
+
+#[tokio::test]
+#[cfg_attr(not(feature = "server-tests"), ignore = "needs a server")]
+async fn requests_that_never_had_a_connection_leave_no_work_behind() {
+    let (log, _guard) = keylane_testkit::log::Log::begin();
+    tokio::join!(
+        abandoned::<OnPostgres>(false),
+        abandoned::<OnPostgres>(true),
+        abandoned::<OnMariaDb>(false),
+        abandoned::<OnMariaDb>(true)
+    );
+    assert_eq!(log.lines_with("ticket names").len(), 2);
+}

@@ -2,7 +2,7 @@
 
 use std::sync::{
     Arc, Mutex,
-    atomic::{AtomicBool, Ordering::SeqCst},
+    atomic::{AtomicBool, AtomicUsize, Ordering::SeqCst},
 };
 
 use tokio::{
@@ -24,6 +24,7 @@ struct State {
     sent: Mutex<Vec<Vec<u8>>>,
     /// The answer to what has this text will be lost.
     loses: Mutex<Option<String>>,
+    accepted: AtomicUsize,
     has_lost: AtomicBool,
     is_frozen: AtomicBool,
     is_away: watch::Sender<bool>,
@@ -39,6 +40,7 @@ impl Relay {
             // The connections end with the test.
             let mut connections = JoinSet::new();
             while let Ok((client, _)) = listener.accept().await {
+                state.accepted.fetch_add(1, SeqCst);
                 if !*state.is_away.borrow() {
                     connections.spawn(pass(Arc::clone(&state), client, server));
                 }
@@ -49,6 +51,11 @@ impl Relay {
 
     pub(crate) fn port(&self) -> u16 {
         self.port
+    }
+
+    /// The attempts to connect, including those that were turned away.
+    pub(crate) fn connections(&self) -> usize {
+        self.state.accepted.load(SeqCst)
     }
 
     /// Whether a client has ever sent this text.
