@@ -53,6 +53,24 @@ pub enum StoreError {
     },
 }
 
+/// The source of an error that came before the store could carry out the call.
+#[derive(Debug, thiserror::Error)]
+#[error(transparent)]
+pub(crate) struct Unsent(pub(crate) BoxError);
+
+impl StoreError {
+    /// False only if the call has certainly changed nothing.
+    pub(crate) fn may_have_applied(&self) -> bool {
+        let Self::Store { source, .. } = self else { return true };
+        #[cfg(feature = "redis")]
+        if let Some(error) = source.downcast_ref::<redis::RedisError>() {
+            // A code is the server's refusal, such as READONLY.
+            return !error.is_connection_refusal() && error.code().is_none();
+        }
+        !source.is::<Unsent>()
+    }
+}
+
 /// Why the settings of a guard are refused.
 #[derive(thiserror::Error)]
 #[non_exhaustive]
@@ -95,13 +113,25 @@ pub enum SettingError {
         problem: String,
     },
     /// The address of a store.
-    #[error("web: the Redis URL is invalid: write it as redis://host:port/ or rediss://host:port/")]
+    #[error(
+        "web: the Redis URL is invalid: write it as redis://host:port/ or rediss://host:port/, or as redis+sentinel://host:port/service"
+    )]
     Address,
     /// The Redis URL asks for TLS in a way that the client would ignore.
     #[error(
         "web: TLS parameters in the Redis URL are not supported, so the connection would be unencrypted: use rediss://"
     )]
     Unencrypted,
+    /// The URL of Redis Sentinel.
+    #[error(
+        "web: the Sentinel URL {problem}: write it as \
+         redis[s]+sentinel://[user:password@]host:port[,host:port...]/service[/db][?sentinel_username=...&sentinel_password=...]"
+    )]
+    #[non_exhaustive]
+    Sentinel {
+        /// What is wrong, without any part of the URL.
+        problem: &'static str,
+    },
 }
 
 /// The message with its remedy, which a `main` that returns this error prints.

@@ -7,6 +7,7 @@ mod layer;
 #[cfg(feature = "redis")]
 mod redis;
 pub(crate) mod rules;
+mod unconfirmed;
 
 use std::{sync::Arc, time::Duration};
 

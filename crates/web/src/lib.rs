@@ -50,6 +50,7 @@ mod service;
 #[cfg(any(feature = "postgres", feature = "mysql", feature = "sqlite"))]
 mod sql;
 mod subject;
+mod throttle;
 mod trace;
 
 /// The page of the repository, so that its code is compiled.

@@ -10,7 +10,7 @@ use keylane_sql::{Executed, Kind, Lent, Migrations, Placement, Row, Schema, SqlD
 use statements::{Statements, migration};
 
 use crate::{
-    error::{SettingError, StoreError},
+    error::{SettingError, StoreError, Unsent},
     idempotency::{Answer, Begun, Claim, IdempotencyStore, rules},
 };
 
@@ -208,11 +208,23 @@ impl<DB: SqlDatabase> SqlStore<DB> {
         sql: &str,
         values: Vec<Value>,
     ) -> Result<Executed, StoreError> {
+        self.execute_noting(call, sql, values, &mut false).await
+    }
+
+    /// Sets `has_connected` before it sends the statement.
+    async fn execute_noting(
+        &self,
+        call: &'static str,
+        sql: &str,
+        values: Vec<Value>,
+        has_connected: &mut bool,
+    ) -> Result<Executed, StoreError> {
         self.bounded(call, async {
             let mut attempt = 1;
             loop {
                 let done = async {
                     let mut lent = Lent::<DB>::from(&self.pool, self.shared.named).await?;
+                    *has_connected = true;
                     let done = DB::execute(lent.conn(), sql, values.clone(), self.shared.named).await;
                     lent.finish(done).await
                 };
@@ -264,6 +276,15 @@ fn of<DB: SqlDatabase>(call: &'static str) -> impl Fn(sqlx::Error) -> StoreError
     move |error| StoreError::Store { call, source: SqlError::of::<DB>(error).into() }
 }
 
+fn unsent(error: StoreError) -> StoreError {
+    let (call, cause) = match error {
+        StoreError::Store { call, source } => (call, source),
+        StoreError::NoAnswer { call, limit } => (call, format!("no connection within {limit:?}").into()),
+        other => return other,
+    };
+    StoreError::Store { call, source: Unsent(cause).into() }
+}
+
 /// The values that name the record of a key.
 fn place(claim: &Claim) -> Vec<Value> {
     vec![Value::Exact(claim.key.to_string()), Value::Exact(claim.scope.to_string())]
@@ -289,7 +310,10 @@ impl<DB: SqlDatabase> IdempotencyStore for SqlStore<DB> {
                 Value::Text(claim.trace_id.as_deref().unwrap_or_default().to_owned()),
                 Value::millis(claim.lease),
             ];
-            self.execute("begin", &self.shared.sql.claim, values).await?;
+            let mut has_connected = false;
+            let claimed =
+                self.execute_noting("begin", &self.shared.sql.claim, values, &mut has_connected).await;
+            claimed.map_err(|error| if has_connected { error } else { unsent(error) })?;
             // The key was freed since: a repeat of the request finds it free.
             let Some(record) = self.record("begin", claim).await? else { return Ok(Begun::InProgress) };
             if record.text(0) == &*claim.token {

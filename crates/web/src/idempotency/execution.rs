@@ -1,24 +1,26 @@
 //! One request under its key, in a task of its own. If the client goes away, the handler goes on, and the
 //! store still gets its end.
 
-use std::{sync::Arc, time::Duration};
+use std::sync::Arc;
 
 use http::{HeaderValue, Request, Response, StatusCode, header};
 use tokio::time::{Instant, sleep, timeout, timeout_at};
 use tokio_util::task::TaskTracker;
 use tower_service::Service;
 
-use super::{Answer, Begun, Claim, IdempotencyStore, capture::Capture, rules};
+use super::{
+    Answer, Begun, Claim, IdempotencyStore,
+    capture::Capture,
+    rules,
+    unconfirmed::{LONGEST_PAUSE, SHORTEST_PAUSE, UnconfirmedClaims},
+};
 use crate::{
     StoreError,
     body::{BoxError, GuardBody, boxed},
     refusal::{Refusal, code},
     service::caught,
+    throttle::Throttle,
 };
-
-/// Pauses between the attempts to write the end of an execution to the store.
-const SHORTEST_PAUSE: Duration = Duration::from_millis(20);
-const LONGEST_PAUSE: Duration = Duration::from_secs(1);
 
 /// A request with a key, and all that its execution needs.
 pub(super) struct Execution {
@@ -29,6 +31,8 @@ pub(super) struct Execution {
     /// The fingerprint of a multipart request with its boundary, as versions up to 0.1.3 store it.
     pub(super) verbatim: Option<Arc<str>>,
     pub(super) tasks: TaskTracker,
+    pub(super) unconfirmed: Arc<UnconfirmedClaims>,
+    pub(super) warnings: Arc<Throttle>,
 }
 
 /// The end of an execution, as it is given to the store.
@@ -56,8 +60,11 @@ impl Execution {
             Ok(None) => {}
             Ok(Some(response)) => return respond(Ok(response)),
             Err(error) => {
-                // The key may be claimed nevertheless.
-                self.retry(&error, End::Freed, begun_at);
+                self.warn(&error);
+                if error.may_have_applied() {
+                    let expires_at = begun_at + self.claim.lease;
+                    self.tasks.spawn(self.unconfirmed.free(self.store, self.claim, expires_at));
+                }
                 return respond(Ok(unavailable().response()));
             }
         }
@@ -132,13 +139,16 @@ impl Execution {
     async fn end(self, answer: Option<Answer>, begun_at: Instant) {
         let end = answer.map_or(End::Freed, |answer| End::Kept(answer.bound_to(&self.claim)));
         if let Err(error) = self.settle(&end).await {
-            self.retry(&error, end, begun_at);
+            self.warn(&error);
+            self.tasks.clone().spawn(self.settled_until(end, begun_at));
         }
     }
 
-    fn retry(self, error: &StoreError, end: End, begun_at: Instant) {
-        away(error);
-        self.tasks.clone().spawn(self.settled_until(end, begun_at));
+    fn warn(&self, error: &StoreError) {
+        if self.warnings.allows() {
+            let error = error as &dyn std::error::Error;
+            tracing::warn!(target: "keylane_web", error, "the idempotency store is unavailable (logged once a minute)");
+        }
     }
 
     /// Writes the end to the store once.
@@ -170,11 +180,6 @@ impl Execution {
             tracing::error!(target: "keylane_web", "could not store the outcome of a request");
         }
     }
-}
-
-fn away(error: &StoreError) {
-    let error = error as &dyn std::error::Error;
-    tracing::warn!(target: "keylane_web", error, "the store of idempotency keys has not done it");
 }
 
 fn in_progress() -> Refusal {

@@ -20,6 +20,7 @@ use super::{
     Claim, IdempotencyStore,
     execution::{Execution, failed},
     rules::{self, Key},
+    unconfirmed::UnconfirmedClaims,
 };
 use crate::{
     body::{BoxError, GuardBody, Read, boxed, full, read},
@@ -27,6 +28,7 @@ use crate::{
     refusal::{Refusal, code},
     service::{Answering, exchange},
     subject::{check_name, keyed},
+    throttle::Throttle,
     trace::Trace,
 };
 
@@ -63,6 +65,8 @@ pub struct IdempotencyBuilder {
     request_limit: usize,
     answer_limit: usize,
     tasks: TaskTracker,
+    unconfirmed: Arc<UnconfirmedClaims>,
+    warnings: Arc<Throttle>,
 }
 
 impl IdempotencyLayer {
@@ -78,6 +82,8 @@ impl IdempotencyLayer {
             request_limit: BODY_LIMIT,
             answer_limit: BODY_LIMIT,
             tasks: TaskTracker::new(),
+            unconfirmed: Arc::new(UnconfirmedClaims::new()),
+            warnings: Arc::default(),
         }
     }
 
@@ -99,6 +105,7 @@ impl IdempotencyLayer {
     /// # Cancel safety
     /// It may be dropped at any time. The layer keeps serving requests.
     pub async fn drain(&self) {
+        self.settings.unconfirmed.shutdown.cancel();
         self.settings.tasks.close();
         self.settings.tasks.wait().await;
     }
@@ -256,7 +263,15 @@ where
             let verbatim = rules::multipart_fingerprint(&parts, &body)
                 .map(|fingerprint| std::mem::replace(&mut claim.fingerprint, fingerprint.into()));
             let (store, tasks) = (Arc::clone(&settings.store), settings.tasks.clone());
-            let execution = Execution { store, claim, answer_limit: settings.answer_limit, verbatim, tasks };
+            let execution = Execution {
+                store,
+                claim,
+                answer_limit: settings.answer_limit,
+                verbatim,
+                tasks,
+                unconfirmed: Arc::clone(&settings.unconfirmed),
+                warnings: Arc::clone(&settings.warnings),
+            };
             let (request, (client, response)) = (Request::from_parts(parts, full(body)), oneshot::channel());
             let work =
                 execution.run(inner, request, |response| drop(client.send(response))).in_current_span();
