@@ -18,6 +18,7 @@ use tokio::time::timeout;
 use crate::{
     config::{ConfigError, WebhookConfig},
     connect::{ConnectError, Connector, System},
+    proxy::Proxy,
     verdict::SendError,
 };
 
@@ -28,7 +29,7 @@ const READ_TIME: Duration = Duration::from_secs(1);
 /// The most characters of an answer in an error.
 const SHOWN_LIMIT: usize = 200;
 
-/// The HTTP client. It follows no redirects and uses no proxy.
+/// The HTTP client. It follows no redirects.
 pub(crate) struct Client(legacy::Client<HttpsConnector<Connector>, Full<Bytes>>);
 
 /// An answer.
@@ -46,6 +47,7 @@ impl Client {
             networks: config.networks.clone().into(),
             resolver: Arc::new(System),
             timeout: config.connect_timeout,
+            proxy: Proxy::of(config)?.map(Arc::new),
         };
         let connector = HttpsConnectorBuilder::new()
             .with_tls_config(tls(config)?)

@@ -21,6 +21,9 @@ pub struct WebhookConfig {
     pub(crate) concurrency: usize,
     pub(crate) http: bool,
     pub(crate) networks: Vec<Network>,
+    pub(crate) proxy: Option<String>,
+    pub(crate) no_proxy: Vec<String>,
+    pub(crate) proxy_resolves: bool,
 }
 
 /// A setting that is not valid.
@@ -62,6 +65,11 @@ pub enum ConfigError {
     /// A route can never deliver.
     #[error("{0}")]
     Route(String),
+    /// The URL of the proxy is not valid. The text does not show it, because it may have a password.
+    #[error(
+        "proxy must have the form http://[user:password@]host:port; SOCKS and TLS to the proxy are not supported"
+    )]
+    Proxy,
 }
 
 /// The debug form shows neither secrets nor values of headers, which can be secrets.
@@ -79,6 +87,9 @@ impl fmt::Debug for WebhookConfig {
             .field("concurrency", &self.concurrency)
             .field("http", &self.http)
             .field("networks", &self.networks)
+            .field("proxy", &self.proxy.is_some())
+            .field("no_proxy", &self.no_proxy)
+            .field("proxy_resolves", &self.proxy_resolves)
             .finish_non_exhaustive()
     }
 }
@@ -104,6 +115,9 @@ impl WebhookConfig {
             concurrency: 32,
             http: false,
             networks: Vec::new(),
+            proxy: None,
+            no_proxy: Vec::new(),
+            proxy_resolves: false,
         }
     }
 
@@ -138,7 +152,7 @@ impl WebhookConfig {
         self
     }
 
-    /// Sets the time limit to resolve the name and to connect, before TLS. Default 5 s.
+    /// Sets the time limit to resolve the name, connect and open any tunnel, before TLS. Default 5 s.
     pub fn connect_timeout(mut self, timeout: Duration) -> Self {
         self.connect_timeout = timeout;
         self
@@ -172,6 +186,26 @@ impl WebhookConfig {
     /// Permits endpoints in this range of addresses, although it is not public.
     pub fn allow_network(mut self, network: Network) -> Self {
         self.networks.push(network);
+        self
+    }
+
+    /// Sends requests through tunnels of this proxy, `http://[user:password@]host:port`. The sink still resolves and
+    /// checks the address of each endpoint. Variables such as `HTTPS_PROXY` are never read.
+    pub fn proxy(mut self, url: impl Into<String>) -> Self {
+        self.proxy = Some(url.into());
+        self
+    }
+
+    /// Connects to these hosts directly: a domain with its subdomains, an address or range, or several of them separated
+    /// by commas. They are compared with the host of the URL, before it is resolved.
+    pub fn no_proxy(mut self, hosts: impl Into<String>) -> Self {
+        self.no_proxy.push(hosts.into());
+        self
+    }
+
+    /// Lets the proxy resolve names. The sink then checks only literal addresses, so **the proxy must refuse private ones**.
+    pub fn proxy_resolves(mut self) -> Self {
+        self.proxy_resolves = true;
         self
     }
 

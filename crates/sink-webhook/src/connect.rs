@@ -20,7 +20,10 @@ use tokio::{
 };
 use tower_service::Service;
 
-use crate::address::{Network, not_public};
+use crate::{
+    address::{Network, not_public},
+    proxy::Proxy,
+};
 
 /// How long an address is tried alone before the next one is tried as well.
 const HEAD_START: Duration = Duration::from_millis(250);
@@ -52,6 +55,20 @@ pub(crate) enum ConnectError {
     Refused(io::Error),
     #[error("no connection within {0:?}")]
     TimedOut(Duration),
+    #[error("no tunnel through the proxy {proxy}: {problem}")]
+    Proxy { proxy: String, problem: String },
+}
+
+impl ConnectError {
+    fn through(self, proxy: &Proxy) -> Self {
+        let problem = match &self {
+            Self::NotPublic { .. } | Self::Proxy { .. } => return self,
+            Self::Name(_) => format!("{self}; if only the proxy can resolve it, set `proxy_resolves`"),
+            Self::Refused(error) => error.to_string(),
+            Self::TimedOut(_) => self.to_string(),
+        };
+        Self::Proxy { proxy: proxy.address.clone(), problem }
+    }
 }
 
 /// Connects to addresses that are public or allowed. It connects to the address that it has checked, so that
@@ -61,12 +78,35 @@ pub(crate) struct Connector {
     pub(crate) networks: Arc<[Network]>,
     pub(crate) resolver: Arc<dyn Resolve>,
     pub(crate) timeout: Duration,
+    pub(crate) proxy: Option<Arc<Proxy>>,
 }
 
 impl Connector {
     async fn connect(self, uri: Uri) -> Result<TokioIo<TcpStream>, ConnectError> {
         let host = uri.host().unwrap_or_default().trim_matches(['[', ']']).to_owned();
         let port = uri.port_u16().unwrap_or(if uri.scheme_str() == Some("http") { 80 } else { 443 });
+        let proxy = self.proxy.as_ref().filter(|proxy| proxy.applies_to(&host));
+        let limit = proxy.map_or(self.timeout, |proxy| proxy.timeout);
+        let opened =
+            timeout(limit, self.open(host, port, proxy)).await.unwrap_or(Err(ConnectError::TimedOut(limit)));
+        let stream = opened.map_err(|error| match proxy {
+            Some(proxy) => error.through(proxy),
+            None => error,
+        })?;
+        // Each request is written at once, so that waiting for more bytes would only cost time.
+        let _ = stream.set_nodelay(true);
+        Ok(TokioIo::new(stream))
+    }
+
+    async fn open(
+        &self,
+        host: String,
+        port: u16,
+        proxy: Option<&Arc<Proxy>>,
+    ) -> Result<TcpStream, ConnectError> {
+        if let Some(proxy) = proxy.filter(|proxy| proxy.resolves && is_name(&host)) {
+            return proxy.tunnel(&format!("{host}:{port}")).await.map_err(ConnectError::Refused);
+        }
         let addresses = match host.parse::<IpAddr>() {
             Ok(address) => vec![SocketAddr::new(address, port)],
             Err(_) => self.resolver.resolve(host, port).await.map_err(ConnectError::Name)?,
@@ -83,22 +123,31 @@ impl Connector {
         let head_start = HEAD_START.min(self.timeout.div_f64(2.0 * permitted.len().max(1) as f64));
         let (mut permitted, mut attempts) = (permitted.into_iter(), JoinSet::new());
         loop {
-            attempts.extend(permitted.next().map(TcpStream::connect));
+            attempts.extend(permitted.next().map(|address| dial(address, proxy.cloned())));
             let ended = tokio::select! {
                 ended = attempts.join_next() => ended,
                 () = sleep(head_start), if permitted.len() > 0 => continue,
             };
             match ended.map(|ended| ended?) {
-                Some(Ok(stream)) => {
-                    // Each request is written at once, so that waiting for more bytes would only cost time.
-                    let _ = stream.set_nodelay(true);
-                    return Ok(TokioIo::new(stream));
-                }
+                Some(Ok(stream)) => return Ok(stream),
                 Some(Err(refused)) => error = ConnectError::Refused(refused),
                 None => return Err(error),
             }
         }
     }
+}
+
+async fn dial(address: SocketAddr, proxy: Option<Arc<Proxy>>) -> io::Result<TcpStream> {
+    match proxy {
+        Some(proxy) => proxy.tunnel(&address.to_string()).await,
+        None => TcpStream::connect(address).await,
+    }
+}
+
+/// False for an address in any notation, such as `0x7f.1`: no top-level domain begins with a digit.
+fn is_name(host: &str) -> bool {
+    let last_label = host.trim_end_matches('.').rsplit('.').next().unwrap_or_default();
+    !host.contains(':') && last_label.starts_with(|c: char| c.is_ascii_alphabetic())
 }
 
 /// The error for an address that is neither public nor in one of these networks.
@@ -117,11 +166,7 @@ impl Service<Uri> for Connector {
     }
 
     fn call(&mut self, uri: Uri) -> Self::Future {
-        let (this, limit) = (self.clone(), self.timeout);
-        Box::pin(async move {
-            let connected = timeout(limit, this.connect(uri)).await;
-            connected.unwrap_or(Err(ConnectError::TimedOut(limit)))
-        })
+        Box::pin(self.clone().connect(uri))
     }
 }
 
@@ -145,7 +190,8 @@ mod tests {
     async fn connect(uri: &str, says: &'static str, allowed: &[&str]) -> Result<(), ConnectError> {
         let networks = allowed.iter().map(|network| network.parse().unwrap()).collect();
         let limit = Duration::from_secs(5);
-        let mut connector = Connector { networks, resolver: Arc::new(Says(says)), timeout: limit };
+        let mut connector =
+            Connector { networks, resolver: Arc::new(Says(says)), timeout: limit, proxy: None };
         connector.call(uri.parse().unwrap()).await.map(drop)
     }
 
@@ -185,7 +231,8 @@ mod tests {
         for host in ["localhost", "127.1", "0x7f.1", "2130706433", "0"] {
             let uri = format!("http://{host}:1/").parse().unwrap();
             let limit = Duration::from_secs(5);
-            let mut connector = Connector { networks: [].into(), resolver: Arc::new(System), timeout: limit };
+            let mut connector =
+                Connector { networks: [].into(), resolver: Arc::new(System), timeout: limit, proxy: None };
             let refused = connector.call(uri).await.map(drop);
             // Some systems do not resolve these notations.
             assert!(

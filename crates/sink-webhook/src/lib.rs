@@ -27,6 +27,7 @@ mod connect;
 mod hosts;
 mod lookup;
 mod pauses;
+mod proxy;
 mod request;
 mod sender;
 mod settings;

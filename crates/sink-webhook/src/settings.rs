@@ -28,6 +28,11 @@ struct Table {
     allow_http: bool,
     #[serde(default)]
     allow_networks: Vec<String>,
+    proxy: Option<String>,
+    #[serde(default)]
+    no_proxy: Vec<String>,
+    #[serde(default)]
+    proxy_resolves: bool,
 }
 
 /// One secret or a list. The error of an untagged enum does not quote the value.
@@ -58,6 +63,9 @@ impl<'de> Deserialize<'de> for WebhookConfig {
         config.max_retry_after = table.max_retry_after.unwrap_or(config.max_retry_after);
         config.concurrency = table.concurrency.unwrap_or(config.concurrency);
         config.http = table.allow_http;
+        config.proxy = table.proxy;
+        config.no_proxy = table.no_proxy;
+        config.proxy_resolves = table.proxy_resolves;
         config.headers.extend(table.headers);
         for secret in &table.secrets {
             let secret = Secret::parse(secret).map_err(|error| Error::custom(format!("secrets: {error}")))?;

@@ -1,4 +1,4 @@
-//! The relay from PostgreSQL to a webhook, versus a bare HTTP client and with a second host:
+//! The relay from PostgreSQL to a webhook, versus a bare HTTP client, through Squid and with a second host:
 //! `cargo bench --package keylane-sink-tests --bench webhooks [-- ROUNDS]`.
 
 #![allow(clippy::unwrap_used, clippy::print_stdout, missing_docs)]
@@ -45,7 +45,7 @@ async fn bare(url: &str, bodies: &[String]) -> Duration {
 }
 
 /// Drains a backlog with a key per record. All records take the route to the first URL.
-async fn relayed(urls: &[String], bodies: &[String]) -> Duration {
+async fn relayed(urls: &[String], bodies: &[String], proxy: Option<&str>) -> Duration {
     const DROP: &str = "DROP SCHEMA IF EXISTS webhook_bench CASCADE";
     let pool = PgPool::connect(&variable("KEYLANE_TEST_POSTGRES_URL")).await.unwrap();
     let execute = async |sql: &'static str| sqlx::raw_sql(sql).execute(&pool).await.unwrap().rows_affected();
@@ -53,6 +53,7 @@ async fn relayed(urls: &[String], bodies: &[String]) -> Duration {
     execute("CREATE SCHEMA webhook_bench").await;
     let secret = Secret::parse(&format!("whsec_{}", "A".repeat(32))).unwrap();
     let config = WebhookConfig::new().secret(secret).allow_http().allow_network("127.0.0.1".parse().unwrap());
+    let config = proxy.into_iter().fold(config, WebhookConfig::proxy);
     let sink = WebhookSink::new(config.concurrency(CONCURRENCY)).unwrap();
     let sink = urls.iter().map(Route::to).fold(sink, WebhookSink::route).registration("sink");
     let config: Config = serde_json::from_str(r#"{"schema": "webhook_bench"}"#).unwrap();
@@ -104,12 +105,20 @@ async fn compare(name: &str, baseline: impl AsyncFn() -> Duration, subject: impl
 async fn main() {
     let urls = [endpoint().await, endpoint().await];
     let prompt = bodies(8_000, |_| 20);
-    compare("20 ms, relay / bare client", || bare(&urls[0], &prompt), || relayed(&urls[..1], &prompt)).await;
+    compare("20 ms, relay / bare client", || bare(&urls[0], &prompt), || relayed(&urls[..1], &prompt, None))
+        .await;
+    let squid = variable("KEYLANE_TEST_SQUID_URL");
+    compare(
+        "20 ms, proxy / direct",
+        || relayed(&urls[..1], &prompt, None),
+        || relayed(&urls[..1], &prompt, Some(&squid)),
+    )
+    .await;
     let mixed = bodies(2_000, |number| if number % 100 == 50 { 5_000 } else { 150 });
     compare(
         "150 ms and 1% of 5 s, two routes / one",
-        || relayed(&urls[..1], &mixed),
-        || relayed(&urls, &mixed),
+        || relayed(&urls[..1], &mixed, None),
+        || relayed(&urls, &mixed, None),
     )
     .await;
 }

@@ -6,6 +6,7 @@ mod answers;
 mod blame;
 mod hosts;
 mod lookup;
+mod proxy;
 mod refusals;
 mod requests;
 mod routes;

@@ -6,7 +6,7 @@ use std::{
     process::Command,
     sync::{
         Arc,
-        atomic::{AtomicBool, Ordering::SeqCst},
+        atomic::{AtomicBool, AtomicUsize, Ordering::SeqCst},
     },
 };
 
@@ -79,7 +79,7 @@ fn sink(address: SocketAddr) -> WebhookSink {
 }
 
 /// What the lane that waits for the endpoint has as its last error.
-async fn told(stage: &mut Stage) -> String {
+pub(crate) async fn told(stage: &mut Stage) -> String {
     stage.until(|signal| matches!(signal, Signal::TargetUnavailable { .. })).await;
     loop {
         let lanes = stage.outbox.admin().stopped_lanes(&Filter::all(), 0, 10).await.unwrap();
@@ -145,5 +145,33 @@ async fn a_redirect_out_of_tls_is_not_followed() {
     stage.schedule_one("1").await;
     assert!(stage.failure().await.contains("returned 307"));
     assert!(other.rest().await.is_empty());
+    stage.end().await;
+}
+
+#[tokio::test]
+#[cfg_attr(not(feature = "server-tests"), ignore = "needs a server")]
+async fn a_tunnel_to_an_address_verifies_the_name_and_is_reused() {
+    let Some(authority) = trusted("a_tunnel_to_an_address_verifies_the_name_and_is_reused") else { return };
+    let (bad, good) = (acceptor(&authority, named("127.0.0.1")), acceptor(&authority, named("localhost")));
+    let (renewed, tunnels) = (Arc::new(AtomicBool::new(false)), Arc::new(AtomicUsize::new(0)));
+    let (is_renewed, opened) = (Arc::clone(&renewed), Arc::clone(&tunnels));
+    let acceptor = move || {
+        if !is_renewed.load(SeqCst) {
+            return bad.clone();
+        }
+        opened.fetch_add(1, SeqCst);
+        good.clone()
+    };
+    let server = Server::over_tls(acceptor, |_| answer(200).body("".into()).ok()).await;
+    let route = Route::to(format!("https://localhost:{}/", server.address.port()));
+    let mut stage =
+        Stage::of(WebhookSink::new(config().proxy(crate::proxy::squid())).unwrap().route(route)).await;
+    stage.schedule((0..20).map(|number| ("key-1".to_owned(), number.to_string()))).await;
+    assert!(told(&mut stage).await.contains("not valid for name"));
+    renewed.store(true, SeqCst);
+    for number in 0..20 {
+        assert_eq!(server.next().await.body(), number.to_string());
+    }
+    assert!(tunnels.load(SeqCst) <= 3, "{tunnels:?}");
     stage.end().await;
 }
