@@ -1,23 +1,26 @@
 //! Redis, as the guards use it: scripts, each with a time limit.
 
-use std::{
-    fmt,
-    sync::{Arc, Mutex, PoisonError},
-    time::Duration,
-};
+mod node;
+mod sentinel;
+mod sentinel_url;
+
+use std::{fmt, sync::Arc, time::Duration};
 
 use redis::{
-    Client, ConnectionAddr, FromRedisValue, IntoConnectionInfo, RedisResult, ScriptInvocation,
-    aio::{ConnectionManager, ConnectionManagerConfig},
+    Client, ConnectionAddr, FromRedisValue, IntoConnectionInfo, ScriptInvocation, aio::ConnectionManager,
 };
-use tokio::time::{Instant, error::Elapsed, timeout};
+use tokio::time::{Instant, timeout};
 
-use crate::error::{SettingError, StoreError};
+use self::{
+    node::{Node, is_of_cluster, resending},
+    sentinel::Sentinels,
+    sentinel_url::SentinelUrl,
+};
+use crate::error::{SettingError, StoreError, Unsent};
 
 /// How long an answer may take.
 const CALL_TIMEOUT: Duration = Duration::from_millis(500);
-/// How long a connection may take to be made, unless calls have a longer timeout.
-const CONNECTION_TIMEOUT: Duration = Duration::from_secs(2);
+const NO_CLUSTER: &str = "Redis Cluster is not supported: use a single primary, a redis+sentinel:// URL, or SqlStore for idempotency keys";
 
 /// A Redis server, or a server with its protocol, for the guards of one process. Clones are cheap and share one
 /// connection. The first call opens the connection, and it is opened again when it is lost, when its server does
@@ -31,15 +34,8 @@ pub struct Redis {
 enum Connection {
     /// The service's own, which cannot be replaced.
     Given(ConnectionManager),
-    Managed {
-        client: Box<Client>,
-        current: Mutex<Option<Arc<Opened>>>,
-    },
-}
-
-struct Opened {
-    manager: ConnectionManager,
-    at: Instant,
+    Managed(Box<Node>),
+    Sentinel(Arc<Sentinels>),
 }
 
 impl fmt::Debug for Redis {
@@ -52,21 +48,39 @@ impl Redis {
     /// A server by its address, `redis://host:port/` or, for TLS, `rediss://host:port/`. No connection is opened.
     /// A call waits for 500 ms at most.
     ///
+    /// To follow the primary that Redis Sentinel names, list up to 16 sentinels:
+    ///
+    /// ```text
+    /// redis[s]+sentinel://[user:password@]host:port[,host:port…]/service[/db][?sentinel_username=…&sentinel_password=…]
+    /// ```
+    ///
     /// # Errors
-    /// [`SettingError::Address`], which has nothing of the address, because it may have a password.
+    /// [`SettingError::Address`] or [`SettingError::Sentinel`], which have nothing of the address, because it may have a password.
     /// [`SettingError::Unencrypted`] for a `redis://` URL with a parameter such as `ssl=true`.
     pub async fn open(url: &str) -> Result<Self, SettingError> {
-        let info = url.into_connection_info().map_err(|_| SettingError::Address)?;
-        if matches!(info.addr(), ConnectionAddr::TcpTls { .. }) {
+        let (is_encrypted, connection) = match url.split_once("://") {
+            Some(("redis+sentinel", _)) if asks_for_tls(url) => return Err(SettingError::Unencrypted),
+            Some((scheme @ ("redis+sentinel" | "rediss+sentinel"), rest)) => {
+                let is_encrypted = scheme.starts_with("rediss");
+                let url = SentinelUrl::parse(rest, is_encrypted)
+                    .map_err(|problem| SettingError::Sentinel { problem })?;
+                (is_encrypted, Connection::Sentinel(Arc::new(Sentinels::new(url))))
+            }
+            _ => {
+                let info = url.into_connection_info().map_err(|_| SettingError::Address)?;
+                let is_encrypted = matches!(info.addr(), ConnectionAddr::TcpTls { .. });
+                let client = Client::open(info).map_err(|_| SettingError::Address)?;
+                (is_encrypted, Connection::Managed(Box::new(Node::new(client))))
+            }
+        };
+        if is_encrypted {
             // The client panics if rustls has two providers and no default. An installed default stays.
             #[allow(deprecated, reason = "rustls prefers aws-lc, which needs more build tools than ring")]
             let _ = rustls::crypto::ring::default_provider().install_default();
         } else if asks_for_tls(url) {
             return Err(SettingError::Unencrypted);
         }
-        let client = Box::new(Client::open(info).map_err(|_| SettingError::Address)?);
-        let connection = Arc::new(Connection::Managed { client, current: Mutex::default() });
-        Ok(Self { connection, timeout: CALL_TIMEOUT })
+        Ok(Self { connection: Arc::new(connection), timeout: CALL_TIMEOUT })
     }
 
     /// A connection of the service, with settings of its own. Its timeouts apply as well, and it is not replaced
@@ -91,65 +105,28 @@ impl Redis {
         call: &'static str,
         script: &ScriptInvocation<'_>,
     ) -> Result<T, StoreError> {
-        match self.invoke(script).await {
-            Ok(answer) => answer.map_err(|error| StoreError::Store { call, source: error.into() }),
-            Err(_) => Err(StoreError::NoAnswer { call, limit: self.timeout }),
-        }
-    }
-
-    async fn invoke<T: FromRedisValue>(
-        &self,
-        script: &ScriptInvocation<'_>,
-    ) -> Result<RedisResult<T>, Elapsed> {
-        let (client, current) = match &*self.connection {
-            Connection::Given(connection) => {
-                return timeout(self.timeout, resending(script, connection.clone())).await;
-            }
-            Connection::Managed { client, current } => (client, current),
-        };
-        let lock = || current.lock().unwrap_or_else(PoisonError::into_inner);
-        let used = match &mut *lock() {
-            Some(connection) => Arc::clone(connection),
-            empty => match self.connect(client) {
-                Ok(manager) => Arc::clone(empty.insert(Arc::new(Opened { manager, at: Instant::now() }))),
-                Err(error) => return Ok(Err(error)),
+        let (began, limit) = (Instant::now(), self.timeout);
+        let invoke = |mut connection| async move { script.invoke_async(&mut connection).await };
+        let result = match &*self.connection {
+            Connection::Given(connection) => timeout(limit, resending(connection, invoke)).await,
+            Connection::Managed(node) => node.call(limit, invoke).await,
+            Connection::Sentinel(sentinels) => match sentinels.primary(limit).await {
+                Ok(node) => node.call(limit.saturating_sub(began.elapsed()), invoke).await,
+                Err(problem) => {
+                    return Err(StoreError::Store { call, source: Unsent(problem.into()).into() });
+                }
             },
         };
-        let result = timeout(self.timeout, resending(script, used.manager.clone())).await;
-        // The client reconnects only after I/O errors: it would keep a demoted or silent primary, or a failed handshake.
-        let is_stale = match &result {
-            Ok(Ok(_)) => false,
-            Ok(Err(error)) => !error.is_io_error() && error.code() != Some("OOM"),
-            // A new connection may still be in its handshake, which can take longer than a call.
-            Err(_) => used.at.elapsed() >= CONNECTION_TIMEOUT,
-        };
-        if is_stale {
-            lock().take_if(|connection| Arc::ptr_eq(connection, &used));
+        match result {
+            Ok(Err(error)) if is_of_cluster(&error) => {
+                let problem =
+                    format!("the server replied {}; {NO_CLUSTER}", error.code().unwrap_or_default());
+                Err(StoreError::Store { call, source: Unsent(problem.into()).into() })
+            }
+            Ok(answer) => answer.map_err(|error| StoreError::Store { call, source: error.into() }),
+            Err(_) => Err(StoreError::NoAnswer { call, limit }),
         }
-        result
     }
-
-    fn connect(&self, client: &Client) -> RedisResult<ConnectionManager> {
-        // A call that finds no connection fails at once. `invoke` limits the time of each call.
-        let config = ConnectionManagerConfig::new()
-            .set_number_of_retries(0)
-            .set_connection_timeout(Some(CONNECTION_TIMEOUT.max(self.timeout)))
-            .set_response_timeout(None);
-        ConnectionManager::new_lazy_with_config(client.clone(), config)
-    }
-}
-
-/// The client notices a closed connection only when a call fails, and reconnects for the next one. If the script did
-/// run, its repetition changes no idempotency key, and costs a rate limit one token.
-async fn resending<T: FromRedisValue>(
-    script: &ScriptInvocation<'_>,
-    mut connection: ConnectionManager,
-) -> RedisResult<T> {
-    match script.invoke_async(&mut connection).await {
-        Err(error) if error.is_connection_dropped() => {}
-        result => return result,
-    }
-    script.invoke_async(&mut connection).await
 }
 
 /// Whether the URL has another client's parameter for TLS, with a value that does not permit plain text.

@@ -26,6 +26,7 @@ use crate::{
     refusal::{Refusal, code},
     service::{Answering, exchange},
     subject::{check_name, keyed},
+    throttle::Throttle,
 };
 
 /// For how long a store that has failed is not asked.
@@ -238,11 +239,19 @@ struct Away {
     begun: Instant,
     /// The end of the pause, in milliseconds after `begun`; 0 if the store has answered.
     until: AtomicU64,
+    /// A store may fail for some keys only, and so seem to come and go.
+    warnings: Throttle,
+    has_warned: AtomicBool,
 }
 
 impl Away {
     fn new() -> Self {
-        Self { begun: Instant::now(), until: AtomicU64::new(0) }
+        Self {
+            begun: Instant::now(),
+            until: AtomicU64::new(0),
+            warnings: Throttle::default(),
+            has_warned: AtomicBool::new(false),
+        }
     }
 
     fn now(&self) -> u64 {
@@ -257,14 +266,19 @@ impl Away {
     }
 
     fn failed(&self, name: &str, error: &crate::StoreError) {
-        if self.until.swap(self.now() + PAUSE.as_millis() as u64, Relaxed) == 0 {
+        self.until.store(self.now() + PAUSE.as_millis() as u64, Relaxed);
+        if self.warnings.allows() {
+            self.has_warned.store(true, Relaxed);
             let error = error as &dyn std::error::Error;
             tracing::warn!(target: "keylane_web", limit = name, error, "the rate limit store is unavailable");
         }
     }
 
     fn answered(&self) {
-        if self.until.load(Relaxed) > 0 && self.until.swap(0, Relaxed) > 0 {
+        if self.until.load(Relaxed) > 0
+            && self.until.swap(0, Relaxed) > 0
+            && self.has_warned.swap(false, Relaxed)
+        {
             tracing::info!(target: "keylane_web", "the rate limit store is available again");
         }
     }

@@ -22,7 +22,7 @@ async fn command(own: &OwnRedis, words: &[&str]) {
 }
 
 /// The status of a request with a new key.
-async fn status(redis: &Redis) -> u16 {
+pub(crate) async fn status(redis: &Redis) -> u16 {
     let layer = IdempotencyLayer::builder(redis.clone(), unique("connection")).build().unwrap();
     send(&layer.layer(counting(&Calls::default())), post("key", "")).await.status().as_u16()
 }
@@ -155,4 +155,34 @@ async fn a_claim_that_is_sent_twice_does_not_block_itself() {
     for _ in 0..2 {
         assert_eq!(redis.begin(&claim).await.unwrap(), Begun::Execute);
     }
+}
+
+#[tokio::test]
+#[cfg_attr(not(feature = "server-tests"), ignore = "needs a server")]
+async fn a_cluster_is_named_once_with_its_alternatives() {
+    let mut nodes = Vec::new();
+    for slots in [["0", "8191"], ["8192", "16383"]] {
+        let bus = TcpListener::bind("127.0.0.1:0").await.unwrap().local_addr().unwrap().port().to_string();
+        let node = OwnRedis::with(&format!("cluster-enabled yes\ncluster-port {bus}")).await;
+        command(&node, &["CLUSTER", "ADDSLOTSRANGE", slots[0], slots[1]]).await;
+        nodes.push((node, bus));
+    }
+    command(&nodes[0].0, &["CLUSTER", "MEET", "127.0.0.1", &nodes[1].0.port.to_string(), &nodes[1].1]).await;
+    let redis = nodes[0].0.open().await.timeout(PATIENCE);
+    until(async || status(&redis).await == 200).await;
+
+    let (log, _guard) = crate::log::Log::begin();
+    let keys = IdempotencyLayer::builder(redis.clone(), "shop").build().unwrap();
+    let limit =
+        RateLimitLayer::builder("shop", Limit::per_minute(60)).store(redis).by(|_| Some(unique("user")));
+    let service = limit.build().unwrap().layer(keys.layer(counting(&Calls::default())));
+    for key in 0..60 {
+        send(&service, post(&key.to_string(), "")).await;
+        tokio::time::sleep(Duration::from_millis(50)).await;
+    }
+    let lines = log.lines_with("WARN");
+    assert!(
+        lines.len() == 2 && lines.iter().all(|line| line.contains("Redis Cluster is not supported")),
+        "{lines:?}"
+    );
 }

@@ -16,6 +16,8 @@ mod outages;
 mod poolers;
 mod pools;
 mod processes;
+mod recovery;
+mod sentinel;
 mod stage;
 mod streams;
 mod tables;

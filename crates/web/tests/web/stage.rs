@@ -152,15 +152,23 @@ pub(crate) fn gated<A: Send + 'static>(
 pub(crate) struct OwnRedis {
     pub(crate) port: u16,
     pub(crate) folder: PathBuf,
+    is_sentinel: bool,
     process: Option<Child>,
 }
 
 impl OwnRedis {
     pub(crate) async fn start() -> Self {
+        Self::with("").await
+    }
+
+    /// With these lines in its configuration file. It is a sentinel if they say so.
+    pub(crate) async fn with(settings: &str) -> Self {
         let port = TcpListener::bind("127.0.0.1:0").unwrap().local_addr().unwrap().port();
         let folder = env::temp_dir().join(format!("keylane-web-{}", unique("redis")));
         fs::create_dir_all(&folder).unwrap();
-        let mut own = Self { port, folder, process: None };
+        fs::write(folder.join("settings"), settings).unwrap();
+        let mut own =
+            Self { port, folder, is_sentinel: settings.contains("sentinel monitor"), process: None };
         own.restart().await;
         own
     }
@@ -176,8 +184,10 @@ impl OwnRedis {
     pub(crate) async fn restart(&mut self) {
         let (port, folder) = (self.port.to_string(), self.folder.to_str().unwrap());
         let process = Command::new("redis-server")
+            .arg(self.folder.join("settings"))
             .args(["--bind", "127.0.0.1", "--port", &port, "--dir", folder])
             .args(["--save", "", "--appendonly", "yes", "--appendfsync", "always"])
+            .args(self.is_sentinel.then_some("--sentinel"))
             .stdin(Stdio::null())
             .stdout(Stdio::null())
             .stderr(Stdio::null())
