@@ -21,6 +21,7 @@ mod health;
 mod outage;
 pub(crate) mod process;
 mod prometheus;
+mod removal;
 mod restore;
 mod shards;
 mod signals;

@@ -14,7 +14,7 @@ use super::{
 };
 use crate::keylane::on_postgres;
 
-/// An endpoint that takes everything, and tells the paths and bodies of what it has taken.
+/// An endpoint that takes everything but `/gone` and `/down`, and tells the paths and bodies of what it has taken.
 pub(super) async fn endpoint() -> (String, UnboundedReceiver<(String, String)>) {
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let address = listener.local_addr().unwrap().to_string();
@@ -49,8 +49,15 @@ async fn take(mut stream: BufReader<tokio::net::TcpStream>, tell: UnboundedSende
         }
         let mut body = vec![0; length];
         stream.read_exact(&mut body).await.unwrap();
-        let _ = tell.send((path, String::from_utf8(body).unwrap()));
-        stream.write_all(b"HTTP/1.1 204 No Content\r\n\r\n").await.unwrap();
+        let status = match &*path {
+            "/gone" => "404 Not Found\r\ncontent-length: 0",
+            "/down" => "503 Service Unavailable\r\ncontent-length: 0",
+            _ => {
+                let _ = tell.send((path, String::from_utf8(body).unwrap()));
+                "204 No Content"
+            }
+        };
+        stream.write_all(format!("HTTP/1.1 {status}\r\n\r\n").as_bytes()).await.unwrap();
     }
 }
 
