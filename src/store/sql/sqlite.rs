@@ -49,6 +49,8 @@ fn with_path(error: sqlx::Error, path: &std::path::Path) -> sqlx::Error {
 /// other during a batch. These rows are not counted in the byte limit of a fetch.
 const ROWS_AHEAD: usize = 100;
 
+impl super::url::ParseUrl for sqlx::sqlite::SqliteConnectOptions {}
+
 impl Driver for Sqlite {
     const FAMILY: Family = Family::Sqlite;
     const VERSION: Option<&'static str> = Some("PRAGMA data_version");

@@ -1,5 +1,10 @@
 //! Connect options and pools from a URL.
 
+#[cfg(feature = "mysql")]
+mod mysql;
+#[cfg(feature = "postgres")]
+mod postgres;
+
 use sqlx::{ConnectOptions, Connection, Database, Pool};
 
 use crate::store::OpenError;
@@ -11,45 +16,8 @@ pub(crate) trait ParseUrl: ConnectOptions {
     }
 }
 
-#[cfg(feature = "sqlite")]
-impl ParseUrl for sqlx::sqlite::SqliteConnectOptions {}
-
-#[cfg(feature = "postgres")]
-impl ParseUrl for sqlx::postgres::PgConnectOptions {
-    /// Like libpq, it accepts a login or a port without a host. sqlx takes those only as parameters.
-    fn parse_url(url: &str) -> Result<Self, sqlx::Error> {
-        let Some((head, tail)) = split_at_missing_host(url) else { return url.parse() };
-        let (scheme, login) = head.split_once("://").unwrap_or_default();
-        let login = login.strip_suffix('@').unwrap_or(login);
-        let (user, password) = login.split_once(':').unwrap_or((login, ""));
-        let (location, query) = tail.split_once('?').unwrap_or((tail, ""));
-        let (port, database) = location.split_once('/').unwrap_or((location, ""));
-        let mut url = format!("{scheme}:///{database}?");
-        for (name, value) in [("user", user), ("password", password), ("port", port.trim_start_matches(':'))]
-        {
-            if !value.is_empty() {
-                url += &format!("{name}={}&", value.replace('&', "%26").replace('+', "%2B"));
-            }
-        }
-        (url + query).parse()
-    }
-}
-
-#[cfg(feature = "mysql")]
-impl ParseUrl for sqlx::mysql::MySqlConnectOptions {
-    fn parse_url(url: &str) -> Result<Self, sqlx::Error> {
-        let options: Self = match split_at_missing_host(url) {
-            Some((head, tail)) if tail.contains("socket=") => format!("{head}localhost{tail}").parse()?,
-            _ => url.parse()?,
-        };
-        // The plugin reveals the password to the server. VERIFY_CA would accept any other customer of the same provider.
-        let is_verified = matches!(options.get_ssl_mode(), sqlx::mysql::MySqlSslMode::VerifyIdentity);
-        Ok(options.enable_cleartext_plugin(is_verified))
-    }
-}
-
 /// The text before and after the empty host of a URL such as `postgres://app@/shop?host=/run/postgresql`.
-#[cfg(any(feature = "postgres", feature = "mysql"))]
+#[allow(dead_code, reason = "unused if SQLite is the only database")]
 fn split_at_missing_host(url: &str) -> Option<(&str, &str)> {
     let (_, rest) = url.split_once("://")?;
     let authority = rest.split(['/', '?', '#']).next().filter(|authority| !authority.is_empty())?;
