@@ -19,6 +19,10 @@ pub(crate) fn with_tuning(mut plan: Plan, dice: &mut Rng) -> Plan {
     }
     plan.tuned = Some(tuned);
     plan.deploy_pause = ms(dice, 0, 8_000);
+    // A fault would excuse an eviction.
+    if plan.seed.is_multiple_of(2) {
+        plan.faults.retain(|fault| fault.kind == Kind::Deploy);
+    }
     if plan.faults.iter().all(|fault| fault.kind != Kind::Deploy) {
         plan.faults.push(Fault { at: ms(dice, 500, 3_000), lasts: Duration::ZERO, kind: Kind::Deploy });
         plan.faults.sort_by_key(|fault| fault.at);
