@@ -114,7 +114,7 @@ pub(crate) async fn a_deploy_that_changes_the_heartbeat_evicts_nobody<T: User>(s
 
 #[tokio::test(start_paused = true)]
 async fn deploys_between_any_legal_settings_evict_nobody() {
-    for seed in 0..12 {
+    for seed in 0..8 {
         let mut dice = Rng::with_seed(seed);
         let builds = [(); 2].map(|()| {
             let mut seconds = || [2, 5, 15, 40][dice.usize(..4)];

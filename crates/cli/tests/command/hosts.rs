@@ -132,7 +132,7 @@ async fn a_url_with_a_user_and_no_host_reaches_a_unix_socket() {
         format!(":{port}/postgres?host={folder}&target_session_attrs=read-write"),
     ] {
         let url = format!("postgres://app:a+b&c%40d@{rest}");
-        crate::scene::Shell::new(&url).run("keylane migrate && keylane status").await.has(0, "pending");
+        crate::scene::Shell::new(&url).run("keylane migrate && keylane status").await.has(0, "up to date");
         keylane::Outbox::<sqlx::Postgres>::from_url(url).build().await.unwrap().check().await.unwrap();
     }
 }
