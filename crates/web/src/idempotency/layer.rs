@@ -91,6 +91,7 @@ impl IdempotencyLayer {
     ///
     /// A server's graceful shutdown waits only for connections, and misses handlers whose clients have left or timed
     /// out. Call this after the server has stopped. It then takes at most the lease and one call of the store.
+    /// From the first call on, a request that got 503 has only 2 s to free its key.
     ///
     /// ```no_run
     /// # async fn run(listener: tokio::net::TcpListener, app: axum::Router, once: keylane_web::IdempotencyLayer)
