@@ -116,7 +116,7 @@ async fn settler(file: &Path) -> Result<(Arc<dyn Store>, FenceRow), Error> {
     let store = Sqlite::open(&pool, StoreSettings::default())?;
     store.migrate().await?;
     let (id, name, version) = (InstanceId::generate(), "bench".to_owned(), "0".to_owned());
-    store.join(&NewInstance { id, name, version, fence_rows: 1, report: None }).await?;
+    store.join(&NewInstance { id, name, version, fence_rows: 1 }).await?;
     let server = store.server().await?;
     Ok((store, FenceRow::of_settler(id, server)))
 }

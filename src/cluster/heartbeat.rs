@@ -257,7 +257,7 @@ mod tests {
         let store = Memory::open(&MemoryPool::new().under(Arc::new(SlowAnswers)), settings).unwrap();
         let (me, views) = (InstanceId::generate(), watch::Sender::new(None));
         let (name, version) = (String::new(), String::new());
-        store.join(&NewInstance { id: me, name, version, fence_rows: 1, report: None }).await.unwrap();
+        store.join(&NewInstance { id: me, name, version, fence_rows: 1 }).await.unwrap();
         let seen = views.subscribe();
         let task = HeartbeatTask {
             store,

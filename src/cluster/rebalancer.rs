@@ -422,7 +422,7 @@ mod tests {
             let (me, other) = (InstanceId::generate(), InstanceId::generate());
             for id in [me, other] {
                 let (name, version) = (String::new(), String::new());
-                store.join(&NewInstance { id, name, version, fence_rows: 1, report: None }).await.unwrap();
+                store.join(&NewInstance { id, name, version, fence_rows: 1 }).await.unwrap();
             }
             let (config, lost) = (ClusterConfig::default(), Arc::default());
             let rebalancer = Rebalancer {

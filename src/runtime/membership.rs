@@ -26,6 +26,7 @@ impl Membership {
     pub(crate) async fn begin(
         store: &dyn Store,
         instance: &mut NewInstance,
+        report: Option<&str>,
         tried: &mut Option<Server>,
     ) -> Result<Self, StoreError> {
         let server = store.server().await?;
@@ -37,7 +38,7 @@ impl Membership {
             instance.id = InstanceId::generate();
         }
         *tried = Some(server);
-        match store.join(instance).await {
+        match store.join_with_report(instance, report).await {
             // The identity is new, so the earlier try has written the row.
             Err(error) if error.class == ErrorClass::Duplicate => {}
             joined => joined?,

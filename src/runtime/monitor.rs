@@ -101,13 +101,7 @@ impl<'a> Monitor<'a> {
             report.handlers.entry(route.handler).or_default().record_types.push(route.record_type);
         }
         let name = config.cluster.instance_name.clone().unwrap_or_else(default_name);
-        let me = NewInstance {
-            id,
-            name,
-            version: env!("CARGO_PKG_VERSION").to_owned(),
-            fence_rows: 0,
-            report: None,
-        };
+        let me = NewInstance { id, name, version: env!("CARGO_PKG_VERSION").to_owned(), fence_rows: 0 };
         let session = Session { parts, store, ownership };
         session.apply_pauses(&report);
         Self { session, me, report, counted_at: Instant::now() }

@@ -230,14 +230,15 @@ impl Worker {
             name: self.parts.config.cluster.instance_name.clone().unwrap_or_else(default_name),
             version: env!("CARGO_PKG_VERSION").to_owned(),
             fence_rows: 1 + self.parts.config.delivery.transactional_concurrency as u32 + SPARE_ROWS,
-            report: serde_json::to_string(&report_of_settings(&self.parts.config)).ok(),
         };
+        let report = serde_json::to_string(&report_of_settings(&self.parts.config)).ok();
         if *self.parts.stopped.borrow() {
             return None;
         }
         let (mut patience, mut tried) = (Patience::default(), None);
         loop {
-            let error = match Membership::begin(&*self.parts.store, &mut instance, &mut tried).await {
+            let attempt = Membership::begin(&*self.parts.store, &mut instance, report.as_deref(), &mut tried);
+            let error = match attempt.await {
                 Ok(member) => return Some(member),
                 Err(error) => error,
             };

@@ -19,7 +19,11 @@ pub trait ClusterStore: Send + Sync + 'static {
     /// The server that answers.
     async fn server(&self) -> Result<Server, StoreError>;
     /// Writes the instance row and its fence rows (counters at 0).
-    async fn join(&self, instance: &NewInstance) -> Result<(), StoreError>;
+    async fn join(&self, instance: &NewInstance) -> Result<(), StoreError> {
+        self.join_with_report(instance, None).await
+    }
+    /// Also stores a report with the row, so that no peer sees the instance without its timeouts.
+    async fn join_with_report(&self, instance: &NewInstance, report: Option<&str>) -> Result<(), StoreError>;
     /// Moves the beat counter on and returns the view, which may show the beat before this one. `None` if
     /// this instance has been evicted.
     async fn beat(&self, me: InstanceId) -> Result<Option<ClusterView>, StoreError>;
@@ -61,6 +65,4 @@ pub struct NewInstance {
     pub version: String,
     /// The number of fence rows that the instance needs.
     pub fence_rows: u32,
-    /// The report that is stored with its row, so that no peer sees the instance without its timeouts.
-    pub report: Option<String>,
 }

@@ -30,13 +30,7 @@ pub(crate) async fn join_makes_an_active_member<T: Target>(outbox: &Outbox<T>) {
 
 pub(crate) async fn join_under_a_known_identity_is_refused<T: Target>(outbox: &Outbox<T>) {
     let worker = outbox.join().await;
-    let again = NewInstance {
-        id: worker.id,
-        name: "x".to_owned(),
-        version: "x".to_owned(),
-        fence_rows: 1,
-        report: None,
-    };
+    let again = NewInstance { id: worker.id, name: "x".to_owned(), version: "x".to_owned(), fence_rows: 1 };
     let refused = outbox.store.join(&again).await.unwrap_err();
     assert_eq!(refused.class, ErrorClass::Duplicate);
     assert_eq!(members(outbox).await.len(), 1);
@@ -46,13 +40,7 @@ pub(crate) async fn join_under_a_known_identity_is_refused<T: Target>(outbox: &O
 pub(crate) async fn a_dead_identity_cannot_join_again<T: Target>(outbox: &Outbox<T>) {
     let worker = outbox.join().await;
     assert!(outbox.store.evict(worker.id, None).await.unwrap());
-    let again = NewInstance {
-        id: worker.id,
-        name: "x".to_owned(),
-        version: "x".to_owned(),
-        fence_rows: 2,
-        report: None,
-    };
+    let again = NewInstance { id: worker.id, name: "x".to_owned(), version: "x".to_owned(), fence_rows: 2 };
     assert!(outbox.store.join(&again).await.is_err());
     assert_eq!(outbox.store.resolve(worker.fence()).await.unwrap(), Resolution::Closed);
 }

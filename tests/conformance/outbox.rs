@@ -135,7 +135,7 @@ impl<T: Target> Outbox<T> {
     pub(crate) async fn join(&self) -> Worker {
         let id = InstanceId::generate();
         let (name, version) = ("case".to_owned(), "0.0.0".to_owned());
-        self.store.join(&NewInstance { id, name, version, fence_rows: 2, report: None }).await.unwrap();
+        self.store.join(&NewInstance { id, name, version, fence_rows: 2 }).await.unwrap();
         let server = self.store.server().await.unwrap();
         Worker { id, counter: 0, server, store: Arc::clone(&self.store) }
     }

@@ -298,7 +298,6 @@ async fn discard_beside(fields: &str) -> (Result<u64, String>, u64) {
         name: "shop-7".into(),
         version: String::new(),
         fence_rows: 0,
-        report: None,
     };
     let report = format!(r#"{{"handlers":{{"mail":{{}}}}{fields}}}"#);
     let (admin, store) = (outbox.admin(), stage.store());

@@ -201,7 +201,7 @@ async fn a_steady_mixed_cluster_reads_nothing_more_and_takes_over_early() {
 /// A member that owns all partitions and does nothing.
 async fn owner_reporting(stage: &Stage<MemoryTarget>, report: Option<&str>) -> InstanceId {
     let (store, id) = (stage.store(), InstanceId::generate());
-    let owner = NewInstance { id, name: String::new(), version: String::new(), fence_rows: 1, report: None };
+    let owner = NewInstance { id, name: String::new(), version: String::new(), fence_rows: 1 };
     store.join(&owner).await.unwrap();
     store.claim(id, &Vec::from_iter(Partition::all().map(|it| (it, Default::default())))).await.unwrap();
     if let Some(report) = report {

@@ -260,7 +260,7 @@ mod tests {
     async fn one_fence_row() -> Arc<SlotPool> {
         let (store, me) = (fixtures::store(&MemoryPool::new()), InstanceId::generate());
         let (name, version) = (String::new(), String::new());
-        store.join(&NewInstance { id: me, name, version, fence_rows: 2, report: None }).await.unwrap();
+        store.join(&NewInstance { id: me, name, version, fence_rows: 2 }).await.unwrap();
         let settler = FenceRow::of_settler(me, Server::default());
         let (freed, evicted) = (Wake::default(), Wake::default());
         Arc::new(SlotPool::new(store, Observers::default(), settler, (1, false), freed, evicted))

@@ -315,7 +315,7 @@ mod tests {
     ) -> Told {
         let (store, me) = (fixtures::store(&MemoryPool::new()), InstanceId::generate());
         let (name, version) = (String::new(), String::new());
-        store.join(&NewInstance { id: me, name, version, fence_rows: 2, report: None }).await.unwrap();
+        store.join(&NewInstance { id: me, name, version, fence_rows: 2 }).await.unwrap();
         let settler = FenceRow::of_settler(me, Server::default());
         let (freed, evicted) = (Wake::default(), Wake::default());
         let slots = SlotPool::new(store, Default::default(), settler, (1, claimed), freed, evicted);

@@ -335,7 +335,7 @@ mod tests {
         fixtures::schedule(&pool, &[Due::Now]).await;
         let (store, fence) = (fixtures::store(&pool), fixtures::fence());
         let (id, name, version) = (fence.instance, String::new(), String::new());
-        store.join(&NewInstance { id, name, version, fence_rows: 1, report: None }).await.unwrap();
+        store.join(&NewInstance { id, name, version, fence_rows: 1 }).await.unwrap();
         store.track_call(id, Partition::of("a"), 1).await.unwrap();
         let change = Change::Fail { error: String::new(), lane: OnFailure::Block, counted: true };
         store.settle(fence, &[Settlement { id: 1, event: None, failures: 0, change }]).await.unwrap();

@@ -234,10 +234,7 @@ mod tests {
         fixtures::schedule(pool, &[Due::Now, Due::Now]).await;
         let (store, me, told) = (fixtures::store(pool), InstanceId::generate(), Arc::new(Told::default()));
         let (name, version) = (String::new(), String::new());
-        store
-            .join(&NewInstance { id: me, name, version, fence_rows: 1 + SPARE_ROWS, report: None })
-            .await
-            .unwrap();
+        store.join(&NewInstance { id: me, name, version, fence_rows: 1 + SPARE_ROWS }).await.unwrap();
         let observers = Observers::new(vec![Arc::<Told>::clone(&told)]);
         (Settler::new(store, observers, FenceRow::of_settler(me, Server::default())), told)
     }

@@ -22,7 +22,7 @@ impl ClusterStore for MemoryStore {
         self.call("server", |outbox, _| outbox.server()).await
     }
 
-    async fn join(&self, instance: &NewInstance) -> Result<(), StoreError> {
+    async fn join_with_report(&self, instance: &NewInstance, report: Option<&str>) -> Result<(), StoreError> {
         let joined = self.call("join", |outbox, now| {
             let new = !outbox.instances.contains_key(&instance.id);
             if new {
@@ -36,8 +36,8 @@ impl ClusterStore for MemoryStore {
                     last_beat: now,
                 };
                 outbox.instances.insert(instance.id, row);
-                if let Some(report) = &instance.report {
-                    outbox.reports.insert(instance.id, (instance.clone(), report.clone(), now..now));
+                if let Some(report) = report {
+                    outbox.reports.insert(instance.id, (instance.clone(), report.to_owned(), now..now));
                 }
                 outbox.write_state(instance.id, InstanceState::Active);
                 outbox.cluster_changes += 1;

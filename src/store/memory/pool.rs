@@ -174,7 +174,7 @@ mod tests {
         let store = store(&pool);
         let instance = InstanceId::generate();
         let (name, version) = (String::new(), String::new());
-        store.join(&NewInstance { id: instance, name, version, fence_rows: 1, report: None }).await.unwrap();
+        store.join(&NewInstance { id: instance, name, version, fence_rows: 1 }).await.unwrap();
         let mut fence = FenceRow::of_settler(instance, Server::default());
         let fates =
             [(Fault::NotApplied, Resolution::NotApplied, 1), (Fault::LostReply, Resolution::Applied, 0)];

@@ -67,7 +67,7 @@ impl<D: Driver> ClusterStore for SqlStore<D> {
         .await
     }
 
-    async fn join(&self, instance: &NewInstance) -> Result<(), StoreError> {
+    async fn join_with_report(&self, instance: &NewInstance, report: Option<&str>) -> Result<(), StoreError> {
         self.call("join", async {
             let mut conn = self.control.borrow().await?;
             begin::<D>(&mut conn).await?;
@@ -75,7 +75,7 @@ impl<D: Driver> ClusterStore for SqlStore<D> {
                 id(instance.id),
                 instance.name.as_str().into(),
                 instance.version.as_str().into(),
-                instance.report.clone().unwrap_or_default().into(),
+                report.unwrap_or_default().into(),
             ];
             D::execute(&mut conn, safe(&self.sql.join_instance), values).await?;
             let rows = Vec::from_iter(

@@ -263,7 +263,7 @@ impl<T: Likened> World<'_, T> {
         }
         let id = InstanceId::generate();
         let (name, version) = ("case".to_owned(), "0.0.0".to_owned());
-        let joined = self.store.join(&NewInstance { id, name, version, fence_rows: 1, report: None }).await;
+        let joined = self.store.join(&NewInstance { id, name, version, fence_rows: 1 }).await;
         self.places[place] = Some(self.workers.len());
         let server = self.store.server().await.unwrap();
         self.workers.push(Worker { id, counter: 0, server, beat: 0, is_live: true });

@@ -87,9 +87,7 @@ impl Process {
     /// Joins as a new instance, and waits until the peer sees it.
     pub(super) async fn join(&self, peer: &mut Self) -> Outcome<InstanceId> {
         let (id, version) = (InstanceId::generate(), env!("CARGO_PKG_VERSION").to_owned());
-        self.store
-            .join(&NewInstance { id, name: "certify".to_owned(), version, fence_rows: 1, report: None })
-            .await?;
+        self.store.join(&NewInstance { id, name: "certify".to_owned(), version, fence_rows: 1 }).await?;
         peer.until_rows(&format!("SELECT 1 FROM {{outbox}}instance WHERE instance_id = '{id}'"), 1).await?;
         Ok(id)
     }
