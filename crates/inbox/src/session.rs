@@ -60,10 +60,12 @@ impl<DB: InboxDatabase> Session<DB> {
         let rolled_back = if DB::DIALECT.family == Family::MySql {
             self.lent.roll_back_abandoned().await
         } else {
-            DB::TransactionManager::rollback(self.conn()).await.map(|()| true)
+            DB::TransactionManager::rollback(self.conn()).await
         };
-        let Ok(is_reusable) = rolled_back else { return false };
-        !is_reusable || self.release().await.is_ok()
+        match rolled_back {
+            Ok(()) => self.release().await.is_ok(),
+            Err(_) => self.lent.is_reply_cut(),
+        }
     }
 
     async fn release(mut self) -> Result<(), sqlx::Error> {

@@ -101,13 +101,12 @@ impl<DB: SqlDatabase> Lent<DB> {
         }
     }
 
-    /// Rolls back all open transactions, in which a query may have been dropped. Returns false if the server has responded,
-    /// but the connection must be closed.
+    /// Rolls back all open transactions, in which a query may have been dropped.
     ///
     /// # Errors
     /// The connection is unusable, and closing it rolls back.
     #[doc(hidden)]
-    pub async fn roll_back_abandoned(&mut self) -> Result<bool, sqlx::Error> {
+    pub async fn roll_back_abandoned(&mut self) -> Result<(), sqlx::Error> {
         if DB::DIALECT.family == Family::MySql && self.cut_read.is_none() {
             let readiness = Arc::clone(self.cut_read.insert(Arc::default()));
             if let Ok(flushed) =
@@ -125,11 +124,17 @@ impl<DB: SqlDatabase> Lent<DB> {
         for _ in 0..self.depth().max(1) {
             DB::TransactionManager::start_rollback(self.conn());
         }
-        let Some(readiness) = self.cut_read.clone() else { return self.conn().flush().await.map(|()| true) };
+        let Some(readiness) = self.cut_read.clone() else { return self.conn().flush().await };
         // Once the server writes, it will notice that the connection is closed.
         readiness.send_and_wait(self.conn()).await;
         self.disconnect_on_drop();
-        Ok(false)
+        Err(sqlx::Error::Protocol("the reply to an abandoned statement was cut off".to_owned()))
+    }
+
+    /// After a failed rollback, whether the server did respond, and only its reply could not be parsed.
+    #[doc(hidden)]
+    pub fn is_reply_cut(&self) -> bool {
+        self.cut_read.is_some()
     }
 
     /// Makes a drop close the socket at once. Use it if the server then ends the session even during a statement.
@@ -181,12 +186,11 @@ impl<DB: SqlDatabase> Drop for Lent<DB> {
             Self { conn: Some(conn), is_transaction: false, cut_read: self.cut_read.take(), pool: None };
         runtime.spawn(async move {
             let finish = async {
-                if let Ok(true) = lent.roll_back_abandoned().await {
-                    drop(lent.conn().ping().await);
-                }
+                lent.roll_back_abandoned().await?;
+                lent.conn().ping().await
             };
             tokio::select! {
-                () = finish => {}
+                _ = finish => {}
                 () = given_up(pool) => {}
             }
         });
