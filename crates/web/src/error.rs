@@ -53,21 +53,20 @@ pub enum StoreError {
     },
 }
 
-/// The source of an error that came before the store could carry out the call.
-#[derive(Debug, thiserror::Error)]
-#[error(transparent)]
-pub(crate) struct Unsent(pub(crate) BoxError);
+/// The `call` of an error that came before any server could carry out the request.
+pub(crate) const CONNECT: &str = "connect";
 
 impl StoreError {
     /// False only if the call has certainly changed nothing.
     pub(crate) fn may_have_applied(&self) -> bool {
-        let Self::Store { source, .. } = self else { return true };
         #[cfg(feature = "redis")]
-        if let Some(error) = source.downcast_ref::<redis::RedisError>() {
+        if let Self::Store { source, .. } = self
+            && let Some(error) = source.downcast_ref::<redis::RedisError>()
+        {
             // A code is the server's refusal, such as READONLY.
             return !error.is_connection_refusal() && error.code().is_none();
         }
-        !source.is::<Unsent>()
+        !matches!(self, Self::Store { call: CONNECT, .. } | Self::NoAnswer { call: CONNECT, .. })
     }
 }
 

@@ -16,7 +16,7 @@ use self::{
     sentinel::Sentinels,
     sentinel_url::SentinelUrl,
 };
-use crate::error::{SettingError, StoreError, Unsent};
+use crate::error::{CONNECT, SettingError, StoreError};
 
 /// How long an answer may take.
 const CALL_TIMEOUT: Duration = Duration::from_millis(500);
@@ -113,7 +113,7 @@ impl Redis {
             Connection::Sentinel(sentinels) => match sentinels.primary(limit).await {
                 Ok(node) => node.call(limit.saturating_sub(began.elapsed()), invoke).await,
                 Err(problem) => {
-                    return Err(StoreError::Store { call, source: Unsent(problem.into()).into() });
+                    return Err(StoreError::Store { call: CONNECT, source: problem.into() });
                 }
             },
         };
@@ -121,7 +121,7 @@ impl Redis {
             Ok(Err(error)) if is_of_cluster(&error) => {
                 let problem =
                     format!("the server replied {}; {NO_CLUSTER}", error.code().unwrap_or_default());
-                Err(StoreError::Store { call, source: Unsent(problem.into()).into() })
+                Err(StoreError::Store { call: CONNECT, source: problem.into() })
             }
             Ok(answer) => answer.map_err(|error| StoreError::Store { call, source: error.into() }),
             Err(_) => Err(StoreError::NoAnswer { call, limit }),

@@ -10,7 +10,7 @@ use keylane_sql::{Executed, Kind, Lent, Migrations, Placement, Row, Schema, SqlD
 use statements::{Statements, migration};
 
 use crate::{
-    error::{SettingError, StoreError, Unsent},
+    error::{CONNECT, SettingError, StoreError},
     idempotency::{Answer, Begun, Claim, IdempotencyStore, rules},
 };
 
@@ -276,13 +276,11 @@ fn of<DB: SqlDatabase>(call: &'static str) -> impl Fn(sqlx::Error) -> StoreError
     move |error| StoreError::Store { call, source: SqlError::of::<DB>(error).into() }
 }
 
-fn unsent(error: StoreError) -> StoreError {
-    let (call, cause) = match error {
-        StoreError::Store { call, source } => (call, source),
-        StoreError::NoAnswer { call, limit } => (call, format!("no connection within {limit:?}").into()),
-        other => return other,
-    };
-    StoreError::Store { call, source: Unsent(cause).into() }
+fn unsent(mut error: StoreError) -> StoreError {
+    if let StoreError::Store { call, .. } | StoreError::NoAnswer { call, .. } = &mut error {
+        *call = CONNECT;
+    }
+    error
 }
 
 /// The values that name the record of a key.

@@ -20,7 +20,7 @@ use super::{
     Claim, IdempotencyStore,
     execution::{Execution, failed},
     rules::{self, Key},
-    unconfirmed::UnconfirmedClaims,
+    unconfirmed::{SHUTDOWN_GRACE, UnconfirmedClaims},
 };
 use crate::{
     body::{BoxError, GuardBody, Read, boxed, full, read},
@@ -91,7 +91,7 @@ impl IdempotencyLayer {
     ///
     /// A server's graceful shutdown waits only for connections, and misses handlers whose clients have left or timed
     /// out. Call this after the server has stopped. It then takes at most the lease and one call of the store.
-    /// From the first call on, a request that got 503 has only 2 s to free its key.
+    /// It waits at most 2 s for a request that got 503 to free its key.
     ///
     /// ```no_run
     /// # async fn run(listener: tokio::net::TcpListener, app: axum::Router, once: keylane_web::IdempotencyLayer)
@@ -106,9 +106,10 @@ impl IdempotencyLayer {
     /// # Cancel safety
     /// It may be dropped at any time. The layer keeps serving requests.
     pub async fn drain(&self) {
-        self.settings.unconfirmed.shutdown.cancel();
         self.settings.tasks.close();
-        self.settings.tasks.wait().await;
+        while tokio::time::timeout(SHUTDOWN_GRACE, self.settings.tasks.wait()).await.is_err() {
+            self.settings.unconfirmed.abandon();
+        }
     }
 }
 

@@ -5,10 +5,9 @@
 use std::{sync::Arc, time::Duration};
 
 use tokio::{
-    sync::{Mutex, Semaphore},
+    sync::{Mutex, Notify, Semaphore},
     time::{Instant, sleep, timeout_at},
 };
-use tokio_util::sync::CancellationToken;
 
 use super::{Claim, IdempotencyStore};
 
@@ -16,13 +15,13 @@ use super::{Claim, IdempotencyStore};
 pub(super) const SHORTEST_PAUSE: Duration = Duration::from_millis(20);
 pub(super) const LONGEST_PAUSE: Duration = Duration::from_secs(1);
 const MOST_CLAIMS: usize = 1_000;
-const SHUTDOWN_GRACE: Duration = Duration::from_secs(2);
+pub(super) const SHUTDOWN_GRACE: Duration = Duration::from_secs(2);
 
 pub(super) struct UnconfirmedClaims {
     capacity: Semaphore,
     /// The pause after the next failure. It is locked during each attempt, so the store gets one at a time.
     backoff: Mutex<Duration>,
-    pub(super) shutdown: CancellationToken,
+    abandoned: Notify,
 }
 
 impl UnconfirmedClaims {
@@ -30,8 +29,13 @@ impl UnconfirmedClaims {
         Self {
             capacity: Semaphore::new(MOST_CLAIMS),
             backoff: Mutex::new(SHORTEST_PAUSE),
-            shutdown: CancellationToken::new(),
+            abandoned: Notify::new(),
         }
+    }
+
+    /// Leaves the claims that are waiting now to expire.
+    pub(super) fn abandon(&self) {
+        self.abandoned.notify_waiters();
     }
 
     pub(super) async fn free(
@@ -57,13 +61,9 @@ impl UnconfirmedClaims {
                 *pause = (*pause * 2).min(LONGEST_PAUSE);
             }
         };
-        let shutdown = async {
-            self.shutdown.cancelled().await;
-            sleep(SHUTDOWN_GRACE).await;
-        };
         tokio::select! {
             biased;
-            () = shutdown => {}
+            () = self.abandoned.notified() => {}
             () = attempts => {}
         }
     }

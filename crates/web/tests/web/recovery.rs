@@ -68,3 +68,33 @@ async fn a_silent_store_gets_one_call_at_a_time() {
     let frees = frees_after_failures(redis).await;
     assert!((5..20).contains(&frees), "{frees}");
 }
+
+#[tokio::test]
+async fn keys_are_still_freed_after_a_drain() {
+    let (silent, frees) = (TcpListener::bind("127.0.0.1:0").await.unwrap(), Calls::default());
+    let redis = Redis::open(&format!("redis://{}/", silent.local_addr().unwrap())).await.unwrap();
+    let layer = IdempotencyLayer::builder(CountsFrees(redis, frees.clone()), "shop").build().unwrap();
+    layer.drain().await;
+    assert_eq!(send(&layer.layer(counting(&Calls::default())), post("key", "")).await.status(), 503);
+    tokio::time::pause();
+    sleep(Duration::from_secs(5)).await;
+    let before = frees.count();
+    sleep(Duration::from_secs(5)).await;
+    assert!(frees.count() > before, "no attempt after the first {before}");
+}
+
+#[tokio::test]
+#[cfg_attr(not(feature = "server-tests"), ignore = "needs a server")]
+async fn a_caller_can_match_the_errors_of_connecting() {
+    let claim = crate::failures::claim(crate::stage::redis().await, &crate::stage::unique("errors")).await;
+    let pool = sqlx::PgPool::connect_lazy("postgres://127.0.0.1:9/").unwrap();
+    let store = SqlStore::builder(pool.clone()).timeout(Duration::from_millis(100)).build().unwrap();
+    let error = store.begin(&claim).await.unwrap_err();
+    assert!(matches!(error, StoreError::NoAnswer { .. }), "{error:?}");
+    pool.close().await;
+    let error = store.begin(&claim).await.unwrap_err();
+    assert!(
+        matches!(&error, StoreError::Store { source, .. } if source.is::<keylane_sql::SqlError>()),
+        "{error:?}"
+    );
+}
