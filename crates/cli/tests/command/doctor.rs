@@ -166,6 +166,25 @@ async fn faults_are_found_on_sqlite() {
 }
 
 #[tokio::test]
+async fn a_deploy_gets_the_rebalance_interval_of_the_workers() {
+    let file = File::new("doctor_interval");
+    let (url, pool) = (&file.url(), SqlitePool::connect_lazy(&file.url()).unwrap());
+    let config = file.0.join("quick.toml");
+    std::fs::write(&config, "cluster.rebalance_interval = '10ms'").unwrap();
+    let new = service(pool.clone(), &["mail", "sms"]).await;
+    new.start().await.unwrap().shutdown().await;
+    let old = service(pool.clone(), &["mail"]).await.start().await.unwrap();
+    let deploy = async {
+        tokio::time::sleep(std::time::Duration::from_secs(2)).await;
+        service(pool.clone(), &["mail", "sms"]).await.start().await.unwrap()
+    };
+    let doctor = format!("doctor --config {}", config.display());
+    let (rows, new) = tokio::join!(json(url, &doctor), deploy);
+    assert!(rows.iter().any(|row| row["check"] == "handlers" && row["level"] == "ok"), "{rows:#?}");
+    tokio::join!(old.shutdown(), new.shutdown());
+}
+
+#[tokio::test]
 #[cfg_attr(not(feature = "server-tests"), ignore = "needs a server")]
 async fn every_privilege_that_grants_prints_is_checked() {
     use crate::scene::{Shell, sql};
