@@ -71,7 +71,8 @@ pub trait IdempotencyStore: Send + Sync + 'static {
     /// Claims the key, unless it is claimed or done. Of several calls at once, only one returns [`Begun::Execute`].
     ///
     /// # Errors
-    /// [`StoreError`]: whether the key is claimed is not known.
+    /// [`StoreError`]: whether the key is claimed is not known. If its `call` is `"connect"`, the layer
+    /// assumes that it is not, and need not free it.
     ///
     /// # Cancel safety
     /// If it is dropped, the key may be claimed until its lease ends.
