@@ -59,8 +59,9 @@ pub struct DeliveryConfig {
     /// overtake the failing one, and the order of the key is given up around it.
     pub stop_on_first_failure: bool,
     /// How often the process may crash during a record's call before that record fails. Default 3, counted from the
-    /// second crash of a partition's owner on. With 0 such a record is always tried again. Raise it if processes are
-    /// often killed for other reasons.
+    /// second crash of a partition's owner on. With 0 such a record is always tried again. The last try waits until a
+    /// worker has run for `cluster.handover_timeout` less `database.call_timeout`, so that a crash loop with another cause
+    /// fails no record. Raise it if processes are often killed for other reasons.
     pub max_crashes: u32,
     /// Whether a record that has failed permanently blocks the later ones of its key. Default: `block` with
     /// stop-on-first-failure, else `continue`. Set `continue` if the key may continue without the record.

@@ -37,7 +37,7 @@ pub fn care(partition_crashes: u32, crashes: u32, limit: u32) -> Care {
 /// Each crash at least halves the suspects. The first turn is for their square root, which leaves few to run alone
 /// if the culprit is among the oldest, as it usually is. Every suspect that ends makes room for two.
 pub fn company(crashes: u32, limit: u32, suspects: usize, cleared: usize) -> usize {
-    match is_spent(crashes.saturating_add(1), limit) {
+    match is_last_try(crashes, limit) {
         true => 1,
         false => (suspects.isqrt() + 1 + cleared).min(suspects / 2).max(1),
     }
@@ -48,6 +48,12 @@ pub fn company(crashes: u32, limit: u32, suspects: usize, cleared: usize) -> usi
 /// record and tracks sixteen times as many.
 pub fn tracked_records(crashes: u32) -> u32 {
     16_u32.saturating_pow(crashes.saturating_sub(TRACKED_FROM)).saturating_mul(256)
+}
+
+/// Whether one more crash would fail a suspect. That try waits until its owner has outlived the tracking of partitions,
+/// which a process that keeps crashing for a reason of its own does not.
+pub fn is_last_try(crashes: u32, limit: u32) -> bool {
+    is_spent(crashes.saturating_add(1), limit)
 }
 
 /// Whether so many crashes count against a record that it is not tried again.

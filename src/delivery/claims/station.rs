@@ -66,6 +66,7 @@ pub(in crate::delivery) struct Claims {
     wants: Wants,
     /// Added by `admit`, removed when their claims end.
     suspects: Suspects,
+    last_tries_from: Instant,
     /// Signals that wait to be emitted. Pushed by `admit` and `land`, taken by `take_signals`.
     signals: Vec<Signal>,
     /// How claims and writes of outcomes alternate. Updated by `admit`.
@@ -97,6 +98,7 @@ impl Claims {
             outcomes: Outcomes::default(),
             wants: Wants::new(me, config.poll_interval, now),
             suspects: Suspects::new(config.max_crashes),
+            last_tries_from: now,
             signals: Vec::new(),
             pace: Pace::default(),
             most_records: usize::MAX,
@@ -106,6 +108,13 @@ impl Claims {
             lease: config.claim_lease,
             limits: config.memory(),
         }
+    }
+
+    /// Claims no suspect that one more crash would fail before this time. A process that keeps crashing for a reason of its
+    /// own does not live that long.
+    pub(in crate::delivery) fn with_last_tries_from(mut self, time: Instant) -> Self {
+        self.last_tries_from = time;
+        self
     }
 
     /// There may be pending records.
@@ -155,7 +164,7 @@ impl Claims {
         if limit == 0 || full.len() >= entries {
             return None;
         }
-        let source = self.wants.next(self.suspects.source(), full.len())?;
+        let source = self.wants.next(self.suspects.source(now >= self.last_tries_from), full.len())?;
         self.left_out = full.len();
         let limit = match source {
             Source::Pending(reading) => reading.limit(limit),

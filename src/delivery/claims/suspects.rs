@@ -25,8 +25,8 @@ impl Suspects {
     }
 
     /// Where further suspects may be claimed from now, if any may.
-    pub(super) fn source(&self) -> Option<Source> {
-        match self.held.is_empty() {
+    pub(super) fn source(&self, allows_last_try: bool) -> Option<Source> {
+        match self.held.is_empty() && allows_last_try {
             true => Some(Source::Suspect),
             false if self.is_alone || self.room() == 0 => None,
             false => Some(Source::SuspectsBelow(company_below(self.max_crashes))),

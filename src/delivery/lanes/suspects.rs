@@ -21,6 +21,8 @@ pub(super) struct Suspects {
     partitions: HashMap<Partition, (u32, Instant)>,
     /// Crashes per record. Written by `take_list`, removed by `end` and `end_where`.
     records: HashMap<RecordId, (Partition, u32)>,
+    /// The records whose last try waits, and since when. Written by `take_list`, removed by `calm`.
+    last_tries: HashMap<RecordId, Instant>,
     /// The records to settle in tracked partitions before tracking ends. Raised by `take_list`, lowered by `settled`.
     to_track: u32,
     /// The suspected records that have ended since the last list with any. Raised by `end`.
@@ -29,7 +31,14 @@ pub(super) struct Suspects {
 
 impl Suspects {
     pub(super) fn new(limit: u32) -> Self {
-        Self { limit, partitions: HashMap::new(), records: HashMap::new(), to_track: 0, cleared: 0 }
+        Self {
+            limit,
+            partitions: HashMap::new(),
+            records: HashMap::new(),
+            last_tries: HashMap::new(),
+            to_track: 0,
+            cleared: 0,
+        }
     }
 
     /// Takes over the suspicions of these partitions. Returns the partitions whose calls are tracked from now
@@ -45,6 +54,9 @@ impl Suspects {
                 Some(record) => {
                     self.records.insert(*record, (*partition, *crashes));
                     self.cleared = 0;
+                    if crashes::is_last_try(*crashes, self.limit) {
+                        self.last_tries.insert(*record, now);
+                    }
                 }
             }
         }
@@ -72,8 +84,11 @@ impl Suspects {
         was_suspected
     }
 
-    /// The most suspects that may run at once, if this record is one of them.
+    /// The most suspects that may run at once, if this record is one of them. Zero if it must not run yet.
     pub(super) fn company(&self, record: RecordId) -> usize {
+        if self.last_tries.contains_key(&record) {
+            return 0;
+        }
         let crashes = self.records.get(&record).map_or(0, |(_, crashes)| *crashes);
         crashes::company(crashes, self.limit, self.records.len() + self.cleared, self.cleared)
     }
@@ -87,8 +102,9 @@ impl Suspects {
         counts && self.to_track == 0
     }
 
-    /// Partitions that were owned for `after` without a crash. They are no longer suspected.
+    /// Partitions that were owned for `after` without a crash. They are no longer suspected, and the last tries there may begin.
     pub(super) fn calm(&mut self, after: Duration, now: Instant) -> PartitionSet {
+        self.last_tries.retain(|_, since| now - *since < after);
         let is_calm = |(_, (_, since)): &(&Partition, &(u32, Instant))| now - *since >= after;
         let calm: PartitionSet =
             self.partitions.iter().filter(is_calm).map(|(partition, _)| *partition).collect();

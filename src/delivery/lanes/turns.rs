@@ -31,7 +31,8 @@ impl Turns {
     }
 
     /// Gives turns to the oldest records that are at the heads of their lanes, until one does not fit. `head`: the first
-    /// queued record of a lane; `company`: the most turns at once that a record allows. Returns the lanes of the new turns.
+    /// queued record of a lane; `company`: the most turns at once that a record allows. One that allows none is passed over.
+    /// Returns the lanes of the new turns.
     pub(super) fn pass_on(
         &mut self,
         head: impl Fn(LaneId) -> Option<RecordId>,
@@ -40,7 +41,8 @@ impl Turns {
         let mut most = self.turns.iter().map(|turn| company(*turn)).min().unwrap_or(usize::MAX);
         let mut lanes = Vec::new();
         for (record, lane) in &self.waiting {
-            if self.turns.len() < most && head(*lane) == Some(*record) && !self.is_of(*record) {
+            let is_next = head(*lane) == Some(*record) && !self.is_of(*record);
+            if self.turns.len() < most && is_next && company(*record) > 0 {
                 most = most.min(company(*record));
                 if self.turns.len() < most {
                     self.turns.push(*record);
