@@ -7,7 +7,7 @@ use async_trait::async_trait;
 use super::{
     AdminStore, AuditStore, ClaimStore, ClusterStore, DeadLetterStore, FailingStore, HeldStore, KeyStore,
     LookaheadStore, MonitorStore, Notifier, OperatorStore, RecordStore, SchemaStore, SearchStore,
-    SessionLockStore, TestingStore,
+    SessionLockStore, StoreError, TestingStore,
 };
 use crate::rules::horizon::Server;
 
@@ -48,6 +48,14 @@ pub trait Store:
     /// unfilled.
     fn statements(&self) -> Vec<(&'static str, Arc<str>)> {
         Vec::new()
+    }
+    /// Fails unless the connections that a worker needs besides its first could be opened now.
+    async fn check_connections(&self) -> Result<(), StoreError> {
+        Ok(())
+    }
+    /// For how long the database has refused the login of new connections, and its last error.
+    fn refused_login(&self) -> Option<(Duration, String)> {
+        None
     }
     /// Closes connections that were not used for this long. They are opened again when needed.
     async fn close_idle(&self, _: Duration) {}

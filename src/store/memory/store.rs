@@ -56,6 +56,10 @@ impl Store for MemoryStore {
         Arc::new(Self { home: Some(HomeServer::new(server)), ..self.clone() })
     }
 
+    async fn check_connections(&self) -> Result<(), StoreError> {
+        self.call("connect", |_, _| ()).await
+    }
+
     async fn server_changed(&self) {
         match &self.home {
             Some(home) => home.changed().await,

@@ -13,6 +13,7 @@ use self::overview::{Page, reason};
 use super::{
     SqlStore,
     connection::call::{begin, commit, query, rollback},
+    connection::link::Link,
     driver::{Driver, Kind, Row, Value},
     release::resume_repaired,
     shrinking::in_parts,
@@ -250,16 +251,27 @@ impl<D: Driver> SqlStore<D> {
         values: Vec<Value>,
         kinds: &'static [Kind],
     ) -> Result<Vec<Row>, StoreError> {
+        self.read_on(&self.control, name, sql, values, kinds).await
+    }
+
+    async fn read_on(
+        &self,
+        link: &Link<D>,
+        name: &'static str,
+        sql: AssertSqlSafe<Arc<str>>,
+        values: Vec<Value>,
+        kinds: &'static [Kind],
+    ) -> Result<Vec<Row>, StoreError> {
         let read = || {
             self.call(name, async {
-                let mut conn = self.control.borrow().await?;
+                let mut conn = link.borrow().await?;
                 // Preparing a statement takes a round trip of its own.
                 let rows = Native::<D>(&mut conn).query(Arc::clone(&sql.0), values.clone(), kinds).await?;
                 conn.keep();
                 Ok(rows)
             })
         };
-        self.control.reconnecting(read).await
+        link.reconnecting(read).await
     }
 }
 

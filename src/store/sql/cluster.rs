@@ -6,7 +6,10 @@ use async_trait::async_trait;
 
 use super::{
     SqlStore,
-    connection::call::{begin, commit, query},
+    connection::{
+        call::{begin, commit, query},
+        link::Link,
+    },
     driver::{Driver, Kind, Row, Value},
     statements::{fill, filled, list, safe, together},
 };
@@ -208,8 +211,18 @@ impl<D: Driver> SqlStore<D> {
         sql: &std::sync::Arc<str>,
         values: Vec<Value>,
     ) -> Result<u64, StoreError> {
+        self.write_on(&self.control, name, sql, values).await
+    }
+
+    pub(super) async fn write_on(
+        &self,
+        link: &Link<D>,
+        name: &'static str,
+        sql: &std::sync::Arc<str>,
+        values: Vec<Value>,
+    ) -> Result<u64, StoreError> {
         self.call(name, async {
-            let mut conn = self.control.borrow().await?;
+            let mut conn = link.borrow().await?;
             let rows = D::execute(&mut conn, safe(sql), values).await?;
             conn.keep();
             Ok(rows)

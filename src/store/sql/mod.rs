@@ -97,6 +97,9 @@ pub(crate) use producer::{insert, statements_of};
 pub(crate) use schema::script;
 pub(crate) use transactional::SqlTransactional;
 
+/// A worker's connections for fetches, heartbeats and its session lock.
+const FURTHER_CONNECTIONS: usize = 3;
+
 /// A store on one sqlx database, over separate connections.
 pub(crate) struct SqlStore<D: Driver> {
     settings: StoreSettings,
@@ -109,6 +112,8 @@ pub(crate) struct SqlStore<D: Driver> {
     /// Claims records, in claimed mode only. Where there is one writer, it settles them too.
     claims: Link<D>,
     control: Link<D>,
+    /// Reads and writes reports on the connection of `control`, or on any other if that cannot be opened.
+    reports: Link<D>,
     /// Reads the list of handlers in a process that only schedules.
     plain: Link<D>,
     /// The time given to the reads of fetches.
@@ -163,6 +168,7 @@ impl<D: Driver> SqlStore<D> {
             poll: link(Role::Poll, false),
             settle,
             claims: link(Role::Claim, settings.async_settle),
+            reports: control.shared(Role::Control, false).always_sharing(),
             control,
             plain: link(Role::Plain, false),
             patience: Patience::default(),
@@ -244,6 +250,14 @@ impl<D: Driver> Store for SqlStore<D> {
     fn statements(&self) -> Vec<(&'static str, Arc<str>)> {
         let by_range = self.at_once.as_ref().map(|at_once| ("settle_by_range", Arc::clone(at_once.of(true))));
         self.sql.named().into_iter().chain(by_range).collect()
+    }
+
+    async fn check_connections(&self) -> Result<(), StoreError> {
+        self.call("connect", self.control.try_opening(FURTHER_CONNECTIONS)).await
+    }
+
+    fn refused_login(&self) -> Option<(Duration, String)> {
+        self.places.refused_login()
     }
 
     async fn close_idle(&self, unused_for: Duration) {

@@ -154,7 +154,8 @@ impl<D: Driver> MonitorStore for SqlStore<D> {
 
     async fn write_report(&self, me: &NewInstance, mode: Mode, report: String) -> Result<(), StoreError> {
         let mut values = vec![report.into(), me.id.to_string().into()];
-        if self.write("report", &self.sql.write_report, values.clone()).await? == 0 && mode == Mode::Claimed {
+        let written = self.write_on(&self.reports, "report", &self.sql.write_report, values.clone()).await?;
+        if written == 0 && mode == Mode::Claimed {
             values.extend([me.name.as_str().into(), me.version.as_str().into()]);
             self.write("report", &self.sql.join_claimer, values).await?;
         }
@@ -164,7 +165,7 @@ impl<D: Driver> MonitorStore for SqlStore<D> {
     async fn reports(&self, within: Duration) -> Result<Vec<Reported>, StoreError> {
         const KINDS: &[Kind] = &[Text, Text, Text, Text, Int, Int, Text, Int];
         let values = vec![(within.as_micros() as i64).into()];
-        let rows = self.read("reports", safe(&self.sql.reports), values, KINDS).await?;
+        let rows = self.read_on(&self.reports, "reports", safe(&self.sql.reports), values, KINDS).await?;
         let reports = rows.iter().filter_map(|row| {
             let instance = Instance {
                 id: row.text(0).parse().ok()?,

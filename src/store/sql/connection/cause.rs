@@ -32,6 +32,17 @@ pub(crate) fn lacks_connections<D: Driver>(error: &sqlx::Error) -> bool {
     })
 }
 
+/// Whether the server, or a pooler, has refused the user or the password.
+pub(crate) fn refuses_login<D: Driver>(error: &sqlx::Error) -> bool {
+    error.as_database_error().is_some_and(|server| match (D::FAMILY, &*D::code_of(server)) {
+        (Family::Postgres, "28000" | "28P01") => true,
+        (Family::Postgres, "08P01") => server.message().contains("authentication failed"),
+        // Access is denied, the password has expired, or the account is locked.
+        (Family::MySql, "1045" | "1698" | "1862" | "3118" | "4151") => true,
+        _ => false,
+    })
+}
+
 /// Whether the server says that this user lacks a right.
 pub(crate) fn lacks_right<D: Driver>(error: &StoreError) -> bool {
     let server = error.cause.downcast_ref().and_then(sqlx::Error::as_database_error);
@@ -112,7 +123,8 @@ fn is_missing_right(family: Family, code: &str) -> bool {
 /// The error numbers of MySQL and MariaDB whose texts name only tables, columns, users, hosts and limits.
 const PLAIN_ON_MYSQL: &str = "1020 1021 1040 1041 1044 1045 1047 1049 1050 1053 1054 \
      1060 1061 1067 1077 1104 1114 1130 1142 1143 1146 \
-     1153 1203 1205 1213 1226 1227 1290 1305 1364 1370 1406 1467 1792 1836 1927 1969 3024 3032 3100 3101 3572 4031 4094";
+     1153 1203 1205 1213 1226 1227 1290 1305 1364 1370 1406 1467 1698 1792 1836 1862 1927 1969 3024 3032 3100 3101 3118 3572 \
+     4031 4094 4151";
 
 /// Whether the text is known to hold only names and numbers. An unknown text is treated as one that may quote
 /// values.

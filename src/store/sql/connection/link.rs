@@ -39,6 +39,8 @@ pub(crate) struct Link<D: Driver> {
     home: Option<HomeServer>,
     place: Arc<Mutex<Place<D>>>,
     places: Arc<Places<D>>,
+    /// Whether any failure to connect is a reason to borrow another link's connection.
+    always_shares: bool,
 }
 
 impl<D: Driver> Link<D> {
@@ -50,7 +52,7 @@ impl<D: Driver> Link<D> {
         home: Option<HomeServer>,
         places: Arc<Places<D>>,
     ) -> Self {
-        Self { pool, session, on_connect, proof, home, place: places.add(), places }
+        Self { pool, session, on_connect, proof, home, place: places.add(), places, always_shares: false }
     }
 
     /// Another use of the same connection. A plain one takes it as it is, and opens it without the user's statements.
@@ -63,7 +65,13 @@ impl<D: Driver> Link<D> {
             home: self.home.clone(),
             place: Arc::clone(&self.place),
             places: Arc::clone(&self.places),
+            always_shares: false,
         }
+    }
+
+    /// For the few calls by which a process without files or a resolver makes its trouble known.
+    pub(crate) fn always_sharing(self) -> Self {
+        Self { always_shares: true, ..self }
     }
 
     /// Takes the idle connection of another link, which saves opening one.
@@ -73,7 +81,7 @@ impl<D: Driver> Link<D> {
         }
     }
 
-    /// Borrows the connection. If there is none, opens it. If the server has no more, borrows another link's.
+    /// Borrows the connection. If there is none, opens it. If the server refuses, borrows another link's.
     pub(crate) async fn borrow(&self) -> Result<Borrowed<D>, sqlx::Error> {
         let mut place = Arc::clone(&self.place).lock_owned().await;
         let (place, mut open) = match place.take(self.session.role) {
@@ -102,9 +110,13 @@ impl<D: Driver> Link<D> {
             place = Arc::clone(&self.place).lock_owned().await;
         }
         let opened = self.open(self.session).await;
-        self.places.handshakes.record(&opened);
+        self.places.record(&opened);
         let error = match opened {
-            Err(error) if cause::lacks_connections::<D>(&error) => error,
+            Err(error) if self.is_refusal(&error) => error,
+            Err(error) if self.always_shares => {
+                drop(place);
+                return self.places.any(self.session.role).await.ok_or(error);
+            }
             opened => {
                 place.refused_at = None;
                 return Ok((place, opened?));
@@ -116,6 +128,28 @@ impl<D: Driver> Link<D> {
         }
         drop(place);
         self.places.any(self.session.role).await.ok_or(error)
+    }
+
+    /// Whether the server works and only refuses new connections. A refused login counts only for workers that have started,
+    /// so that a wrong password still fails the start.
+    fn is_refusal(&self, error: &sqlx::Error) -> bool {
+        cause::lacks_connections::<D>(error) || self.home.is_some() && cause::refuses_login::<D>(error)
+    }
+
+    /// Opens this many connections side by side, and closes them again.
+    pub(crate) async fn try_opening(&self, count: usize) -> Result<(), sqlx::Error> {
+        let mut opened = Vec::new();
+        let result = async {
+            while opened.len() < count {
+                opened.push(self.open(self.session).await?);
+            }
+            Ok(())
+        };
+        let result = result.await;
+        for Open { conn, .. } in opened {
+            drop(D::close(conn).await);
+        }
+        result
     }
 
     /// Runs a read, and repeats it once if it has failed on a connection that was already open. The server may have
@@ -137,7 +171,7 @@ impl<D: Driver> Link<D> {
         let mut place = self.place.lock().await;
         place.idle = None;
         place.idle = match self.open(Session { timeout, ..self.session }).await {
-            Err(error) if cause::lacks_connections::<D>(&error) => None,
+            Err(error) if self.is_refusal(&error) => None,
             opened => Some(opened?),
         };
         place.used_at = Instant::now();

@@ -10,7 +10,7 @@ use tokio::{
     time::Instant,
 };
 
-use super::handshakes::HandshakeLog;
+use super::{cause, handshakes::HandshakeLog};
 use crate::{
     rules::horizon::Server,
     store::sql::driver::{Driver, Role, Session},
@@ -55,12 +55,23 @@ type Listed<D> = Vec<Weak<Mutex<Place<D>>>>;
 /// All places, oldest first. The heartbeat's is therefore the last resort.
 pub(crate) struct Places<D: Driver> {
     all: std::sync::Mutex<Listed<D>>,
-    pub(super) handshakes: HandshakeLog,
+    handshakes: HandshakeLog,
+    login: std::sync::Mutex<Option<RefusedLogin>>,
+}
+
+/// Refusals of the login since a connection was last opened.
+struct RefusedLogin {
+    since: Instant,
+    error: String,
 }
 
 impl<D: Driver> Default for Places<D> {
     fn default() -> Self {
-        Self { all: std::sync::Mutex::default(), handshakes: HandshakeLog::default() }
+        Self {
+            all: std::sync::Mutex::default(),
+            handshakes: HandshakeLog::default(),
+            login: Default::default(),
+        }
     }
 }
 
@@ -71,6 +82,25 @@ impl<D: Driver> Places<D> {
         all.retain(|place| place.strong_count() > 0);
         all.push(Arc::downgrade(&place));
         place
+    }
+
+    /// Takes the result of opening a connection.
+    pub(super) fn record<T>(&self, opened: &Result<T, sqlx::Error>) {
+        self.handshakes.record(opened);
+        let mut login = self.login.lock().unwrap_or_else(PoisonError::into_inner);
+        match opened {
+            Ok(_) => *login = None,
+            Err(error) if cause::refuses_login::<D>(error) => {
+                let since = login.as_ref().map_or_else(Instant::now, |login| login.since);
+                *login = Some(RefusedLogin { since, error: cause::line::<D>(error) });
+            }
+            Err(_) => {}
+        }
+    }
+
+    pub(crate) fn refused_login(&self) -> Option<(Duration, String)> {
+        let login = self.login.lock().unwrap_or_else(PoisonError::into_inner);
+        login.as_ref().map(|login| (login.since.elapsed(), login.error.clone()))
     }
 
     /// Waits for the first place that has a connection.
