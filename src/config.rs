@@ -225,7 +225,8 @@ setters! { ClusterConfig {
     graceful_shutdown_timeout: Duration,
     handover_timeout: Duration,
     purge_instances_after: Duration,
-    early_takeover: bool
+    early_takeover: bool,
+    auto_eject: bool
     ; some instance_name: String
 } }
 

@@ -1,6 +1,6 @@
 //! The database seam on the side of the user: pools, connections and transactions.
 
-use std::{ops::DerefMut, sync::Arc};
+use std::{ops::DerefMut, sync::Arc, time::Duration};
 
 use crate::{
     handler::{BoxFuture, TransactionalBatchCall},
@@ -96,6 +96,12 @@ pub trait Database: sealed::Sealed + Send + Sync + Sized + 'static {
     #[doc(hidden)]
     fn pool_size(_: &Self::Pool) -> Option<u32> {
         None
+    }
+
+    /// Fails unless the pool hands out a connection within the limit.
+    #[doc(hidden)]
+    fn check_pool(pool: &Self::Pool, _limit: Duration) -> BoxFuture<'_, Result<(), StoreError>> {
+        Box::pin(async { Self::begin(pool).await.map(Self::roll_back) })
     }
 
     /// Whether the server may keep named statements of the pool's connections.

@@ -7,8 +7,8 @@ use serde::{Serialize, Serializer};
 use crate::{
     model::name::Name,
     partition::PartitionSet,
-    state::ownership::Ownership,
-    telemetry::{Alarm, Stall, stalls::one_per_handler},
+    state::{ejection::Ejection, ownership::Ownership},
+    telemetry::{Alarm, Stall, Trouble, TroubleCause, stalls::one_per_handler},
 };
 
 /// The shortest time that a failure must last to count as a reason.
@@ -36,7 +36,8 @@ pub struct Health {
     /// false.
     pub live: bool,
     /// Whether the workers deliver the records of their partitions: they have joined, their lease holds, and
-    /// they are not stopping.
+    /// they are not stopping. It stays true during an [ejection](Degradation::Ejected), because the process can still
+    /// serve requests.
     pub ready: bool,
     /// The reasons for degraded work, if any.
     #[serde(flatten)]
@@ -129,6 +130,11 @@ pub enum Degradation {
         /// The id of the handler.
         handler: Name,
     },
+    /// Transactional handlers cannot begin their transactions, as when the service's pool is exhausted.
+    TransactionsFail(Trouble),
+    /// This process has [ejected itself](field@crate::ClusterConfig::auto_eject) for this reason, and has not delivered
+    /// since.
+    Ejected(Trouble),
 }
 
 fn as_numbers<S: Serializer>(partitions: &PartitionSet, to: S) -> Result<S::Ok, S::Error> {
@@ -158,15 +164,17 @@ impl Health {
     pub(crate) fn of(
         (live, stopping): (bool, bool),
         session: Option<&Ownership>,
+        ejection: Option<&Ejection>,
         poll_interval: Duration,
     ) -> Self {
         let mut reasons = Vec::new();
         if stopping {
             reasons.push(Degradation::Stopping);
         }
+        reasons.extend(ejection.map(|ejection| Degradation::Ejected(ejection.trouble())));
         let holds = session.is_some_and(Ownership::is_beating);
         match session {
-            None if stopping => {}
+            None if stopping || ejection.is_some() => {}
             None => reasons.push(Degradation::NotJoined),
             Some(session) => reasons.extend(amiss(session, holds, (poll_interval * POLLS).max(LEAST))),
         }
@@ -174,7 +182,7 @@ impl Health {
             true => HealthState::Healthy,
             false => HealthState::Degraded(reasons),
         };
-        Self { live, ready: live && !stopping && holds, state }
+        Self { live, ready: live && !stopping && (holds || ejection.is_some()), state }
     }
 }
 
@@ -183,16 +191,20 @@ fn amiss(session: &Ownership, lease_holds: bool, limit: Duration) -> impl Iterat
     let vitals = session.vitals();
     let long = |lasted: &Duration| *lasted > limit;
     let lapsed = (!lease_holds).then(|| Degradation::LeaseLapsed { lapsed_for: session.lapsed_for() });
-    let failing = vitals.fetches_fail_for().filter(long);
+    let now = session.clock().now();
+    let troubles = Vec::from_iter(vitals.current_troubles(now).iter().map(|trouble| trouble.at(now)));
+    let trouble = |cause| troubles.iter().find(|trouble| trouble.cause == cause && long(&trouble.lasted));
     let waiting = vitals.settles_for().filter(long);
     let unowned = Some(vitals.unowned()).filter(|partitions| !partitions.is_empty());
     let absent = vitals.listen_state().is_absent().then_some(Degradation::NotificationsAbsent);
-    let away = vitals.targets().away(session.clock().now());
+    let away = vitals.targets().away(now);
     let away =
         away.into_iter().map(|(handler, waiting_for)| Degradation::TargetAway { handler, waiting_for });
     let reasons = [
         lapsed,
-        failing.map(|failing_for| Degradation::FetchesFail { failing_for }),
+        trouble(TroubleCause::Fetches)
+            .map(|trouble| Degradation::FetchesFail { failing_for: trouble.lasted }),
+        trouble(TroubleCause::Transactions).cloned().map(Degradation::TransactionsFail),
         waiting.map(|waiting_for| Degradation::SettleWaits { waiting_for }),
         unowned.map(|partitions| Degradation::PartitionsUnowned { partitions }),
         absent,
@@ -261,6 +273,8 @@ impl fmt::Display for Degradation {
             }
             Self::Alarm(alarm) => alarm.fmt(f),
             Self::Stalled(stall) => stall.fmt(f),
+            Self::TransactionsFail(trouble) => trouble.fmt(f),
+            Self::Ejected(trouble) => write!(f, "this process has ejected itself, because {trouble}"),
             Self::Paused { handler } => write!(f, "the handler {handler} is paused"),
             Self::Misconfigured { problem } => f.write_str(problem),
             Self::NotificationsAbsent => f.write_str("commits of other processes are found by polls alone"),

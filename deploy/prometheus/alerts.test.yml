@@ -19,6 +19,20 @@ tests:
               runbook_url: docs/runbook.md#keylanenosamples
   - interval: 1m
     input_series:
+      - { series: 'keylane_alarm_active{job="shop",outbox="outbox",instance="a",alarm="ejected"}', values: 0x5 1 0x23 }
+      - { series: 'keylane_alarm_active{job="shop",outbox="outbox",instance="b",alarm="ejected"}', values: 0x30 }
+    alert_rule_test:
+      - alertname: KeylaneEjected
+        eval_time: 6m
+        exp_alerts:
+          - exp_labels: { job: shop, outbox: outbox, instance: a, severity: warning }
+            exp_annotations:
+              summary: A worker cannot deliver, and has ejected itself.
+              description: "a of outbox. `keylane status --table` shows the last error."
+              runbook_url: docs/runbook.md#keylaneejected
+      - { alertname: KeylaneEjected, eval_time: 29m }
+  - interval: 1m
+    input_series:
       - { series: 'keylane_unowned_partitions{job="shop",outbox="outbox"}', values: 0x5 1 0x23 1x90 }
     alert_rule_test:
       - { alertname: KeylaneUnownedPartitions, eval_time: 6m }

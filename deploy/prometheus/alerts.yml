@@ -35,6 +35,14 @@ groups:
           summary: A ready record has waited too long.
           description: "A record of {{ $labels.outbox }} has been ready for {{ $value | humanizeDuration }}."
           runbook_url: '{{ or $externalLabels.outbox_docs "docs" }}/runbook.md#keylaneoldestready'
+      - alert: KeylaneEjected
+        # Without a delay: the worker has been in trouble for 30 s already, and the ejection ends all other alerts.
+        expr: max by (job, outbox, instance) (keylane_alarm_active{alarm="ejected"}) == 1
+        labels: { severity: warning }
+        annotations:
+          summary: A worker cannot deliver, and has ejected itself.
+          description: "{{ $labels.instance }} of {{ $labels.outbox }}. `keylane status --table` shows the last error."
+          runbook_url: '{{ or $externalLabels.outbox_docs "docs" }}/runbook.md#keylaneejected'
       - alert: KeylaneOutage
         expr: min by (job, outbox, handler) (keylane_stalled_since_seconds{cause=~"circuit_open|target_unavailable"} > 0)
         for: 2m

@@ -63,6 +63,10 @@ pub enum Reason {
     Unknown,
     /// Its handler has completed it without sending it, as a route's filter does.
     Skipped,
+    /// Nothing blocks it, but its worker is [in trouble](super::TroubledWorker).
+    WorkerInTrouble,
+    /// It was in flight during crashes, and waits for [its last try](crate::DeliveryConfig::max_crashes).
+    Suspected,
 }
 
 impl Reason {
@@ -84,6 +88,8 @@ impl Reason {
             Self::DeadLetter => "dead_letter",
             Self::Skipped => "skipped",
             Self::Unknown => "unknown",
+            Self::WorkerInTrouble => "worker_in_trouble",
+            Self::Suspected => "suspected",
         }
     }
 }
@@ -147,7 +153,7 @@ impl Explanation {
 
 impl Admin {
     /// Explains the failed and blocking records of a key, and the next records of its other handlers. The result is
-    /// empty if the key has no undelivered record. Dead letters are not searched. Up to twelve statements.
+    /// empty if the key has no undelivered record. Dead letters are not searched. Up to thirteen statements.
     ///
     /// ```
     #[doc = include_str!("../doc/failed.txt")]
@@ -240,7 +246,9 @@ impl Admin {
                 ..found
             }
         };
-        Ok(records.iter().map(explain).collect())
+        let mut found = Vec::from_iter(records.iter().map(explain));
+        self.explain_workers(&mut found, fleet).await?;
+        Ok(found)
     }
 }
 
@@ -338,7 +346,9 @@ fn wording(reason: Reason, cause: &FailureSummary, due_in: Duration, mode: Mode)
         Reason::InFlight => {
             format!("A worker has claimed it. Unless renewed, the claim expires in {due_in}.")
         }
-        Reason::Queued | Reason::Unknown => "Nothing blocks it: it is queued or in flight.".to_owned(),
+        Reason::Queued | Reason::Unknown | Reason::WorkerInTrouble | Reason::Suspected => {
+            "Nothing blocks it: it is queued or in flight.".to_owned()
+        }
         Reason::Skipped => SKIPPED.to_owned(),
         Reason::Delivered => DELIVERED.to_owned(),
         Reason::DeadLetter => "It failed permanently and is in the dead letter table.".to_owned(),

@@ -27,8 +27,8 @@ pub(super) struct Fleet {
     has_silent_workers: bool,
 }
 
-pub(super) struct Member {
-    pub(super) instance: Instance,
+pub(crate) struct Member {
+    pub(crate) instance: Instance,
     pub(super) live: bool,
     /// Its own stale timeout, if it has reported one.
     pub(super) stale: Duration,
@@ -48,10 +48,15 @@ impl Member {
         let stale =
             if report.stale_after_ms == 0 { stale } else { Duration::from_millis(report.stale_after_ms) };
         let live = instance.state.is_live() && instance.last_beat <= stale;
-        if !live {
+        // A worker that delivers reports with each heartbeat, so an older rate is not its current one.
+        if !live || report_age > stale {
             report.handlers.values_mut().for_each(|of| (of.per_second, of.errors_per_second) = (0.0, 0.0));
         }
         Self { instance, live, stale, report, report_age }
+    }
+
+    pub(crate) fn is_active(&self) -> bool {
+        self.live && self.instance.state == InstanceState::Active
     }
 
     pub(super) fn handlers(&self) -> impl Iterator<Item = (&HandlerReport, Duration)> {
@@ -97,6 +102,11 @@ impl Fleet {
     }
 }
 
+/// The members of the cluster and the workers that have reported lately, without their partitions.
+pub(crate) async fn members(store: &dyn Store, stale: Duration) -> Result<Vec<Member>, StoreError> {
+    Ok(store.reports(WINDOW).await?.into_iter().map(|row| Member::new(row, &[], stale)).collect())
+}
+
 /// The handlers whose records block keys and that no live worker has. It reads nothing unless the census has found such
 /// records.
 pub(crate) async fn missing_handlers(
@@ -107,8 +117,7 @@ pub(crate) async fn missing_handlers(
     if census.oldest_unroutable.is_none_or(|waited| waited < MISSING_GRACE) {
         return Ok(Vec::new());
     }
-    let members = store.reports(WINDOW).await?.into_iter().map(|row| Member::new(row, &[], stale));
-    let live = Vec::from_iter(members.filter(|member| member.live));
+    let live = Vec::from_iter(members(store, stale).await?.into_iter().filter(|member| member.live));
     // A worker that has not reported its handlers may have any.
     let lacks =
         |member: &Member, id: &str| !member.report.handlers.is_empty() && member.report.handler(id).is_none();

@@ -28,6 +28,7 @@ mod backlog;
 mod dead_letters;
 mod erase;
 mod explain;
+mod explain_workers;
 pub(crate) mod fleet;
 mod groups;
 mod held;
@@ -42,6 +43,7 @@ mod routes;
 mod search;
 mod settled;
 mod setup;
+mod troubled;
 mod waiting;
 
 use std::{sync::Arc, time::Duration};
@@ -57,6 +59,7 @@ pub use self::{
     routes::{PublishError, Unpublished},
     search::Found,
     settled::SettledError,
+    troubled::TroubledWorker,
     waiting::LaneCursor,
 };
 use crate::{
@@ -77,7 +80,7 @@ pub use crate::{
         Rights, StoppedLane, Warning, WarningKind,
     },
     telemetry::{
-        Alarm, AlarmKind, Stall, StallCause,
+        Alarm, AlarmKind, Stall, StallCause, Trouble, TroubleCause,
         backlog::{Backlog, Count, Stage},
         report::Activity,
     },
@@ -185,7 +188,8 @@ impl Admin {
     /// [`Finished::Drained`](crate::Finished::Drained). Returns false if no active instance has this id.
     ///
     /// If the instance is evicted before it has read the request (its connection to the database was lost),
-    /// it joins again with a new id. If the drained instance was the only one, nothing is delivered.
+    /// it joins again with a new id. If the drained instance was the only one, nothing is delivered. An instance that has
+    /// [ejected itself](field@crate::ClusterConfig::auto_eject) is not active and will rejoin, so stop its process instead.
     ///
     /// ```
     #[doc = include_str!("../doc/failed.txt")]

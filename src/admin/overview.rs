@@ -5,6 +5,7 @@ use std::{collections::BTreeSet, time::Duration};
 use super::{
     Admin,
     fleet::{Fleet, Member, missing_handlers},
+    troubled::TroubledWorker,
 };
 use crate::{
     handler::Route,
@@ -39,6 +40,8 @@ pub struct Overview {
     pub handlers: Vec<HandlerStatus>,
     /// Up to 1,000 workers that have neither left nor been evicted, the oldest first.
     pub workers: Vec<Worker>,
+    /// The workers that are in trouble, or have ejected themselves and not delivered since.
+    pub troubled: Vec<TroubledWorker>,
     /// All partitions in order.
     pub partitions: Vec<PartitionStatus>,
     /// The calls of all handlers on all workers.
@@ -117,6 +120,9 @@ impl Admin {
             alarms
                 .insert(0, Alarm { kind: AlarmKind::NoWorkers, value: backlog.pending.value, threshold: 0 });
         }
+        let troubled = fleet.troubled();
+        let ejected = troubled.iter().filter(|worker| worker.ejected).count();
+        alarms.extend((ejected > 0).then(|| Alarm::ejected(ejected)));
         let workers =
             fleet.members.iter().filter(|member| member.instance.state.is_live()).map(|member| Worker {
                 instance: member.instance.clone(),
@@ -140,6 +146,7 @@ impl Admin {
             stalls: assessment.stalls,
             handlers: handlers(&routes, &census, &fleet),
             workers: workers.collect(),
+            troubled,
             partitions: partitions.collect(),
             activity: Activity::of(fleet.members.iter().flat_map(Member::handlers)),
         })

@@ -54,6 +54,9 @@ pub struct ClusterConfig {
     /// sole instance with a handler that is not [suspendable](crate::Registration::suspendable), such as a broker
     /// sink.
     pub early_takeover: bool,
+    /// Whether an instance that has been unable to deliver for 30 s, while its peers can, hands its partitions over and
+    /// rejoins later. Default true. Versions before 0.1.9 reject this setting, so remove it before a rollback.
+    pub auto_eject: bool,
     /// The longest time between two checks of cluster membership. Default 10 s. Normally each heartbeat
     /// includes one, and polls tell of changes, so it rarely needs a change. At most half of
     /// [`stale_instance_timeout`](field@Self::stale_instance_timeout).
@@ -85,6 +88,7 @@ impl Default for ClusterConfig {
             heartbeat_interval: Duration::from_secs(5),
             stale_instance_timeout: Duration::from_secs(30),
             early_takeover: true,
+            auto_eject: true,
             rebalance_interval: Duration::from_secs(10),
             graceful_shutdown_timeout: Duration::from_secs(15),
             handover_timeout: Duration::from_secs(60),

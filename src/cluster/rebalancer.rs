@@ -363,9 +363,18 @@ impl Rebalancer {
     async fn leave(&self) -> Departure {
         let pause = self.config.heartbeat_interval / 5;
         self.ownership.drain(self.ownership.held());
-        while let Err(error) = self.store.drain(self.me).await {
+        let mut marked = self.store.drain(self.me).await;
+        // An operator was first, and that drain must not end in a rejoin. After a retry, the mark may be this instance's own.
+        if matches!(marked, Ok(false)) && !*self.drained.borrow() {
+            let view = self.store.view().await;
+            if view.is_ok_and(|view| self.state_in(&view) == Some(InstanceState::Draining)) {
+                self.drained.send_replace(true);
+            }
+        }
+        while let Err(error) = marked {
             self.report(&error);
             tokio::time::sleep(pause).await;
+            marked = self.store.drain(self.me).await;
         }
         loop {
             self.release_drained().await;

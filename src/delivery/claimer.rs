@@ -24,7 +24,7 @@ use crate::{
     state::{failing, ownership::Ownership, requests},
     store::{ClaimOutcome, Claimed, Claiming, FenceRow, Handlers, Source, Store, StoreError},
     support::commit_wake::CommitWake,
-    telemetry::{Observers, Signal},
+    telemetry::{Observers, Signal, TroubleCause},
 };
 
 /// Everything that a claimer works with.
@@ -40,6 +40,8 @@ pub(crate) struct ClaimerSetup {
     pub(crate) me: FenceRow,
     /// Turns true when nothing more is to begin.
     pub(crate) stopped: watch::Receiver<bool>,
+    /// How long this instance must have run before it gives a suspect its last try.
+    pub(crate) last_try_after: Duration,
 }
 
 /// Delivers what one instance claims. Dropping it cancels the handlers that run.
@@ -80,7 +82,8 @@ type Renewed = (Duration, Vec<(RecordId, i64)>, Result<Vec<RecordId>, StoreError
 
 impl Claimer {
     pub(crate) fn new(setup: ClaimerSetup) -> Self {
-        let ClaimerSetup { store, registry, config, ownership, wake, observers, me, stopped } = setup;
+        let ClaimerSetup { store, registry, config, ownership, wake, observers, me, stopped, last_try_after } =
+            setup;
         let mut context = ExecContext::new(&registry, &observers, &ownership, (&config, Duration::MAX));
         context.is_claimed = true;
         let circuits = context.circuits.clone();
@@ -88,9 +91,10 @@ impl Claimer {
             ExecutorSetup { store: Arc::clone(&store), fence: me, claimed: true, config: &config, context };
         let shares = Shares::new(registry.entries(), config.memory());
         Self {
-            claims: Claims::new(me.instance, &config, shares, Instant::now()),
+            claims: Claims::new(me.instance, &config, shares, Instant::now())
+                .with_last_tries_from(Instant::now() + last_try_after),
             executor: Executor::new(executor),
-            writer: Writer::new(Arc::clone(&store), observers.clone(), me.instance),
+            writer: Writer::new(Arc::clone(&store), observers.clone(), ownership.clone(), me.instance),
             leased: false,
             paused: Paused::default(),
             circuits,
@@ -191,8 +195,13 @@ impl Claimer {
 
     /// Runs after every event, because a claim or a run that began before a pause can queue records.
     fn follow_circuits(&mut self) {
-        let review =
+        let mut review =
             self.circuits.review(|id| self.paused.is_by_operator(id), |_, id| self.claims.is_held(id));
+        // Claims that cannot start here are left to other instances, as behind an open circuit.
+        if self.ownership.vitals().troubles().cannot_begin() {
+            let transactional = self.registry.entries().filter(|entry| entry.form.is_transactional());
+            review.left.extend(transactional.map(|entry| entry.number));
+        }
         self.claims.ramp(&review.limits);
         if self.paused.follow(review, &self.registry) {
             self.claims.want_all();
@@ -259,7 +268,7 @@ impl Claimer {
         match answer {
             Ok(claimed) => {
                 self.answered();
-                self.ownership.vitals().fetch_answered();
+                self.ownership.vitals().troubles().database_succeeded(TroubleCause::Fetches);
                 if self.claims.held() == 0 {
                     // Nothing else is held, so the oldest lease is that of this claim.
                     self.ownership.renew(sent, self.lease);
@@ -270,7 +279,7 @@ impl Claimer {
             }
             Err(error) => {
                 self.failed(&error);
-                self.ownership.vitals().fetch_failed();
+                self.ownership.call_failed((TroubleCause::Fetches, None), sent, &error);
                 self.claims.claim_failed(&wanted, Instant::now());
             }
         }
@@ -402,6 +411,7 @@ mod tests {
             observers: Observers::default(),
             me: fixtures::fence(),
             stopped: watch::channel(false).1,
+            last_try_after: Duration::ZERO,
         });
         claimer.claims.want();
         let mut claiming = claimer.start_claim();

@@ -137,7 +137,8 @@ impl Dispatcher {
             executor: Executor::new(executor),
             queue: SettleQueue::default(),
             settler: Some(
-                Settler::new(Arc::clone(&store), observers.clone(), fence).with_spares_from(spares),
+                Settler::new(Arc::clone(&store), observers.clone(), ownership.clone(), fence)
+                    .with_spares_from(spares),
             ),
             calls: Calls::Cancelled,
             changes: None,

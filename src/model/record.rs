@@ -211,6 +211,11 @@ impl Record {
         self.delivery.attempt - 1
     }
 
+    /// Whether no call of it has failed yet, counted or not.
+    pub(crate) fn is_first_attempt(&self) -> bool {
+        self.failures() == 0 && !self.delivery.failing_since.is_failing()
+    }
+
     /// The lane this record belongs to.
     pub fn lane(&self) -> Lane {
         Lane {

@@ -22,12 +22,14 @@ use crate::{
     state::{notifications::listen, ownership::Ownership},
     store::{FenceRow, Store},
     support::clock::Clock,
-    telemetry::{Signal, report::WINDOW},
+    telemetry::{Signal, TroubleCause, report::WINDOW},
 };
 
 /// The generation of all partitions: no other instance owns one. No stored claim has it, so a request to release a
 /// partition that remains from the other mode matches nothing.
 const GENERATION: Generation = Generation(i64::MAX);
+
+const POOL_CHECK_PAUSE: Duration = Duration::from_millis(200);
 
 /// Checks the schema, publishes the handlers, and returns with the workers running.
 pub(crate) async fn start<DB: Database>(inner: &Arc<Parts<DB>>) -> Result<Running, StartError> {
@@ -73,6 +75,7 @@ impl Worker {
             observers: self.0.observers.clone(),
             me,
             stopped: self.0.stopped.clone(),
+            last_try_after: self.0.longest_hold(),
         });
         self.0.owned.send_replace(Some(ownership.clone()));
         let ended = tokio::select! {
@@ -81,9 +84,10 @@ impl Worker {
                 self.0.observers.emit(Signal::ServerChanged { instance: me.instance });
                 None
             }
-            () = self.0.overtime() => Some(ShutdownReport { graceful: false, cancelled: 0 }),
+            () = self.0.overtime(self.0.stopped.clone()) => Some(ShutdownReport { graceful: false, cancelled: 0 }),
             () = self.housekeeping(&*store) => None,
             () = monitor.run() => None,
+            () = self.keep_checking_pool(&ownership) => None,
             () = keep_auditing(&self.0, &*store, &ownership) => None,
             _ = listen(self.0.notifier_of(&*store), &self.0.wake, &ownership, &self.0.observers) => None,
         };
@@ -92,7 +96,7 @@ impl Worker {
         // Dropping the claimer cancels its handlers. Their records come again after the lease.
         drop(claimer);
         if ended.is_some_and(|report| report.graceful) {
-            monitor.finish().await;
+            monitor.finish(&*store).await;
         }
         store.close_idle(Duration::ZERO).await;
         let report = ended.or_else(|| {
@@ -103,6 +107,27 @@ impl Worker {
         }
         self.0.observers.emit(Signal::ShutdownForced { records: cancelled });
         Some(ShutdownReport { graceful: false, cancelled })
+    }
+
+    /// While transactions cannot begin, the claimer takes no record that could show when they can again. Never ends.
+    async fn keep_checking_pool(&self, ownership: &Ownership) {
+        let (troubles, cause) = (ownership.vitals().troubles(), TroubleCause::Transactions);
+        loop {
+            troubles.until_begin_fails().await;
+            tokio::time::sleep(POOL_CHECK_PAUSE).await;
+            let began = ownership.clock().now();
+            match (self.0.check_pool)().await {
+                Ok(()) => troubles.database_succeeded(cause),
+                Err(error) => {
+                    self.0.report(&error);
+                    let troubles = ownership.vitals().current_troubles(began).into_iter();
+                    for trouble in troubles.filter(|trouble| trouble.subject.0 == cause) {
+                        ownership.call_failed(trouble.subject, began, &error);
+                    }
+                }
+            }
+            self.0.wake.nudge();
+        }
     }
 
     /// Asks which server answers, and tries until the database is reachable. `None` if a stop was asked for.

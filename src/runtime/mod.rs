@@ -2,6 +2,7 @@
 
 pub(crate) mod audit;
 pub(crate) mod claiming;
+mod ejection;
 pub(crate) mod membership;
 mod monitor;
 pub(crate) mod partitioned;

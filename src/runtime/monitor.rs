@@ -16,15 +16,15 @@ use crate::{
         name::Name,
     },
     partition::Partition,
-    state::{failing, ownership::Ownership, requests},
+    state::{ejection::Ejection, failing, ownership::Ownership, requests},
     store::{Mode, NewInstance, Store, StoreError},
     telemetry::{
-        Signal,
+        Signal, Trouble, TroubleCause,
         alarms::Assessment,
         backlog::Census,
         export::Gauges,
         meter::Meter,
-        report::{HandlerReport, OutageReport, PauseReport, Report, WINDOW},
+        report::{HandlerReport, OutageReport, PauseReport, Report, TroubleReport, WINDOW},
     },
 };
 
@@ -33,12 +33,16 @@ const PAUSE_PER_SAMPLE: u32 = 50;
 const LONGEST_PAUSE: Duration = Duration::from_secs(60);
 /// How often the records that wait for their targets are looked up in the table.
 const REVIEW_INTERVAL: Duration = Duration::from_secs(15);
+/// Each trouble carries an error, and a worker may have a thousand handlers.
+const REPORTED_TROUBLES: usize = 8;
+/// A call that fails once and then succeeds is not reported.
+const SHORTEST_TROUBLE: Duration = Duration::from_secs(1);
 /// How long a shutdown waits for the last report.
 const LAST_REPORT: Duration = Duration::from_secs(1);
 
 /// The settings that other processes need in order to judge this worker, or to wait for it.
-pub(super) fn report_of_settings(config: &Config) -> Report {
-    let cluster = &config.cluster;
+pub(super) fn report_of_settings(parts: &WorkerParts) -> Report {
+    let (config, cluster) = (&parts.config, &parts.config.cluster);
     let stale_after = match config.mode {
         Mode::Partitioned => cluster.stale_instance_timeout,
         // This mode accepts a stale timeout that is shorter than the heartbeat.
@@ -50,11 +54,14 @@ pub(super) fn report_of_settings(config: &Config) -> Report {
         rebalance_interval_ms: cluster.rebalance_interval.as_millis() as u64,
         route_refresh_ms: config.schedule.route_refresh.as_millis() as u64,
         poll_interval_ms: Some(config.delivery.poll_interval.as_millis() as u64),
+        max_crashes: config.delivery.max_crashes,
+        last_try_after_ms: parts.longest_hold().as_millis() as u64,
+        ejection: parts.ejected.borrow().as_ref().map(Ejection::report),
         ..Report::default()
     }
 }
 
-fn report_interval(config: &Config) -> Duration {
+pub(super) fn report_interval(config: &Config) -> Duration {
     match config.mode {
         Mode::Partitioned => config.cluster.heartbeat_interval,
         // Readers find such a worker only by a report within the window.
@@ -89,9 +96,10 @@ impl<'a> Monitor<'a> {
         entries.sort_unstable_by_key(|entry| entry.number);
         let meters = entries.iter().map(|entry| Meter::new(&config.label(), &entry.id).into());
         ownership.vitals().set_meters(meters.collect());
+        ownership.vitals().troubles().set_handlers(entries.iter().map(|entry| entry.id.as_str().into()));
 
         let mut report =
-            Report { groups_unknown: registry.groups.has_unknown(), ..report_of_settings(config) };
+            Report { groups_unknown: registry.groups.has_unknown(), ..report_of_settings(parts) };
         for entry in entries {
             let lane = registry.groups.lane_name(&entry.id.as_str().into()).to_string();
             let handler = HandlerReport { lane, aliases: entry.aliases.clone(), ..HandlerReport::default() };
@@ -119,19 +127,25 @@ impl<'a> Monitor<'a> {
         );
     }
 
-    /// Reports the last calls after a graceful shutdown.
-    pub(super) async fn finish(mut self) {
+    /// Reports the last calls after a graceful shutdown, or the end of an ejection.
+    pub(super) async fn finish(mut self, store: &dyn Store) {
         self.report.stopped = true;
         if self.count() {
-            let _ = timeout(LAST_REPORT, self.write()).await;
+            let _ = timeout(LAST_REPORT, self.write(store)).await;
         }
+    }
+
+    /// Writes one report, after the session has ended.
+    pub(super) async fn report_to(&mut self, store: &dyn Store) {
+        self.count();
+        self.write(store).await;
     }
 
     async fn keep_reporting(&mut self, applied: watch::Receiver<PauseReport>) {
         let interval = report_interval(&self.session.parts.config);
         let (mut outdated, mut backoff) = (true, Patience::default());
         loop {
-            outdated = outdated && !self.write().await;
+            outdated = outdated && !self.write(self.session.store).await;
             // In claimed mode, a worker without a current report is taken for dead.
             sleep(if outdated { backoff.next().min(interval) } else { interval }).await;
             let paused = applied.borrow().clone();
@@ -145,21 +159,25 @@ impl<'a> Monitor<'a> {
         let Session { parts, ownership, .. } = self.session;
         let elapsed = std::mem::replace(&mut self.counted_at, Instant::now()).elapsed();
         let (meters, mut outdated) = (ownership.vitals().meters(), parts.config.mode == Mode::Claimed);
+        let (troubles, now) = (ownership.vitals().troubles(), ownership.clock().now());
+        self.report.deliveries = troubles.deliveries(None, now);
         for entry in parts.registry.entries() {
             if let Some((report, meter)) =
                 self.report.handlers.get_mut(&entry.id).zip(meters.get(entry.number))
             {
                 outdated |= report.advance(elapsed, meter.take());
+                report.deliveries = troubles.deliveries(Some(entry.number), now);
             }
         }
-        let outages = ownership.vitals().outages(ownership.clock().now());
-        outdated |= !outages.is_empty() || !self.report.outages.is_empty();
-        self.report.outages = outages.into_iter().map(OutageReport::of).collect();
-        outdated
+        outdated |= self.report.has_problems();
+        self.report.outages = ownership.vitals().outages(now).into_iter().map(OutageReport::of).collect();
+        self.report.troubles = self.session.troubles(now).into_iter().map(TroubleReport::of).collect();
+        self.report.ejection = parts.ejected.borrow().as_ref().map(Ejection::report);
+        outdated || self.report.has_problems()
     }
 
-    async fn write(&self) -> bool {
-        let Session { parts, store, .. } = self.session;
+    async fn write(&self, store: &dyn Store) -> bool {
+        let parts = self.session.parts;
         let Ok(json) = serde_json::to_string(&self.report) else { return false };
         store
             .write_report(&self.me, parts.config.mode, json)
@@ -170,6 +188,15 @@ impl<'a> Monitor<'a> {
 }
 
 impl Session<'_> {
+    /// The troubles that are worth a report.
+    fn troubles(self, now: Duration) -> Vec<Trouble> {
+        let own = self.ownership.vitals().current_troubles(now);
+        let login = self.store.refused_login();
+        let login = login.map(|(lasted, error)| Trouble::new(TroubleCause::Login, None, lasted, error));
+        let all = own.iter().take(REPORTED_TROUBLES).map(|trouble| trouble.at(now)).chain(login);
+        all.filter(|trouble| trouble.lasted >= SHORTEST_TROUBLE).collect()
+    }
+
     /// Polls show when the pauses and requests may have changed. Without polls, as in claimed mode, they are read regularly.
     async fn follow_pauses(self, report: &Report, applied: &watch::Sender<PauseReport>) {
         let Self { parts, ownership, .. } = self;

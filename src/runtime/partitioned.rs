@@ -13,8 +13,10 @@ use crate::{
     delivery::{Dispatcher, Ended, Setup},
     model::instance::{InstanceId, default_name},
     partition::Partition,
+    rules::ejection::RejoinBackoff,
     runtime::{
         audit::keep_auditing,
+        ejection,
         membership::Membership,
         monitor::{Monitor, report_of_settings},
         parts::{Parts, WorkerParts},
@@ -22,7 +24,7 @@ use crate::{
         readiness::{StartError, prepare},
         running::{Finished, Running, ShutdownReport},
     },
-    state::ownership::Ownership,
+    state::{ejection::Ejection, ownership::Ownership},
     store::{NewInstance, SPARE_ROWS, SchemaError, Store},
     support::wake::Wake,
     telemetry::Signal,
@@ -63,20 +65,22 @@ enum Session {
     ServerChanged,
     Left(ShutdownReport),
     NoThread(String),
+    /// The instance has left by itself, and has waited to join again.
+    Ejected,
 }
 
 impl Worker {
-    /// Runs one session after another: an evicted instance joins again with a new id.
+    /// Runs one session after another: an evicted or ejected instance joins again with a new id.
     async fn run(mut self, joined: Joined) -> Finished {
-        let mut joined = Some(joined);
+        let (mut joined, mut backoff) = (Some(joined), RejoinBackoff::default());
         let reason = loop {
-            let report = match self.session(&mut joined).await {
+            let report = match self.session(&mut joined, &mut backoff).await {
                 Session::Left(report) => report,
                 Session::NoThread(error) => break Finished::NoThread { error },
                 Session::Evicted | Session::ServerChanged if *self.parts.stopped.borrow() => {
                     ShutdownReport { graceful: false, cancelled: 0 }
                 }
-                Session::Evicted | Session::ServerChanged => continue,
+                Session::Evicted | Session::ServerChanged | Session::Ejected => continue,
             };
             let drained = *self.drained.borrow();
             break if drained { Finished::Drained { report } } else { Finished::Shutdown { report } };
@@ -85,7 +89,7 @@ impl Worker {
         reason
     }
 
-    async fn session(&mut self, joined: &mut Option<Joined>) -> Session {
+    async fn session(&mut self, joined: &mut Option<Joined>, backoff: &mut RejoinBackoff) -> Session {
         let Some(member) = self.join(joined).await else {
             return Session::Left(ShutdownReport { graceful: true, cancelled: 0 });
         };
@@ -111,8 +115,9 @@ impl Worker {
         let heartbeat = match started {
             Ok(heartbeat) => heartbeat,
             Err(error) => {
-                let told = error.to_string();
-                let Some(joined) = joined.take() else { return Session::NoThread(told) };
+                let Some(joined) = joined.take() else {
+                    return self.without_thread(&member, &error, backoff).await;
+                };
                 let _ = joined.send(Err(error.into()));
                 return Session::Left(ShutdownReport { graceful: false, cancelled: 0 });
             }
@@ -126,7 +131,7 @@ impl Worker {
         self.parts.owned.send_replace(Some(ownership.clone()));
         let mut monitor = Monitor::new(&self.parts, &**store, ownership, me);
         let session = tokio::select! {
-            session = self.work(&member, &heartbeat, pulse, &evicted) => session,
+            session = self.work(&member, &heartbeat, pulse, &evicted, backoff) => session,
             () = monitor.run() => Session::Evicted,
         };
         self.parts.owned.send_replace(None);
@@ -139,11 +144,47 @@ impl Worker {
         // The instance leaves after an eviction, too. The eviction may be its own conclusion (a crash of the
         // database has lost its last settles), and then no other instance would free its partitions soon.
         self.leave(me, matches!(session, Session::ServerChanged)).await;
-        if matches!(session, Session::Left(ShutdownReport { graceful: true, .. })) {
-            monitor.finish().await;
-        }
+        let session = self.after_leaving(session, &member, heartbeat, monitor).await;
         store.close_idle(Duration::ZERO).await;
         session
+    }
+
+    async fn after_leaving(
+        &self,
+        session: Session,
+        member: &Membership,
+        heartbeat: Heartbeat,
+        monitor: Monitor<'_>,
+    ) -> Session {
+        let is_ejected = self.parts.ejected.borrow().as_ref().is_some_and(|ejection| !ejection.has_rejoined);
+        if is_ejected && !*self.parts.stopped.borrow() && !*self.drained.borrow() {
+            drop(heartbeat);
+            ejection::wait_to_rejoin(&self.parts, member, monitor).await;
+            return Session::Ejected;
+        }
+        if is_ejected || matches!(session, Session::Left(ShutdownReport { graceful: true, .. })) {
+            monitor.finish(&*member.store).await;
+        }
+        session
+    }
+
+    /// Ends a session whose heartbeat could not start. After an ejection the process is known to be in trouble, and tries
+    /// again later.
+    async fn without_thread(
+        &self,
+        member: &Membership,
+        error: &std::io::Error,
+        backoff: &mut RejoinBackoff,
+    ) -> Session {
+        let trouble = self.parts.ejected.borrow().as_ref().map(Ejection::trouble);
+        let Some(mut trouble) = trouble else { return Session::NoThread(error.to_string()) };
+        trouble.last_error = format!("the heartbeat thread could not be started: {error}");
+        ejection::begin(&self.parts, member.me, trouble, backoff);
+        self.leave(member.me, false).await;
+        let monitor = Monitor::new(&self.parts, &*member.store, &member.ownership, member.me);
+        ejection::wait_to_rejoin(&self.parts, member, monitor).await;
+        member.store.close_idle(Duration::ZERO).await;
+        Session::Ejected
     }
 
     /// Runs both wings until one of them ends. Dropping the dispatcher cancels its handlers.
@@ -153,6 +194,7 @@ impl Worker {
         heartbeat: &Heartbeat,
         pulse: Pulse,
         evicted: &Wake,
+        backoff: &mut RejoinBackoff,
     ) -> Session {
         let Membership { me, store, ownership, .. } = member;
         let (vitals, _notifier) = (ownership.vitals(), self.parts.notifier_of(&**store));
@@ -166,13 +208,9 @@ impl Worker {
             observers: self.parts.observers.clone(),
             fence: member.fence(),
             call_timeout: self.parts.config.database.call_timeout,
-            longest_hold: self
-                .parts
-                .config
-                .cluster
-                .handover_timeout
-                .saturating_sub(self.parts.config.database.call_timeout),
+            longest_hold: self.parts.longest_hold(),
         });
+        let leaving = watch::Sender::new(*self.parts.stopped.borrow());
         let rebalancer = Rebalancer {
             store: Arc::clone(store),
             me: *me,
@@ -180,14 +218,14 @@ impl Worker {
             gap_limit: self.parts.config.cluster.gap_limit(),
             ownership: ownership.clone(),
             observers: self.parts.observers.clone(),
-            draining: self.parts.stopped.clone(),
+            draining: leaving.subscribe(),
             drained: self.drained.clone(),
             views: heartbeat.views(),
             peers: heartbeat.peers(),
         };
         // The permits are counted before the wings are dropped, which drops the permits.
         let in_flight = async {
-            self.parts.overtime().await;
+            self.parts.overtime(leaving.subscribe()).await;
             ownership.permits_out()
         };
         tokio::select! {
@@ -210,7 +248,28 @@ impl Worker {
             () = keep_auditing(&self.parts, &**store, ownership) => Session::Evicted,
             () = heartbeat.report_unowned(vitals) => Session::Evicted,
             () = self.stop_when_drained() => Session::Evicted,
+            () = self.begin_leaving(member, &leaving, backoff) => Session::Evicted,
         }
+    }
+
+    /// Sets `leaving` at a shutdown, or when this instance ejects itself. Never ends.
+    async fn begin_leaving(
+        &self,
+        member: &Membership,
+        leaving: &watch::Sender<bool>,
+        backoff: &mut RejoinBackoff,
+    ) {
+        let mut stopped = self.parts.stopped.clone();
+        let trouble = tokio::select! {
+            biased;
+            _ = stopped.wait_for(|stop| *stop) => None,
+            trouble = ejection::until_due(&self.parts, member, backoff), if self.parts.config.cluster.auto_eject => Some(trouble),
+        };
+        if let Some(trouble) = trouble {
+            ejection::begin(&self.parts, member.me, trouble, backoff);
+        }
+        leaving.send_replace(true);
+        std::future::pending().await
     }
 
     /// Stops a drained instance as a shutdown does, with the same time limit. Never ends.
@@ -231,7 +290,7 @@ impl Worker {
             version: env!("CARGO_PKG_VERSION").to_owned(),
             fence_rows: 1 + self.parts.config.delivery.transactional_concurrency as u32 + SPARE_ROWS,
         };
-        let report = serde_json::to_string(&report_of_settings(&self.parts.config)).ok();
+        let report = serde_json::to_string(&report_of_settings(&self.parts)).ok();
         if *self.parts.stopped.borrow() {
             return None;
         }

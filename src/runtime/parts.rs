@@ -17,11 +17,12 @@ use tokio_util::sync::CancellationToken;
 use crate::{
     config::Config,
     database::Database,
-    handler::Registry,
+    handler::{BoxFuture, Registry},
     model::{instance::InstanceId, name::Name},
     runtime::running::Controls,
     schedule::{Routes, Scheduler},
     state::{
+        ejection::Ejected,
         notifications::{Announcer, Owned},
         waiters::Waiters,
     },
@@ -68,6 +69,9 @@ pub(crate) struct WorkerParts {
     pub(crate) wake: CommitWake,
     announcer: Option<Arc<Announcer>>,
     pub(crate) owned: Owned,
+    pub(crate) ejected: Ejected,
+    /// Fails unless the service's pool hands out a connection in time.
+    pub(crate) check_pool: Box<dyn Fn() -> BoxFuture<'static, Result<(), StoreError>> + Send + Sync>,
     pub(crate) observers: Observers,
     /// Turns true when the workers are to shut down.
     pub(crate) stopped: watch::Receiver<bool>,
@@ -92,6 +96,7 @@ impl<DB: Database> Parts<DB> {
         }
         let (stop, stopped) = watch::channel(false);
         let (announce, instance) = watch::channel(InstanceId::generate());
+        let (pool, limit) = (self.pool.clone(), self.config.database.call_timeout);
         let parts = WorkerParts {
             store: Arc::clone(&self.store),
             companion: self.companion.clone(),
@@ -101,6 +106,11 @@ impl<DB: Database> Parts<DB> {
             wake: self.wake.clone(),
             announcer: self.announcer.clone(),
             owned: Arc::clone(&self.owned),
+            ejected: Ejected::default(),
+            check_pool: Box::new(move || {
+                let pool = pool.clone();
+                Box::pin(async move { DB::check_pool(&pool, limit).await })
+            }),
             observers: self.observers.clone(),
             stopped,
             announce,
@@ -112,6 +122,7 @@ impl<DB: Database> Parts<DB> {
             stop,
             instance,
             owned: Arc::clone(&self.owned),
+            ejected: Arc::clone(&parts.ejected),
             wake: self.wake.clone(),
             poll_interval: self.config.delivery.poll_interval,
         };
@@ -127,9 +138,14 @@ impl WorkerParts {
         Some(notifier)
     }
 
-    /// Returns when a shutdown has exceeded its time limit.
-    pub(crate) async fn overtime(&self) {
-        if self.stopped.clone().wait_for(|stop| *stop).await.is_err() {
+    /// How long a call may hold a partition that is to be handed over. Crash tracking ends after the same time.
+    pub(crate) fn longest_hold(&self) -> Duration {
+        self.config.cluster.handover_timeout.saturating_sub(self.config.database.call_timeout)
+    }
+
+    /// Returns when the time limit of a shutdown has passed since `leaving` turned true.
+    pub(crate) async fn overtime(&self, mut leaving: watch::Receiver<bool>) {
+        if leaving.wait_for(|stop| *stop).await.is_err() {
             std::future::pending::<()>().await;
         }
         tokio::time::sleep(self.config.cluster.graceful_shutdown_timeout).await;

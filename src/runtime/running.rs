@@ -8,7 +8,10 @@ use tokio_util::{sync::CancellationToken, task::AbortOnDropHandle};
 use crate::{
     health::{Health, HealthHandle},
     model::instance::InstanceId,
-    state::notifications::Owned,
+    state::{
+        ejection::{self, Ejected},
+        notifications::Owned,
+    },
     support::{commit_wake::CommitWake, ticker::Ticker, unwind::outlived, wake::unhindered},
     telemetry::{Observers, Signal},
 };
@@ -67,6 +70,7 @@ pub struct Running {
     instance: watch::Receiver<InstanceId>,
     /// The ownership of the workers, while they are in the cluster. Set by the runtime.
     owned: Owned,
+    ejected: Ejected,
     poll_interval: Duration,
 }
 
@@ -84,6 +88,7 @@ pub(crate) struct Controls {
     pub(crate) stop: watch::Sender<bool>,
     pub(crate) instance: watch::Receiver<InstanceId>,
     pub(crate) owned: Owned,
+    pub(crate) ejected: Ejected,
     /// Wakes the workers after commits.
     pub(crate) wake: CommitWake,
     pub(crate) poll_interval: Duration,
@@ -96,7 +101,7 @@ impl Running {
         controls: Controls,
         observers: Observers,
     ) -> Self {
-        let Controls { token, stop, instance, owned, wake, poll_interval } = controls;
+        let Controls { token, stop, instance, owned, ejected, wake, poll_interval } = controls;
         let (tell, finished) = watch::channel(None);
         let asked = ask(token, stop.clone());
         // Without the thread only handlers that block do harm, so the workers do without it if they must.
@@ -112,17 +117,18 @@ impl Running {
                 reason = work => reason,
             }
         };
-        let (told, who) = (observers.clone(), instance.clone());
+        let (told, who, alarm) = (observers.clone(), instance.clone(), Arc::clone(&ejected));
         let task = tokio::spawn(async move {
             let reason =
                 outlived(unhindered(work)).await.unwrap_or_else(|error| Finished::Panicked { error });
             if let Finished::Panicked { error } | Finished::NoThread { error } = &reason {
                 told.emit(Signal::WorkersDied { instance: *who.borrow(), error: error.clone() });
             }
+            ejection::end_alarm(&alarm, &told);
             told.flush().await;
             tell.send_replace(Some(reason));
         });
-        Self { observers, stop, task, finished, instance, owned, poll_interval }
+        Self { observers, stop, task, finished, instance, owned, ejected, poll_interval }
     }
 
     /// Finishes the work in flight, hands the partitions over and leaves, within
@@ -199,18 +205,24 @@ impl Running {
     /// ```
     pub fn health_handle(&self) -> HealthHandle {
         let (finished, task, stop) = (self.finished.clone(), self.task.abort_handle(), self.stop.subscribe());
-        let (owned, poll_interval) = (Arc::clone(&self.owned), self.poll_interval);
+        let (owned, ejected) = (Arc::clone(&self.owned), Arc::clone(&self.ejected));
+        let poll_interval = self.poll_interval;
         HealthHandle(Arc::new(move || {
             let finished = finished.borrow();
             let ended = finished.is_some() || task.is_finished();
             let asked = matches!(&*finished, Some(Finished::Shutdown { .. } | Finished::Drained { .. }));
             let session = owned.borrow();
             let session = session.as_ref().filter(|_| !ended);
-            Health::of((asked || !ended, ended || *stop.borrow()), session, poll_interval)
+            Health::of(
+                (asked || !ended, ended || *stop.borrow()),
+                session,
+                ejected.borrow().as_ref(),
+                poll_interval,
+            )
         }))
     }
 
-    /// The id of this process in the cluster. It changes after an eviction.
+    /// The id of this process in the cluster. It changes after an eviction or an ejection.
     pub fn instance(&self) -> InstanceId {
         *self.instance.borrow()
     }
@@ -227,6 +239,7 @@ impl Drop for Running {
     fn drop(&mut self) {
         if !self.task.is_finished() {
             self.task.abort();
+            ejection::end_alarm(&self.ejected, &self.observers);
             self.observers.emit(Signal::WorkersDropped { instance: self.instance() });
             // The process may end next.
             self.observers.flush_blocking();
@@ -244,6 +257,7 @@ mod tests {
             stop: watch::Sender::new(false),
             instance: watch::channel(InstanceId::generate()).1,
             owned: Owned::default(),
+            ejected: Ejected::default(),
             wake: CommitWake::default(),
             poll_interval: Duration::from_secs(1),
         };

@@ -1,12 +1,14 @@
 //! In-memory state that the cluster and delivery layers share.
 
 pub(crate) mod caller;
+pub(crate) mod ejection;
 pub(crate) mod failing;
 pub(crate) mod notifications;
 pub(crate) mod ownership;
 mod pauses;
 pub(crate) mod requests;
 pub(crate) mod targets;
+pub(crate) mod troubles;
 pub(crate) mod vitals;
 pub(crate) mod waiters;
 pub(crate) mod written;

@@ -22,8 +22,9 @@ pub(crate) use self::permit::{Permit, Ticket};
 use crate::{
     model::instance::Generation,
     partition::{PARTITION_COUNT, Partition, PartitionSet},
-    rules::{handover::Handlers, lease},
-    state::vitals::Vitals,
+    rules::{handover::Handlers, lease, trouble::FailedTry},
+    state::{troubles::Subject, vitals::Vitals},
+    store::StoreError,
     support::{clock::Clock, wake::Wake},
 };
 
@@ -130,6 +131,12 @@ impl Ownership {
     /// The health of both wings, written by them.
     pub(crate) fn vitals(&self) -> &Vitals {
         &self.0.vitals
+    }
+
+    /// Records that a database call has just failed, which `began` at this time on the clock.
+    pub(crate) fn call_failed(&self, subject: Subject, began: Duration, error: &StoreError) {
+        let failed = FailedTry { began, ended: self.0.clock.now() };
+        self.0.vitals.troubles().database_failed(subject, failed, error.chain());
     }
 
     /// Wakes when partitions were granted, drained or cleared, or the lease was renewed after a lapse or

@@ -13,8 +13,11 @@ use tokio::time::Instant;
 use crate::{
     model::name::Name,
     partition::PartitionSet,
-    state::targets::Targets,
-    telemetry::{Alarm, Stall, meter::Meters},
+    state::{
+        targets::Targets,
+        troubles::{OwnTrouble, Troubles},
+    },
+    telemetry::{Alarm, Stall, TroubleCause, meter::Meters},
 };
 
 /// The signs of health of one session. The wings write them, [`Running::health`](crate::Running::health)
@@ -26,6 +29,7 @@ pub(crate) struct Vitals(Arc<Shared>);
 struct Shared {
     listen_state: ListenState,
     targets: Targets,
+    troubles: Troubles,
     signs: Mutex<Signs>,
     /// Whether any handler is paused, so that calls take no lock otherwise.
     any_paused: AtomicBool,
@@ -33,9 +37,6 @@ struct Shared {
 
 #[derive(Default)]
 struct Signs {
-    /// The time of the first failed fetch since the last one with a reply. Set by `fetch_failed`, cleared by
-    /// `fetch_answered`.
-    fetches_fail_since: Option<Instant>,
     /// The begin of the settle under way. Set by `settle_begins`, cleared by `settle_ends`.
     settles_since: Option<Instant>,
     /// The partitions without a live owner in the last view. Set by `set_unowned`.
@@ -70,12 +71,15 @@ impl Vitals {
         &self.0.targets
     }
 
-    pub(crate) fn fetch_answered(&self) {
-        self.signs().fetches_fail_since = None;
+    pub(crate) fn troubles(&self) -> &Troubles {
+        &self.0.troubles
     }
 
-    pub(crate) fn fetch_failed(&self) {
-        self.signs().fetches_fail_since.get_or_insert_with(Instant::now);
+    /// The troubles of this session, except those of paused handlers.
+    pub(crate) fn current_troubles(&self, now: Duration) -> Vec<OwnTrouble> {
+        let mut troubles = self.0.troubles.list(now);
+        troubles.retain(|trouble| trouble.subject.1.as_ref().is_none_or(|id| !self.is_paused(id)));
+        troubles
     }
 
     pub(crate) fn settle_begins(&self) {
@@ -84,17 +88,13 @@ impl Vitals {
 
     pub(crate) fn settle_ends(&self) {
         self.signs().settles_since = None;
+        self.0.troubles.database_succeeded(TroubleCause::Settles);
     }
 
     /// Sets the partitions without a live owner, from a new view.
     pub(crate) fn set_unowned(&self, unowned: PartitionSet) {
         let mut signs = self.signs();
         signs.unowned_before = std::mem::replace(&mut signs.unowned, unowned);
-    }
-
-    /// The time since fetches began to fail, or `None` if the last one got a reply.
-    pub(crate) fn fetches_fail_for(&self) -> Option<Duration> {
-        self.signs().fetches_fail_since.map(|since| since.elapsed())
     }
 
     /// The time since the settle under way began, or `None` if there is none.

@@ -82,6 +82,9 @@ pub enum AlarmKind {
     /// Records block keys, and no live worker has their handlers. The value is the number of handlers. A [`Stall`] has
     /// the details.
     MissingHandler,
+    /// Workers have [ejected themselves](field@crate::ClusterConfig::auto_eject), and have not delivered since. The value
+    /// is their number. A worker raises it only for itself.
+    Ejected,
 }
 
 impl AlarmKind {
@@ -97,6 +100,7 @@ impl AlarmKind {
             Self::Undelivered => "undelivered",
             Self::Outage => "outage",
             Self::MissingHandler => "missing_handler",
+            Self::Ejected => "ejected",
         }
     }
 
@@ -127,6 +131,12 @@ pub struct Alarm {
     pub threshold: u64,
 }
 
+impl Alarm {
+    pub(crate) fn ejected(workers: usize) -> Self {
+        Self { kind: AlarmKind::Ejected, value: workers as u64, threshold: 0 }
+    }
+}
+
 impl fmt::Display for Alarm {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let Self { kind, value, threshold } = self;
@@ -149,6 +159,9 @@ impl fmt::Display for Alarm {
             }
             AlarmKind::MissingHandler => {
                 return write!(f, "handlers that block keys and have no worker: {value}");
+            }
+            AlarmKind::Ejected => {
+                return write!(f, "workers that have ejected themselves and not delivered since: {value}");
             }
             AlarmKind::Outage => {
                 return write!(f, "handlers with an open circuit or unavailable target: {value}");

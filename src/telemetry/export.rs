@@ -8,7 +8,7 @@ use std::{
 
 use metrics::{Counter, Histogram, counter, gauge, histogram};
 
-use super::{Observer, Signal, StallCause, alarms::Assessment, backlog::Census};
+use super::{AlarmKind, Observer, Signal, StallCause, alarms::Assessment, backlog::Census};
 use crate::{
     model::name::Name,
     partition::{Partition, PartitionSet},
@@ -71,8 +71,23 @@ pub(crate) fn observer(outbox: String) -> Option<Arc<dyn Observer>> {
 
 struct SignalCounter(String);
 
+impl SignalCounter {
+    /// This alarm outlasts the session and its samples.
+    fn follow_ejection(&self, signal: &Signal) {
+        let (outbox, alarm) = (&self.0, AlarmKind::Ejected.as_str());
+        let active = || gauge!("keylane_alarm_active", "outbox" => outbox.clone(), "alarm" => alarm);
+        match signal {
+            Signal::Joined { .. } => active().increment(0),
+            Signal::Ejected { .. } => active().set(1),
+            Signal::AlarmCleared { kind: AlarmKind::Ejected } => active().set(0),
+            _ => {}
+        }
+    }
+}
+
 impl Observer for SignalCounter {
     fn on(&self, signal: &Signal) {
+        self.follow_ejection(signal);
         let [heartbeats, evictions, rejoins, expirations, errors] = COUNTERS;
         let name = match signal {
             Signal::BeatAnswered => heartbeats,

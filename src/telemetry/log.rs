@@ -6,7 +6,7 @@ use std::{
 };
 
 use super::{
-    AlarmKind, Observer, Signal,
+    AlarmKind, Observer, POOL_CALL, Signal,
     outage::{Line, Outage},
 };
 use crate::{model::name::Name, support::clock::Clock};
@@ -17,13 +17,14 @@ use crate::{model::name::Name, support::clock::Clock};
 #[derive(Debug, Default)]
 pub struct LogObserver {
     database: Mutex<Outage>,
+    pool: Mutex<Outage>,
     /// By handler. Added by the first signal of a handler; there are as many as handlers.
     targets: Mutex<HashMap<Name, Outage>>,
 }
 
 impl Observer for LogObserver {
     fn on(&self, signal: &Signal) {
-        if stall(signal) || alarm(signal) || takeover(signal) || self.target(signal) {
+        if stall(signal) || alarm(signal) || takeover(signal) || self.target(signal) || self.pool(signal) {
             return;
         }
         match signal {
@@ -96,6 +97,11 @@ fn takeover(signal: &Signal) -> bool {
             let silent_for = silent_for.map(tracing::field::debug);
             tracing::warn!(target: "keylane", %instance, silent_for, "declared a peer dead");
         }
+        Signal::Ejected { instance, trouble, rejoins_in } => tracing::warn!(
+            target: "keylane", alarm = AlarmKind::Ejected.as_str(), %instance, cause = trouble.cause.as_str(),
+            handler = trouble.handler.as_deref(), error = trouble.last_error, ?rejoins_in,
+            "this worker ejects itself, because its peers deliver while here {}", trouble.summary()
+        ),
         Signal::SessionLockHeld => tracing::info!(target: "keylane", "early takeover active"),
         Signal::SessionLockUnavailable { error } => {
             tracing::info!(target: "keylane", error, "no session lock; takeovers wait for the stale timeout");
@@ -118,8 +124,8 @@ fn stall(signal: &Signal) -> bool {
         Signal::StallEnded { handler } => {
             tracing::info!(target: "keylane", %handler, "handler no longer stalled")
         }
-        // Each stalled handler has its own line, which says more.
-        Signal::AlarmRaised { alarm } if alarm.kind.has_stalls() => {
+        // Each stalled handler and each ejection has its own line, which says more.
+        Signal::AlarmRaised { alarm } if alarm.kind.has_stalls() || alarm.kind == AlarmKind::Ejected => {
             tracing::debug!(target: "keylane", alarm = alarm.kind.as_str(), "{alarm}");
         }
         Signal::PausesChanged { handlers } if !handlers.is_empty() => {
@@ -194,6 +200,17 @@ impl LogObserver {
 
     fn outage(&self) -> MutexGuard<'_, Outage> {
         self.database.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Writes a vain wait for the service's pool, which is no outage of the database. Returns whether the signal was one.
+    fn pool(&self, signal: &Signal) -> bool {
+        let Signal::StoreFailed { call: POOL_CALL, error } = signal else { return false };
+        if self.pool.lock().unwrap_or_else(PoisonError::into_inner).failed(Clock::Boot.now()).is_some() {
+            tracing::warn!(
+                target: "keylane", error, "no connection of the service's pool is free; retrying (logged once a minute)"
+            );
+        }
+        true
     }
 
     /// Writes the signals about failed attempts and targets of handlers. Returns whether the signal was one of them.

@@ -24,6 +24,7 @@ pub(crate) mod report;
 mod routine;
 pub(crate) mod stalls;
 pub(crate) mod trace;
+mod trouble;
 
 pub use alarms::{Alarm, AlarmKind, MonitoringConfig};
 #[cfg(feature = "metrics")]
@@ -33,6 +34,7 @@ pub(crate) use observers::Observers;
 #[cfg(feature = "otel")]
 pub use otel::set_parent;
 pub use stalls::{Stall, StallCause};
+pub use trouble::{Trouble, TroubleCause};
 
 use crate::{
     model::{
@@ -42,6 +44,9 @@ use crate::{
     },
     partition::{Partition, PartitionSet},
 };
+
+/// The name of the call that has found the service's pool exhausted.
+pub(crate) const POOL_CALL: &str = "acquire";
 
 /// An event of the workers.
 #[derive(Clone, Debug)]
@@ -245,7 +250,7 @@ pub enum Signal {
     },
     /// A database call has failed and is tried again.
     StoreFailed {
-        /// The name of the call.
+        /// The name of the call. It is `acquire` if the service's pool had no free connection.
         call: &'static str,
         /// The error and its cause in one line.
         error: String,
@@ -337,6 +342,17 @@ pub enum Signal {
     SessionLockUnavailable {
         /// The cause.
         error: String,
+    },
+    /// This process cannot deliver although its peers can, so it
+    /// [hands its partitions over](field@crate::ClusterConfig::auto_eject). It joins again later, with a new id.
+    #[non_exhaustive]
+    Ejected {
+        /// The id of this process.
+        instance: InstanceId,
+        /// What keeps failing.
+        trouble: Trouble,
+        /// The time until it tries to join again.
+        rejoins_in: Duration,
     },
 }
 

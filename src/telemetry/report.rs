@@ -4,13 +4,17 @@ use std::{collections::BTreeMap, time::Duration};
 
 use serde::{Deserialize, Serialize};
 
-use super::stalls::{Stall, StallCause};
+use super::{
+    stalls::{Stall, StallCause},
+    trouble::{Trouble, TroubleCause},
+};
 
 /// The period that an [`Activity`] covers, to within one bucket.
 pub(crate) const WINDOW: Duration = Duration::from_secs(300);
 const BUCKET_MS: u64 = 30_000;
 
-/// Recent handler calls. Workers report them once per `cluster.heartbeat_interval`.
+/// Recent handler calls. Workers report them once per `cluster.heartbeat_interval`. The rates leave out a worker
+/// whose report is older than its stale timeout.
 #[derive(Clone, Copy, Debug, Default, PartialEq)]
 #[non_exhaustive]
 pub struct Activity {
@@ -48,6 +52,57 @@ pub(crate) struct Report {
     /// `None` before version 0.1.7, whose workers are the first to confirm pauses.
     pub(crate) poll_interval_ms: Option<u64>,
     pub(crate) paused: PauseReport,
+    /// Empty before version 0.1.9, like the following fields.
+    pub(crate) troubles: Vec<TroubleReport>,
+    /// Present from an ejection until the worker delivers again.
+    pub(crate) ejection: Option<EjectionReport>,
+    /// Of all handlers together.
+    pub(crate) deliveries: DeliveryReport,
+    pub(crate) max_crashes: u32,
+    /// How long the last try of a suspect waits.
+    pub(crate) last_try_after_ms: u64,
+}
+
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+#[serde(default)]
+pub(crate) struct TroubleReport {
+    /// A name, so that the cause of a later version leaves the report readable.
+    cause: String,
+    handler: Option<String>,
+    /// At the time of the report.
+    lasted_ms: u64,
+    last_error: String,
+}
+
+impl TroubleReport {
+    pub(crate) fn of(Trouble { cause, handler, lasted, last_error, .. }: Trouble) -> Self {
+        let (cause, handler) = (cause.as_str().to_owned(), handler.map(|id| id.to_string()));
+        Self { cause, handler, lasted_ms: lasted.as_millis() as u64, last_error }
+    }
+
+    pub(crate) fn trouble(&self, report_age: Duration) -> Option<Trouble> {
+        let lasted = Duration::from_millis(self.lasted_ms).saturating_add(report_age);
+        let handler = self.handler.as_deref().map(Into::into);
+        Some(Trouble::new(TroubleCause::parse(&self.cause)?, handler, lasted, self.last_error.clone()))
+    }
+}
+
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+#[serde(default)]
+pub(crate) struct EjectionReport {
+    pub(crate) trouble: TroubleReport,
+    /// At the time of the report. `None` once it has rejoined.
+    pub(crate) rejoins_in_ms: Option<u64>,
+}
+
+/// The evidence that a worker is sound.
+#[derive(Clone, Copy, Debug, Default, Serialize, Deserialize)]
+#[serde(default)]
+pub(crate) struct DeliveryReport {
+    /// Whether most of its last first attempts delivered something.
+    pub(crate) mostly_succeed: bool,
+    /// The time since its last successful call began, at the time of the report.
+    pub(crate) last_age_ms: Option<u64>,
 }
 
 /// The pauses that a worker has applied.
@@ -98,6 +153,7 @@ pub(crate) struct HandlerReport {
     pub(crate) errors_per_second: f64,
     /// The oldest first, each with its age in milliseconds at the time of the report.
     pub(crate) buckets: Vec<(u64, Tally)>,
+    pub(crate) deliveries: DeliveryReport,
 }
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -126,6 +182,11 @@ impl Report {
     /// An unreadable report is treated like a missing one.
     pub(crate) fn parse(json: &str) -> Self {
         serde_json::from_str(json).unwrap_or_default()
+    }
+
+    /// Whether it must be written regularly even if the worker is idle, and once more when that has ended.
+    pub(crate) fn has_problems(&self) -> bool {
+        !self.outages.is_empty() || !self.troubles.is_empty() || self.ejection.is_some()
     }
 
     /// The handler that takes the records of this stored id.

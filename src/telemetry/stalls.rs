@@ -73,8 +73,7 @@ impl Stall {
         lasted: Duration,
         last_error: Option<String>,
     ) -> Self {
-        let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
-        let since = UNIX_EPOCH + Duration::from_secs(now.saturating_sub(lasted).as_secs());
+        let since = time_ago(lasted);
         Self { handler, cause, lasted, since, last_error: last_error.filter(|error| !error.is_empty()) }
     }
 
@@ -118,6 +117,12 @@ impl fmt::Display for Stall {
             None => Ok(()),
         }
     }
+}
+
+/// The time at which something began that has lasted this long, to the second.
+pub(super) fn time_ago(lasted: Duration) -> SystemTime {
+    let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
+    UNIX_EPOCH + Duration::from_secs(now.saturating_sub(lasted).as_secs())
 }
 
 /// The most urgent and then the longest stall of each handler, in the order of their ids.

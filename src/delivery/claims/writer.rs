@@ -11,8 +11,9 @@ use crate::{
     },
     model::{instance::InstanceId, record::RecordId},
     rules::batch_limit::BatchLimit,
+    state::ownership::Ownership,
     store::{ClaimEnd, ClaimOutcome, ErrorClass, Store, StoreError},
-    telemetry::{Observers, Signal},
+    telemetry::{Observers, Signal, TroubleCause},
 };
 
 /// Writes outcomes of one owner.
@@ -22,6 +23,8 @@ pub(in crate::delivery) struct Writer {
     store: Arc<dyn Store>,
     /// Receives the signals. Never changes.
     observers: Observers,
+    /// Learns of failed writes.
+    ownership: Ownership,
     /// The owner of the claims. Never changes.
     owner: InstanceId,
     /// The most outcomes per transaction. Lowered when one times out.
@@ -38,8 +41,13 @@ pub(in crate::delivery) struct Written {
 }
 
 impl Writer {
-    pub(in crate::delivery) fn new(store: Arc<dyn Store>, observers: Observers, owner: InstanceId) -> Self {
-        Self { store, observers, owner, limit: BatchLimit::default() }
+    pub(in crate::delivery) fn new(
+        store: Arc<dyn Store>,
+        observers: Observers,
+        ownership: Ownership,
+        owner: InstanceId,
+    ) -> Self {
+        Self { store, observers, ownership, owner, limit: BatchLimit::default() }
     }
 
     /// Writes the outcomes, and tries again while the database is unreachable. A repetition after a lost reply
@@ -65,7 +73,7 @@ impl Writer {
     async fn write_together(&mut self, outcomes: &[ClaimOutcome]) -> Result<usize, StoreError> {
         let mut pause = FIRST_PAUSE;
         loop {
-            let began = Instant::now();
+            let (began, on_the_clock) = (Instant::now(), self.ownership.clock().now());
             let error = match self.store.settle_claims(self.owner, outcomes).await {
                 Ok(records) => {
                     self.limit.written(outcomes.len(), began.elapsed());
@@ -74,6 +82,7 @@ impl Writer {
                 Err(error) => error,
             };
             self.observers.emit(Signal::StoreFailed { call: error.call, error: error.chain() });
+            self.ownership.call_failed((TroubleCause::Settles, None), on_the_clock, &error);
             let gives_up = match error.timed_out {
                 true => self.limit.shrink(outcomes.len(), began.elapsed()),
                 false => {

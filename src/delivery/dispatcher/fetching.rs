@@ -14,7 +14,7 @@ use crate::{
     partition::PartitionSet,
     state::{failing, requests},
     store::Handlers,
-    telemetry::Signal,
+    telemetry::{Signal, TroubleCause},
 };
 
 impl Dispatcher {
@@ -109,13 +109,13 @@ impl Dispatcher {
             self.outside.ownership.publish_changes(changes);
         }
         if let Some(error) = &result.error {
-            self.outside.ownership.vitals().fetch_failed();
+            self.outside.ownership.call_failed((TroubleCause::Fetches, None), request.began, error);
             self.outside.observers.emit(Signal::StoreFailed { call: error.call, error: error.chain() });
             self.planner.failed(request, now);
             result.probe.iter().for_each(|(handler, _)| self.outside.circuits.search_failed(*handler));
             return self.lanes.end_fetch();
         }
-        self.outside.ownership.vitals().fetch_answered();
+        self.outside.ownership.vitals().troubles().database_succeeded(TroubleCause::Fetches);
         self.lanes.take_stops(&result.stops, request.seq, &result.scope);
         self.lanes.take_suspicions(&result.suspicions, result.scope.partitions, now);
         self.planner.answered(request, &result, self.lanes.releasing(), now);

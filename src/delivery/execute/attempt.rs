@@ -68,6 +68,7 @@ async fn decide_failure(
         if fault.unavailable || entry.circuit_breaker.is_some() { failing_for } else { Duration::ZERO };
     let mut error = cause.text(ERROR_LIMIT_BYTES);
     let failed_attempt = FailedAttempt { record, cause: &cause, policy, waited, entry, context };
+    failed_attempt.count_as_trouble(flight.started(), &error);
     let (verdict, mut waiting) = failed_attempt.judge(flight, &error, roll);
     let mut step =
         lifecycle::after_failure(fault, verdict, (failures, waited), policy, fallback.is_some(), roll);

@@ -10,13 +10,14 @@ use crate::{
         outage::{attempt_of, identity},
         outcome::Outcome,
     },
-    handler::{Entry, HandlerError},
+    handler::{Entry, FailureKind, HandlerError},
     model::record::{Change, Record},
     rules::{
         circuit::FailedCall,
         lifecycle::Step,
         outage::{Failure, Verdict, Waiting},
         retry::RetryPolicy,
+        trouble::FailedTry,
     },
 };
 
@@ -72,6 +73,24 @@ impl FailedAttempt<'_> {
             roll,
         };
         context.circuits.judge(entry, failure)
+    }
+
+    /// Counts the call against this instance, unless the record or the target's rate limit explains its failure.
+    pub(super) fn count_as_trouble(&self, began: Duration, error: &str) {
+        let Self { record, cause, policy, entry, context, .. } = *self;
+        let is_sent = record.delivery.destination.get().is_some() && cause.postponed().is_none();
+        if !is_sent || cause.fault().expired {
+            return;
+        }
+        let (troubles, is_first) = (context.vitals.troubles(), record.is_first_attempt());
+        if is_first {
+            troubles.first_attempt(entry.number, false);
+        }
+        if policy.may_be_outage(cause.fault()) && !cause.is_pacing() {
+            let key = is_first.then(|| xxh3_64(record.delivery.key.as_bytes()));
+            let failed = FailedTry { began, ended: context.clock.now() };
+            troubles.call_failed(entry.number, failed, key, cause.kind() == FailureKind::Timeout, error);
+        }
     }
 
     /// Tracks whether the record waits for the target of its handler. Failures that count only because it has waited too long

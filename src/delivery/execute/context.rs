@@ -2,15 +2,16 @@
 
 use std::time::Duration;
 
-use super::suspension::Suspension;
+use super::{slot::Transacted, suspension::Suspension};
 use crate::{
     delivery::{config::DeliveryConfig, outage::Circuits},
     handler::{Entry, Registry, States},
     model::record::Record,
+    rules::trouble::FailedTry,
     state::{ownership::Ownership, targets::Targets, vitals::Vitals},
     support::{clock::Clock, unwind::caught},
     telemetry::{
-        Observers,
+        Observers, POOL_CALL, TroubleCause,
         meter::{Attempt, Meters},
         trace::trace_id,
     },
@@ -28,7 +29,7 @@ pub(in crate::delivery) struct ExecContext {
     pub(in crate::delivery) longest_hold: Duration,
     pub(in crate::delivery) meters: Meters,
     pub(in crate::delivery) circuits: Circuits,
-    /// For the operator's pauses.
+    /// For the operator's pauses, and the troubles of this instance.
     pub(super) vitals: Vitals,
     pub(super) suspension: Suspension,
     /// Whether the generation of a record is the token of its claim.
@@ -64,6 +65,19 @@ impl ExecContext {
         }
     }
 
+    /// Records whether the transaction that was wanted at `started` has begun.
+    pub(super) fn transacted(&self, entry: &Entry, transacted: &Transacted, started: Duration) {
+        let (troubles, cause) = (self.vitals.troubles(), TroubleCause::Transactions);
+        match transacted {
+            Transacted::Aborted(error) if matches!(error.call, "begin" | POOL_CALL) => {
+                let failed = FailedTry { began: started, ended: self.clock.now() };
+                troubles.database_failed((cause, Some(entry.id.as_str().into())), failed, error.chain());
+            }
+            _ if troubles.cannot_begin() => troubles.database_succeeded(cause),
+            _ => {}
+        }
+    }
+
     /// Counts the end of an attempt, whose call began at `started`.
     pub(super) fn ended(
         &self,
@@ -74,6 +88,12 @@ impl ExecContext {
     ) {
         if let Some(meter) = self.meters.get(entry.number) {
             meter.ended(record, attempt, queued_for);
+        }
+        if attempt == Attempt::Delivered {
+            self.vitals.troubles().delivered(entry.number, started);
+            if record.is_first_attempt() {
+                self.vitals.troubles().first_attempt(entry.number, true);
+            }
         }
         if matches!(attempt, Attempt::Fallback | Attempt::Failed) {
             self.circuits.forget(entry, record);

@@ -166,7 +166,7 @@ impl Slot {
     }
 
     async fn resolve(&mut self) -> Resolution {
-        let resolution = resolve(&*self.pool.store, &self.pool.observers, self.fence).await;
+        let resolution = resolve(&*self.pool.store, &self.pool.observers, self.fence, |_| {}).await;
         match resolution {
             Resolution::Applied => self.fence = self.fence.moved(),
             Resolution::NotApplied => self.fence = self.fence.invalidated(),

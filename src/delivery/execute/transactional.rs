@@ -139,6 +139,7 @@ async fn run_part(
     };
     let claimed = slot.is_of_claims();
     flight.take_slot_back(slot);
+    context.transacted(entry, &transacted, started);
     if matches!(transacted, Transacted::Committed | Transacted::Failed(_) | Transacted::Ended) {
         context.called(entry, started);
     }

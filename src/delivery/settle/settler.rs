@@ -11,8 +11,9 @@ use crate::{
     },
     model::record::{Change, RecordId, Settlement},
     rules::batch_limit::BatchLimit,
+    state::ownership::Ownership,
     store::{ErrorClass, FenceRow, Ignored, Resolution, SPARE_ROWS, SettleError, Settled, Store, StoreError},
-    telemetry::{Observers, Signal},
+    telemetry::{Observers, Signal, TroubleCause},
 };
 
 /// The number of settles under one fence row before the next row takes its turn. Each turn fills pages of its own.
@@ -24,6 +25,8 @@ pub(in crate::delivery) struct Settler {
     store: Arc<dyn Store>,
     /// Receives the signals. Never changes.
     observers: Observers,
+    /// Learns of failed writes.
+    ownership: Ownership,
     /// The fence row of the settler. Its counter moves on with each settle and each resolution.
     fence: FenceRow,
     /// The rows that wait for their turns. PostgreSQL looks through all versions of a row that an open snapshot
@@ -66,8 +69,21 @@ impl Written {
 pub(in crate::delivery) struct Evicted;
 
 impl Settler {
-    pub(in crate::delivery) fn new(store: Arc<dyn Store>, observers: Observers, fence: FenceRow) -> Self {
-        Self { store, observers, fence, spares: VecDeque::new(), left: TURN, limit: BatchLimit::default() }
+    pub(in crate::delivery) fn new(
+        store: Arc<dyn Store>,
+        observers: Observers,
+        ownership: Ownership,
+        fence: FenceRow,
+    ) -> Self {
+        Self {
+            store,
+            observers,
+            ownership,
+            fence,
+            spares: VecDeque::new(),
+            left: TURN,
+            limit: BatchLimit::default(),
+        }
     }
 
     /// Settles under these rows, too, by turns: those from this slot on.
@@ -111,7 +127,7 @@ impl Settler {
     async fn settle_together(&mut self, settlements: &[Settlement]) -> Result<Together, Evicted> {
         let mut pause = FIRST_PAUSE;
         loop {
-            let began = Instant::now();
+            let (began, on_the_clock) = (Instant::now(), self.ownership.clock().now());
             let error = match self.store.settle(self.fence, settlements).await {
                 Ok(settled) => {
                     self.limit.written(settlements.len(), began.elapsed());
@@ -130,9 +146,10 @@ impl Settler {
             let mut has_shrunk = false;
             if let Some(error) = &error {
                 self.observers.emit(Signal::StoreFailed { call: error.call, error: error.chain() });
+                self.ownership.call_failed((TroubleCause::Settles, None), on_the_clock, error);
                 has_shrunk = error.timed_out && self.limit.shrink(settlements.len(), began.elapsed());
             }
-            match resolve(&*self.store, &self.observers, self.fence).await {
+            match self.resolve().await {
                 Resolution::Closed => return Err(Evicted),
                 // The numbers of applied holds and of lanes released in steps are unknown. No hold and every
                 // lane are the safe answers.
@@ -152,6 +169,15 @@ impl Settler {
             tokio::time::sleep(pause).await;
             pause = (pause * 2).min(LAST_PAUSE);
         }
+    }
+
+    async fn resolve(&self) -> Resolution {
+        let mut began = self.ownership.clock().now();
+        let failed = |error: &StoreError| {
+            self.ownership.call_failed((TroubleCause::Settles, None), began, error);
+            began = self.ownership.clock().now();
+        };
+        resolve(&*self.store, &self.observers, self.fence, failed).await
     }
 
     /// The database refuses an outcome of the batch: finds it by halves. Then its error text, the only
@@ -236,7 +262,15 @@ mod tests {
         let (name, version) = (String::new(), String::new());
         store.join(&NewInstance { id: me, name, version, fence_rows: 1 + SPARE_ROWS }).await.unwrap();
         let observers = Observers::new(vec![Arc::<Told>::clone(&told)]);
-        (Settler::new(store, observers, FenceRow::of_settler(me, Server::default())), told)
+        (
+            Settler::new(
+                store,
+                observers,
+                fixtures::owning_all(),
+                FenceRow::of_settler(me, Server::default()),
+            ),
+            told,
+        )
     }
 
     fn settlements() -> [Settlement; 2] {

@@ -113,6 +113,11 @@ impl MonitorStore for MemoryStore {
         self.call("report", |outbox, now| {
             let first = outbox.reports.get(&me.id).map_or(now, |(_, _, written)| written.start);
             outbox.reports.insert(me.id, (me.clone(), report, first..now));
+            if let Some(row) =
+                outbox.instances.get_mut(&me.id).filter(|row| row.state == InstanceState::Stopped)
+            {
+                row.last_beat = now;
+            }
         })
         .await
     }

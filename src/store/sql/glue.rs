@@ -120,6 +120,11 @@ macro_rules! sqlx_driver {
             pool.size() == 0
         }
 
+        fn exhausted_size(pool: &sqlx::Pool<$database>) -> Option<u32> {
+            Some(pool.size())
+                .filter(|size| *size >= pool.options().get_max_connections() && pool.num_idle() == 0)
+        }
+
         fn close_lent(lent: Self::Lent) -> futures::future::BoxFuture<'static, ()> {
             Box::pin(lent.close())
         }
@@ -341,6 +346,17 @@ macro_rules! sqlx_database {
 
             fn pool_size(pool: &Self::Pool) -> Option<u32> {
                 Some(pool.options().get_max_connections())
+            }
+
+            fn check_pool(
+                pool: &Self::Pool,
+                limit: std::time::Duration,
+            ) -> crate::handler::BoxFuture<'_, Result<(), crate::store::StoreError>> {
+                use crate::store::sql::connection::{call::within, exhaustion::name_exhaustion};
+                Box::pin(async move {
+                    let acquired = within::<Self, _>("begin", limit, pool.acquire()).await;
+                    acquired.map(drop).map_err(|error| name_exhaustion::<Self>(pool, error))
+                })
             }
 
             fn names_statements(pool: &Self::Pool) -> bool {

@@ -14,6 +14,7 @@ use super::{
     connection::{
         abandoned::SessionGuard,
         call::within,
+        exhaustion::name_exhaustion,
         link::answering,
         work::{Fence, begin, begin_marked, check_depth, has_ended, take_mark},
     },
@@ -86,8 +87,10 @@ impl<D: Driver> SqlTransactional<D> {
     }
 
     async fn open(&self) -> Result<(D::Lent, SessionGuard<D>), StoreError> {
-        within::<D, _>("begin", self.settings.call_timeout, async {
+        let mut has_connection = false;
+        let opened = within::<D, _>("begin", self.settings.call_timeout, async {
             let mut conn = D::lend(&self.pool).await?;
+            has_connection = true;
             let guard = SessionGuard::<D>::new(
                 &mut conn,
                 &self.pool,
@@ -101,7 +104,8 @@ impl<D: Driver> SqlTransactional<D> {
             begin_marked::<D>(&mut conn, guard.statement.as_deref()).await?;
             Ok((conn, guard))
         })
-        .await
+        .await;
+        opened.map_err(|error| if has_connection { error } else { name_exhaustion::<D>(&self.pool, error) })
     }
 
     /// Rolls back, and returns the connection to the pool if it is clean and its server still accepts writes.

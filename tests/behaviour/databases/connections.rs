@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use keylane::{Outbox, Running, Signal};
+use keylane::{Outbox, Running, Signal, admin::TroubleCause};
 use sqlx::{AssertSqlSafe, Row};
 
 use crate::{
@@ -25,10 +25,23 @@ pub(crate) trait Doorman: User {
     fn connections(pool: &Pool<Self>, user: &str) -> impl Future<Output = i64>;
     /// Makes the login of the user invalid, cuts the user's connections, and gives the pool the new login.
     fn rotate(server: &Pool<Self>, user: &str, pool: &Pool<Self>) -> impl Future<Output = ()>;
+    /// Makes the login of the user invalid, and cuts all of the user's connections but the oldest.
+    fn lock_out(server: &Pool<Self>, user: &str) -> impl Future<Output = ()>;
     /// Runs statements about the user, outside of a transaction.
     fn order(server: &Pool<Self>, user: &str, text: &str) -> impl Future<Output = ()>;
     /// Drops the user.
     fn dismiss(pool: &Pool<Self>, user: &str) -> impl Future<Output = ()>;
+}
+
+/// Runs the statements that a query lists, except for the first `$kept`.
+macro_rules! cut {
+    ($server:expr, $list:expr, $kept:literal) => {
+        let cuts = async || sqlx::raw_sql(AssertSqlSafe($list)).fetch_all($server).await.ok();
+        for cut in &eventually("a list of connections", cuts).await[$kept..] {
+            // A connection that has ended by itself is not a failure.
+            drop(sqlx::raw_sql(AssertSqlSafe(cut.get::<String, _>(0))).execute($server).await);
+        }
+    };
 }
 
 macro_rules! doorman {
@@ -56,14 +69,12 @@ macro_rules! doorman {
                 let renew: fn(_, &str) -> _ = $renew;
                 pool.set_connect_options(renew((*pool.connect_options()).clone(), user));
                 Self::order(server, user, $rotate).await;
-                let cuts = async || {
-                    let cuts = AssertSqlSafe($cut.replace("{user}", user));
-                    sqlx::raw_sql(cuts).fetch_all(server).await.ok()
-                };
-                for cut in eventually("a list of connections", cuts).await {
-                    // A connection that has ended by itself is not a failure.
-                    drop(sqlx::raw_sql(AssertSqlSafe(cut.get::<String, _>(0))).execute(server).await);
-                }
+                cut!(server, $cut.replace("{user}", user), 0);
+            }
+
+            async fn lock_out(server: &Pool<Self>, user: &str) {
+                Self::order(server, user, $rotate).await;
+                cut!(server, $cut.replace("{user}", user), 1);
             }
 
             async fn dismiss(pool: &Pool<Self>, user: &str) {
@@ -85,21 +96,21 @@ doorman! {
         "DROP ROLE {user}; DROP ROLE IF EXISTS {user}_next",
         // This server asks for no password, so another role replaces the first.
         "ALTER ROLE {user} NOLOGIN; CREATE ROLE {user}_next LOGIN SUPERUSER",
-        "SELECT 'SELECT pg_terminate_backend(' || pid || ')' FROM pg_stat_activity WHERE usename = '{user}'",
+        "SELECT 'SELECT pg_terminate_backend(' || pid || ')' FROM pg_stat_activity WHERE usename = '{user}' ORDER BY backend_start",
         |options: sqlx::postgres::PgConnectOptions, user| options.username(&format!("{user}_next")), 3;
     MariaDbTarget: sqlx::mysql::MySqlPoolOptions,
         "CREATE USER {user} IDENTIFIED BY 'first'; GRANT ALL ON *.* TO {user}",
         "SELECT count(*) FROM information_schema.processlist WHERE user = '{user}'",
         "DROP USER {user}",
         "ALTER USER {user} IDENTIFIED BY 'second'",
-        "SELECT concat('KILL ', id) FROM information_schema.processlist WHERE user = '{user}'",
+        "SELECT concat('KILL ', id) FROM information_schema.processlist WHERE user = '{user}' ORDER BY id",
         |options: sqlx::mysql::MySqlConnectOptions, _| options.password("second"), 2;
     MySqlTarget: sqlx::mysql::MySqlPoolOptions,
         "CREATE USER {user} IDENTIFIED BY 'first'; GRANT ALL ON *.* TO {user}",
         "SELECT count(*) FROM information_schema.processlist WHERE user = '{user}'",
         "DROP USER {user}",
         "ALTER USER {user} IDENTIFIED BY 'second'",
-        "SELECT concat('KILL ', id) FROM information_schema.processlist WHERE user = '{user}'",
+        "SELECT concat('KILL ', id) FROM information_schema.processlist WHERE user = '{user}' ORDER BY id",
         |options: sqlx::mysql::MySqlConnectOptions, _| options.password("second"), 2;
 }
 
@@ -177,6 +188,25 @@ pub(crate) async fn new_credentials_of_the_pool_are_taken_up<T: Doorman>(stage: 
     until_empty(&outbox).await;
     assert!(running.shutdown().await.graceful);
     drop((outbox, pool));
+    T::dismiss(&stage.pool, &user).await;
+}
+
+pub(crate) async fn a_refused_login_shares_the_open_connections<T: Doorman>(stage: &Stage<T>) {
+    let (ledger, user) = (Ledger::default(), format!("u{}", stage.unique()));
+    let (outbox, running) = run_on(stage, T::pool_of(&stage.pool, &user).await, &ledger).await;
+    stage.schedule(&outbox, &run_of("order-1", 3)).await;
+    until_empty(&outbox).await;
+    T::lock_out(&stage.pool, &user).await;
+    let producer = stage.outbox([]).await;
+    stage.schedule(&producer, &run_of("order-2", 3)).await;
+    ledger.until_done(6).await;
+    assert_eq!(ledger.assert_in_order(), 6);
+    let is_named = async || producer.admin().overview().await.unwrap().troubled.pop();
+    let trouble = eventually("the worker to name its login", is_named).await.trouble;
+    assert!(trouble.cause == TroubleCause::Login && trouble.last_error.contains(&user), "{trouble}");
+    assert!(running.shutdown().await.graceful);
+    assert!(outbox.start().await.is_err(), "a start still needs a valid login");
+    drop(outbox);
     T::dismiss(&stage.pool, &user).await;
 }
 

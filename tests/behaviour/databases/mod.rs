@@ -49,6 +49,7 @@ cases! { on_servers;
         a_busy_worker_needs_four_connections
         delivery_continues_when_connections_are_refused
         new_credentials_of_the_pool_are_taken_up
+        a_refused_login_shares_the_open_connections
     }
     mistakes {
         a_database_that_is_not_there_is_told

@@ -3,6 +3,7 @@
 mod crossing;
 mod durability;
 mod early_takeover;
+mod ejection;
 mod faults;
 pub(crate) mod leases;
 mod ordering;

@@ -4,6 +4,7 @@ pub(crate) mod abandoned;
 pub(crate) mod call;
 pub(crate) mod cause;
 pub(crate) mod connecting;
+pub(crate) mod exhaustion;
 #[cfg(any(feature = "mysql", feature = "postgres"))]
 pub(crate) mod files;
 mod handshakes;

@@ -1,0 +1,84 @@
+//! The part of an explanation that lies with the worker of a record, and not with its row.
+
+use std::time::Duration;
+
+use humantime_serde::re::humantime::format_duration;
+
+use super::{
+    Admin,
+    explain::{Explanation, Reason},
+    fleet::{Fleet, Member},
+};
+use crate::{
+    partition::{Partition, PartitionSet},
+    rules::crashes::is_last_try,
+    store::{Mode, StoreError, Suspicion},
+    telemetry::{Trouble, TroubleCause},
+};
+
+impl Admin {
+    pub(super) async fn explain_workers(
+        &self,
+        found: &mut [Explanation],
+        fleet: &Fleet,
+    ) -> Result<(), StoreError> {
+        let queued = found.iter().filter(|found| found.reason == Reason::Queued);
+        let partitions = PartitionSet::from_iter(queued.map(|found| Partition::of(&found.key)));
+        let suspicions = match fleet.mode == Mode::Partitioned && !partitions.is_empty() {
+            true => self.store.suspicions(partitions).await?,
+            false => Vec::new(),
+        };
+        for explanation in found {
+            name_last_try(explanation, &suspicions, fleet);
+            name_trouble(explanation, fleet);
+        }
+        Ok(())
+    }
+}
+
+fn name_last_try(explanation: &mut Explanation, suspicions: &[Suspicion], fleet: &Fleet) {
+    let Some(id) = explanation.record.filter(|_| explanation.reason == Reason::Queued) else { return };
+    let Some(Suspicion { partition, crashes, .. }) = suspicions.iter().find(|of| of.record == Some(id))
+    else {
+        return;
+    };
+    let Some(owner) = fleet.serving(*partition).find(|of| is_last_try(*crashes, of.report.max_crashes))
+    else {
+        return;
+    };
+    let wait = format_duration(Duration::from_millis(owner.report.last_try_after_ms));
+    explanation.reason = Reason::Suspected;
+    explanation.message = format!(
+        "Its call was in flight when workers crashed, and one more crash would fail it. Its last try waits until a worker \
+         has held partition {partition} for {wait}. If a worker keeps crashing, stop it."
+    );
+    explanation.remedy = Some("keylane instances --all".to_owned());
+}
+
+/// In claimed mode any worker may take the record, so one in trouble is the reason only if all are.
+fn name_trouble(explanation: &mut Explanation, fleet: &Fleet) {
+    let trouble_of = |member: &Member| {
+        let concerns = |trouble: &Trouble| {
+            let is_of_record = |id: &str| {
+                let own = explanation.handler.as_deref().and_then(|own| member.report.handler(own));
+                own.zip(member.report.handler(id)).is_none_or(|(own, troubled)| own.lane == troubled.lane)
+            };
+            trouble.cause != TroubleCause::Login && trouble.handler.as_deref().is_none_or(is_of_record)
+        };
+        member.troubles().find(concerns).map(|trouble| fleet.troubled_worker(member, trouble))
+    };
+    let workers = Vec::from_iter(fleet.serving(Partition::of(&explanation.key)).map(trouble_of));
+    let Some(worker) = workers.iter().flatten().next() else { return };
+    match explanation.reason {
+        Reason::Queued | Reason::Unknown if workers.iter().all(Option::is_some) => {
+            explanation.reason = Reason::WorkerInTrouble;
+            explanation.message = format!("The key is not blocked, but its {}.", worker.summary());
+            explanation.error = Some(worker.trouble.last_error.clone());
+            explanation.remedy = Some("keylane doctor".to_owned());
+        }
+        Reason::Retrying | Reason::InFlight | Reason::Failed | Reason::BehindFailed => {
+            explanation.message += &format!(" Note that {}.", worker.summary());
+        }
+        _ => {}
+    }
+}

@@ -1,0 +1,182 @@
+//! When a replica gives up its partitions, and when it must keep them.
+
+use keylane::{Mode, Signal};
+
+use super::replicas::{Cluster, Fault};
+use crate::{guarantees::leases::s, ledger::Step};
+
+async fn hands_over(cluster: Cluster, fault: Fault) -> Cluster {
+    let mut cluster = cluster.with(3).await;
+    cluster.replicas[0].set(fault);
+    cluster.traffic(135).await;
+    assert!(cluster.longest_wait() < s(120), "{fault:?}: {:?}", cluster.longest_wait());
+    assert_eq!(cluster.departures()[1..], [0, 0], "{fault:?}");
+    let evictions = |signal: &Signal| matches!(signal, Signal::PeerEvicted { .. });
+    assert!(cluster.replicas.iter().all(|replica| replica.signals.count(evictions) == 0), "{fault:?}");
+    cluster
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_replica_whose_calls_fail_hands_its_keys_over_and_repeats_nothing() {
+    for fault in [Fault::Errors, Fault::Unavailable, Fault::Hangs] {
+        let cluster = hands_over(Cluster::new(), fault).await;
+        let done = cluster.ledger.steps(Step::Done);
+        let events = std::collections::BTreeSet::from_iter(done.iter().map(|call| call.event.number));
+        assert_eq!(events.len(), done.len(), "{fault:?}");
+        assert_eq!(cluster.admin().overview().await.unwrap().backlog.failed.value, 0, "{fault:?}");
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_replica_that_cannot_fetch_settle_or_begin_hands_its_keys_over() {
+    hands_over(Cluster::new(), Fault::Fetches).await;
+    hands_over(Cluster::transactional(), Fault::LeakedPool).await;
+    assert!(hands_over(Cluster::new(), Fault::Settles).await.replicas[0].departures() > 0);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_destination_that_is_down_for_all_does_not_hide_a_sound_peer() {
+    let mut cluster = Cluster::new().with(3).await;
+    let key = |number| if number % 5 == 0 { format!("bad-{number}") } else { format!("order-{number}") };
+    cluster.traffic_of(60, key).await;
+    assert_eq!(cluster.departures(), [0, 0, 0], "a bad tenant moves nothing");
+    cluster.replicas[0].set(Fault::Unavailable);
+    cluster.traffic_of(70, key).await;
+    assert_eq!(cluster.departures(), [1, 0, 0]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_common_outage_and_its_end_move_nothing() {
+    move_nothing(&[Fault::Errors, Fault::Fetches]).await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn other_common_outages_move_nothing() {
+    move_nothing(&[Fault::Hangs, Fault::Settles, Fault::LeakedPool]).await;
+}
+
+async fn move_nothing(faults: &[Fault]) {
+    for &fault in faults {
+        let cluster = if fault == Fault::LeakedPool { Cluster::transactional() } else { Cluster::new() };
+        let mut cluster = cluster.with(3).await;
+        for seconds in [10, 70] {
+            cluster.set_all(fault);
+            cluster.traffic(seconds).await;
+            cluster.set_all(Fault::None);
+            cluster.traffic(50).await;
+        }
+        assert_eq!(cluster.departures(), [0, 0, 0], "{fault:?}");
+    }
+}
+
+/// Too few keys fail on the peers to put them in trouble, so they look sound throughout.
+#[tokio::test(start_paused = true)]
+async fn the_end_of_an_outage_that_only_one_replica_has_noticed_moves_nothing() {
+    let mut cluster = Cluster::new().with(3).await;
+    let partitions = cluster.admin().overview().await.unwrap().partitions;
+    let first = Some(cluster.replicas[0].running.instance());
+    let is_of_first =
+        |key: &String| partitions[keylane::partition::Partition::of(key).index()].owner == first;
+    let keys = Vec::from_iter((0..200).map(|number| format!("own-{number}")).filter(is_of_first));
+    cluster.set_all(Fault::Errors);
+    cluster.traffic_of(90, |number| keys[number as usize % keys.len()].clone()).await;
+    // The target returns for this replica a little later, as it would between two probes.
+    cluster.replicas[1..].iter().for_each(|peer| peer.set(Fault::None));
+    cluster.traffic(15).await;
+    cluster.set_all(Fault::None);
+    cluster.traffic(40).await;
+    assert_eq!(cluster.departures(), [0, 0, 0]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn rejections_rate_limits_deferrals_and_slowness_are_no_trouble() {
+    let mut cluster = Cluster::new().with(2).await;
+    for fault in [Fault::PermanentErrors, Fault::Slow, Fault::RateLimited, Fault::Defers] {
+        cluster.replicas[0].set(fault);
+        cluster.traffic(60).await;
+        assert_eq!(cluster.departures(), [0, 0], "{fault:?}");
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_pause_ends_the_trouble_of_its_handler() {
+    let mut cluster = Cluster::new().with(2).await;
+    cluster.replicas[0].set(Fault::Errors);
+    cluster.traffic(25).await;
+    cluster.admin().pause_handler("mailer").await.unwrap();
+    cluster.traffic(60).await;
+    cluster.set_all(Fault::None);
+    cluster.admin().resume_handler("mailer").await.unwrap();
+    cluster.traffic(40).await;
+    assert_eq!(cluster.departures(), [0, 0]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn three_keys_and_a_sole_replica_move_nothing() {
+    let mut cluster = Cluster::new().with(3).await;
+    cluster.replicas[0].set(Fault::Unavailable);
+    cluster.traffic_of(90, |number| format!("key-{}", number % 3)).await;
+    assert_eq!(cluster.departures(), [0, 0, 0]);
+    let mut cluster = Cluster::new().with(1).await;
+    cluster.set_all(Fault::Errors);
+    cluster.traffic(90).await;
+    assert_eq!(cluster.departures(), [0]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_canary_that_alone_has_a_handler_stays() {
+    let mut cluster = Cluster::new().with(2).await;
+    cluster.join(&["mailer", "newsletter"]).await;
+    cluster.replicas[2].set(Fault::Errors);
+    cluster.traffic(90).await;
+    assert_eq!(cluster.departures(), [0, 0, 0]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_peer_that_skips_or_is_outnumbered_takes_nothing_over() {
+    for faults in [&[Fault::Errors, Fault::Skips][..], &[Fault::Errors, Fault::Errors, Fault::None]] {
+        // Only these handlers get the delivery itself, on which `sends_nothing` works.
+        let mut cluster = Cluster::transactional().with(faults.len()).await;
+        cluster.replicas.iter().zip(faults).for_each(|(replica, fault)| replica.set(*fault));
+        cluster.traffic(90).await;
+        assert!(cluster.departures().iter().all(|count| *count == 0), "{faults:?}");
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_replica_that_was_ejected_counts_as_one_in_trouble() {
+    let mut cluster = Cluster::new().with(3).await;
+    cluster.replicas[0].set(Fault::NoFiles);
+    cluster.traffic(60).await;
+    cluster.replicas[1].set(Fault::Errors);
+    cluster.traffic(90).await;
+    assert_eq!(cluster.departures(), [1, 0, 0]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_healthy_cluster_reads_no_reports() {
+    let cluster = Cluster::new().with(3).await;
+    for replica in &cluster.replicas {
+        assert!(!replica.condition.calls.lock().unwrap().contains(&"reports"));
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn claims_that_cannot_begin_are_released() {
+    let mut cluster = Cluster::transactional();
+    cluster.config.mode = Mode::Claimed;
+    let mut cluster = cluster.with(3).await;
+    cluster.interval /= 4;
+    cluster.replicas[0].set(Fault::LeakedPool);
+    cluster.traffic(60).await;
+    assert!(cluster.longest_wait() < s(15), "{:?}", cluster.longest_wait());
+    assert_eq!(cluster.departures(), [0, 0, 0]);
+
+    // It resumes by itself, with nobody else to deliver.
+    for peer in cluster.replicas.drain(1..) {
+        peer.running.shutdown().await;
+    }
+    cluster.replicas[0].set(Fault::None);
+    cluster.traffic(30).await;
+    assert!(cluster.longest_wait() < s(15), "{:?}", cluster.longest_wait());
+}

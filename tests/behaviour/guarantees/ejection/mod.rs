@@ -1,0 +1,5 @@
+//! One replica that cannot deliver, beside others that can.
+
+mod leaving;
+mod rejoining;
+mod replicas;
