@@ -44,7 +44,8 @@ pub(crate) fn explanation(explanation: &Explanation, options: &str) -> Value {
            "reason": if reason == Reason::Delayed { "scheduled".to_owned() } else { reason.as_str().replace('_', " ") },
            "tone": match reason {
                _ if repairable => "bad",
-               Reason::NoOwner | Reason::DeadLetter => "bad",
+               Reason::NoOwner | Reason::DeadLetter | Reason::WorkerInTrouble => "bad",
+               Reason::Suspected => "warn",
                Reason::BehindFailed | Reason::Retrying | Reason::Rollout | Reason::Paused => "warn",
                Reason::Delivered => "good",
                _ => "info",

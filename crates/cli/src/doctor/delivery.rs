@@ -1,17 +1,39 @@
 //! Whether records are getting through.
 
-use keylane::admin::{Admin, Stall, StallCause};
+use std::time::Duration;
+
+use keylane::admin::{Admin, Stall, StallCause, TroubleCause, TroubledWorker};
 
 use super::finding::{Finding, bad, ok, warn};
 
 const CHECK: &str = "delivery";
+/// Shorter trouble is a warning, because it often ends by itself.
+const LASTING: Duration = Duration::from_secs(30);
 
 /// Other checks report a database that cannot tell.
 pub(super) async fn check(admin: &Admin) -> Vec<Finding> {
-    match admin.overview().await {
-        Ok(overview) if overview.stalls.is_empty() => vec![ok(CHECK, "no handler is stalled")],
-        Ok(overview) => overview.stalls.iter().map(finding).collect(),
-        Err(_) => Vec::new(),
+    let Ok(overview) = admin.overview().await else { return Vec::new() };
+    let findings =
+        Vec::from_iter(overview.troubled.iter().map(trouble).chain(overview.stalls.iter().map(finding)));
+    if findings.is_empty() { vec![ok(CHECK, "no handler is stalled")] } else { findings }
+}
+
+fn trouble(worker: &TroubledWorker) -> Finding {
+    let remedy = match worker.trouble.cause {
+        TroubleCause::Login => {
+            return warn(
+                CHECK,
+                worker,
+                "restart it with valid credentials, before it loses its other connections",
+            );
+        }
+        _ if worker.delivering_peers > 0 => "look for the cause on that worker, or restart it",
+        _ => "fix the cause of the error, which may affect all workers",
+    };
+    if worker.ejected || worker.trouble.lasted >= LASTING {
+        bad(CHECK, worker, remedy)
+    } else {
+        warn(CHECK, worker, remedy)
     }
 }
 

@@ -7,7 +7,7 @@ use crate::output::{plain, table};
 
 const COUNTS: [&str; 8] =
     ["pending", "retrying", "scheduled", "claimed", "held", "failed", "blocked_keys", "dead_letters"];
-const LISTS: [&str; 5] = ["alarms", "stalls", "handlers", "instances", "consumers"];
+const LISTS: [&str; 6] = ["alarms", "stalls", "troubled", "handlers", "instances", "consumers"];
 
 /// Adds up the statuses, each of which has `shard`, and `error` if it could not be read.
 pub(super) fn as_json(mut shards: Vec<Value>) -> Value {
@@ -52,6 +52,10 @@ pub(super) fn as_tables(all: &Value) -> String {
     if notices.is_empty() {
         notices.push("No alarms.".to_owned());
     }
+    notices.extend(list("troubled").iter().filter_map(|row| {
+        let tag = rows::trouble_tag(row["ejected"] == true);
+        Some(format!("{tag} shard {}: {}", row["shard"].as_str()?, plain(row["message"].as_str()?)))
+    }));
     notices.extend(
         list("handlers").iter().filter(|row| row["state"] == "paused").filter_map(|row| {
             Some(format!("[PAUSED] shard {}: {}", row["shard"].as_str()?, rows::pause(row)?))

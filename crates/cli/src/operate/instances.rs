@@ -22,7 +22,7 @@ pub(crate) struct Instances {
 
 #[derive(Debug, Subcommand)]
 enum Action {
-    /// Lists workers that have neither left nor been evicted (the default).
+    /// Lists workers that have neither stopped nor been evicted (the default).
     List,
     /// Asks a worker to finish its calls, hand over its partitions and stop.
     Drain {
@@ -39,6 +39,11 @@ impl Instances {
             Err(_) => named(admin, id).await?,
         };
         if !admin.drain(id).await? {
+            if rows::ejected(&admin.overview().await?).any(|worker| worker.instance.id == id) {
+                return Err(
+                    format!("{id} has ejected itself and will rejoin: stop its process instead").into()
+                );
+            }
             let remedy = "see `keylane instances`; in claimed mode, stop its process instead";
             return Err(format!("{id} is not an active member: {remedy}").into());
         }
@@ -49,8 +54,11 @@ impl Instances {
     async fn list(&self, admin: &Admin) -> Outcome {
         let overview = admin.overview().await?;
         let mut ended = admin.instances(overview.workers.len() + ENDED).await?;
-        ended.retain(|instance| overview.workers.iter().all(|worker| worker.instance.id != instance.id));
         let mut listed = rows::instances(&overview);
+        ended.retain(|instance| {
+            let id = instance.id.to_string();
+            listed.iter().all(|row| row["instance"] != id)
+        });
         listed.extend(ended.iter().filter(|_| self.all).map(rows::instance));
         self.format.print(&listed, rows::INSTANCES);
         let dead = ended.iter().filter(|instance| instance.state == InstanceState::Dead).count();
@@ -62,10 +70,16 @@ impl Instances {
 }
 
 async fn named(admin: &Admin, name: &str) -> Outcome<InstanceId> {
-    let workers = admin.overview().await?.workers.into_iter();
-    let active = workers.filter(|worker| worker.live && worker.instance.state == InstanceState::Active);
-    let ids =
+    let overview = admin.overview().await?;
+    let active = overview
+        .workers
+        .iter()
+        .filter(|worker| worker.live && worker.instance.state == InstanceState::Active);
+    let mut ids =
         Vec::from_iter(active.filter(|worker| worker.instance.name == name).map(|worker| worker.instance.id));
+    if ids.is_empty() {
+        ids.extend(rows::ejected(&overview).filter(|of| of.instance.name == name).map(|of| of.instance.id));
+    }
     match ids[..] {
         [id] => Ok(id),
         [] => Err(format!("no active instance has the id or name {name:?}: see `keylane instances`").into()),

@@ -1,6 +1,6 @@
 //! An overview as JSON rows, and the columns that tables show of them.
 
-use keylane::admin::{Activity, Backlog, Instance, Overview};
+use keylane::admin::{Activity, Backlog, Instance, Overview, TroubledWorker};
 use serde_json::{Value, json};
 
 use crate::output::{plain, seconds, time_ago};
@@ -8,7 +8,7 @@ use crate::output::{plain, seconds, time_ago};
 pub(super) const BACKLOG: &str = "pending retrying scheduled held failed oldest_ready_seconds";
 pub(super) const ACTIVITY: &str = "per_second skipped errors avg_cost_seconds max_cost_seconds";
 pub(super) const INSTANCES: &str =
-    "instance name state version partitions heartbeat_seconds uptime_seconds per_second";
+    "instance name state version partitions heartbeat_seconds uptime_seconds per_second errors";
 pub(super) const CONSUMERS: &str =
     "consumer_group processing failed consumed avg_cost_seconds max_cost_seconds";
 pub(super) const PARTITIONS: &str = "partition owner name lag_seconds";
@@ -48,6 +48,31 @@ pub(super) fn stalls(overview: &Overview) -> Vec<Value> {
     rows.collect()
 }
 
+pub(super) fn troubled(overview: &Overview) -> Vec<Value> {
+    let rows = overview.troubled.iter().map(|worker| {
+        json!({
+            "instance": worker.instance.id.to_string(),
+            "name": worker.instance.name,
+            "cause": worker.trouble.cause.as_str(),
+            "handler": worker.trouble.handler.as_deref(),
+            "since": worker.trouble.since_text(),
+            "lasted_seconds": seconds(worker.trouble.lasted),
+            "last_error": worker.trouble.last_error,
+            "ejected": worker.ejected,
+            "rejoins_in_seconds": seconds(worker.rejoins_in),
+            "peers": worker.peers,
+            "delivering_peers": worker.delivering_peers,
+            "message": worker.to_string(),
+        })
+    });
+    rows.collect()
+}
+
+/// The tag of the notice about a troubled worker. Only an ejection is an alarm.
+pub(super) fn trouble_tag(ejected: bool) -> &'static str {
+    if ejected { "[ALERT]" } else { "[WARN]" }
+}
+
 /// The notice about a paused handler, from its row.
 pub(super) fn pause(handler: &Value) -> Option<String> {
     let (id, remedy) = (handler["handler"].as_str()?, handler["remedy"].as_str()?);
@@ -63,7 +88,17 @@ pub(super) fn instances(overview: &Overview) -> Vec<Value> {
         row["handlers"] = worker.handlers.iter().map(|id| id.as_str()).collect();
         with_activity(row, worker.activity)
     });
-    rows.collect()
+    let ejected = ejected(overview).filter(|worker| !worker.instance.state.is_live()).map(|worker| {
+        let mut row = instance(&worker.instance);
+        (row["state"], row["handlers"]) = ("ejected".into(), json!([]));
+        with_activity(row, worker.activity)
+    });
+    rows.chain(ejected).collect()
+}
+
+/// The instances that have ejected themselves and will rejoin.
+pub(super) fn ejected(overview: &Overview) -> impl Iterator<Item = &TroubledWorker> {
+    overview.troubled.iter().filter(|worker| worker.rejoins_in.is_some())
 }
 
 pub(super) fn instance(instance: &Instance) -> Value {

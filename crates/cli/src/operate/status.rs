@@ -188,6 +188,9 @@ async fn counts_of(shard: &Shard, origin: &Origin, with_alarms: bool) -> Outcome
         for stall in overview.stalls {
             eprintln!("[ALERT] {}", shard.says(stall));
         }
+        for worker in overview.troubled {
+            eprintln!("{} {}", rows::trouble_tag(worker.ejected), shard.says(worker));
+        }
     }
     let records = counts.records.iter().map(|(status, count)| (format!("records {status}"), *count));
     let lanes = counts.stopped_lanes.iter().map(|(reason, count)| (format!("lanes {reason}"), *count));
@@ -201,6 +204,7 @@ fn as_json(overview: &Overview, consumers: Vec<Value>) -> Value {
     let mut all = rows::total(overview);
     all["alarms"] = alarms.collect();
     all["stalls"] = rows::stalls(overview).into();
+    all["troubled"] = rows::troubled(overview).into();
     all["handlers"] = rows::handlers(overview).into();
     all["instances"] = rows::instances(overview).into();
     all["consumers"] = consumers.into();
@@ -212,15 +216,17 @@ fn as_tables(overview: &Overview, status: &Value) -> String {
         ["handlers", "consumers"].map(|list| status[list].as_array().map_or(&[][..], Vec::as_slice));
     let alarms = Vec::from_iter(overview.alarms.iter().map(|alarm| format!("[ALERT] {alarm}")));
     let stalls = overview.stalls.iter().map(|stall| format!("[ALERT] {stall}"));
+    let troubled =
+        overview.troubled.iter().map(|worker| format!("{} {worker}", rows::trouble_tag(worker.ejected)));
     let paused = handlers.iter().filter_map(rows::pause).map(|notice| format!("[PAUSED] {notice}"));
     let none = alarms.is_empty().then(|| "No alarms.".to_owned());
-    let notices = Vec::from_iter(none.into_iter().chain(alarms).chain(stalls).chain(paused));
+    let notices = Vec::from_iter(none.into_iter().chain(alarms).chain(stalls).chain(troubled).chain(paused));
     let of_mode = if overview.mode == Mode::Claimed { "claimed" } else { "blocked_keys" };
     let mut parts = vec![
         notices.join("\n"),
         table(&[rows::total(overview)], &format!("{} {of_mode} dead_letters", rows::BACKLOG)),
         table(handlers, &format!("handler state {} {}", rows::BACKLOG, rows::ACTIVITY)),
-        match overview.workers.is_empty() {
+        match overview.workers.is_empty() && overview.troubled.is_empty() {
             true => "No workers.".to_owned(),
             false => table(&rows::instances(overview), rows::INSTANCES),
         },

@@ -1,7 +1,7 @@
 //! Pauses or resumes a handler, and drains an instance.
 
 use axum::{extract::Query, response::Redirect};
-use keylane::admin::{InstanceId, InstanceState};
+use keylane::admin::{InstanceId, InstanceState, Overview};
 use serde::{Deserialize, Serialize};
 use serde_json::json;
 
@@ -54,9 +54,20 @@ pub(crate) async fn pause(
         .await
 }
 
+fn refuse_if_ejected(overview: &Overview, id: InstanceId) -> Result<(), Problem> {
+    if overview.troubled.iter().any(|worker| worker.instance.id == id && worker.rejoins_in.is_some()) {
+        return Err(Problem::invalid(format!(
+            "Instance {id} has ejected itself and will rejoin. Stop its process instead."
+        )));
+    }
+    Ok(())
+}
+
 pub(crate) async fn confirm_drain(Operator(page): Operator, Query(drain): Query<Drain>) -> Rendered {
     let id = drain.id()?;
-    let workers = &page.sample().await?.overview.workers;
+    let sample = page.sample().await?;
+    refuse_if_ejected(&sample.overview, id)?;
+    let workers = &sample.overview.workers;
     let Some(worker) = workers.iter().find(|worker| worker.instance.id == id) else {
         return Err(Problem::not_found(format!("Instance {id} is not running.")));
     };
@@ -73,6 +84,7 @@ pub(crate) async fn confirm_drain(Operator(page): Operator, Query(drain): Query<
 
 pub(crate) async fn drain(operator: Operator, Query(drain): Query<Drain>) -> Result<Redirect, Problem> {
     let id = drain.id()?;
+    refuse_if_ejected(&operator.0.sample().await?.overview, id)?;
     let action =
         Action { name: "drain", subject: format!("instance {id}"), requested: 1, next: "instances".into() };
     operator.perform(action, |admin| async move { admin.drain(id).await.map(usize::from) }).await

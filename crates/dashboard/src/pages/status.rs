@@ -2,7 +2,7 @@
 
 use std::cmp::Reverse;
 
-use keylane::admin::{Alarm, Instance, Overview, Stall, Unpublished};
+use keylane::admin::{Alarm, AlarmKind, Instance, Overview, Stall, TroubledWorker, Unpublished};
 use serde_json::{Value, json};
 
 use super::map;
@@ -22,8 +22,12 @@ pub(crate) async fn overview(page: Page) -> Rendered {
     let overview = &sample.overview;
     let alarm = |alarm: &Alarm| json!({ "kind": alarm.kind.as_str(), "message": alarm.to_string() });
     let backlog = [series(&sample, |point| point.pending as f64), series(&sample, |point| point.held as f64)];
+    // The notices of stalls and of workers say more than their alarms.
+    let alarms =
+        overview.alarms.iter().filter(|alarm| !alarm.kind.has_stalls() && alarm.kind != AlarmKind::Ejected);
     let view = json!({
-        "alarms": overview.alarms.iter().filter(|alarm| !alarm.kind.has_stalls()).map(alarm).collect::<Value>(),
+        "alarms": alarms.map(alarm).collect::<Value>(),
+        "troubled": overview.troubled.iter().map(trouble).collect::<Value>(),
         "stalls": overview.stalls.iter().map(stall).collect::<Value>(),
         "backlog": views::backlog(&overview.backlog),
         "activity": views::activity(&overview.activity),
@@ -51,11 +55,17 @@ pub(crate) async fn instances(page: Page) -> Rendered {
     let sample = page.sample().await?;
     let mut listed: Vec<_> = sample.overview.workers.iter().map(|worker| worker.instance.clone()).collect();
     listed.sort_by_key(|instance| sample.slots.get(&instance.id));
-    let all = page.admin().instances(listed.len() + PAGE_SIZE).await?;
-    listed.extend(all.into_iter().filter(|instance| map::worker(&sample, instance.id).is_none()));
+    let troubled = sample.overview.troubled.iter().map(|worker| worker.instance.clone());
+    for instance in troubled.chain(page.admin().instances(listed.len() + PAGE_SIZE).await?) {
+        if listed.iter().all(|other| other.id != instance.id) {
+            listed.push(instance);
+        }
+    }
     let instances: Value = listed.iter().map(|listed| instance(&sample, listed)).collect();
+    let troubled: Value = sample.overview.troubled.iter().map(trouble).collect();
     let claimed = sample.overview.mode == keylane::Mode::Claimed;
-    page.render("instances.html", json!({ "instances": instances, "claimed": claimed })).await
+    page.render("instances.html", json!({ "instances": instances, "claimed": claimed, "troubled": troubled }))
+        .await
 }
 
 pub(crate) async fn handlers(page: Page) -> Rendered {
@@ -103,8 +113,14 @@ fn stall(stall: &Stall) -> Value {
     })
 }
 
+fn trouble(worker: &TroubledWorker) -> Value {
+    json!({ "summary": worker.summary(), "error": worker.trouble.last_error, "ejected": worker.ejected })
+}
+
 fn instance(sample: &Sample, instance: &Instance) -> Value {
     let worker = map::worker(sample, instance.id);
+    let troubled = sample.overview.troubled.iter().find(|worker| worker.instance.id == instance.id);
+    let activity = worker.map(|worker| worker.activity).or(troubled.map(|worker| worker.activity));
     json!({
         "id": instance.id.to_string(),
         "name": instance.name,
@@ -114,6 +130,9 @@ fn instance(sample: &Sample, instance: &Instance) -> Value {
         "heartbeat": format::duration(instance.last_beat),
         "partitions": instance.partitions,
         "owner": worker.map(|worker| map::owner(sample, worker)),
+        "is_troubled": troubled.is_some(),
+        "is_ejected": troubled.is_some_and(|worker| worker.rejoins_in.is_some()),
+        "errors": activity.map(|activity| format::number(activity.errors)),
         "per_second": worker.map(|worker| format::rate(worker.activity.per_second)),
     })
 }
