@@ -16,7 +16,7 @@ use crate::{Plan, play};
 const ENOUGH: u64 = 500;
 /// The number of seeds between two reports of the progress.
 const PROGRESS: u64 = 10_000;
-const SOMETIMES: [&str; 66] = [
+const SOMETIMES: [&str; 67] = [
     "alias retired",
     "batch",
     "call after a discard",
@@ -38,6 +38,7 @@ const SOMETIMES: [&str; 66] = [
     "due record behind another",
     "duplicate",
     "effect apart",
+    "ejected",
     "error text panicked",
     "evicted",
     "eviction",

@@ -127,7 +127,7 @@ impl Conditions for Client {
         let mut dice = lock(&self.dice);
         let (usual, limit) = (self.world.latency, self.call_timeout);
         let weather = lock(&self.world.weather);
-        let mut passage = weather.passage(self.node, usual, limit, &mut dice);
+        let mut passage = weather.passage(self.node, call, usual, limit, &mut dice);
         drop(weather);
         self.conflict(call, &mut passage);
         passage

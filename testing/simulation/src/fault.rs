@@ -42,6 +42,30 @@ pub enum Kind {
     Cut(usize),
     /// All nodes are replaced, one after the other, by another build.
     Deploy,
+    /// The node keeps beating, but cannot deliver. That excuses nothing.
+    Sick(usize, Sickness),
+}
+
+/// What fails on a sick node.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Sickness {
+    /// All calls of its handlers.
+    Handlers,
+    /// The start of each transaction on its pool.
+    Transactions,
+    /// New connections, and so the fetches, whose connection it has lost.
+    Connections,
+}
+
+impl Sickness {
+    /// Whether this call of the database fails.
+    pub(crate) fn strikes(self, call: &str) -> bool {
+        match self {
+            Self::Handlers => false,
+            Self::Transactions => call == "begin",
+            Self::Connections => call == "connect" || call.starts_with("fetch") || call.starts_with("scan"),
+        }
+    }
 }
 
 impl Fault {
@@ -84,6 +108,7 @@ impl Fault {
             | Kind::Pause(node)
             | Kind::Leave(node)
             | Kind::Evict(node)
+            | Kind::Sick(node, _)
             | Kind::Cut(node) => Some(node),
             Kind::Outage(node)
             | Kind::Deaf(node)
@@ -116,6 +141,7 @@ impl Fault {
             Kind::Evict(_) => "evict",
             Kind::Cut(_) => "cut",
             Kind::Deploy => "deploy",
+            Kind::Sick(..) => "sick",
         }
     }
 }

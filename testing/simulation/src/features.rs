@@ -54,7 +54,8 @@ pub(crate) struct Features {
 /// The same plan with a random subset of the features.
 pub(crate) fn with_features(mut plan: Plan, dice: &mut Rng) -> Plan {
     let has_breakers = dice.bool();
-    if has_breakers && dice.u8(..8) == 0 {
+    let is_long = plan.faults.iter().any(|fault| matches!(fault.kind, Kind::Sick(..)));
+    if has_breakers && dice.u8(..8) == 0 && !is_long {
         plan = quiet(plan, dice);
     }
     let mut one_of = |count: u8| dice.u8(..count) == 0;

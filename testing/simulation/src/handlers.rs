@@ -208,6 +208,9 @@ impl<E, DB: Backend> Act<E, DB> {
         let may_be_slow = self.kind == CallKind::Single || world.has_stall() && seed.is_multiple_of(3);
         let is_slow = may_be_slow && world.is_slow();
         let fate = if is_slow { Fate { takes: self.timeout * 3 / 4, ..fate } } else { fate };
+        if self.kind != CallKind::Fallback && self.process.has_sick_handlers() {
+            return Fate { end: if fate.end == End::TimedOut { End::TimedOut } else { End::Failed }, ..fate };
+        }
         let Some((outage, serves)) =
             world.outage_of(handler, &delivery.key).filter(|_| self.kind != CallKind::Fallback)
         else {

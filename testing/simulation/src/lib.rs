@@ -32,6 +32,7 @@ mod recorder;
 mod settings;
 mod shared;
 mod shrink;
+mod sickness;
 #[cfg(feature = "sql")]
 pub mod sql;
 mod stray;
@@ -44,7 +45,7 @@ mod world;
 mod writer;
 
 pub use campaign::{Campaign, Failure, verdict};
-pub use fault::{Fault, Kind};
+pub use fault::{Fault, Kind, Sickness};
 pub use plan::Plan;
 pub use shrink::shrink;
 pub use world::{Outcome, play};

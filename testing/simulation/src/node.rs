@@ -46,6 +46,7 @@ impl Identity {
 pub(crate) struct Process {
     pub(crate) world: Arc<Shared>,
     pub(crate) name: String,
+    node: Option<usize>,
     pub(crate) identity: Arc<Identity>,
     /// Whether the process is dead and must write nothing.
     pub(crate) dead: AtomicBool,
@@ -144,6 +145,10 @@ impl Process {
         if self.world.server.is_some() { self.name.clone() } else { self.identity.instance() }
     }
 
+    pub(crate) fn has_sick_handlers(&self) -> bool {
+        self.node.is_some_and(|node| lock(&self.world.weather).fails_handlers_of(node))
+    }
+
     /// Notes a fault that no plan has drawn: real servers and busy machines cause their own.
     pub(crate) fn met_trouble(&self) {
         if self.world.server.is_some() {
@@ -159,6 +164,7 @@ impl Node {
         let process = Arc::new(Process {
             world: Arc::clone(world),
             name,
+            node,
             identity: Arc::default(),
             dead: AtomicBool::new(false),
             lapses: AtomicU64::new(0),
@@ -359,6 +365,7 @@ impl Observer for Watch {
                 process.note(What::LeaseLapsed { instance: process.identity.instance() });
             }
             Signal::Evicted { .. } => saw("evicted"),
+            Signal::Ejected { .. } => saw("ejected"),
             Signal::ClaimsLost { .. } => saw("claims lost"),
             Signal::ServerChanged { .. } => saw("server changed"),
             Signal::PeerEvicted { silent_for: Some(time), instance } if *time < self.stale && !is_real => {

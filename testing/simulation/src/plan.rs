@@ -199,6 +199,9 @@ impl Plan {
         if seed % 4 == 1 && crate::joins::suits(&plan) {
             return crate::joins::with_joins(plan, &mut dice);
         }
+        if seed % 20 == 3 {
+            plan = crate::sickness::with_sickness(plan, &mut dice);
+        }
         if !plan.is_claimed() && nodes > 1 && dice.u8(..5) < 2 {
             plan = crate::takeover::with_early_takeover(plan, &mut dice);
         }

@@ -5,7 +5,7 @@ use std::time::Duration;
 use fastrand::Rng;
 use keylane::{inner::conditions::Passage, memory};
 
-use crate::fault::{Fault, Kind};
+use crate::fault::{Fault, Kind, Sickness};
 
 /// The active faults, by their indices in the plan.
 #[derive(Debug, Default)]
@@ -20,10 +20,15 @@ impl Weather {
         self.0.retain(|(of, _)| *of != place);
     }
 
+    pub(crate) fn fails_handlers_of(&self, node: usize) -> bool {
+        self.0.iter().any(|(_, fault)| fault.kind == Kind::Sick(node, Sickness::Handlers))
+    }
+
     /// The delays and the fault of a node's call. `None` is a client outside of the nodes.
     pub(crate) fn passage(
         &self,
         node: Option<usize>,
+        call: &str,
         usual: Duration,
         limit: Duration,
         dice: &mut Rng,
@@ -33,6 +38,9 @@ impl Weather {
         for (_, fault) in &self.0 {
             match fault.kind {
                 Kind::Outage(whom) if strikes(whom) => passage.fault = Some(memory::Fault::NotApplied),
+                Kind::Sick(whom, sickness) if strikes(Some(whom)) && sickness.strikes(call) => {
+                    passage.fault = Some(memory::Fault::NotApplied);
+                }
                 Kind::Deaf(whom) if strikes(whom) => passage.fault = Some(memory::Fault::LostReply),
                 Kind::Hang(whom) if strikes(whom) => {
                     let applied = dice.bool();
