@@ -3,3 +3,4 @@
 pub mod event;
 pub mod journal;
 pub mod settings;
+pub mod sickness;

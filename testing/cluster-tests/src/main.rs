@@ -1,8 +1,9 @@
 //! A worker process: joins the cluster of a database and writes what its handlers do to a journal.
 //!
 //! `keylane-worker URL PREFIX JOURNAL MODE`, MODE `plain`, `transactional` or `deadly`, or one of them in claimed
-//! mode: `claimed`, `claimed-transactional`, `claimed-deadly`; `steady` is `plain` with a long lease. Prints `ready`,
-//! shuts down gracefully at a line `stop` on its input, and ends when its input closes. MODE `migrate` brings the tables
+//! mode: `claimed`, `claimed-transactional`, `claimed-deadly`; `steady` is `plain` with a long lease. `default` and
+//! `default-transactional` have the default settings and breaker. Prints `ready`, shuts down gracefully at a line `stop` on
+//! its input, takes other lines for the names of faults, and ends when its input closes. MODE `migrate` brings the tables
 //! to the version of this build, and ends.
 
 #![allow(clippy::print_stdout, reason = "the protocol with the test")]
@@ -10,7 +11,8 @@
 use std::{error::Error, path::PathBuf, sync::Arc, time::Duration};
 
 use keylane::{
-    Delivery, Handler, HandlerError, Outbox, Registration, RetryPolicy, TransactionalHandler,
+    CircuitBreaker, Config, Delivery, Handler, HandlerError, Outbox, Registration, RetryPolicy,
+    TransactionalHandler,
     database::{Database, Pool},
     sqlx::sqlite::SqliteConnectOptions,
     sqlx::{self, MySqlPool, PgPool, SqlitePool},
@@ -19,7 +21,7 @@ use keylane_checker::{CallKind, End};
 use keylane_cluster_tests::{
     event::{DEADLY, Step},
     journal::{Calls, Identity},
-    settings,
+    settings, sickness,
 };
 use tokio::io::{AsyncBufReadExt, BufReader};
 
@@ -32,6 +34,7 @@ impl Handler for Plain {
     type Event = Step;
 
     async fn handle(&self, _: Step, delivery: &Delivery) -> Result<(), HandlerError> {
+        sickness::connect().await?;
         let call = self.0.begin(CallKind::Single, delivery)?;
         tokio::time::sleep(WORK).await;
         Ok(call.end(&[End::Ok])?)
@@ -85,17 +88,17 @@ transactional!(sqlx::Postgres);
 transactional!(sqlx::MySql);
 transactional!(sqlx::Sqlite);
 
-async fn work<P>(
-    pool: P,
+async fn work<DB>(
+    pool: sqlx::Pool<DB>,
     prefix: &str,
     journal: PathBuf,
     mode: &str,
     insert: &str,
 ) -> Result<(), Box<dyn Error>>
 where
-    P: Pool,
-    P::Database: Database<Pool = P>,
-    InTransaction: TransactionalHandler<P::Database, Event = Step>,
+    DB: sqlx::Database + Database<Pool = sqlx::Pool<DB>>,
+    sqlx::Pool<DB>: Pool<Database = DB>,
+    InTransaction: TransactionalHandler<DB, Event = Step>,
 {
     if mode == "migrate" {
         Outbox::builder(pool).config(settings::config(prefix)).build().await?.migrate().await?;
@@ -104,31 +107,36 @@ where
     let calls = Arc::new(Calls::open(&journal)?);
     let identity = Identity(Arc::clone(&calls));
     let handler = match mode {
-        "transactional" | "claimed-transactional" => {
+        _ if mode.ends_with("transactional") => {
             let insert = format!("INSERT INTO {prefix}effect (k, step) VALUES {insert}");
-            Registration::transactional::<P::Database, _>("worker", InTransaction { calls, insert })
+            Registration::transactional::<DB, _>("worker", InTransaction { calls, insert })
         }
         "deadly" | "claimed-deadly" => Registration::typed("worker", Deadly(Plain(calls))),
         _ => Registration::typed("worker", Plain(calls)),
     };
-    let retry = RetryPolicy::fixed(Duration::from_millis(50)).max_retries(1000);
+    let handler = match mode.starts_with("default") {
+        true => handler.circuit_breaker(CircuitBreaker::default()),
+        false => handler.retry(RetryPolicy::fixed(Duration::from_millis(50)).max_retries(1000)),
+    };
     let config = match mode {
         "early" => settings::early(prefix),
         "steady" => settings::steady(prefix),
         _ if mode.starts_with("claimed") => settings::claimed(prefix),
+        _ if mode.starts_with("default") => Config::default().table_prefix(prefix),
         _ => settings::config(prefix),
     };
     let outbox =
-        Outbox::builder(pool).config(config).observer(identity).handler(handler.retry(retry)).build().await?;
+        Outbox::builder(pool.clone()).config(config).observer(identity).handler(handler).build().await?;
     let running = outbox.start().await?;
     println!("ready {}", running.instance());
     let mut input = BufReader::new(tokio::io::stdin()).lines();
-    match input.next_line().await? {
-        Some(line) if line == "stop" => {
+    while let Some(line) = input.next_line().await? {
+        if line == "stop" {
             let report = running.shutdown().await;
             println!("stopped {}", if report.graceful { "graceful" } else { "forced" });
+            break;
         }
-        _ => drop(running),
+        sickness::begin(&line, &pool).await?;
     }
     Ok(())
 }

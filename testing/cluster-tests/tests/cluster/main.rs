@@ -13,6 +13,7 @@ mod failover;
 mod frozen;
 mod restart;
 mod server;
+mod sick;
 mod upgrade;
 mod verdict;
 mod worker;
@@ -33,6 +34,7 @@ use crate::{
         a_restart_of_all_workers_is_a_takeover,
     },
     frozen::a_worker_frozen_in_its_transaction_holds_nobody_up,
+    sick::a_sick_worker_stalls_no_key,
     upgrade::an_upgrade_and_its_rollback_lose_and_repeat_nothing,
     verdict::TAKEOVER,
     worker::Worker,
@@ -56,6 +58,7 @@ macro_rules! cases {
 }
 
 cases! {
+    a_sick_worker_stalls_no_key: postgres super::Postgres, mariadb super::MariaDb;
     a_killed_worker_is_taken_over_in_time: postgres super::Postgres, mariadb super::MariaDb, mysql super::MySql, sqlite super::Sqlite;
     a_killed_worker_is_taken_over_early: postgres super::Postgres, mariadb super::MariaDb, mysql super::MySql, sqlite super::Sqlite;
     a_restart_of_all_workers_is_a_takeover: postgres super::Postgres, mariadb super::MariaDb, mysql super::MySql, sqlite super::Sqlite;

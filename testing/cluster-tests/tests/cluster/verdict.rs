@@ -61,7 +61,7 @@ impl<T: Target> Cluster<T> {
     }
 
     fn expect(&self) -> Expect {
-        let transactional = self.mode == "transactional";
+        let transactional = matches!(self.mode, "transactional" | "default-transactional");
         let nanoseconds = |duration: Duration| duration.as_nanos() as u64;
         let mut excusing = Expect::default().excusing;
         excusing.insert(LAPSE.to_owned());
@@ -71,7 +71,8 @@ impl<T: Target> Cluster<T> {
             // If a deadlock ends a transaction, its handler is called again.
             repeats: if transactional { Repeats::Any } else { Repeats::Explained },
             ownership: T::LOGS_OWNERS,
-            takeover: (T::LOGS_OWNERS && self.mode != "early").then_some(takeover),
+            takeover: (T::LOGS_OWNERS && self.mode != "early" && !self.mode.starts_with("default"))
+                .then_some(takeover),
             transactional: transactional.then(|| HANDLER.to_owned()).into_iter().collect(),
             excusing,
             ..Expect::default()

@@ -92,11 +92,21 @@ impl Worker {
         self.instance()
     }
 
+    pub(crate) fn log(&self) -> String {
+        fs::read_to_string(self.journal.with_extension("log")).expect("log")
+    }
+
+    /// Writes a line to its input.
+    pub(crate) async fn send(&mut self, line: &str) {
+        let input = self.child.stdin.as_mut().expect("input");
+        input.write_all(format!("{line}\n").as_bytes()).await.expect("a running worker");
+    }
+
     /// Whether the lease of the worker has lapsed so late that an eviction may have come after this time, or has led to an
     /// eviction from which it has not rejoined. On a busy database, rejoining takes seconds.
     fn has_lapsed(&self, from: u64) -> bool {
         let (history, me) = (history::read([&self.journal]).expect("journal"), self.instance());
-        let log = fs::read_to_string(self.journal.with_extension("log")).expect("log");
+        let log = self.log();
         let is_evicted = log.lines().any(|line| line.contains("evicted by another") && line.contains(&me));
         history.iter().any(|event| match &event.what {
             What::FaultBegan { fault, instance, .. } if fault == LAPSE => {

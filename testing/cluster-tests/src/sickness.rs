@@ -1,0 +1,55 @@
+//! Faults of one worker process that its heartbeat survives. The test sends their names as lines of input.
+
+use std::{
+    fs::File,
+    io,
+    sync::atomic::{AtomicBool, Ordering::Relaxed},
+    time::Duration,
+};
+
+use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
+
+/// Calls fail at once.
+pub const REFUSED: &str = "refused";
+/// Calls never return.
+pub const HANGS: &str = "hangs";
+/// The process cannot open files or sockets.
+pub const NO_FILES: &str = "no files";
+/// All connections of its pool are in use.
+pub const LEAKED_POOL: &str = "leaked pool";
+
+static IS_REFUSED: AtomicBool = AtomicBool::new(false);
+static IS_HANGING: AtomicBool = AtomicBool::new(false);
+
+/// Begins a fault, which lasts until the process ends.
+///
+/// # Errors
+/// The name is unknown, or the system or the pool refuses.
+pub async fn begin<DB: sqlx::Database>(name: &str, pool: &sqlx::Pool<DB>) -> io::Result<()> {
+    match name {
+        REFUSED => IS_REFUSED.store(true, Relaxed),
+        HANGS => IS_HANGING.store(true, Relaxed),
+        NO_FILES => setrlimit(Resource::Nofile, Rlimit { current: Some(0), ..getrlimit(Resource::Nofile) })?,
+        LEAKED_POOL => {
+            for _ in 0..pool.options().get_max_connections() {
+                std::mem::forget(pool.acquire().await.map_err(io::Error::other)?);
+            }
+        }
+        _ => return Err(io::Error::other(format!("unknown fault {name:?}"))),
+    }
+    Ok(())
+}
+
+/// Stands for the connection of a handler to its target.
+///
+/// # Errors
+/// A fault has begun.
+pub async fn connect() -> io::Result<()> {
+    if IS_HANGING.load(Relaxed) {
+        tokio::time::sleep(Duration::MAX).await;
+    }
+    if IS_REFUSED.load(Relaxed) {
+        return Err(io::ErrorKind::ConnectionRefused.into());
+    }
+    File::open("/dev/null").map(drop)
+}

@@ -1,0 +1,72 @@
+//! One worker keeps beating but cannot deliver. All have the default settings, so each case takes minutes.
+
+use std::{collections::BTreeMap, time::Duration};
+
+use keylane::admin::TroubleCause;
+use keylane_checker::{What, history};
+use keylane_cluster_tests::sickness::{HANGS, LEAKED_POOL, NO_FILES, REFUSED};
+
+use crate::{cluster::Cluster, database::Target, stop_all};
+
+const LONGEST_WAIT: Duration = Duration::from_secs(120);
+
+pub(crate) async fn a_sick_worker_stalls_no_key<T: Target>(store: &str) {
+    for (number, fault) in [REFUSED, HANGS, LEAKED_POOL, NO_FILES].into_iter().enumerate() {
+        let (mode, cause) = match fault {
+            LEAKED_POOL => ("default-transactional", TroubleCause::Transactions),
+            _ => ("default", TroubleCause::Handler),
+        };
+        let mut cluster = Cluster::<T>::new(&format!("sic{number}{}", &store[..2]), mode).await;
+        let mut workers = cluster.workers(3).await;
+        cluster.feed(10, 10.0).await;
+        let sick = workers[0].instance();
+        workers[0].send(fault).await;
+        let (admin, mut troubled) = (cluster.outbox.admin(), Vec::new());
+        for _ in 0..24 {
+            cluster.feed(10, 5.0).await;
+            troubled = admin.overview().await.expect("overview").troubled;
+            if troubled.iter().any(|worker| worker.ejected && !worker.instance.state.is_live()) {
+                break;
+            }
+        }
+        let [worker] = &troubled[..] else { panic!("{fault}: {troubled:?}") };
+        assert_eq!((worker.instance.id.to_string(), worker.ejected), (sick, true), "{fault}");
+        assert_eq!((worker.trouble.cause, worker.delivering_peers), (cause, 2), "{fault}");
+        cluster.verdict().await;
+        let longest = cluster.longest_wait();
+        println!("{fault}: the longest wait was {longest:.0?}; {worker}");
+        assert!(longest < LONGEST_WAIT, "{fault}: {longest:?}");
+        assert_eq!(cluster.dead().await, 0, "{fault}");
+
+        let sick = workers.remove(0);
+        stop_all(workers).await;
+        if fault == NO_FILES {
+            // Without peers it rejoins at once, and cannot start its heartbeat.
+            let has_tried = async || sick.log().contains("the heartbeat thread could not be started");
+            cluster.wait("the sick worker tries to rejoin", has_tried).await;
+        }
+        assert!(sick.stop().await, "{fault}: its workers have not ended by themselves");
+        cluster.erase().await;
+    }
+}
+
+impl<T: Target> Cluster<T> {
+    /// The longest time from the scheduling of an event to its first call that reached the target.
+    fn longest_wait(&self) -> Duration {
+        let files = self.journals.iter().cloned().chain([self.folder.join("producer")]);
+        let (mut scheduled, mut longest) = (BTreeMap::new(), 0);
+        let mut events = history::read(files).expect("journals");
+        events.sort_by_key(|event| event.at);
+        for event in events {
+            match event.what {
+                What::Scheduling { event: id, .. } => drop(scheduled.insert(id, event.at)),
+                What::CallBegan { records, .. } => {
+                    let waits = records.iter().filter_map(|called| scheduled.remove(&called.event));
+                    longest = waits.map(|at| event.at - at).fold(longest, u64::max);
+                }
+                _ => {}
+            }
+        }
+        Duration::from_nanos(longest)
+    }
+}
