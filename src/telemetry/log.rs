@@ -100,7 +100,7 @@ fn takeover(signal: &Signal) -> bool {
         Signal::Ejected { instance, trouble, rejoins_in } => tracing::warn!(
             target: "keylane", alarm = AlarmKind::Ejected.as_str(), %instance, cause = trouble.cause.as_str(),
             handler = trouble.handler.as_deref(), error = trouble.last_error, ?rejoins_in,
-            "this worker ejects itself, because its peers deliver while here {}", trouble.summary()
+            "this worker cannot deliver, and leaves its partitions to its peers: {}", trouble.summary()
         ),
         Signal::SessionLockHeld => tracing::info!(target: "keylane", "early takeover active"),
         Signal::SessionLockUnavailable { error } => {

@@ -34,8 +34,7 @@ impl Handler for Plain {
     type Event = Step;
 
     async fn handle(&self, _: Step, delivery: &Delivery) -> Result<(), HandlerError> {
-        sickness::connect().await?;
-        let call = self.0.begin(CallKind::Single, delivery)?;
+        let call = sickness::connect(self.0.begin(CallKind::Single, delivery)?).await?;
         tokio::time::sleep(WORK).await;
         Ok(call.end(&[End::Ok])?)
     }

@@ -4,9 +4,9 @@ use std::{
     fs::File,
     io,
     sync::atomic::{AtomicBool, Ordering::Relaxed},
-    time::Duration,
 };
 
+use keylane_checker::{End, OpenCall};
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 
 /// Calls fail at once.
@@ -40,16 +40,28 @@ pub async fn begin<DB: sqlx::Database>(name: &str, pool: &sqlx::Pool<DB>) -> io:
     Ok(())
 }
 
-/// Stands for the connection of a handler to its target.
+/// Stands for the connection of a handler to its target. Returns the call if it can continue.
 ///
 /// # Errors
 /// A fault has begun.
-pub async fn connect() -> io::Result<()> {
+pub async fn connect(call: OpenCall<'_>) -> io::Result<OpenCall<'_>> {
     if IS_HANGING.load(Relaxed) {
-        tokio::time::sleep(Duration::MAX).await;
+        let _hanging = Hanging(Some(call));
+        return std::future::pending().await;
     }
-    if IS_REFUSED.load(Relaxed) {
-        return Err(io::ErrorKind::ConnectionRefused.into());
+    let refused = io::Error::from(io::ErrorKind::ConnectionRefused);
+    match if IS_REFUSED.load(Relaxed) { Err(refused) } else { File::open("/dev/null") } {
+        Ok(_) => Ok(call),
+        Err(error) => call.end(&[End::Failed]).and(Err(error)),
     }
-    File::open("/dev/null").map(drop)
+}
+
+/// A call that only its timeout ends.
+struct Hanging<'a>(Option<OpenCall<'a>>);
+
+impl Drop for Hanging<'_> {
+    fn drop(&mut self) {
+        // If the line cannot be written, the judge finds a call without an end.
+        let _ = self.0.take().map(|call| call.end(&[End::TimedOut]));
+    }
 }

@@ -7,6 +7,8 @@ mod ejection;
 mod faults;
 pub(crate) mod leases;
 mod ordering;
+mod rejoining;
+mod replicas;
 
 cases! { everywhere;
     ordering {

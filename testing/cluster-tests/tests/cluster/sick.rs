@@ -3,7 +3,7 @@
 use std::{collections::BTreeMap, time::Duration};
 
 use keylane::admin::TroubleCause;
-use keylane_checker::{What, history};
+use keylane_checker::{End, What, history};
 use keylane_cluster_tests::sickness::{HANGS, LEAKED_POOL, NO_FILES, REFUSED};
 
 use crate::{cluster::Cluster, database::Target, stop_all};
@@ -51,18 +51,18 @@ pub(crate) async fn a_sick_worker_stalls_no_key<T: Target>(store: &str) {
 }
 
 impl<T: Target> Cluster<T> {
-    /// The longest time from the scheduling of an event to its first call that reached the target.
+    /// The longest time from the scheduling of an event to the end of its first successful call.
     fn longest_wait(&self) -> Duration {
         let files = self.journals.iter().cloned().chain([self.folder.join("producer")]);
-        let (mut scheduled, mut longest) = (BTreeMap::new(), 0);
+        let (mut scheduled, mut calls, mut longest) = (BTreeMap::new(), BTreeMap::new(), 0);
         let mut events = history::read(files).expect("journals");
         events.sort_by_key(|event| event.at);
         for event in events {
             match event.what {
                 What::Scheduling { event: id, .. } => drop(scheduled.insert(id, event.at)),
-                What::CallBegan { records, .. } => {
-                    let waits = records.iter().filter_map(|called| scheduled.remove(&called.event));
-                    longest = waits.map(|at| event.at - at).fold(longest, u64::max);
+                What::CallBegan { call, records, .. } => drop(calls.insert(call, records[0].event)),
+                What::CallEnded { call, ends } if ends == [End::Ok] => {
+                    longest = longest.max(scheduled.remove(&calls[&call]).map_or(0, |at| event.at - at));
                 }
                 _ => {}
             }

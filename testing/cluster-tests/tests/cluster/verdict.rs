@@ -74,6 +74,7 @@ impl<T: Target> Cluster<T> {
             takeover: (T::LOGS_OWNERS && self.mode != "early" && !self.mode.starts_with("default"))
                 .then_some(takeover),
             transactional: transactional.then(|| HANDLER.to_owned()).into_iter().collect(),
+            breakers: self.mode.starts_with("default").then(|| HANDLER.to_owned()).into_iter().collect(),
             excusing,
             ..Expect::default()
         }
