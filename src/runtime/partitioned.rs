@@ -143,7 +143,7 @@ impl Worker {
         }
         // The instance leaves after an eviction, too. The eviction may be its own conclusion (a crash of the
         // database has lost its last settles), and then no other instance would free its partitions soon.
-        self.leave(me, matches!(session, Session::ServerChanged)).await;
+        self.leave(&member, matches!(session, Session::ServerChanged)).await;
         let session = self.after_leaving(session, &member, heartbeat, monitor).await;
         store.close_idle(Duration::ZERO).await;
         session
@@ -180,7 +180,7 @@ impl Worker {
         let Some(mut trouble) = trouble else { return Session::NoThread(error.to_string()) };
         trouble.last_error = format!("the heartbeat thread could not be started: {error}");
         ejection::begin(&self.parts, member.me, trouble, backoff);
-        self.leave(member.me, false).await;
+        self.leave(member, false).await;
         let monitor = Monitor::new(&self.parts, &*member.store, &member.ownership, member.me);
         ejection::wait_to_rejoin(&self.parts, member, monitor).await;
         member.store.close_idle(Duration::ZERO).await;
@@ -323,12 +323,15 @@ impl Worker {
     /// database is back. If the instance does not leave, the others wait for the stale timeout.
     ///
     /// After a failover it tries until a primary answers or a stop is requested, as it could not rejoin sooner.
-    async fn leave(&self, me: InstanceId, failed_over: bool) {
-        let mut stopped = self.parts.stopped.clone();
+    async fn leave(&self, member: &Membership, failed_over: bool) {
+        let (me, mut stopped) = (member.me, self.parts.stopped.clone());
+        // A process that cannot open a connection may still have that of its session, so the two take turns.
+        let mut stores = [&self.parts.store, if failed_over { &self.parts.store } else { &member.store }];
         let until = Instant::now() + self.parts.config.database.call_timeout;
         let mut patience = Patience::default();
-        while let Err(error) = self.parts.store.leave(me).await {
+        while let Err(error) = stores[0].leave(me).await {
             self.parts.report(&error);
+            stores.reverse();
             let pause = patience.next();
             if Instant::now() + pause <= until {
                 tokio::time::sleep(pause).await;

@@ -89,7 +89,8 @@ impl ExecContext {
         if let Some(meter) = self.meters.get(entry.number) {
             meter.ended(record, attempt, queued_for);
         }
-        if attempt == Attempt::Delivered {
+        // A transactional call counts as delivered even if it has sent nothing.
+        if attempt == Attempt::Delivered && record.delivery.destination.get().is_some() {
             self.vitals.troubles().delivered(entry.number, started);
             if record.is_first_attempt() {
                 self.vitals.troubles().first_attempt(entry.number, true);

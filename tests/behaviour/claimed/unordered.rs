@@ -260,6 +260,8 @@ pub(crate) async fn a_record_that_no_process_survives_is_set_aside<T: User>(stag
     let mut short = config(stage);
     short.database.call_timeout = Duration::from_secs(1);
     (short.delivery.claim_lease, short.delivery.max_crashes) = (Duration::from_secs(2), 1);
+    // The last try waits for this time, less the call timeout.
+    short.cluster.handover_timeout = Duration::from_secs(2);
     short.delivery.poll_interval = Duration::from_millis(50);
     let ledger = Ledger::default();
     let scheduled = outbox_with(stage, short.clone(), [ledger.keeper("bookkeeper")]).await;

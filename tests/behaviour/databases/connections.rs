@@ -205,6 +205,7 @@ pub(crate) async fn a_refused_login_shares_the_open_connections<T: Doorman>(stag
     let trouble = eventually("the worker to name its login", is_named).await.trouble;
     assert!(trouble.cause == TroubleCause::Login && trouble.last_error.contains(&user), "{trouble}");
     assert!(running.shutdown().await.graceful);
+    assert_eq!(stage.signals.count(|signal| matches!(signal, Signal::Left { .. })), 1);
     assert!(outbox.start().await.is_err(), "a start still needs a valid login");
     drop(outbox);
     T::dismiss(&stage.pool, &user).await;

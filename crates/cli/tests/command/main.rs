@@ -30,4 +30,5 @@ mod streams;
 mod suggestions;
 #[cfg(feature = "tls")]
 mod tls;
+mod trouble;
 mod waiting;

@@ -156,3 +156,25 @@ async fn blocked_keys_come_before_retrying_ones() {
     assert!(first.link("key?key=").ends_with("order-60"));
     assert!(client.get(&first.link("&after=")).await.link("key?key=").ends_with("order-50"));
 }
+
+#[tokio::test]
+async fn an_ejected_worker_shows_with_its_error_and_cannot_be_drained() {
+    let (shop, id) = (Shop::open().await, "01900000-0000-7000-8000-000000000001");
+    let trouble = serde_json::json!({ "cause": "fetches", "lasted_ms": 90_000, "last_error": AWKWARD });
+    let report = serde_json::json!({ "stale_after_ms": 300_000, "ejection": { "trouble": trouble, "rejoins_in_ms": 0 } });
+    let row = "INSERT INTO outbox_instance (instance_id, name, version, state, report, reported_at)
+               SELECT ?, ?, version, 'STOPPED', ?, last_beat_at FROM outbox_instance";
+    sqlx::query(row).bind(id).bind(AWKWARD).bind(report.to_string()).execute(&shop.pool).await.unwrap();
+    let client = shop.operator().await;
+    for path in ["overview", "instances"] {
+        let page = client.get(path).await;
+        page.shows(
+            200,
+            "has ejected itself, and rejoins once it can get connections: fetches have failed since 20",
+        );
+        assert!(!page.body.contains("<marquee>"), "{path}");
+    }
+    client.get("overview").await.shows(200, "1 alarm");
+    client.get("instances").await.shows(200, "Ejected");
+    client.get(&format!("drain?instance={id}")).await.shows(400, "Stop its process instead.");
+}
