@@ -15,6 +15,8 @@ pub const REFUSED: &str = "refused";
 pub const HANGS: &str = "hangs";
 /// The process cannot open files or sockets.
 pub const NO_FILES: &str = "no files";
+/// It can open one more: enough for a connection, but not for the heartbeat's runtime.
+pub const ONE_FILE: &str = "one file";
 /// All connections of its pool are in use.
 pub const LEAKED_POOL: &str = "leaked pool";
 
@@ -30,6 +32,12 @@ pub async fn begin<DB: sqlx::Database>(name: &str, pool: &sqlx::Pool<DB>) -> io:
         REFUSED => IS_REFUSED.store(true, Relaxed),
         HANGS => IS_HANGING.store(true, Relaxed),
         NO_FILES => setrlimit(Resource::Nofile, Rlimit { current: Some(0), ..getrlimit(Resource::Nofile) })?,
+        ONE_FILE => {
+            setrlimit(Resource::Nofile, Rlimit { current: Some(256), ..getrlimit(Resource::Nofile) })?;
+            let mut files = Vec::from_iter(std::iter::from_fn(|| File::open("/dev/null").ok()));
+            files.pop();
+            std::mem::forget(files);
+        }
         LEAKED_POOL => {
             for _ in 0..pool.options().get_max_connections() {
                 std::mem::forget(pool.acquire().await.map_err(io::Error::other)?);

@@ -2,8 +2,11 @@
 
 use std::time::Duration;
 
-use keylane::{Config, Outbox, OutboxEvent, handlers, outbox_handler};
-use keylane_testkit::{log::Log, outbox::recorder::eventually};
+use keylane::{Config, Observer, Outbox, OutboxEvent, handlers, outbox_handler, telemetry::LogObserver};
+use keylane_testkit::{
+    log::Log,
+    outbox::recorder::{Recorder, eventually},
+};
 use serde::{Deserialize, Serialize};
 use sqlx::{SqliteConnection, sqlite::SqlitePoolOptions};
 
@@ -23,7 +26,7 @@ async fn book(_: Placed, _conn: &mut SqliteConnection) -> Result<(), keylane::Ha
 
 #[tokio::test]
 async fn a_leaked_pool_is_named_with_its_worker() {
-    let (file, (log, _guard)) = (File::new("leaked"), Log::begin());
+    let (file, signals) = (File::new("leaked"), Recorder::default());
     let pool = SqlitePoolOptions::new().max_connections(2).acquire_timeout(Duration::from_secs(2));
     let pool = pool.connect_lazy(&file.url()).unwrap();
     let mut config = Config::default();
@@ -31,8 +34,13 @@ async fn a_leaked_pool_is_named_with_its_worker() {
     config.cluster.heartbeat_interval = Duration::from_millis(300);
     config.delivery.transactional_concurrency = 1;
     config.delivery.poll_interval = Duration::from_millis(100);
-    let outbox =
-        Outbox::builder(pool.clone()).config(config).handlers(handlers![book]).build().await.unwrap();
+    let outbox = Outbox::builder(pool.clone())
+        .config(config)
+        .observer(signals.clone())
+        .handlers(handlers![book])
+        .build()
+        .await
+        .unwrap();
     outbox.migrate().await.unwrap();
     let running = outbox.start().await.unwrap();
     let mut leaked = [pool.acquire().await.unwrap(), pool.acquire().await.unwrap()];
@@ -53,6 +61,9 @@ async fn a_leaked_pool_is_named_with_its_worker() {
     shell.run("keylane explain order-1").await.has(0, trouble).has(0, cause).lacks("Nothing blocks it");
     assert!(shell.run("keylane doctor").await.out.contains(trouble));
     assert!(running.health().state.to_string().contains(cause), "{:?}", running.health());
+    // The workers log on another thread, which has no subscriber.
+    let ((log, _guard), observer) = (Log::begin(), LogObserver::default());
+    signals.all().iter().for_each(|signal| observer.on(signal));
     assert_eq!(log.lines_with("no connection of the service's pool is free").len(), 1);
     assert!(log.lines_with("database calls").iter().all(|line| !line.contains("pool")));
 

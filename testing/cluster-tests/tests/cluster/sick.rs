@@ -4,14 +4,14 @@ use std::{collections::BTreeMap, time::Duration};
 
 use keylane::admin::TroubleCause;
 use keylane_checker::{End, What, history};
-use keylane_cluster_tests::sickness::{HANGS, LEAKED_POOL, NO_FILES, REFUSED};
+use keylane_cluster_tests::sickness::{HANGS, LEAKED_POOL, NO_FILES, ONE_FILE, REFUSED};
 
 use crate::{cluster::Cluster, database::Target, stop_all};
 
 const LONGEST_WAIT: Duration = Duration::from_secs(120);
 
 pub(crate) async fn a_sick_worker_stalls_no_key<T: Target>(store: &str) {
-    for (number, fault) in [REFUSED, HANGS, LEAKED_POOL, NO_FILES].into_iter().enumerate() {
+    for (number, fault) in [NO_FILES, REFUSED, HANGS, LEAKED_POOL].into_iter().enumerate() {
         let (mode, cause) = match fault {
             LEAKED_POOL => ("default-transactional", TroubleCause::Transactions),
             _ => ("default", TroubleCause::Handler),
@@ -38,10 +38,12 @@ pub(crate) async fn a_sick_worker_stalls_no_key<T: Target>(store: &str) {
         assert!(longest < LONGEST_WAIT, "{fault}: {longest:?}");
         assert_eq!(cluster.dead().await, 0, "{fault}");
 
-        let sick = workers.remove(0);
+        let mut sick = workers.remove(0);
         stop_all(workers).await;
         if fault == NO_FILES {
-            // Without peers it rejoins at once, and cannot start its heartbeat.
+            // Without peers it rejoins at once. It cannot connect, and then cannot start its heartbeat.
+            tokio::time::sleep(Duration::from_secs(12)).await;
+            sick.send(ONE_FILE).await;
             let has_tried = async || sick.log().contains("the heartbeat thread could not be started");
             cluster.wait("the sick worker tries to rejoin", has_tried).await;
         }
