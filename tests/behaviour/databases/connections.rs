@@ -29,6 +29,7 @@ pub(crate) trait Doorman: User {
     fn lock_out(server: &Pool<Self>, user: &str) -> impl Future<Output = ()>;
     /// Runs statements about the user, outside of a transaction.
     fn order(server: &Pool<Self>, user: &str, text: &str) -> impl Future<Output = ()>;
+    fn close_pool(pool: &Pool<Self>) -> impl Future<Output = ()>;
     /// Drops the user.
     fn dismiss(pool: &Pool<Self>, user: &str) -> impl Future<Output = ()>;
 }
@@ -75,6 +76,10 @@ macro_rules! doorman {
             async fn lock_out(server: &Pool<Self>, user: &str) {
                 Self::order(server, user, $rotate).await;
                 cut!(server, $cut.replace("{user}", user), 1);
+            }
+
+            async fn close_pool(pool: &Pool<Self>) {
+                pool.close().await;
             }
 
             async fn dismiss(pool: &Pool<Self>, user: &str) {
@@ -188,6 +193,28 @@ pub(crate) async fn new_credentials_of_the_pool_are_taken_up<T: Doorman>(stage: 
     until_empty(&outbox).await;
     assert!(running.shutdown().await.graceful);
     drop((outbox, pool));
+    T::dismiss(&stage.pool, &user).await;
+}
+
+pub(crate) async fn idle_connections_close_with_the_pool<T: Doorman>(stage: &Stage<T>) {
+    let (ledger, user) = (Ledger::default(), format!("u{}", stage.unique()));
+    let pool = T::pool_of(&stage.pool, &user).await;
+    let (outbox, running) = run_on(stage, pool.clone(), &ledger).await;
+    T::close_pool(&pool).await;
+    stage.schedule(&stage.outbox([]).await, &run_of("order-1", 3)).await;
+    ledger.until_done(3).await;
+    assert_eq!(stage.signals.count(|signal| matches!(signal, Signal::StoreFailed { .. })), 0);
+    assert!(running.shutdown().await.graceful, "the workers have not noticed");
+    drop(outbox);
+    T::dismiss(&stage.pool, &user).await;
+
+    let pool = T::pool_of(&stage.pool, &user).await;
+    let producer = Outbox::builder(pool.clone()).config(stage.config.clone()).build().await.unwrap();
+    producer.transaction(async |tx| producer.schedule(tx, &run_of("order-2", 1)[0]).await).await.unwrap();
+    producer.admin().counts().await.unwrap();
+    T::close_pool(&pool).await;
+    eventually("no connection", async || (T::connections(&stage.pool, &user).await == 0).then_some(())).await;
+    drop(producer);
     T::dismiss(&stage.pool, &user).await;
 }
 

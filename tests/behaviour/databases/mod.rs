@@ -49,6 +49,7 @@ cases! { on_servers;
         a_busy_worker_needs_four_connections
         delivery_continues_when_connections_are_refused
         new_credentials_of_the_pool_are_taken_up
+        idle_connections_close_with_the_pool
         a_refused_login_shares_the_open_connections
     }
     mistakes {

@@ -12,6 +12,7 @@ use tokio::{
     sync::{Mutex, OwnedMutexGuard},
     time::Instant,
 };
+use tokio_util::task::AbortOnDropHandle;
 
 use super::{
     cause,
@@ -199,7 +200,23 @@ impl<D: Driver> Link<D> {
         if session.role != Role::Plain {
             self.proof.of::<D>(&self.pool).await?;
         }
-        Ok(Open { conn: connect::<D>(&self.pool, session, &self.on_connect).await?, session, server: None })
+        let conn = connect::<D>(&self.pool, session, &self.on_connect).await?;
+        Ok(Open { conn, session, server: None, _closer: self.close_with_pool() })
+    }
+
+    /// Nothing else closes the idle connections of an outbox without workers. Workers keep theirs until their shutdown.
+    fn close_with_pool(&self) -> Option<AbortOnDropHandle<()>> {
+        let closed = D::close_event(&self.pool).filter(|_| self.home.is_none())?;
+        let place = Arc::downgrade(&self.place);
+        Some(AbortOnDropHandle::new(tokio::spawn(async move {
+            closed.await;
+            let Some(place) = place.upgrade() else { return };
+            let idle = place.lock().await.idle.take();
+            // The handle may be that of this task, which must finish closing first.
+            if let Some(Open { conn, _closer, .. }) = idle {
+                drop(D::close(conn).await);
+            }
+        })))
     }
 
     async fn check_home(

@@ -9,6 +9,7 @@ use tokio::{
     sync::{Mutex, OwnedMutexGuard},
     time::Instant,
 };
+use tokio_util::task::AbortOnDropHandle;
 
 use super::{cause, handshakes::HandshakeLog};
 use crate::{
@@ -23,6 +24,8 @@ pub(super) struct Open<D: Driver> {
     pub(super) session: Session,
     /// Once it was asked. A connection leads to the same server until its end.
     pub(super) server: Option<Server>,
+    /// The task that closes it with the user's pool.
+    pub(super) _closer: Option<AbortOnDropHandle<()>>,
 }
 
 /// Where a connection is kept between calls.
