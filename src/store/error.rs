@@ -144,7 +144,8 @@ crate::support::report::debug_as_display!(OpenError);
 pub enum SchemaError {
     /// The tables do not exist.
     #[error(
-        "the outbox tables are missing: call Outbox::migrate(), or have a DBA run the output of `keylane migrate --print`"
+        "the outbox tables are missing: check the settings `schema` and `table_prefix`, which the CLI reads with \
+         --config; for a new outbox, call Outbox::migrate(), or have a DBA run the output of `keylane migrate --print`"
     )]
     Missing,
     /// The tables are older than this build supports.

@@ -42,8 +42,8 @@ pub(crate) async fn a_schema_that_was_not_migrated_is_told<T: User + SqlTarget>(
     assert!(matches!(error, SchemaError::Missing), "{error:?}");
     assert_eq!(
         error.to_string(),
-        "the outbox tables are missing: call Outbox::migrate(), or have a DBA run the output of `keylane \
-         migrate --print`"
+        "the outbox tables are missing: check the settings `schema` and `table_prefix`, which the CLI reads with \
+         --config; for a new outbox, call Outbox::migrate(), or have a DBA run the output of `keylane migrate --print`"
     );
     let mut work = T::begin(&stage.pool).await;
     assert!(outbox.schedule(&mut work, &placed("order-1", 1)).await.is_err());

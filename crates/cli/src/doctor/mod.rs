@@ -5,6 +5,7 @@ mod delivery;
 mod exposure;
 mod finding;
 mod innodb;
+mod missing_tables;
 mod routes;
 mod server;
 mod setup;

@@ -7,7 +7,10 @@ use keylane::{
 };
 use tokio::time::timeout;
 
-use super::finding::{Checked, Finding, LIMIT, bad, ok, warn};
+use super::{
+    finding::{Checked, Finding, LIMIT, bad, ok, warn},
+    missing_tables::missing_tables,
+};
 use crate::{
     connections,
     database::{AnyOutbox, Family},
@@ -33,6 +36,7 @@ pub(super) async fn startup(outbox: &dyn AnyOutbox) -> Vec<Finding> {
         findings.push(warn("connections", problem, connections::REMEDY));
     }
     match outbox.check().await {
+        Err(SchemaError::Missing) => findings.push(missing_tables(outbox).await),
         Err(error) => findings.push(refusal(&error)),
         Ok(()) => findings.extend([
             ok("pooler", "connections keep their sessions"),
@@ -71,7 +75,6 @@ pub(super) async fn warnings(admin: &Admin) -> Vec<Finding> {
 
 fn refusal(error: &SchemaError) -> Finding {
     let check = match error {
-        SchemaError::Missing => return bad("schema", "the tables are missing", "keylane migrate"),
         SchemaError::Older { found, needed } => {
             return bad(
                 "schema",

@@ -60,6 +60,7 @@ async fn pasted_commands_spare_the_other_outbox(url: &str) {
         assert_eq!(state_of_a(url).await, before, "{pasted}");
     };
 
+    shell.run(&format!("keylane {B} doctor")).await.has(1, "table_prefix = \"outbox_\"").has(1, "--config");
     suggests("doctor", "keylane migrate").await;
     deliver(url, "b_", &[("a", "no"), ("b", "no"), ("c", "no")]).await;
     suggests("explain a", "keylane failed retry 1").await;

@@ -5,10 +5,6 @@ use crate::store::{
     sql::{dialect::Family, driver::Driver},
 };
 
-/// The text for missing tables: how to create them.
-const MIGRATE: &str = "the outbox tables are missing: call Outbox::migrate(), or have a DBA run the output \
-                       of `keylane migrate --print`";
-
 /// The text for a missing right.
 const GRANT: &str = "grant this database user the privileges in docs/schema.md";
 
@@ -56,7 +52,7 @@ pub(crate) fn line<D: Driver>(error: &sqlx::Error) -> String {
         sqlx::Error::Database(server) => {
             let (family, code, text) = (D::FAMILY, D::code_of(&**server), server.message());
             if is_missing_table(family, &code, text) {
-                return format!("{text} (code {code}); {MIGRATE}");
+                return format!("{text} (code {code}); {}", SchemaError::Missing);
             }
             if lacks_connections::<D>(error) {
                 return format!("{text} (code {code}); {CONNECTIONS}");
