@@ -338,8 +338,8 @@ fn wording(reason: Reason, cause: &FailureSummary, due_in: Duration, mode: Mode)
              record {id} is delivered when one of them takes it."
         ),
         Reason::Undecodable => format!(
-            "Handler {handler} cannot decode record {id}. Deploy a version that can, or wait for its rollout. \
-             Replace the payload only if it is malformed."
+            "Handler {handler} cannot decode record {id}; the worker's log says why. Deploy a version that can, or wait for its \
+             rollout. Replace the payload only if it is malformed."
         ),
         Reason::Delayed => format!("It is scheduled for delivery in {due_in}."),
         Reason::NoOwner => no_owner(lane.partition, mode),

@@ -61,8 +61,9 @@ pub enum TransactionError<E> {
     /// The work failed, and the transaction was rolled back.
     #[error("the work in the transaction failed: {0:#}")]
     Work(E),
-    /// The commit failed or its reply was lost: the transaction may be committed or not.
-    #[error("whether the commit happened is not known: {0}")]
+    /// The commit failed or its reply was lost. If a deferred constraint has refused it, the error's class is `Record` or
+    /// `Duplicate`, and nothing is committed. Otherwise the transaction may be committed or not.
+    #[error("{}: {}", transact::commit_outcome(.0), .0)]
     Commit(StoreError),
 }
 

@@ -3,14 +3,18 @@
 use std::fmt;
 
 use super::{Outbox, TransactionError};
-use crate::{database::Database, store::StoreError};
+use crate::{
+    database::Database,
+    store::{ErrorClass, StoreError},
+};
 
 impl<DB: Database> Outbox<DB> {
     /// Runs `work` in a transaction, commits it and [wakes](Self::wake) the workers.
     ///
     /// Unlike with [`transaction`](Self::transaction), the work can use `?` on errors of several types. They become
     /// an `anyhow::Error`, so the closure needs no annotation, and `?` on the result converts into `anyhow::Error`,
-    /// `Box<dyn Error>`, [`HandlerError`](crate::HandlerError) or a wrapper of them.
+    /// `Box<dyn Error>`, [`HandlerError`](crate::HandlerError) or a wrapper of them. That keeps the work's error wrapped, so
+    /// no downcast finds it. To get it back, write `.map_err(TransactionError::flatten)?`.
     ///
     /// Write the closure as `async |tx| { … }`. The form `|tx| async move { … }` does not compile, because its future
     /// cannot borrow `tx`. The type annotation that the compiler asks for does not help.
@@ -46,8 +50,8 @@ impl<DB: Database> Outbox<DB> {
 }
 
 impl<E: From<StoreError>> TransactionError<E> {
-    /// The error of the work, or that of the database in the same type. Use it with an error type of your own:
-    /// `.map_err(TransactionError::flatten)?`. The result no longer tells whether a commit is in doubt.
+    /// The error of the work, or that of the database in the same type. Write
+    /// `.map_err(TransactionError::flatten)?` wherever callers match on the error or downcast it. The result no longer tells whether a commit is in doubt.
     pub fn flatten(self) -> E {
         match self {
             Self::Work(error) => error,
@@ -62,7 +66,14 @@ impl<E: fmt::Debug> fmt::Debug for TransactionError<E> {
         match self {
             Self::Begin(error) => write!(f, "transaction could not begin: {error}"),
             Self::Work(error) => write!(f, "the work in the transaction failed: {error:?}"),
-            Self::Commit(error) => write!(f, "whether the commit happened is not known: {error}"),
+            Self::Commit(error) => write!(f, "{}: {error}", commit_outcome(error)),
         }
+    }
+}
+
+pub(super) fn commit_outcome(error: &StoreError) -> &'static str {
+    match error.class {
+        ErrorClass::Record | ErrorClass::Duplicate => "the commit was refused",
+        _ => "whether the commit happened is not known",
     }
 }

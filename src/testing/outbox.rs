@@ -48,7 +48,8 @@ pub enum TestError {
     /// [`run_until_idle`] reached one of its limits.
     #[error(
         "the outbox is still busy after {TIME_LIMIT:?} or {MAX_ROUNDS} rounds of retries: look for a handler \
-         that hangs or always reports its target as unavailable"
+         that hangs or always reports its target as unavailable, or for an open circuit: to let many keys fail, give the \
+         test's breaker `keys(65_536)`"
     )]
     NeverIdle,
 }
@@ -80,7 +81,8 @@ pub async fn scheduled<E: OutboxEvent>(outbox: &Outbox<impl Database>) -> Result
 /// gives up after two minutes on tokio's clock or 1,000 rounds of retries.
 ///
 /// Behind a [circuit breaker](crate::CircuitBreaker), failures count here without evidence that the target works, unless the
-/// circuit is open. A test can thus take a single record to its fallback.
+/// circuit is open. A test can thus take a single record to its fallback. Ten failing keys open the circuit, and the
+/// outbox then never becomes idle: give such a test [`keys(65_536)`](crate::CircuitBreaker::keys).
 pub async fn run_until_idle(outbox: &Outbox<impl Database>) -> Result<Counts, TestError> {
     let (store, deadline) = (&*outbox.inner.store, Instant::now() + TIME_LIMIT);
     let _under_test = Raised::new(&outbox.inner.registry.is_under_test);

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use anyhow::{Context, anyhow};
 use keylane::{
-    HandlerError, Mode, RetryPolicy,
+    CircuitBreaker, HandlerError, Mode, RetryPolicy, ScheduleOptions,
     admin::{Filter, Status},
     handlers, outbox_handler,
     testing::{TestError, run_until_idle, scheduled},
@@ -12,9 +12,9 @@ use keylane::{
 use serde_json::json;
 
 use crate::{
-    ledger::{Cancelled, Ledger, Placed, Step, placed, run_of, typed},
+    ledger::{Cancelled, Ledger, Placed, Step, dealt, placed, run_of, typed},
     stage::Stage,
-    target::MemoryTarget,
+    target::{MemoryTarget, PostgresTarget},
     user::User,
 };
 
@@ -76,6 +76,41 @@ async fn a_permanent_error_stays_permanent_inside_anyhow() {
     let failed = outbox.admin().failed(&Filter::default(), 0, 10).await.unwrap();
     let found: Vec<_> = failed.iter().map(|record| (record.attempts, record.last_error.as_deref())).collect();
     assert_eq!(found, [(1, Some("billing: declined: no card")), (3, Some("busy"))]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn an_open_circuit_is_named_with_a_remedy_that_works() {
+    for keys in [10_usize, 65_536] {
+        let stage = Stage::<MemoryTarget>::open().await.unwrap();
+        let handler = Ledger::default().handler("mailer", |_, _| Err(HandlerError::new("status 500")));
+        let outbox = stage.outbox([handler.circuit_breaker(CircuitBreaker::default().keys(keys))]).await;
+        stage.schedule(&outbox, &dealt(12, 1)).await;
+        match run_until_idle(&outbox).await {
+            Ok(left) => assert_eq!((keys, left.of(Status::Failed)), (65_536, 12)),
+            Err(error) => assert!(keys == 10 && error.to_string().contains("keys(65_536)"), "{error}"),
+        }
+    }
+}
+
+#[tokio::test]
+#[cfg_attr(not(feature = "server-tests"), ignore = "needs a server")]
+async fn a_delayed_event_is_made_due_by_a_retry_and_a_refused_commit_is_not_in_doubt() {
+    let stage = Stage::<PostgresTarget>::open().await.unwrap();
+    let (ledger, later) = (Ledger::default(), ScheduleOptions::new().after(HOUR));
+    let outbox = stage.outbox([ledger.keeper("mailer")]).await;
+    outbox.transaction(async |tx| outbox.schedule_with(tx, &placed("a", 1), later).await).await.unwrap();
+    let admin = outbox.admin();
+    let delayed = admin.records(keylane::admin::Stage::Scheduled, &Filter::all(), 0, 1).await.unwrap();
+    assert!(admin.retry(delayed.items[0].id).await.unwrap());
+    run_until_idle(&outbox).await.unwrap();
+    assert_eq!(ledger.done_of("a"), [1]);
+
+    let twice = "CREATE TEMP TABLE once (id int UNIQUE INITIALLY DEFERRED); INSERT INTO once VALUES (1), (1)";
+    let error = outbox.transaction(async |tx| sqlx::raw_sql(twice).execute(tx).await).await.unwrap_err();
+    for text in [error.to_string(), format!("{error:?}")] {
+        assert!(text.starts_with("the commit was refused: "), "{text}");
+    }
+    stage.erase().await;
 }
 
 #[tokio::test(start_paused = true)]
