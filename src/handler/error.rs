@@ -20,7 +20,8 @@ use source::{Source, text_of};
 
 /// An error that declares how it is retried.
 ///
-/// The macros find an implementation of this trait. Plain handlers call [`HandlerError::classified`].
+/// Return the type itself from an `#[outbox_handler]`, or convert it with [`HandlerError::classified`]. Converted by `?`,
+/// into a [`HandlerError`] or an `anyhow::Error`, it becomes an ordinary error, and these methods are never called.
 ///
 /// ```
 /// # use std::time::Duration;
@@ -70,6 +71,8 @@ pub trait ClassifiedError: Error + Send + Sync + 'static {
 }
 
 /// A failed attempt. `?` turns any error into one. The handler's policy then decides about retries.
+///
+/// `?` drops the meaning of a [`ClassifiedError`]. Keep it with `.map_err(HandlerError::classified)?`.
 ///
 /// ```
 /// # use std::time::Duration;

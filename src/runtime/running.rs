@@ -152,16 +152,22 @@ impl Running {
     }
 
     /// Waits until the workers have ended, and returns the reason. A service that waits only for its requests
-    /// does not learn that its workers have ended: wait for this future, too, with `select!`. The future
-    /// holds nothing of `self`. Several callers may wait, before and after the end.
+    /// does not learn that its workers have died: wait for this future, too, with `select!`. Exit only on `Panicked` and
+    /// `NoThread`. The future also resolves after a drain or a shared shutdown token, when requests are still in flight.
+    ///
+    /// The future holds nothing of `self`. Several callers may wait, before and after the end.
     ///
     /// ```
     #[doc = include_str!("../doc/outbox.txt")]
+    /// use keylane::Finished;
+    ///
     /// let running = outbox.start().await?;
     /// # let requests = tokio::time::sleep(Duration::from_millis(1));
     /// tokio::select! {
     ///     () = requests => {} // the other work of the service
-    ///     why = running.finished() => eprintln!("the workers have ended: {why:?}"),
+    ///     reason @ (Finished::Panicked { .. } | Finished::NoThread { .. }) = running.finished() => {
+    ///         return Err(format!("the workers died: {reason:?}").into());
+    ///     }
     /// }
     /// running.shutdown().await;
     /// # Ok(())
@@ -237,7 +243,8 @@ async fn ask(token: CancellationToken, stop: watch::Sender<bool>) -> Infallible 
 
 impl Drop for Running {
     fn drop(&mut self) {
-        if !self.task.is_finished() {
+        // The task publishes its result just before it ends.
+        if !self.task.is_finished() && self.finished.borrow().is_none() {
             self.task.abort();
             ejection::end_alarm(&self.ejected, &self.observers);
             self.observers.emit(Signal::WorkersDropped { instance: self.instance() });

@@ -7,7 +7,7 @@ mod operations;
 
 use std::error::Error;
 
-use keylane::{CircuitBreaker, Config, Outbox};
+use keylane::{CircuitBreaker, Config, Finished, Outbox};
 use keylane_inbox::Inbox;
 use keylane_kafka::{KafkaConfig, KafkaSink, Route};
 use keylane_web::SqlStore;
@@ -48,7 +48,10 @@ async fn shop(pool: PgPool) -> Result<()> {
     tracing::info!("listening on http://{}", listener.local_addr()?);
     tokio::select! {
         served = axum::serve(listener, app).with_graceful_shutdown(terminated()?) => served?,
-        finished = running.finished() => return Err(format!("the workers stopped: {finished:?}").into()),
+        // A drain does not match, so the API keeps serving.
+        reason @ (Finished::Panicked { .. } | Finished::NoThread { .. }) = running.finished() => {
+            return Err(format!("the workers died: {reason:?}").into());
+        }
         () = operations::purge_hourly(|| responses.purge()) => {}
     }
     running.shutdown().await;

@@ -11,6 +11,7 @@ mod deadly;
 mod early;
 mod failover;
 mod frozen;
+mod recipe;
 mod restart;
 mod server;
 mod sick;

@@ -1,0 +1,3 @@
+//! The web service of `docs/recipes.md`.
+
+include!(concat!(env!("OUT_DIR"), "/recipe.rs"));
