@@ -5,7 +5,7 @@ use std::{sync::Arc, time::Duration};
 use sqlx::{Connection, Pool, SqlSafeStr, pool::PoolConnection};
 use sqlx_core::transaction::TransactionManager;
 
-use crate::{database::SqlDatabase, dialect::Family, readiness::Readiness, value::Kind};
+use crate::{acquire::Acquire, database::SqlDatabase, dialect::Family, readiness::Readiness, value::Kind};
 
 /// How long a server may take to finish an abandoned statement. It exceeds InnoDB's default lock timeout.
 const LONGEST_WAIT_SECONDS: u32 = 60;
@@ -16,7 +16,8 @@ const PENDING_REPLY_TIMEOUT: Duration = Duration::from_secs(1);
 ///
 /// [`commit`](Self::commit) and [`roll_back`](Self::roll_back) return it. If it is dropped instead, the connection is
 /// closed, because a call that was cut off may have left a transaction open. It keeps its slot in the pool until the statement
-/// in flight has ended, for at most a minute.
+/// in flight has ended, for at most a minute. A call that is dropped while it connects finishes its handshake in the
+/// background, for at most 5 s.
 pub struct Lent<DB: SqlDatabase> {
     conn: Option<PoolConnection<DB>>,
     /// Whether all statements on the connection are one transaction.
@@ -36,7 +37,7 @@ impl<DB: SqlDatabase> Lent<DB> {
     /// The database's.
     pub async fn from(pool: &Pool<DB>, named: bool) -> Result<Self, sqlx::Error> {
         let mut lent = Self {
-            conn: Some(pool.acquire().await?),
+            conn: Some(Acquire::new(pool).await?),
             is_transaction: !named,
             cut_read: None,
             pool: Some(pool.clone()),
@@ -53,7 +54,7 @@ impl<DB: SqlDatabase> Lent<DB> {
     /// The database's.
     pub async fn begin(pool: &Pool<DB>, statement: &'static str) -> Result<Self, sqlx::Error> {
         let mut lent = Self {
-            conn: Some(pool.acquire().await?),
+            conn: Some(Acquire::new(pool).await?),
             is_transaction: true,
             cut_read: None,
             pool: Some(pool.clone()),

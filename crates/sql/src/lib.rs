@@ -28,6 +28,7 @@
     allow(dead_code, unused_imports, unused_macros, reason = "without a database, nothing runs")
 )]
 
+mod acquire;
 mod database;
 mod dialect;
 mod error;

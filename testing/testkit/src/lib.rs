@@ -6,6 +6,7 @@
 #![allow(clippy::unwrap_used, clippy::expect_used, clippy::panic, reason = "a test fails by panicking")]
 #![allow(missing_docs, reason = "not published")]
 
+pub mod handshakes;
 #[cfg(feature = "kafka")]
 pub mod kafka;
 pub mod log;

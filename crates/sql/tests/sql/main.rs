@@ -4,6 +4,7 @@
 
 mod connections;
 mod errors;
+mod handshakes;
 mod values;
 
 use keylane_testkit::tables as target;

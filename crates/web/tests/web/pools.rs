@@ -67,3 +67,17 @@ async fn calls_that_time_out_stay_within_the_pool() {
     blocker.rollback().await.unwrap();
     target::end(&other, &prefix, &["request", "meta"]).await;
 }
+
+#[tokio::test]
+#[cfg_attr(not(feature = "server-tests"), ignore = "needs a server")]
+async fn calls_that_time_out_abandon_no_handshake() {
+    let options: sqlx::mysql::MySqlConnectOptions = target::url("KEYLANE_TEST_MARIADB_URL").parse().unwrap();
+    let proxy = keylane_testkit::handshakes::SlowProxy::to(options.get_port()).await;
+    let pool = sqlx::MySqlPool::connect_lazy_with(options.port(proxy.port));
+    let keys = store(&pool, "missing_", Duration::from_millis(50));
+    for _ in 0..5 {
+        keys.purge().await.unwrap_err();
+    }
+    let counts = proxy.until(|counts| counts.pending == 0 && counts.forwarded + counts.abandoned > 0).await;
+    assert_eq!(counts.abandoned, 0, "{counts:?}");
+}
