@@ -115,13 +115,14 @@ impl<DB: LockDatabase> LockClientBuilder<DB> {
     }
 
     fn made(self, tables: &Tables) -> LockClient<DB> {
-        let waiters = Arc::default();
+        let (waiters, log) = (Arc::default(), Arc::default());
         let direct = self.signal_pool.as_ref().unwrap_or(&self.pool);
         let sql = Statements::render::<DB>(tables);
         let shared = Shared {
-            connections: Connections::new(&self.pool, 1, self.lease, &sql.probe),
+            connections: Connections::new(&self.pool, 1, self.lease, &sql.probe, &log),
             // A renewal that has timed out may still occupy one of the two.
-            renewals: Connections::new(&self.pool, 2, self.lease, &sql.probe),
+            renewals: Connections::new(&self.pool, 2, self.lease, &sql.probe, &log),
+            log,
             wake: DB::Wake::new(direct, &self.pool, Arc::clone(&waiters)),
             sql,
             schema: Schema::new::<DB>(Templates::of::<DB>().migration, tables, SCHEMA_NUMBER),

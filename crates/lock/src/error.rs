@@ -26,9 +26,9 @@ pub enum LockError {
         /// The limit.
         limit: Duration,
     },
-    /// The wait was longer than its limit. Nothing stays in the queue.
+    /// The resource was held, or the database unavailable, for longer than the limit. Nothing stays in the queue.
     #[error(
-        "lock: {resource:?} could not be acquired within {waited:?}: release it sooner, or wait for longer"
+        "lock: {resource:?} could not be acquired within {waited:?}: either it is held, or the database is unavailable and the log has the cause"
     )]
     TimedOut {
         /// Which resource.

@@ -42,6 +42,7 @@ mod connections;
 mod database;
 mod error;
 mod guard;
+mod outage_log;
 mod place;
 mod renewal;
 mod request;

@@ -9,6 +9,7 @@ use crate::{
     connections::{Connections, Source},
     database::LockDatabase,
     error::LockError,
+    outage_log::OutageLog,
     renewal::Tickets,
     row_wait,
     rules::{self, Ahead, Attempt},
@@ -26,6 +27,7 @@ pub(crate) struct Shared<DB: LockDatabase> {
     pub(crate) connections: Connections<DB>,
     /// Separate, so that no number of requests delays a renewal.
     pub(crate) renewals: Connections<DB>,
+    pub(crate) log: Arc<OutageLog>,
     pub(crate) sql: Statements,
     pub(crate) schema: Schema,
     /// Distinguishes the tickets of this client from those of others.
@@ -138,7 +140,16 @@ impl<DB: LockDatabase> Shared<DB> {
     ) -> Result<T, LockError> {
         let limit = self.lease;
         let done = timeout(limit, work).await.map_err(|_| LockError::NoAnswer { call, limit })?;
-        done.map_err(LockError::of::<DB>(call))
+        done.map_err(|error| {
+            // A conflict with another transaction is retried too, but is routine.
+            let is_outage =
+                DB::is_retryable(&error) && !error.as_database_error().is_some_and(DB::is_passing);
+            let error = LockError::of::<DB>(call)(error);
+            if is_outage {
+                self.log.warn(&error);
+            }
+            error
+        })
     }
 }
 

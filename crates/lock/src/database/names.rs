@@ -40,6 +40,8 @@ pub struct Names {
     holding: Mutex<Holding>,
     /// Each session asks for one name.
     waiting: MySqlPool,
+    /// When a waiter last got no session in time. Its attempt to connect may still be in flight.
+    missed_at: Mutex<Option<Instant>>,
 }
 
 impl LockDatabase for MySql {
@@ -50,11 +52,11 @@ impl Wake<MySql> for Names {
     fn new(direct: &MySqlPool, _: &MySqlPool, _: Arc<Waiters>) -> Self {
         let waiting = MySqlPoolOptions::new()
             .max_connections(WAITING_SESSIONS)
-            .acquire_timeout(POLL_INTERVAL)
+            .acquire_timeout(CALL_LIMIT)
             .idle_timeout(Duration::from_secs(10))
             .test_before_acquire(false)
             .connect_lazy_with((*direct.connect_options()).clone());
-        Self { direct: direct.clone(), holding: Mutex::default(), waiting }
+        Self { direct: direct.clone(), holding: Mutex::default(), waiting, missed_at: Mutex::default() }
     }
 
     async fn open(&self, ticket: &str) {
@@ -128,11 +130,25 @@ impl Names {
         is_alive
     }
 
-    /// Whether the session got the name. It gives the name back at once, for the next waiter.
-    async fn got(&self, ticket: &str) -> Result<bool, sqlx::Error> {
+    /// A session for one wait, unless that takes longer than a poll. A slower handshake finishes in the background,
+    /// and serves a later wait.
+    async fn session(&self) -> Option<Lent<MySql>> {
+        let is_paused = self.missed_at.lock().await.is_some_and(|at| at.elapsed() < RECONNECT_PAUSE);
+        if is_paused && self.waiting.num_idle() == 0 {
+            return None;
+        }
         // The options change with a new primary or a new password.
         self.waiting.set_connect_options((*self.direct.connect_options()).clone());
-        let mut session = Lent::<MySql>::from(&self.waiting, true).await?;
+        let session = timeout(POLL_INTERVAL, Lent::from(&self.waiting, true)).await;
+        if session.is_err() {
+            *self.missed_at.lock().await = Some(Instant::now());
+        }
+        session.ok()?.ok()
+    }
+
+    /// Whether a session got the name. It gives the name back at once, for the next waiter.
+    async fn got(&self, ticket: &str) -> Result<bool, sqlx::Error> {
+        let Some(mut session) = self.session().await else { return Ok(false) };
         // The server ends a wait for a name when its socket closes.
         session.disconnect_on_drop();
         let got = sqlx::query_scalar("SELECT CASE GET_LOCK(?, ?) WHEN 1 THEN RELEASE_LOCK(?) END")

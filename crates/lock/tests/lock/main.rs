@@ -7,6 +7,7 @@ mod crashes;
 mod entries;
 mod exclusion;
 mod failures;
+mod handshakes;
 mod history;
 mod journal;
 mod leases;

@@ -2,14 +2,15 @@
 
 use std::time::Duration;
 
-use keylane_lock::LockClient;
+use keylane_lock::{LockClient, LockError};
+use keylane_testkit::log::Log;
 use tokio::time::{sleep, timeout};
 
 use crate::{
     answers::Remote,
     relay::Relay,
     stage::{LONG, Stage},
-    target::{OnMariaDb, OnMySql, OnPostgres},
+    target::{OnMariaDb, OnMySql, OnPostgres, PATIENCE},
 };
 
 async fn client<T: Remote>(stage: &Stage<T>, lease: Duration) -> (LockClient<T::Db>, Relay) {
@@ -92,7 +93,7 @@ async fn abandoned<T: Remote>(is_silent: bool) {
 #[tokio::test]
 #[cfg_attr(not(feature = "server-tests"), ignore = "needs a server")]
 async fn requests_that_never_had_a_connection_leave_no_work_behind() {
-    let (log, _guard) = keylane_testkit::log::Log::begin();
+    let (log, _guard) = Log::begin();
     tokio::join!(
         abandoned::<OnPostgres>(false),
         abandoned::<OnPostgres>(true),
@@ -100,4 +101,62 @@ async fn requests_that_never_had_a_connection_leave_no_work_behind() {
         abandoned::<OnMariaDb>(true)
     );
     assert_eq!(log.lines_with("ticket names").len(), 2);
+}
+
+/// Lets requests time out until a warning appears, and three more. Returns all warnings.
+async fn warnings_of(pool: sqlx::PgPool, prefix: &str) -> Vec<String> {
+    let (log, _guard) = Log::begin();
+    let builder = LockClient::builder(pool).table_prefix(prefix).lease(Duration::from_secs(8));
+    let locks = builder.timeout(Duration::from_millis(200)).build().unwrap();
+    let times_out = async || {
+        let error = locks.lock("one").await.unwrap_err();
+        assert!(matches!(error, LockError::TimedOut { .. }), "{error}");
+        assert!(error.to_string().contains("the database is unavailable"), "{error}");
+    };
+    let logged = async {
+        while log.lines_with("keylane_lock").is_empty() {
+            times_out().await;
+        }
+    };
+    timeout(PATIENCE, logged).await.expect("nothing is logged");
+    for _ in 0..3 {
+        times_out().await;
+    }
+    log.lines_with("keylane_lock")
+}
+
+#[tokio::test]
+async fn a_database_that_refuses_connections_is_logged_once() {
+    let pool = sqlx::PgPool::connect_lazy("postgres://app:hunter2@127.0.0.1:9/shop").unwrap();
+    let lines = warnings_of(pool, "lock_").await;
+    assert!(matches!(&lines[..], [line] if line.contains("no connection")), "{lines:?}");
+    assert!(!lines[0].contains("hunter2"));
+}
+
+#[tokio::test]
+#[cfg_attr(not(feature = "server-tests"), ignore = "needs a server")]
+async fn a_read_only_database_is_logged_once() {
+    let stage = Stage::<OnPostgres>::new().await.unwrap();
+    let options = (*stage.locks.pool().connect_options()).clone();
+    let pool = sqlx::PgPool::connect_with(options.options([("default_transaction_read_only", "on")]));
+    let lines = warnings_of(pool.await.unwrap(), &stage.prefix).await;
+    assert!(
+        matches!(&lines[..], [line] if line.contains("read-only") && line.contains("25006")),
+        "{lines:?}"
+    );
+    stage.end().await;
+}
+
+#[tokio::test]
+#[cfg_attr(not(feature = "server-tests"), ignore = "needs a server")]
+async fn a_held_lock_is_no_outage() {
+    let stage = Stage::<OnPostgres>::with("READ COMMITTED", LONG).await.unwrap();
+    let (log, _guard) = Log::begin();
+    let mut holder = stage.begin().await;
+    stage.locks.lock_in(&mut holder, "one").await.unwrap();
+    assert!(stage.locks.request("one").try_lock().await.unwrap().is_none());
+    stage.locks.request("one").timeout(Duration::from_millis(300)).lock().await.unwrap_err();
+    holder.commit().await.unwrap();
+    assert_eq!(log.lines_with("keylane_lock"), [""; 0]);
+    stage.end().await;
 }
