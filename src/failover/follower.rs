@@ -39,17 +39,18 @@ impl<DB: Replicated> Follower<DB> {
 
     pub(super) fn spawn(self, pool: Pool<DB>) {
         let known = pool.connect_options();
-        tokio::spawn(async move { pool.close_event().do_until(self.run(&pool, known)).await });
+        tokio::spawn(async move { self.run(&pool, known).await });
     }
 
-    /// `known` are the pool's options as this task last saw them.
+    /// Runs until the pool is closed, which interrupts only pauses: servers count abandoned handshakes. `known` are the
+    /// pool's options as this task last saw them.
     async fn run(mut self, pool: &Pool<DB>, mut known: Arc<Options<DB>>) {
-        loop {
+        while !pool.is_closed() {
             // A demotion and an error both call for a search, which reports the state of each host.
-            drop(self.until_demoted().await);
-            let primary = self.search(pool, &mut known).await;
+            drop(self.until_demoted(pool).await);
+            let Some(primary) = self.search(pool, &mut known).await else { return };
             if primary.address == self.current.address {
-                sleep(INTERVAL).await;
+                drop(pause(pool).await);
                 continue;
             }
             pool.set_connect_options(primary.renewed_options());
@@ -75,17 +76,18 @@ impl<DB: Replicated> Follower<DB> {
     }
 
     /// Uses a connection outside of the pool, so that an exhausted pool is not mistaken for an outage.
-    async fn until_demoted(&self) -> Result<(), sqlx::Error> {
+    async fn until_demoted(&self, pool: &Pool<DB>) -> Result<(), sqlx::Error> {
         let mut conn = within(self.timeout, self.current.renewed_options().connect()).await?;
         while within(self.timeout, DB::writer(&mut conn)).await?.is_some() {
-            sleep(INTERVAL).await;
+            pause(pool).await?;
         }
         Ok(())
     }
 
-    async fn search(&mut self, pool: &Pool<DB>, known: &mut Arc<Options<DB>>) -> Host<DB> {
+    /// `None` if the pool is closed first.
+    async fn search(&mut self, pool: &Pool<DB>, known: &mut Arc<Options<DB>>) -> Option<Host<DB>> {
         let mut logged = String::new();
-        loop {
+        while !pool.is_closed() {
             self.adopt(pool, known);
             let found = choose(roles(&self.hosts, self.timeout).await).cloned();
             let problem = match found {
@@ -94,7 +96,7 @@ impl<DB: Replicated> Follower<DB> {
                     if self.adopt(pool, known) {
                         primary.set_options(DB::redirect(known, &primary.options));
                     }
-                    return primary;
+                    return Some(primary);
                 }
                 Err(error) => error.to_string(),
             };
@@ -102,7 +104,13 @@ impl<DB: Replicated> Follower<DB> {
                 tracing::warn!(target: "keylane", problem, "waiting for a primary");
                 logged = problem;
             }
-            sleep(INTERVAL).await;
+            drop(pause(pool).await);
         }
+        None
     }
+}
+
+/// Fails as soon as the pool is closed.
+async fn pause<DB: Replicated>(pool: &Pool<DB>) -> Result<(), sqlx::Error> {
+    pool.close_event().do_until(sleep(INTERVAL)).await
 }

@@ -9,6 +9,7 @@ mod demoted;
 mod erasure;
 mod handles;
 mod handover;
+mod handshakes;
 mod health;
 mod held;
 mod ids;

@@ -107,7 +107,9 @@ fn settings(session: Session) -> String {
 /// other clients could find.
 pub(super) async fn find_pooler(pool: &PgPool) -> Result<Option<SchemaError>, sqlx::Error> {
     let (options, began) = (options(pool), Instant::now());
-    let (mut one, mut other) = futures::try_join!(open(&options), open(&options))?;
+    // `try_join!` would abandon one handshake when the other fails.
+    let (one, other) = futures::join!(open(&options), open(&options));
+    let (mut one, mut other) = (one?, other?);
     // Processes that were started for these connections suggest a direct route, which one round confirms.
     let own = futures::join!(is_own(&mut one, began), is_own(&mut other, began));
     let mode = match stay(&mut one, &mut other, if own == (true, true) { 1 } else { ROUNDS }).await {
