@@ -1,5 +1,6 @@
 //! Redis, as the guards use it: scripts, each with a time limit.
 
+mod election;
 mod node;
 mod sentinel;
 mod sentinel_url;
@@ -111,7 +112,13 @@ impl Redis {
             Connection::Given(connection) => timeout(limit, resending(connection, invoke)).await,
             Connection::Managed(node) => node.call(limit, invoke).await,
             Connection::Sentinel(sentinels) => match sentinels.primary(limit).await {
-                Ok(node) => node.call(limit.saturating_sub(began.elapsed()), invoke).await,
+                Ok(node) => {
+                    let result = node.call(limit.saturating_sub(began.elapsed()), invoke).await;
+                    if matches!(result, Ok(Ok(_))) {
+                        sentinels.confirm();
+                    }
+                    result
+                }
                 Err(problem) => {
                     return Err(StoreError::Store { call: CONNECT, source: problem.into() });
                 }

@@ -24,6 +24,12 @@ struct Opened {
     at: Instant,
 }
 
+impl PartialEq for Node {
+    fn eq(&self, other: &Self) -> bool {
+        self.address() == other.address()
+    }
+}
+
 impl Node {
     pub(super) fn new(client: Client) -> Self {
         Self { client, current: Mutex::default() }
@@ -61,6 +67,12 @@ impl Node {
             lock().take_if(|connection| Arc::ptr_eq(connection, &used));
         }
         result
+    }
+
+    /// Makes the next call reconnect, if the connection is at least this old.
+    pub(super) fn disconnect_after(&self, age: Duration) {
+        let mut current = self.current.lock().unwrap_or_else(PoisonError::into_inner);
+        current.take_if(|connection| connection.at.elapsed() >= age);
     }
 
     fn connect(&self, limit: Duration) -> RedisResult<ConnectionManager> {

@@ -18,6 +18,7 @@ mod pools;
 mod processes;
 mod recovery;
 mod sentinel;
+mod sentinel_votes;
 mod stage;
 mod streams;
 mod tables;

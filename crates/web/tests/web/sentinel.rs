@@ -18,7 +18,7 @@ use crate::{
 
 const LOGIN: &str = "requirepass hunter2@data\nmasterauth hunter2@data\nrepl-diskless-sync-delay 0\n";
 
-async fn query<T: FromRedisValue>(url: String, line: &str) -> Option<T> {
+pub(crate) async fn query<T: FromRedisValue>(url: String, line: &str) -> Option<T> {
     let mut connection =
         redis_client::Client::open(url).ok()?.get_multiplexed_async_connection().await.ok()?;
     redis_client::Cmd::new().arg(Vec::from_iter(line.split(' '))).query_async(&mut connection).await.ok()
