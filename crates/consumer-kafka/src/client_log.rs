@@ -10,7 +10,10 @@ use rdkafka::{
 };
 use tokio::time::Instant;
 
-use crate::outage::{Line, Outage, is_away};
+use crate::outage::{Line, Outage, is_away, is_early_disconnect};
+
+const CHECK_SECURITY: &str =
+    "if this repeats, check security.protocol, the SASL settings and the broker's advertised address";
 
 pub(crate) struct ClientLog {
     client: &'static str,
@@ -35,10 +38,20 @@ impl ClientLog {
         self.state().outage.is_ongoing()
     }
 
-    /// Passes on a line of librdkafka's own log. A failed connection also arrives as an error.
+    /// Passes on a line of librdkafka's own log. Timeouts and disconnects appear only there.
     pub(crate) fn forward(&self, level: RDKafkaLogLevel, facility: &str, text: &str) {
-        let level = if facility == "FAIL" { RDKafkaLogLevel::Debug } else { level };
-        DefaultClientContext.log(level, facility, text);
+        if facility != "FAIL" {
+            return DefaultClientContext.log(level, facility, text);
+        }
+        let error = KafkaError::Global(Code::BrokerTransportFailure);
+        match level {
+            RDKafkaLogLevel::Warning | RDKafkaLogLevel::Info if is_early_disconnect(text) => {
+                self.failed(&error, &format!("{text}: {CHECK_SECURITY}"));
+            }
+            RDKafkaLogLevel::Warning => self.failed(&error, text),
+            // Higher levels also arrive as errors. Brokers close idle connections, and the next attempt shows any fault.
+            _ => DefaultClientContext.log(RDKafkaLogLevel::Debug, facility, text),
+        }
     }
 
     /// Logs an error, from which the client recovers by itself.
@@ -75,7 +88,7 @@ impl ClientLog {
         }
     }
 
-    /// The client reports whether it is connected to any broker.
+    /// The client reports whether it has the connections that it needs.
     pub(crate) fn reported(&self, connected: bool) {
         if let Some(Line::Ends { lasted, failures }) = self.state().outage.reported(connected) {
             let client = self.client;
@@ -95,6 +108,24 @@ mod tests {
     use keylane_testkit::log::Log;
 
     use super::*;
+
+    #[test]
+    fn only_faults_that_no_error_reports_are_logged_from_the_log_of_the_client() {
+        use RDKafkaLogLevel::{Error, Info, Warning};
+        for (level, text, warnings, remedies) in [
+            (Info, "Disconnected (after 8ms in state APIVERSION_QUERY)", 1, 1),
+            (Info, "Disconnected (after 12ms in state UP, 3 identical error(s) suppressed)", 1, 1),
+            (Warning, "Disconnected (after 12ms in state UP)", 1, 1),
+            (Warning, "Connection setup timed out in state CONNECT (after 30021ms in state CONNECT)", 1, 0),
+            (Info, "Disconnected (after 30004ms in state UP)", 0, 0),
+            (Error, "Connection refused (after 0ms in state CONNECT)", 0, 0),
+        ] {
+            let (lines, _guard) = Log::begin();
+            ClientLog::new("consumer").forward(level, "FAIL", text);
+            let found = ["WARN", CHECK_SECURITY].map(|text| lines.lines_with(text).len());
+            assert_eq!(found, [warnings, remedies], "{text}");
+        }
+    }
 
     #[tokio::test(start_paused = true)]
     async fn a_new_cause_is_logged_at_once_and_repeated_each_minute() {

@@ -3,7 +3,7 @@
 use std::{collections::BTreeMap, error::Error, fmt, sync::Arc, time::Duration};
 
 use keylane::{CircuitBreaker, RetryPolicy};
-use rdkafka::{ClientConfig, client::OAuthToken, error::KafkaError};
+use rdkafka::{ClientConfig, client::OAuthToken, config::RDKafkaLogLevel, error::KafkaError};
 
 use crate::oauth::Tokens;
 
@@ -305,6 +305,10 @@ impl ConsumerConfig {
     /// The properties that consumer and producer share.
     fn client(&self) -> ClientConfig {
         let mut client = ClientConfig::new();
+        // The level comes from the `log` crate, which may have no logger. Disconnects are written at Info.
+        if !matches!(client.log_level, RDKafkaLogLevel::Debug) {
+            client.set_log_level(RDKafkaLogLevel::Info);
+        }
         client.set("reconnect.backoff.ms", "50");
         client.set("reconnect.backoff.max.ms", "1000");
         client

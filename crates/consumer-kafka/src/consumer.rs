@@ -202,7 +202,8 @@ impl ConsumerBuilder {
 }
 
 impl Running {
-    /// The lag of each partition of this member, from the client's last report. Reports come every 5 s.
+    /// The lag of each partition of this member, from the client's last report. Reports come every 5 s. A partition is
+    /// left out while its lag is unknown, as when its leader is unreachable.
     pub fn lag(&self) -> Vec<PartitionLag> {
         self.status.borrow().lags.clone()
     }

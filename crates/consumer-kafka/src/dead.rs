@@ -24,6 +24,7 @@ use crate::{
     config::{ConfigError, ConsumerConfig},
     message::{Message, headers_of},
     oauth::Tokens,
+    outage::is_connected,
 };
 
 /// The headers beside those of every dead letter.
@@ -62,8 +63,7 @@ impl ClientContext for Context {
     }
 
     fn stats(&self, statistics: Statistics) {
-        let mut brokers = statistics.brokers.values().filter(|broker| broker.source != "internal");
-        self.log.reported(brokers.any(|broker| broker.state == "UP"));
+        self.log.reported(is_connected(&statistics));
     }
 }
 

@@ -109,6 +109,15 @@ pub enum Degradation {
         #[serde(with = "humantime_serde")]
         waiting_for: Duration,
     },
+    /// An assigned partition has had no leader, or none that this member can connect to, for more than a minute.
+    #[non_exhaustive]
+    LeaderUnreachable {
+        /// The topic.
+        topic: String,
+        /// The longest wait, as this member has seen it.
+        #[serde(with = "humantime_serde")]
+        waiting_for: Duration,
+    },
 }
 
 impl fmt::Display for Degradation {
@@ -138,6 +147,9 @@ impl fmt::Display for Degradation {
             Self::GroupUnauthorized { topic, waiting_for } => {
                 (topic, waiting_for, "the consumer lacks the Read permission on its group")
             }
+            Self::LeaderUnreachable { topic, waiting_for } => {
+                (topic, waiting_for, "the leader of a partition is unreachable")
+            }
         };
         write!(f, "{text} (topic {topic}, for {} s)", waited.as_secs())
     }
@@ -154,10 +166,11 @@ pub(crate) enum Stall {
     Full,
     TopicDenied,
     GroupDenied,
+    Leader,
 }
 
 impl Stall {
-    pub(crate) const ALL: [Self; 8] = [
+    pub(crate) const ALL: [Self; 9] = [
         Self::Inbox,
         Self::Held,
         Self::Target,
@@ -166,6 +179,7 @@ impl Stall {
         Self::Full,
         Self::TopicDenied,
         Self::GroupDenied,
+        Self::Leader,
     ];
 
     pub(crate) fn name(self) -> &'static str {
@@ -178,6 +192,7 @@ impl Stall {
             Self::Full => "partition_full",
             Self::TopicDenied => "topic_unauthorized",
             Self::GroupDenied => "group_unauthorized",
+            Self::Leader => "leader_unreachable",
         }
     }
 
@@ -192,6 +207,7 @@ impl Stall {
             Self::Full => Degradation::PartitionFull { topic, waiting_for },
             Self::TopicDenied => Degradation::TopicUnauthorized { topic, waiting_for },
             Self::GroupDenied => Degradation::GroupUnauthorized { topic, waiting_for },
+            Self::Leader => Degradation::LeaderUnreachable { topic, waiting_for },
         }
     }
 }

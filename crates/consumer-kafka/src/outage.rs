@@ -3,11 +3,13 @@
 
 use std::time::Duration;
 
-use rdkafka::error::RDKafkaErrorCode as Code;
+use rdkafka::{Statistics, error::RDKafkaErrorCode as Code};
 use tokio::time::Instant;
 
 /// The time between two lines of an outage.
 const EVERY: Duration = Duration::from_secs(60);
+/// A broker that requires SASL accepts a connection without it, and closes it at the first request.
+pub(crate) const ESTABLISHED_AFTER: Duration = Duration::from_secs(2);
 
 /// The line to write.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -53,8 +55,8 @@ impl Outage {
         Some(Line::GoesOn { lasted: current.lasted(), failures: current.failures })
     }
 
-    /// The client reports whether it is connected to any broker. Two reports with a connection, and no failure between
-    /// them, end the outage: other brokers may still be away.
+    /// The client reports whether it [is connected](is_connected). Two such reports, with no failure between them, end
+    /// the outage.
     pub(crate) fn reported(&mut self, connected: bool) -> Option<Line> {
         let current = self.0.as_mut()?;
         if !(connected && current.connected) {
@@ -70,6 +72,26 @@ impl Current {
     fn lasted(&self) -> Duration {
         self.last.saturating_duration_since(self.began)
     }
+}
+
+/// Whether the client is connected to a broker and to its group's coordinator, and is not trying to reach another broker.
+/// Failures alone would not tell: the client reports the same one only every 30 s.
+pub(crate) fn is_connected(statistics: &Statistics) -> bool {
+    let brokers =
+        statistics.brokers.values().filter(|broker| !matches!(&*broker.source, "internal" | "logical"));
+    let mut states = brokers.map(|broker| broker.state.as_str());
+    statistics.cgrp.as_ref().is_none_or(|group| group.state == "up")
+        && states.clone().any(|state| state == "UP")
+        && states.all(|state| matches!(state, "UP" | "INIT" | "DOWN"))
+}
+
+/// Whether a line of librdkafka says that the broker closed a connection before it was established. Such a line ends like
+/// `(after 15ms in state UP)`.
+pub(crate) fn is_early_disconnect(text: &str) -> bool {
+    let millis =
+        text.split_once("ms in state UP").and_then(|(start, _)| start.rsplit(' ').next()?.parse().ok());
+    text.contains("Disconnected")
+        && millis.is_none_or(|millis| Duration::from_millis(millis) < ESTABLISHED_AFTER)
 }
 
 /// Whether the error says that a broker cannot be reached. Each other error has a line of its own.

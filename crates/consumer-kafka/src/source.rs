@@ -3,6 +3,7 @@
 
 mod denials;
 mod ends;
+mod leaders;
 mod poll;
 mod queues;
 
@@ -30,19 +31,21 @@ use tokio::{
     sync::{OwnedSemaphorePermit, mpsc, oneshot},
 };
 
-pub(crate) use self::denials::Resource;
 use self::{
     denials::Denials,
     ends::Ends,
+    leaders::{Doubt, doubts},
     poll::{Opener, poll},
     queues::{Change, Paused},
 };
+pub(crate) use self::{denials::Resource, leaders::Unreachable};
 use crate::{
     client_log::ClientLog,
     commits::{Commits, Ledger, Turn, release},
     config::{ConfigError, ConsumerConfig},
     health::Finished,
     oauth::Tokens,
+    outage::is_connected,
     start,
 };
 
@@ -73,6 +76,7 @@ pub(crate) struct Progress {
     pub(crate) ready: bool,
     /// Each with the end offset of its partition.
     pub(crate) lags: Vec<(PartitionLag, i64)>,
+    pub(crate) doubts: Vec<(Place, Doubt)>,
     /// The next offset that the client delivers.
     pub(crate) positions: HashMap<Place, i64>,
 }
@@ -159,7 +163,7 @@ impl Context {
         }
     }
 
-    /// The client reports whether it knows a broker, and whether it is connected to one.
+    /// The client reports whether it knows a broker, and whether it has the connections that it needs.
     fn reported(&self, knows: bool, connected: bool) {
         match knows {
             true => self.reports_of_nobody.store(0, Relaxed),
@@ -182,11 +186,10 @@ impl ClientContext for Context {
     }
 
     fn stats(&self, statistics: Statistics) {
-        let mut states = (statistics.brokers.values())
-            .filter(|broker| !matches!(broker.source.as_str(), "internal" | "logical"))
-            .map(|broker| broker.state.as_str());
-        let (knows, connected) = (states.clone().next().is_some(), states.any(|state| state == "UP"));
-        self.reported(knows, connected);
+        let mut sources = statistics.brokers.values().map(|broker| broker.source.as_str());
+        let knows = sources.any(|source| !matches!(source, "internal" | "logical"));
+        self.reported(knows, is_connected(&statistics));
+        let doubts = doubts(&statistics);
         self.denials.review(&statistics);
         // A rebalance does not interrupt a member that keeps partitions. The coordinator has a connection of its own.
         let ready = statistics.cgrp.is_some_and(|group| {
@@ -217,7 +220,7 @@ impl ClientContext for Context {
         lags.sort_by(|(one, _), (other, _)| {
             (&one.topic, one.partition).cmp(&(&other.topic, other.partition))
         });
-        *lock(&self.progress) = Some(Progress { ready, lags, positions: HashMap::new() });
+        *lock(&self.progress) = Some(Progress { ready, lags, doubts, positions: HashMap::new() });
     }
 
     fn error(&self, error: KafkaError, reason: &str) {

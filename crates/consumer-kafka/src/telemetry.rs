@@ -58,7 +58,7 @@ fn describe(span: &tracing::Span, message: &Message, group: &str) {
     span.set_attribute("messaging.message.id", message.event_id().to_owned());
 }
 
-/// Publishes the lag of the partitions of this member. That of a partition it has lost becomes NaN.
+/// Publishes the lag of the partitions of this member. A lag that it no longer knows becomes NaN.
 #[cfg(feature = "metrics")]
 pub(crate) fn export_lag(
     group: &str,

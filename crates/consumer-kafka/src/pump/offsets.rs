@@ -1,6 +1,7 @@
 //! Offsets that move without a finished message: back, or past transaction markers.
 
 use rdkafka::consumer::Consumer;
+use tokio::time::Instant;
 
 use super::Pump;
 use crate::{
@@ -31,6 +32,7 @@ impl Pump {
     /// Publishes a report of the client. Transaction markers and aborted messages take offsets but never arrive, so
     /// a partition with nothing unfinished moves on to the client's position.
     pub(super) fn progress(&mut self, progress: Progress) {
+        self.stalls.unreachable.update(progress.doubts, Instant::now());
         let mut lags = Vec::new();
         for (mut lag, end) in progress.lags {
             let place: Place = (lag.topic.as_str().into(), lag.partition);
@@ -43,7 +45,10 @@ impl Pump {
                 self.store(&place, position);
                 lag.messages = (end - position).max(0);
             }
-            lags.push(lag);
+            // Only the leader knows where the partition ends by now.
+            if !self.stalls.unreachable.contains(&place) {
+                lags.push(lag);
+            }
         }
         #[cfg(feature = "metrics")]
         crate::telemetry::export_lag(&self.config.group, &self.status.borrow().lags, &lags);

@@ -13,7 +13,7 @@ use super::Pump;
 use crate::{
     health::Stall,
     message::Message,
-    source::{Place, Resource},
+    source::{Place, Resource, Unreachable},
     telemetry::export_stall,
 };
 
@@ -21,6 +21,8 @@ use crate::{
 pub(super) const GRACE: Duration = Duration::from_secs(5);
 /// How long a full partition must finish nothing until it is reported.
 const FULL_FOR: Duration = Duration::from_secs(30);
+/// How long a leader must be unreachable until it is reported. Replacing one that has crashed can take half of that.
+const UNREACHABLE_FOR: Duration = Duration::from_secs(60);
 /// The time between two log lines about the same trouble.
 pub(super) const LOG_EVERY: Duration = Duration::from_secs(60);
 
@@ -47,6 +49,7 @@ pub(super) struct Stalls {
     heads: HashMap<Place, (i64, Instant)>,
     /// How many messages each full partition has finished, and since when it has been that many.
     full: HashMap<Place, (u64, Instant)>,
+    pub(super) unreachable: Unreachable,
     /// The current stalls, with the time of their last log line.
     logged: HashMap<(Stall, Arc<str>), Instant>,
 }
@@ -154,6 +157,11 @@ impl Pump {
                 Resource::Topic(topic) | Resource::Partition((topic, _)) => {
                     note(Stall::TopicDenied, &topic, lasted, Duration::ZERO);
                 }
+            }
+        }
+        for ((topic, _), lasted) in self.stalls.unreachable.durations() {
+            if self.topics.contains(topic) {
+                note(Stall::Leader, topic, lasted, UNREACHABLE_FOR);
             }
         }
         let before = std::mem::take(&mut self.stalls.heads);

@@ -41,6 +41,7 @@ mod static_members;
 mod subscribers;
 mod supervision;
 mod traced;
+mod unreachable;
 mod waiting;
 mod without_broker;
 
