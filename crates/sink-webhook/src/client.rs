@@ -2,7 +2,7 @@
 
 use std::{
     error::Error,
-    sync::Arc,
+    sync::{Arc, Mutex, PoisonError},
     time::{Duration, SystemTime},
 };
 
@@ -13,7 +13,7 @@ use hyper::body::Incoming;
 use hyper_rustls::{HttpsConnector, HttpsConnectorBuilder};
 use hyper_util::{client::legacy, rt::TokioExecutor};
 use rustls::{ClientConfig, RootCertStore, crypto::ring};
-use tokio::time::timeout;
+use tokio::time::{Instant, timeout};
 
 use crate::{
     config::{ConfigError, WebhookConfig},
@@ -28,9 +28,26 @@ const READ_LIMIT: usize = 16 * 1024;
 const READ_TIME: Duration = Duration::from_secs(1);
 /// The most characters of an answer in an error.
 const SHOWN_LIMIT: usize = 200;
+/// Traffic would otherwise keep connections to an old address alive after the endpoint's name has moved.
+const POOL_LIFETIME: Duration = Duration::from_secs(60);
+
+type Pool = legacy::Client<HttpsConnector<Connector>, Full<Bytes>>;
 
 /// The HTTP client. It follows no redirects.
-pub(crate) struct Client(legacy::Client<HttpsConnector<Connector>, Full<Bytes>>);
+pub(crate) struct Client {
+    builder: legacy::Builder,
+    connector: HttpsConnector<Connector>,
+    /// The pool for new requests, and when it was created.
+    pool: Mutex<(Pool, Instant)>,
+}
+
+/// How far a request without a response has come.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Reached {
+    NoConnection,
+    ConnectTimeout,
+    Connection,
+}
 
 /// An answer.
 pub(crate) struct Answer {
@@ -54,24 +71,37 @@ impl Client {
             .https_or_http()
             .enable_http1()
             .wrap_connector(connector);
-        let client = legacy::Client::builder(TokioExecutor::new())
+        let mut builder = legacy::Client::builder(TokioExecutor::new());
+        builder
             .pool_max_idle_per_host(config.concurrency)
             .pool_idle_timeout(Duration::from_secs(30))
             .pool_timer(hyper_util::rt::TokioTimer::new())
-            .build(connector);
-        Ok(Self(client))
+            // A malformed header must not hide the status, or an accepted event would be sent again and again.
+            .http1_allow_spaces_after_header_name_in_responses(true)
+            .http1_allow_obsolete_multiline_headers_in_responses(true)
+            .http1_ignore_invalid_headers_in_responses(true);
+        let pool = Mutex::new((builder.build(connector.clone()), Instant::now()));
+        Ok(Self { builder, connector, pool })
     }
 
-    /// Sends a request and reads the beginning of the answer. An error comes with whether a connection was open.
+    /// Sends a request and reads the beginning of the answer.
     pub(crate) async fn send(
         &self,
         endpoint: &str,
         request: Request<Full<Bytes>>,
-    ) -> Result<Answer, (SendError, bool)> {
-        let answer =
-            self.0.request(request).await.map_err(|error| (sorted(endpoint, &error), !error.is_connect()))?;
+    ) -> Result<Answer, (SendError, Reached)> {
+        let answer = self.start(request).await.map_err(|error| sorted(endpoint, &error))?;
         let pause = pause(answer.headers(), SystemTime::now());
         Ok(Answer { status: answer.status().as_u16(), pause, body: beginning(answer).await })
+    }
+
+    /// A request keeps its pool, so a replaced one closes its connections only after its last response.
+    fn start(&self, request: Request<Full<Bytes>>) -> legacy::ResponseFuture {
+        let (pool, created) = &mut *self.pool.lock().unwrap_or_else(PoisonError::into_inner);
+        if created.elapsed() >= POOL_LIFETIME {
+            (*pool, *created) = (self.builder.build(self.connector.clone()), Instant::now());
+        }
+        pool.request(request)
     }
 }
 
@@ -123,17 +153,24 @@ fn pause(headers: &HeaderMap, now: SystemTime) -> Option<Duration> {
     }
 }
 
-fn sorted(endpoint: &str, error: &legacy::Error) -> SendError {
+fn sorted(endpoint: &str, error: &legacy::Error) -> (SendError, Reached) {
     let endpoint = endpoint.to_owned();
+    let mut reached = if error.is_connect() { Reached::NoConnection } else { Reached::Connection };
     let (mut problem, mut cause) = (error.to_string(), error.source());
     while let Some(found) = cause {
-        if let Some(ConnectError::NotPublic { .. }) = found.downcast_ref() {
-            return SendError::NotPublic { endpoint, problem: found.to_string() };
+        match found.downcast_ref() {
+            Some(ConnectError::NotPublic { .. }) => {
+                return (SendError::NotPublic { endpoint, problem: found.to_string() }, reached);
+            }
+            Some(ConnectError::TimedOut(_) | ConnectError::Proxy { timed_out: true, .. }) => {
+                reached = Reached::ConnectTimeout;
+            }
+            _ => {}
         }
         problem = format!("{problem}: {found}");
         cause = found.source();
     }
-    SendError::Unreachable { endpoint, problem }
+    (SendError::Unreachable { endpoint, problem }, reached)
 }
 
 #[cfg(test)]

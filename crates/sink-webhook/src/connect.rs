@@ -56,7 +56,7 @@ pub(crate) enum ConnectError {
     #[error("no connection within {0:?}")]
     TimedOut(Duration),
     #[error("no tunnel through the proxy {proxy}: {problem}")]
-    Proxy { proxy: String, problem: String },
+    Proxy { proxy: String, problem: String, timed_out: bool },
 }
 
 impl ConnectError {
@@ -67,7 +67,7 @@ impl ConnectError {
             Self::Refused(error) => error.to_string(),
             Self::TimedOut(_) => self.to_string(),
         };
-        Self::Proxy { proxy: proxy.address.clone(), problem }
+        Self::Proxy { proxy: proxy.address.clone(), problem, timed_out: matches!(self, Self::TimedOut(_)) }
     }
 }
 

@@ -4,6 +4,9 @@
 //! promptly. For a slow one, its record goes back to the table. Deferred records return in a steady stream, faster than
 //! any slow host can serve them, and those that find no slot go round again. So a slot that becomes free is soon taken, whatever
 //! the requests before it took.
+//!
+//! Every host gets at least one request, so enough hanging hosts would take them all. [Silent](crate::silence) hosts therefore
+//! count as one.
 
 use std::{
     collections::HashMap,
@@ -17,17 +20,29 @@ use tokio::{
     time::{Instant, timeout},
 };
 
+use crate::silence::Silence;
+
 /// A host whose requests take this long is slow. Below it, deferring a record would cost more than its request.
 const SLOW: Duration = Duration::from_millis(100);
 /// The longest wait within a call, however prompt the host is.
 const LONGEST_WAIT: Duration = Duration::from_secs(1);
 const LONGEST_DELAY: Duration = Duration::from_secs(60);
+/// The name of the share of all silent hosts. No host has it.
+const SILENT: &str = "";
 
 pub(crate) struct Hosts {
     concurrency: usize,
     /// The hosts with requests in flight.
     busy: Mutex<HashMap<String, Host>>,
+    /// Locked before `busy`.
+    silence: Mutex<Silence>,
     freed: Notify,
+}
+
+/// The host has its share, and the record is to come again after a delay.
+pub(crate) struct Deferral {
+    pub(crate) delay: Duration,
+    pub(crate) is_silent: bool,
 }
 
 struct Host {
@@ -56,12 +71,18 @@ pub(crate) struct Slot<'a> {
 
 impl Hosts {
     pub(crate) fn new(concurrency: usize) -> Self {
-        Self { concurrency, busy: Mutex::default(), freed: Notify::new() }
+        Self { concurrency, busy: Mutex::default(), silence: Mutex::default(), freed: Notify::new() }
     }
 
-    /// # Errors
-    /// The host has its share, and the record is to come again after this delay.
-    pub(crate) async fn slot<'a>(&'a self, host: &'a str) -> Result<Slot<'a>, Duration> {
+    pub(crate) fn responded(&self, host: &str) {
+        self.silence().responded(host, Instant::now());
+    }
+
+    pub(crate) fn timed_out(&self, host: &str, started: Instant) {
+        self.silence().timed_out(host, started, Instant::now());
+    }
+
+    pub(crate) async fn slot<'a>(&'a self, host: &'a str) -> Result<Slot<'a>, Deferral> {
         let gives_up = Instant::now() + LONGEST_WAIT;
         loop {
             let freed = self.freed.notified();
@@ -72,13 +93,36 @@ impl Hosts {
         }
     }
 
-    fn try_slot<'a>(&'a self, name: &'a str, gives_up: Instant) -> Result<Option<Slot<'a>>, Duration> {
+    fn try_slot<'a>(&'a self, host: &'a str, gives_up: Instant) -> Result<Option<Slot<'a>>, Deferral> {
+        let (now, mut silence) = (Instant::now(), self.silence());
+        if !silence.is_silent(host) {
+            return self
+                .try_share(host, true, gives_up)
+                .map_err(|delay| Deferral { delay, is_silent: false });
+        }
+        let has_turn = silence.has_turn(host, now);
+        // A request to a silent host is unlikely to end soon, so no call waits for one.
+        let slot = self.try_share(SILENT, has_turn, now);
+        match slot {
+            Ok(_) => silence.take_turn(host),
+            Err(delay) if has_turn => silence.keep_turn(host, now + delay),
+            Err(_) => {}
+        }
+        slot.map_err(|delay| Deferral { delay, is_silent: true })
+    }
+
+    fn try_share<'a>(
+        &'a self,
+        name: &'a str,
+        has_turn: bool,
+        gives_up: Instant,
+    ) -> Result<Option<Slot<'a>>, Duration> {
         let (now, mut busy) = (Instant::now(), self.busy());
         let free = self.concurrency.saturating_sub(busy.values().map(|host| host.starts.len()).sum());
         let others = busy.iter().filter(|(other, host)| *other != name && host.backlog_ends > now).count();
         let idle = || Host { starts: Vec::new(), took: Default::default(), backlog_ends: now };
         let host = busy.entry(name.to_owned()).or_insert_with(idle);
-        if host.starts.is_empty() || may_call(host.starts.len(), free) {
+        if has_turn && (host.starts.is_empty() || may_call(host.starts.len(), free)) {
             host.starts.push(now);
             return Ok(Some(Slot { hosts: self, host: name, started: now }));
         }
@@ -89,6 +133,10 @@ impl Hosts {
         let turn = host.backlog_ends.max(now) + SLOW.mul_f64((others + 1) as f64 / self.concurrency as f64);
         host.backlog_ends = turn.min(now + LONGEST_DELAY);
         Err(host.backlog_ends - now)
+    }
+
+    fn silence(&self) -> MutexGuard<'_, Silence> {
+        self.silence.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     fn busy(&self) -> MutexGuard<'_, HashMap<String, Host>> {
@@ -130,7 +178,7 @@ mod tests {
                         sleep(Duration::from_millis(takes)).await;
                         return deferrals;
                     }
-                    Err(delay) => {
+                    Err(Deferral { delay, .. }) => {
                         drop(call);
                         deferrals += 1;
                         sleep(delay.max(SLOW)).await;

@@ -32,6 +32,7 @@ mod request;
 mod sender;
 mod settings;
 mod sign;
+mod silence;
 mod sink;
 mod verdict;
 

@@ -60,6 +60,14 @@ impl Exemption {
 impl Proxy {
     pub(crate) fn of(config: &WebhookConfig) -> Result<Option<Self>, ConfigError> {
         let Some(url) = &config.proxy else { return Ok(None) };
+        // A variable that was left empty must not bypass the proxy.
+        if url.trim().is_empty() {
+            return Err(ConfigError::Range {
+                name: "proxy",
+                value: "empty".to_owned(),
+                range: "http://[user:password@]host:port; to connect directly, remove the setting",
+            });
+        }
         let (scheme, rest) = url.trim().split_once("://").ok_or(ConfigError::Proxy)?;
         // The last `@` counts, because a password from the environment is seldom percent-encoded.
         let (login, address) = rest.rsplit_once('@').unwrap_or(("", rest));
@@ -111,11 +119,7 @@ impl Proxy {
         reply.read_until(b'\n', &mut line).await?;
         let status = status(&line).ok_or_else(|| io::Error::other("it sent no HTTP reply"))?;
         if !(200..300).contains(&status) {
-            let remedy = match status {
-                407 => "; check the user and password in `proxy`",
-                403 if !self.resolves => "; if it allows hosts by name, set `proxy_resolves`",
-                _ => "",
-            };
+            let remedy = self.remedy(target, status);
             return Err(io::Error::other(format!("CONNECT {target} returned {status}{remedy}")));
         }
         while line != b"\r\n" && line != b"\n" {
@@ -127,6 +131,19 @@ impl Proxy {
             }
         }
         Ok(stream)
+    }
+
+    fn remedy(&self, target: &str, status: u16) -> String {
+        let port = target.rsplit(':').next().unwrap_or_default();
+        match status {
+            407 => "; check the user and password in `proxy`".to_owned(),
+            // Proxies often allow only 443, and then `proxy_resolves` would weaken the guard for nothing.
+            403 if port != "443" => {
+                format!("; check that it allows tunnels to port {port}, and to this host")
+            }
+            403 if !self.resolves => "; if it allows hosts by name, set `proxy_resolves`".to_owned(),
+            _ => String::new(),
+        }
     }
 }
 

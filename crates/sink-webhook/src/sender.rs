@@ -9,7 +9,7 @@ use keylane_message::{Message, Route};
 use tokio::time::{Instant, timeout};
 
 use crate::{
-    client::{Answer, Client},
+    client::{Answer, Client, Reached},
     config::{ConfigError, WebhookConfig},
     hosts::Hosts,
     lookup::Endpoint,
@@ -77,10 +77,20 @@ impl Sender {
             return Err(if is_pacing { error.retry_after(until - now) } else { error });
         }
         let unanswered = match timeout(limit, self.client.send(&endpoint, request)).await {
-            Ok(Ok(answer)) => return self.judge((&url, endpoint), answer, route),
-            Ok(Err((error, true))) => error,
-            Ok(Err((error, false))) => return Err(error.told(retry_after)),
-            Err(_) => SendError::TimedOut { endpoint, limit },
+            Ok(Ok(answer)) => {
+                self.hosts.responded(&endpoint);
+                return self.judge((&url, endpoint), answer, route);
+            }
+            Ok(Err((error, Reached::Connection))) => error,
+            Ok(Err((error, Reached::NoConnection))) => return Err(error.told(retry_after)),
+            Ok(Err((error, Reached::ConnectTimeout))) => {
+                self.hosts.timed_out(&endpoint, now);
+                return Err(error.told(retry_after));
+            }
+            Err(_) => {
+                self.hosts.timed_out(&endpoint, now);
+                SendError::TimedOut { endpoint, limit }
+            }
         };
         // One bad record can hang or crash an endpoint that serves all others.
         Err(unanswered.judged(Verdict::Other, retry_after).uncounted(retry_after).unless_target_works())

@@ -8,6 +8,7 @@ use tokio::time::timeout;
 
 use crate::{
     config::{ConfigError, WebhookConfig},
+    hosts::Deferral,
     lookup::{AnyLookup, Lookup},
     sender::Sender,
     verdict::SendError,
@@ -112,9 +113,14 @@ impl WebhookSink {
         let endpoint = request.endpoint.clone();
         let _slot = match self.routes.has_one_host() {
             true => None,
-            false => Some(self.sender.hosts.slot(&endpoint).await.map_err(|delay| {
-                SendError::Busy { endpoint: endpoint.clone() }.told(delay).deferred(delay)
-            })?),
+            false => {
+                Some(self.sender.hosts.slot(&endpoint).await.map_err(|Deferral { delay, is_silent }| {
+                    let endpoint = endpoint.clone();
+                    let error =
+                        if is_silent { SendError::Silent { endpoint } } else { SendError::Busy { endpoint } };
+                    error.told(delay).deferred(delay)
+                })?)
+            }
         };
         match &found {
             Some(found) => record.delivery.sends_to(&found.url)?,

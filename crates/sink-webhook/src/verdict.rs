@@ -145,6 +145,13 @@ pub enum SendError {
         /// Scheme, host and port.
         endpoint: String,
     },
+    /// No request was sent, because the host has timed out, and all such hosts have one share of the requests.
+    #[error("{endpoint} has timed out, and waits for its turn among the silent hosts")]
+    #[non_exhaustive]
+    Silent {
+        /// Scheme, host and port.
+        endpoint: String,
+    },
 }
 
 impl From<NoMessage> for SendError {
@@ -171,6 +178,7 @@ impl SendError {
             | Self::TimedOut { .. }
             | Self::Away { .. }
             | Self::Busy { .. }
+            | Self::Silent { .. }
             | Self::Paused { .. } => Verdict::Away,
         }
     }

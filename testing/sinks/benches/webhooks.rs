@@ -1,20 +1,21 @@
-//! The relay from PostgreSQL to a webhook, versus a bare HTTP client, through Squid and with a second host:
-//! `cargo bench --package keylane-sink-tests --bench webhooks [-- ROUNDS]`.
+//! The relay from PostgreSQL to a webhook, versus a bare HTTP client, through Squid, with a second host and beside silent ones:
+//! `cargo bench --package keylane-sink-tests --bench webhooks [-- ROUNDS [silent]]`.
 
 #![allow(clippy::unwrap_used, clippy::print_stdout, missing_docs)]
 
-use std::time::Duration;
+use std::{collections::HashSet, time::Duration};
 
 use axum::{Router, body::Body, http::Request, routing::post};
-use futures::{StreamExt, stream};
+use futures::{StreamExt, future::join_all, stream};
 use hyper_util::{client::legacy::Client, rt::TokioExecutor};
-use keylane::{Config, Outbox};
+use keylane::{Config, Outbox, RawEvent, ScheduleOptions};
 use keylane_message::Route;
 use keylane_sink_tests::variable;
 use keylane_webhook::{Secret, WebhookConfig, WebhookSink};
-use sqlx::PgPool;
+use sqlx::{PgPool, Postgres};
 use tokio::{
     net::TcpListener,
+    sync::mpsc::{UnboundedSender, unbounded_channel},
     time::{Instant, sleep},
 };
 
@@ -44,18 +45,24 @@ async fn bare(url: &str, bodies: &[String]) -> Duration {
     started.elapsed()
 }
 
-/// Drains a backlog with a key per record. All records take the route to the first URL.
-async fn relayed(urls: &[String], bodies: &[String], proxy: Option<&str>) -> Duration {
-    const DROP: &str = "DROP SCHEMA IF EXISTS webhook_bench CASCADE";
-    let pool = PgPool::connect(&variable("KEYLANE_TEST_POSTGRES_URL")).await.unwrap();
-    let execute = async |sql: &'static str| sqlx::raw_sql(sql).execute(&pool).await.unwrap().rows_affected();
-    execute(DROP).await;
-    execute("CREATE SCHEMA webhook_bench").await;
+const DROP: &str = "DROP SCHEMA IF EXISTS webhook_bench CASCADE";
+
+async fn execute(pool: &PgPool, sql: &'static str) -> u64 {
+    sqlx::raw_sql(sql).execute(pool).await.unwrap().rows_affected()
+}
+
+fn sink_config() -> WebhookConfig {
     let secret = Secret::parse(&format!("whsec_{}", "A".repeat(32))).unwrap();
     let config = WebhookConfig::new().secret(secret).allow_http().allow_network("127.0.0.1".parse().unwrap());
-    let config = proxy.into_iter().fold(config, WebhookConfig::proxy);
-    let sink = WebhookSink::new(config.concurrency(CONCURRENCY)).unwrap();
-    let sink = urls.iter().map(Route::to).fold(sink, WebhookSink::route).registration("sink");
+    config.concurrency(CONCURRENCY)
+}
+
+/// An outbox with a backlog of these bodies, with a key per record.
+async fn backlog(sink: WebhookSink, bodies: &[String]) -> (Outbox<Postgres>, PgPool) {
+    let pool = PgPool::connect(&variable("KEYLANE_TEST_POSTGRES_URL")).await.unwrap();
+    execute(&pool, DROP).await;
+    execute(&pool, "CREATE SCHEMA webhook_bench").await;
+    let sink = sink.registration("sink");
     let config: Config = serde_json::from_str(r#"{"schema": "webhook_bench"}"#).unwrap();
     let outbox = Outbox::builder(pool.clone()).config(config).handler(sink).build().await.unwrap();
     outbox.migrate().await.unwrap();
@@ -65,21 +72,70 @@ async fn relayed(urls: &[String], bodies: &[String], proxy: Option<&str>) -> Dur
          FROM unnest($1::text[]) WITH ORDINALITY AS bodies (body, n), concat('key-', n) key",
     );
     insert.bind(bodies).execute(&pool).await.unwrap();
-    execute("ANALYZE webhook_bench.outbox_record").await;
+    execute(&pool, "ANALYZE webhook_bench.outbox_record").await;
+    (outbox, pool)
+}
 
+/// Drains a backlog. All records take the route to the first URL.
+async fn relayed(urls: &[String], bodies: &[String], proxy: Option<&str>) -> Duration {
+    let sink = WebhookSink::new(proxy.into_iter().fold(sink_config(), WebhookConfig::proxy)).unwrap();
+    let (outbox, pool) = backlog(urls.iter().map(Route::to).fold(sink, WebhookSink::route), bodies).await;
     let running = outbox.start().await.unwrap();
     let started = Instant::now();
-    while execute("SELECT id FROM webhook_bench.outbox_record ORDER BY id DESC LIMIT 1").await > 0 {
+    while execute(&pool, "SELECT id FROM webhook_bench.outbox_record ORDER BY id DESC LIMIT 1").await > 0 {
         assert!(started.elapsed() < Duration::from_secs(600), "stalled");
         sleep(Duration::from_millis(20)).await;
     }
     let elapsed = started.elapsed();
     running.shutdown().await;
-    execute(DROP).await;
+    execute(&pool, DROP).await;
     elapsed
 }
 
-/// Prints the throughput of the subject as a share of the baseline's. They take turns to go first.
+/// Starts an endpoint that reports each request, and responds unless it is silent. Returns its URL.
+async fn reporting(arrivals: UnboundedSender<String>, is_silent: bool) -> String {
+    let respond = move |body: String| {
+        drop(arrivals.send(body));
+        sleep(if is_silent { Duration::from_secs(3_600) } else { Duration::ZERO })
+    };
+    let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+    let url = format!("http://{}/", listener.local_addr().unwrap());
+    tokio::spawn(axum::serve(listener, Router::new().route("/", post(respond))).into_future());
+    url
+}
+
+/// The p90 of a sound host's waits, once each of these hosts, with five keys each, has timed out.
+async fn beside_silent(hosts: usize) -> Duration {
+    const TIMEOUT: Duration = Duration::from_secs(3);
+    let ((to_silent, mut at_silent), (to_sound, mut at_sound)) = (unbounded_channel(), unbounded_channel());
+    let silent = join_all((0..hosts).map(|_| reporting(to_silent.clone(), true))).await;
+    let sound = reporting(to_sound, false).await;
+    let route = Route::to_by(|record| String::from_utf8_lossy(&record.payload).into_owned());
+    let sink = WebhookSink::new(sink_config().timeout(TIMEOUT)).unwrap().route(route);
+    let (outbox, pool) = backlog(sink, &[&silent[..]; 5].concat()).await;
+    let (running, mut called) = (outbox.start().await.unwrap(), HashSet::new());
+    while called.len() < hosts {
+        called.extend(at_silent.recv().await);
+    }
+    sleep(TIMEOUT).await;
+    let mut waits = Vec::new();
+    for _ in 0..20 {
+        let (event, scheduled) = (RawEvent::new("order.placed", "sound", sound.clone()), Instant::now());
+        outbox
+            .transaction(async |tx| outbox.schedule_raw(tx, event, ScheduleOptions::new()).await)
+            .await
+            .unwrap();
+        at_sound.recv().await;
+        waits.push(scheduled.elapsed());
+        sleep(Duration::from_millis(370)).await;
+    }
+    running.shutdown().await;
+    execute(&pool, DROP).await;
+    waits.sort_unstable();
+    waits[17]
+}
+
+/// Prints the speed of the subject as a share of the baseline's. They take turns to go first.
 async fn compare(name: &str, baseline: impl AsyncFn() -> Duration, subject: impl AsyncFn() -> Duration) {
     let rounds: usize = std::env::args().find_map(|argument| argument.parse().ok()).unwrap_or(5).max(1);
     let mut times = Vec::new();
@@ -98,11 +154,24 @@ async fn compare(name: &str, baseline: impl AsyncFn() -> Duration, subject: impl
         format!("{:.2} ({:.2}-{:.2})", values[rounds / 2], values[0], values[rounds - 1])
     };
     let ratio = summary(|(baseline, subject)| baseline.div_duration_f64(*subject));
-    println!("{name}: {ratio}, baseline {} s", summary(|(baseline, _)| baseline.as_secs_f64()));
+    let (baseline, subject) =
+        (summary(|times| times.0.as_secs_f64()), summary(|times| times.1.as_secs_f64()));
+    println!("{name}: {ratio}, baseline {baseline} s, subject {subject} s");
 }
 
 #[tokio::main]
 async fn main() {
+    if std::env::args().any(|argument| argument == "silent") {
+        for hosts in [20, 200] {
+            compare(
+                &format!("p90 beside {hosts} silent hosts / none"),
+                || beside_silent(0),
+                || beside_silent(hosts),
+            )
+            .await;
+        }
+        return;
+    }
     let urls = [endpoint().await, endpoint().await];
     let prompt = bodies(8_000, |_| 20);
     compare("20 ms, relay / bare client", || bare(&urls[0], &prompt), || relayed(&urls[..1], &prompt, None))

@@ -4,6 +4,8 @@
 
 mod answers;
 mod blame;
+mod connections;
+mod direct;
 mod hosts;
 mod lookup;
 mod proxy;
@@ -12,5 +14,6 @@ mod requests;
 mod routes;
 mod server;
 mod settings;
+mod silent;
 mod stage;
 mod tls;

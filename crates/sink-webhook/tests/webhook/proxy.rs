@@ -7,6 +7,7 @@ use keylane_webhook::{Route, WebhookConfig, WebhookSink};
 use tokio::{io::AsyncWriteExt, net::TcpListener};
 
 use crate::{
+    direct::Direct,
     server::{Server, answer},
     stage::{Stage, config},
     tls::told,
@@ -63,6 +64,25 @@ async fn a_refusal_is_named_and_costs_no_attempt() {
     assert_waits(&squid().replace("hunter2", "hunter3"), "http://127.0.0.1:9/", "returned 407").await;
     assert_waits(&squid(), "http://127.0.0.2:9/", "returned 403").await;
     assert_waits(&squid(), "http://127.0.0.1:9/", "returned 503").await;
+}
+
+/// A proxy's 403 does not say which of its rules has applied.
+#[tokio::test]
+#[cfg_attr(not(feature = "server-tests"), ignore = "needs a server")]
+async fn a_forbidden_tunnel_to_an_unusual_port_names_the_port() {
+    let sink = Direct::new(config().proxy(squid()));
+    let unusual = sink.call("https://127.0.0.2:8443/".to_owned()).await.unwrap().unwrap_err();
+    assert!(unusual.contains("port 8443") && !unusual.contains("proxy_resolves"), "{unusual}");
+    let usual = sink.call("https://127.0.0.2/".to_owned()).await.unwrap().unwrap_err();
+    assert!(usual.contains("proxy_resolves") && !usual.contains("port"), "{usual}");
+}
+
+#[test]
+fn an_empty_proxy_is_refused_as_empty() {
+    for url in ["", " "] {
+        let error = WebhookSink::new(config().proxy(url)).unwrap_err().to_string();
+        assert!(error.starts_with("proxy is empty"), "{error}");
+    }
 }
 
 #[tokio::test]
