@@ -7,15 +7,13 @@ use std::{
 
 use aws_config::{BehaviorVersion, Region, SdkConfig, retry::RetryConfig};
 use aws_credential_types::provider::{error::CredentialsError, future};
-use aws_sdk_sqs::config::{Credentials, ProvideCredentials, SharedCredentialsProvider, SharedHttpClient};
-use aws_smithy_http_client::{
-    Connector,
-    proxy::ProxyConfig,
-    tls::{Provider, rustls_provider::CryptoMode},
-};
+use aws_sdk_sqs::config::{Credentials, ProvideCredentials, SharedCredentialsProvider};
 use keylane_sink::{ConfigError, SendError};
 
-use crate::fault::chain;
+use crate::{
+    fault::chain,
+    pool::{Pool, https},
+};
 
 /// How to reach AWS.
 #[derive(Clone, Default)]
@@ -44,6 +42,7 @@ impl Aws {
     }
 
     /// Uses a configuration that the application has loaded. Its retry settings are ignored, because the outbox retries.
+    /// If it has an HTTP client, the sink uses that as it is, and does not renew its connections.
     pub fn from_config(config: SdkConfig) -> Self {
         Self { given: Some(config), ..Self::default() }
     }
@@ -103,6 +102,11 @@ impl Aws {
         Ok(config)
     }
 
+    /// `None` if the application has given its own HTTP client.
+    pub(crate) fn pool(&self) -> Option<Pool> {
+        self.given.as_ref().and_then(SdkConfig::http_client).is_none().then(Pool::new)
+    }
+
     /// A chain is left out if its result is given, because it can end at the instance metadata service.
     async fn load_chains(&self) -> SdkConfig {
         let mut loader = aws_config::defaults(BehaviorVersion::latest()).http_client(https());
@@ -139,17 +143,6 @@ impl ProvideCredentials for Reloaded {
             Ok(credentials)
         })
     }
-}
-
-/// Only a connector takes the proxy variables.
-fn https() -> SharedHttpClient {
-    aws_smithy_http_client::Builder::new().build_with_connector_fn(|settings, components| {
-        let mut connector = Connector::builder().proxy_config(ProxyConfig::from_env());
-        connector
-            .set_connector_settings(settings.cloned())
-            .set_sleep_impl(components.and_then(|it| it.sleep_impl()));
-        connector.tls_provider(Provider::Rustls(CryptoMode::Ring)).build()
-    })
 }
 
 /// Whether the chain yields credentials. Only a request shows whether they are valid.

@@ -15,6 +15,7 @@
 mod account;
 mod entry;
 mod fault;
+mod pool;
 mod requests;
 mod sns;
 mod sqs;

@@ -8,7 +8,7 @@ use tokio::time::Instant;
 use crate::{entry::Entry, fault::Fault};
 
 const REQUEST_ENTRIES: usize = 10;
-/// The limit of SNS. A larger message gets a request of its own.
+/// The default limit of SNS. A larger message gets a request of its own.
 const REQUEST_BYTES: usize = 256 << 10;
 
 /// The id and the result of each entry in a response.

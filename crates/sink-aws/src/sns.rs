@@ -16,6 +16,7 @@ use crate::{
     account::{Aws, check_credentials},
     entry::{DATA_TYPE, Entry, is_name},
     fault::Fault,
+    pool::Pool,
     requests::{Outcomes, Service, publish},
 };
 
@@ -49,7 +50,11 @@ impl Broker for Sns {
     async fn connect(&self) -> Result<SnsConnection, SendError> {
         let load = async || {
             let config = self.aws.load().await?;
-            Ok::<_, SendError>(Arc::new(Shared { client: Client::new(&config), config }))
+            Ok::<_, SendError>(Arc::new(Shared {
+                client: Client::new(&config),
+                config,
+                pool: self.aws.pool(),
+            }))
         };
         Ok(SnsConnection { shared: Arc::clone(self.shared.get_or_try_init(load).await?), is_open: true })
     }
@@ -89,7 +94,7 @@ impl Connection for SnsConnection {
             .get_topic_attributes()
             .topic_arn(topic)
             .customize()
-            .config_override(in_region(topic))
+            .config_override(self.shared.options(topic))
             .send()
             .await;
         found.map_err(|error| Fault::from(error).classify(true))?;
@@ -122,6 +127,15 @@ fn request_entry(entry: &Entry) -> Result<PublishBatchRequestEntry, BuildError> 
 struct Shared {
     client: Client,
     config: SdkConfig,
+    pool: Option<Pool>,
+}
+
+impl Shared {
+    fn options(&self, topic: &str) -> config::Builder {
+        let mut options = in_region(topic);
+        options.set_http_client(self.pool.as_ref().map(Pool::client));
+        options
+    }
 }
 
 impl Service for Shared {
@@ -131,7 +145,7 @@ impl Service for Shared {
         let response = request
             .set_publish_batch_request_entries(Some(entries))
             .customize()
-            .config_override(in_region(topic))
+            .config_override(self.options(topic))
             .send()
             .await?;
         let sent = response.successful().iter().filter_map(|entry| Some((entry.id.clone()?, Ok(()))));

@@ -19,6 +19,7 @@ use crate::{
     account::{Aws, check_credentials},
     entry::{DATA_TYPE, Entry, is_name},
     fault::Fault,
+    pool::Pool,
     requests::{Outcomes, Service, publish},
 };
 
@@ -58,6 +59,7 @@ impl Broker for Sqs {
             Ok::<_, SendError>(Arc::new(Shared {
                 client: Client::new(&config),
                 config,
+                pool: self.aws.pool(),
                 urls: Mutex::default(),
             }))
         };
@@ -100,7 +102,7 @@ impl Connection for SqsConnection {
         let found = request
             .set_queue_owner_aws_account_id(account.map(str::to_owned))
             .customize()
-            .config_override(in_region(queue))
+            .config_override(self.shared.options(queue))
             .send()
             .await;
         found.map_err(|error| Fault::from(error).classify(true))?;
@@ -150,17 +152,25 @@ fn parse(queue: &str) -> (Option<&str>, &str) {
 struct Shared {
     client: Client,
     config: SdkConfig,
+    pool: Option<Pool>,
     urls: Mutex<HashMap<String, String>>,
 }
 
 impl Shared {
+    fn options(&self, queue: &str) -> config::Builder {
+        let mut options = in_region(queue);
+        options.set_http_client(self.pool.as_ref().map(Pool::client));
+        options
+    }
+
     /// The URL is only a parameter of a request, which goes to the configured endpoint.
     async fn url(&self, queue: &str) -> Result<String, Fault> {
         let known = parse(queue).0.map(|_| queue.to_owned()).or_else(|| self.urls().get(queue).cloned());
         if let Some(url) = known {
             return Ok(url);
         }
-        let found = self.client.get_queue_url().queue_name(queue).send().await?.queue_url;
+        let request = self.client.get_queue_url().queue_name(queue);
+        let found = request.customize().config_override(self.options(queue)).send().await?.queue_url;
         let url = found.ok_or_else(|| Fault::Transport("the response has no queue URL".to_owned()))?;
         let mut urls = self.urls();
         if urls.len() >= URLS {
@@ -179,8 +189,12 @@ impl Service for Shared {
     async fn send(&self, queue: &str, entries: &[Entry]) -> Result<Outcomes, Fault> {
         let entries = entries.iter().map(request_entry).collect::<Result<_, _>>()?;
         let request = self.client.send_message_batch().queue_url(self.url(queue).await?);
-        let response =
-            request.set_entries(Some(entries)).customize().config_override(in_region(queue)).send().await?;
+        let response = request
+            .set_entries(Some(entries))
+            .customize()
+            .config_override(self.options(queue))
+            .send()
+            .await?;
         let sent = response.successful().iter().map(|entry| (entry.id.clone(), Ok(())));
         let failed = response.failed().iter();
         let failed = failed.map(|entry| {

@@ -1,13 +1,17 @@
 //! Groups, deduplication and attributes on moto, and the failures that only a scripted SQS can produce.
 
 use std::{
-    sync::{Arc, Mutex},
+    sync::{
+        Arc, Mutex,
+        atomic::{AtomicUsize, Ordering::SeqCst},
+    },
     time::Duration,
 };
 
-use axum::{Router, http::StatusCode, routing::post};
-use keylane::{RawEvent, ScheduleOptions};
-use keylane_aws::{Route, SinkConfig, SqsSink};
+use axum::{Router, http::StatusCode, routing::post, serve::ListenerExt};
+use keylane::{RawEvent, Record, ScheduleOptions, handler::GenericBatchHandler};
+use keylane_aws::{Aws, Route, SinkConfig, SqsSink};
+use keylane_sink::{Broker, BrokerSink};
 use keylane_sink_tests::{
     Destination, Worker, assert_complete,
     aws::{Queue, Topic, at},
@@ -156,4 +160,37 @@ async fn a_queue_or_topic_is_reached_in_its_own_region() {
         worker.drain().await;
     }
     assert_eq!((queue.read().await.len(), topic.read().await.len()), (1, 1));
+}
+
+/// Sends a request every 21 s, and returns the number of connections after each.
+async fn connections<B: Broker>(service: fn(Aws) -> B, target: &str) -> Vec<usize> {
+    let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
+    let (address, accepted) = (listener.local_addr().unwrap(), Arc::new(AtomicUsize::new(0)));
+    let counter = Arc::clone(&accepted);
+    let listener = listener.tap_io(move |_| _ = counter.fetch_add(1, SeqCst));
+    // After a server error, the SDK would close the connection itself.
+    let forbidden = Router::new().route("/", post(async |_: String| StatusCode::FORBIDDEN));
+    tokio::spawn(axum::serve(listener, forbidden).into_future());
+    let config = SinkConfig::default().retry_after(Duration::from_millis(100));
+    let sink = BrokerSink::new(service(at(address)), config).unwrap().route(Route::to(target));
+    let (record, mut counts) =
+        (Record { delivery: keylane::testing::delivery(), payload: b"1".into() }, Vec::new());
+    for _ in 0..5 {
+        drop(sink.handle(&[&record]).await);
+        counts.push(accepted.load(SeqCst));
+        tokio::time::pause();
+        tokio::time::advance(Duration::from_secs(21)).await;
+        tokio::time::resume();
+    }
+    counts
+}
+
+#[tokio::test]
+async fn a_busy_connection_is_renewed_after_a_minute() {
+    let found = [
+        connections(Aws::sqs, "orders").await,
+        connections(Aws::sqs, "http://127.0.0.1/1/orders").await,
+        connections(Aws::sns, "arn:aws:sns:us-east-1:1:orders").await,
+    ];
+    assert_eq!(found, [[1, 1, 1, 2, 2]; 3]);
 }
