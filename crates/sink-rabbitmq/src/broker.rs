@@ -109,6 +109,12 @@ impl Broker for RabbitMq {
     }
 
     fn check_header(name: &str, _: &str) -> Result<(), String> {
+        // The broker would close the channel, which also interrupts the other messages in flight.
+        if matches!(name, "CC" | "BCC") {
+            return Err(format!(
+                "RabbitMQ reserves the header {name} for a list of routing keys, and rejects text: rename it"
+            ));
+        }
         check_length("a header name", name)
     }
 }

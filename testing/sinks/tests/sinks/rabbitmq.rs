@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use keylane::RawEvent;
+use keylane::{RawEvent, ScheduleOptions};
 use keylane_message::{Route, Template};
 use keylane_sink_tests::{
     Destination, Worker, assert_complete, exclusive, handler, numbered,
@@ -43,21 +43,25 @@ async fn exactly_the_unroutable_messages_fail() {
     assert_complete(&messages, 1000, 1);
 }
 
-/// The broker expects a list in this header. It closes the channel.
+/// The broker expects a list in these headers, and would close the channel.
 #[tokio::test]
 #[cfg_attr(not(feature = "server-tests"), ignore = "needs a server")]
-async fn a_header_that_the_broker_cannot_read_fails_only_its_record() {
+async fn a_header_that_the_broker_cannot_read_is_named_and_fails_only_its_record() {
     let (_lock, to) = (shared("rabbitmq").await, Queue::create().await);
-    let worker =
-        worker::<Queue>([Route::to(to.target()).events(["bad"]).header("CC", "a"), Route::to(to.target())])
-            .await;
-    worker.schedule([RawEvent::new("bad", "bad", "0")].into_iter().chain(numbered(999, 0..1))).await;
-    worker.until_backlog(1).await;
-    worker.until_failed_beside_traffic(1).await;
-    assert_eq!(worker.finish(0).await.len(), 1);
+    let worker = worker::<Queue>([Route::to(to.target())]).await;
+    for name in ["CC", "BCC"] {
+        let event = RawEvent::new("order.placed", name, "0");
+        worker.schedule_with([event], ScheduleOptions::new().header(name, "hunter2")).await;
+    }
+    worker.schedule_with(numbered(99, 0..1), ScheduleOptions::new().header("cc", "a")).await;
+    worker.until_failed_beside_traffic(2).await;
+    let failures = worker.finish(0).await;
+    for name in ["header CC", "header BCC"] {
+        assert!(failures.iter().any(|text| text.contains(name) && !text.contains("hunter2")), "{failures:?}");
+    }
     let mut messages = to.read().await;
     messages.retain(|message| message.headers["routing_key"] != "steady");
-    assert_complete(&messages, 999, 1);
+    assert_complete(&messages, 99, 1);
 }
 
 #[tokio::test]
