@@ -87,9 +87,12 @@ pub(crate) fn is_of_pattern(record_type: &str, pattern: &str) -> bool {
         return true;
     }
     let Some((start, rest)) = pattern.split_once(ANY_TEXT) else { return false };
-    let Some(text) = record_type.strip_prefix(start) else { return false };
-    let mut ends = text.char_indices().map(|(at, _)| at).chain([text.len()]);
-    ends.any(|at| is_of_pattern(&text[at..], rest))
+    let (middle, end) = rest.rsplit_once(ANY_TEXT).unwrap_or(("", rest));
+    // The earliest match of each part leaves the most room for the next. Backtracking would let a filter with many stars hang.
+    let text = record_type.strip_prefix(start).and_then(|text| text.strip_suffix(end));
+    text.is_some_and(|text| {
+        middle.split(ANY_TEXT).try_fold(text, |text, part| Some(text.split_once(part)?.1)).is_some()
+    })
 }
 
 #[cfg(test)]

@@ -1,7 +1,7 @@
 //! Finds the records that a URL names. Pages and their actions share this, so they agree on the set.
 
 use keylane::{
-    RecordId,
+    RecordId, RecordTypes,
     admin::{Admin, DeadLetter, FailureSummary, Failures, Filter, RecordDetail, Repairable, Stage},
 };
 use serde::{Deserialize, Serialize};
@@ -26,6 +26,9 @@ pub(crate) struct Selection {
     pub(crate) dead: bool,
     pub(crate) handler: String,
     key: String,
+    /// A type or pattern. Like the group, it is compared in memory.
+    #[serde(rename = "type")]
+    record_type: String,
     group: String,
     /// A state of the page Records. Without one, failures are meant.
     pub(crate) state: String,
@@ -55,7 +58,27 @@ impl Selection {
 
     /// The query string of the conditions other than the group.
     pub(crate) fn query(&self) -> String {
-        format!("dead={}&handler={}&key={}", self.dead, query_value(&self.handler), query_value(&self.key))
+        let mut query = format!(
+            "dead={}&handler={}&key={}",
+            self.dead,
+            query_value(&self.handler),
+            query_value(&self.key)
+        );
+        if self.is_by_type() {
+            query += &format!("&type={}", query_value(&self.record_type));
+        }
+        query
+    }
+
+    pub(crate) fn is_by_type(&self) -> bool {
+        !self.record_type.is_empty()
+    }
+
+    pub(crate) fn retain_type(&self, records: &mut Vec<FailureSummary>) {
+        if self.is_by_type() {
+            let types = RecordTypes::types([&self.record_type]);
+            records.retain(|record| types.takes(&record.record_type));
+        }
     }
 
     /// The page that lists these records.
@@ -88,6 +111,7 @@ impl Selection {
             _ => return Err(Problem::invalid("The state must be failed, retrying or scheduled.")),
         };
         let capped = failures.len() == MAX_FAILURES;
+        self.retain_type(&mut failures);
         failures.retain(|failure| self.group.is_empty() || failure.is_in_group(&self.group));
         Ok((failures, capped))
     }

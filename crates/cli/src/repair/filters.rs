@@ -1,7 +1,7 @@
 //! The conditions that select failed records, held records or dead letters.
 
 use keylane::{
-    RecordId, StoreError,
+    RecordId, RecordTypes, StoreError,
     admin::{Admin, FailureSummary, Filter, Stage},
     partition::Partition,
 };
@@ -24,6 +24,9 @@ pub(crate) struct Filters {
     /// Only in this partition, 0 to 255.
     #[arg(long, value_name = "NUMBER", value_parser = partition)]
     partition: Option<Partition>,
+    /// Only of this record type, in which * stands for any text.
+    #[arg(long = "type", value_name = "TYPE", value_parser = clap::builder::NonEmptyStringValueParser::new())]
+    record_type: Option<String>,
     /// Only if the last error contains this text, in the same case.
     #[arg(long, value_name = "TEXT", value_parser = clap::builder::NonEmptyStringValueParser::new())]
     error: Option<String>,
@@ -36,7 +39,7 @@ pub(crate) struct Filters {
 }
 
 /// The names of the conditions as arguments.
-pub(super) const CONDITIONS: [&str; 5] = ["handler", "key", "partition", "error", "group"];
+pub(super) const CONDITIONS: [&str; 6] = ["handler", "key", "partition", "record_type", "error", "group"];
 
 impl Filters {
     /// The target of the command, or the one that `--state` selects.
@@ -62,11 +65,12 @@ impl Filters {
     }
 
     pub(super) fn is_empty(&self) -> bool {
-        self.handler.is_none() && self.key.is_none() && self.partition.is_none() && !self.is_by_error()
+        self.handler.is_none() && self.key.is_none() && self.partition.is_none() && !self.is_in_memory()
     }
 
-    pub(super) fn is_by_error(&self) -> bool {
-        self.error.is_some() || self.group.is_some()
+    /// Whether there is a condition that the database does not apply.
+    pub(super) fn is_in_memory(&self) -> bool {
+        self.record_type.is_some() || self.error.is_some() || self.group.is_some()
     }
 
     /// Passes the first `most` matches above `after` to `keep`, in id order, and returns its results.
@@ -85,12 +89,12 @@ impl Filters {
                     admin,
                     &filter,
                     after,
-                    if self.is_by_error() { AT_ONCE } else { wanted.min(AT_ONCE) },
+                    if self.is_in_memory() { AT_ONCE } else { wanted.min(AT_ONCE) },
                 )
                 .await?;
             let Some(last) = page.last() else { break };
             after = last.id;
-            found.extend(page.into_iter().filter(|failure| self.fits_error(failure)).take(wanted).map(&keep));
+            found.extend(page.into_iter().filter(|failure| self.fits(failure)).take(wanted).map(&keep));
         }
         self.explain_if(found.is_empty(), admin).await;
         Ok(found)
@@ -101,8 +105,11 @@ impl Filters {
         warn_if_unknown(admin, self.handler.as_deref().filter(|_| is_empty)).await;
     }
 
-    fn fits_error(&self, failure: &FailureSummary) -> bool {
-        self.error.as_ref().is_none_or(|text| failure.error.contains(text))
+    fn fits(&self, failure: &FailureSummary) -> bool {
+        self.record_type
+            .as_ref()
+            .is_none_or(|pattern| RecordTypes::types([pattern]).takes(&failure.record_type))
+            && self.error.as_ref().is_none_or(|text| failure.error.contains(text))
             && self.group.as_ref().is_none_or(|group| failure.is_in_group(group))
     }
 }

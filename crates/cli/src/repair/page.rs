@@ -62,12 +62,12 @@ impl Page {
             return target.by_id(admin, &self.ids).await;
         }
         let filter = self.filters.filter();
-        if !self.filters.is_by_error() {
+        if !self.filters.is_in_memory() {
             let page = target.page(admin, &filter, self.after, self.limit).await?;
             self.filters.explain_if(page.is_empty(), admin).await;
             return Ok(page);
         }
-        // Errors are compared without reading payloads. Each page then starts at the next match.
+        // Types and errors are compared without reading payloads. Each page then starts at the next match.
         let ids =
             self.filters.matching((admin, target), self.after, self.limit, |failure| failure.id).await?;
         let (mut rest, mut found) = (&ids[..], Vec::new());

@@ -124,7 +124,7 @@ impl Selection {
         done: &mut Progress,
     ) -> Result<(), StoreError> {
         let (bar, is_by_id) = (progress(), !self.ids.is_empty());
-        if target == Target::Held && !is_by_id && self.limit.is_none() && !self.filters.is_by_error() {
+        if target == Target::Held && !is_by_id && self.limit.is_none() && !self.filters.is_in_memory() {
             let count = |changed| {
                 *done.changed.entry(Repairable::Held).or_default() += changed;
                 bar.inc(changed as u64);

@@ -1,4 +1,4 @@
-//! Undelivered records by state, handler and key.
+//! Undelivered records by state, handler, key and type.
 
 use axum::extract::Query;
 use keylane::{Mode, admin::Stage};
@@ -9,7 +9,7 @@ use crate::{
     format,
     page::{Page, Rendered},
     problem::Problem,
-    selection::{Cursor, PAGE_SIZE, Selection},
+    selection::{Cursor, MAX_FAILURES, PAGE_SIZE, Selection},
     views,
 };
 
@@ -31,7 +31,16 @@ pub(crate) async fn list(
             Stage::ALL.map(Stage::as_str).join(", ")
         )));
     };
-    let found = page.admin().records(stage, &selection.filter(), after, PAGE_SIZE + 1).await?;
+    let limit = if selection.is_by_type() { MAX_FAILURES } else { PAGE_SIZE + 1 };
+    let mut found = page.admin().records(stage, &selection.filter(), after, limit).await?;
+    let searched_to = found.items.get(limit - 1).map(|last| last.id);
+    selection.retain_type(&mut found.items);
+    // A page of a rare type ends where the search has.
+    let next = searched_to.filter(|_| found.items.len() <= PAGE_SIZE);
+    if next.is_some() {
+        found.limitation =
+            Some(format!("Only {MAX_FAILURES} records were searched for the type. The next page continues."));
+    }
     let overview = &page.sample().await?.overview;
     let of_handler = overview.handlers.iter().find(|handler| handler.id.as_str() == selection.handler);
     let backlog = of_handler.map_or(overview.backlog, |handler| handler.backlog);
@@ -48,7 +57,8 @@ pub(crate) async fn list(
         "records": found.items.iter().take(PAGE_SIZE).map(views::summary).collect::<Value>(),
         "limitation": found.limitation,
         "after": after,
-        "more": found.items.len() > PAGE_SIZE,
+        "more": found.items.len() > PAGE_SIZE || next.is_some(),
+        "next": next,
     });
     page.render("records.html", view).await
 }

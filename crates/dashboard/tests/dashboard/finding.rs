@@ -2,9 +2,12 @@
 
 use std::time::Duration;
 
-use keylane::{RawEvent, ScheduleOptions, sqlx};
+use keylane::{Mode, RawEvent, ScheduleOptions, admin::Failures, sqlx};
 
-use crate::{client::until, shop::Shop};
+use crate::{
+    client::{encode, until},
+    shop::{AWKWARD, Shop},
+};
 
 #[tokio::test]
 async fn search_finds_an_event_id() {
@@ -88,4 +91,42 @@ async fn a_scheduled_record_shows_its_due_time_and_is_delivered_early() {
     for path in ["bulk?verb=retry&state=scheduled", "repair?verb=retry&id=1"] {
         client.get(path).await.shows(200, " early?");
     }
+}
+
+#[tokio::test]
+async fn lists_and_bulk_actions_select_by_type() {
+    for (table, name) in [(Failures::Records, "record"), (Failures::DeadLetters, "dead_letter")] {
+        let (shop, dead) = (Shop::with(Mode::default(), table).await, table == Failures::DeadLetters);
+        let placed = shop.fail("order-1", "teapot", "out of stock").await;
+        let paid = shop.fail("order-2", "cup", "out of stock").await;
+        let retype = format!("UPDATE outbox_{name} SET record_type = 'order.paid' WHERE id = {paid}");
+        sqlx::raw_sql(sqlx::AssertSqlSafe(retype)).execute(&shop.pool).await.unwrap();
+        let client = shop.operator().await;
+        let listed = async |query: &str| {
+            let page = client.get(&format!("failures?dead={dead}&type={}", encode(query))).await;
+            assert!(!page.body.contains("<marquee>"));
+            page.values("href=\"record?id=").len()
+        };
+        assert_eq!([listed("order.paid").await, listed("order.*").await, listed("order").await], [1, 2, 0]);
+        assert_eq!(listed(AWKWARD).await, 0);
+
+        let discard = client.get(&format!("failures?dead={dead}&type=order.paid")).await.link("verb=discard");
+        client.get(&discard).await.shows(200, "order.paid");
+        client.submit(&discard, &format!("ids={placed},{paid}")).await;
+        assert_eq!(shop.failed().await, [placed]);
+    }
+}
+
+#[tokio::test]
+async fn the_search_for_a_rare_type_continues_on_the_next_page() {
+    let shop = Shop::open().await;
+    let (client, pool) = (shop.operator().await, shop.pool.clone());
+    shop.running.shutdown().await;
+    let records = "WITH RECURSIVE n(id) AS (SELECT 1 UNION ALL SELECT id + 1 FROM n WHERE id < 10002) \
+                   INSERT INTO outbox_record (event_id, partition_no, record_key, handler, record_type, payload) \
+                   SELECT randomblob(16), 0, 'k', 'shipping', iif(id IN (70, 10002), 'rare', 'usual'), x'31' FROM n";
+    sqlx::raw_sql(records).execute(&pool).await.unwrap();
+    let first = client.get("records?state=pending&type=rare").await;
+    assert_eq!(first.values("href=\"record?id="), ["70"]);
+    assert_eq!(client.get(&first.link("after=")).await.values("href=\"record?id="), ["10002"]);
 }
