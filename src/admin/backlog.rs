@@ -34,8 +34,8 @@ impl Admin {
         let (mut backlog, mut next) = (Backlog::default(), Some(RecordId::MAX));
         while let Some(to) = next {
             let page = self.store.undelivered(handler, to).await?;
-            for (_, stage) in page.records {
-                backlog.of(stage).value += 1;
+            for record in page.records {
+                backlog.of(record.stage).value += 1;
             }
             next = page.next;
         }
@@ -79,18 +79,30 @@ impl Admin {
             if !page.records.is_empty() {
                 self.require_inactive(handler).await?;
             }
-            for records in page.records.chunks(DISCARDED_AT_ONCE) {
-                let (ids, began) = (Vec::from_iter(records.iter().map(|(id, _)| *id)), Instant::now());
-                let count = self.store.discard_undelivered(&ids).await?;
-                discarded += count as u64;
-                progress(count);
-                // Leaves half of the time to others. On SQLite, producers would otherwise never get the write lock.
-                sleep(began.elapsed()).await;
-            }
+            let ids = Vec::from_iter(page.records.iter().map(|record| record.id));
+            discarded += self.discard_paced(&ids, &mut progress).await?;
             let Some(to) = page.next else { break };
             page = self.store.undelivered(handler, to).await?;
         }
         self.tell_workers();
+        Ok(discarded)
+    }
+
+    /// Deletes the records in this order, and returns how many were still there.
+    pub(super) async fn discard_paced(
+        &self,
+        ids: &[RecordId],
+        progress: &mut impl FnMut(usize),
+    ) -> Result<u64, StoreError> {
+        let mut discarded = 0;
+        for ids in ids.chunks(DISCARDED_AT_ONCE) {
+            let began = Instant::now();
+            let count = self.store.discard_undelivered(ids).await?;
+            discarded += count as u64;
+            progress(count);
+            // Leaves half of the time to others. On SQLite, producers would otherwise never get the write lock.
+            sleep(began.elapsed()).await;
+        }
         Ok(discarded)
     }
 

@@ -44,6 +44,7 @@ mod search;
 mod settled;
 mod setup;
 mod troubled;
+mod types;
 mod waiting;
 
 use std::{sync::Arc, time::Duration};
@@ -60,6 +61,7 @@ pub use self::{
     search::Found,
     settled::SettledError,
     troubled::TroubledWorker,
+    types::TypeBacklog,
     waiting::LaneCursor,
 };
 use crate::{
@@ -101,6 +103,7 @@ const STEP: usize = 100;
 /// | failed records | `failed`, `retry_records`, `discard_records`; `retry_all`, `discard_all` and `replace_all` change 100 per call |
 /// | held records | `held`, `replace_held_payload`, `discard_held`, `discard_all_held`; `discard_all_held_with` reports progress |
 /// | all undelivered records of a handler | `count_backlog`, `discard_backlog` |
+/// | one record type of a handler | `retire_type`, `count_type`, `discard_type` |
 /// | dead letters | `dead_letters`, `retry_dead_letter`, `retry_dead_letters`, `discard_dead_letter`, `discard_dead_letters` |
 /// | diagnosis | `explain_key`, `explain_record`, `explain_event`, `record`, `records`, `failures`, `held_behind`, `warnings`, `unpublished` |
 /// | maintenance | `pause_handler`, `resume_handler`, `replay`, `drain`, `retire_handler`, `publish_handler`, `purge`, `erase_key` |

@@ -40,7 +40,7 @@ crate::support::report::debug_as_display!(PublishError);
 
 impl Admin {
     /// Publishes a handler for these types, in which `*` stands for any text. This undoes
-    /// [`retire_handler`](Self::retire_handler).
+    /// [`retire_handler`](Self::retire_handler) and [`retire_type`](Self::retire_type).
     ///
     /// ```
     #[doc = include_str!("../doc/failed.txt")]

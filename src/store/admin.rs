@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use async_trait::async_trait;
 
-use super::{Counts, FailedRecord, Filter, Instance, PartitionOwner, StoppedLane, StoreError};
+use super::{Counts, ErrorClass, FailedRecord, Filter, Instance, PartitionOwner, StoppedLane, StoreError};
 use crate::{handler::Route, model::record::RecordId};
 
 /// The most rows per kind that one round of a purge deletes, plus a part of a batch. If a round has deleted
@@ -77,4 +77,8 @@ pub trait AdminStore: Send + Sync + 'static {
     /// Deletes the published routes of a handler, so that nothing more is scheduled for the handler. Returns
     /// false if there were none.
     async fn retire_handler(&self, handler: &str) -> Result<bool, StoreError>;
+    /// Deletes one published route, whose type is compared as text. Returns false if there was none.
+    async fn retire_type(&self, _handler: &str, _record_type: &str) -> Result<bool, StoreError> {
+        Err(StoreError::new("retire type", ErrorClass::Setup, "this store cannot retire a single type"))
+    }
 }

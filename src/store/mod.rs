@@ -84,6 +84,7 @@ pub(crate) use allowance::Allowance;
 pub(crate) use error::Ignored;
 pub(crate) use home::{HomeServer, OTHER_SERVER};
 pub(crate) use lookahead::LISTING_REACH;
+pub(crate) use operator::BacklogRecord;
 pub(crate) use records::{RETURNED_AT_ONCE, RETURNED_BY_A_STEP, STOPS_PER_READ, sampled_ids};
 pub(crate) use schema::{SCHEMA_VERSION, SCHEMA_VERSIONS, Script};
 pub(crate) use search::{RANKED, SEARCHED_FOR_EVENT};

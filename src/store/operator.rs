@@ -39,9 +39,16 @@ pub struct Erased {
 #[doc(hidden)]
 pub struct BacklogPage {
     /// The newest first.
-    pub(crate) records: Vec<(RecordId, Stage)>,
+    pub(crate) records: Vec<BacklogRecord>,
     /// The highest id of the next page, if there may be one.
     pub(crate) next: Option<RecordId>,
+}
+
+#[derive(Debug)]
+pub(crate) struct BacklogRecord {
+    pub(crate) id: RecordId,
+    pub(crate) record_type: String,
+    pub(crate) stage: Stage,
 }
 
 #[async_trait]

@@ -47,6 +47,7 @@ const INDEX_ALONE: &str = "MySQL scans a covering index that it believes to be e
 const SMALL: &[&str] = &[
     "release_all",
     "retire_handler",
+    "retire_type",
     "purge_instances",
     "purge_fences",
     "stop_lanes",

@@ -25,6 +25,7 @@ mod private_mariadb;
 mod repairs;
 mod replays;
 mod retention;
+mod retired_types;
 mod searches;
 mod slow_statements;
 mod snapshots;
@@ -211,6 +212,11 @@ cases! {
         a_backlog_is_discarded_in_claimed_mode
         a_discarded_backlog_leaves_dead_letters_and_the_stop_of_another_member
         an_interrupted_discard_continues_and_spares_newer_records
+    }
+    retired_types {
+        a_type_is_discarded_in_every_state
+        a_type_is_discarded_in_claimed_mode
+        a_type_is_discarded_under_traffic
     }
     handles {
         handles_print_no_url_or_payload

@@ -187,6 +187,7 @@ async fn expect(fingerprint: &str, shard: &Shard) -> Result<(), Box<dyn Error + 
 /// Runs a command on the primary, and completes the commands that it suggests.
 async fn on_outbox(
     command: OnOutbox,
+    settings: &Settings,
     shard: &Shard,
     origin: &Origin,
 ) -> Result<ExitCode, Box<dyn Error + Send + Sync>> {
@@ -194,7 +195,7 @@ async fn on_outbox(
     let (admin, suggestions) = (&outbox.admin(), origin.options(shard));
     output::warn_of_location(admin, shard).await;
     let done = match command {
-        OnOutbox::Operate(command) => command.run(outbox, shard, &suggestions).await,
+        OnOutbox::Operate(command) => command.run(outbox, settings, shard, &suggestions).await,
         OnOutbox::Failed(command) => repair::failed(admin, command).await.map(|()| ExitCode::SUCCESS),
         OnOutbox::Held(command) => repair::held(admin, command).await.map(|()| ExitCode::SUCCESS),
         OnOutbox::DeadLetters(command) => {
@@ -255,7 +256,7 @@ async fn dispatch(arguments: Arguments) -> Result<ExitCode, Box<dyn Error + Send
             shards.iter_mut().filter(|_| choice.shard.is_some()).for_each(|shard| shard.name = None);
             return status.run(&shards, &origin).await;
         }
-        Command::OnOutbox(command) => return on_outbox(command, &one()?, &origin).await,
+        Command::OnOutbox(command) => return on_outbox(command, &settings()?, &one()?, &origin).await,
         Command::Doctor(command) => {
             let shard = one()?;
             return Ok(command

@@ -183,6 +183,14 @@ impl AdminStore for MemoryStore {
         })
         .await
     }
+
+    async fn retire_type(&self, handler: &str, record_type: &str) -> Result<bool, StoreError> {
+        self.call("retire type", |outbox, _| {
+            outbox.cluster_changes += 1;
+            outbox.routes.remove(&Route { record_type: record_type.to_owned(), handler: handler.to_owned() })
+        })
+        .await
+    }
 }
 
 fn failed<'a>(

@@ -5,7 +5,7 @@ use async_trait::async_trait;
 use super::{dedup::DedupRow, outbox::Outbox, rows::Row, store::MemoryStore};
 use crate::{
     model::record::{RecordId, Status, Undelivered},
-    store::{BacklogPage, Erased, History, OperatorStore, Requests, StoreError},
+    store::{BacklogPage, BacklogRecord, Erased, History, OperatorStore, Requests, StoreError},
 };
 
 #[async_trait]
@@ -44,7 +44,13 @@ impl OperatorStore for MemoryStore {
     async fn undelivered(&self, handler: &str, to: RecordId) -> Result<BacklogPage, StoreError> {
         self.call("list backlog", |outbox, now| {
             let rows = outbox.records.all().filter(|(id, row)| *id <= to && row.lane().handler == handler);
-            let mut records = Vec::from_iter(rows.filter_map(|(id, row)| Some((id, row.stage(now)?))));
+            let mut records = Vec::from_iter(rows.filter_map(|(id, row)| {
+                Some(BacklogRecord {
+                    id,
+                    record_type: row.new.record_type.to_string(),
+                    stage: row.stage(now)?,
+                })
+            }));
             records.reverse();
             BacklogPage { records, next: None }
         })

@@ -225,6 +225,21 @@ impl<D: Driver> AdminStore for SqlStore<D> {
         let retired = retired.await?;
         Ok(retired > 0)
     }
+
+    async fn retire_type(&self, handler: &str, record_type: &str) -> Result<bool, StoreError> {
+        self.call("retire type", async {
+            let mut conn = self.control.borrow().await?;
+            begin::<D>(&mut conn).await?;
+            self.lock_routes(&mut conn).await?;
+            let values = vec![record_type.into(), handler.into()];
+            let retired = D::execute(&mut conn, safe(&self.sql.retire_type), values).await?;
+            D::execute(&mut conn, safe(&self.sql.count_change), Vec::new()).await?;
+            commit::<D>(&mut conn).await?;
+            conn.keep();
+            Ok(retired > 0)
+        })
+        .await
+    }
 }
 
 impl<D: Driver> SqlStore<D> {

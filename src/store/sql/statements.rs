@@ -100,8 +100,8 @@ statements! {
             backlog_window lock_undelivered]
         "purge/" [old_completed old_archived old_dedup]
         "testing/" [testing_unfinished testing_has_work testing_skip_backoff]
-        "routes/" [routes retire_handler publish_successor successor_of other_successors inherit_routes
-            switches set_paused]
+        "routes/" [routes retire_handler retire_type publish_successor successor_of other_successors
+            inherit_routes switches set_paused]
         "schedule/" [insert_rows insert_dedup_key insert_owned_dedup_key free_dedup_key]
         "claimed/" [mode claimed_enter claimed_find_one claimed_take claimed_renew claimed_held claimed_delete
             claimed_keep claimed_archive claimed_release claimed_crashes]

@@ -9,18 +9,20 @@ mod keys;
 mod publish;
 mod replay;
 mod retire;
+mod retire_type;
 mod rows;
 mod status;
 
 use std::{error::Error, process::ExitCode};
 
-use clap::Subcommand;
+use clap::{Subcommand, builder::NonEmptyStringValueParser};
 
+use self::retire_type::RetireType;
 pub(crate) use self::{publish::publish_command, status::Status};
 use crate::{
     database::AnyOutbox,
     output::{Format, plain},
-    settings::Shard,
+    settings::{Settings, Shard},
     suggestions::Suggestions,
 };
 
@@ -61,10 +63,16 @@ pub(crate) enum Handlers {
     ///
     /// Nothing is deleted until those workers have confirmed the pause, which takes a few of their poll intervals.
     Discard(discard::Discard),
-    /// Stops scheduling events for a handler. Its records stay, unless --discard is given.
+    /// Stops scheduling events for a handler, or for one of its types. Its records stay, unless --discard is given.
     Retire {
         id: String,
-        /// Also deletes its undelivered records, including delayed ones. Refused while a live worker has the handler.
+        /// Only this type or pattern, as it was published. Refused while a live worker or a route of --config takes it.
+        ///
+        /// Records that another published type of the handler matches are spared.
+        #[arg(long = "type", value_name = "TYPE", value_parser = NonEmptyStringValueParser::new())]
+        record_type: Option<String>,
+        /// Also deletes its undelivered records, including delayed ones. Without --type, this is refused while a live worker has
+        /// the handler.
         #[arg(long)]
         discard: bool,
     },
@@ -81,6 +89,7 @@ impl Command {
     pub(crate) async fn run(
         self,
         outbox: &dyn AnyOutbox,
+        settings: &Settings,
         shard: &Shard,
         suggestions: &Suggestions,
     ) -> Outcome<ExitCode> {
@@ -94,10 +103,18 @@ impl Command {
                 format.print(&rows::partitions(&admin.overview().await?), rows::PARTITIONS)
             }
             Self::Instances(instances) => instances.run(admin).await?,
-            Self::Handlers { action: Some(Handlers::Retire { id, discard }), format } => {
-                let retire =
-                    Handlers::Retire { id: id.clone(), discard }.run(outbox, shard, suggestions, format);
-                publish::with_undo(admin, &id, suggestions, retire).await?;
+            Self::Handlers {
+                action: Some(Handlers::Retire { id, record_type: Some(record_type), discard }),
+                format,
+            } => {
+                let retire = RetireType { admin, handler: &id, record_type: &record_type, discard };
+                let retire = retire.run(settings, shard, format);
+                publish::with_undo(admin, &id, Some(&record_type), suggestions, retire).await?;
+            }
+            Self::Handlers { action: Some(Handlers::Retire { id, record_type: None, discard }), format } => {
+                let retire = Handlers::Retire { id: id.clone(), record_type: None, discard };
+                let retire = retire.run(outbox, shard, suggestions, format);
+                publish::with_undo(admin, &id, None, suggestions, retire).await?;
             }
             Self::Handlers { action, format } => {
                 action.unwrap_or(Handlers::List).run(outbox, shard, suggestions, format).await?
@@ -131,7 +148,7 @@ impl Handlers {
                 admin.publish_handler(&id, &record_types).await?;
                 (true, id, "", "published")
             }
-            Self::Retire { id, discard: true } => {
+            Self::Retire { id, discard: true, .. } => {
                 return retire::with_records(admin, &id, outbox.config().schedule.route_refresh, format)
                     .await;
             }

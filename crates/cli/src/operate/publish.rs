@@ -14,14 +14,17 @@ pub(crate) fn publish_command(handler: &str, record_types: &[String]) -> String 
     format!("keylane handlers publish {}{types}", quoted(handler))
 }
 
-/// Runs `retire`, and warns if it has left a type without a handler, even if it has failed later.
+/// Runs `retire`, and warns if it has left a type without a handler, even if it has failed later. Without `only`, it retires
+/// all types of the handler.
 pub(super) async fn with_undo(
     admin: &Admin,
     handler: &str,
+    only: Option<&str>,
     suggestions: &Suggestions,
     retire: impl Future<Output = Outcome>,
 ) -> Outcome {
-    let record_types = admin.published_types(handler).await?;
+    let mut record_types = admin.published_types(handler).await?;
+    record_types.retain(|name| only.is_none_or(|only| name == only));
     let retired = retire.await;
     let orphaned = admin.types_without_handler(&record_types).await.unwrap_or_default();
     if !orphaned.is_empty() {

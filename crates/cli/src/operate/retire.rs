@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use keylane::admin::Admin;
+use keylane::{StoreError, admin::Admin};
 use serde_json::json;
 use tokio::time::{Instant, sleep};
 
@@ -11,7 +11,6 @@ use crate::output::{Format, plain, progress};
 
 const ROUND: Duration = Duration::from_millis(500);
 
-/// Producers keep scheduling for the handler for `route_refresh`, so this keeps discarding at least that long.
 pub(super) async fn with_records(
     admin: &Admin,
     id: &str,
@@ -31,20 +30,10 @@ pub(super) async fn with_records(
     if !overview.handlers.iter().any(|handler| handler.id.as_str() == id) {
         return Err(format!("no handler {id:?} is published or has records: see `keylane handlers`").into());
     }
-    // Only workers report their setting, but they are usually the producers too.
-    let route_refresh =
-        overview.workers.iter().map(|worker| worker.route_refresh).fold(route_refresh, Duration::max);
     admin.retire_handler(id).await?;
-    let (bar, unlisted) = (progress(), Instant::now() + route_refresh);
-    loop {
-        let began = Instant::now();
-        admin.discard_backlog(id, |count| bar.inc(count as u64)).await?;
-        if began >= unlisted {
-            break;
-        }
-        // Each round reads the whole table.
-        sleep(began.elapsed().min(route_refresh).max(ROUND)).await;
-    }
+    let bar = progress();
+    let round = async || admin.discard_backlog(id, |count| bar.inc(count as u64)).await.map(drop);
+    discard_in_rounds(admin, route_refresh, round).await?;
     let left: u64 = admin.count_backlog(id).await?.counts().iter().map(|(_, count)| count.value).sum();
     let discarded = bar.position();
     bar.finish_and_clear();
@@ -58,5 +47,26 @@ pub(super) async fn with_records(
             "records that were scheduled meanwhile: {left}; stop the producers that have the handler, and run this again"
         )
         .into()),
+    }
+}
+
+/// Producers keep scheduling for `route_refresh` after a retirement, so this keeps discarding at least that long.
+pub(super) async fn discard_in_rounds(
+    admin: &Admin,
+    route_refresh: Duration,
+    round: impl AsyncFn() -> Result<(), StoreError>,
+) -> Outcome {
+    // Only workers report their setting, but they are usually the producers too.
+    let workers = admin.overview().await?.workers;
+    let route_refresh = workers.iter().map(|worker| worker.route_refresh).fold(route_refresh, Duration::max);
+    let unlisted = Instant::now() + route_refresh;
+    loop {
+        let began = Instant::now();
+        round().await?;
+        if began >= unlisted {
+            return Ok(());
+        }
+        // Each round reads the whole table.
+        sleep(began.elapsed().min(route_refresh).max(ROUND)).await;
     }
 }

@@ -6,10 +6,13 @@ use keylane::SchemaError;
 use keylane_message::Route;
 use tokio::time::timeout;
 
-use super::{Plan, Source, database::Opened, kind::Kind, report::Report, rights, routes::open_targets};
+use super::{
+    Plan, Source, config::Unrouted, database::Opened, kind::Kind, report::Report, rights,
+    routes::open_targets,
+};
 use crate::{
     connections,
-    suggestions::{Origin, Suggestions},
+    suggestions::{Origin, Suggestions, quoted},
 };
 
 /// How long a server may take to answer.
@@ -98,11 +101,19 @@ async fn database(plan: &Plan, opened: &Opened, suggestions: &Suggestions, repor
     let mut groups = plan.relay.groups().unwrap_or_default();
     for kind in Kind::ALL {
         let (handler, group) = (plan.relay.handler_of(kind), groups.remove(&kind).unwrap_or_default());
+        // Such a sink takes every type.
+        if plan.relay.unrouted == Unrouted::Skip && !group.routes.is_empty() {
+            continue;
+        }
         let left = rights::left_over(outbox, &plan.config, &handler, &group.routes).await;
-        if !left.is_empty() {
-            let text = "listed for producers, but no route takes them: add a route, or delete them from the table of \
-                        handlers";
-            report.warning("handlers", &format!("{handler} {}: {text}", left.join(", ")));
+        if let Some(first) = left.first() {
+            let retire = format!("keylane handlers retire {} --type {}", quoted(&handler), quoted(first));
+            let text = format!(
+                "listed for producers, but no route takes them: add a route, or stop their producers and retire each, as \
+                 with `{retire}`"
+            );
+            report
+                .warning("handlers", &format!("{handler} {}: {}", left.join(", "), suggestions.apply(&text)));
         }
     }
 }

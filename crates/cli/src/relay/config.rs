@@ -41,7 +41,7 @@ pub(crate) struct RelayConfig {
     pub(crate) log: LogForm,
     /// What happens to records that no route takes.
     #[serde(default)]
-    unrouted: Unrouted,
+    pub(crate) unrouted: Unrouted,
     kafka: Option<KafkaConfig>,
     kafka_token: Option<PasswordTable>,
     nats: Option<BrokerTable>,

@@ -8,6 +8,7 @@ mod kind;
 mod log;
 mod plan;
 mod report;
+mod retirement;
 mod routes;
 mod shards;
 mod start;
@@ -17,6 +18,7 @@ mod workers;
 
 use std::{error::Error, path::Path, process::ExitCode};
 
+pub(crate) use self::retirement::check_retirement;
 use self::{
     health::HealthServer,
     plan::{Plan, Source},

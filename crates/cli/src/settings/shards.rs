@@ -101,6 +101,14 @@ impl Settings {
         urls.into_iter().map(shard).collect()
     }
 
+    /// Whether the shard's URL comes from `DATABASE_URL`, although the file names another.
+    pub(crate) fn is_url_overridden_by_environment(&self, shard: &Shard) -> bool {
+        let (Some(own), Ok(inherited)) = (self.database_url(), std::env::var("DATABASE_URL")) else {
+            return false;
+        };
+        own != inherited && database_url::check(&inherited).is_ok_and(|(url, _)| url == shard.url)
+    }
+
     fn shard(&self, name: Option<&str>, url: &str) -> Result<Shard, String> {
         let (url, warnings) = database_url::check(url)?;
         let (name, mut config) = (name.map(str::to_owned), self.config.clone());

@@ -31,4 +31,5 @@ mod suggestions;
 #[cfg(feature = "tls")]
 mod tls;
 mod trouble;
+mod types;
 mod waiting;

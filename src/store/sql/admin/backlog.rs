@@ -6,7 +6,7 @@ use super::erase::TRIES;
 use crate::{
     model::record::{RecordId, Status},
     store::{
-        BacklogPage, ErrorClass, Repair, StoreError,
+        BacklogPage, BacklogRecord, ErrorClass, Repair, StoreError,
         sql::{
             SqlStore,
             connection::call::{begin, commit},
@@ -27,10 +27,11 @@ impl<D: Driver> SqlStore<D> {
     pub(super) async fn backlog_page(&self, handler: &str, to: RecordId) -> Result<BacklogPage, StoreError> {
         let sql =
             fill(&self.sql.backlog_window, &[("{to}", to.to_string()), ("{limit}", WINDOW.to_string())]);
-        let rows = self.by_index("list backlog", sql, &[Int, Text, Text]).await?;
+        let rows = self.by_index("list backlog", sql, &[Int, Text, Text, Text]).await?;
         let records = rows.iter().filter(|row| row.text(1) == handler).filter_map(|row| {
-            let name = row.optional_text(2)?;
-            Some((row.int(0), Stage::ALL.into_iter().find(|stage| stage.as_str() == name)?))
+            let name = row.optional_text(3)?;
+            let stage = Stage::ALL.into_iter().find(|stage| stage.as_str() == name)?;
+            Some(BacklogRecord { id: row.int(0), record_type: row.text(2), stage })
         });
         let next = rows.get(WINDOW - 1).and_then(|last| last.int(0).checked_sub(1));
         Ok(BacklogPage { records: records.collect(), next })

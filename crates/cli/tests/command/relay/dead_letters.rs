@@ -8,7 +8,7 @@ use super::{
     process::Settings,
     stage::{Producer, settings},
 };
-use crate::keylane::on_postgres;
+use crate::{keylane::on_postgres, scene::Shell};
 
 #[tokio::test]
 #[cfg_attr(not(feature = "server-tests"), ignore = "needs a server")]
@@ -30,10 +30,10 @@ async fn what_kafka_refuses_goes_to_the_dead_letters_of_its_route() {
     .await;
 }
 
-/// By SQL, as somebody does who has no Rust at hand; the statements are those of the page.
+/// The command is that of the page.
 #[tokio::test]
 #[cfg_attr(not(feature = "server-tests"), ignore = "needs a server")]
-async fn what_kafka_refuses_waits_in_the_table_until_sql_schedules_it_again() {
+async fn what_kafka_refuses_waits_in_the_table_until_it_is_scheduled_again() {
     let _shared = BROKER.read().await;
     on_postgres("relay_dead_table", async |url| {
         let (missing, topic) = (unused_topic(), topic().await);
@@ -53,10 +53,10 @@ async fn what_kafka_refuses_waits_in_the_table_until_sql_schedules_it_again() {
         assert_eq!(relay.ended().await, Some(0));
 
         let page = include_str!("../../../../../docs/relay.md");
-        let (_, block) = page.split_once("```sql\nBEGIN;\nINSERT INTO outbox_record").expect("the statements of the page");
-        let (statements, _) = block.split_once("```").unwrap();
-        let statements = format!("BEGIN; INSERT INTO outbox_record{statements}");
-        sqlx::raw_sql(sqlx::AssertSqlSafe(statements)).execute(&mut conn).await.unwrap();
+        let command = page.lines().find(|line| line.starts_with("keylane dead-letters retry")).unwrap();
+        let shell = Shell { database_url: None, ..Shell::new(url) };
+        shell.write("keylane.toml", &text);
+        shell.run(command).await.has(0, "12 dead letters");
         let left: i64 = sqlx::query_scalar("SELECT count(*) FROM outbox_dead_letter").fetch_one(&mut conn).await.unwrap();
         assert_eq!(left, 0);
 

@@ -12,52 +12,71 @@ fn recipe() -> String {
     blocks.map(|block| block.split_once("```").unwrap().0).collect()
 }
 
+fn schedule(event: &str, key: &str, number: u32) -> String {
+    format!("SELECT outbox_schedule('order.{event}', '{key}', '{number}'::jsonb);")
+}
+
+/// Records of `order.paid` that will be scheduled, failed, retrying and held, with others behind them.
+fn backlog() -> String {
+    let mut events = schedule("paid", "later", 0)
+        + "UPDATE outbox_record SET status = 4, next_attempt_at = now() + interval '1 day';";
+    for (number, key) in (0..20).flat_map(|number| [(number, "gone"), (number, "down")]) {
+        events += &(schedule("paid", key, number) + &schedule("placed", key, number));
+    }
+    events + &schedule("lost", "gone", 0) + &schedule("lost", "down", 0)
+}
+
+async fn remove_a_route(url: &str, is_paused: bool) {
+    let (address, mut taken) = endpoint().await;
+    let by_key = |event| format!("[[relay.route]]\nevents = ['{event}']\nto = 'http://{address}/{{key}}'\n");
+    let kept = format!(
+        "delivery.poll_interval = '200ms'\nschedule.route_refresh = '1s'\n[relay]\ndatabase_url = '{url}'\nlog = 'json'\n"
+    ) + &endpoint_route("order.placed", &format!("http://{address}/placed/{{key}}"))
+        + &by_key("order.lost");
+    let file = Settings::new(&format!("removal-{is_paused}"), &(kept.clone() + &by_key("order.paid")));
+    file.printed(&["migrate"]).await;
+    sql(url, &backlog()).await;
+    let mut relay = file.start().await;
+    let stopped = "SELECT record_key FROM outbox_record WHERE last_error IS NOT NULL AND status IN (2, 4)";
+    eventually("both keys to stop", async || (sql(url, stopped).await.len() == 2).then_some(())).await;
+
+    let shell = Shell { database_url: None, ..Shell::new(url) };
+    shell.write("keylane.toml", &kept);
+    let name = sql(url, "SELECT name FROM outbox_instance").await.remove(0);
+    shell.run(&recipe()).await.has(1, &name).has(1, "order.paid");
+    assert_eq!(sql(url, "SELECT count(*)::text FROM outbox_record").await, ["83"]);
+
+    file.write(&kept);
+    relay.signal("HUP").await;
+    relay.says("reloaded").await;
+    if is_paused {
+        file.printed(&["handlers", "pause", "relay-webhook"]).await;
+    }
+    let removed = async || Some(shell.run(&recipe()).await).filter(|said| !said.err.contains("the worker"));
+    eventually("the old workers to leave", removed).await.has(0, "discarded: 41");
+    if is_paused {
+        file.printed(&["handlers", "resume", "relay-webhook"]).await;
+    }
+    let mut next = [0, 0];
+    while next != [20, 20] {
+        let (path, body) = bounded("the other route's events", taken.recv()).await.unwrap();
+        let next = &mut next[usize::from(path == "/placed/gone")];
+        assert_eq!(body, next.to_string());
+        *next += 1;
+    }
+    let left = "SELECT record_type FROM outbox_record WHERE record_type <> 'order.placed' \
+                UNION ALL SELECT record_type FROM outbox_handler WHERE record_type = 'order.paid'";
+    assert_eq!(sql(url, left).await, ["order.lost"; 2]);
+}
+
 #[tokio::test]
 #[cfg_attr(not(feature = "server-tests"), ignore = "needs a server")]
 async fn a_removed_route_loses_its_records_in_every_state_and_other_routes_none() {
-    on_postgres("relay_removal", async |url| {
-        let (address, mut taken) = endpoint().await;
-        let by_key =
-            |event| format!("[[relay.route]]\nevents = ['{event}']\nto = 'http://{address}/{{key}}'\n");
-        let kept =
-            format!("delivery.poll_interval = '200ms'\n[relay]\ndatabase_url = '{url}'\nlog = 'json'\n")
-                + &endpoint_route("order.placed", &format!("http://{address}/placed/{{key}}"))
-                + &by_key("order.lost");
-        let file = Settings::new("removal", &(kept.clone() + &by_key("order.paid")));
-        file.printed(&["migrate"]).await;
-        let schedule = |event, key, number| {
-            format!("SELECT outbox_schedule('order.{event}', '{key}', '{number}'::jsonb);")
-        };
-        let mut events = schedule("paid", "later", 0)
-            + "UPDATE outbox_record SET status = 4, next_attempt_at = now() + interval '1 day';";
-        for (number, key) in (0..20).flat_map(|number| [(number, "gone"), (number, "down")]) {
-            events += &(schedule("paid", key, number) + &schedule("placed", key, number));
-        }
-        sql(url, &(events + &schedule("lost", "gone", 0) + &schedule("lost", "down", 0))).await;
-        let mut relay = file.start().await;
-        let stopped =
-            "SELECT record_key FROM outbox_record WHERE last_error IS NOT NULL AND status IN (2, 4)";
-        eventually("both keys to stop", async || (sql(url, stopped).await.len() == 2).then_some(())).await;
+    on_postgres("relay_removal", async |url| remove_a_route(url, false).await).await;
+}
 
-        file.write(&kept);
-        relay.signal("HUP").await;
-        relay.says("reloaded").await;
-        let shell = Shell { database_url: None, ..Shell::new(url) };
-        shell.write("keylane.toml", &kept);
-        let script = format!("export RELAY_DATABASE_URL='{url}'\n{}", recipe());
-        let said = bounded("the recipe", shell.run(&script)).await;
-        let left = "SELECT record_type FROM outbox_record WHERE record_type <> 'order.placed' \
-                    UNION ALL SELECT record_type FROM outbox_handler WHERE record_type = 'order.paid'";
-        assert_eq!(sql(url, left).await, ["order.lost"; 2], "{}", said.err);
-        let mut next = [0, 0];
-        while next != [20, 20] {
-            let (path, body) = bounded("the other route's events", taken.recv()).await.unwrap();
-            let next = &mut next[usize::from(path == "/placed/gone")];
-            assert_eq!(body, next.to_string());
-            *next += 1;
-        }
-        shell.run(&script).await.has(0, "");
-        assert_eq!(sql(url, left).await, ["order.lost"; 2]);
-    })
-    .await;
+#[tokio::test]
+#[cfg_attr(not(feature = "server-tests"), ignore = "needs a server")]
+async fn a_route_is_removed_while_its_handler_is_paused() {
+    on_postgres("relay_removal_paused", async |url| remove_a_route(url, true).await).await;
 }
