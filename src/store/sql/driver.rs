@@ -167,8 +167,8 @@ pub(crate) trait Driver: Database {
     fn is_unused(pool: &Self::Pool) -> bool;
     /// The size of the pool, if all of its connections are in use.
     fn exhausted_size(pool: &Self::Pool) -> Option<u32>;
-    /// Resolves when the pool is closed. `None` if it is closed already.
-    fn close_event(pool: &Self::Pool) -> Option<sqlx::pool::CloseEvent>;
+    /// Resolves once the pool is closed.
+    fn close_event(pool: &Self::Pool) -> sqlx::pool::CloseEvent;
     fn close_lent(lent: Self::Lent) -> BoxFuture<'static, ()>;
     /// The code of an error of the server, as the server's manual lists it.
     fn code_of(error: &dyn sqlx::error::DatabaseError) -> String {

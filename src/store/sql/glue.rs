@@ -125,8 +125,8 @@ macro_rules! sqlx_driver {
                 .filter(|size| *size >= pool.options().get_max_connections() && pool.num_idle() == 0)
         }
 
-        fn close_event(pool: &sqlx::Pool<$database>) -> Option<sqlx::pool::CloseEvent> {
-            (!pool.is_closed()).then(|| pool.close_event())
+        fn close_event(pool: &sqlx::Pool<$database>) -> sqlx::pool::CloseEvent {
+            pool.close_event()
         }
 
         fn close_lent(lent: Self::Lent) -> futures::future::BoxFuture<'static, ()> {

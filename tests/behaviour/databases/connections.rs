@@ -213,7 +213,11 @@ pub(crate) async fn idle_connections_close_with_the_pool<T: Doorman>(stage: &Sta
     producer.transaction(async |tx| producer.schedule(tx, &run_of("order-2", 1)[0]).await).await.unwrap();
     producer.admin().counts().await.unwrap();
     T::close_pool(&pool).await;
-    eventually("no connection", async || (T::connections(&stage.pool, &user).await == 0).then_some(())).await;
+    let has_none = async || (T::connections(&stage.pool, &user).await == 0).then_some(());
+    eventually("no connection", has_none).await;
+    // The notification of a commit can connect after the pool has closed, too.
+    producer.admin().counts().await.unwrap();
+    eventually("no connection after a late call", has_none).await;
     drop(producer);
     T::dismiss(&stage.pool, &user).await;
 }

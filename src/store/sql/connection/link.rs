@@ -206,8 +206,10 @@ impl<D: Driver> Link<D> {
 
     /// Nothing else closes the idle connections of an outbox without workers. Workers keep theirs until their shutdown.
     fn close_with_pool(&self) -> Option<AbortOnDropHandle<()>> {
-        let closed = D::close_event(&self.pool).filter(|_| self.home.is_none())?;
-        let place = Arc::downgrade(&self.place);
+        if self.home.is_some() {
+            return None;
+        }
+        let (closed, place) = (D::close_event(&self.pool), Arc::downgrade(&self.place));
         Some(AbortOnDropHandle::new(tokio::spawn(async move {
             closed.await;
             let Some(place) = place.upgrade() else { return };
