@@ -90,11 +90,19 @@ pub enum OnceError<E> {
     #[error("the connection is in no transaction: begin one through its client, or use Inbox::run")]
     NoTransaction,
     /// The commit failed, or its answer was lost, so the commit may have happened or not. The next delivery finds out.
-    #[error("whether the commit happened is not known: {0}")]
+    #[error("{}: {}", commit_outcome(.0), .0)]
     Commit(InboxError),
     /// The inbox failed.
     #[error(transparent)]
     Inbox(#[from] InboxError),
+}
+
+/// Only a violated constraint shows that nothing was committed.
+fn commit_outcome(error: &InboxError) -> &'static str {
+    match error.cause().and_then(sqlx::Error::as_database_error).map(|cause| cause.kind()) {
+        None | Some(sqlx::error::ErrorKind::Other) => "whether the commit happened is not known",
+        Some(_) => "the commit was refused",
+    }
 }
 
 /// The message with its remedy, which a `main` that returns this error prints.
@@ -103,7 +111,7 @@ impl<E: std::fmt::Debug> std::fmt::Debug for OnceError<E> {
         // `Display` needs an `E` that has it, so the variants without one are shown with another.
         let other = match self {
             Self::Work(error) => return write!(f, "the work failed: {error:?}"),
-            Self::Commit(error) => return write!(f, "whether the commit happened is not known: {error}"),
+            Self::Commit(error) => return write!(f, "{}: {error}", commit_outcome(error)),
             Self::Inbox(error) => return write!(f, "{error}"),
             Self::InProgress { event_id, owner, left } => {
                 OnceError::<u8>::InProgress { event_id: event_id.clone(), owner: owner.clone(), left: *left }

@@ -40,6 +40,8 @@ async fn errors_return_their_connection<T: Target>() {
         let orphan = format!("INSERT INTO {}tree VALUES (1, 2)", stage.prefix);
         let rejected = inbox.run("orphan", "group", async |tx| T::Db::script(tx, &orphan).await).await;
         assert!(matches!(rejected, Err(OnceError::Commit(_))), "{rejected:?}");
+        let text = rejected.unwrap_err().to_string();
+        assert!(text.starts_with("the commit was refused: "), "{text}");
         assert_eq!(stage.messages("event_id = 'orphan' AND status = 'FAILED'").await, 1);
         stage.execute("DROP TABLE {}tree").await;
     }
