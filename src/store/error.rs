@@ -63,6 +63,8 @@ pub struct StoreError {
     pub(crate) line: String,
     /// Whether the call ran out of time, here or on the server, so that less work per call may succeed.
     pub(crate) timed_out: bool,
+    /// Whether the server has given up waiting for a lock.
+    pub(crate) lock_timed_out: bool,
 }
 
 impl StoreError {
@@ -85,7 +87,7 @@ impl StoreError {
         cause: impl Into<Box<dyn Error + Send + Sync>>,
         line: String,
     ) -> Self {
-        Self { call, class, cause: cause.into(), line, timed_out: false }
+        Self { call, class, cause: cause.into(), line, timed_out: false, lock_timed_out: false }
     }
 
     /// The error and its cause in one line, the same as `Display`.

@@ -5,7 +5,7 @@ use std::{sync::Arc, time::Duration};
 use async_trait::async_trait;
 use tokio::time::Instant;
 
-use super::{outbox::Outbox, store::MemoryStore};
+use super::{client::RowFault, outbox::Outbox, store::MemoryStore};
 use crate::{
     model::{
         instance::{InstanceId, InstanceState},
@@ -14,7 +14,8 @@ use crate::{
     partition::{Partition, PartitionSet},
     rules::claim::Reading,
     store::{
-        Allowance, ClaimEnd, ClaimOutcome, ClaimStore, Claimed, Claiming, Completed, Mode, Source, StoreError,
+        Allowance, ClaimEnd, ClaimOutcome, ClaimStore, Claimed, Claiming, Completed, Mode, Source,
+        StoreError, WriteSet,
     },
 };
 
@@ -37,7 +38,10 @@ impl ClaimStore for MemoryStore {
 
     async fn claim_records(&self, claim: Claiming) -> Result<Claimed, StoreError> {
         self.call("claim records", |outbox, now| {
-            let is_wanted = |record: &Arc<Record>| claim.handlers.include(&record.delivery.handler);
+            let is_unlocked = |id| self.client.row_fault(id) != Some(RowFault::Locked);
+            let is_wanted = |record: &Arc<Record>| {
+                claim.handlers.include(&record.delivery.handler) && is_unlocked(record.delivery.id)
+            };
             let found: Vec<Arc<Record>> = match claim.source {
                 Source::Pending(Reading::Ids { from }) => {
                     let pending = outbox.records.scan(PartitionSet::ALL, from..RecordId::MAX, now);
@@ -49,7 +53,7 @@ impl ClaimStore for MemoryStore {
                     pending.filter(is_wanted).take(claim.limit).collect()
                 }
                 Source::Record(id) => {
-                    let row = outbox.records.get(id).filter(|row| row.is_ready(now));
+                    let row = outbox.records.get(id).filter(|row| row.is_ready(now) && is_unlocked(id));
                     Vec::from_iter(
                         row.filter(|_| !outbox.cancelling.contains(&id)).map(|row| row.record(id, now)),
                     )
@@ -93,7 +97,8 @@ impl ClaimStore for MemoryStore {
         lease: Duration,
         records: &[RecordId],
     ) -> Result<Vec<RecordId>, StoreError> {
-        self.call("renew claims", |outbox, now| {
+        let set = WriteSet::of_records(records.iter().copied());
+        self.write("renew claims", set, &[RowFault::Locked], |outbox, now| {
             let mut lost = Vec::new();
             for id in records {
                 let held = outbox.records.get(*id).is_some_and(|row| row.lock_owner == Some(owner));
@@ -109,7 +114,8 @@ impl ClaimStore for MemoryStore {
 
     async fn settle_claims(&self, owner: InstanceId, outcomes: &[ClaimOutcome]) -> Result<usize, StoreError> {
         let completed = self.completed;
-        self.call("settle", |outbox, now| {
+        let set = WriteSet::of_records(outcomes.iter().map(|outcome| outcome.id));
+        self.write("settle", set, &[RowFault::Locked, RowFault::Refused], |outbox, now| {
             let written = outcomes.iter().filter(|outcome| outbox.end_claim(owner, outcome, completed, now));
             written.count()
         })

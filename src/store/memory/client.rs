@@ -10,6 +10,7 @@ use super::{
     state::{Data, Shared},
 };
 use crate::{
+    model::record::RecordId,
     store::{ErrorClass, StoreError},
     support::wake::yield_to_others,
 };
@@ -26,6 +27,20 @@ pub trait Conditions: fmt::Debug + Send + Sync {
     /// Receives the writes that one transaction of this client has committed. The database is locked
     /// meanwhile, so the implementation must not call it.
     fn wrote(&self, written: Vec<Written>);
+
+    /// Why workers cannot write this record now. The database is locked during this call, too.
+    fn row_fault(&self, _: RecordId) -> Option<RowFault> {
+        None
+    }
+}
+
+/// What keeps workers from writing one record.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum RowFault {
+    /// Another transaction has locked it.
+    Locked,
+    /// A constraint or a trigger rejects its settles.
+    Refused,
 }
 
 /// The delays and the fault of one call.
@@ -93,6 +108,10 @@ impl Client {
             }
         }
         done
+    }
+
+    pub(super) fn row_fault(&self, id: RecordId) -> Option<RowFault> {
+        self.conditions.as_ref()?.row_fault(id)
     }
 
     /// The clock of the database.

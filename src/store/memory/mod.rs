@@ -27,6 +27,7 @@ mod operator;
 mod outbox;
 mod pool;
 mod records;
+mod row_faults;
 mod rows;
 mod search;
 mod session_lock;
@@ -46,7 +47,7 @@ pub use transaction::{MemorySavepoint, MemoryTransaction};
 /// The conditions that a simulation sets, and the writes that it receives.
 pub mod conditions {
     pub use super::{
-        client::{Conditions, Passage},
+        client::{Conditions, Passage, RowFault},
         journal::Written,
         pool::Moment,
     };

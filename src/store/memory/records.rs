@@ -5,6 +5,7 @@ use std::{collections::HashSet, sync::Arc};
 use async_trait::async_trait;
 
 use super::{
+    client::RowFault,
     outbox::{Outbox, StartRow},
     store::MemoryStore,
 };
@@ -21,7 +22,7 @@ use crate::{
     },
     store::{
         Allowance, CLOSED, FenceRow, Handlers, IdScan, Pick, RecordStore, Resolution, SettleError, Settled,
-        StoreError, Suspicion, cancelling::Cancelling, sampled_ids,
+        StoreError, Suspicion, WriteSet, cancelling::Cancelling, sampled_ids,
     },
 };
 
@@ -218,8 +219,10 @@ impl RecordStore for MemoryStore {
 
     async fn settle(&self, fence: FenceRow, settlements: &[Settlement]) -> Result<Settled, SettleError> {
         let completed = self.completed;
-        let written =
-            self.call("settle", |outbox, now| outbox.settle(fence, settlements, completed, now)).await?;
+        let (set, faults) = (WriteSet::of(settlements), &[RowFault::Locked, RowFault::Refused]);
+        let written = self
+            .write("settle", set, faults, |outbox, now| outbox.settle(fence, settlements, completed, now))
+            .await?;
         written.ok_or(SettleError::Fenced)
     }
 

@@ -1,6 +1,6 @@
 //! The store of the workers, over the tables of a pool.
 
-use std::sync::Arc;
+use std::{sync::Arc, time::Duration};
 
 use async_trait::async_trait;
 use tokio::time::Instant;
@@ -8,7 +8,10 @@ use tokio::time::Instant;
 use super::{client::Client, outbox::Outbox};
 use crate::{
     rules::horizon::Server,
-    store::{Completed, ErrorClass, HomeServer, OTHER_SERVER, Store, StoreError, StoreSettings, Tables},
+    store::{
+        Completed, ErrorClass, HomeServer, OTHER_SERVER, Store, StoreError, StoreSettings, Tables,
+        lock_timeout,
+    },
 };
 
 /// A store over the tables of a pool.
@@ -17,13 +20,15 @@ pub(super) struct MemoryStore {
     pub(super) client: Client,
     pub(super) tables: Tables,
     pub(super) completed: Completed,
+    pub(super) lock_timeout: Duration,
     /// The server that the store is bound to, if any. Never changes.
     home: Option<HomeServer>,
 }
 
 impl MemoryStore {
     pub(super) fn new(client: Client, settings: StoreSettings) -> Self {
-        Self { client, tables: settings.tables, completed: settings.completed, home: None }
+        let lock_timeout = lock_timeout(settings.call_timeout);
+        Self { client, tables: settings.tables, completed: settings.completed, lock_timeout, home: None }
     }
 
     /// One call: its work in one critical section, with the faults that a test asked for.

@@ -6,11 +6,16 @@ use async_trait::async_trait;
 
 use tokio::time::Instant;
 
-use super::{Fault, Memory, MemoryPool, MemoryTransaction, client::wait, state::Data};
+use super::{
+    Fault, Memory, MemoryPool, MemoryTransaction,
+    client::{RowFault, wait},
+    row_faults::lock_error,
+    state::Data,
+};
 use crate::{
     handler::{HandlerError, TransactionalBatchCall, guarded},
     model::{instance::InstanceId, record::Record},
-    store::{FenceRow, NESTED, StoreSettings, Transacted, TransactionalRun, Work},
+    store::{FenceRow, NESTED, StoreSettings, Transacted, TransactionalRun, Work, WriteSet},
     telemetry::trace::traced,
 };
 
@@ -117,9 +122,18 @@ impl MemoryTransactional {
             Err(error) | Ok(Err(error)) => return Transacted::Failed(error),
             Ok(Ok(())) => {}
         }
-        match self.pool.client.call("complete", |_, _| ()).await {
-            Ok(()) if tx.has_savepoint() => Transacted::Failed(HandlerError::permanent(NESTED)),
-            Ok(()) => self.complete(right, work, tx).await,
+        let client = &self.pool.client;
+        let set = WriteSet::of_completions(records.iter().map(|record| record.delivery.id), work.stopping);
+        let locked = client.call("complete", |data, _| {
+            data.outbox(&self.settings.tables).with_fault(RowFault::Locked, &set, client)
+        });
+        match locked.await {
+            Ok(_) if tx.has_savepoint() => Transacted::Failed(HandlerError::permanent(NESTED)),
+            Ok(locked) if locked.is_empty() => self.complete(right, work, tx).await,
+            Ok(_) => {
+                wait(self.settings.call_timeout).await;
+                Transacted::Aborted(lock_error("complete"))
+            }
             Err(error) => Transacted::Aborted(error),
         }
     }

@@ -16,7 +16,7 @@ use crate::{Plan, play};
 const ENOUGH: u64 = 500;
 /// The number of seeds between two reports of the progress.
 const PROGRESS: u64 = 10_000;
-const SOMETIMES: [&str; 67] = [
+const SOMETIMES: [&str; 68] = [
     "alias retired",
     "batch",
     "call after a discard",
@@ -61,6 +61,7 @@ const SOMETIMES: [&str; 67] = [
     "replay",
     "walk back without what was seen",
     "lease lapsed",
+    "lock probe",
     "lost reply was applied",
     "lost reply was not applied",
     "new record beside a release",

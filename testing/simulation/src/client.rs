@@ -9,7 +9,7 @@ use std::{
 use fastrand::Rng;
 use keylane::{
     admin::{InstanceState, Status as RowStatus},
-    inner::conditions::{Conditions, Passage, Written},
+    inner::conditions::{Conditions, Passage, RowFault, Written},
     memory::Fault,
 };
 use keylane_checker::{Status, What};
@@ -120,6 +120,7 @@ impl Conditions for Client {
         }
         match call {
             "scan of others" => self.saw("walk back without what was seen"),
+            "find locks" => self.saw("lock probe"),
             "read ready" => self.saw("record read ahead"),
             "fetch of one partition" => self.saw("hot partition"),
             _ => {}
@@ -131,6 +132,10 @@ impl Conditions for Client {
         drop(weather);
         self.conflict(call, &mut passage);
         passage
+    }
+
+    fn row_fault(&self, id: i64) -> Option<RowFault> {
+        lock(&self.world.weather).row_fault(id)
     }
 
     fn now(&self) -> Instant {

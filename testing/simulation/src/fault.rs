@@ -3,6 +3,7 @@
 use std::{fmt, time::Duration};
 
 use fastrand::Rng;
+use keylane::inner::conditions::RowFault;
 
 /// One fault of a plan.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -44,6 +45,8 @@ pub enum Kind {
     Deploy,
     /// The node keeps beating, but cannot deliver. That excuses nothing.
     Sick(usize, Sickness),
+    /// One record in this many is locked, or its settles are refused.
+    Rows(RowFault, u64),
 }
 
 /// What fails on a sick node.
@@ -115,7 +118,7 @@ impl Fault {
             | Kind::Hang(node)
             | Kind::Flaky(node, _)
             | Kind::Slow(node, _) => node,
-            Kind::FailOver | Kind::Deploy => None,
+            Kind::FailOver | Kind::Deploy | Kind::Rows(..) => None,
         }
     }
 
@@ -142,6 +145,7 @@ impl Fault {
             Kind::Cut(_) => "cut",
             Kind::Deploy => "deploy",
             Kind::Sick(..) => "sick",
+            Kind::Rows(..) => "rows",
         }
     }
 }

@@ -29,6 +29,7 @@ mod panics;
 mod plan;
 mod readers;
 mod recorder;
+mod row_faults;
 mod settings;
 mod shared;
 mod shrink;

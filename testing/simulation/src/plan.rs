@@ -205,7 +205,10 @@ impl Plan {
         if !plan.is_claimed() && nodes > 1 && dice.u8(..5) < 2 {
             plan = crate::takeover::with_early_takeover(plan, &mut dice);
         }
-        let plan = with_features(plan, &mut dice);
+        let mut plan = with_features(plan, &mut dice);
+        if plan.features.called_within.is_none() && matches!(seed % 7, 1 | 3) {
+            plan = crate::row_faults::with_row_faults(plan, &mut Rng::with_seed(!seed));
+        }
         let may_stall = !plan.is_claimed() && plan.features.called_within.is_none();
         if may_stall && seed % 8 == 7 {
             return crate::takeover::with_stall(plan, &mut dice);

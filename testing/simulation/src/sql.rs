@@ -93,7 +93,9 @@ fn verdict<T: SqlTarget<Db: Driver>>(seed: u64) -> Result<Report, Box<dyn std::e
 fn in_real_time(mut plan: Plan) -> Plan {
     let speedup = (plan.run.as_secs() / LONGEST_RUN.as_secs()) as u32 + 1;
     (plan.run, plan.pause) = (plan.run / speedup, plan.pause / speedup);
-    plan.faults.retain(|fault| !matches!(fault.kind, Kind::FailOver | Kind::Cut(_) | Kind::Sick(..)));
+    plan.faults.retain(|fault| {
+        !matches!(fault.kind, Kind::FailOver | Kind::Cut(_) | Kind::Sick(..) | Kind::Rows(..))
+    });
     plan.faults.iter_mut().for_each(|fault| fault.at /= speedup);
     plan.rates.fill(TRUE);
     // Bounds in time would judge the machine, and a handler could not tell a replayed record from its original.

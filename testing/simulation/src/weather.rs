@@ -3,7 +3,11 @@
 use std::time::Duration;
 
 use fastrand::Rng;
-use keylane::{inner::conditions::Passage, memory};
+use keylane::{
+    inner::conditions::{Passage, RowFault},
+    memory,
+};
+use xxhash_rust::xxh3::xxh3_64_with_seed;
 
 use crate::fault::{Fault, Kind, Sickness};
 
@@ -22,6 +26,14 @@ impl Weather {
 
     pub(crate) fn fails_handlers_of(&self, node: usize) -> bool {
         self.0.iter().any(|(_, fault)| fault.kind == Kind::Sick(node, Sickness::Handlers))
+    }
+
+    pub(crate) fn row_fault(&self, id: i64) -> Option<RowFault> {
+        self.0.iter().find_map(|(_, fault)| {
+            let Kind::Rows(row_fault, one_in) = fault.kind else { return None };
+            let roll = xxh3_64_with_seed(&id.to_le_bytes(), fault.at.as_millis() as u64);
+            roll.is_multiple_of(one_in).then_some(row_fault)
+        })
     }
 
     /// The delays and the fault of a node's call. `None` is a client outside of the nodes.
