@@ -259,6 +259,29 @@ pub enum What {
     },
     /// That operation has returned.
     Deleted,
+    /// An operator's pause has returned.
+    Paused {
+        /// The handler.
+        handler: String,
+    },
+    /// An operator begins to resume all handlers.
+    Resuming,
+    /// An operator begins a pause, a repair, a step of a replay or a retirement. There is one such operation at a time.
+    Operating,
+    /// That repair or step has returned.
+    Repaired {
+        /// The number of records that it claims to have written.
+        records: u64,
+    },
+    /// That retirement has returned, in a process without handlers.
+    Retired {
+        /// The handler.
+        handler: String,
+    },
+    /// This process begins to start its workers, which publishes its handlers.
+    Starting,
+    /// Its workers have started.
+    Started,
     /// A producer cancels a delayed event of another transaction, in this one. Written before the commit.
     Cancelled {
         /// The transaction.

@@ -68,6 +68,12 @@ pub struct Expect {
     pub head_waits: Option<u64>,
     /// The longest time in nanoseconds from a discard to a call of its record, unless the worker has met a fault.
     pub discard_noticed: u64,
+    /// The longest time in nanoseconds from a pause to a call by a worker that was running, unless that has met a fault.
+    pub pause_noticed: Option<u64>,
+    /// The longest time in nanoseconds from a retirement to the scheduling of a record for its handler, without a fault.
+    pub retirement_noticed: Option<u64>,
+    /// Whether an operator's writes appear between the start and the end of their operation.
+    pub brackets_repairs: bool,
     /// Bounds of handovers, for a history in which no call fails and instances only leave and join.
     pub joins: Option<Joins>,
     /// Handlers whose effects are written at the end.
@@ -113,6 +119,9 @@ impl Default for Expect {
             takeover: None,
             head_waits: None,
             discard_noticed: 0,
+            pause_noticed: None,
+            retirement_noticed: None,
+            brackets_repairs: false,
             joins: None,
             transactional: BTreeSet::new(),
             backoff: BTreeMap::new(),

@@ -82,11 +82,14 @@ pub enum Invariant {
     /// its fallback, that had not failed before it. Calls continue, and after `max_unavailable` each failure counts,
     /// whatever restarts happen.
     Outage = 23,
+    /// A paused handler is not called, and a retired one gets no new records. An erasure leaves no record of its key, and a
+    /// repair or a replay has written what it reports.
+    Operator = 24,
 }
 
 impl Invariant {
     /// All invariants, by number.
-    pub const ALL: [Self; 23] = [
+    pub const ALL: [Self; 24] = [
         Self::NoLoss,
         Self::NoGhost,
         Self::AtLeastOnce,
@@ -110,6 +113,7 @@ impl Invariant {
         Self::Secrets,
         Self::Sometimes,
         Self::Outage,
+        Self::Operator,
     ];
 
     /// The number, from 1.
@@ -143,6 +147,7 @@ impl Invariant {
             Self::Secrets => "no secret in a log",
             Self::Sometimes => "sometimes reached",
             Self::Outage => "an outage fails nothing",
+            Self::Operator => "operations take effect",
         }
     }
 }

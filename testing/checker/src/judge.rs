@@ -18,6 +18,7 @@ mod lanes;
 mod line;
 mod members;
 mod names;
+mod operations;
 mod outages;
 mod ownership;
 mod records;
@@ -72,6 +73,7 @@ pub struct Judge {
     writers: Writers,
     dedup: Dedup,
     deletions: deletions::Deletions,
+    operations: operations::Operations,
     changes: joins::Changes,
     records: Records,
     lanes: Lanes,
@@ -126,6 +128,7 @@ impl Judge {
             writers: Writers::default(),
             dedup: Dedup::default(),
             deletions: Default::default(),
+            operations: Default::default(),
             changes: Default::default(),
             records: Records::default(),
             lanes: Lanes::default(),
@@ -165,6 +168,7 @@ impl Judge {
         let line = Arc::new(Numbered { position: self.report.events, event: event.clone() });
         self.forgets.trim(event.at);
         self.judge_deletions(&line)?;
+        self.judge_operations(&line)?;
         self.judge_joins(&line)?;
         self.judge_shares(event.at, &line)?;
         self.judge_waits(event.at, &line)?;
@@ -193,6 +197,8 @@ impl Judge {
             What::CallEnded { call, ends } => self.call_ended(*call, ends, line),
             What::Settled { event } => self.judge_settled(event, line),
             What::MetOutage { .. } | What::Deleting { .. } | What::Deleted => Ok(()),
+            What::Paused { .. } | What::Resuming | What::Starting | What::Started => Ok(()),
+            What::Operating | What::Repaired { .. } | What::Retired { .. } => Ok(()),
             What::Stored { .. } => self.stored(line),
             What::Changed { .. } => self.changed(line),
             What::Claimed { .. }
@@ -203,11 +209,7 @@ impl Judge {
             | What::Evicted { .. } => self.of_cluster(line),
             What::RecordClaimed { .. } | What::RecordUnclaimed { .. } => self.of_claims(line),
             What::Retried { id } | What::Discarded { id } | What::Replaced { id } => {
-                self.reach("repair");
-                self.person(*id, line);
-                if let Some(record) = self.records.get_mut(*id) {
-                    record.repaired_at = Some(line.event.at);
-                }
+                self.repaired(*id, line);
                 Ok(())
             }
             What::Effect { event, handler } => {
@@ -242,6 +244,14 @@ impl Judge {
                 *self.report.reached.entry(what.clone()).or_default() += 1;
                 Ok(())
             }
+        }
+    }
+
+    fn repaired(&mut self, id: i64, line: &Line) {
+        self.reach("repair");
+        self.person(id, line);
+        if let Some(record) = self.records.get_mut(id) {
+            record.repaired_at = Some(line.event.at);
         }
     }
 

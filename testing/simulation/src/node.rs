@@ -313,9 +313,11 @@ async fn run<DB: Backend>(process: Arc<Process>, plan: Plan, start: Start) {
     if start.node.is_none() {
         return;
     }
+    process.note(What::Starting);
     loop {
         match outbox.start().await {
             Ok(running) => {
+                process.note(What::Started);
                 process.started.store(plan.is_claimed(), Relaxed);
                 return drop(lock(&process.running).replace(running));
             }

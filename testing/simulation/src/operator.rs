@@ -15,7 +15,7 @@ pub(crate) async fn operate(process: Arc<Process>, admin: Admin, plan: Plan, mut
     loop {
         let pause = if process.world.is_settling() { 300..301 } else { 200..3_000 };
         sleep(Duration::from_millis(dice.u64(pause))).await;
-        let quiet = process.world.is_quiet() && resume_all(&admin, &plan).await;
+        let quiet = process.world.is_quiet() && resume_all(&process, &admin, &plan).await;
         if !process.world.is_settling() {
             maintain(&process, &admin, &plan, &mut dice).await;
             if plan.features.deletes {
@@ -23,7 +23,7 @@ pub(crate) async fn operate(process: Arc<Process>, admin: Admin, plan: Plan, mut
             }
             if replays > 0 && dice.bool() {
                 replays -= 1;
-                replay(&admin).await;
+                replay(&process, &admin).await;
             }
         }
         // Blocked keys pile up until a group is adopted, so that it meets several blocked members.
@@ -50,10 +50,12 @@ pub(crate) async fn operate(process: Arc<Process>, admin: Admin, plan: Plan, mut
 async fn maintain(process: &Process, admin: &Admin, plan: &Plan, dice: &mut Rng) {
     let (first, any) = (&plan.handlers[0].id, &plan.handlers[dice.usize(..plan.handlers.len())].id);
     if plan.features.pauses {
-        let _ = match dice.bool() {
-            true => admin.pause_handler(any).await.is_ok(),
-            false => resume_all(admin, plan).await,
-        };
+        process.note(What::Operating);
+        if !dice.bool() {
+            resume_all(process, admin, plan).await;
+        } else if admin.pause_handler(any).await.unwrap_or(false) {
+            process.note(What::Paused { handler: any.clone() });
+        }
     }
     if plan.features.renames
         && process.world.is_rolled_out()
@@ -61,8 +63,10 @@ async fn maintain(process: &Process, admin: &Admin, plan: &Plan, dice: &mut Rng)
     {
         process.note(What::Saw { what: "alias retired".to_owned() });
     }
+    process.note(What::Operating);
     // The first handler stays, so that every event has one.
     if plan.features.retires && any != first && admin.retire_handler(any).await.unwrap_or(false) {
+        process.note(What::Retired { handler: any.clone() });
         process.note(What::Saw { what: "handler retired".to_owned() });
     }
 }
@@ -102,7 +106,8 @@ async fn discard_waiting(admin: &Admin, key: &str) -> Result<(), keylane::StoreE
 }
 
 /// Returns whether no handler is paused now.
-async fn resume_all(admin: &Admin, plan: &Plan) -> bool {
+async fn resume_all(process: &Process, admin: &Admin, plan: &Plan) -> bool {
+    process.note(What::Resuming);
     for handler in plan.handlers.iter().filter(|_| plan.features.pauses) {
         if admin.resume_handler(&handler.id).await.is_err() {
             return false;
@@ -111,9 +116,13 @@ async fn resume_all(admin: &Admin, plan: &Plan) -> bool {
     true
 }
 
-async fn replay(admin: &Admin) {
+async fn replay(process: &Process, admin: &Admin) {
     if let Ok(mut replay) = admin.replay(&Filter::all(), Duration::from_secs(1)).await {
-        while let Ok(Some(_)) = replay.step().await {}
+        loop {
+            process.note(What::Operating);
+            let Ok(Some(records)) = replay.step().await else { return };
+            process.note(What::Repaired { records });
+        }
     }
 }
 
@@ -125,12 +134,13 @@ fn note_repair(process: &Process, record: &FailedRecord) {
 async fn repair(process: &Process, admin: &Admin, record: &FailedRecord, chance: u8) {
     note_repair(process, record);
     let id = record.id;
-    // The result of the call does not matter: the history has the writes of the database.
-    let _ = match chance {
+    process.note(What::Operating);
+    let repaired = match chance {
         0 => admin.discard(id).await,
         1 => admin.replace_payload(id, record.payload.clone()).await,
         _ => admin.retry(id).await,
     };
+    process.note(What::Repaired { records: repaired.unwrap_or(false).into() });
 }
 
 async fn repair_all(process: &Process, admin: &Admin, failed: &[FailedRecord]) {

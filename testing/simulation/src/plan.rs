@@ -309,6 +309,19 @@ impl Plan {
         slow(poll.max(poll / 2 + statements)) + 2 * self.turn
     }
 
+    /// Four poll intervals, a statement that a fault has left hanging, and the rest of a shared transaction.
+    fn pause_noticed(&self) -> Duration {
+        let shares = self.handlers.iter().any(|handler| handler.shared_transaction.is_some());
+        slow(self.longest(|Config { delivery, database, .. }| {
+            4 * delivery.poll_interval + database.call_timeout + delivery.handler_timeout * shares.into()
+        }))
+    }
+
+    /// After a failed read, the list of handlers stays in use for another second.
+    fn retirement_noticed(&self) -> Duration {
+        slow(self.config.schedule.route_refresh + self.config.database.call_timeout) + Duration::from_secs(1)
+    }
+
     /// The pauses before retries, without the times of polls and queues.
     fn backoff(&self, handler: &HandlerPlan) -> Backoff {
         let retry = handler.retry.as_ref().unwrap_or(&self.config.retry);
@@ -335,6 +348,9 @@ impl Plan {
             takeover: self.rests.then_some(takeover),
             head_waits: self.rests.then_some(settled),
             handover: settled,
+            pause_noticed: self.server.is_none().then(|| nanoseconds(self.pause_noticed())),
+            retirement_noticed: self.server.is_none().then(|| nanoseconds(self.retirement_noticed())),
+            brackets_repairs: self.server.is_none(),
             explains_evictions: self.server.is_none(),
             joins: (self.features.joins && self.server.is_none()).then(crate::joins::bounds),
             backoff: backoff.collect(),

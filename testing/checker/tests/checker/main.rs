@@ -13,6 +13,7 @@ mod handlers;
 mod history;
 mod model;
 mod mutations;
+mod operations;
 mod producers;
 mod script;
 mod settings;

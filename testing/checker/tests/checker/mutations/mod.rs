@@ -18,7 +18,7 @@ use crate::{
 /// Changes a history at one place, where the change makes it wrong. Returns one history per such place.
 type Mutation = fn(&View<'_>) -> Vec<Vec<Event>>;
 
-const TABLE: [(&str, Invariant, Mutation); 46] = [
+const TABLE: [(&str, Invariant, Mutation); 47] = [
     ("the last record of a lane has no end", Invariant::NoLoss, rows::no_end),
     ("a committed row is not there", Invariant::NoLoss, rows::no_row),
     ("what was seen is rolled back", Invariant::NoGhost, rows::rolled_back),
@@ -65,6 +65,7 @@ const TABLE: [(&str, Invariant, Mutation); 46] = [
     ("a log line has the canary", Invariant::Secrets, changes::canary),
     ("an outage costs two attempts", Invariant::Outage, changes::two_attempts_in_an_outage),
     ("an outage fails a sound record", Invariant::Outage, changes::failed_by_an_outage),
+    ("a new instance calls a paused handler", Invariant::Operator, cluster::ignored_pause),
 ];
 
 /// The same for a mutation that has a place in every history.
