@@ -135,6 +135,8 @@ pub enum Degradation {
     /// This process has [ejected itself](field@crate::ClusterConfig::auto_eject) for this reason, and has not delivered
     /// since.
     Ejected(Trouble),
+    /// Another transaction has locked rows for longer than `database.call_timeout`, so their keys are blocked.
+    RowsLocked(Trouble),
 }
 
 fn as_numbers<S: Serializer>(partitions: &PartitionSet, to: S) -> Result<S::Ok, S::Error> {
@@ -208,6 +210,7 @@ fn amiss(session: &Ownership, lease_holds: bool, limit: Duration) -> impl Iterat
         waiting.map(|waiting_for| Degradation::SettleWaits { waiting_for }),
         unowned.map(|partitions| Degradation::PartitionsUnowned { partitions }),
         absent,
+        vitals.row_locks().trouble(now).map(Degradation::RowsLocked),
         vitals.refused_for().filter(long).map(|refused_for| Degradation::OutcomesRefused { refused_for }),
     ];
     let unroutable = vitals.unroutable().into_iter();
@@ -264,6 +267,7 @@ impl fmt::Display for Degradation {
             Self::TargetAway { handler, waiting_for } => {
                 write!(f, "records of the handler {handler} have waited {waiting_for:.1?} for its target")
             }
+            Self::RowsLocked(trouble) => write!(f, "{trouble}"),
             Self::OutcomesRefused { refused_for } => {
                 write!(f, "the database has refused outcomes for {refused_for:.1?}")
             }

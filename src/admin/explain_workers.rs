@@ -13,7 +13,7 @@ use crate::{
     partition::{Partition, PartitionSet},
     rules::crashes::is_last_try,
     store::{Mode, StoreError, Suspicion},
-    telemetry::{Trouble, TroubleCause},
+    telemetry::Trouble,
 };
 
 impl Admin {
@@ -63,7 +63,7 @@ fn name_trouble(explanation: &mut Explanation, fleet: &Fleet) {
                 let own = explanation.handler.as_deref().and_then(|own| member.report.handler(own));
                 own.zip(member.report.handler(id)).is_none_or(|(own, troubled)| own.lane == troubled.lane)
             };
-            trouble.cause != TroubleCause::Login && trouble.handler.as_deref().is_none_or(is_of_record)
+            trouble.cause.stops_delivery() && trouble.handler.as_deref().is_none_or(is_of_record)
         };
         member.troubles().find(concerns).map(|trouble| fleet.troubled_worker(member, trouble))
     };

@@ -8,7 +8,7 @@ use crate::{
     rules::ejection::{Condition, Peer},
     store::Instance,
     telemetry::{
-        Trouble, TroubleCause,
+        Trouble,
         report::{Activity, WINDOW},
     },
 };
@@ -71,8 +71,8 @@ impl Member {
         let current = self.report.troubles.iter().filter(|_| self.live);
         let past = self.report.ejection.iter().filter(|_| self.is_ejected()).map(|of| &of.trouble);
         let all = Vec::from_iter(current.chain(past).filter_map(|of| of.trouble(self.report_age)));
-        let (login, others): (Vec<_>, _) = all.into_iter().partition(|of| of.cause == TroubleCause::Login);
-        others.into_iter().chain(login)
+        let (urgent, others): (Vec<_>, _) = all.into_iter().partition(|of| of.cause.stops_delivery());
+        urgent.into_iter().chain(others)
     }
 
     /// The time since its last successful call began, if it is sound for this handler, or for all.
@@ -89,7 +89,7 @@ impl Member {
     }
 
     fn is_troubled(&self) -> bool {
-        self.troubles().any(|trouble| trouble.cause != TroubleCause::Login)
+        self.troubles().any(|trouble| trouble.cause.stops_delivery())
     }
 
     /// `None` unless it is active or ejected. `now` is when its row was read, on the reader's clock.

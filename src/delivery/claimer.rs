@@ -5,15 +5,16 @@
 //! oldest lease began when the last answered renewal was sent, or, if nothing was held then, the claim. Before
 //! each call of a handler that lease must hold, on a clock that counts suspended time.
 
-use std::{collections::HashSet, sync::Arc, time::Duration};
+use std::{sync::Arc, time::Duration};
 
 use tokio::{sync::watch, time::Instant};
 
 use super::{
     background::{Task, result_of},
-    claims::{Claims, Wanted, Writer, Written},
+    claims::{Claims, LockedOutcomes, Renewal, Wanted, Writer, Written, renew},
     config::DeliveryConfig,
     execute::{Event, ExecContext, Executor, ExecutorSetup},
+    lock_probe::LockProbe,
     outage::{Circuits, Paused, Search},
     shares::Shares,
 };
@@ -21,8 +22,9 @@ use crate::{
     handler::Registry,
     model::{instance::InstanceId, record::RecordId},
     partition::PartitionSet,
+    rules::claim::renew_after,
     state::{failing, ownership::Ownership, requests},
-    store::{ClaimOutcome, Claimed, Claiming, FenceRow, Handlers, Source, Store, StoreError},
+    store::{ClaimOutcome, Claimed, Claiming, FenceRow, Handlers, Source, Store, StoreError, WriteSet},
     support::commit_wake::CommitWake,
     telemetry::{Observers, Signal, TroubleCause},
 };
@@ -42,6 +44,8 @@ pub(crate) struct ClaimerSetup {
     pub(crate) stopped: watch::Receiver<bool>,
     /// How long this instance must have run before it gives a suspect its last try.
     pub(crate) last_try_after: Duration,
+    /// The limit of a database call.
+    pub(crate) call_timeout: Duration,
 }
 
 /// Delivers what one instance claims. Dropping it cancels the handlers that run.
@@ -50,6 +54,9 @@ pub(crate) struct Claimer {
     executor: Executor,
     /// Each write takes a copy, which replaces this one afterwards.
     writer: Writer,
+    locks: LockProbe,
+    locked: LockedOutcomes,
+    call_timeout: Duration,
     /// Whether the lease held at the last check.
     leased: bool,
     /// Updated by `woken` and `follow_circuits`.
@@ -76,25 +83,50 @@ pub(crate) struct Claimer {
 /// A claim that was answered: what was wanted, when it was sent on the clock, and the answer.
 type Answer = (Wanted, Duration, Result<Claimed, StoreError>);
 type Settled = (Writer, Vec<ClaimOutcome>, Written);
-/// A renewal that was answered: when it was sent, its claims with their tokens, and the records that are not held
-/// any more.
-type Renewed = (Duration, Vec<(RecordId, i64)>, Result<Vec<RecordId>, StoreError>);
+/// A renewal that was answered: when it was sent, its claims with their tokens, and the answer.
+type Renewed = (Duration, Vec<(RecordId, i64)>, Result<Renewal, StoreError>);
 
 impl Claimer {
     pub(crate) fn new(setup: ClaimerSetup) -> Self {
-        let ClaimerSetup { store, registry, config, ownership, wake, observers, me, stopped, last_try_after } =
-            setup;
+        let ClaimerSetup {
+            store,
+            registry,
+            config,
+            ownership,
+            wake,
+            observers,
+            me,
+            stopped,
+            last_try_after,
+            call_timeout,
+        } = setup;
         let mut context = ExecContext::new(&registry, &observers, &ownership, (&config, Duration::MAX));
         context.is_claimed = true;
         let circuits = context.circuits.clone();
-        let executor =
-            ExecutorSetup { store: Arc::clone(&store), fence: me, claimed: true, config: &config, context };
+        let locks = LockProbe::new(&store, &ownership, call_timeout);
+        let executor = ExecutorSetup {
+            store: Arc::clone(&store),
+            fence: me,
+            claimed: true,
+            config: &config,
+            context,
+            locks: locks.clone(),
+        };
         let shares = Shares::new(registry.entries(), config.memory());
         Self {
             claims: Claims::new(me.instance, &config, shares, Instant::now())
                 .with_last_tries_from(Instant::now() + last_try_after),
             executor: Executor::new(executor),
-            writer: Writer::new(Arc::clone(&store), observers.clone(), ownership.clone(), me.instance),
+            writer: Writer::new(
+                Arc::clone(&store),
+                observers.clone(),
+                ownership.clone(),
+                me.instance,
+                locks.clone(),
+            ),
+            locks,
+            locked: LockedOutcomes::default(),
+            call_timeout,
             leased: false,
             paused: Paused::default(),
             circuits,
@@ -148,7 +180,8 @@ impl Claimer {
             self.start_runs();
             renewing = renewing.or_else(|| self.start_renewal());
             self.claims.take_signals().into_iter().for_each(|signal| self.observers.emit(signal));
-            if *self.stopped.borrow() && claiming.is_none() && settling.is_none() && self.claims.is_empty() {
+            let is_idle = claiming.is_none() && settling.is_none() && self.locked.next_probe().is_none();
+            if *self.stopped.borrow() && is_idle && self.claims.is_empty() {
                 return true;
             }
             let timer = self.next_timer();
@@ -195,8 +228,10 @@ impl Claimer {
 
     /// Runs after every event, because a claim or a run that began before a pause can queue records.
     fn follow_circuits(&mut self) {
-        let mut review =
-            self.circuits.review(|id| self.paused.is_by_operator(id), |_, id| self.claims.is_held(id));
+        let mut review = self.circuits.review(
+            |id| self.paused.is_by_operator(id),
+            |_, id| self.claims.is_held(id) && !self.locked.contains(id),
+        );
         // Claims that cannot start here are left to other instances, as behind an open circuit.
         if self.ownership.vitals().troubles().cannot_begin() {
             let transactional = self.registry.entries().filter(|entry| entry.form.is_transactional());
@@ -294,44 +329,57 @@ impl Claimer {
     }
 
     fn start_settle(&mut self) -> Option<Task<Settled>> {
-        let outcomes = self.claims.next_outcomes(Instant::now())?;
+        let locked = self.locked.take_due(Instant::now());
+        let were_locked = WriteSet::of_records(locked.iter().flatten().map(|outcome| outcome.id));
+        let outcomes = locked.or_else(|| self.claims.next_outcomes(Instant::now()))?;
         self.ownership.vitals().settle_begins();
         let mut writer = self.writer.clone();
         Some(Task::start(async move {
-            let written = writer.write(&outcomes).await;
+            let written = writer.write(&outcomes, &were_locked).await;
             (writer, outcomes, written)
         }))
     }
 
-    fn settled(&mut self, (writer, outcomes, Written { records, refused }): Settled) {
+    fn settled(&mut self, (writer, mut outcomes, Written { records, refused, locked }): Settled) {
         self.writer = writer;
         self.answered();
         self.claimed_last = false;
         self.ownership.vitals().settle_ends();
-        self.observers.emit(Signal::Settled { records });
+        let locked = Vec::from_iter(outcomes.extract_if(.., |outcome| locked.contains(&outcome.id)));
+        if !outcomes.is_empty() {
+            self.observers.emit(Signal::Settled { records });
+        }
         let outlived = outcomes.len().saturating_sub(records + refused.len());
         if outlived > 0 {
             self.observers.emit(Signal::ClaimsOutlived { records: outlived });
         }
+        let wait = self.stopped.borrow().then_some(self.call_timeout);
+        outcomes.extend(self.locked.keep(locked, wait, Instant::now()));
         self.claims.settled(outcomes, &refused, Instant::now());
     }
 
     fn start_renewal(&mut self) -> Option<Task<Renewed>> {
         let claims = self.claims.next_renewal(Instant::now())?;
-        let records: Vec<RecordId> = claims.iter().map(|(id, _)| *id).collect();
+        let set = WriteSet::of_records(claims.iter().map(|(id, _)| *id));
         // The claim under way is older than this renewal, which does not cover it.
         let sent = self.claim_sent.unwrap_or_else(|| self.ownership.clock().now());
         let store = Arc::clone(&self.store);
-        let (me, lease) = (self.me, self.lease);
-        Some(Task::start(async move { (sent, claims, store.renew_claims(me, lease, &records).await) }))
+        let (me, lease, locks) = (self.me, self.lease, self.locks.clone());
+        Some(Task::start(async move { (sent, claims, renew(&*store, &locks, me, lease, set).await) }))
     }
 
     fn renewed(&mut self, (sent, claims, renewed): Renewed) {
         match renewed {
-            Ok(lost) => {
+            Ok(Renewal { mut lost, locked }) => {
                 self.answered();
-                self.ownership.renew(sent, self.lease);
-                let lost: HashSet<RecordId> = lost.into_iter().collect();
+                // The lease of the process stands for all claims, so it is extended only once the locked ones are
+                // renewed too, or given up.
+                if !locked.is_empty() && self.ownership.lease_left() > renew_after(self.lease) {
+                    self.claims.renew_again(Instant::now());
+                } else {
+                    lost.extend(locked);
+                    self.ownership.renew(sent, self.lease);
+                }
                 let lost = self.claims.lost(claims.into_iter().filter(|(id, _)| lost.contains(id)));
                 if lost > 0 {
                     self.observers.emit(Signal::ClaimsOutlived { records: lost });
@@ -349,7 +397,9 @@ impl Claimer {
         let left = self.ownership.lease_left();
         let lapse = (!left.is_zero()).then(|| now + left);
         let review = self.paused.circuits.next.map(|pause| now + pause);
-        lapse.into_iter().chain(review).fold(self.claims.next_timer(now), Instant::min)
+        // A probe whose time has come waits for the end of the write in flight.
+        let probe = self.locked.next_probe().filter(|at| *at > now);
+        lapse.into_iter().chain(review).chain(probe).fold(self.claims.next_timer(now), Instant::min)
     }
 
     fn check_lease(&mut self) {
@@ -412,6 +462,7 @@ mod tests {
             me: fixtures::fence(),
             stopped: watch::channel(false).1,
             last_try_after: Duration::ZERO,
+            call_timeout: Duration::from_secs(5),
         });
         claimer.claims.want();
         let mut claiming = claimer.start_claim();

@@ -15,6 +15,7 @@ use super::{
     execute::{Event, ExecContext, Executor, ExecutorSetup},
     fetch::{Lookahead, Planner},
     lanes::{Lanes, REVIEWED_AT_ONCE, Wishes},
+    lock_probe::LockProbe,
     outage::{Circuits, Paused},
     settle::{Evicted, SettleQueue, Settler, Written},
     shares::Shares,
@@ -122,8 +123,15 @@ impl Dispatcher {
         let instance = fence.instance;
         let context = ExecContext::new(&registry, &observers, &ownership, (&config, longest_hold));
         let circuits = context.circuits.clone();
-        let executor =
-            ExecutorSetup { store: Arc::clone(&store), fence, claimed: false, config: &config, context };
+        let locks = LockProbe::new(&store, &ownership, call_timeout);
+        let executor = ExecutorSetup {
+            store: Arc::clone(&store),
+            fence,
+            claimed: false,
+            config: &config,
+            context,
+            locks: locks.clone(),
+        };
         let max_in_flight = config.memory().max_in_flight;
         let spares = fence.slot + 1 + config.transactional_concurrency as u32;
         Self {
@@ -133,11 +141,12 @@ impl Dispatcher {
                 config.max_crashes,
                 Shares::new(registry.entries(), config.memory()),
                 registry.groups.clone(),
-            ),
+            )
+            .with_room_for_deferred(config.max_in_flight),
             executor: Executor::new(executor),
             queue: SettleQueue::default(),
             settler: Some(
-                Settler::new(Arc::clone(&store), observers.clone(), ownership.clone(), fence)
+                Settler::new(Arc::clone(&store), observers.clone(), ownership.clone(), fence, locks)
                     .with_spares_from(spares),
             ),
             calls: Calls::Cancelled,
@@ -172,6 +181,7 @@ impl Dispatcher {
         let mut settling: Option<Task<Settled>> = None;
         self.woken();
         loop {
+            self.give_up_writes();
             self.follow_circuits();
             self.requeue_paused();
             // The fetch starts before the runs: the database works while the handlers have the processor.
@@ -262,15 +272,14 @@ impl Dispatcher {
         if self.lanes.ask_for_steps(self.step_pause(), Instant::now()) {
             self.follow_wishes();
         }
-        let Some(batch) = self.queue.next_batch() else {
+        let Some(mut batch) = self.queue.next_batch(Instant::now()) else {
             self.settler = Some(settler);
             return None;
         };
-        self.queue.begin(&batch, Instant::now());
         self.planner.settle_begins();
         self.outside.ownership.vitals().settle_begins();
         Some(Task::start(async move {
-            let result = settler.settle(&batch.settlements).await;
+            let result = settler.settle(&mut batch).await;
             (settler, batch, result)
         }))
     }
@@ -284,13 +293,31 @@ impl Dispatcher {
         pacing::step_pause(of_others, self.outside.max_in_flight)
     }
 
-    fn settled(&mut self, batch: Batch, Written { settled, refused }: &Written) {
+    fn settled(&mut self, batch: Batch, written: &Written) {
+        let settled = written.settled.unwrap_or_default();
         self.outside.ownership.vitals().settle_ends();
-        self.queue.end(Instant::now());
         self.planner.settle_ends(settled.number);
-        let (batch, lanes) = self.queue.refuse(batch, refused, Instant::now());
-        lanes.into_iter().for_each(|lane| self.lanes.refused(lane));
-        self.lanes.settled(&batch, settled);
+        let end = self.queue.end(batch, &written.unwritten, Instant::now());
+        for lane in end.deferred {
+            self.lanes.defer(lane, self.queue.deferred_writes(lane));
+        }
+        for lane in end.resumed {
+            self.lanes.end_deferral(lane);
+        }
+        self.lanes.settled(&end.stored, &settled);
+        self.outside.ownership.vitals().set_refused(self.queue.has_refused());
+        self.follow_wishes();
+    }
+
+    /// Leaves deferred writes to the next owners of their partitions.
+    fn give_up_writes(&mut self) {
+        let given_up = self.queue.give_up(self.outside.call_timeout, |lane| self.lanes.is_running(lane));
+        if given_up.is_empty() {
+            return;
+        }
+        for (lane, writes) in given_up {
+            self.lanes.give_up_deferred(lane, writes);
+        }
         self.outside.ownership.vitals().set_refused(self.queue.has_refused());
         self.follow_wishes();
     }
@@ -382,10 +409,6 @@ impl Dispatcher {
         self.calls = calls;
         self.planner.close(|partition| ownership.is_open(partition));
         self.lanes.close(|partition| ownership.is_open(partition));
-        for write in self.queue.retry(Instant::now()) {
-            self.lanes.write_given_up(write);
-            ownership.vitals().set_refused(false);
-        }
         self.follow_wishes();
     }
 }
@@ -458,7 +481,7 @@ mod tests {
             }];
             dispatcher.outside.ownership.clear(gone);
             dispatcher.fetched(&request, answer);
-            assert_eq!(dispatcher.queue.next_batch().map_or(0, |batch| batch.len()), writes);
+            assert_eq!(dispatcher.queue.next_batch(Instant::now()).map_or(0, |batch| batch.len()), writes);
             assert_eq!(dispatcher.outside.ownership.permits_out(), 0);
         }
     }
@@ -498,10 +521,10 @@ mod tests {
             let runs = reports.into_iter().flat_map(|report| report.runs);
             runs.for_each(|run| dispatcher.lanes.land(run));
             dispatcher.follow_wishes();
-            let Some(batch) = dispatcher.queue.next_batch() else { continue };
+            let Some(batch) = dispatcher.queue.next_batch(Instant::now()) else { continue };
             written += batch.len();
             let settled = crate::store::Settled { applied: batch.len(), ..Default::default() };
-            dispatcher.settled(batch, &Written { settled, refused: Vec::new() });
+            dispatcher.settled(batch, &Written { settled: Some(settled), ..Written::default() });
         }
         assert_eq!(dispatcher.lanes.in_memory(), InMemory::default());
         assert_eq!(dispatcher.outside.ownership.permits_out(), 0);

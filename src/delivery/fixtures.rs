@@ -186,3 +186,7 @@ pub(super) fn context(ownership: &Ownership) -> ExecContext {
     let limits = (&DeliveryConfig::default(), Duration::from_secs(55));
     ExecContext::new(&registry(|_| Ok(())), &Default::default(), ownership, limits)
 }
+
+pub(super) fn lock_probe(store: &Arc<dyn Store>) -> super::lock_probe::LockProbe {
+    super::lock_probe::LockProbe::new(store, &owning_all(), Duration::from_secs(5))
+}

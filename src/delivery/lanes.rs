@@ -1,6 +1,7 @@
 //! The lanes: the records in memory by key and handler, and what keeps each lane in order.
 
 mod admission;
+mod deferral;
 mod fetches;
 mod intake;
 mod lane;
@@ -172,7 +173,7 @@ impl Lanes {
         let table = &self.table;
         let has_few = |lane: &Lane, most| {
             let state = table.of(lane).and_then(|lane| table.get(lane));
-            state.is_none_or(|state| state.queue.len() <= most && state.holds == 0)
+            state.is_none_or(|state| state.queue.len() <= most && state.holds == 0 && !state.is_deferred)
         };
         for (lane, record) in self.releases.due(pause, now, has_few) {
             let lane = self.table.of_or_insert(&lane);
@@ -202,7 +203,7 @@ impl Lanes {
 
     /// Whether a probe of this handler has yet to be called or to end.
     pub(super) fn is_probing(&self, handler: usize, probe: RecordId) -> bool {
-        self.is_in_memory(probe) && self.ready.will_call(&self.table, handler, probe)
+        self.memory.is_active(probe) && self.ready.will_call(&self.table, handler, probe)
     }
 
     pub(super) fn is_in_memory(&self, id: RecordId) -> bool {

@@ -49,7 +49,7 @@
 //! | care | whether the calls of a record are tracked, or made alone, because it is suspected |
 //! | calm | to stop suspecting a partition |
 //! | pilot | drives the runs of one task |
-//! | refused | a write that the database rejects even alone: it is tried again, and its lane waits |
+//! | deferred | a write that the database rejects even alone, or whose row is locked: its lane and the later writes of that wait |
 //! | lost | a record whose call has an unknown end: it is fetched again |
 
 use std::time::Duration;
@@ -65,6 +65,7 @@ mod fetch;
 #[cfg(test)]
 mod fixtures;
 mod lanes;
+mod lock_probe;
 mod outage;
 mod outcome;
 mod resolve;

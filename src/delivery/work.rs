@@ -12,7 +12,7 @@ use crate::{
 
 /// The place of a lane in the table of lanes. A lane keeps its place while a record of it is
 /// in memory or a write of it is under way.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub(super) struct LaneId(pub(super) u32);
 
 /// The records in memory, and the bytes of their payloads.
@@ -78,8 +78,8 @@ pub(super) struct Origin {
     pub(super) lane: LaneId,
     /// `None` for a change of the lane alone, until the dispatcher asks for a permit.
     pub(super) permit: Option<Permit>,
-    /// The last pause before a try, or zero if the database has not refused the write.
-    pub(super) pause: Duration,
+    /// Whether the last probe has found a row of this write locked.
+    pub(super) is_locked: bool,
 }
 
 /// The writes of one settle. A settlement and its origin have the same index.

@@ -75,6 +75,7 @@ impl Worker {
             observers: self.0.observers.clone(),
             me,
             stopped: self.0.stopped.clone(),
+            call_timeout: self.0.config.database.call_timeout,
             last_try_after: self.0.longest_hold(),
         });
         self.0.owned.send_replace(Some(ownership.clone()));

@@ -193,7 +193,8 @@ impl Session<'_> {
         let own = self.ownership.vitals().current_troubles(now);
         let login = self.store.refused_login();
         let login = login.map(|(lasted, error)| Trouble::new(TroubleCause::Login, None, lasted, error));
-        let all = own.iter().take(REPORTED_TROUBLES).map(|trouble| trouble.at(now)).chain(login);
+        let locks = self.ownership.vitals().row_locks().trouble(now);
+        let all = own.iter().take(REPORTED_TROUBLES).map(|trouble| trouble.at(now)).chain(locks).chain(login);
         all.filter(|trouble| trouble.lasted >= SHORTEST_TROUBLE).collect()
     }
 

@@ -7,6 +7,7 @@ pub(crate) mod notifications;
 pub(crate) mod ownership;
 mod pauses;
 pub(crate) mod requests;
+mod row_locks;
 pub(crate) mod targets;
 pub(crate) mod troubles;
 pub(crate) mod vitals;

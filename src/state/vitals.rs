@@ -14,6 +14,7 @@ use crate::{
     model::name::Name,
     partition::PartitionSet,
     state::{
+        row_locks::RowLocks,
         targets::Targets,
         troubles::{OwnTrouble, Troubles},
     },
@@ -30,6 +31,7 @@ struct Shared {
     listen_state: ListenState,
     targets: Targets,
     troubles: Troubles,
+    row_locks: RowLocks,
     signs: Mutex<Signs>,
     /// Whether any handler is paused, so that calls take no lock otherwise.
     any_paused: AtomicBool,
@@ -73,6 +75,10 @@ impl Vitals {
 
     pub(crate) fn troubles(&self) -> &Troubles {
         &self.0.troubles
+    }
+
+    pub(crate) fn row_locks(&self) -> &RowLocks {
+        &self.0.row_locks
     }
 
     /// The troubles of this session, except those of paused handlers.

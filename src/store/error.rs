@@ -90,6 +90,11 @@ impl StoreError {
         Self { call, class, cause: cause.into(), line, timed_out: false, lock_timed_out: false }
     }
 
+    /// Whether the call may have been waiting for a lock.
+    pub(crate) fn may_be_locked(&self) -> bool {
+        self.lock_timed_out || self.timed_out
+    }
+
     /// The error and its cause in one line, the same as `Display`.
     pub fn chain(&self) -> String {
         self.to_string()

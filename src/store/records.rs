@@ -1,10 +1,10 @@
 //! The calls of the delivery wing: read records, write outcomes.
 
-use std::sync::Arc;
+use std::{collections::BTreeSet, sync::Arc};
 
 use async_trait::async_trait;
 
-use super::{FenceRow, Resolution, StoreError};
+use super::{FenceRow, Resolution, StoreError, WriteSet};
 use crate::{
     model::{
         instance::InstanceId,
@@ -122,6 +122,11 @@ pub trait RecordStore: Send + Sync + 'static {
 
     /// Writes outcomes and moves the counter of the fence row on, all or nothing.
     async fn settle(&self, fence: FenceRow, settlements: &[Settlement]) -> Result<Settled, SettleError>;
+
+    /// The ids of the set that name a row which another transaction has locked. Waits for no such row.
+    async fn find_locks(&self, _: &WriteSet) -> Result<BTreeSet<RecordId>, StoreError> {
+        Ok(BTreeSet::new())
+    }
 
     /// Finds out what became of a settle whose reply was lost, and makes the result final: if the counter
     /// still has the value of `fence`, moves it on by two, then reads it. May be repeated.

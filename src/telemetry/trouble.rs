@@ -26,6 +26,8 @@ pub enum TroubleCause {
     Handler,
     /// The database refuses its login. It still delivers over the connections that it has.
     Login,
+    /// Another transaction has locked rows that it must write. Only their keys wait.
+    LockedRows,
 }
 
 impl TroubleCause {
@@ -37,11 +39,18 @@ impl TroubleCause {
             Self::Transactions => "transactions",
             Self::Handler => "handler",
             Self::Login => "login",
+            Self::LockedRows => "locked_rows",
         }
     }
 
+    /// Whether it keeps the worker from delivering, so that a peer might do better.
+    pub(crate) fn stops_delivery(self) -> bool {
+        !matches!(self, Self::Login | Self::LockedRows)
+    }
+
     pub(crate) fn parse(name: &str) -> Option<Self> {
-        let all = [Self::Fetches, Self::Settles, Self::Transactions, Self::Handler, Self::Login];
+        let all =
+            [Self::Fetches, Self::Settles, Self::Transactions, Self::Handler, Self::Login, Self::LockedRows];
         all.into_iter().find(|cause| cause.as_str() == name)
     }
 }
@@ -83,6 +92,7 @@ impl Trouble {
             TroubleCause::Transactions => format!("handler {handler} has been unable to begin transactions"),
             TroubleCause::Handler => format!("handler {handler} has failed for every key"),
             TroubleCause::Login => "the database has refused new logins".to_owned(),
+            TroubleCause::LockedRows => "keys have waited for locked rows".to_owned(),
         };
         format!("{state} since {}", self.since_text())
     }

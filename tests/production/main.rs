@@ -14,6 +14,7 @@ mod health;
 mod held;
 mod ids;
 mod ignored;
+mod locked_rows;
 mod malformed;
 mod migrating;
 mod monitoring;
@@ -102,6 +103,9 @@ cases! {
         a_malformed_row_fails_alone_and_unchanged
         a_malformed_row_waits_for_the_records_before_it
     }
+    locked_rows {
+        the_replay_behind_a_refused_outcome_is_a_suffix
+    }
     health {
         a_handler_of_another_service_is_reported
         refused_outcomes_degrade_health
@@ -130,6 +134,15 @@ cases! {
     }
     slow_statements {
         housekeeping_that_times_out_does_not_stop_delivery
+    }
+    locked_rows {
+        other_keys_pass_200_locked_rows_across_a_restart
+        a_brief_lock_repeats_and_reports_nothing_in_a_shutdown
+        a_locked_lane_or_held_record_delays_only_its_key
+        a_locked_claim_does_not_stop_the_renewal_of_others
+        claims_pass_over_many_locked_rows
+        a_shared_transaction_reruns_without_its_locked_rows
+        a_transaction_resumes_its_key_beside_a_locked_held_record
     }
     demoted {
         a_read_only_connection_costs_no_attempt

@@ -275,7 +275,7 @@ impl Claims {
         self.renew_at.map(|_| self.held.iter().map(|(id, held)| (*id, held.token)).collect())
     }
 
-    /// The renewal has failed: the next one comes soon.
+    /// The renewal has failed or is incomplete: the next one comes soon.
     pub(in crate::delivery) fn renew_again(&mut self, now: Instant) {
         self.renew_at = self.renew_at.map(|_| now + ERROR_PAUSE);
     }

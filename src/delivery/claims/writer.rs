@@ -1,18 +1,19 @@
-//! Writes outcomes of claims until each is durable or refused.
+//! Writes outcomes of claims until each is durable, refused or locked.
 
-use std::sync::Arc;
+use std::{collections::BTreeSet, sync::Arc};
 
 use tokio::time::Instant;
 
 use crate::{
     delivery::{
+        lock_probe::LockProbe,
         resolve::{FIRST_PAUSE, LAST_PAUSE},
         signals::NO_TEXT,
     },
     model::{instance::InstanceId, record::RecordId},
     rules::batch_limit::BatchLimit,
     state::ownership::Ownership,
-    store::{ClaimEnd, ClaimOutcome, ErrorClass, Store, StoreError},
+    store::{ClaimEnd, ClaimOutcome, ErrorClass, Store, WriteSet},
     telemetry::{Observers, Signal, TroubleCause},
 };
 
@@ -29,6 +30,7 @@ pub(in crate::delivery) struct Writer {
     owner: InstanceId,
     /// The most outcomes per transaction. Lowered when one times out.
     limit: BatchLimit,
+    locks: LockProbe,
 }
 
 /// The result of a write.
@@ -38,6 +40,24 @@ pub(in crate::delivery) struct Written {
     pub(in crate::delivery) records: usize,
     /// Records whose outcome the database refuses. These outcomes were not written.
     pub(in crate::delivery) refused: Vec<RecordId>,
+    /// Records that another transaction has locked. Their outcomes were not written either.
+    pub(in crate::delivery) locked: BTreeSet<RecordId>,
+}
+
+impl Written {
+    fn add(&mut self, part: Self) {
+        self.records += part.records;
+        self.refused.extend(part.refused);
+        self.locked.extend(part.locked);
+    }
+}
+
+/// Why a transaction was not written.
+enum Obstacle {
+    /// It has timed out. The limit is lower now.
+    TooLarge,
+    Refused,
+    Locked(BTreeSet<RecordId>),
 }
 
 impl Writer {
@@ -46,32 +66,51 @@ impl Writer {
         observers: Observers,
         ownership: Ownership,
         owner: InstanceId,
+        locks: LockProbe,
     ) -> Self {
-        Self { store, observers, ownership, owner, limit: BatchLimit::default() }
+        Self { store, observers, ownership, owner, limit: BatchLimit::default(), locks }
     }
 
     /// Writes the outcomes, and tries again while the database is unreachable. A repetition after a lost reply
-    /// writes nothing twice.
-    pub(in crate::delivery) async fn write(&mut self, mut outcomes: &[ClaimOutcome]) -> Written {
+    /// writes nothing twice. The rows that `were_locked` are probed first.
+    pub(in crate::delivery) async fn write(
+        &mut self,
+        outcomes: &[ClaimOutcome],
+        were_locked: &WriteSet,
+    ) -> Written {
+        let locked = self.locks.find(were_locked).await;
+        if locked.is_empty() {
+            self.write_all(outcomes).await
+        } else {
+            self.write_without(outcomes, locked).await
+        }
+    }
+
+    async fn write_without(&mut self, outcomes: &[ClaimOutcome], locked: BTreeSet<RecordId>) -> Written {
+        let free = Vec::from_iter(outcomes.iter().filter(|outcome| !locked.contains(&outcome.id)).cloned());
+        let mut written = Box::pin(self.write_all(&free)).await;
+        written.locked.extend(locked);
+        written
+    }
+
+    async fn write_all(&mut self, mut outcomes: &[ClaimOutcome]) -> Written {
         let mut all = Written::default();
         while !outcomes.is_empty() {
             let (part, rest) = outcomes.split_at(self.limit.of(outcomes.len()));
-            let Written { records, refused } = match self.write_together(part).await {
-                Ok(records) => Written { records, refused: Vec::new() },
-                Err(error) if error.timed_out => continue,
-                Err(_) => Box::pin(self.write_apart(part)).await,
-            };
-            all.records += records;
-            all.refused.extend(refused);
+            match self.write_together(part).await {
+                Ok(records) => all.records += records,
+                Err(Obstacle::TooLarge) => continue,
+                Err(Obstacle::Refused) => all.add(Box::pin(self.write_apart(part)).await),
+                Err(Obstacle::Locked(locked)) => all.add(self.write_without(part, locked).await),
+            }
             outcomes = rest;
         }
         all
     }
 
-    /// Writes the outcomes as a whole. Returns the error if the database refuses them, or if they have timed out and
-    /// the limit is lower now.
-    async fn write_together(&mut self, outcomes: &[ClaimOutcome]) -> Result<usize, StoreError> {
-        let mut pause = FIRST_PAUSE;
+    /// Writes the outcomes in one transaction.
+    async fn write_together(&mut self, outcomes: &[ClaimOutcome]) -> Result<usize, Obstacle> {
+        let (mut pause, first_try) = (FIRST_PAUSE, Instant::now());
         loop {
             let (began, on_the_clock) = (Instant::now(), self.ownership.clock().now());
             let error = match self.store.settle_claims(self.owner, outcomes).await {
@@ -81,16 +120,22 @@ impl Writer {
                 }
                 Err(error) => error,
             };
-            self.observers.emit(Signal::StoreFailed { call: error.call, error: error.chain() });
-            self.ownership.call_failed((TroubleCause::Settles, None), on_the_clock, &error);
-            let gives_up = match error.timed_out {
-                true => self.limit.shrink(outcomes.len(), began.elapsed()),
-                false => {
-                    matches!(error.class, ErrorClass::Record | ErrorClass::Duplicate | ErrorClass::Refused)
+            if !self.locks.is_brief(&error, first_try.elapsed()) {
+                self.observers.emit(Signal::StoreFailed { call: error.call, error: error.chain() });
+                self.ownership.call_failed((TroubleCause::Settles, None), on_the_clock, &error);
+            }
+            if error.timed_out && self.limit.shrink(outcomes.len(), began.elapsed()) {
+                return Err(Obstacle::TooLarge);
+            }
+            if error.may_be_locked() {
+                let set = WriteSet::of_records(outcomes.iter().map(|outcome| outcome.id));
+                let locked = self.locks.find(&set).await;
+                if !locked.is_empty() {
+                    return Err(Obstacle::Locked(locked));
                 }
-            };
-            if gives_up {
-                return Err(error);
+            } else if matches!(error.class, ErrorClass::Record | ErrorClass::Duplicate | ErrorClass::Refused)
+            {
+                return Err(Obstacle::Refused);
             }
             tokio::time::sleep(pause).await;
             pause = (pause * 2).min(LAST_PAUSE);
@@ -107,13 +152,12 @@ impl Writer {
                 false => self.write_together(&[bare]).await.ok(),
             };
             let refused = if records.is_some() { Vec::new() } else { vec![one.id] };
-            return Written { records: records.unwrap_or_default(), refused };
+            return Written { records: records.unwrap_or_default(), refused, ..Written::default() };
         }
         let (first, second) = outcomes.split_at(outcomes.len() / 2);
-        let Written { records, mut refused } = self.write(first).await;
-        let rest = self.write(second).await;
-        refused.extend(rest.refused);
-        Written { records: records + rest.records, refused }
+        let mut written = self.write_all(first).await;
+        written.add(self.write_all(second).await);
+        written
     }
 }
 

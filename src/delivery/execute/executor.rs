@@ -20,6 +20,7 @@ use super::{
 use crate::{
     delivery::{
         config::DeliveryConfig,
+        lock_probe::LockProbe,
         outcome::{Report, Run},
         shares::Vacancy,
     },
@@ -41,6 +42,7 @@ pub(in crate::delivery) struct ExecutorSetup<'a> {
     pub(in crate::delivery) claimed: bool,
     pub(in crate::delivery) config: &'a DeliveryConfig,
     pub(in crate::delivery) context: ExecContext,
+    pub(in crate::delivery) locks: LockProbe,
 }
 
 /// An event in the tasks of the executor.
@@ -89,11 +91,11 @@ pub(in crate::delivery) struct Executor {
 
 impl Executor {
     pub(in crate::delivery) fn new(setup: ExecutorSetup<'_>) -> Self {
-        let ExecutorSetup { store, fence, claimed, config, context } = setup;
+        let ExecutorSetup { store, fence, claimed, config, context, locks } = setup;
         let (freed, evicted) = (Wake::default(), Wake::default());
         let (guarded, told) = (Arc::clone(&store), context.observers.clone());
         let size = (config.transactional_concurrency, claimed);
-        let slots = SlotPool::new(guarded, told, fence, size, freed.clone(), evicted.clone());
+        let slots = SlotPool::new(guarded, told, fence, size, freed.clone(), evicted.clone(), locks);
         let (done, reports) = mpsc::unbounded_channel();
         Self {
             store,
@@ -283,7 +285,7 @@ mod tests {
                     fence: fixtures::fence(),
                     claimed: false,
                     config: &config,
-                    context: fixtures::context(&ownership),
+                    context: fixtures::context(&ownership), locks: fixtures::lock_probe(&fixtures::store(&MemoryPool::new())),
                 });
                 let mut waiting = VecDeque::new();
                 let mut id = 0;
@@ -337,6 +339,7 @@ mod tests {
             claimed: false,
             config: &DeliveryConfig::default(),
             context: fixtures::context(ownership),
+            locks: fixtures::lock_probe(&fixtures::store(&MemoryPool::new())),
         })
     }
 

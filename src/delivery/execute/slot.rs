@@ -1,15 +1,19 @@
 //! Fence rows of transactional handlers. A call holds one fence row, and resolves it after a lost reply.
 
 use std::{
-    collections::VecDeque,
+    collections::{BTreeSet, VecDeque},
     sync::{Arc, Mutex, MutexGuard, PoisonError},
     time::Duration,
 };
 
 use crate::{
-    delivery::resolve::resolve,
+    delivery::{lock_probe::LockProbe, resolve::resolve},
     handler::HandlerError,
-    store::{ErrorClass, FenceRow, Resolution, Store, StoreError, Transacted as Ran, TransactionalRun, Work},
+    model::record::RecordId,
+    store::{
+        ErrorClass, FenceRow, Resolution, Store, StoreError, Transacted as Ran, TransactionalRun, Work,
+        WriteSet,
+    },
     support::wake::{Wake, unhindered},
     telemetry::Observers,
 };
@@ -27,6 +31,8 @@ pub(super) enum Transacted {
     Unknown(StoreError),
     Lost,
     Aborted(StoreError),
+    /// Rolled back, because another transaction has locked rows of these records.
+    Locked(BTreeSet<RecordId>),
     Failed(HandlerError),
     /// A failure that counts only once the tries are used up.
     Conflict(HandlerError),
@@ -49,6 +55,7 @@ pub(super) struct SlotPool {
     freed: Wake,
     /// Nudged by `resolve` when a fence row was found closed: this instance has been evicted.
     evicted: Wake,
+    locks: LockProbe,
 }
 
 /// A fence row in use. If a slot is dropped during a transaction, the outcome of the transaction is unknown.
@@ -71,10 +78,11 @@ impl SlotPool {
         (size, claimed): (usize, bool),
         freed: Wake,
         evicted: Wake,
+        locks: LockProbe,
     ) -> Self {
         let slots = (settler.slot + 1..).take(size);
         let idle = slots.map(|slot| FenceRow { slot, ..settler }).collect();
-        Self { store, observers, claimed, idle: Mutex::new(idle), freed, evicted }
+        Self { store, observers, claimed, idle: Mutex::new(idle), freed, evicted, locks }
     }
 
     /// A free fence row, or `None` if all are in use.
@@ -99,13 +107,29 @@ impl Slot {
         self.pool.claimed
     }
 
+    pub(super) fn locks(&self) -> &LockProbe {
+        &self.pool.locks
+    }
+
     /// Runs a transactional handler under this fence row. After a conflict with another transaction, tries
     /// again, with a short pause. A handler that conflicts in every try has failed.
     pub(super) async fn run(&mut self, call: &dyn TransactionalRun, work: &Work<'_>) -> Transacted {
         let mut tries = 0;
         loop {
             tries += 1;
-            let conflict = match self.run_once(call, work).await {
+            let transacted = self.run_once(call, work).await;
+            if matches!(&transacted, Transacted::Aborted(error) if error.call == "complete" && error.may_be_locked())
+            {
+                let set = WriteSet::of_completions(
+                    work.records.iter().map(|record| record.delivery.id),
+                    work.stopping,
+                );
+                let locked = self.pool.locks.find(&set).await;
+                if !locked.is_empty() {
+                    return Transacted::Locked(locked);
+                }
+            }
+            let conflict = match transacted {
                 Transacted::Aborted(error) if error.class == ErrorClass::Retry => HandlerError::new(error),
                 Transacted::Conflict(error) => error,
                 transacted => return transacted,
@@ -263,7 +287,8 @@ mod tests {
         store.join(&NewInstance { id: me, name, version, fence_rows: 2 }).await.unwrap();
         let settler = FenceRow::of_settler(me, Server::default());
         let (freed, evicted) = (Wake::default(), Wake::default());
-        Arc::new(SlotPool::new(store, Observers::default(), settler, (1, false), freed, evicted))
+        let locks = fixtures::lock_probe(&store);
+        Arc::new(SlotPool::new(store, Observers::default(), settler, (1, false), freed, evicted, locks))
     }
 
     async fn run(slot: &mut Slot, call: &dyn TransactionalRun) -> Transacted {
@@ -367,13 +392,15 @@ mod tests {
         let store = fixtures::store(&MemoryPool::new());
         let settler = FenceRow::of_settler(InstanceId::generate(), Server::default());
         let (freed, evicted) = (Wake::default(), Wake::default());
-        let pool = SlotPool::new(store, Observers::default(), settler, (1, true), freed, evicted);
+        let locks = fixtures::lock_probe(&store);
+        let pool = SlotPool::new(store, Observers::default(), settler, (1, true), freed, evicted, locks);
         let mut slot = Arc::new(pool).slot().unwrap();
         let fence = slot.fence;
         let word = |transacted| match transacted {
             Transacted::Committed => "committed",
             Transacted::Untried => "untried",
             Transacted::Lost => "lost",
+            Transacted::Locked(_) => "locked",
             Transacted::Unknown(_) => "unknown",
             Transacted::Aborted(_) => "aborted",
             Transacted::Failed(_) => "failed",

@@ -1,6 +1,6 @@
 //! Transactional runs: all records of a run in one transaction, fewer after a failure.
 
-use std::{sync::Arc, time::Duration};
+use std::{collections::BTreeSet, sync::Arc, time::Duration};
 
 use super::{
     attempt::{decide, end_expired},
@@ -10,11 +10,11 @@ use super::{
     slot::Transacted,
 };
 use crate::{
-    delivery::{outcome::Outcome, signals::failed},
+    delivery::{lock_probe::PROBE_INTERVAL, outcome::Outcome, signals::failed},
     handler::{Entry, HandlerError},
     model::record::{Change, OnFailure, Record, RecordId},
     state::ownership::Ticket,
-    store::{ENDED, TransactionalRun, Work},
+    store::{DEFERRED, ENDED, TransactionalRun, Work, WriteSet},
     telemetry::{Signal, meter::Attempt},
 };
 
@@ -46,6 +46,7 @@ pub(super) async fn run_in_transactions(
     context: &ExecContext,
 ) {
     let mut parts = parts(flight);
+    let mut locked = known_locks(flight, &parts).await;
     while let Some(mut part) = parts.pop() {
         if !flight.may_start() {
             return (0..flight.lanes()).for_each(|lane| flight.stop(lane));
@@ -53,6 +54,16 @@ pub(super) async fn run_in_transactions(
         part.retain(|item| {
             !stop_if_open(flight, entry, item.lane, context) && flight.next(item.lane).is_some()
         });
+        if let Some(at) = part.iter().position(|item| locked.contains(&item.record.delivery.id)) {
+            // The earlier records of its lane run first.
+            if part[..at].iter().any(|item| item.lane == part[at].lane) {
+                parts.push(part.split_off(at));
+            } else {
+                wait_for_lock(flight, &part[at]);
+                parts.push(part);
+                continue;
+            }
+        }
         if let Some(expired) = part.iter().position(|item| item.has_expired(context)) {
             // The record ends at its place in the lane: behind the earlier records, before the later ones.
             let rest = part.split_off(expired + usize::from(expired == 0));
@@ -63,12 +74,48 @@ pub(super) async fn run_in_transactions(
                 continue;
             }
         }
-        let half = part.len() / 2;
-        if run_part(flight, entry, call, &part, context).await {
-            let second = part.split_off(half);
-            parts.extend([second, part]);
+        match run_part(flight, entry, call, &part, context).await {
+            None => {}
+            Some(Rerun::InHalves) => {
+                let second = part.split_off(part.len() / 2);
+                parts.extend([second, part]);
+            }
+            Some(Rerun::Without(records)) => {
+                locked.extend(records);
+                parts.push(part);
+            }
         }
     }
+}
+
+/// How a part that was rolled back is tried again.
+enum Rerun {
+    InHalves,
+    /// Without these locked records.
+    Without(BTreeSet<RecordId>),
+}
+
+/// The locked records of the run, if any lock is known. A completion would wait for each of them until its timeout.
+async fn known_locks(flight: &mut Flight<'_>, parts: &[Vec<PartRecord>]) -> BTreeSet<RecordId> {
+    let Some(slot) = flight.lend_slot() else { return BTreeSet::new() };
+    let mut locked = BTreeSet::new();
+    if slot.locks().expects_locks() {
+        let all = parts.concat();
+        let set = WriteSet::of_completions(all.iter().map(|item| item.record.delivery.id), &stopping(&all));
+        locked = slot.locks().find(&set).await;
+    }
+    flight.take_slot_back(slot);
+    locked
+}
+
+/// Puts a locked record off, at the cost of no attempt. That write meets the lock too, and so waits for its end.
+fn wait_for_lock(flight: &mut Flight<'_>, item: &PartRecord) {
+    let has_failed = item.record.failures() > 0 || item.record.delivery.failing_since.is_failing();
+    let error =
+        if has_failed { "another transaction had locked a row of its key" } else { DEFERRED }.to_owned();
+    // If the lock is on a record that is held behind this one, the write succeeds at once.
+    let delay = if item.stops_lane { PROBE_INTERVAL } else { Duration::ZERO };
+    flight.end(item.lane, Outcome::of(Change::Retry { delay, error, stop: true, counted: false }));
 }
 
 /// The parts of the flight, the first one last. A record that has failed before is likely to
@@ -103,20 +150,19 @@ fn may_start(entry: &Entry, part: &[PartRecord], tickets: &[Ticket], context: &E
         && !part.iter().any(|item| item.has_expired(context))
 }
 
-/// Tries some records in one transaction. Returns whether the halves are to be tried instead.
+/// Tries some records in one transaction.
 async fn run_part(
     flight: &mut Flight<'_>,
     entry: &Entry,
     call: &Arc<dyn TransactionalRun>,
     part: &[PartRecord],
     context: &ExecContext,
-) -> bool {
-    let Some((first, rest)) = part.split_first() else { return false };
+) -> Option<Rerun> {
+    let (_, rest) = part.split_first()?;
     let started = context.clock.now();
-    let stop = |flight: &mut Flight<'_>| part.iter().for_each(|item| flight.stop(item.lane));
     let Some(mut slot) = flight.lend_slot() else {
-        stop(flight);
-        return false;
+        part.iter().for_each(|item| flight.stop(item.lane));
+        return None;
     };
     for of_lane in part.chunk_by(|one, next| one.lane == next.lane) {
         flight.begin(of_lane[0].lane, of_lane.len(), started);
@@ -143,7 +189,25 @@ async fn run_part(
     if matches!(transacted, Transacted::Committed | Transacted::Failed(_) | Transacted::Ended) {
         context.called(entry, started);
     }
+    end_part(flight, entry, part, transacted, claimed, context).await
+}
+
+/// Gives the records of a part the outcomes that follow from their transaction.
+async fn end_part(
+    flight: &mut Flight<'_>,
+    entry: &Entry,
+    part: &[PartRecord],
+    transacted: Transacted,
+    claimed: bool,
+    context: &ExecContext,
+) -> Option<Rerun> {
+    let (first, rest) = part.split_first()?;
+    let stop = |flight: &mut Flight<'_>| part.iter().for_each(|item| flight.stop(item.lane));
     match transacted {
+        Transacted::Locked(records) => {
+            part.iter().for_each(|item| flight.take_back(item.lane));
+            return Some(Rerun::Without(records));
+        }
         Transacted::Committed => {
             part.iter().for_each(|item| end(flight, entry, item, Outcome::Written, context))
         }
@@ -164,7 +228,7 @@ async fn run_part(
         }
         Transacted::Lost | Transacted::Failed(_) | Transacted::Conflict(_) if !rest.is_empty() => {
             part.iter().for_each(|item| flight.take_back(item.lane));
-            return true;
+            return Some(Rerun::InHalves);
         }
         Transacted::Lost => {
             if claimed {
@@ -179,7 +243,7 @@ async fn run_part(
             flight.stop(first.lane);
         }
     }
-    false
+    None
 }
 
 /// Fails the records of a transaction that one of their calls has ended. The effects of each may have committed, so none is
@@ -319,7 +383,8 @@ mod tests {
         store.join(&NewInstance { id: me, name, version, fence_rows: 2 }).await.unwrap();
         let settler = FenceRow::of_settler(me, Server::default());
         let (freed, evicted) = (Wake::default(), Wake::default());
-        let slots = SlotPool::new(store, Default::default(), settler, (1, claimed), freed, evicted);
+        let locks = fixtures::lock_probe(&store);
+        let slots = SlotPool::new(store, Default::default(), settler, (1, claimed), freed, evicted, locks);
         let done = unbounded_channel().0;
         let lanes = (0..).zip(lanes).map(|(number, items)| LaneRun::new(LaneId(number), items));
         let mut run = Run::new(fixtures::entry(), lanes.collect());

@@ -13,6 +13,8 @@ pub(super) enum Admission {
     Misplaced { belongs: Partition },
     /// Hold the record behind `behind`, which stops its lane.
     Hold { behind: RecordId },
+    /// Keep the record in the queue of its deferred lane, so that fetches skip it.
+    Wait,
     /// Queue the record. `stops_lane`: the record has stopped its lane, and its next attempt has come.
     Queue { stops_lane: bool },
 }
@@ -25,6 +27,9 @@ pub(super) fn admission(
     release: Option<Release>,
     stale: bool,
 ) -> Admission {
+    if !stale && state.is_some_and(|state| state.is_deferred) {
+        return Admission::Wait;
+    }
     let would_overtake = release.is_none() && state.is_some_and(LaneState::would_overtake);
     if stale || would_overtake {
         return Admission::Miss;

@@ -72,7 +72,9 @@ impl Lanes {
         entry: Option<&Arc<Entry>>,
     ) {
         let (id, partition) = (record.delivery.id, record.delivery.partition);
-        if let Some(defect) = record.delivery.defect.filter(|_| !matches!(admitted, Admission::Hold { .. })) {
+        if let Some(defect) =
+            record.delivery.defect.filter(|_| !matches!(admitted, Admission::Hold { .. } | Admission::Wait))
+        {
             // A row whose lane is unknown has no place in any order.
             let in_lane = defect != Defect::Lane && matches!(admitted, Admission::Queue { .. });
             let rule = entry.map_or(OnFailure::Block, |entry| entry.lane_rules.on_failure);
@@ -91,6 +93,21 @@ impl Lanes {
         }
         match (admitted, entry) {
             (Admission::Miss, _) => {}
+            (Admission::Wait, _) => {
+                self.memory.defer(id);
+                let Some(entry) = entry else { return self.queue_unroutable(lane, record, permit) };
+                let (handler, care) = (entry.number, Care::Usual);
+                let item = Item {
+                    record,
+                    handler,
+                    permit,
+                    stops_lane: false,
+                    care,
+                    expires: None,
+                    fetched_at: began,
+                };
+                self.ready.push(&mut self.table, lane, entry, item);
+            }
             (Admission::Misplaced { belongs }, _) => {
                 self.wishes.signals.push(Signal::Quarantined { record: id, partition, belongs });
                 let error = format!("stood in partition {partition}, but its key belongs to {belongs}");
@@ -144,7 +161,7 @@ impl Lanes {
     pub(super) fn stop_unroutable_lanes(&mut self) {
         while let Some(lane) = self.ready.unroutable.pop() {
             let Some(state) = self.table.get_mut(lane) else { continue };
-            if !state.running && state.other_handler() == Some(NO_HANDLER) {
+            if !state.running && !state.is_deferred && state.other_handler() == Some(NO_HANDLER) {
                 let Item { record, permit, .. } = state.queue.remove(0);
                 self.stop_as_unroutable(lane, &record, permit);
             }

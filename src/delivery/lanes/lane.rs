@@ -36,8 +36,8 @@ pub(super) struct LaneState {
     pub(super) writes: u32,
     /// Those of the writes that hold a record.
     pub(super) holds: u32,
-    /// Those of the writes that the database has refused. While there are any, no record of the lane runs.
-    pub(super) refused: u32,
+    /// Whether one of the writes is refused or locked. Meanwhile no record of the lane runs.
+    pub(super) is_deferred: bool,
 }
 
 /// The handler and the size of a run, and when its first record was fetched.
@@ -61,7 +61,7 @@ impl LaneState {
             stop: None,
             writes: 0,
             holds: 0,
-            refused: 0,
+            is_deferred: false,
         }
     }
 
@@ -104,16 +104,16 @@ impl LaneState {
     pub(super) fn becomes_ready(&mut self, turns: &Turns) -> bool {
         let Some(head) = self.queue.first() else { return false };
         let has_turn = head.care != Care::Alone || turns.is_of(head.record.delivery.id);
-        let written = self.refused == 0 && !self.waits_for_writes();
+        let written = !self.is_deferred && !self.waits_for_writes();
         let may_run = (self.stop.is_none() || head.stops_lane) && has_turn && written;
         let becomes = !self.running && !self.ready && may_run;
         self.ready |= becomes;
         becomes
     }
 
-    /// Whether a lane that has become ready must wait after all: for a refused write, or for a handover.
+    /// Whether a lane that has become ready must wait after all: for a deferred write, or for a handover.
     pub(super) fn must_wait(&self) -> bool {
-        self.refused > 0 || self.queue.first().is_some_and(|item| item.permit.is_barred())
+        self.is_deferred || self.queue.first().is_some_and(|item| item.permit.is_barred())
     }
 
     /// Begins a run. Returns its records, at most `most`, all of one handler.

@@ -65,7 +65,10 @@ impl Lanes {
             };
             if !record_exists || stop.may_be_adopted() && knows(&stored.handler) {
                 let lane = self.table.of_or_insert(&name);
-                self.write_lane(lane, *record, Change::Resume);
+                // Each list would add another write to those that wait.
+                if self.table.get(lane).is_some_and(|state| !state.is_deferred) {
+                    self.write_lane(lane, *record, Change::Resume);
+                }
             }
         }
     }

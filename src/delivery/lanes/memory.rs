@@ -21,6 +21,9 @@ pub(super) struct Memory {
     bytes: usize,
     /// The places of the records per handler, by the number of the handler. Written by `add` and `remove`.
     of_handlers: Vec<usize>,
+    /// The records that count against no limit, and the most that may.
+    aside: usize,
+    pub(super) room_aside: usize,
 }
 
 /// One record.
@@ -31,12 +34,21 @@ struct Known {
     handler: Option<u32>,
     /// The partition of the record. Never changes.
     partition: Partition,
+    is_deferred: bool,
+    is_aside: bool,
 }
 
 impl Memory {
     pub(super) fn new(limits: FetchLimits) -> Self {
         let (known, of_handlers) = Default::default();
-        Self { bytes_per_place: bytes_per_place(limits), known, bytes: 0, of_handlers }
+        Self {
+            bytes_per_place: bytes_per_place(limits),
+            known,
+            bytes: 0,
+            of_handlers,
+            aside: 0,
+            room_aside: 0,
+        }
     }
 
     pub(super) fn knows(&self, id: RecordId) -> bool {
@@ -48,7 +60,7 @@ impl Memory {
     }
 
     pub(super) fn records(&self) -> usize {
-        self.known.len()
+        self.known.len() - self.aside
     }
 
     pub(super) fn bytes(&self) -> usize {
@@ -71,9 +83,36 @@ impl Memory {
             }
             self.of_handlers[number] += places(bytes as usize, self.bytes_per_place);
         }
-        let known = Known { bytes, handler: handler.map(|number| number as u32), partition };
+        let known = Known {
+            bytes,
+            handler: handler.map(|number| number as u32),
+            partition,
+            is_deferred: false,
+            is_aside: false,
+        };
         if let Some(before) = self.known.insert(id, known) {
             self.count_out(&before);
+        }
+    }
+
+    /// Whether the record is in memory, and its lane is not deferred.
+    pub(super) fn is_active(&self, id: RecordId) -> bool {
+        self.known.get(&id).is_some_and(|known| !known.is_deferred)
+    }
+
+    pub(super) fn defer(&mut self, id: RecordId) {
+        self.known.entry(id).and_modify(|known| known.is_deferred = true);
+    }
+
+    /// Only the deferred outcome of the record is left. Fetches still skip it.
+    pub(super) fn set_aside(&mut self, id: RecordId) {
+        self.defer(id);
+        if self.aside < self.room_aside
+            && let Some(known) = self.known.remove(&id)
+        {
+            self.count_out(&known);
+            self.known.insert(id, Known { bytes: 0, handler: None, is_aside: true, ..known });
+            self.aside += 1;
         }
     }
 
@@ -84,7 +123,8 @@ impl Memory {
         Some(known.partition)
     }
 
-    fn count_out(&mut self, Known { bytes, handler, .. }: &Known) {
+    fn count_out(&mut self, Known { bytes, handler, is_aside, .. }: &Known) {
+        self.aside -= usize::from(*is_aside);
         self.bytes -= *bytes as usize;
         if let Some(count) = handler.and_then(|number| self.of_handlers.get_mut(number as usize)) {
             *count -= places(*bytes as usize, self.bytes_per_place);

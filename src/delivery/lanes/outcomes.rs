@@ -1,7 +1,5 @@
 //! From the end of a run until its outcomes are durable: the writes, and the stops that they begin and end.
 
-use std::time::Duration;
-
 use super::{Lanes, stop::StopState};
 use crate::{
     delivery::{
@@ -109,6 +107,7 @@ impl Lanes {
             None if untried.is_empty() && !lost => {}
             None => {
                 let given_up = lost
+                    || state.is_deferred
                     || untried.iter().any(|item| !item.permit.is_current() || item.permit.is_discarded());
                 state.queue.insert_many(0, untried);
                 if given_up {
@@ -149,12 +148,15 @@ impl Lanes {
     }
 
     fn push_write(&mut self, lane: LaneId, settlement: Settlement, permit: Option<Permit>) {
+        let write = Write { settlement, origin: Origin { lane, permit, is_locked: false } };
         if let Some(state) = self.table.get_mut(lane) {
             state.writes += 1;
-            state.holds += u32::from(matches!(settlement.change, Change::Hold { .. }));
+            state.holds += u32::from(matches!(write.settlement.change, Change::Hold { .. }));
+            if state.is_deferred {
+                self.set_aside(&write);
+            }
         }
-        let origin = Origin { lane, permit, pause: Duration::ZERO };
-        self.wishes.writes.push(Write { settlement, origin });
+        self.wishes.writes.push(write);
     }
 
     /// Takes over the result of a settle.
@@ -168,7 +170,7 @@ impl Lanes {
             (self.wishes.missed, self.wishes.fetch) = (PartitionSet::ALL, true);
         }
         let mut of_lanes = 0;
-        for (Settlement { id, change, .. }, Origin { lane, pause, .. }) in
+        for (Settlement { id, change, .. }, Origin { lane, .. }) in
             batch.settlements.iter().zip(&batch.origins)
         {
             let (id, lane) = (*id, *lane);
@@ -177,7 +179,7 @@ impl Lanes {
             } else {
                 self.end(id);
             }
-            self.write_ends(lane, change, !pause.is_zero());
+            self.write_ends(lane, change);
             self.lane_settled(lane, id, change, settled.releasing > 0);
             self.table.remove_if_idle(lane);
         }
@@ -237,28 +239,19 @@ impl Lanes {
         }
     }
 
-    /// The database refuses a write of this lane for the first time. Until the write is durable, no record of
-    /// the lane runs, because a later record would be delivered before an earlier one is settled.
-    pub(in crate::delivery) fn refused(&mut self, lane: LaneId) {
-        if let Some(state) = self.table.get_mut(lane) {
-            state.refused += 1;
-        }
-    }
-
-    /// A refused write is given up, because another instance may own its partition.
+    /// A write is given up, because another instance may own its partition.
     pub(in crate::delivery) fn write_given_up(&mut self, Write { settlement, origin }: Write) {
-        self.write_ends(origin.lane, &settlement.change, !origin.pause.is_zero());
+        self.write_ends(origin.lane, &settlement.change);
         self.requeue(settlement.id);
         self.table.remove_if_idle(origin.lane);
     }
 
-    /// A write of the lane is durable or given up. `was_refused`: the database had refused it before.
-    fn write_ends(&mut self, lane: LaneId, change: &Change, was_refused: bool) {
+    /// A write of the lane is durable or given up.
+    fn write_ends(&mut self, lane: LaneId, change: &Change) {
         let Some(state) = self.table.get_mut(lane) else { return };
         state.writes = state.writes.saturating_sub(1);
         state.holds = state.holds.saturating_sub(u32::from(matches!(change, Change::Hold { .. })));
-        state.refused = state.refused.saturating_sub(u32::from(was_refused));
-        if was_refused || state.writes == 0 {
+        if state.writes == 0 {
             self.ready.offer(state, lane);
         }
     }

@@ -223,8 +223,9 @@ impl Ready {
             let Some(place) = waiting.iter().position(is_same) else { return };
             let Some(lane) = waiting.remove(place) else { return };
             let Some(state) = table.get_mut(lane) else { continue };
-            if state.must_wait() {
+            if state.must_wait() || state.queue.is_empty() {
                 state.ready = false;
+                table.remove_if_idle(lane);
                 continue;
             }
             let items = state.take(left);
@@ -253,7 +254,7 @@ impl Ready {
     }
 }
 
-/// The records of the next run of a lane. `None` if the lane was emptied or refused since it became ready.
+/// The records of the next run of a lane. `None` if the lane was emptied or deferred since it became ready.
 fn take(
     table: &mut LaneTable,
     lane: LaneId,

@@ -45,7 +45,7 @@ impl Lanes {
         state.is_some_and(|state| {
             let is_saturated =
                 state.entry.as_ref().is_some_and(|entry| survey.saturated.contains(&entry.number));
-            records(state) >= if is_saturated { 1 } else { ENOUGH }
+            state.is_deferred || records(state) >= if is_saturated { 1 } else { ENOUGH }
         })
     }
 }

@@ -1,5 +1,6 @@
 //! Settle: writes outcomes until they are durable.
 
+mod deferred;
 mod queue;
 mod settler;
 

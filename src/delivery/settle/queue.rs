@@ -1,136 +1,140 @@
-//! The writes that wait for the settler, and the refused writes: a trigger of the user raises, or a value
-//! does not fit.
+//! The writes that wait for the settler.
 //!
-//! A refused write is tried again, at growing distances, as long as this instance owns its partition. Its
-//! lane waits, because otherwise a later record would be delivered before an earlier one is settled. All other
-//! lanes go on.
+//! No outcome is stored before an earlier one of its lane, or a replay would not be a suffix of the lane. If a write is
+//! refused or its row is locked, the later writes of its lane therefore wait with it, and are given up with it.
 
-use std::time::Duration;
+use std::{collections::BTreeMap, time::Duration};
 
 use tokio::time::Instant;
 
-use crate::{
-    delivery::work::{Batch, LaneId, Write},
-    model::record::RecordId,
-    state::ownership::Permit,
-};
-
-/// The most writes per settle.
-const SETTLE_LIMIT: usize = 5_000;
-/// Pauses between two tries of a refused write: the first pause, which doubles up to the last.
-const FIRST_PAUSE: Duration = Duration::from_secs(1);
-const LAST_PAUSE: Duration = Duration::from_secs(60);
+use super::{deferred::DeferredLane, settler::SETTLE_LIMIT};
+use crate::delivery::work::{Batch, LaneId, Write};
 
 /// The writes that are not durable yet, without the batch that the settler has.
 #[derive(Default)]
 pub(in crate::delivery) struct SettleQueue {
-    /// Pushed by the dispatcher and by `retry`, taken by `next_batch`.
+    /// The writes of the lanes that are not deferred.
     waiting: Batch,
-    /// Refused writes. Added by `refuse`, taken by `retry`.
-    refused: Vec<Refused>,
-    /// The size and the start of the settle in flight.
+    deferred: BTreeMap<LaneId, DeferredLane>,
+    /// The number of new writes in the settle in flight, and its start.
     in_flight: Option<(usize, Instant)>,
     /// The duration of the last settle.
     took: Duration,
 }
 
-/// A refused write and the time of its next try.
-struct Refused {
-    write: Write,
-    at: Instant,
+/// What the end of a settle means for the lanes.
+#[derive(Default)]
+pub(in crate::delivery) struct SettleEnd {
+    pub(in crate::delivery) stored: Batch,
+    /// The lanes that are deferred from now on, and those that no longer are.
+    pub(in crate::delivery) deferred: Vec<LaneId>,
+    pub(in crate::delivery) resumed: Vec<LaneId>,
 }
 
 impl SettleQueue {
     pub(in crate::delivery) fn push(&mut self, write: Write) {
-        self.waiting.push(write);
-    }
-
-    /// The writes of the next settle, the oldest first, or `None` if none waits.
-    pub(in crate::delivery) fn next_batch(&mut self) -> Option<Batch> {
-        match self.waiting.len() {
-            0 => None,
-            // The next batch is likely to be about as large.
-            1..=SETTLE_LIMIT => {
-                let next = self.waiting.of_this_size();
-                Some(std::mem::replace(&mut self.waiting, next))
-            }
-            _ => Some(Batch {
-                settlements: self.waiting.settlements.drain(..SETTLE_LIMIT).collect(),
-                origins: self.waiting.origins.drain(..SETTLE_LIMIT).collect(),
-            }),
+        match self.deferred.get_mut(&write.origin.lane) {
+            Some(lane) => lane.writes.push(write),
+            None => self.waiting.push(write),
         }
     }
 
-    pub(in crate::delivery) fn begin(&mut self, batch: &Batch, now: Instant) {
-        self.in_flight = Some((batch.len(), now));
+    /// Begins a settle of the oldest writes and of the deferred ones that are due, if there are any.
+    pub(in crate::delivery) fn next_batch(&mut self, now: Instant) -> Option<Batch> {
+        let mut batch = if self.waiting.len() == 0 {
+            Batch::default()
+        } else if self.waiting.len() <= SETTLE_LIMIT {
+            // The next batch is likely to be about as large.
+            let next = self.waiting.of_this_size();
+            std::mem::replace(&mut self.waiting, next)
+        } else {
+            Batch {
+                settlements: self.waiting.settlements.drain(..SETTLE_LIMIT).collect(),
+                origins: self.waiting.origins.drain(..SETTLE_LIMIT).collect(),
+            }
+        };
+        let new = batch.len();
+        if self.next_retry().is_some_and(|at| at <= now) {
+            for lane in self.deferred.values_mut() {
+                // All locked lanes share one probe.
+                if lane.next_try().is_some_and(|at| at <= now || !lane.is_refused()) {
+                    lane.retry_at = None;
+                    lane.writes.drain(..).for_each(|write| batch.push(write));
+                }
+            }
+        }
+        self.in_flight = (batch.len() > 0).then_some((new, now));
+        self.in_flight.map(|_| batch)
     }
 
-    pub(in crate::delivery) fn end(&mut self, now: Instant) {
-        self.took = self.in_flight.take().map_or(Duration::ZERO, |(_, began)| now - began);
+    /// Ends the settle. `unwritten` has the index from which on the writes of a lane were not stored.
+    pub(in crate::delivery) fn end(
+        &mut self,
+        batch: Batch,
+        unwritten: &BTreeMap<LaneId, usize>,
+        now: Instant,
+    ) -> SettleEnd {
+        let began = self.in_flight.take().map_or(now, |(_, began)| began);
+        if unwritten.is_empty() && self.deferred.is_empty() {
+            self.took = now - began;
+            return SettleEnd { stored: batch, ..SettleEnd::default() };
+        }
+        let (mut end, mut failed) = (SettleEnd::default(), BTreeMap::<LaneId, Vec<Write>>::new());
+        for (index, write) in batch.writes().enumerate() {
+            if unwritten.get(&write.origin.lane).is_some_and(|first| index >= *first) {
+                failed.entry(write.origin.lane).or_default().push(write);
+            } else {
+                end.stored.push(write);
+            }
+        }
+        for (lane, writes) in failed {
+            end.deferred.extend((!self.deferred.contains_key(&lane)).then_some(lane));
+            self.deferred.entry(lane).or_insert_with(|| DeferredLane::new(now)).failed(writes, began, now);
+        }
+        std::mem::take(&mut self.waiting).writes().for_each(|write| self.push(write));
+        for (id, lane) in self.deferred.extract_if(.., |_, lane| lane.retry_at.is_none()) {
+            end.resumed.push(id);
+            lane.writes.into_iter().for_each(|write| self.waiting.push(write));
+        }
+        end
     }
 
-    /// The writes that wait only for the database, and the duration of the last settle.
+    pub(in crate::delivery) fn deferred_writes(&self, lane: LaneId) -> &[Write] {
+        self.deferred.get(&lane).map_or(&[], |lane| &lane.writes)
+    }
+
+    /// The writes that wait only for the database, and the duration of the last settle without deferred lanes.
     pub(in crate::delivery) fn load(&self) -> (usize, Duration) {
         (self.waiting.len() + self.in_flight.map_or(0, |(writes, _)| writes), self.took)
     }
 
-    /// Keeps the refused writes of a batch for their next try. Returns the other writes, and the lanes of
-    /// those that were refused for the first time.
-    pub(in crate::delivery) fn refuse(
+    /// Takes the deferred writes of partitions that are being handed over, after a `wait` for locks. A lane that
+    /// `is_running` stays until the outcomes of its calls have joined them.
+    pub(in crate::delivery) fn give_up(
         &mut self,
-        batch: Batch,
-        refused: &[RecordId],
-        now: Instant,
-    ) -> (Batch, Vec<LaneId>) {
-        if refused.is_empty() {
-            return (batch, Vec::new());
-        }
-        let (mut rest, mut lanes) = (Batch::default(), Vec::new());
-        for mut write in batch.writes() {
-            if !refused.contains(&write.settlement.id) {
-                rest.push(write);
-                continue;
-            }
-            let pause = &mut write.origin.pause;
-            if pause.is_zero() {
-                lanes.push(write.origin.lane);
-            }
-            *pause = (*pause * 2).clamp(FIRST_PAUSE, LAST_PAUSE);
-            self.refused.push(Refused { at: now + *pause, write });
-        }
-        (rest, lanes)
+        wait: Duration,
+        is_running: impl Fn(LaneId) -> bool,
+    ) -> Vec<(LaneId, Vec<Write>)> {
+        let over = self.deferred.extract_if(.., |id, lane| {
+            lane.limit_drain(wait);
+            lane.is_over() && !is_running(*id)
+        });
+        over.map(|(id, lane)| (id, lane.writes)).collect()
     }
 
-    /// Queues the refused writes whose time has come. Returns the writes that are given up, because another
-    /// instance may own their partition.
-    pub(in crate::delivery) fn retry(&mut self, now: Instant) -> Vec<Write> {
-        let mut given_up = Vec::new();
-        for Refused { write, at } in std::mem::take(&mut self.refused) {
-            let owned = write.origin.permit.as_ref().is_some_and(Permit::is_current);
-            match owned {
-                true if at > now => self.refused.push(Refused { write, at }),
-                true => self.waiting.push(write),
-                false => given_up.push(write),
-            }
-        }
-        given_up
-    }
-
-    /// Whether a refused write waits for its next try.
+    /// Whether a refused write is still not durable.
     pub(in crate::delivery) fn has_refused(&self) -> bool {
-        !self.refused.is_empty() || self.waiting.origins.iter().any(|origin| !origin.pause.is_zero())
+        self.deferred.values().any(DeferredLane::is_refused)
     }
 
-    /// When the next try of a refused write is due.
+    /// When the next try of a deferred lane is due. `None` during a settle, whose end comes first.
     pub(in crate::delivery) fn next_retry(&self) -> Option<Instant> {
-        self.refused.iter().map(|refused| refused.at).min()
+        self.deferred.values().filter_map(DeferredLane::next_try).min().filter(|_| self.in_flight.is_none())
     }
 }
 
 #[cfg(test)]
 mod tests {
-    use std::collections::BTreeSet;
-
     use proptest::prelude::*;
 
     use super::*;
@@ -138,85 +142,98 @@ mod tests {
         delivery::{fixtures, work::Origin},
         model::{
             instance::Generation,
-            record::{Change, Settlement},
+            record::{Change, RecordId, Settlement},
         },
-        partition::Partition,
+        partition::{Partition, PartitionSet},
+        state::ownership::Ownership,
     };
+
+    const WAIT: Duration = Duration::from_secs(5);
+
+    fn write(ownership: &Ownership, id: RecordId, lane: u32) -> Write {
+        let settlement = Settlement { id, event: None, failures: 0, change: Change::Complete };
+        let permit = ownership.permit(Partition::of("a"));
+        Write { settlement, origin: Origin { lane: LaneId(lane), permit, is_locked: false } }
+    }
+
+    /// A settle that stores nothing of lane 0.
+    fn fail(queue: &mut SettleQueue, is_locked: bool, now: Instant) {
+        let mut batch = queue.next_batch(now).unwrap();
+        batch.origins[0].is_locked = is_locked;
+        queue.end(batch, &[(LaneId(0), 0)].into(), now);
+    }
 
     proptest! {
         #![proptest_config(ProptestConfig { failure_persistence: None, ..ProptestConfig::with_cases(64) })]
 
-        /// Each step pushes `step % 9` writes, and the database refuses those whose id the step divides. Each
-        /// write is settled once in the end, however often it was refused. The last steps refuse nothing;
-        /// they are more than the longest wait of a write takes.
+        /// Each step pushes `step % 9` writes during a settle, which refuses those whose id the step divides. The last steps
+        /// refuse nothing.
         #[test]
-        fn every_write_is_settled_once(steps in prop::collection::vec(1_i64..9, 1..40)) {
+        fn every_write_is_settled_once_in_the_order_of_its_lane(steps in prop::collection::vec(1_i64..9, 1..40)) {
             let runtime = tokio::runtime::Builder::new_current_thread().enable_time().start_paused(true).build();
             runtime.unwrap().block_on(async {
                 let ownership = fixtures::owning_all();
                 let (mut queue, mut now, mut pushed) = (SettleQueue::default(), Instant::now(), 0);
-                let mut settled = BTreeSet::new();
-                for step in steps.iter().copied().chain([i64::MAX; 400]) {
+                let mut settled = Vec::new();
+                for step in steps.iter().copied().chain([9_000; 20]) {
+                    let batch = queue.next_batch(now).unwrap_or_default();
                     for _ in 0..step % 9 {
                         pushed += 1;
-                        let settlement = Settlement { id: pushed, event: None, failures: 0, change: Change::Complete };
-                        let permit = ownership.permit(Partition::of("a"));
-                        let origin = Origin { lane: LaneId(0), permit, pause: Duration::ZERO };
-                        queue.push(Write { settlement, origin });
+                        queue.push(write(&ownership, pushed, pushed as u32 % 3));
                     }
-                    assert!(queue.retry(now).is_empty(), "nothing is given up while it is owned");
-                    let Some(batch) = queue.next_batch() else {
-                        now = queue.next_retry().unwrap_or(now);
-                        continue;
-                    };
-                    let ids = batch.settlements.iter().map(|settlement| settlement.id);
-                    let refused: Vec<RecordId> = ids.filter(|id| id % step == 0).collect();
-                    let (rest, lanes) = queue.refuse(batch, &refused, now);
-                    assert!(lanes.len() <= refused.len());
-                    for settlement in rest.settlements {
-                        assert!(settled.insert(settlement.id), "{} is settled twice", settlement.id);
-                    }
+                    let refused = (0..batch.len()).rev().filter(|at| batch.settlements[*at].id % step == 0);
+                    let unwritten = refused.map(|at| (batch.origins[at].lane, at)).collect();
+                    settled.extend(queue.end(batch, &unwritten, now).stored.settlements.iter().map(|one| one.id));
+                    assert!(queue.give_up(WAIT, |_| false).is_empty(), "nothing is given up while it is owned");
                     now = queue.next_retry().unwrap_or(now);
                 }
-                assert_eq!(settled, (1..=pushed).collect());
+                for lane in 0..3 {
+                    let is_of_lane = |id: &RecordId| id % 3 == lane;
+                    assert!(settled.iter().copied().filter(is_of_lane).eq((1..=pushed).filter(is_of_lane)), "{settled:?}");
+                }
                 assert_eq!(ownership.permits_out(), 0);
             });
         }
     }
 
     #[tokio::test(start_paused = true)]
-    async fn a_refused_write_is_tried_at_growing_distances() {
-        let ownership = fixtures::owning_all();
-        let (mut queue, mut now, mut pauses) = (SettleQueue::default(), Instant::now(), Vec::new());
-        let settlement = Settlement { id: 1, event: None, failures: 0, change: Change::Complete };
-        let origin =
-            Origin { lane: LaneId(0), permit: ownership.permit(Partition::of("a")), pause: Duration::ZERO };
-        queue.push(Write { settlement, origin });
-        for _ in 0..8 {
-            let batch = queue.next_batch().unwrap();
-            queue.refuse(batch, &[1], now);
-            let next = queue.next_retry().unwrap();
-            pauses.push((next - now).as_secs());
-            now = next;
-            assert!(queue.retry(now).is_empty());
+    async fn a_refused_write_backs_off_and_a_locked_one_does_not() {
+        for (is_locked, expected) in [(false, [1, 2, 4, 8, 16, 32, 60, 60]), (true, [1; 8])] {
+            let (mut queue, mut now) = (SettleQueue::default(), Instant::now());
+            queue.push(write(&fixtures::owning_all(), 1, 0));
+            for pause in expected {
+                fail(&mut queue, is_locked, now);
+                assert!(queue.next_batch(now).is_none(), "it waits for its time");
+                now += Duration::from_secs(pause);
+                assert_eq!((queue.next_retry(), queue.has_refused()), (Some(now), !is_locked));
+            }
         }
-        assert_eq!(pauses, [1, 2, 4, 8, 16, 32, 60, 60]);
     }
 
     #[tokio::test(start_paused = true)]
-    async fn a_refused_write_is_given_up_once_another_owns_its_partition() {
-        let ownership = fixtures::owning_all();
-        let partition = Partition::of("a");
-        let (mut queue, now) = (SettleQueue::default(), Instant::now());
-        let settlement = Settlement { id: 1, event: None, failures: 0, change: Change::Complete };
-        let permit = ownership.permit(partition);
-        queue.push(Write { settlement, origin: Origin { lane: LaneId(0), permit, pause: Duration::ZERO } });
-        let batch = queue.next_batch().unwrap();
-        assert_eq!(queue.refuse(batch, &[1], now).1, [LaneId(0)]);
-        assert_eq!(queue.next_retry(), Some(now + FIRST_PAUSE));
-        assert!(queue.retry(now).is_empty() && queue.next_batch().is_none(), "it waits for its time");
-        ownership.grant(&[(partition, Generation(9))]);
-        assert_eq!(queue.retry(now).len(), 1);
-        assert_eq!(queue.next_retry(), None);
+    async fn a_write_is_given_up_with_the_outcomes_of_the_calls_in_flight() {
+        let (ownership, mut queue) = (fixtures::owning_all(), SettleQueue::default());
+        let in_flight = write(&ownership, 2, 0);
+        queue.push(write(&ownership, 1, 0));
+        fail(&mut queue, false, Instant::now());
+        ownership.grant(&[(Partition::of("a"), Generation(9))]);
+        assert!(queue.give_up(WAIT, |_| true).is_empty() && queue.next_retry().is_none());
+        queue.push(in_flight);
+        assert_eq!(queue.give_up(WAIT, |_| false)[0].1.len(), 2);
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_drain_waits_for_a_lock_but_not_for_a_refusal() {
+        for (is_locked, waited) in [(true, WAIT), (false, Duration::ZERO)] {
+            let (ownership, mut queue, mut now) =
+                (fixtures::owning_all(), SettleQueue::default(), Instant::now());
+            queue.push(write(&ownership, 1, 0));
+            ownership.drain(PartitionSet::ALL);
+            while queue.give_up(WAIT, |_| false).is_empty() {
+                now = queue.next_retry().unwrap_or(now);
+                fail(&mut queue, is_locked, now);
+            }
+            assert_eq!(now - Instant::now(), waited);
+        }
     }
 }

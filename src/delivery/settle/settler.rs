@@ -1,21 +1,32 @@
 //! The settler: writes outcomes in batches and resolves each lost reply.
 
-use std::{collections::VecDeque, sync::Arc};
+use std::{
+    borrow::Cow,
+    collections::{BTreeMap, BTreeSet, VecDeque},
+    sync::Arc,
+};
 
 use tokio::time::Instant;
 
 use crate::{
     delivery::{
+        lock_probe::LockProbe,
         resolve::{FIRST_PAUSE, LAST_PAUSE, resolve},
         signals::NO_TEXT,
+        work::{Batch, LaneId},
     },
     model::record::{Change, RecordId, Settlement},
     rules::batch_limit::BatchLimit,
     state::ownership::Ownership,
-    store::{ErrorClass, FenceRow, Ignored, Resolution, SPARE_ROWS, SettleError, Settled, Store, StoreError},
+    store::{
+        ErrorClass, FenceRow, Ignored, Resolution, SPARE_ROWS, SettleError, Settled, Store, StoreError,
+        WriteSet,
+    },
     telemetry::{Observers, Signal, TroubleCause},
 };
 
+/// The most writes per transaction.
+pub(super) const SETTLE_LIMIT: usize = 5_000;
 /// The number of settles under one fence row before the next row takes its turn. Each turn fills pages of its own.
 const TURN: u32 = 512;
 
@@ -36,14 +47,17 @@ pub(in crate::delivery) struct Settler {
     left: u32,
     /// The most outcomes per transaction. Lowered when one times out.
     limit: BatchLimit,
+    locks: LockProbe,
 }
 
 /// What became of one transaction.
 enum Together {
     Written(Settled),
-    Refused(StoreError),
+    Refused,
+    /// It was not written, because the rows that these ids name are locked.
+    Locked(BTreeSet<RecordId>),
     /// It was written, except for the records that the database has skipped.
-    Partly(Written),
+    Partly(Settled, Vec<RecordId>),
     /// It has timed out and was not written. The limit is lower now.
     TooLarge,
 }
@@ -51,17 +65,28 @@ enum Together {
 /// The result of a batch.
 #[derive(Default)]
 pub(in crate::delivery) struct Written {
-    pub(in crate::delivery) settled: Settled,
-    /// Records whose outcome the database refuses. These outcomes were not written.
-    pub(in crate::delivery) refused: Vec<RecordId>,
+    /// `None` if nothing was stored.
+    pub(in crate::delivery) settled: Option<Settled>,
+    /// The deferred lanes, each with the index in the batch from which on its writes were not stored.
+    pub(in crate::delivery) unwritten: BTreeMap<LaneId, usize>,
 }
 
 impl Written {
-    /// This result together with that of the earlier parts of its batch.
-    fn after(mut self, earlier: Option<Self>) -> Self {
-        let Some(Self { settled, mut refused }) = earlier else { return self };
-        refused.append(&mut self.refused);
-        Self { settled: both(&settled, &self.settled), refused }
+    fn add(&mut self, part: Settled) {
+        self.settled = Some(self.settled.map_or(part, |earlier| both(&earlier, &part)));
+    }
+
+    /// Defers the lanes in which a write from index `next` on names a locked row, and marks the first such write of each.
+    fn defer_locked(&mut self, batch: &mut Batch, next: usize, locked: &BTreeSet<RecordId>) {
+        for (Settlement { id, change, .. }, origin) in
+            batch.settlements.iter().zip(&mut batch.origins).skip(next)
+        {
+            let is_behind_locked = matches!(change, Change::Hold { behind } if locked.contains(behind));
+            if !self.unwritten.contains_key(&origin.lane) {
+                origin.is_locked = locked.contains(id) || is_behind_locked;
+                self.unwritten.extend(origin.is_locked.then_some((origin.lane, next)));
+            }
+        }
     }
 }
 
@@ -74,6 +99,7 @@ impl Settler {
         observers: Observers,
         ownership: Ownership,
         fence: FenceRow,
+        locks: LockProbe,
     ) -> Self {
         Self {
             store,
@@ -83,6 +109,7 @@ impl Settler {
             spares: VecDeque::new(),
             left: TURN,
             limit: BatchLimit::default(),
+            locks,
         }
     }
 
@@ -104,28 +131,64 @@ impl Settler {
     }
 
     /// Writes the batch, and tries again while the database is unreachable. Returns once each outcome is
-    /// durable or refused. Errors: [`Evicted`], if the fence row is closed.
-    pub(in crate::delivery) async fn settle(
-        &mut self,
-        mut settlements: &[Settlement],
-    ) -> Result<Written, Evicted> {
-        let mut all: Option<Written> = None;
-        while !settlements.is_empty() {
-            let (part, rest) = settlements.split_at(self.limit.of(settlements.len()));
-            let written = match self.settle_together(part).await? {
-                Together::Written(settled) => Written { settled, refused: Vec::new() },
-                Together::Partly(written) => written,
-                Together::TooLarge => continue,
-                Together::Refused(error) => Box::pin(self.settle_apart(part, error)).await?,
-            };
-            (all, settlements) = (Some(written.after(all)), rest);
+    /// durable or deferred. Errors: [`Evicted`], if the fence row is closed.
+    pub(in crate::delivery) async fn settle(&mut self, batch: &mut Batch) -> Result<Written, Evicted> {
+        let mut written = Written::default();
+        if batch.origins.iter().any(|origin| origin.is_locked) {
+            let marked = (0..batch.len()).filter(|at| batch.origins[*at].is_locked);
+            let set = WriteSet::of(marked.map(|at| &batch.settlements[at]));
+            written.defer_locked(batch, 0, &self.locks.find(&set).await);
         }
-        Ok(all.unwrap_or_default())
+        // A refused write is found by halves. These are the ends of the halves that remain, the nearest last.
+        let (mut next, mut ends) = (0, vec![batch.len()]);
+        while let Some(&end) = ends.last() {
+            let open = (next..end).filter(|at| !written.unwritten.contains_key(&batch.origins[*at].lane));
+            let open = Vec::from_iter(open.take(self.limit.of(SETTLE_LIMIT)));
+            let (Some(&first), Some(&last)) = (open.first(), open.last()) else {
+                ends.pop();
+                continue;
+            };
+            let mut part = Cow::Borrowed(&batch.settlements[first..=last]);
+            if part.len() > open.len() {
+                part = open.iter().map(|at| batch.settlements[*at].clone()).collect();
+            }
+            match self.settle_part(&part).await? {
+                Together::Written(settled) => {
+                    written.add(settled);
+                    next = last + 1;
+                }
+                // The later outcomes of such a lane may have been stored. Writing them again changes nothing.
+                Together::Partly(settled, skipped) => {
+                    written.add(settled);
+                    for at in open.into_iter().filter(|at| skipped.contains(&batch.settlements[*at].id)) {
+                        written.unwritten.entry(batch.origins[at].lane).or_insert(at);
+                    }
+                    next = last + 1;
+                }
+                Together::Locked(locked) => written.defer_locked(batch, next, &locked),
+                Together::Refused if first == last => {
+                    drop(written.unwritten.insert(batch.origins[first].lane, first))
+                }
+                Together::Refused => ends.push(open[open.len() / 2]),
+                Together::TooLarge => {}
+            }
+        }
+        Ok(written)
     }
 
-    /// Writes the batch as a whole.
+    /// If the database refuses a single outcome, its error text is replaced, which is the only content of a user.
+    async fn settle_part(&mut self, settlements: &[Settlement]) -> Result<Together, Evicted> {
+        match (self.settle_together(settlements).await?, settlements) {
+            (Together::Refused, [one]) if without_text(one) != *one => {
+                self.settle_together(&[without_text(one)]).await
+            }
+            (together, _) => Ok(together),
+        }
+    }
+
+    /// Writes these outcomes in one transaction.
     async fn settle_together(&mut self, settlements: &[Settlement]) -> Result<Together, Evicted> {
-        let mut pause = FIRST_PAUSE;
+        let (mut pause, first_try) = (FIRST_PAUSE, Instant::now());
         loop {
             let (began, on_the_clock) = (Instant::now(), self.ownership.clock().now());
             let error = match self.store.settle(self.fence, settlements).await {
@@ -135,16 +198,18 @@ impl Settler {
                     self.observers.emit(Signal::Settled { records: settled.applied + settled.held });
                     return Ok(Together::Written(settled));
                 }
-                Err(SettleError::Ignored { settled, records: refused }) => {
+                Err(SettleError::Ignored { settled, records }) => {
                     self.moved();
                     self.observers.emit(Signal::StoreFailed { call: "settle", error: Ignored.to_string() });
-                    return Ok(Together::Partly(Written { settled, refused }));
+                    return Ok(Together::Partly(settled, records));
                 }
                 Err(SettleError::Fenced) => None,
                 Err(SettleError::Store(error)) => Some(error),
             };
             let mut has_shrunk = false;
-            if let Some(error) = &error {
+            if let Some(error) =
+                error.as_ref().filter(|error| !self.locks.is_brief(error, first_try.elapsed()))
+            {
                 self.observers.emit(Signal::StoreFailed { call: error.call, error: error.chain() });
                 self.ownership.call_failed((TroubleCause::Settles, None), on_the_clock, error);
                 has_shrunk = error.timed_out && self.limit.shrink(settlements.len(), began.elapsed());
@@ -160,11 +225,17 @@ impl Settler {
                 }
                 Resolution::NotApplied => self.fence = self.fence.invalidated(),
             }
+            if error.as_ref().is_some_and(StoreError::may_be_locked) {
+                let locked = self.locks.find(&WriteSet::of(settlements)).await;
+                if !locked.is_empty() {
+                    return Ok(Together::Locked(locked));
+                }
+            }
             if has_shrunk {
                 return Ok(Together::TooLarge);
             }
-            if let Some(error) = error.filter(is_refusal) {
-                return Ok(Together::Refused(error));
+            if error.as_ref().is_some_and(is_refusal) {
+                return Ok(Together::Refused);
             }
             tokio::time::sleep(pause).await;
             pause = (pause * 2).min(LAST_PAUSE);
@@ -178,29 +249,6 @@ impl Settler {
             began = self.ownership.clock().now();
         };
         resolve(&*self.store, &self.observers, self.fence, failed).await
-    }
-
-    /// The database refuses an outcome of the batch: finds it by halves. Then its error text, the only
-    /// content of a user, is replaced. If the database refuses that too, a trigger of the user is the cause.
-    async fn settle_apart(
-        &mut self,
-        settlements: &[Settlement],
-        error: StoreError,
-    ) -> Result<Written, Evicted> {
-        if let [one] = settlements {
-            let bare = without_text(one);
-            let refused = match bare == *one {
-                true => Together::Refused(error),
-                false => self.settle_together(&[bare]).await?,
-            };
-            return Ok(match refused {
-                Together::Written(settled) => Written { settled, refused: Vec::new() },
-                _ => Written { settled: Settled::default(), refused: vec![one.id] },
-            });
-        }
-        let (first, second) = settlements.split_at(settlements.len() / 2);
-        let first = self.settle(first).await?;
-        Ok(self.settle(second).await?.after(Some(first)))
     }
 }
 
@@ -235,7 +283,7 @@ mod tests {
 
     use super::*;
     use crate::{
-        delivery::fixtures,
+        delivery::{fixtures, work::Origin},
         memory::{Fault, MemoryPool},
         model::{instance::InstanceId, record::Due},
         rules::horizon::Server,
@@ -262,28 +310,34 @@ mod tests {
         let (name, version) = (String::new(), String::new());
         store.join(&NewInstance { id: me, name, version, fence_rows: 1 + SPARE_ROWS }).await.unwrap();
         let observers = Observers::new(vec![Arc::<Told>::clone(&told)]);
+        let locks = fixtures::lock_probe(&store);
         (
             Settler::new(
                 store,
                 observers,
                 fixtures::owning_all(),
                 FenceRow::of_settler(me, Server::default()),
+                locks,
             ),
             told,
         )
     }
 
-    fn settlements() -> [Settlement; 2] {
+    fn settlements() -> Batch {
         let stop = Change::Retry { delay: Duration::ZERO, error: String::new(), stop: true, counted: true };
         let of = |id, change| Settlement { id, event: None, failures: 0, change };
-        [of(1, stop), of(2, Change::Hold { behind: 1 })]
+        let origin = || Origin { lane: LaneId(0), permit: None, is_locked: false };
+        Batch {
+            settlements: vec![of(1, stop), of(2, Change::Hold { behind: 1 })],
+            origins: vec![origin(), origin()],
+        }
     }
 
     #[tokio::test(start_paused = true)]
     async fn what_was_written_is_told_of() {
         let (mut settler, told) = settler(&MemoryPool::new()).await;
-        let written = settler.settle(&settlements()).await.ok().unwrap();
-        assert_eq!((written.settled.applied, written.settled.held), (1, 1));
+        let written = settler.settle(&mut settlements()).await.ok().unwrap();
+        assert_eq!(written.settled.map(|settled| (settled.applied, settled.held)), Some((1, 1)));
         assert_eq!(*told.0.lock().unwrap(), [2]);
     }
 
@@ -293,7 +347,7 @@ mod tests {
         let pool = MemoryPool::new();
         let (mut settler, _) = settler(&pool).await;
         pool.fail_next("settle", 1, Fault::LostReply);
-        let settled = settler.settle(&settlements()).await.ok().unwrap().settled;
+        let settled = settler.settle(&mut settlements()).await.ok().unwrap().settled.unwrap();
         assert_eq!((settled.applied, settled.held, settled.releasing), (2, 0, 2));
     }
 
@@ -303,7 +357,7 @@ mod tests {
         let (mut settler, _) = settler(&pool).await;
         pool.fail_next("settle", 10, Fault::NotApplied);
         let began = Instant::now();
-        assert!(settler.settle(&settlements()).await.is_ok());
+        assert!(settler.settle(&mut settlements()).await.is_ok());
         // 10 ms, 20, 40 and so on, and no more than 2 s each.
         assert_eq!(began.elapsed(), Duration::from_millis(10 * ((1 << 8) - 1) + 2 * 2_000));
     }
@@ -323,7 +377,7 @@ mod tests {
                     if number % 2_000 == 0 { Fault::LostReply } else { Fault::NotApplied },
                 );
             }
-            assert!(settler.settle(&settlements()).await.is_ok(), "settle {number}");
+            assert!(settler.settle(&mut settlements()).await.is_ok(), "settle {number}");
         }
         assert_eq!(turns, vec![TURN * 2; SPARE_ROWS as usize + 1]);
     }

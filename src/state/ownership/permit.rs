@@ -45,6 +45,11 @@ impl Permit {
         self.0.is_current()
     }
 
+    /// Whether the claim is the same as when the permit was given, draining or not.
+    pub(crate) fn is_owned(&self) -> bool {
+        self.0.is_owned()
+    }
+
     /// Whether a call may start as far as its partition and its record are concerned.
     pub(crate) fn is_callable(&self) -> bool {
         self.0.is_callable()

@@ -1,6 +1,9 @@
 //! The calls of the delivery wing.
 
-use std::{collections::HashSet, sync::Arc};
+use std::{
+    collections::{BTreeSet, HashSet},
+    sync::Arc,
+};
 
 use async_trait::async_trait;
 
@@ -224,6 +227,10 @@ impl RecordStore for MemoryStore {
             .write("settle", set, faults, |outbox, now| outbox.settle(fence, settlements, completed, now))
             .await?;
         written.ok_or(SettleError::Fenced)
+    }
+
+    async fn find_locks(&self, set: &WriteSet) -> Result<BTreeSet<RecordId>, StoreError> {
+        self.call("find locks", |outbox, _| outbox.with_fault(RowFault::Locked, set, &self.client)).await
     }
 
     async fn resolve(&self, fence: FenceRow) -> Result<Resolution, StoreError> {

@@ -33,6 +33,8 @@ use crate::{
 /// How many candidates are read for each record of a claim, where they are read without locks: other claims may
 /// be about to take some of them.
 const CANDIDATES: usize = 4;
+/// While all candidates are locked, a claim reads more, up to this many.
+const MOST_CANDIDATES: usize = 16_384;
 /// The most ids that a claim passes. If they have too few pending records, the next claim reads the index.
 const ID_REACH: RecordId = 100_000;
 
@@ -128,12 +130,14 @@ impl<D: Driver> ClaimStore for SqlStore<D> {
                 }
                 Source::Record(_) => &self.sql.claimed_find_one,
             };
-            let mut found = ids::<D>(&mut conn, find, &bounds(&claim)).await?;
-            let is_full = found.len() >= claim.limit;
-            if let (Some(lock), false) = (&self.sql.claimed_lock, is_by_id || found.is_empty()) {
-                let values = [("{ids}", list(found)), ("{limit}", claim.limit.to_string())];
-                found = ids::<D>(&mut conn, lock, &values).await?;
-            }
+            let (found, is_full) = match self.sql.claimed_lock.as_ref().filter(|_| !is_by_id) {
+                Some(lock) => lock_candidates::<D>(&mut conn, find, lock, &claim).await?,
+                None => {
+                    let found = ids::<D>(&mut conn, find, &bounds(&claim)).await?;
+                    let is_full = found.len() >= claim.limit;
+                    (found, is_full)
+                }
+            };
             let mut claimed = Claimed { records: Vec::new(), selected: found.len(), is_full, crashes: 0 };
             if matches!(claim.source, Source::Due | Source::DueFrom(_) | Source::Record(_)) {
                 self.mark_due(&mut conn, found.clone()).await?;
@@ -163,10 +167,11 @@ impl<D: Driver> ClaimStore for SqlStore<D> {
         lease: Duration,
         records: &[RecordId],
     ) -> Result<Vec<RecordId>, StoreError> {
+        let link = if D::DIALECT.has_one_writer() { &self.control } else { &self.settle };
         let parts = in_parts(records, |records| {
             let values = [owned(owner), leased(lease), among(&D::DIALECT, records)];
             self.call("renew claims", async move {
-                let mut conn = self.control.borrow().await?;
+                let mut conn = link.borrow().await?;
                 let renew = fill(&self.sql.claimed_renew, &values);
                 let renewed = D::execute(&mut conn, renew, Vec::new()).await?;
                 let mut lost = Vec::new();
@@ -280,6 +285,34 @@ pub(super) async fn complete_claims<D: Driver>(
     execute_each::<D, _>(conn, write, &values).await
 }
 
+/// Finds candidates without locks, then locks some of them. Returns those, and whether there may be more.
+async fn lock_candidates<D: Driver>(
+    conn: &mut D::Connection,
+    find: &str,
+    lock: &str,
+    claim: &Claiming,
+) -> Result<(Vec<RecordId>, bool), sqlx::Error> {
+    let mut wanted = claim.limit * CANDIDATES;
+    loop {
+        let find = find.replace("{candidates}", &wanted.to_string());
+        let candidates = ids::<D>(conn, &find, &bounds(claim)).await?;
+        let count = candidates.len();
+        if count == 0 {
+            return Ok((candidates, false));
+        }
+        let locked =
+            ids::<D>(conn, lock, &[("{ids}", list(candidates)), ("{limit}", claim.limit.to_string())])
+                .await?;
+        if !locked.is_empty() {
+            return Ok((locked, count >= claim.limit));
+        }
+        if count < wanted || wanted >= MOST_CANDIDATES {
+            return Ok((locked, count >= wanted));
+        }
+        wanted = (wanted * CANDIDATES).min(MOST_CANDIDATES);
+    }
+}
+
 /// The ids that a statement finds.
 async fn ids<D: Driver>(
     conn: &mut D::Connection,
@@ -291,7 +324,7 @@ async fn ids<D: Driver>(
 }
 
 /// The bounds of the first step of a claim.
-fn bounds(claim: &Claiming) -> [(&'static str, String); 7] {
+fn bounds(claim: &Claiming) -> [(&'static str, String); 6] {
     let (first, from) = match claim.source {
         Source::Pending(Reading::Index { from }) | Source::DueFrom(from) => (from, i64::from(from.number())),
         Source::Pending(Reading::Ids { from }) | Source::Record(from) => (Partition::FIRST, from),
@@ -315,7 +348,6 @@ fn bounds(claim: &Claiming) -> [(&'static str, String); 7] {
         ("{suspected}", suspected),
         ("{handlers}", of_handlers(&claim.handlers)),
         ("{limit}", claim.limit.to_string()),
-        ("{candidates}", (claim.limit * CANDIDATES).to_string()),
     ]
 }
 

@@ -99,6 +99,8 @@ impl Dialect {
             "or_nothing" => self.insert_new.1,
             "lock" => self.lock,
             "unlocked" => self.unlocked,
+            "skip_locked" if self.has_one_writer() => "",
+            "skip_locked" => "FOR UPDATE SKIP LOCKED",
             "server" => self.server,
             "identity" => self.identity,
             "marked" => self.mark.condition,

@@ -94,7 +94,7 @@ pub(crate) const AFTER_RECORD: usize = 12;
 pub(crate) enum Role {
     /// Fetches. Reads only.
     Poll,
-    /// Writes outcomes.
+    /// Writes outcomes and renews claims. It waits only briefly for locks.
     Settle,
     /// Claims records.
     Claim,

@@ -15,7 +15,7 @@ use super::{
 use crate::model::record::RecordId;
 
 /// The most held records of a partition that one pass reads. Beyond them, its lanes are released in steps.
-const LONGEST_PASS: usize = 20_000;
+pub(super) const LONGEST_PASS: usize = 20_000;
 
 /// A stop whose held records are wanted.
 #[derive(Clone, Copy)]

@@ -67,6 +67,7 @@ mod records;
 mod release;
 mod reused_ids;
 mod routines;
+mod row_locks;
 mod rows;
 mod schema;
 mod script;

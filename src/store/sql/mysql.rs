@@ -22,7 +22,7 @@ use super::{
 };
 use crate::{
     rules::horizon::Horizon,
-    store::{ErrorClass, SchemaError},
+    store::{ErrorClass, SchemaError, lock_timeout},
 };
 
 /// How long MySQL lets a connection of the workers that writes rest, also within a transaction. It is longer than
@@ -101,6 +101,8 @@ impl Driver for MySql {
 
     fn set_up(conn: &mut MySqlConnection, session: Session) -> DriverResult<'_, ()> {
         let wait = session.timeout.as_secs().max(1);
+        let lock_wait =
+            if session.role == Role::Settle { lock_timeout(session.timeout).as_secs().max(1) } else { wait };
         Box::pin(async move {
             // Next-key locks of REPEATABLE READ would make fetches and inserts wait for one another. MariaDB
             // turns a long list of ids into a subquery, which would make it scan the table. If this process
@@ -117,7 +119,7 @@ impl Driver for MySql {
             // OceanBase has a lower maximum of rows, and timeouts of its own, in microseconds.
             let limits = match version.iter().any(|row| row.text(0).contains("OceanBase")) {
                 true => format!(
-                    "sql_select_limit = {}, SESSION ob_trx_lock_timeout = {wait}000000, \
+                    "sql_select_limit = {}, SESSION ob_trx_lock_timeout = {lock_wait}000000, \
                      SESSION ob_query_timeout = {}000000",
                     i64::MAX,
                     wait + 1
@@ -126,7 +128,7 @@ impl Driver for MySql {
             };
             let setup = format!(
                 "{SESSION}, SESSION {limits}; SET SESSION TRANSACTION ISOLATION LEVEL READ COMMITTED; \
-                 SET SESSION innodb_lock_wait_timeout = {wait} {rest} \
+                 SET SESSION innodb_lock_wait_timeout = {lock_wait} {rest} \
                  /*M! , SESSION in_predicate_conversion_threshold = 0, SESSION idle_transaction_timeout = {wait} */"
             );
             sqlx::raw_sql(sqlx::AssertSqlSafe(setup)).execute(conn).await.map(|_| ())

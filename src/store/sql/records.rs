@@ -1,6 +1,6 @@
 //! Reading records and settling lost replies.
 
-use std::{borrow::Cow, sync::Arc};
+use std::{borrow::Cow, collections::BTreeSet, sync::Arc};
 
 use async_trait::async_trait;
 
@@ -9,6 +9,8 @@ use super::{
     cancel::still_due,
     connection::call::query,
     driver::{Driver, Kind, Value},
+    release::locked_releases,
+    row_locks::{locked_records, locked_stops},
     statements::{fill, filled, list, safe, together},
 };
 use crate::{
@@ -24,7 +26,7 @@ use crate::{
     },
     store::{
         CLOSED, FenceRow, IdScan, Pick, RecordStore, Resolution, SettleError, Settled, StoreError, Suspicion,
-        cancelling::Cancelling,
+        WriteSet, cancelling::Cancelling,
     },
 };
 
@@ -199,10 +201,27 @@ impl<D: Driver> RecordStore for SqlStore<D> {
         self.settle_batch(fence, settlements).await
     }
 
+    async fn find_locks(&self, set: &WriteSet) -> Result<BTreeSet<RecordId>, StoreError> {
+        if D::DIALECT.has_one_writer() {
+            return Ok(BTreeSet::new());
+        }
+        self.call("find locks", async {
+            let mut conn = self.settle.borrow().await?;
+            let mut locked = locked_records::<D>(&mut conn, &self.sql, &set.records).await?;
+            locked.extend(locked_stops::<D>(&mut conn, &self.sql, &set.stops).await?);
+            locked.extend(locked_releases::<D>(&mut conn, &self.sql, &set.releases).await?);
+            conn.keep();
+            Ok(locked)
+        })
+        .await
+    }
+
     async fn resolve(&self, fence: FenceRow) -> Result<Resolution, StoreError> {
         let who = || vec![Value::from(fence.instance.to_string()), Value::Int(i64::from(fence.slot))];
+        // It waits for the end of the write in doubt, which can outlast the lock timeout of settles.
+        let link = if D::DIALECT.has_one_writer() { &self.settle } else { &self.control };
         self.call("resolve", async {
-            let mut conn = self.settle.borrow().await?;
+            let mut conn = link.borrow().await?;
             let mut invalidate = who();
             invalidate.push(Value::Int(fence.counter));
             D::execute(&mut conn, safe(&self.sql.invalidate_fence), invalidate).await?;

@@ -11,6 +11,7 @@ use super::{
     dialect::Family,
     driver::{Driver, Kind, Row},
     held_scan::{self, Wanted},
+    row_locks::locked_records,
     statements::{Statements, fill, filled, list, safe, together},
 };
 use crate::{
@@ -31,6 +32,12 @@ pub(super) struct StoppedRow {
     held: u64,
     pub(super) releasing: bool,
     pub(super) released_to: RecordId,
+}
+
+impl StoppedRow {
+    fn returns_at_once(&self) -> bool {
+        self.held <= RETURNED_AT_ONCE && !self.releasing
+    }
 }
 
 /// The stops of these records, after the statement `first` in the same round trip.
@@ -89,6 +96,13 @@ pub(super) async fn resume_lanes_of_work<D: Driver>(
         let whole = at_once.iter().map(|lane| (lane.partition, 0)).collect();
         let crowded = held_scan::crowded::<D>(conn, sql, &whole).await?;
         at_once.retain(|lane| !crowded.contains(&lane.partition));
+        // The write locks all held records of a partition, so it would wait for those of other keys. Steps do not.
+        let scanned = if at_once.is_empty() { &[][..] } else { &lanes };
+        let held = read_held::<D>(conn, sql, scanned, held_scan::LONGEST_PASS).await?;
+        let held = Vec::from_iter(held.iter().map(|row| row.int(1)));
+        if !locked_records::<D>(conn, sql, &held).await?.is_empty() {
+            at_once.clear();
+        }
     }
     end_stops::<D>(conn, sql, &lanes, &at_once, by_lane(sql, &at_once)).await
 }
@@ -117,11 +131,14 @@ async fn lock_lanes<D: Driver>(
     }
     let lock = filled(&sql.lock_lanes, &[("{ids}", list(records.iter().copied()))]);
     let lanes = lanes_of::<D>(conn, sql, Some(lock), records.iter().copied()).await?;
-    let few = lanes.iter().filter(|lane| lane.held <= RETURNED_AT_ONCE && !lane.releasing);
-    let few =
-        few.map(|lane| Wanted { partition: lane.partition, record: lane.record, held: lane.held as usize });
-    let few = few.collect();
+    let few = with_few_held(&lanes);
     Ok((lanes, few))
+}
+
+fn with_few_held(lanes: &[StoppedRow]) -> Vec<Wanted> {
+    let few = lanes.iter().filter(|lane| lane.returns_at_once());
+    few.map(|lane| Wanted { partition: lane.partition, record: lane.record, held: lane.held as usize })
+        .collect()
 }
 
 /// The statement that returns the held records of these lanes, if there are any lanes.
@@ -166,23 +183,70 @@ pub(super) async fn release_steps<D: Driver>(
     if lanes.is_empty() {
         return Ok(());
     }
-    let read = match D::FAMILY {
+    let read = read_by_a_step::<D>();
+    let mut rows = read_held::<D>(conn, sql, &lanes, read).await?;
+    rows.sort_unstable_by_key(|row| row.int(1));
+    let writes = together(lanes.iter().flat_map(|lane| release_step(sql, lane, &rows, read)));
+    D::script(conn, writes).await
+}
+
+fn read_by_a_step<D: Driver>() -> usize {
+    match D::FAMILY {
         Family::MySql => READ_BY_A_STEP,
         Family::Postgres | Family::Sqlite => RETURNED_BY_A_STEP,
-    };
+    }
+}
+
+/// Reads up to `limit` held records for each stop, in one round trip: the stopping record, the held one, and whether it
+/// is behind that stop. MySQL also returns the others of the partition.
+async fn read_held<D: Driver>(
+    conn: &mut D::Connection,
+    sql: &Statements,
+    lanes: &[StoppedRow],
+    limit: usize,
+) -> Result<Vec<Row>, sqlx::Error> {
+    if lanes.is_empty() {
+        return Ok(Vec::new());
+    }
     let reads = together(lanes.iter().map(|lane| {
         let values = [
             ("{ids}", lane.record),
             ("{partitions}", lane.partition),
             ("{from}", lane.released_to),
-            ("{limit}", read as i64),
+            ("{limit}", limit as i64),
         ];
         filled(&sql.held_of_lane, &values.map(|(token, value)| (token, value.to_string())))
     }));
-    let mut rows = D::query_text(conn, reads, &[Kind::Int, Kind::Int, Kind::Int]).await?;
-    rows.sort_unstable_by_key(|row| row.int(1));
-    let writes = together(lanes.iter().flat_map(|lane| release_step(sql, lane, &rows, read)));
-    D::script(conn, writes).await
+    D::query_text(conn, reads, &[Kind::Int; 3]).await
+}
+
+/// Those of these stopping records whose resume or next step would return a locked record.
+pub(super) async fn locked_releases<D: Driver>(
+    conn: &mut D::Connection,
+    sql: &Statements,
+    records: &[RecordId],
+) -> Result<BTreeSet<RecordId>, sqlx::Error> {
+    if records.is_empty() {
+        return Ok(BTreeSet::new());
+    }
+    let lanes = lanes_of::<D>(conn, sql, None, records.iter().copied()).await?;
+    let (in_steps, mut at_once): (Vec<_>, Vec<_>) = lanes.into_iter().partition(|lane| lane.releasing);
+    at_once.retain(StoppedRow::returns_at_once);
+    let mut rows = read_held::<D>(conn, sql, &in_steps, read_by_a_step::<D>()).await?;
+    let mut held = BTreeMap::new();
+    if D::FAMILY == Family::MySql {
+        held = held_scan::find::<D>(conn, sql, &with_few_held(&at_once)).await?;
+    } else {
+        // An unroutable record is held too, but does not count as behind itself.
+        rows.extend(read_held::<D>(conn, sql, &at_once, RETURNED_AT_ONCE as usize + 1).await?);
+    }
+    for row in rows.iter().filter(|row| row.int(2) == 1) {
+        held.entry(row.int(0)).or_default().push(row.int(1));
+    }
+    let ids = Vec::from_iter(held.values().flatten().copied());
+    let locked = locked_records::<D>(conn, sql, &ids).await?;
+    held.retain(|_, ids| ids.iter().any(|id| locked.contains(id)));
+    Ok(held.into_keys().collect())
 }
 
 /// The statements of one step. `rows` are the held records of all lanes in id order; of this lane's, only the first

@@ -85,10 +85,11 @@ statements! {
         "fetch/" [id_bounds ids_after list_ready stops_of_keys next_id reread_records]
         "settle/" [move_fence move_marked_fence lock_records invalidate_fence read_fence complete_delete
             complete_keep copy_to_archive copy_to_dead_letters lowest_archived renumber_archived still_due
-            mark_undelivered]
+            mark_undelivered unlocked_records]
         "failing/" [start_failing backdate_failing restart_failing failing_for still_waiting release_failing]
         "lanes/" [reason_of_lanes stop_lanes set_aside count_held lock_lanes held_without_lane share_stops
-            resume_lanes begin_release release_step stop_release return_some stops lanes_of lane_window]
+            resume_lanes begin_release release_step stop_release return_some stops lanes_of lane_window
+            unlocked_lanes]
         "monitor/" [counts count_lanes stopped_lanes failed failed_ids instances partitions sample event_of
             orphaned_lanes unroutable_handlers held held_ids held_behind dead_letters dead_letter_ids
             record_states dead_letter_summaries any_record stalled_lanes many_failed event_window

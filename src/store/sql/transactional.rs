@@ -345,6 +345,10 @@ impl<D: Driver> SqlTransactional<D> {
             }
             Err(error) => {
                 drop(conn);
+                // Until its session has ended, a probe would take its own locks for those of another transaction.
+                if error.timed_out {
+                    guard.end().await;
+                }
                 return Transacted::Aborted(self.free_archive(error, work).await);
             }
         }

@@ -27,6 +27,14 @@ fn trouble(worker: &TroubledWorker) -> Finding {
                 "restart it with valid credentials, before it loses its other connections",
             );
         }
+        TroubleCause::LockedRows => {
+            "commit or roll back that transaction; to find its session, look for the oldest one in pg_stat_activity or \
+             information_schema.innodb_trx (docs/runbook.md, \"Locked rows\")"
+        }
+        TroubleCause::Settles => {
+            "fix the cause of the error; after a timeout, look for a session that has locked an outbox table \
+             (docs/runbook.md, \"Locked rows\")"
+        }
         _ if worker.delivering_peers > 0 => "look for the cause on that worker, or restart it",
         _ => "fix the cause of the error, which may affect all workers",
     };

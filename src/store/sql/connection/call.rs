@@ -16,6 +16,9 @@ use crate::store::{
 /// The codes of a statement that the server has cancelled: on PostgreSQL, MariaDB, MySQL and OceanBase.
 const STATEMENT_TIMEOUTS: [&str; 4] = ["57014", "1969", "3024", "4012"];
 
+/// The codes of a lock wait that has timed out: on PostgreSQL, and on the MySQL family.
+const LOCK_TIMEOUTS: [&str; 2] = ["55P03", "1205"];
+
 /// Runs a piece of work on a database within a time limit.
 pub(crate) async fn within<D: Driver, T>(
     name: &'static str,
@@ -52,8 +55,9 @@ pub(crate) fn store_error<D: Driver>(call: &'static str, error: sqlx::Error) -> 
     };
     let line = cause::line::<D>(&error).replace(char::is_control, " ");
     let code = error.as_database_error().map(D::code_of);
+    let lock_timed_out = code.as_deref().is_some_and(|code| LOCK_TIMEOUTS.contains(&code));
     let timed_out = code.is_some_and(|code| STATEMENT_TIMEOUTS.contains(&code.as_str()));
-    StoreError { timed_out, ..StoreError::told(call, class, error, line) }
+    StoreError { timed_out, lock_timed_out, ..StoreError::told(call, class, error, line) }
 }
 
 /// Runs one query.

@@ -9,7 +9,7 @@ use tokio::time::Instant;
 use uuid::Uuid;
 
 use crate::store::{
-    SchemaError,
+    SchemaError, lock_timeout,
     sql::{
         connection::files::{TlsFiles, blame, renewed},
         driver::{Role, Session},
@@ -94,6 +94,13 @@ fn settings(session: Session) -> String {
     // if it is off.
     sql += "SELECT set_config('keylane.commit', replace(current_setting('synchronous_commit'), 'off', 'on'), false) \
             WHERE coalesce(current_setting('keylane.commit', true), '') = ''; ";
+    // So is the configured lock timeout.
+    sql += "SELECT set_config('keylane.lock_timeout', current_setting('lock_timeout'), false) \
+            WHERE coalesce(current_setting('keylane.lock_timeout', true), '') = ''; ";
+    sql += &match session.role {
+        Role::Settle => format!("SET lock_timeout = {}; ", lock_timeout(session.timeout).as_millis()),
+        _ => "SELECT set_config('lock_timeout', current_setting('keylane.lock_timeout'), false); ".to_owned(),
+    };
     sql.push_str(match session.role {
         Role::Poll => "SELECT pg_is_in_recovery()",
         Role::Settle | Role::Claim if session.async_commit => "SET synchronous_commit = off",

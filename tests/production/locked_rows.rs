@@ -1,0 +1,251 @@
+//! A row that an operator's open transaction has locked, or whose outcome is refused, delays only its own key.
+
+use std::time::Duration;
+
+use keylane::{
+    Delivery, HandlerError, Mode, Outbox, Registration, RetryPolicy, Signal, TransactionalHandler,
+    admin::Status, database::Database, inner::Tables,
+};
+use tokio::{sync::watch, time::sleep};
+
+use crate::{
+    health::until_health,
+    ledger::{Ledger, Placed, Step, dealt, placed, run_of, typed},
+    recorder::eventually,
+    stage::{Stage, until_count, until_empty},
+    target::{Connection, SqlTarget},
+    user::{User, qualifier},
+};
+
+const UPDATE: &str = "UPDATE {outbox}record SET last_error = 'edited' WHERE id = {id}";
+const DELETE: &str = "DELETE FROM {outbox}record WHERE id = {id}";
+
+/// Runs a statement for each record that meets the condition, and leaves the transaction open.
+async fn lock<T: User + SqlTarget>(stage: &Stage<T>, statement: &str, condition: &str) -> T::Work {
+    let (mut tx, outbox) = (T::begin(&stage.pool).await, qualifier(&stage.tables));
+    let ids = T::numbers(&mut tx, format!("SELECT id FROM {outbox}record WHERE {condition}")).await.unwrap();
+    let statements =
+        ids.iter().map(|id| statement.replace("{outbox}", &outbox).replace("{id}", &id.to_string()));
+    assert!(T::execute(&mut tx, Vec::from_iter(statements).join("; ")).await.unwrap() > 0);
+    tx
+}
+
+/// Schedules records of a new key, and waits until their outcomes are stored.
+async fn another_key_is_settled<T: User + SqlTarget>(stage: &Stage<T>, outbox: &Outbox<T::Db>, key: &str) {
+    stage.schedule(outbox, &run_of(key, 3)).await;
+    until_gone(stage, key).await;
+}
+
+async fn until_gone<T: SqlTarget>(stage: &Stage<T>, key: &str) {
+    let count = format!("SELECT count(*) FROM {}record WHERE record_key = '{key}'", qualifier(&stage.tables));
+    let mut conn = T::connection(&stage.pool).await;
+    eventually(key, async || (T::number(&mut conn, count.clone()).await == 0).then_some(())).await;
+}
+
+/// A handler whose calls for keys that begin with `gated` wait until the gate is open.
+fn gated(ledger: &Ledger, gate: &watch::Sender<bool>) -> Registration {
+    let (ledger, gate) = (ledger.clone(), gate.subscribe());
+    typed("books", move |event, delivery| {
+        let (ledger, mut gate) = (ledger.clone(), gate.clone());
+        async move {
+            ledger.push(Step::Began, &event, &delivery);
+            gate.wait_for(|is_open| *is_open || !event.key.starts_with("gated")).await.unwrap();
+            ledger.push(Step::Done, &event, &delivery);
+            Ok(())
+        }
+    })
+}
+
+pub(crate) async fn the_replay_behind_a_refused_outcome_is_a_suffix<T: User + SqlTarget>(
+    stage: &mut Stage<T>,
+) {
+    let id = if T::Db::NAME == "SQLite" { "INTEGER" } else { "BIGINT" };
+    stage
+        .execute(&format!(
+            "CREATE TABLE {{outbox}}pin (id {id}, FOREIGN KEY (id) REFERENCES {{outbox}}record (id))"
+        ))
+        .await;
+    let ledger = Ledger::default();
+    let outbox = stage.outbox([ledger.keeper("books")]).await;
+    stage.schedule(&outbox, &run_of("pinned", 5)).await;
+    stage.execute("INSERT INTO {outbox}pin SELECT min(id) FROM {outbox}record").await;
+    let running = outbox.start().await.unwrap();
+    until_health(&running, "has refused outcomes").await;
+    another_key_is_settled(stage, &outbox, "free").await;
+    assert!(running.shutdown().await.graceful);
+    stage.execute("DROP TABLE {outbox}pin").await;
+    let running = outbox.start().await.unwrap();
+    until_empty(&outbox).await;
+    running.shutdown().await;
+    assert!(ledger.done_of("pinned").ends_with(&[1, 2, 3, 4, 5]), "{:?}", ledger.done_of("pinned"));
+    assert_eq!(ledger.done_of("free"), [1, 2, 3]);
+}
+
+pub(crate) async fn other_keys_pass_200_locked_rows_across_a_restart<T: User + SqlTarget>(
+    stage: &mut Stage<T>,
+) {
+    stage.config.database.call_timeout = Duration::from_secs(4);
+    stage.config.cluster.graceful_shutdown_timeout = Duration::from_secs(60);
+    // The locked keys alone would fill the memory.
+    (stage.config.delivery.max_in_flight, stage.config.delivery.batch_size) = (500, 100);
+    let ledger = Ledger::default();
+    let outbox = stage.outbox([ledger.keeper("books")]).await;
+    let events = dealt(200, 5);
+    stage.schedule(&outbox, &events[..400]).await;
+    let tx = lock(stage, DELETE, "id <= 200").await;
+    let running = outbox.start().await.unwrap();
+    another_key_is_settled(stage, &outbox, "first").await;
+    let is_named = async || outbox.admin().overview().await.unwrap().troubled.pop();
+    let worker = eventually("the lock to be reported", is_named).await;
+    assert!(worker.to_string().contains("locked by another transaction"), "{worker}");
+    assert!(running.shutdown().await.graceful);
+
+    let running = outbox.start().await.unwrap();
+    until_health(&running, "locked rows").await;
+    stage.schedule(&outbox, &events[400..]).await;
+    another_key_is_settled(stage, &outbox, "second").await;
+    T::rollback(tx).await;
+    until_empty(&outbox).await;
+    until_health(&running, "healthy").await;
+    running.shutdown().await;
+    assert_eq!([ledger.done_of("first"), ledger.done_of("second")], [[1, 2, 3]; 2]);
+    assert!(ledger.done_of("key-1").ends_with(&[1, 2, 3, 4, 5]), "{:?}", ledger.done_of("key-1"));
+}
+
+pub(crate) async fn a_brief_lock_repeats_and_reports_nothing_in_a_shutdown<T: User + SqlTarget>(
+    stage: &mut Stage<T>,
+) {
+    stage.config.cluster.graceful_shutdown_timeout = Duration::from_secs(60);
+    for mode in [Mode::Partitioned, Mode::Claimed] {
+        stage.config.mode = mode;
+        let (ledger, gate) = (Ledger::default(), watch::Sender::new(false));
+        let (outbox, running) = stage.run([gated(&ledger, &gate)]).await;
+        stage.schedule(&outbox, &[placed("gated", 1)]).await;
+        ledger.until(Step::Began, None, 1).await;
+        let tx = lock(stage, UPDATE, "1 = 1").await;
+        gate.send_replace(true);
+        let unlock = async {
+            sleep(Duration::from_millis(2_500)).await;
+            T::commit(tx).await;
+        };
+        assert!(tokio::join!(running.shutdown(), unlock).0.graceful);
+        assert!(outbox.admin().counts().await.unwrap().records.is_empty(), "{mode:?}");
+    }
+    assert_eq!(stage.signals.count(|signal| matches!(signal, Signal::StoreFailed { .. })), 0);
+}
+
+pub(crate) async fn a_locked_lane_or_held_record_delays_only_its_key<T: User + SqlTarget>(
+    stage: &mut Stage<T>,
+) {
+    let lane = "UPDATE {outbox}lane SET held = held + 1 WHERE record_id = {id}";
+    for (statement, condition) in [(UPDATE, "status = 3"), (lane, "status = 4")] {
+        let (ledger, gate) = (Ledger::default(), watch::Sender::new(true));
+        let outbox = retrying(stage, &run_of("retried", 3)).await;
+        let tx = lock(stage, statement, condition).await;
+        let (_, running) = stage.run([gated(&ledger, &gate)]).await;
+        ledger.until_done(1).await;
+        another_key_is_settled(stage, &outbox, "free").await;
+        T::rollback(tx).await;
+        until_empty(&outbox).await;
+        running.shutdown().await;
+        assert_eq!(ledger.assert_in_order(), 6);
+    }
+}
+
+/// Leaves the first record of each key due for a retry, and the others held behind it.
+async fn retrying<T: User + SqlTarget>(stage: &Stage<T>, events: &[Placed]) -> Outbox<T::Db> {
+    let failing = Ledger::default().handler("books", |_, _| Err(HandlerError::new("busy")));
+    let (outbox, running) =
+        stage.run([failing.retry(RetryPolicy::fixed(Duration::from_millis(200)).max_retries(1_000))]).await;
+    stage.schedule(&outbox, events).await;
+    until_count(&outbox, Status::Held, events.iter().filter(|event| event.number > 1).count() as u64).await;
+    running.shutdown().await;
+    outbox
+}
+
+pub(crate) async fn a_locked_claim_does_not_stop_the_renewal_of_others<T: User + SqlTarget>(
+    stage: &mut Stage<T>,
+) {
+    const LEASE: Duration = Duration::from_secs(12);
+    stage.config.mode = Mode::Claimed;
+    (stage.config.database.call_timeout, stage.config.delivery.claim_lease) = (LEASE / 3, LEASE);
+    let (ledger, gate) = (Ledger::default(), watch::Sender::new(false));
+    let (outbox, running) = stage.run([gated(&ledger, &gate)]).await;
+    stage.schedule(&outbox, &[placed("gated-locked", 1), placed("gated-free", 1)]).await;
+    ledger.until(Step::Began, None, 2).await;
+    let tx = lock(stage, UPDATE, "record_key = 'gated-locked'").await;
+    sleep(LEASE).await;
+    assert_eq!(stage.signals.count(|signal| matches!(signal, Signal::LeaseLapsed)), 0);
+    gate.send_replace(true);
+    until_gone(stage, "gated-free").await;
+    another_key_is_settled(stage, &outbox, "free").await;
+    assert_eq!(ledger.steps(Step::Began).len(), 5);
+    T::commit(tx).await;
+    until_empty(&outbox).await;
+    assert!(running.shutdown().await.graceful);
+}
+
+pub(crate) async fn claims_pass_over_many_locked_rows<T: User + SqlTarget>(stage: &mut Stage<T>) {
+    (stage.config.mode, stage.config.delivery.batch_size) = (Mode::Claimed, 8);
+    let outbox = stage.outbox([Ledger::default().keeper("books")]).await;
+    stage.schedule(&outbox, &dealt(200, 1)).await;
+    let tx = lock(stage, DELETE, "1 = 1").await;
+    let running = outbox.start().await.unwrap();
+    for key in ["first", "second", "third"] {
+        another_key_is_settled(stage, &outbox, key).await;
+    }
+    T::commit(tx).await;
+    running.shutdown().await;
+}
+
+/// Writes the key and the number of each event as an effect.
+struct Books<T>(Tables, std::marker::PhantomData<T>);
+
+impl<T: User> TransactionalHandler<T::Db> for Books<T> {
+    type Event = Placed;
+
+    async fn handle(&self, event: Placed, tx: &mut Connection<T>, _: &Delivery) -> Result<(), HandlerError> {
+        T::write_effect(tx, &self.0, &format!("{} {}", event.key, event.number)).await;
+        Ok(())
+    }
+}
+
+async fn books<T: User>(stage: &mut Stage<T>) -> Registration {
+    stage.config.database.call_timeout = Duration::from_secs(4);
+    T::make_effects(&stage.pool, &stage.tables).await;
+    Registration::transactional::<T::Db, _>("books", Books::<T>(stage.tables.clone(), Default::default()))
+}
+
+pub(crate) async fn a_shared_transaction_reruns_without_its_locked_rows<T: User + SqlTarget>(
+    stage: &mut Stage<T>,
+) {
+    let handler = books(stage).await.shared_transaction(8);
+    let outbox = stage.outbox([handler]).await;
+    stage.schedule(&outbox, &dealt(100, 2)).await;
+    let tx = lock(stage, UPDATE, "id <= 100 AND id % 2 = 0").await;
+    let running = outbox.start().await.unwrap();
+    let has_effects = async || (T::effects(&stage.pool, &stage.tables).await.len() == 100).then_some(());
+    eventually("the effects of the other keys", has_effects).await;
+    T::rollback(tx).await;
+    until_empty(&outbox).await;
+    running.shutdown().await;
+    assert_eq!(T::effects(&stage.pool, &stage.tables).await.len(), 200);
+    assert_eq!(stage.signals.count(|signal| matches!(signal, Signal::AttemptFailed { .. })), 0);
+}
+
+pub(crate) async fn a_transaction_resumes_its_key_beside_a_locked_held_record<T: User + SqlTarget>(
+    stage: &mut Stage<T>,
+) {
+    let partition = keylane::partition::Partition::of;
+    let neighbour =
+        (0..).map(|n| format!("key-{n}")).find(|key| partition(key) == partition("locked")).unwrap();
+    let outbox = retrying(stage, &[run_of("locked", 2), run_of(&neighbour, 2)].concat()).await;
+    let tx = lock(stage, DELETE, "status = 3 AND record_key = 'locked'").await;
+    let handler = books(stage).await;
+    let (_, running) = stage.run([handler]).await;
+    until_gone(stage, &neighbour).await;
+    T::rollback(tx).await;
+    until_empty(&outbox).await;
+    running.shutdown().await;
+    assert_eq!(T::effects(&stage.pool, &stage.tables).await.len(), 4);
+}
