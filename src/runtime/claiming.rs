@@ -1,14 +1,17 @@
 //! The runtime of claimed mode: starts a claimer and the purges, and stops them. There is no cluster: no
 //! membership, no heartbeat, no partitions to share.
 
-use std::{sync::Arc, time::Duration};
+use std::{collections::BTreeSet, sync::Arc, time::Duration};
 
 use tokio::time::Instant;
 
 use crate::{
     database::Database,
     delivery::{Claimer, ClaimerSetup},
-    model::instance::{Generation, InstanceId},
+    model::{
+        instance::{Generation, InstanceId},
+        name::Name,
+    },
     partition::Partition,
     rules::horizon::Server,
     runtime::{
@@ -16,7 +19,7 @@ use crate::{
         monitor::Monitor,
         parts::{Parts, WorkerParts},
         patience::Patience,
-        readiness::{StartError, prepare},
+        readiness::{StartError, pauses_of_session, prepare},
         running::{Finished, Running, ShutdownReport},
     },
     state::{notifications::listen, ownership::Ownership},
@@ -33,8 +36,8 @@ const POOL_CHECK_PAUSE: Duration = Duration::from_millis(200);
 
 /// Checks the schema, publishes the handlers, and returns with the workers running.
 pub(crate) async fn start<DB: Database>(inner: &Arc<Parts<DB>>) -> Result<Running, StartError> {
-    let paused = prepare(inner).await?;
-    let (parts, controls) = inner.for_workers(paused);
+    prepare(inner).await?;
+    let (parts, controls) = inner.for_workers();
     Ok(Running::spawn(Worker(parts).run(), controls, inner.observers.clone()))
 }
 
@@ -57,7 +60,7 @@ impl Worker {
 
     /// Returns the report of a shutdown, or `None` if another session is to follow.
     async fn session(&mut self) -> Option<ShutdownReport> {
-        let Some(server) = self.find_server().await else {
+        let Some((server, paused)) = self.find_server().await else {
             return Some(ShutdownReport { graceful: true, cancelled: 0 });
         };
         let (me, store) =
@@ -65,7 +68,7 @@ impl Worker {
         let ownership = Ownership::new(if store.own_thread() { Clock::Boot } else { Clock::pausable() });
         let all: Vec<_> = Partition::all().map(|partition| (partition, GENERATION)).collect();
         ownership.grant(&all);
-        let mut monitor = Monitor::new(&self.0, &*store, &ownership, me.instance);
+        let mut monitor = Monitor::new(&self.0, &*store, &ownership, me.instance, &paused);
         let mut claimer = Claimer::new(ClaimerSetup {
             store: Arc::clone(&store),
             registry: Arc::clone(&self.0.registry),
@@ -131,14 +134,17 @@ impl Worker {
         }
     }
 
-    /// Asks which server answers, and tries until the database is reachable. `None` if a stop was asked for.
-    async fn find_server(&mut self) -> Option<Server> {
+    /// Asks which server answers and which handlers are paused, and tries until that succeeds. `None` after a stop.
+    async fn find_server(&mut self) -> Option<(Server, BTreeSet<Name>)> {
         let mut patience = Patience::default();
         while !*self.0.stopped.borrow() {
-            match self.0.store.server().await {
-                Ok(server) => {
+            let store = &*self.0.store;
+            let found =
+                async { Ok((store.server().await?, pauses_of_session(store, self.0.config.mode).await?)) };
+            match found.await {
+                Ok(found) => {
                     self.0.store.close_idle(Duration::ZERO).await;
-                    return Some(server);
+                    return Some(found);
                 }
                 Err(error) => self.0.report(&error),
             }

@@ -1,13 +1,14 @@
 //! One stay of an instance in the cluster: from its join until it leaves, is evicted, or finds another
 //! server.
 
-use std::{sync::Arc, time::Duration};
+use std::{collections::BTreeSet, sync::Arc, time::Duration};
 
+use super::readiness::pauses_of_session;
 use crate::{
-    model::instance::InstanceId,
+    model::{instance::InstanceId, name::Name},
     rules::horizon::Server,
     state::ownership::Ownership,
-    store::{ErrorClass, FenceRow, NewInstance, Store, StoreError},
+    store::{ErrorClass, FenceRow, Mode, NewInstance, Store, StoreError},
     support::clock::Clock,
 };
 
@@ -18,6 +19,8 @@ pub(crate) struct Membership {
     pub(crate) store: Arc<dyn Store>,
     pub(crate) ownership: Ownership,
     pub(crate) server: Server,
+    /// The handlers that were paused at the join.
+    pub(crate) paused: BTreeSet<Name>,
 }
 
 impl Membership {
@@ -43,8 +46,16 @@ impl Membership {
             Err(error) if error.class == ErrorClass::Duplicate => {}
             joined => joined?,
         }
+        // From now on the mode cannot change, and a command that waits for a pause waits for this instance too.
+        let paused = match pauses_of_session(&*store, Mode::Partitioned).await {
+            Err(error) if error.class == ErrorClass::Setup => {
+                store.leave(std::mem::replace(&mut instance.id, InstanceId::generate())).await?;
+                return Err(error);
+            }
+            paused => paused?,
+        };
         let clock = if store.own_thread() { Clock::Boot } else { Clock::pausable() };
-        Ok(Self { me: instance.id, store, ownership: Ownership::new(clock), server })
+        Ok(Self { me: instance.id, store, ownership: Ownership::new(clock), server, paused })
     }
 
     /// The fence row of the settler, with its counter as of the join.

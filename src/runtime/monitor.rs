@@ -84,12 +84,13 @@ struct Session<'a> {
 }
 
 impl<'a> Monitor<'a> {
-    /// Puts the meters and the known pauses into the vitals, so it must precede delivery.
+    /// Puts the meters and the pauses into the vitals, so it must precede delivery.
     pub(super) fn new(
         parts: &'a WorkerParts,
         store: &'a dyn Store,
         ownership: &'a Ownership,
         id: InstanceId,
+        paused: &BTreeSet<Name>,
     ) -> Self {
         let (registry, config) = (&parts.registry, &parts.config);
         let mut entries = Vec::from_iter(registry.entries());
@@ -111,7 +112,7 @@ impl<'a> Monitor<'a> {
         let name = config.cluster.instance_name.clone().unwrap_or_else(default_name);
         let me = NewInstance { id, name, version: env!("CARGO_PKG_VERSION").to_owned(), fence_rows: 0 };
         let session = Session { parts, store, ownership };
-        session.apply_pauses(&report);
+        session.apply_pauses(&report, paused);
         Self { session, me, report, counted_at: Instant::now() }
     }
 
@@ -220,11 +221,10 @@ impl Session<'_> {
     }
 
     async fn read_pauses(self, report: &Report) -> Result<PauseReport, StoreError> {
-        let Self { parts, store, ownership } = self;
+        let Self { store, ownership, .. } = self;
         requests::follow(store, ownership).await?;
         let (_, paused) = store.switches().await?;
-        parts.paused.send_replace(paused);
-        self.apply_pauses(report);
+        self.apply_pauses(report, &paused);
         let ids = Vec::from_iter(ownership.vitals().paused().iter().map(Name::to_string));
         // The count may be newer than the pauses. That is safe, because they hold until a read that is newer still.
         let changes = if ids.is_empty() { 0 } else { store.changes().await? };
@@ -232,15 +232,16 @@ impl Session<'_> {
     }
 
     /// Decides by the report, as [`Admin`](crate::admin::Admin) does for this worker.
-    fn apply_pauses(self, report: &Report) {
+    fn apply_pauses(self, report: &Report, named: &BTreeSet<Name>) {
         let Self { parts, ownership, .. } = self;
-        let named = parts.paused.borrow().clone();
         let handlers = BTreeSet::from_iter(named.iter().flat_map(|id| report.paused_by(id)).map(Name::from));
         let handlers = Vec::from_iter(handlers);
         if handlers != ownership.vitals().paused() {
             ownership.vitals().targets().follow_pauses(&handlers, ownership.clock().now());
             ownership.vitals().set_paused(handlers.clone());
             parts.wake.nudge();
+        }
+        if parts.paused.send_replace(handlers.clone()) != handlers {
             parts.observers.emit(Signal::PausesChanged { handlers });
         }
     }

@@ -21,7 +21,7 @@ use crate::{
         monitor::{Monitor, report_of_settings},
         parts::{Parts, WorkerParts},
         patience::Patience,
-        readiness::{StartError, prepare},
+        readiness::{StartError, pauses_of_session, prepare},
         running::{Finished, Running, ShutdownReport},
     },
     state::{ejection::Ejection, ownership::Ownership},
@@ -32,9 +32,9 @@ use crate::{
 
 /// Joins, and returns with the workers running.
 pub(crate) async fn start<DB: Database>(inner: &Arc<Parts<DB>>) -> Result<Running, StartError> {
-    let paused = prepare(inner).await?;
+    prepare(inner).await?;
     let (joined, first) = oneshot::channel();
-    let (parts, controls) = inner.for_workers(paused);
+    let (parts, controls) = inner.for_workers();
     let worker = Worker { parts, stop: controls.stop.clone(), drained: watch::Sender::new(false) };
     // Spawned before the wait: a caller that stops waiting drops `running`, and with it the workers.
     let running = Running::spawn(worker.run(joined), controls, inner.observers.clone());
@@ -129,7 +129,7 @@ impl Worker {
             let _ = joined.send(Ok(()));
         }
         self.parts.owned.send_replace(Some(ownership.clone()));
-        let mut monitor = Monitor::new(&self.parts, &**store, ownership, me);
+        let mut monitor = Monitor::new(&self.parts, &**store, ownership, me, &member.paused);
         let session = tokio::select! {
             session = self.work(&member, &heartbeat, pulse, &evicted, backoff) => session,
             () = monitor.run() => Session::Evicted,
@@ -181,7 +181,7 @@ impl Worker {
         trouble.last_error = format!("the heartbeat thread could not be started: {error}");
         ejection::begin(&self.parts, member.me, trouble, backoff);
         self.leave(member, false).await;
-        let monitor = Monitor::new(&self.parts, &*member.store, &member.ownership, member.me);
+        let monitor = Monitor::new(&self.parts, &*member.store, &member.ownership, member.me, &member.paused);
         ejection::wait_to_rejoin(&self.parts, member, monitor).await;
         member.store.close_idle(Duration::ZERO).await;
         Session::Ejected
@@ -296,7 +296,13 @@ impl Worker {
         }
         let (mut patience, mut tried) = (Patience::default(), None);
         loop {
-            let attempt = Membership::begin(&*self.parts.store, &mut instance, report.as_deref(), &mut tried);
+            let attempt = async {
+                // Otherwise each try on tables of the other mode would leave a row.
+                if joined.is_none() {
+                    pauses_of_session(&*self.parts.store, self.parts.config.mode).await?;
+                }
+                Membership::begin(&*self.parts.store, &mut instance, report.as_deref(), &mut tried).await
+            };
             let error = match attempt.await {
                 Ok(member) => return Some(member),
                 Err(error) => error,

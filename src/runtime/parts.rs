@@ -2,7 +2,6 @@
 
 use std::{
     any::Any,
-    collections::BTreeSet,
     sync::{Arc, atomic::AtomicBool},
     time::Duration,
 };
@@ -77,8 +76,8 @@ pub(crate) struct WorkerParts {
     pub(crate) stopped: watch::Receiver<bool>,
     /// Takes the id of the instance, whenever it has another one.
     pub(crate) announce: watch::Sender<InstanceId>,
-    /// The paused handlers as last read, which a new session starts with.
-    pub(crate) paused: watch::Sender<BTreeSet<Name>>,
+    /// The paused handlers that observers were last told of.
+    pub(crate) paused: watch::Sender<Vec<Name>>,
     /// Keeps the outbox alive for handlers that take it as state, even if the service has dropped its own.
     _outbox: Arc<dyn Any + Send + Sync>,
 }
@@ -89,7 +88,7 @@ impl<DB: Database> Parts<DB> {
     }
 
     /// The parts of workers, and what controls the workers.
-    pub(crate) fn for_workers(self: &Arc<Self>, paused: BTreeSet<Name>) -> (WorkerParts, Controls) {
+    pub(crate) fn for_workers(self: &Arc<Self>) -> (WorkerParts, Controls) {
         // What runs in paused time, which only a runtime of one thread has, is repeatable without threads only.
         if self.store.own_thread() || Handle::current().runtime_flavor() != RuntimeFlavor::CurrentThread {
             self.observers.separate();
@@ -114,7 +113,7 @@ impl<DB: Database> Parts<DB> {
             observers: self.observers.clone(),
             stopped,
             announce,
-            paused: watch::Sender::new(paused),
+            paused: watch::Sender::default(),
             _outbox: Arc::clone(self) as _,
         };
         let controls = Controls {

@@ -7,7 +7,7 @@ use crate::{
     model::name::Name,
     partition::PartitionSet,
     runtime::{parts::Parts, patience::Patience},
-    store::{Mode, SchemaError, Store},
+    store::{ErrorClass, Mode, SchemaError, Store, StoreError},
     telemetry::Signal,
 };
 
@@ -29,8 +29,8 @@ pub enum StartError {
 
 crate::support::report::debug_as_display!(StartError);
 
-/// Checks the schema and the mode of the tables, and publishes the handlers. Returns the paused ones.
-pub(crate) async fn prepare<DB: Database>(inner: &Arc<Parts<DB>>) -> Result<BTreeSet<Name>, StartError> {
+/// Checks the schema and the mode of the tables, and publishes the handlers.
+pub(crate) async fn prepare<DB: Database>(inner: &Arc<Parts<DB>>) -> Result<(), StartError> {
     if inner.registry.is_empty() {
         return Err(StartError::NoHandlers);
     }
@@ -51,16 +51,13 @@ pub(crate) async fn prepare<DB: Database>(inner: &Arc<Parts<DB>>) -> Result<BTre
                 }
                 released => drop(released?),
             }
-            let (mode, paused) = inner.store.switches().await?;
-            if mode != inner.config.mode {
-                enter(&*inner.store, inner.config.mode).await?;
-            }
+            read_pauses(&*inner.store, inner.config.mode).await?;
             inner.scheduler.routes.publish(&*inner.store).await?;
             inner.scheduler.routes.refresh(&*inner.store).await?;
-            Ok::<_, SchemaError>(paused)
+            Ok::<_, SchemaError>(())
         };
         match ready.await {
-            Ok(paused) => return Ok(paused),
+            Ok(()) => return Ok(()),
             Err(SchemaError::Store(error)) if error.class.may_pass() => {
                 inner.observers.emit(Signal::StoreFailed { call: error.call, error: error.chain() });
             }
@@ -71,14 +68,28 @@ pub(crate) async fn prepare<DB: Database>(inner: &Arc<Parts<DB>>) -> Result<BTre
         }
         let _ = tokio::time::timeout(patience.next(), inner.shutdown.cancelled()).await;
     }
-    Ok(BTreeSet::new())
+    Ok(())
 }
 
-/// Refuses tables of the other mode: both would deliver the same records.
-async fn enter(store: &dyn Store, wanted: Mode) -> Result<(), SchemaError> {
-    let found = store.enter(wanted).await?;
-    let (is_wanted, found, wanted) = (found == wanted, found.as_str(), wanted.as_str());
-    if is_wanted { Ok(()) } else { Err(SchemaError::Mode { found, wanted }) }
+/// Returns the paused handlers. Refuses tables of the other mode, because both modes would deliver the same records.
+async fn read_pauses(store: &dyn Store, wanted: Mode) -> Result<BTreeSet<Name>, SchemaError> {
+    let (mut found, paused) = store.switches().await?;
+    if found != wanted {
+        found = store.enter(wanted).await?;
+    }
+    if found == wanted {
+        Ok(paused)
+    } else {
+        Err(SchemaError::Mode { found: found.as_str(), wanted: wanted.as_str() })
+    }
+}
+
+/// The same for a new session. An operator may have changed either since the last one.
+pub(super) async fn pauses_of_session(store: &dyn Store, wanted: Mode) -> Result<BTreeSet<Name>, StoreError> {
+    read_pauses(store, wanted).await.map_err(|error| match error {
+        SchemaError::Store(error) => error,
+        other => StoreError::new("join", ErrorClass::Setup, other),
+    })
 }
 
 /// Refuses a worker pool that leads to other tables than the pool.
