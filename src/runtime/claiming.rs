@@ -99,6 +99,7 @@ impl Worker {
         let cancelled = claimer.held();
         // Dropping the claimer cancels its handlers. Their records come again after the lease.
         drop(claimer);
+        ownership.end_alarms(&self.0.observers);
         if ended.is_some_and(|report| report.graceful) {
             monitor.finish(&*store).await;
         }

@@ -135,6 +135,7 @@ impl Worker {
             () = monitor.run() => Session::Evicted,
         };
         self.parts.owned.send_replace(None);
+        ownership.end_alarms(&self.parts.observers);
         if matches!(session, Session::Evicted | Session::ServerChanged) {
             ownership.lose();
         }

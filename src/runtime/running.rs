@@ -118,10 +118,12 @@ impl Running {
             }
         };
         let (told, who, alarm) = (observers.clone(), instance.clone(), Arc::clone(&ejected));
+        let session = Arc::clone(&owned);
         let task = tokio::spawn(async move {
             let reason =
                 outlived(unhindered(work)).await.unwrap_or_else(|error| Finished::Panicked { error });
             if let Finished::Panicked { error } | Finished::NoThread { error } = &reason {
+                end_session(&session, &told);
                 told.emit(Signal::WorkersDied { instance: *who.borrow(), error: error.clone() });
             }
             ejection::end_alarm(&alarm, &told);
@@ -234,6 +236,12 @@ impl Running {
     }
 }
 
+/// Ends the alarms of a session that was cut off.
+fn end_session(owned: &Owned, observers: &Observers) {
+    let session = owned.borrow().clone();
+    session.inspect(|session| session.end_alarms(observers));
+}
+
 /// Stops the workers when the token is cancelled. Never ends.
 async fn ask(token: CancellationToken, stop: watch::Sender<bool>) -> Infallible {
     token.cancelled().await;
@@ -246,6 +254,7 @@ impl Drop for Running {
         // The task publishes its result just before it ends.
         if !self.task.is_finished() && self.finished.borrow().is_none() {
             self.task.abort();
+            end_session(&self.owned, &self.observers);
             ejection::end_alarm(&self.ejected, &self.observers);
             self.observers.emit(Signal::WorkersDropped { instance: self.instance() });
             // The process may end next.

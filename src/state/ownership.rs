@@ -26,6 +26,7 @@ use crate::{
     state::{troubles::Subject, vitals::Vitals},
     store::StoreError,
     support::{clock::Clock, wake::Wake},
+    telemetry::Observers,
 };
 
 /// The largest lead of the wall clock over the monotonic clock since a heartbeat. With a larger lead, the
@@ -131,6 +132,11 @@ impl Ownership {
     /// The health of both wings, written by them.
     pub(crate) fn vitals(&self) -> &Vitals {
         &self.0.vitals
+    }
+
+    /// Tells observers that the alarms of this session have ended with it. Whoever delivers next raises those that still apply.
+    pub(crate) fn end_alarms(&self, observers: &Observers) {
+        self.0.vitals.end_all(self.0.clock.now()).into_iter().for_each(|signal| observers.emit(signal));
     }
 
     /// Records that a database call has just failed, which `began` at this time on the clock.

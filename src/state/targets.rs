@@ -76,6 +76,8 @@ struct Waits {
     /// The destinations for which records were waiting at the last review.
     destinations: BTreeSet<(Name, Destination)>,
     pauses: Pauses,
+    /// The alarms that have ended with an overdue record, and their starts, until observers are told.
+    lapsed: BTreeMap<Name, Duration>,
 }
 
 #[derive(Default)]
@@ -176,7 +178,8 @@ impl Targets {
     /// Forgets the records that have `ended`, and raises and ends the alarms. The next call may be hours away.
     pub(super) fn review(&self, ended: &[RecordId], now: Duration) -> Vec<Signal> {
         let waits = &mut *self.waits();
-        let mut over = waits.clear_overdue(now);
+        waits.clear_overdue(now);
+        let mut over = waits.take_lapsed();
         over.extend(ended.iter().filter_map(|id| waits.remove(*id)));
         self.0.waiting.store(waits.records.len(), Relaxed);
         waits.destinations =
@@ -206,8 +209,10 @@ impl Targets {
         let (mut waits, now) = (self.waits(), now());
         let handler = waits.records.get(&id)?.handler.clone();
         // Whichever record is the last to go, the alarm ends now.
-        let overdue = waits.clear_overdue(now).into_iter().find(|(of, _)| *of == handler);
-        let ended = waits.remove(id).or(overdue);
+        waits.clear_overdue(now);
+        let ended = waits.remove(id);
+        let is_over = !waits.handlers.contains_key(&handler);
+        let ended = ended.or_else(|| is_over.then(|| waits.lapsed.remove_entry(&handler)).flatten());
         self.0.waiting.store(waits.records.len(), Relaxed);
         ended.map(|(handler, since)| Signal::TargetBack { handler, lasted: now.saturating_sub(since) })
     }
@@ -234,6 +239,22 @@ impl Targets {
         waits.handlers.get_mut(handler)?.circuit = None;
         let (handler, since) = waits.remove_if_recovered(handler)?;
         Some(Signal::TargetBack { handler, lasted: now.saturating_sub(since) })
+    }
+
+    /// Forgets all outages, and returns their ends.
+    pub(super) fn end_all(&self, now: Duration) -> Vec<Signal> {
+        let mut waits = std::mem::take(&mut *self.waits());
+        let (mut alarms, mut signals) = (waits.take_lapsed(), Vec::new());
+        for (handler, target) in waits.handlers {
+            alarms.extend(target.alarm.map(|alarm| (handler.clone(), alarm.since)));
+            if let Some((since, _)) = target.circuit {
+                signals.push(Signal::CircuitClosed { handler, lasted: now.saturating_sub(since) });
+            }
+        }
+        for (handler, since) in alarms {
+            signals.push(Signal::TargetBack { handler, lasted: now.saturating_sub(since) });
+        }
+        signals
     }
 
     /// The outages, by handler id.
@@ -303,13 +324,20 @@ impl Waits {
         Some((handler.clone(), self.handlers.remove(handler)?.alarm?.since))
     }
 
-    /// Removes the records that are overdue. Returns the alarms that have ended with them.
-    fn clear_overdue(&mut self, now: Duration) -> Vec<(Name, Duration)> {
-        let mut ended = Vec::new();
+    /// Removes the records that are overdue.
+    fn clear_overdue(&mut self, now: Duration) {
         while let Some(&(_, id)) = self.by_due.first().filter(|(due, _)| now.saturating_sub(*due) > OVERDUE) {
-            ended.extend(self.remove(id));
+            let ended = self.remove(id);
+            self.lapsed.extend(ended);
         }
-        ended
+    }
+
+    /// Leaves out an alarm that has been raised again, which observers take for the same one.
+    fn take_lapsed(&mut self) -> Vec<(Name, Duration)> {
+        let lapsed = std::mem::take(&mut self.lapsed).into_iter();
+        lapsed
+            .filter(|(handler, _)| self.handlers.get(handler).is_none_or(|target| target.alarm.is_none()))
+            .collect()
     }
 }
 

@@ -1,6 +1,7 @@
 //! Signs of health, written by the wings and read by the health of the workers.
 
 use std::{
+    collections::BTreeSet,
     sync::{
         Arc, Mutex, MutexGuard, PoisonError,
         atomic::{AtomicBool, Ordering::Relaxed},
@@ -18,7 +19,7 @@ use crate::{
         targets::Targets,
         troubles::{OwnTrouble, Troubles},
     },
-    telemetry::{Alarm, Stall, TroubleCause, meter::Meters},
+    telemetry::{Alarm, Signal, Stall, TroubleCause, meter::Meters},
 };
 
 /// The signs of health of one session. The wings write them, [`Running::health`](crate::Running::health)
@@ -164,6 +165,16 @@ impl Vitals {
 
     pub(crate) fn stalls(&self) -> Vec<Stall> {
         self.signs().stalls.clone()
+    }
+
+    /// Forgets the outages, stalls and alarms, and returns their ends.
+    pub(super) fn end_all(&self, now: Duration) -> Vec<Signal> {
+        let mut signals = self.targets().end_all(now);
+        let mut signs = self.signs();
+        let stalled = BTreeSet::from_iter(signs.stalls.drain(..).map(|stall| stall.handler));
+        signals.extend(stalled.into_iter().map(|handler| Signal::StallEnded { handler }));
+        signals.extend(signs.alarms.drain(..).map(|alarm| Signal::AlarmCleared { kind: alarm.kind }));
+        signals
     }
 
     /// The open circuits and unavailable targets of this instance.

@@ -157,7 +157,7 @@ pub enum Signal {
         /// The records that wait here.
         records: usize,
     },
-    /// No record of this handler waits for its target any more.
+    /// No record of this handler waits for its target any more on this worker.
     TargetBack {
         /// The id of the handler.
         handler: Name,
@@ -172,7 +172,8 @@ pub enum Signal {
         /// The error of the last call.
         error: String,
     },
-    /// The handler is called again: a call has succeeded, or no record is left to try.
+    /// The handler is called again: a call has succeeded, or no record is left to try. A circuit also closes
+    /// when its worker stops or leaves the cluster.
     CircuitClosed {
         /// The id of the handler.
         handler: Name,
@@ -316,7 +317,7 @@ pub enum Signal {
         /// The threshold and the sampled value.
         alarm: Alarm,
     },
-    /// The backlog is within a threshold again.
+    /// The backlog is within a threshold again, or this worker has stopped or left the cluster.
     AlarmCleared {
         /// The threshold.
         kind: AlarmKind,
@@ -326,7 +327,7 @@ pub enum Signal {
         /// The handler, the start and the last error.
         stall: Stall,
     },
-    /// A handler is no longer stalled, or was paused.
+    /// A handler is no longer stalled or was paused, or this worker has stopped or left the cluster.
     StallEnded {
         /// The id of the handler.
         handler: Name,
