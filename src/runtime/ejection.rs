@@ -89,6 +89,13 @@ pub(super) async fn wait_to_rejoin(parts: &WorkerParts, member: &Membership, mut
             sleep(report_interval(&parts.config).min(CHECK_INTERVAL)).await;
         }
     };
+    // Otherwise the service's requests would have to read the list of handlers.
+    let refreshing = async {
+        loop {
+            parts.routes.refresh(store).await.unwrap_or_else(|error| parts.report(&error));
+            sleep(parts.housekeeping_pause(false)).await;
+        }
+    };
     let waiting = async {
         loop {
             sleep(CHECK_INTERVAL).await;
@@ -101,6 +108,7 @@ pub(super) async fn wait_to_rejoin(parts: &WorkerParts, member: &Membership, mut
     let mut stopped = parts.stopped.clone();
     tokio::select! {
         () = reporting => {}
+        () = refreshing => {}
         () = waiting => {}
         _ = stopped.wait_for(|stop| *stop) => {}
     }
@@ -112,7 +120,8 @@ async fn may_rejoin(parts: &WorkerParts, me: InstanceId) -> bool {
     let Ok(members) = read_members(parts, &*parts.store).await else { return false };
     let others = members.iter().filter(|other| other.instance.id != me);
     if rejoins_early(others.filter_map(|other| other.condition(None, Duration::ZERO))) {
-        return true;
+        // A member without a connection for its heartbeat would only hold partitions.
+        return parts.store.check_login().await.inspect_err(|error| parts.report(error)).is_ok();
     }
     if parts.ejected.borrow().as_ref().is_some_and(|ejection| !ejection.rejoins_in().is_zero()) {
         return false;

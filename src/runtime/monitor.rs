@@ -31,7 +31,7 @@ use crate::{
 /// A sample delays fetches, so the next one waits this many times its duration, up to the longest pause.
 const PAUSE_PER_SAMPLE: u32 = 50;
 const LONGEST_PAUSE: Duration = Duration::from_secs(60);
-/// How often the records that wait for their targets are looked up in the table.
+/// How often the records that wait for their targets are looked up in the table, and a refused login is tried again.
 const REVIEW_INTERVAL: Duration = Duration::from_secs(15);
 /// Each trouble carries an error, and a worker may have a thousand handlers.
 const REPORTED_TROUBLES: usize = 8;
@@ -249,6 +249,10 @@ impl Session<'_> {
     async fn keep_reviewing(self) {
         loop {
             sleep(REVIEW_INTERVAL).await;
+            // Only a new connection shows that the login works again. The store records the result.
+            if self.store.refused_login().is_some() {
+                drop(self.store.check_login().await);
+            }
             match failing::review(self.store, self.ownership).await {
                 Ok(signals) => signals.into_iter().for_each(|signal| self.parts.observers.emit(signal)),
                 Err(error) => self.parts.report(&error),

@@ -164,7 +164,8 @@ impl Worker {
             return Session::Ejected;
         }
         if is_ejected || matches!(session, Session::Left(ShutdownReport { graceful: true, .. })) {
-            monitor.finish(&*member.store).await;
+            let has_returned = self.parts.ejected.borrow().is_some();
+            monitor.finish(if has_returned { &*self.parts.store } else { &*member.store }).await;
         }
         session
     }
@@ -332,6 +333,10 @@ impl Worker {
     /// After a failover it tries until a primary answers or a stop is requested, as it could not rejoin sooner.
     async fn leave(&self, member: &Membership, failed_over: bool) {
         let (me, mut stopped) = (member.me, self.parts.stopped.clone());
+        // The cause of an ejection may keep new connections from opening. If this one fails, a new one takes its place.
+        if !failed_over && self.parts.ejected.borrow().is_some() {
+            member.store.return_connection().await;
+        }
         // A process that cannot open a connection may still have that of its session, so the two take turns.
         let mut stores = [&self.parts.store, if failed_over { &self.parts.store } else { &member.store }];
         let until = Instant::now() + self.parts.config.database.call_timeout;

@@ -53,6 +53,12 @@ pub trait Store:
     async fn check_connections(&self) -> Result<(), StoreError> {
         Ok(())
     }
+    /// Fails unless one more connection could be opened now.
+    async fn check_login(&self) -> Result<(), StoreError> {
+        Ok(())
+    }
+    /// Gives an open connection of a bound store to the store that it was made from.
+    async fn return_connection(&self) {}
     /// For how long the database has refused the login of new connections, and its last error.
     fn refused_login(&self) -> Option<(Duration, String)> {
         None

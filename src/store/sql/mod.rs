@@ -132,6 +132,8 @@ pub(crate) struct SqlStore<D: Driver> {
     schema: AtomicI64,
     /// The server that the store is bound to, if any. Never changes.
     home: Option<HomeServer>,
+    /// The `control` of the store that a bound store was made from.
+    unbound: Option<Link<D>>,
 }
 
 impl<D: Driver> SqlStore<D> {
@@ -186,20 +188,14 @@ impl<D: Driver> SqlStore<D> {
             proof,
             places,
             home,
+            unbound: None,
         }
     }
 
     /// Another store on the same database, with separate connections.
-    fn beside(&self, home: Option<HomeServer>) -> Arc<Self> {
+    fn beside(&self, home: Option<HomeServer>) -> Self {
         let (pool, sql) = (self.pool.clone(), Arc::clone(&self.sql));
-        Arc::new(Self::over(
-            pool,
-            self.settings.clone(),
-            sql,
-            self.proof.clone(),
-            home,
-            Arc::clone(&self.places),
-        ))
+        Self::over(pool, self.settings.clone(), sql, self.proof.clone(), home, Arc::clone(&self.places))
     }
 
     /// The only way to the database: runs `work` within the time limit. `work` borrows a connection from a
@@ -232,13 +228,26 @@ impl<D: Driver> Store for SqlStore<D> {
     }
 
     fn for_heartbeat(&self) -> Arc<dyn Store> {
-        self.beside(self.home.clone())
+        Arc::new(self.beside(self.home.clone()))
     }
 
     fn bound_to(&self, server: Server) -> Arc<dyn Store> {
         let bound = self.beside(Some(HomeServer::new(server)));
         bound.control.inherit(&self.control);
-        bound
+        // SQLite's connections are set up for one role as they are opened.
+        let unbound =
+            (D::FAMILY != dialect::Family::Sqlite).then(|| self.control.shared(Role::Control, false));
+        Arc::new(Self { unbound, ..bound })
+    }
+
+    async fn return_connection(&self) {
+        if let Some(unbound) = &self.unbound {
+            unbound.take_first(&[&self.control, &self.poll]).await;
+        }
+    }
+
+    async fn check_login(&self) -> Result<(), StoreError> {
+        self.call("connect", self.control.try_opening(1)).await
     }
 
     async fn server_changed(&self) {

@@ -242,6 +242,28 @@ pub(crate) async fn a_refused_login_shares_the_open_connections<T: Doorman>(stag
     T::dismiss(&stage.pool, &user).await;
 }
 
+pub(crate) async fn a_login_that_works_again_ends_its_trouble<T: Doorman>(stage: &Stage<T>) {
+    let (ledger, user) = (Ledger::default(), format!("u{}", stage.unique()));
+    let (outbox, running) = run_on(stage, T::pool_of(&stage.pool, &user).await, &ledger).await;
+    let [refuse, admit] = match <T::Db as keylane::database::Database>::NAME {
+        "PostgreSQL" => ["ALTER ROLE {user} NOLOGIN", "ALTER ROLE {user} LOGIN"],
+        _ => ["ALTER USER {user} IDENTIFIED BY 'second'", "ALTER USER {user} IDENTIFIED BY 'first'"],
+    };
+    let producer = stage.outbox([]).await;
+    stage.schedule(&producer, &run_of("order-1", 1)).await;
+    until_empty(&producer).await;
+    // Only the service's own call needs a new connection. The workers have theirs.
+    T::order(&stage.pool, &user, refuse).await;
+    assert!(outbox.admin().overview().await.is_err());
+    let troubled = async || producer.admin().overview().await.unwrap().troubled;
+    eventually("the worker to name its login", async || troubled().await.pop()).await;
+    T::order(&stage.pool, &user, admit).await;
+    eventually("the end of the trouble", async || troubled().await.is_empty().then_some(())).await;
+    running.shutdown().await;
+    drop(outbox);
+    T::dismiss(&stage.pool, &user).await;
+}
+
 pub(crate) async fn a_busy_worker_needs_four_connections<T: Doorman>(stage: &Stage<T>) {
     let (ledger, user) = (Ledger::default(), format!("u{}", stage.unique()));
     let (_peer, peer) = stage.run([ledger.keeper("bookkeeper")]).await;

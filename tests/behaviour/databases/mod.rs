@@ -51,6 +51,7 @@ cases! { on_servers;
         new_credentials_of_the_pool_are_taken_up
         idle_connections_close_with_the_pool
         a_refused_login_shares_the_open_connections
+        a_login_that_works_again_ends_its_trouble
     }
     mistakes {
         a_database_that_is_not_there_is_told

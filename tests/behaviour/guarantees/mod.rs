@@ -5,6 +5,7 @@ mod durability;
 mod early_takeover;
 mod ejection;
 mod faults;
+mod hanging_connections;
 pub(crate) mod leases;
 mod ordering;
 mod rejoining;

@@ -82,6 +82,21 @@ impl<D: Driver> Link<D> {
         }
     }
 
+    /// Replaces its connection with the first idle one of these links, if they have any.
+    pub(crate) async fn take_first(&self, others: &[&Self]) {
+        for other in others {
+            let (open, used_at) = {
+                let mut place = other.place.lock().await;
+                (place.take(self.session.role), place.used_at)
+            };
+            if let Some(open) = open {
+                let mut own = self.place.lock().await;
+                (own.idle, own.used_at) = (Some(Open { _closer: self.close_with_pool(), ..open }), used_at);
+                return;
+            }
+        }
+    }
+
     /// Borrows the connection. If there is none, opens it. If the server refuses, borrows another link's.
     pub(crate) async fn borrow(&self) -> Result<Borrowed<D>, sqlx::Error> {
         let mut place = Arc::clone(&self.place).lock_owned().await;
@@ -142,7 +157,9 @@ impl<D: Driver> Link<D> {
         let mut opened = Vec::new();
         let result = async {
             while opened.len() < count {
-                opened.push(self.open(self.session).await?);
+                let next = self.open(self.session).await;
+                self.places.record(&next);
+                opened.push(next?);
             }
             Ok(())
         };
