@@ -8,8 +8,8 @@ use crate::{
     rules::ejection::{Condition, Peer},
     store::Instance,
     telemetry::{
-        Trouble,
-        report::{Activity, WINDOW},
+        Trouble, TroubleCause,
+        report::{Activity, DeliveryReport, WINDOW},
     },
 };
 
@@ -75,28 +75,49 @@ impl Member {
         urgent.into_iter().chain(others)
     }
 
-    /// The time since its last successful call began, if it is sound for this handler, or for all.
+    /// The time since its last successful call began, if it is sound for this handler, or for any.
     fn sound_delivery(&self, handler: Option<&str>) -> Option<Duration> {
-        let deliveries = match handler {
-            Some(id) => self.report.handler(id)?.deliveries,
-            None => self.report.deliveries,
+        let age = |deliveries: DeliveryReport| {
+            let age = deliveries.last_age_ms.filter(|_| self.is_active() && deliveries.mostly_succeed)?;
+            Some(Duration::from_millis(age).saturating_add(self.report_age))
         };
-        let is_sound = self.is_active() && !self.is_troubled() && deliveries.mostly_succeed;
-        Some(
-            Duration::from_millis(deliveries.last_age_ms.filter(|_| is_sound)?)
-                .saturating_add(self.report_age),
-        )
+        match handler {
+            Some(id) => age(self.report.handler(id)?.deliveries).filter(|_| !self.is_troubled(handler)),
+            // The sum includes the handlers that are in trouble.
+            None if self.troubles().any(|trouble| trouble.cause.stops_delivery()) => {
+                self.report.handlers.keys().filter_map(|id| self.sound_delivery(Some(id))).min()
+            }
+            None => age(self.report.deliveries),
+        }
     }
 
-    fn is_troubled(&self) -> bool {
-        self.troubles().any(|trouble| trouble.cause.stops_delivery())
+    /// Whether it cannot deliver for this handler, or for any.
+    fn is_troubled(&self, handler: Option<&str>) -> bool {
+        let mut failing = Vec::new();
+        for trouble in self.troubles().filter(|trouble| trouble.cause.stops_delivery()) {
+            let is_out = self.report.ejection.as_ref().is_some_and(|of| of.rejoins_in_ms.is_some());
+            if is_out || trouble.cause != TroubleCause::Handler {
+                return true;
+            }
+            failing.extend(trouble.handler);
+        }
+        let fails = |id: &str| {
+            let has_alias = |own: &str| {
+                self.report.handler(own).is_some_and(|own| own.aliases.iter().any(|alias| alias == id))
+            };
+            failing.iter().any(|own| own.as_str() == id || has_alias(own))
+        };
+        match handler {
+            Some(id) => fails(id),
+            None => !failing.is_empty() && self.report.handlers.keys().all(|id| fails(id)),
+        }
     }
 
     /// `None` unless it is active or ejected. `now` is when its row was read, on the reader's clock.
     pub(crate) fn condition(&self, handler: Option<&str>, now: Duration) -> Option<Condition> {
         let condition = match self.sound_delivery(handler) {
             Some(age) => Condition::Sound(now.saturating_sub(age)),
-            None if self.is_troubled() => Condition::Troubled,
+            None if self.is_troubled(handler) => Condition::Troubled,
             None => Condition::Unknown,
         };
         (self.is_active() || self.is_ejected()).then_some(condition)
@@ -117,7 +138,11 @@ impl Member {
 
 impl Fleet {
     pub(super) fn troubled(&self) -> Vec<TroubledWorker> {
-        let troubled = |member: &Member| Some(self.troubled_worker(member, member.troubles().next()?));
+        let troubled = |member: &Member| {
+            let all = member.troubles().map(|trouble| self.troubled_worker(member, trouble));
+            // A trouble that its peers do not share says most about this worker.
+            all.min_by_key(|worker| (!worker.trouble.cause.stops_delivery(), worker.delivering_peers == 0))
+        };
         self.members.iter().filter_map(troubled).collect()
     }
 

@@ -69,7 +69,7 @@ pub(crate) fn compare(
     // A minority that succeeds may be pointed at a sandbox.
     let troubled = 1 + peers.iter().filter(|peer| peer.condition == Condition::Troubled).count();
     let may_leave = troubled <= deliveries.len() && !peers.iter().any(|peer| peer.lacks_handlers);
-    (Comparison { since: Some(since), failed_at }, is_due && may_leave)
+    (Comparison { since: Some(since), failed_at }, is_due && may_leave && failures.success.is_none())
 }
 
 /// Whether an ejected replica does not wait for its backoff, because no peer does any better.

@@ -4,9 +4,7 @@
 use std::time::Duration;
 
 /// The keys whose first attempts must fail in a row.
-const KEYS: usize = 10;
-/// Fewer suffice if they time out, because hanging calls use up the concurrency.
-const TIMED_OUT_KEYS: usize = 4;
+const KEYS: usize = 4;
 
 /// A failed try. Times are on the clock.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -15,7 +13,7 @@ pub(crate) struct FailedTry {
     pub(crate) ended: Duration,
 }
 
-/// Tries that have failed with no success since.
+/// The failed tries of one trouble.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Failures {
     /// When they became trouble.
@@ -24,13 +22,15 @@ pub(crate) struct Failures {
     pub(crate) evidence_from: Duration,
     /// The try that began last.
     pub(crate) latest: FailedTry,
+    /// When a call began that has succeeded, if no first attempt has failed since. It may have been luck, or the recovery.
+    pub(crate) success: Option<Duration>,
 }
 
 impl Failures {
     /// Failures of database calls, which are trouble at once. They are repeated within seconds, so the end of a common
     /// outage shows here as soon as on the peers.
     pub(crate) fn of_database(first: FailedTry) -> Self {
-        Self { since: first.ended, evidence_from: Duration::ZERO, latest: first }
+        Self { since: first.ended, evidence_from: Duration::ZERO, latest: first, success: None }
     }
 
     pub(crate) fn add(&mut self, failed: FailedTry) {
@@ -40,29 +40,42 @@ impl Failures {
     }
 }
 
-/// The failed calls of a handler since its last success.
+/// The failed calls of a handler. They are trouble once first attempts have failed for enough keys in a row, and until two
+/// calls succeed with no failed first attempt between them.
 #[derive(Debug, Default)]
 pub(crate) struct Streak {
     /// Hashes of the keys, until there are enough.
     keys: Vec<u64>,
-    timeouts: usize,
     began: Option<Duration>,
     failures: Option<Failures>,
 }
 
 impl Streak {
     /// `first_of_key` is the hash of the record's key, if this was its first attempt.
-    pub(crate) fn failed(&mut self, failed: FailedTry, first_of_key: Option<u64>, timed_out: bool) {
+    pub(crate) fn failed(&mut self, failed: FailedTry, first_of_key: Option<u64>) {
         if let Some(failures) = &mut self.failures {
+            failures.success = failures.success.filter(|_| first_of_key.is_none());
             return failures.add(failed);
         }
         let Some(key) = first_of_key.filter(|key| !self.keys.contains(key)) else { return };
         self.keys.push(key);
-        self.timeouts += usize::from(timed_out);
         let evidence_from = *self.began.get_or_insert(failed.began);
-        if self.keys.len() >= KEYS || self.timeouts >= TIMED_OUT_KEYS {
-            self.failures = Some(Failures { since: failed.ended, evidence_from, latest: failed });
+        if self.keys.len() >= KEYS {
+            self.failures =
+                Some(Failures { since: failed.ended, evidence_from, latest: failed, success: None });
         }
+    }
+
+    /// The call that `began` then has delivered a record. Returns whether that ends the streak. The records of a batch
+    /// share one call.
+    pub(crate) fn succeeded(&mut self, began: Duration, is_batch: bool) -> bool {
+        if let Some(failures) = &mut self.failures
+            && failures.success.replace(began).is_none_or(|earlier| is_batch && earlier == began)
+        {
+            return false;
+        }
+        *self = Self::default();
+        true
     }
 
     /// `None` unless the streak is long enough to be trouble.
@@ -97,18 +110,28 @@ impl RecentAttempts {
 mod tests {
     use super::*;
 
-    fn is_trouble(keys: impl IntoIterator<Item = Option<u64>>, timed_out: bool) -> bool {
+    /// A digit is a failed first attempt of that key, `r` a failed retry, `+` a success, and `b` one within a batch.
+    fn after(calls: &str) -> Option<Failures> {
         let (mut streak, at) = (Streak::default(), Duration::ZERO);
-        keys.into_iter().for_each(|key| streak.failed(FailedTry { began: at, ended: at }, key, timed_out));
-        streak.failures().is_some()
+        for call in calls.chars() {
+            match call {
+                '+' | 'b' => drop(streak.succeeded(at, call == 'b')),
+                _ => streak.failed(FailedTry { began: at, ended: at }, call.to_digit(10).map(u64::from)),
+            }
+        }
+        streak.failures()
     }
 
     #[test]
-    fn trouble_takes_the_first_attempts_of_ten_keys_or_four_timeouts() {
-        assert_eq!([9, 10].map(|keys| is_trouble((0..keys).map(Some), false)), [false, true]);
-        assert_eq!([3, 4].map(|keys| is_trouble((0..keys).map(Some), true)), [false, true]);
-        assert!(!is_trouble((0..100).map(|call| Some(call % 3)), true), "three keys");
-        assert!(!is_trouble([None; 100], true), "retries");
+    fn trouble_begins_with_four_keys_and_ends_with_two_successes() {
+        for calls in ["1234", "1234+", "1234+5+", "1234bb"] {
+            assert!(after(calls).is_some(), "{calls}");
+        }
+        for calls in ["123123", "rrrrr", "123+4", "1234++", "1234+r+"] {
+            assert!(after(calls).is_none(), "{calls}");
+        }
+        let is_recovering = |calls| after(calls).unwrap().success.is_some();
+        assert_eq!(["1234+", "1234+r", "1234+1"].map(is_recovering), [true, true, false]);
     }
 
     #[test]

@@ -16,9 +16,10 @@ use crate::{
     state::{
         ejection::{Ejection, end_alarm},
         troubles::OwnTrouble,
+        vitals::Vitals,
     },
     store::{Store, StoreError},
-    telemetry::{Alarm, Signal, Trouble},
+    telemetry::{Alarm, Signal, Trouble, TroubleCause},
 };
 
 /// The time between two checks. Only a replica in trouble reads the reports of its peers.
@@ -39,11 +40,8 @@ pub(super) async fn until_due(
         let troubles = vitals.current_troubles(now);
         backoff.checked(now.saturating_sub(previous_check), !troubles.is_empty());
         let mut earlier = std::mem::take(&mut comparisons);
+        end_alarm_if_recovered(parts, vitals, &troubles);
         if troubles.is_empty() {
-            let trouble = parts.ejected.borrow().as_ref().map(Ejection::trouble);
-            if trouble.is_some_and(|trouble| vitals.troubles().has_delivered(trouble.handler.as_ref())) {
-                end_alarm(&parts.ejected, &parts.observers);
-            }
             continue;
         }
         let members = read_members(parts, &*member.store).await.unwrap_or_default();
@@ -61,6 +59,17 @@ pub(super) async fn until_due(
             }
             comparisons.insert(key, comparison);
         }
+    }
+}
+
+/// The trouble of another handler does not keep up the alarm of an ejection.
+fn end_alarm_if_recovered(parts: &WorkerParts, vitals: &Vitals, troubles: &[OwnTrouble]) {
+    let Some(past) = parts.ejected.borrow().as_ref().map(Ejection::trouble) else { return };
+    let is_unrelated = |OwnTrouble { subject: (cause, handler), .. }: &OwnTrouble| {
+        *cause == TroubleCause::Handler && *handler != past.handler
+    };
+    if troubles.iter().all(is_unrelated) && vitals.troubles().has_delivered(past.handler.as_ref()) {
+        end_alarm(&parts.ejected, &parts.observers);
     }
 }
 
@@ -119,7 +128,8 @@ pub(super) async fn wait_to_rejoin(parts: &WorkerParts, member: &Membership, mut
 async fn may_rejoin(parts: &WorkerParts, me: InstanceId) -> bool {
     let Ok(members) = read_members(parts, &*parts.store).await else { return false };
     let others = members.iter().filter(|other| other.instance.id != me);
-    if rejoins_early(others.filter_map(|other| other.condition(None, Duration::ZERO))) {
+    let handler = parts.ejected.borrow().as_ref().and_then(|ejection| ejection.trouble().handler);
+    if rejoins_early(others.filter_map(|other| other.condition(handler.as_deref(), Duration::ZERO))) {
         // A member without a connection for its heartbeat would only hold partitions.
         return parts.store.check_login().await.inspect_err(|error| parts.report(error)).is_ok();
     }

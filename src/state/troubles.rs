@@ -114,16 +114,15 @@ impl Troubles {
     }
 
     /// The call that began at this time has delivered its record.
-    pub(crate) fn delivered(&self, handler: usize, began: Duration) {
+    pub(crate) fn delivered(&self, handler: usize, began: Duration, is_batch: bool) {
         let Some(calls) = self.of(handler) else { return };
-        let began = (began.as_millis() as u64).max(1);
-        if calls.delivered_at.load(Relaxed) < began {
-            calls.delivered_at.store(began, Relaxed);
+        let millis = (began.as_millis() as u64).max(1);
+        if calls.delivered_at.load(Relaxed) < millis {
+            calls.delivered_at.store(millis, Relaxed);
         }
         if calls.has_streak.load(Relaxed) {
-            let mut streak = lock(&calls.streak);
-            *streak = Default::default();
-            calls.has_streak.store(false, Relaxed);
+            let (streak, _) = &mut *lock(&calls.streak);
+            calls.has_streak.store(!streak.succeeded(began, is_batch), Relaxed);
         }
     }
 
@@ -133,12 +132,11 @@ impl Troubles {
         handler: usize,
         failed: FailedTry,
         first_of_key: Option<u64>,
-        timed_out: bool,
         error: &str,
     ) {
         let Some(calls) = self.of(handler) else { return };
         let (streak, last_error) = &mut *lock(&calls.streak);
-        streak.failed(failed, first_of_key, timed_out);
+        streak.failed(failed, first_of_key);
         error.clone_into(last_error);
         calls.has_streak.store(true, Relaxed);
     }

@@ -22,7 +22,7 @@ pub enum TroubleCause {
     Settles,
     /// The transactions of a handler cannot begin, as when the service's pool is exhausted.
     Transactions,
-    /// The first attempts of a handler have failed for ten keys in a row, or have timed out for four.
+    /// The first attempts of a handler have failed for four keys in a row, and no two calls have succeeded in a row since.
     Handler,
     /// The database refuses its login. It still delivers over the connections that it has.
     Login,
@@ -55,7 +55,7 @@ impl TroubleCause {
     }
 }
 
-/// Failures on one worker, with no success since.
+/// Failures on one worker, from which it has not recovered.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 #[non_exhaustive]
 pub struct Trouble {

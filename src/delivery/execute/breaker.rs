@@ -10,7 +10,7 @@ use crate::{
         outage::{attempt_of, identity},
         outcome::Outcome,
     },
-    handler::{Entry, FailureKind, HandlerError},
+    handler::{Entry, HandlerError},
     model::record::{Change, Record},
     rules::{
         circuit::FailedCall,
@@ -89,7 +89,7 @@ impl FailedAttempt<'_> {
         if policy.may_be_outage(cause.fault()) && !cause.is_pacing() {
             let key = is_first.then(|| xxh3_64(record.delivery.key.as_bytes()));
             let failed = FailedTry { began, ended: context.clock.now() };
-            troubles.call_failed(entry.number, failed, key, cause.kind() == FailureKind::Timeout, error);
+            troubles.call_failed(entry.number, failed, key, error);
         }
     }
 

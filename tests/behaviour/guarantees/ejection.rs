@@ -2,7 +2,7 @@
 
 use keylane::{Mode, Signal};
 
-use super::replicas::{Cluster, Fault};
+use super::replicas::{Cluster, Fault, Replica};
 use crate::{guarantees::leases::s, ledger::Step};
 
 async fn hands_over(cluster: Cluster, fault: Fault) -> Cluster {
@@ -43,6 +43,54 @@ async fn a_destination_that_is_down_for_all_does_not_hide_a_sound_peer() {
     cluster.replicas[0].set(Fault::Unavailable);
     cluster.traffic_of(70, key).await;
     assert_eq!(cluster.departures(), [1, 0, 0]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn an_outage_of_one_handler_does_not_hide_sound_peers_for_another() {
+    for (failing, fault) in [(Some("payments"), Fault::None), (None, Fault::Fetches)] {
+        let mut cluster = Cluster::new();
+        cluster.handlers = &["mailer", "payments"];
+        let mut cluster = cluster.with(3).await;
+        for replica in &cluster.replicas {
+            replica.condition.failing.lock().unwrap().push("mailer");
+        }
+        cluster.traffic(60).await;
+        assert_eq!(cluster.departures(), [0, 0, 0], "mail is down for all");
+        cluster.replicas[0].condition.failing.lock().unwrap().extend(failing);
+        cluster.replicas[0].set(fault);
+        cluster.traffic(25).await;
+        let troubled = cluster.admin().overview().await.unwrap().troubled;
+        let worker = troubled.iter().find(|worker| worker.instance.name == "replica-0").unwrap();
+        assert_eq!((worker.trouble.handler.as_deref(), worker.delivering_peers), (failing, 2), "{worker}");
+
+        cluster.traffic(55).await;
+        let joins = cluster.replicas[0].signals.count(|signal| matches!(signal, Signal::Joined { .. }));
+        assert_eq!((cluster.departures(), joins), (vec![1, 0, 0], 1), "it does not rejoin early");
+        cluster.replicas[0].condition.failing.lock().unwrap().truncate(1);
+        cluster.set_all(Fault::None);
+        cluster.traffic(50).await;
+        assert!(cluster.admin().overview().await.unwrap().troubled.iter().all(|worker| !worker.ejected));
+        assert!(cluster.longest_wait() < s(120), "{:?}", cluster.longest_wait());
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_rare_success_does_not_keep_a_sick_replica() {
+    assert!(hands_over(Cluster::new(), Fault::MostlyErrors).await.replicas[0].departures() > 0);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_sick_replica_of_a_service_with_twenty_keys_leaves() {
+    let mut cluster = Cluster::new().with(3).await;
+    let partitions = cluster.admin().overview().await.unwrap().partitions;
+    let key = |number| format!("key-{}", number % 20);
+    let keys_of = |replica: &&Replica| {
+        let owner = |number| partitions[keylane::partition::Partition::of(&key(number)).index()].owner;
+        (0..20).filter(|number| owner(*number) == Some(replica.running.instance())).count()
+    };
+    cluster.replicas.iter().find(|replica| (4..10).contains(&keys_of(replica))).unwrap().set(Fault::Errors);
+    cluster.traffic_of(135, key).await;
+    assert!(cluster.longest_wait() < s(120), "{:?}", cluster.longest_wait());
 }
 
 #[tokio::test(start_paused = true)]

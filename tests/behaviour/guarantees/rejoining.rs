@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use keylane::{
-    Finished, Signal,
+    Finished, Mode, Signal,
     admin::{AlarmKind, Reason, TroubleCause},
     health::{Degradation, HealthState},
 };
@@ -200,4 +200,83 @@ async fn an_earlier_drain_wins() {
     let finished = crate::recorder::bounded("the end of the workers", running.finished()).await;
     assert!(matches!(finished, Finished::Drained { .. }), "{finished:?}");
     assert!(!has_alarm(&cluster).await);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_new_session_follows_a_pause_from_its_first_call() {
+    for mode in [Mode::Partitioned, Mode::Claimed] {
+        let mut cluster = Cluster::new();
+        cluster.config.mode = mode;
+        let mut cluster = cluster.with(1).await;
+        sleep(s(5)).await;
+        let calls = cluster.ledger.all().len();
+        cluster.replicas[0].set(Fault::SlowToJoin);
+        cluster.pool.fail_over(cluster.pool.moment(), false);
+        cluster.admin().pause_handler("mailer").await.unwrap();
+        cluster.traffic(40).await;
+        assert_eq!(cluster.ledger.all().len(), calls, "{mode:?}");
+        cluster.admin().resume_handler("mailer").await.unwrap();
+        cluster.ledger.until_done(calls + 50).await;
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_replica_does_not_rejoin_tables_that_have_changed_their_mode() {
+    let mut cluster = after_ejection(Cluster::new(), Fault::Errors).await;
+    sleep(s(30)).await;
+    cluster.replicas.remove(1).running.shutdown().await;
+    cluster.config.mode = Mode::Claimed;
+    cluster.join(&["mailer"]).await;
+    cluster.traffic(90).await;
+    assert_eq!(joins(&cluster.replicas[0]), 1);
+    let names_it =
+        |signal: &_| matches!(signal, Signal::StoreFailed { error, .. } if error.contains("claimed mode"));
+    assert!(cluster.replicas[0].signals.count(names_it) > 0);
+}
+
+/// The alarms, stalls, circuits and unavailable targets whose end the observer has not heard of.
+fn unended(signals: &crate::recorder::Recorder) -> Vec<&'static str> {
+    let changes = signals.picked(|signal| match signal {
+        Signal::AlarmRaised { alarm } => Some((alarm.kind.as_str(), true)),
+        Signal::AlarmCleared { kind } => Some((kind.as_str(), false)),
+        Signal::HandlerStalled { .. } => Some(("stall", true)),
+        Signal::StallEnded { .. } => Some(("stall", false)),
+        Signal::CircuitOpened { .. } => Some(("circuit", true)),
+        Signal::CircuitClosed { .. } => Some(("circuit", false)),
+        Signal::TargetAway { .. } => Some(("target", true)),
+        Signal::TargetBack { .. } => Some(("target", false)),
+        _ => None,
+    });
+    let mut open = std::collections::BTreeSet::new();
+    for (what, begins) in changes {
+        if begins {
+            open.insert(what);
+        } else {
+            assert!(open.remove(what), "{what} ends without a beginning");
+        }
+    }
+    Vec::from_iter(open)
+}
+
+#[tokio::test(start_paused = true)]
+async fn alarms_stalls_and_circuits_end_with_their_session() {
+    let cluster = after_ejection(Cluster::new(), Fault::Errors).await;
+    assert_eq!(unended(&cluster.replicas[0].signals), ["ejected"]);
+
+    for (mode, is_dropped) in [(Mode::Partitioned, false), (Mode::Claimed, false), (Mode::Partitioned, true)]
+    {
+        let mut cluster = Cluster::new();
+        (cluster.config.mode, cluster.config.retry.unavailable_alarm) = (mode, s(10));
+        let mut cluster = cluster.with(1).await;
+        cluster.set_all(Fault::Errors);
+        cluster.traffic(60).await;
+        let Replica { running, signals, .. } = cluster.replicas.remove(0);
+        assert!(unended(&signals).len() >= 4, "{:?}", unended(&signals));
+        if is_dropped {
+            drop(running);
+        } else {
+            running.shutdown().await;
+        }
+        assert_eq!(unended(&signals), [""; 0], "{mode:?}");
+    }
 }

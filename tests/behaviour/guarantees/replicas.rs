@@ -2,7 +2,10 @@
 
 use std::{
     collections::BTreeMap,
-    sync::{Arc, Mutex},
+    sync::{
+        Arc, Mutex,
+        atomic::{AtomicU32, Ordering::Relaxed},
+    },
     time::Duration,
 };
 
@@ -41,12 +44,19 @@ pub(super) enum Fault {
     Reports,
     /// Calls fail, and it takes seconds to mark its row as draining.
     SlowToDrain,
+    /// It takes seconds to find its server, and to read the pauses.
+    SlowToJoin,
+    /// One call in 20 succeeds.
+    MostlyErrors,
 }
 
 /// The fault of one replica, which its handlers and its way to the database share.
 #[derive(Debug, Default)]
 pub(super) struct Condition {
     fault: Mutex<Fault>,
+    /// The handlers whose calls fail, whatever the fault.
+    pub(super) failing: Mutex<Vec<&'static str>>,
+    sends: AtomicU32,
     /// The names of its calls of the database.
     pub(super) calls: Mutex<Vec<&'static str>>,
 }
@@ -62,7 +72,9 @@ impl Conditions for Condition {
         self.calls.lock().unwrap().push(call);
         let before = match (self.fault(), call) {
             (Fault::LeakedPool, "begin") => s(5),
-            (Fault::SlowToDrain, "drain") => return Passage { before: s(3), ..Passage::default() },
+            (Fault::SlowToDrain, "drain") | (Fault::SlowToJoin, "server" | "switches") => {
+                return Passage { before: s(3), ..Passage::default() };
+            }
             (Fault::Reports, "report") | (Fault::Settles, "settle") | (Fault::NoFiles, "connect") => {
                 Duration::ZERO
             }
@@ -105,6 +117,8 @@ impl Mailer {
         let refused = || HandlerError::new("connection refused");
         match self.1.fault() {
             _ if event.key.starts_with("bad") => return Err(refused().uncounted(s(1))),
+            _ if self.1.failing.lock().unwrap().contains(&delivery.handler.as_str()) => return Err(refused()),
+            Fault::MostlyErrors if self.1.sends.fetch_add(1, Relaxed) % 20 < 19 => return Err(refused()),
             Fault::Errors | Fault::NoFiles | Fault::SlowToDrain => return Err(refused()),
             Fault::Unavailable => return Err(refused().uncounted(s(1))),
             Fault::Hangs => std::future::pending().await,
@@ -137,6 +151,7 @@ pub(super) struct Cluster {
     pub(super) pool: MemoryPool,
     pub(super) config: Config,
     pub(super) is_transactional: bool,
+    pub(super) handlers: &'static [&'static str],
     pub(super) replicas: Vec<Replica>,
     pub(super) ledger: Ledger,
     /// The time between two events.
@@ -151,6 +166,7 @@ impl Cluster {
             pool: MemoryPool::new(),
             config: Config::default(),
             is_transactional: false,
+            handlers: &["mailer"],
             replicas: Vec::new(),
             ledger: Ledger::default(),
             interval: Duration::from_millis(400),
@@ -166,7 +182,7 @@ impl Cluster {
     /// Starts replicas, and gives them time to share the partitions and to deliver some events.
     pub(super) async fn with(mut self, replicas: usize) -> Self {
         for _ in 0..replicas {
-            self.join(&["mailer"]).await;
+            self.join(self.handlers).await;
         }
         self.producer =
             Some(Outbox::builder(self.pool.clone()).config(self.config.clone()).build().await.unwrap());
