@@ -240,7 +240,7 @@ impl LogObserver {
                 "[ALERT] circuit opened: the handler fails for many keys; its records wait, no attempt counted"
             ),
             Signal::CircuitClosed { handler, lasted } => {
-                tracing::warn!(target: "keylane", %handler, ?lasted, "circuit closed; delivery resumes");
+                tracing::warn!(target: "keylane", %handler, ?lasted, "circuit closed");
             }
             Signal::TargetBack { handler, lasted } => tracing::warn!(
                 target: "keylane", %handler, ?lasted, "no records are waiting for the handler's target now"

@@ -167,7 +167,7 @@ impl Settler {
                 }
                 Together::Locked(locked) => written.defer_locked(batch, next, &locked),
                 Together::Refused if first == last => {
-                    drop(written.unwritten.insert(batch.origins[first].lane, first))
+                    written.unwritten.insert(batch.origins[first].lane, first);
                 }
                 Together::Refused => ends.push(open[open.len() / 2]),
                 Together::TooLarge => {}
