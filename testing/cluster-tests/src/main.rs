@@ -2,7 +2,8 @@
 //!
 //! `keylane-worker URL PREFIX JOURNAL MODE`, MODE `plain`, `transactional` or `deadly`, or one of them in claimed
 //! mode: `claimed`, `claimed-transactional`, `claimed-deadly`; `steady` is `plain` with a long lease. `default` and
-//! `default-transactional` have the default settings and breaker. Prints `ready`, shuts down gracefully at a line `stop` on
+//! `default-transactional` have the default settings and breaker, also with `default-claimed` in claimed mode, and
+//! `default-mail` adds a handler that always fails. Prints `ready`, shuts down gracefully at a line `stop` on
 //! its input, takes other lines for the names of faults, and ends when its input closes. MODE `migrate` brings the tables
 //! to the version of this build, and ends.
 
@@ -11,7 +12,7 @@
 use std::{error::Error, path::PathBuf, sync::Arc, time::Duration};
 
 use keylane::{
-    CircuitBreaker, Config, Delivery, Handler, HandlerError, Outbox, Registration, RetryPolicy,
+    CircuitBreaker, Config, Delivery, Handler, HandlerError, Mode, Outbox, Registration, RetryPolicy,
     TransactionalHandler,
     database::{Database, Pool},
     sqlx::sqlite::SqliteConnectOptions,
@@ -33,10 +34,22 @@ struct Plain(Arc<Calls>);
 impl Handler for Plain {
     type Event = Step;
 
-    async fn handle(&self, _: Step, delivery: &Delivery) -> Result<(), HandlerError> {
+    async fn handle(&self, event: Step, delivery: &Delivery) -> Result<(), HandlerError> {
+        sickness::pass_gate(&event).await;
         let call = sickness::connect(self.0.begin(CallKind::Single, delivery)?).await?;
         tokio::time::sleep(WORK).await;
         Ok(call.end(&[End::Ok])?)
+    }
+}
+
+/// A handler whose target is down for all workers.
+struct Mail;
+
+impl Handler for Mail {
+    type Event = Step;
+
+    async fn handle(&self, _: Step, _: &Delivery) -> Result<(), HandlerError> {
+        Err(HandlerError::new("the mail server is unavailable"))
     }
 }
 
@@ -73,6 +86,7 @@ macro_rules! transactional {
                 tx: &mut <$database as Database>::Connection,
                 delivery: &Delivery,
             ) -> Result<(), HandlerError> {
+                sickness::pass_gate(&event).await;
                 let call = self.calls.begin(CallKind::Transactional, delivery)?;
                 let insert = sqlx::query(sqlx::AssertSqlSafe(self.insert.clone()));
                 insert.bind(i64::from(event.key)).bind(i64::from(event.step)).execute(tx).await?;
@@ -117,15 +131,20 @@ where
         true => handler.circuit_breaker(CircuitBreaker::default()),
         false => handler.retry(RetryPolicy::fixed(Duration::from_millis(50)).max_retries(1000)),
     };
-    let config = match mode {
+    let mut config = match mode {
         "early" => settings::early(prefix),
         "steady" => settings::steady(prefix),
         _ if mode.starts_with("claimed") => settings::claimed(prefix),
         _ if mode.starts_with("default") => Config::default().table_prefix(prefix),
         _ => settings::config(prefix),
     };
-    let outbox =
-        Outbox::builder(pool.clone()).config(config).observer(identity).handler(handler).build().await?;
+    if mode.contains("claimed") {
+        config.mode = Mode::Claimed;
+    }
+    let mail = (mode == "default-mail")
+        .then(|| Registration::typed("mail", Mail).circuit_breaker(CircuitBreaker::default()));
+    let builder = Outbox::builder(pool.clone()).config(config).observer(identity);
+    let outbox = builder.handler(handler).handlers(mail).build().await?;
     let running = outbox.start().await?;
     println!("ready {}", running.instance());
     let mut input = BufReader::new(tokio::io::stdin()).lines();

@@ -3,11 +3,14 @@
 use std::{
     fs::File,
     io,
-    sync::atomic::{AtomicBool, Ordering::Relaxed},
+    sync::atomic::{AtomicBool, AtomicU32, Ordering::Relaxed},
+    time::Duration,
 };
 
 use keylane_checker::{End, OpenCall};
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
+
+use crate::event::Step;
 
 /// Calls fail at once.
 pub const REFUSED: &str = "refused";
@@ -19,7 +22,16 @@ pub const NO_FILES: &str = "no files";
 pub const ONE_FILE: &str = "one file";
 /// All connections of its pool are in use.
 pub const LEAKED_POOL: &str = "leaked pool";
+/// One call in 20 succeeds.
+pub const MOSTLY_REFUSED: &str = "mostly refused";
+/// Calls for the keys from [`GATED_KEYS`] on wait, until this line comes again.
+pub const GATE: &str = "gate";
+/// The first key that waits at the gate.
+pub const GATED_KEYS: u32 = 1_000;
 
+static IS_GATED: AtomicBool = AtomicBool::new(false);
+static IS_MOSTLY_REFUSED: AtomicBool = AtomicBool::new(false);
+static CALLS: AtomicU32 = AtomicU32::new(0);
 static IS_REFUSED: AtomicBool = AtomicBool::new(false);
 static IS_HANGING: AtomicBool = AtomicBool::new(false);
 
@@ -30,6 +42,8 @@ static IS_HANGING: AtomicBool = AtomicBool::new(false);
 pub async fn begin<DB: sqlx::Database>(name: &str, pool: &sqlx::Pool<DB>) -> io::Result<()> {
     match name {
         REFUSED => IS_REFUSED.store(true, Relaxed),
+        MOSTLY_REFUSED => IS_MOSTLY_REFUSED.store(true, Relaxed),
+        GATE => drop(IS_GATED.fetch_not(Relaxed)),
         HANGS => IS_HANGING.store(true, Relaxed),
         NO_FILES => setrlimit(Resource::Nofile, Rlimit { current: Some(0), ..getrlimit(Resource::Nofile) })?,
         ONE_FILE => {
@@ -58,9 +72,17 @@ pub async fn connect(call: OpenCall<'_>) -> io::Result<OpenCall<'_>> {
         return std::future::pending().await;
     }
     let refused = io::Error::from(io::ErrorKind::ConnectionRefused);
-    match if IS_REFUSED.load(Relaxed) { Err(refused) } else { File::open("/dev/null") } {
+    let is_unlucky = IS_MOSTLY_REFUSED.load(Relaxed) && CALLS.fetch_add(1, Relaxed) % 20 < 19;
+    match if IS_REFUSED.load(Relaxed) || is_unlucky { Err(refused) } else { File::open("/dev/null") } {
         Ok(_) => Ok(call),
         Err(error) => call.end(&[End::Failed]).and(Err(error)),
+    }
+}
+
+/// Keeps a call in flight while the test locks its row.
+pub async fn pass_gate(event: &Step) {
+    while event.key >= GATED_KEYS && IS_GATED.load(Relaxed) {
+        tokio::time::sleep(Duration::from_millis(50)).await;
     }
 }
 

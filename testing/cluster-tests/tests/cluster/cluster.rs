@@ -54,6 +54,8 @@ pub(crate) struct Cluster<T: Target> {
     dead_instances: BTreeSet<String>,
     transactions: u64,
     pub(crate) mode: &'static str,
+    /// The number of keys in the feed.
+    pub(crate) keys: u32,
     seed: u64,
     _place: SemaphorePermit<'static>,
 }
@@ -115,6 +117,7 @@ impl<T: Target> Cluster<T> {
             dead_instances: BTreeSet::new(),
             transactions: 0,
             mode,
+            keys: KEYS,
             seed,
             _place,
         };
@@ -188,6 +191,10 @@ impl<T: Target> Cluster<T> {
     /// Schedules this many records in one transaction.
     pub(crate) async fn schedule(&mut self, records: u32) {
         let steps = self.steps(records);
+        self.schedule_steps(steps).await;
+    }
+
+    pub(crate) async fn schedule_steps(&mut self, steps: Vec<Step>) {
         self.transactions += 1;
         let (outbox, tx) = (self.outbox.clone(), self.transactions);
         let work = async |conn: &mut _| {
@@ -207,7 +214,7 @@ impl<T: Target> Cluster<T> {
         for _ in 0..count {
             self.seed =
                 self.seed.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1_442_695_040_888_963_407);
-            let key = (self.seed >> 33) as u32 % KEYS;
+            let key = (self.seed >> 33) as u32 % self.keys;
             let step = self.steps.entry(key).or_default();
             steps.push(Step { key, step: *step });
             *step += 1;

@@ -35,6 +35,8 @@ pub(crate) trait Target: Sized + Send + Sync + 'static {
     fn changes(pool: &Self::Pool, prefix: &str) -> impl Future<Output = Vec<Change>> + Send;
     /// Runs statements whose rows do not matter.
     fn run(pool: &Self::Pool, sql: String) -> impl Future<Output = ()> + Send;
+    /// Runs statements in a transaction, which is rolled back when the result is dropped.
+    fn uncommitted(pool: &Self::Pool, sql: String) -> impl Future<Output = Box<dyn Send>> + Send;
     /// Reads rows of numbers.
     fn numbers(pool: &Self::Pool, sql: String) -> impl Future<Output = Vec<Vec<i64>>> + Send;
 }
@@ -148,6 +150,12 @@ macro_rules! target {
 
             async fn run(pool: &Self::Pool, sql: String) {
                 pool.execute(sqlx::raw_sql(AssertSqlSafe(sql))).await.expect("statement");
+            }
+
+            async fn uncommitted(pool: &Self::Pool, sql: String) -> Box<dyn Send> {
+                let mut tx = pool.begin().await.expect("a transaction");
+                (&mut *tx).execute(sqlx::raw_sql(AssertSqlSafe(sql))).await.expect("statement");
+                Box::new(tx)
             }
 
             async fn numbers(pool: &Self::Pool, sql: String) -> Vec<Vec<i64>> {

@@ -11,12 +11,14 @@ mod deadly;
 mod early;
 mod failover;
 mod frozen;
+mod locked;
 mod recipe;
 mod restart;
 mod server;
 mod sick;
 mod upgrade;
 mod verdict;
+mod waits;
 mod worker;
 
 use crate::{
@@ -35,7 +37,11 @@ use crate::{
         a_restart_of_all_workers_is_a_takeover,
     },
     frozen::a_worker_frozen_in_its_transaction_holds_nobody_up,
-    sick::a_sick_worker_stalls_no_key,
+    locked::{locked_rows_in_a_deploy_of_claims, locked_rows_in_a_deploy_of_partitions},
+    sick::{
+        a_sick_worker_stalls_no_key, a_sick_worker_stalls_no_key_of_twenty,
+        a_sick_worker_stalls_no_key_while_mail_is_down, a_sick_worker_stalls_no_key_with_rare_successes,
+    },
     upgrade::an_upgrade_and_its_rollback_lose_and_repeat_nothing,
     verdict::TAKEOVER,
     worker::Worker,
@@ -60,6 +66,11 @@ macro_rules! cases {
 
 cases! {
     a_sick_worker_stalls_no_key: postgres super::Postgres, mariadb super::MariaDb;
+    a_sick_worker_stalls_no_key_while_mail_is_down: postgres super::Postgres;
+    a_sick_worker_stalls_no_key_with_rare_successes: postgres super::Postgres;
+    a_sick_worker_stalls_no_key_of_twenty: postgres super::Postgres;
+    locked_rows_in_a_deploy_of_partitions: postgres super::Postgres, mariadb super::MariaDb;
+    locked_rows_in_a_deploy_of_claims: postgres super::Postgres, mariadb super::MariaDb;
     a_killed_worker_is_taken_over_in_time: postgres super::Postgres, mariadb super::MariaDb, mysql super::MySql, sqlite super::Sqlite;
     a_killed_worker_is_taken_over_early: postgres super::Postgres, mariadb super::MariaDb, mysql super::MySql, sqlite super::Sqlite;
     a_restart_of_all_workers_is_a_takeover: postgres super::Postgres, mariadb super::MariaDb, mysql super::MySql, sqlite super::Sqlite;

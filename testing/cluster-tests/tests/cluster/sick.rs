@@ -1,10 +1,9 @@
 //! One worker keeps beating but cannot deliver. All have the default settings, so each case takes minutes.
 
-use std::{collections::BTreeMap, time::Duration};
+use std::time::Duration;
 
 use keylane::admin::TroubleCause;
-use keylane_checker::{End, What, history};
-use keylane_cluster_tests::sickness::{HANGS, LEAKED_POOL, NO_FILES, ONE_FILE, REFUSED};
+use keylane_cluster_tests::sickness::{HANGS, LEAKED_POOL, MOSTLY_REFUSED, NO_FILES, ONE_FILE, REFUSED};
 
 use crate::{cluster::Cluster, database::Target, stop_all};
 
@@ -52,23 +51,29 @@ pub(crate) async fn a_sick_worker_stalls_no_key<T: Target>(store: &str) {
     }
 }
 
-impl<T: Target> Cluster<T> {
-    /// The longest time from the scheduling of an event to the end of its first successful call.
-    fn longest_wait(&self) -> Duration {
-        let files = self.journals.iter().cloned().chain([self.folder.join("producer")]);
-        let (mut scheduled, mut calls, mut longest) = (BTreeMap::new(), BTreeMap::new(), 0);
-        let mut events = history::read(files).expect("journals");
-        events.sort_by_key(|event| event.at);
-        for event in events {
-            match event.what {
-                What::Scheduling { event: id, .. } => drop(scheduled.insert(id, event.at)),
-                What::CallBegan { call, records, .. } => drop(calls.insert(call, records[0].event)),
-                What::CallEnded { call, ends } if ends == [End::Ok] => {
-                    longest = longest.max(scheduled.remove(&calls[&call]).map_or(0, |at| event.at - at));
-                }
-                _ => {}
-            }
-        }
-        Duration::from_nanos(longest)
-    }
+pub(crate) async fn a_sick_worker_stalls_no_key_while_mail_is_down<T: Target>(_: &str) {
+    stalls_no_key(Cluster::<T>::new("mail", "default-mail").await, REFUSED, 500).await;
+}
+
+pub(crate) async fn a_sick_worker_stalls_no_key_with_rare_successes<T: Target>(_: &str) {
+    stalls_no_key(Cluster::<T>::new("rare", "default").await, MOSTLY_REFUSED, 500).await;
+}
+
+pub(crate) async fn a_sick_worker_stalls_no_key_of_twenty<T: Target>(_: &str) {
+    stalls_no_key(Cluster::<T>::new("twenty", "default").await, REFUSED, 20).await;
+}
+
+/// Lasts through the worker's rejoin and its second ejection.
+async fn stalls_no_key<T: Target>(mut cluster: Cluster<T>, fault: &str, keys: u32) {
+    cluster.keys = keys;
+    let mut workers = cluster.workers(3).await;
+    cluster.feed(10, 20.0).await;
+    workers[0].send(fault).await;
+    cluster.feed(10, 180.0).await;
+    let longest = cluster.longest_wait();
+    println!("{}: the longest wait was {longest:.0?}", cluster.prefix);
+    assert!(longest < LONGEST_WAIT, "{longest:?}; journals in {}", cluster.folder.display());
+    assert_eq!(cluster.dead().await, 0);
+    stop_all(workers).await;
+    cluster.erase().await;
 }
