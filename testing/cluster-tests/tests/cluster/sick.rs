@@ -68,7 +68,8 @@ async fn stalls_no_key<T: Target>(mut cluster: Cluster<T>, fault: &str, keys: u3
     cluster.keys = keys;
     let mut workers = cluster.workers(3).await;
     cluster.feed(10, 20.0).await;
-    workers[0].send(fault).await;
+    // It owns nine of the twenty keys. The first worker owns only three, which are too few for an ejection.
+    workers[1].send(fault).await;
     cluster.feed(10, 180.0).await;
     let longest = cluster.longest_wait();
     println!("{}: the longest wait was {longest:.0?}", cluster.prefix);
