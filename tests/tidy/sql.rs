@@ -12,6 +12,7 @@ const TOKENS: &[&str] = &[
     "ago",
     "later",
     "int",
+    "exact",
     "lock",
     "unlocked",
     "identity",

@@ -31,6 +31,8 @@ pub(crate) struct Dialect {
     pub(crate) or_of_ranges: bool,
     /// An expression as a 64-bit integer; `@` is the expression.
     pub(crate) int: &'static str,
+    /// A text that equals only the same bytes; `@` is the parameter. Even `utf8mb4_bin` ignores trailing spaces.
+    pub(crate) exact: &'static str,
     /// The start and the end of an insert that leaves an existing row unchanged.
     pub(crate) insert_new: (&'static str, &'static str),
     /// The end of a SELECT that locks its rows.
@@ -118,6 +120,7 @@ impl Dialect {
             "ago" => self.ago,
             "later" => self.later,
             "int" => self.int,
+            "exact" => self.exact,
             "by" => self.by,
             "min_id" => self.min_id,
             "max_id" => self.max_id,
@@ -209,6 +212,7 @@ mod tests {
         unlocked: "SKIP LOCKED",
         or_of_ranges: false,
         int: "INT(@)",
+        exact: "@",
         insert_new: ("INSERT IGNORE INTO", ""),
         lock: "FOR UPDATE",
         by: "BY(@)",

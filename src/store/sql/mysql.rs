@@ -66,6 +66,7 @@ impl Driver for MySql {
         unlocked: "FOR UPDATE SKIP LOCKED",
         or_of_ranges: false,
         int: "CAST(@ AS SIGNED)",
+        exact: "CAST(@ AS BINARY)",
         insert_new: ("INSERT IGNORE INTO", ""),
         lock: "FOR UPDATE",
         by: "FORCE INDEX (@)",

@@ -56,6 +56,7 @@ impl Driver for Postgres {
         unlocked: "FOR KEY SHARE SKIP LOCKED",
         or_of_ranges: false,
         int: "(@)::int8",
+        exact: "@",
         insert_new: ("INSERT INTO", "ON CONFLICT DO NOTHING"),
         lock: "FOR UPDATE",
         by: "",

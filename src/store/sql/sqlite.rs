@@ -65,6 +65,7 @@ impl Driver for Sqlite {
         unlocked: "",
         or_of_ranges: true,
         int: "@",
+        exact: "@",
         insert_new: ("INSERT INTO", "ON CONFLICT DO NOTHING"),
         lock: "",
         by: "",

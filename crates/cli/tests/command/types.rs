@@ -7,6 +7,7 @@ use crate::{
 
 on_every_database! {
     a_retired_type_loses_only_its_own_records
+    a_trailing_space_matches_no_id_or_type
 }
 
 const TYPES: &str = "SELECT record_type FROM outbox_record ORDER BY id";
@@ -20,6 +21,14 @@ async fn backlog(url: &str, prefix: &str) {
          CASE WHEN id IN (1, 4) THEN 'order.paid' WHEN id IN (2, 3) THEN 'order.placed' ELSE 't' END"
     );
     sql(url, &retype).await;
+}
+
+fn copy_to_dead_letters() -> String {
+    let columns = "id, created_at, event_id, attempts, partition_no, record_key, handler, record_type, content_type, payload";
+    format!(
+        "INSERT INTO outbox_dead_letter ({columns}, target, error, error_kind) \
+         SELECT {columns}, 'table', 'declined', 'permanent' FROM outbox_record"
+    )
 }
 
 async fn a_retired_type_loses_only_its_own_records(url: &str) {
@@ -37,7 +46,11 @@ async fn a_retired_type_loses_only_its_own_records(url: &str) {
     retired.has(0, "records kept: 2").has(0, "spared: 2");
     assert_eq!(left().await.len(), 6);
     shell.run(retired.err.split('`').nth(1).unwrap()).await.has(0, "published");
-    handlers("retire mail --type order.paid --discard").await.has(0, "discarded: 0").has(0, "spared: 2");
+    let spared = handlers("retire mail --type order.paid --discard").await;
+    spared
+        .has(0, "discarded: 0")
+        .has(0, "spared: 2")
+        ;
 
     handlers("publish books --type 'order.*'").await.has(0, "");
     handlers("retire mail --type 'order.*'").await.has(0, "").lacks("undo");
@@ -51,6 +64,35 @@ async fn a_retired_type_loses_only_its_own_records(url: &str) {
     for words in ["mail --type order.paid --discard", "mail --type order.payed", "mial --type t --discard"] {
         handlers(&format!("retire {words}")).await.has(1, "is neither published");
     }
+}
+
+async fn a_trailing_space_matches_no_id_or_type(url: &str) {
+    let shell = Shell::new(url);
+    backlog(url, "outbox_").await;
+    sql(url, "UPDATE outbox_handler SET successor = 'post'").await;
+    sql(url, &copy_to_dead_letters()).await;
+    let mut changed = Vec::new();
+    let all = "SELECT handler FROM outbox_handler UNION ALL SELECT handler FROM outbox_record \
+               UNION ALL SELECT handler FROM outbox_dead_letter";
+    for (words, code) in [
+        ("handlers discard 'mail ' --yes", 0),
+        ("failed discard --type 't ' --yes", 0),
+        ("held discard --handler 'mail ' --yes", 0),
+        ("failed discard --handler 'mail ' --yes", 0),
+        ("dead-letters discard --handler 'mail ' --yes", 0),
+        ("handlers retire mail --type 't '", 1),
+        ("handlers retire 'mail ' --type t", 1),
+        ("handlers retire 'mail '", 1),
+    ] {
+        let before = sql(url, all).await;
+        if shell.run(&format!("keylane {words}")).await.code != code || sql(url, all).await != before {
+            changed.push(words);
+        }
+    }
+    assert!(changed.is_empty(), "{changed:#?}");
+    shell.run("keylane failed discard --handler mail --yes").await.has(0, "3 failed records deleted");
+    shell.run("keylane handlers retire mail").await.has(0, "retired");
+    assert_eq!(sql(url, "SELECT handler FROM outbox_handler").await, ["post"]);
 }
 
 #[cfg(feature = "relay")]
@@ -122,12 +164,7 @@ async fn repairs_select_by_type() {
     shell.run("keylane failed discard --type order.paid --yes").await.has(0, "1 failed record deleted");
     assert_eq!(sql(&url, TYPES).await, ["order.placed", "order.placed", "t", "t"]);
 
-    let columns = "id, created_at, event_id, attempts, partition_no, record_key, handler, record_type, content_type, payload";
-    let letters = format!(
-        "INSERT INTO outbox_dead_letter ({columns}, target, error, error_kind) \
-         SELECT {columns}, 'table', 'declined', 'permanent' FROM outbox_record"
-    );
-    sql(&url, &letters).await;
+    sql(&url, &copy_to_dead_letters()).await;
     shell.run("keylane dead-letters discard --type t --yes").await.has(0, "2 dead letters deleted");
     assert_eq!(count("dead-letters list --type order.placed").await, 2);
 }

@@ -251,10 +251,14 @@ pub(super) fn of_filter(
     mut values: Vec<Value>,
 ) -> (String, Vec<Value>) {
     let mut text = format!("{table}partition_no IN ({{partitions}})");
-    let columns = [("record_key", &filter.key), ("handler", &filter.handler)];
-    for (column, value) in columns.into_iter().filter_map(|(column, value)| Some((column, value.as_ref()?))) {
-        values.push(value.as_str().into());
-        text.push_str(&format!(" AND {table}{column} = {}", dialect.parameter(values.len())));
+    if let Some(key) = &filter.key {
+        values.push(key.as_str().into());
+        text.push_str(&format!(" AND {table}record_key = {}", dialect.parameter(values.len())));
+    }
+    if let Some(handler) = &filter.handler {
+        values.push(handler.as_str().into());
+        let id = dialect.exact.replace('@', &dialect.parameter(values.len()));
+        text.push_str(&format!(" AND {table}handler = {id}"));
     }
     (text, values)
 }

@@ -1,2 +1,2 @@
 -- No more events of this type or pattern are scheduled for this handler. Called by AdminStore::retire_type.
-DELETE FROM {outbox}handler WHERE record_type = $1 AND handler = $2
+DELETE FROM {outbox}handler WHERE record_type = {exact:$1} AND handler = {exact:$2}
