@@ -134,9 +134,15 @@ fn objection(report: &Report, handler: &str, record_type: &str) -> Option<String
     }
     // The `*` of a pattern is matched as text, which only another `*` can take.
     let pattern = report.handler(handler)?.record_types.iter().find(|own| is_of_pattern(record_type, own))?;
-    let through = if pattern == record_type { String::new() } else { format!(" as part of {pattern}") };
+    if pattern == record_type {
+        return Some(format!(
+            "still takes {record_type} for {handler}; reload it without that type or stop it, and try again"
+        ));
+    }
+    // Stopping the worker would not help, because the published pattern spares the records.
     Some(format!(
-        "still takes {record_type}{through} for {handler}; reload it without that type or stop it, and try again"
+        "still takes {record_type} as part of {pattern} for {handler}; reload it without that pattern and retire the pattern, or \
+         delete only the failed records with `failed discard --type`"
     ))
 }
 

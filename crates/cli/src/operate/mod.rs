@@ -64,6 +64,7 @@ pub(crate) enum Handlers {
     /// Nothing is deleted until those workers have confirmed the pause, which takes a few of their poll intervals.
     Discard(discard::Discard),
     /// Stops scheduling events for a handler, or for one of its types. Its records stay, unless --discard is given.
+    ///
     Retire {
         id: String,
         /// Only this type or pattern, as it was published. Refused while a live worker or a route of --config takes it.
@@ -71,8 +72,8 @@ pub(crate) enum Handlers {
         /// Records that another published type of the handler matches are spared.
         #[arg(long = "type", value_name = "TYPE", value_parser = NonEmptyStringValueParser::new())]
         record_type: Option<String>,
-        /// Also deletes its undelivered records, including delayed ones. Without --type, this is refused while a live worker has
-        /// the handler.
+        /// Also deletes its undelivered records permanently, including delayed ones. If the handler or type was renamed or will
+        /// return, deploy it instead. Without --type, this is refused while a live worker has the handler.
         #[arg(long)]
         discard: bool,
     },
@@ -107,7 +108,8 @@ impl Command {
                 action: Some(Handlers::Retire { id, record_type: Some(record_type), discard }),
                 format,
             } => {
-                let retire = RetireType { admin, handler: &id, record_type: &record_type, discard };
+                let retire =
+                    RetireType { admin, suggestions, handler: &id, record_type: &record_type, discard };
                 let retire = retire.run(settings, shard, format);
                 publish::with_undo(admin, &id, Some(&record_type), suggestions, retire).await?;
             }

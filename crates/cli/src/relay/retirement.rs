@@ -17,7 +17,7 @@ struct Routing {
     route: Vec<RouteConfig>,
 }
 
-/// `published` are the handler's types before the retirement.
+/// `published` are the handler's types before the retirement. Returns whether the relay will keep taking the type, to skip it.
 ///
 /// # Errors
 /// Why retiring the type could lose events of a route that stays.
@@ -26,8 +26,8 @@ pub(crate) fn check_retirement(
     handler: &str,
     record_type: &str,
     published: &[String],
-) -> Result<(), String> {
-    let Some(table) = settings.relay.clone() else { return Ok(()) };
+) -> Result<bool, String> {
+    let Some(table) = settings.relay.clone() else { return Ok(false) };
     let routing: Routing = settings.secrets.deserialize("relay", table).map_err(|error| error.to_string())?;
     let base = routing.handler.as_deref().unwrap_or(RELAY_HANDLER);
     let staying = RecordTypes::types(published.iter().filter(|other| *other != record_type));
@@ -42,7 +42,8 @@ pub(crate) fn check_retirement(
             ));
         }
     }
-    if !routes.is_empty() && routing.unrouted == Unrouted::Skip && record_type == "*" {
+    let skips = !routes.is_empty() && routing.unrouted == Unrouted::Skip;
+    if skips && record_type == "*" {
         return Err(
             "relay.unrouted is \"skip\", so every route depends on *: set it to \"fail\" first".to_owned()
         );
@@ -56,5 +57,5 @@ pub(crate) fn check_retirement(
             ));
         }
     }
-    Ok(())
+    Ok(skips && staying.takes(record_type))
 }

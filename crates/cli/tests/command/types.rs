@@ -50,7 +50,7 @@ async fn a_retired_type_loses_only_its_own_records(url: &str) {
     spared
         .has(0, "discarded: 0")
         .has(0, "spared: 2")
-        ;
+        .has(0, "failed discard --handler mail --type order.paid");
 
     handlers("publish books --type 'order.*'").await.has(0, "");
     handlers("retire mail --type 'order.*'").await.has(0, "").lacks("undo");

@@ -80,3 +80,32 @@ async fn a_removed_route_loses_its_records_in_every_state_and_other_routes_none(
 async fn a_route_is_removed_while_its_handler_is_paused() {
     on_postgres("relay_removal_paused", async |url| remove_a_route(url, true).await).await;
 }
+
+#[tokio::test]
+#[cfg_attr(not(feature = "server-tests"), ignore = "needs a server")]
+async fn a_relay_that_skips_is_told_to_discard_the_failed_records() {
+    on_postgres("relay_removal_skip", async |url| {
+        let (address, mut taken) = endpoint().await;
+        let kept = format!(
+            "delivery.poll_interval = '200ms'\n[relay]\ndatabase_url = '{url}'\nlog = 'json'\nunrouted = 'skip'\n"
+        ) + &endpoint_route("order.placed", &format!("http://{address}/placed"));
+        let gone = format!("[[relay.route]]\nevents = ['order.paid']\nto = 'http://{address}/gone'\n");
+        let file = Settings::new("removal-skip", &(kept.clone() + &gone));
+        file.printed(&["migrate"]).await;
+        sql(url, &[schedule("paid", "a", 0), schedule("paid", "a", 1), schedule("placed", "a", 2)].concat()).await;
+        let mut relay = file.start().await;
+        let failed = "SELECT record_key FROM outbox_record WHERE status = 2";
+        eventually("the failure", async || sql(url, failed).await.pop()).await;
+        file.write(&kept);
+        relay.signal("HUP").await;
+        relay.says("reloaded").await;
+
+        let shell = Shell { database_url: None, ..Shell::new(url) };
+        shell.write("keylane.toml", &kept);
+        let said = shell.run(&recipe()).await;
+        said.has(1, "failed discard").lacks("stop it");
+        shell.run(said.err.split('`').nth(1).unwrap()).await.has(0, "1 failed record deleted");
+        assert_eq!(bounded("the other route's event", taken.recv()).await.unwrap().1, "2");
+    })
+    .await;
+}
