@@ -8,14 +8,10 @@ use crate::{
     partition::Partition,
     store::{Instance, Mode, PartitionOwner, Reported, Store, StoreError},
     telemetry::{
-        Stall, StallCause,
-        backlog::Census,
+        Stall,
         report::{HandlerReport, Report, WINDOW},
     },
 };
-
-/// How long the records of a handler that no worker has may block keys without an alarm, as a new version starts.
-const MISSING_GRACE: Duration = Duration::from_secs(30);
 
 pub(super) struct Fleet {
     pub(super) mode: Mode,
@@ -105,26 +101,6 @@ impl Fleet {
 /// The members of the cluster and the workers that have reported lately, without their partitions.
 pub(crate) async fn members(store: &dyn Store, stale: Duration) -> Result<Vec<Member>, StoreError> {
     Ok(store.reports(WINDOW).await?.into_iter().map(|row| Member::new(row, &[], stale)).collect())
-}
-
-/// The handlers whose records block keys and that no live worker has. It reads nothing unless the census has found such
-/// records.
-pub(crate) async fn missing_handlers(
-    store: &dyn Store,
-    census: &Census,
-    stale: Duration,
-) -> Result<Vec<Stall>, StoreError> {
-    if census.oldest_unroutable.is_none_or(|waited| waited < MISSING_GRACE) {
-        return Ok(Vec::new());
-    }
-    let live = Vec::from_iter(members(store, stale).await?.into_iter().filter(|member| member.live));
-    // A worker that has not reported its handlers may have any.
-    let lacks =
-        |member: &Member, id: &str| !member.report.handlers.is_empty() && member.report.handler(id).is_none();
-    let is_missing = |id: &str| !live.is_empty() && live.iter().all(|member| lacks(member, id));
-    let unroutable = store.unroutable().await?.into_iter();
-    let missing = unroutable.filter(|(id, waited)| *waited >= MISSING_GRACE && is_missing(id));
-    Ok(missing.map(|(id, waited)| Stall::new(id, StallCause::Missing, waited, None)).collect())
 }
 
 impl Admin {

@@ -45,6 +45,7 @@ mod settled;
 mod setup;
 mod troubled;
 mod types;
+pub(crate) mod unhandled;
 mod waiting;
 
 use std::{sync::Arc, time::Duration};
@@ -62,6 +63,7 @@ pub use self::{
     settled::SettledError,
     troubled::TroubledWorker,
     types::TypeBacklog,
+    unhandled::Unhandled,
     waiting::LaneCursor,
 };
 use crate::{
@@ -348,6 +350,9 @@ impl Admin {
     /// Removes a handler from the published list, so that nothing more is scheduled for the handler. Its
     /// records stay, and are unroutable while no build has the handler. Returns false if the handler was not
     /// listed.
+    ///
+    /// Retiring the alias of a renamed handler passes its types to the new id. Do that only once no rollback can follow:
+    /// a version that knows only the former id would schedule each event under both.
     ///
     /// Producers fail to schedule a type that no handler takes, so retiring its last handler logs a warning.
     /// [`publish_handler`](Self::publish_handler) undoes the change.

@@ -4,8 +4,9 @@ use std::{collections::BTreeSet, time::Duration};
 
 use super::{
     Admin,
-    fleet::{Fleet, Member, missing_handlers},
+    fleet::{Fleet, Member},
     troubled::TroubledWorker,
+    unhandled::{self, Unhandled},
 };
 use crate::{
     handler::Route,
@@ -38,6 +39,8 @@ pub struct Overview {
     pub stalls: Vec<Stall>,
     /// The handlers that are published, are paused or have records, by id.
     pub handlers: Vec<HandlerStatus>,
+    /// The handlers and types that no live worker takes. Empty without workers, or while one has not reported its handlers.
+    pub unhandled: Vec<Unhandled>,
     /// Up to 1,000 workers that have neither left nor been evicted, the oldest first.
     pub workers: Vec<Worker>,
     /// The workers that are in trouble, or have ejected themselves and not delivered since.
@@ -111,7 +114,10 @@ impl Admin {
         let census = self.store.census(self.monitoring.cap()).await?;
         let backlog = census.total;
         let paused = Vec::from_iter(fleet.paused.iter().cloned());
-        let missing = missing_handlers(&*self.store, &census, self.stale_after).await?;
+        let blocked =
+            if census.oldest_unroutable.is_some() { self.store.unroutable().await? } else { Vec::new() };
+        let unhandled = unhandled::find(&fleet.members, &routes, &blocked);
+        let missing = unhandled::stalls(&unhandled);
         let assessment = self.monitoring.assess(&census, [fleet.outages(), missing].concat(), &paused);
         let mut alarms = assessment.alarms();
         // Earlier versions show only by their claims in claimed mode.
@@ -145,6 +151,7 @@ impl Admin {
             alarms,
             stalls: assessment.stalls,
             handlers: handlers(&routes, &census, &fleet),
+            unhandled,
             workers: workers.collect(),
             troubled,
             partitions: partitions.collect(),

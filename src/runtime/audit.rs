@@ -1,6 +1,6 @@
 //! Periodic checks for problems that make no call fail: altered settings, and records that no worker takes.
 
-use std::time::Duration;
+use std::{collections::BTreeMap, time::Duration};
 
 use crate::{
     partition::Partition,
@@ -14,6 +14,8 @@ use crate::{
 const POLLS: u32 = 15;
 const SHORTEST: Duration = Duration::from_secs(1);
 const LONGEST: Duration = Duration::from_secs(60);
+/// The most handlers that the health lists as unroutable.
+const LISTED_HANDLERS: usize = 100;
 
 /// Audits until it is dropped. A problem is signalled when it appears, and stays in the health until it is gone.
 pub(crate) async fn keep_auditing(parts: &WorkerParts, store: &dyn Store, ownership: &Ownership) {
@@ -52,8 +54,11 @@ async fn audit(parts: &WorkerParts, store: &dyn Store, ownership: &Ownership) ->
     set_misconfigured(parts, ownership, problems);
 
     let mut unroutable = store.unroutable().await?;
-    unroutable.retain(|(_, waited)| *waited >= parts.config.retry.unavailable_alarm);
-    vitals.set_unroutable(unroutable);
+    unroutable.retain(|lanes| lanes.waited >= parts.config.retry.unavailable_alarm);
+    // The map keeps the last entry of each handler.
+    unroutable.sort_by_key(|lanes| lanes.waited);
+    let longest = BTreeMap::from_iter(unroutable.into_iter().map(|lanes| (lanes.handler, lanes.waited)));
+    vitals.set_unroutable(longest.into_iter().take(LISTED_HANDLERS).collect());
 
     let owned = Partition::all().filter(|partition| ownership.is_open(*partition)).collect();
     if store.release_orphans(owned).await? {

@@ -9,7 +9,7 @@ use tokio::{
 
 use super::{parts::WorkerParts, patience::Patience};
 use crate::{
-    admin::fleet::missing_handlers,
+    admin::unhandled::missing_handlers,
     config::Config,
     model::{
         instance::{InstanceId, default_name},
@@ -293,7 +293,7 @@ impl Session<'_> {
     fn report_stalls(self, Assessment { stalls, .. }: &Assessment) {
         let before = self.ownership.vitals().replace_stalls(stalls.clone());
         for stall in stalls {
-            if !before.iter().any(|known| (&known.handler, known.cause) == (&stall.handler, stall.cause)) {
+            if !before.iter().any(|known| stall.continues(known)) {
                 self.parts.observers.emit(Signal::HandlerStalled { stall: stall.clone() });
             }
         }

@@ -103,7 +103,7 @@ impl Routes {
                     handler = id,
                     alias,
                     "a handler is listed under its id and its alias, so other producers schedule each event \
-                     for it twice; run `keylane handlers retire {alias}`"
+                     for it twice; once the rollout has ended, run `keylane handlers retire {alias}`"
                 );
             }
         }

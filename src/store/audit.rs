@@ -7,6 +7,17 @@ use async_trait::async_trait;
 use super::StoreError;
 use crate::{model::name::Name, partition::PartitionSet};
 
+/// The lanes of a handler that wait behind unroutable or undecodable records of one type.
+#[derive(Clone, Debug)]
+#[doc(hidden)]
+pub struct UnroutableLanes {
+    pub(crate) handler: Name,
+    /// `None` if the record is gone, or belongs to another member of the group.
+    pub(crate) record_type: Option<String>,
+    /// The longest wait.
+    pub(crate) waited: Duration,
+}
+
 /// A setting of the database that breaks a guarantee.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("{problem}: run `{repair}`")]
@@ -55,9 +66,9 @@ pub trait AuditStore: Send + Sync + 'static {
     async fn warnings(&self) -> Result<Vec<Warning>, StoreError> {
         Ok(Vec::new())
     }
-    /// Up to 100 handlers with unroutable lanes, each with its longest wait. Like `release_orphans`, it reads a
+    /// The unroutable lanes by handler and type. Like `release_orphans`, it reads a
     /// window of the stopped lanes, which moves on from call to call.
-    async fn unroutable(&self) -> Result<Vec<(Name, Duration)>, StoreError>;
+    async fn unroutable(&self) -> Result<Vec<UnroutableLanes>, StoreError>;
     /// Releases lanes of these partitions whose stopping record was deleted by hand, and drops the crash counts of
     /// such records. Returns whether a lane was released.
     async fn release_orphans(&self, partitions: PartitionSet) -> Result<bool, StoreError>;

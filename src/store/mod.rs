@@ -56,7 +56,7 @@ mod testing;
 mod transactional;
 
 pub use admin::{AdminStore, Repair};
-pub use audit::{AuditStore, Finding, Warning, WarningKind};
+pub use audit::{AuditStore, Finding, UnroutableLanes, Warning, WarningKind};
 pub use backend::Store;
 pub use claims::{ClaimEnd, ClaimOutcome, ClaimStore, Claimed, Claiming, Mode, Source};
 pub use cluster::{ClusterStore, NewInstance};

@@ -20,7 +20,7 @@ pub enum StallCause {
     Blocked,
     /// A record keeps failing. Later records of its key may be held behind it.
     Retrying,
-    /// No live worker has the handler, as after a rollback, and its records block their keys.
+    /// No live worker has the handler or takes one of its types, as after a rollback, and its records block their keys.
     Missing,
     /// The target has been unavailable for [`RetryPolicy::unavailable_alarm`](crate::RetryPolicy).
     TargetUnavailable,
@@ -56,6 +56,9 @@ pub struct Stall {
     pub handler: Name,
     /// The most urgent cause.
     pub cause: StallCause,
+    /// For [`StallCause::Missing`], the type or pattern that no live worker takes. `None` if none has the handler.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub record_type: Option<String>,
     /// How long it had lasted when it was observed.
     #[serde(with = "humantime_serde")]
     pub lasted: Duration,
@@ -74,12 +77,26 @@ impl Stall {
         last_error: Option<String>,
     ) -> Self {
         let since = time_ago(lasted);
-        Self { handler, cause, lasted, since, last_error: last_error.filter(|error| !error.is_empty()) }
+        Self {
+            handler,
+            cause,
+            record_type: None,
+            lasted,
+            since,
+            last_error: last_error.filter(|error| !error.is_empty()),
+        }
     }
 
     pub(crate) fn outage(handler: Name, circuit_open: bool, lasted: Duration, error: Option<String>) -> Self {
         let cause = if circuit_open { StallCause::CircuitOpen } else { StallCause::TargetUnavailable };
         Self::new(handler, cause, lasted, error)
+    }
+
+    /// Whether an earlier sample has reported the same problem.
+    pub(crate) fn continues(&self, earlier: &Self) -> bool {
+        self.handler == earlier.handler
+            && self.cause == earlier.cause
+            && self.record_type == earlier.record_type
     }
 
     /// [`since`](Self::since) in RFC 3339, such as `2026-03-01T09:30:00Z`.
@@ -89,23 +106,58 @@ impl Stall {
 
     /// The sentence that `Display` writes, without the error.
     pub fn summary(&self) -> String {
+        match self.remedy() {
+            // A worker does not know how the CLI finds its tables.
+            Some(remedy) => format!("{}; {remedy} with this outbox's --config", self.problem()),
+            None => self.problem(),
+        }
+    }
+
+    /// What to do about [`StallCause::Missing`]. It ends with a command in backticks, which lacks the options that select the outbox.
+    pub fn remedy(&self) -> Option<String> {
+        (self.cause == StallCause::Missing)
+            .then(|| deploy_or_retire(&self.handler, self.record_type.as_deref()))
+    }
+
+    /// The [`summary`](Self::summary) without the remedy.
+    pub fn problem(&self) -> String {
         let state = match self.cause {
             StallCause::Blocked => "records have been held behind a failed one",
             StallCause::Retrying => "records have been failing",
-            StallCause::Missing => "no live worker has it, and its records have blocked keys",
+            StallCause::Missing => match &self.record_type {
+                Some(name) => &format!(
+                    "no live worker takes its type {}, whose records have blocked keys",
+                    name.escape_debug()
+                ),
+                None => "no live worker has it, and its records have blocked keys",
+            },
             StallCause::TargetUnavailable => "its target has been unavailable",
             StallCause::CircuitOpen => "its circuit has been open",
         };
-        let handler = self.handler.escape_debug();
-        let summary = format!("handler {handler}: {state} since {}", self.since_text());
-        // An id that was written by hand could be anything, and the command is meant to be pasted into a shell.
-        let is_plain = self.handler.chars().all(|c| c.is_ascii_alphanumeric() || "._-:/".contains(c));
-        match self.cause {
-            StallCause::Missing if is_plain => {
-                format!("{summary}; deploy it, or run `keylane handlers retire {handler} --discard`")
-            }
-            _ => summary,
-        }
+        format!("handler {}: {state} since {}", self.handler.escape_debug(), self.since_text())
+    }
+}
+
+/// The advice for a handler, or one of its types, that no live worker takes.
+pub(crate) fn deploy_or_retire(handler: &str, record_type: Option<&str>) -> String {
+    let (subject, target) = match record_type {
+        Some(name) => ("type", format!("{} --type {}", shell_word(handler, "ID"), shell_word(name, "TYPE"))),
+        None => ("handler", shell_word(handler, "ID")),
+    };
+    format!(
+        "if the {subject} was renamed or will return, deploy a version that has it; otherwise, to delete its undelivered \
+         events permanently, run `keylane handlers retire {target} --discard`"
+    )
+}
+
+/// A name that was written by hand could be anything, and the command is meant to be pasted into a shell.
+fn shell_word(name: &str, placeholder: &str) -> String {
+    if name.is_empty() || !name.chars().all(|c| c.is_ascii_alphanumeric() || "._-:/*".contains(c)) {
+        placeholder.to_owned()
+    } else if name.contains('*') {
+        format!("'{name}'")
+    } else {
+        name.to_owned()
     }
 }
 

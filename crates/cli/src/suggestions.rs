@@ -5,7 +5,10 @@ use std::{
     path::{self, Path},
 };
 
-use keylane::{admin::Admin, failover::UrlParts};
+use keylane::{
+    admin::{Admin, Stall},
+    failover::UrlParts,
+};
 
 use crate::settings::{Choice, Shard};
 
@@ -77,6 +80,15 @@ impl Suggestions {
         }
         completed
     }
+}
+
+/// Describes a stall. With `suggestions`, it includes the completed remedy. The error is the user's text, so commands in it stay
+/// as they are.
+pub(crate) fn stall_message(stall: &Stall, suggestions: Option<&Suggestions>) -> String {
+    let mut parts = vec![stall.problem()];
+    parts.extend(suggestions.zip(stall.remedy()).map(|(suggestions, remedy)| suggestions.apply(&remedy)));
+    parts.extend(stall.last_error.iter().map(|error| format!("last error: {error}")));
+    parts.join("; ").replace(char::is_control, " ")
 }
 
 /// One word of a POSIX shell.

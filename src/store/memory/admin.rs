@@ -17,7 +17,7 @@ use crate::{
     rules::evidence::TOKENS_PER_RETRY,
     store::{
         AdminStore, AuditStore, Counts, FailedRecord, Filter, Finding, Instance, PartitionOwner, Repair,
-        Rights, SchemaError, SchemaStore, StoppedLane, StoreError,
+        Rights, SchemaError, SchemaStore, StoppedLane, StoreError, UnroutableLanes,
     },
 };
 
@@ -266,14 +266,18 @@ impl AuditStore for MemoryStore {
         Ok(Vec::new())
     }
 
-    async fn unroutable(&self) -> Result<Vec<(Name, Duration)>, StoreError> {
+    async fn unroutable(&self) -> Result<Vec<UnroutableLanes>, StoreError> {
         self.call("audit", |outbox, now| {
-            let mut longest = BTreeMap::<Name, Duration>::new();
-            for stop in outbox.lanes.values().filter(|stop| stop.reason == StopReason::Unroutable) {
-                let wait = longest.entry(stop.lane.handler.clone()).or_default();
+            let mut longest = BTreeMap::<(Name, Option<String>), Duration>::new();
+            for (id, stop) in outbox.lanes.iter().filter(|(_, stop)| stop.reason == StopReason::Unroutable) {
+                let record_type = outbox.records.get(*id).map(|row| row.new.record_type.to_string());
+                let wait = longest.entry((stop.lane.handler.clone(), record_type)).or_default();
                 *wait = now.saturating_duration_since(stop.since).max(*wait);
             }
-            longest.into_iter().take(100).collect()
+            longest
+                .into_iter()
+                .map(|((handler, record_type), waited)| UnroutableLanes { handler, record_type, waited })
+                .collect()
         })
         .await
     }

@@ -4,7 +4,7 @@ use std::{collections::BTreeSet, time::Duration};
 
 use keylane::{
     Config, Mode,
-    admin::{Admin, Filter, Overview},
+    admin::{Admin, Filter, Overview, Unhandled},
     partition::Partition,
 };
 use tokio::time::{Instant, sleep};
@@ -67,12 +67,13 @@ pub(super) async fn check(admin: &Admin, config: &Config, rollout: Duration) -> 
         };
         let findings = match live {
             0 => vec![silent_workers(&overview)],
-            _ => vec![workers, handlers(&overview, rollout)],
+            _ => [workers].into_iter().chain(handlers(&overview, rollout)).collect(),
         };
         let intervals =
             overview.workers.iter().filter(|worker| worker.live).map(|worker| worker.rebalance_interval);
         let limit = intervals.fold(config.cluster.rebalance_interval, Duration::max);
-        if began.elapsed() >= limit || findings.iter().all(|found| found.level < Level::Bad) {
+        let is_sound = overview.unhandled.is_empty() && findings.iter().all(|found| found.level < Level::Bad);
+        if is_sound || began.elapsed() >= limit {
             return findings;
         }
         sleep(Duration::from_millis(250)).await;
@@ -90,7 +91,33 @@ fn silent_workers(overview: &Overview) -> Finding {
     }
 }
 
-fn handlers(overview: &Overview, rollout: Duration) -> Finding {
+fn handlers(overview: &Overview, rollout: Duration) -> Vec<Finding> {
+    let mut findings = Vec::from_iter(overview.unhandled.iter().map(|found| unhandled(found, overview)));
+    let others = partial_or_paused(overview, rollout);
+    if findings.is_empty() || others.level > Level::Ok {
+        findings.push(others);
+    }
+    findings
+}
+
+fn unhandled(found: &Unhandled, overview: &Overview) -> Finding {
+    let id = &found.handler;
+    let is_published = overview.handlers.iter().any(|of| of.id == *id && !of.record_types.is_empty());
+    let problem = match (&found.record_type, found.blocked_for) {
+        (None, _) if is_published => format!("{id} is published, but no live worker has it"),
+        (None, _) => format!("{id} blocks keys, and no live worker has it"),
+        (Some(name), None) => format!("{id} is published for {name}, but no live worker takes that type"),
+        (Some(name), Some(_)) => format!("{id} blocks keys with {name}, and no live worker takes that type"),
+    };
+    // A type that is no longer produced does no harm.
+    if found.record_type.is_some() && found.blocked_for.is_none() {
+        warn("handlers", problem, found.remedy())
+    } else {
+        bad("handlers", problem, found.remedy())
+    }
+}
+
+fn partial_or_paused(overview: &Overview, rollout: Duration) -> Finding {
     let live = || overview.workers.iter().filter(|worker| worker.live);
     let is_rollout = live().any(|worker| worker.instance.started < rollout);
     let mut finding = ok("handlers", "every published handler has a worker");
@@ -100,9 +127,9 @@ fn handlers(overview: &Overview, rollout: Duration) -> Finding {
         let lacking = live().filter(|worker| !worker.handlers.is_empty() && !worker.handlers.contains(id));
         let lacking = Vec::from_iter(lacking.map(|worker| worker.instance.name.as_str()));
         if lacking.len() == live().count() {
-            let remedy = format!("deploy it, or run `keylane handlers retire {}`", quoted(id));
-            return bad("handlers", format!("{id} is published, but no live worker has it"), remedy);
-        } else if !lacking.is_empty() && !is_rollout {
+            continue;
+        }
+        if !lacking.is_empty() && !is_rollout {
             let remedy = "finish the rollout, or give each service its own outbox (table_prefix)";
             finding = warn("handlers", format!("{id} is missing on {}", lacking.join(", ")), remedy);
         } else if handler.paused && finding.level == Level::Ok {

@@ -5,6 +5,7 @@ use std::time::Duration;
 use keylane::admin::{Admin, Stall, StallCause, TroubleCause, TroubledWorker};
 
 use super::finding::{Finding, bad, ok, warn};
+use crate::suggestions::stall_message;
 
 const CHECK: &str = "delivery";
 /// Shorter trouble is a warning, because it often ends by itself.
@@ -46,11 +47,13 @@ fn trouble(worker: &TroubledWorker) -> Finding {
 }
 
 fn finding(stall: &Stall) -> Finding {
+    if let Some(remedy) = stall.remedy() {
+        return bad(CHECK, stall_message(stall, None), remedy);
+    }
     match stall.cause {
         StallCause::Blocked => {
             warn(CHECK, stall, "see `keylane failed list`, then retry, replace or discard")
         }
-        StallCause::Missing => bad(CHECK, stall, "deploy the handler, or retire it and discard its records"),
         _ => bad(CHECK, stall, "fix the cause of the error; delivery then resumes by itself"),
     }
 }

@@ -3,7 +3,10 @@
 use keylane::admin::{Activity, Backlog, Instance, Overview, TroubledWorker};
 use serde_json::{Value, json};
 
-use crate::output::{plain, seconds, time_ago};
+use crate::{
+    output::{plain, seconds, time_ago},
+    suggestions::{Suggestions, stall_message},
+};
 
 pub(super) const BACKLOG: &str = "pending retrying scheduled held failed oldest_ready_seconds";
 pub(super) const ACTIVITY: &str = "per_second skipped errors avg_cost_seconds max_cost_seconds";
@@ -34,15 +37,16 @@ pub(super) fn handlers(overview: &Overview) -> Vec<Value> {
     rows.collect()
 }
 
-pub(super) fn stalls(overview: &Overview) -> Vec<Value> {
+pub(super) fn stalls(overview: &Overview, suggestions: &Suggestions) -> Vec<Value> {
     let rows = overview.stalls.iter().map(|stall| {
         json!({
             "handler": stall.handler.as_str(),
             "cause": stall.cause.as_str(),
+            "record_type": stall.record_type,
             "since": stall.since_text(),
             "lasted_seconds": seconds(stall.lasted),
             "last_error": stall.last_error,
-            "message": stall.to_string(),
+            "message": stall_message(stall, Some(suggestions)),
         })
     });
     rows.collect()

@@ -7,7 +7,10 @@ use std::{
 };
 
 use futures::future::join_all;
-use keylane::{Mode, admin::Overview};
+use keylane::{
+    Mode,
+    admin::{Admin, Overview},
+};
 use serde_json::{Value, json};
 
 use super::{Outcome, combined, rows};
@@ -15,7 +18,7 @@ use crate::{
     database::Opened,
     output::{chain, plain, seconds, table, warn_of_location},
     settings::Shard,
-    suggestions::{Origin, Suggestions, quoted},
+    suggestions::{Origin, Suggestions, quoted, stall_message},
 };
 
 /// 1 is an error, and 2 a wrong command line.
@@ -118,13 +121,11 @@ impl Status {
             "consumed": group.recent,
             "avg_cost_seconds": seconds(group.recent_average), "max_cost_seconds": seconds(group.recent_longest),
         })));
-        let mut status = as_json(&overview, consumers);
-        if overview.handlers.iter().any(|handler| handler.paused) {
-            let suggestions = suggestions.clone().pinned(&admin).await;
-            for (at, handler) in overview.handlers.iter().enumerate().filter(|(_, handler)| handler.paused) {
-                let resume = format!("keylane handlers resume {}", quoted(&handler.id));
-                status["handlers"][at]["remedy"] = suggestions.apply(&resume).into();
-            }
+        let suggestions = pinned_if_used(suggestions.clone(), &admin, &overview).await;
+        let mut status = as_json(&overview, consumers, &suggestions);
+        for (at, handler) in overview.handlers.iter().enumerate().filter(|(_, handler)| handler.paused) {
+            let resume = format!("keylane handlers resume {}", quoted(&handler.id));
+            status["handlers"][at]["remedy"] = suggestions.apply(&resume).into();
         }
         Ok((overview, status))
     }
@@ -148,6 +149,12 @@ async fn open<'a>(shards: &'a [Shard], origin: &Origin) -> Outcome<Vec<Source<'a
         databases.push(Source { opened, shard, suggestions: origin.options(shard) });
     }
     Ok(databases)
+}
+
+/// The fingerprint costs a statement, so it is read only if a command will be suggested.
+async fn pinned_if_used(suggestions: Suggestions, admin: &Admin, overview: &Overview) -> Suggestions {
+    let is_used = !overview.unhandled.is_empty() || overview.handlers.iter().any(|handler| handler.paused);
+    if is_used { suggestions.pinned(admin).await } else { suggestions }
 }
 
 /// Scripts parse these lines, so alarms and errors go to stderr.
@@ -178,6 +185,7 @@ async fn counts_of(shard: &Shard, origin: &Origin, with_alarms: bool) -> Outcome
     warn_of_location(&admin, shard).await;
     // The counts also work on an older schema and on a standby, where there is no overview.
     if with_alarms && let Ok(overview) = admin.overview().await {
+        let suggestions = pinned_if_used(origin.options(shard), &admin, &overview).await;
         for alarm in overview.alarms {
             eprintln!(
                 "[ALERT] {}; {}",
@@ -186,7 +194,7 @@ async fn counts_of(shard: &Shard, origin: &Origin, with_alarms: bool) -> Outcome
             );
         }
         for stall in overview.stalls {
-            eprintln!("[ALERT] {}", shard.says(stall));
+            eprintln!("[ALERT] {}", shard.says(stall_message(&stall, Some(&suggestions))));
         }
         for worker in overview.troubled {
             eprintln!("{} {}", rows::trouble_tag(worker.ejected), shard.says(worker));
@@ -197,13 +205,13 @@ async fn counts_of(shard: &Shard, origin: &Origin, with_alarms: bool) -> Outcome
     Ok(records.chain(lanes).collect())
 }
 
-fn as_json(overview: &Overview, consumers: Vec<Value>) -> Value {
+fn as_json(overview: &Overview, consumers: Vec<Value>, suggestions: &Suggestions) -> Value {
     let alarms = overview.alarms.iter().map(|alarm| json!({
         "alarm": alarm.kind.as_str(), "value": alarm.value, "threshold": alarm.threshold, "message": alarm.to_string(),
     }));
     let mut all = rows::total(overview);
     all["alarms"] = alarms.collect();
-    all["stalls"] = rows::stalls(overview).into();
+    all["stalls"] = rows::stalls(overview, suggestions).into();
     all["troubled"] = rows::troubled(overview).into();
     all["handlers"] = rows::handlers(overview).into();
     all["instances"] = rows::instances(overview).into();
@@ -212,10 +220,10 @@ fn as_json(overview: &Overview, consumers: Vec<Value>) -> Value {
 }
 
 fn as_tables(overview: &Overview, status: &Value) -> String {
-    let [handlers, consumers] =
-        ["handlers", "consumers"].map(|list| status[list].as_array().map_or(&[][..], Vec::as_slice));
+    let [stalls, handlers, consumers] = ["stalls", "handlers", "consumers"]
+        .map(|list| status[list].as_array().map_or(&[][..], Vec::as_slice));
     let alarms = Vec::from_iter(overview.alarms.iter().map(|alarm| format!("[ALERT] {alarm}")));
-    let stalls = overview.stalls.iter().map(|stall| format!("[ALERT] {stall}"));
+    let stalls = stalls.iter().filter_map(|stall| Some(format!("[ALERT] {}", stall["message"].as_str()?)));
     let troubled =
         overview.troubled.iter().map(|worker| format!("{} {worker}", rows::trouble_tag(worker.ejected)));
     let paused = handlers.iter().filter_map(rows::pause).map(|notice| format!("[PAUSED] {notice}"));

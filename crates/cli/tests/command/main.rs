@@ -32,4 +32,5 @@ mod suggestions;
 mod tls;
 mod trouble;
 mod types;
+mod unhandled;
 mod waiting;

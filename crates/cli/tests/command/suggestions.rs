@@ -21,7 +21,9 @@ fn commands(said: &Said) -> Vec<String> {
 
 /// Pastes what the command suggests, and returns the commands.
 async fn paste(shell: &Shell, examine: &str) -> String {
-    let commands = commands(&shell.run(&format!("keylane {B} {examine} --json")).await);
+    let mut commands = commands(&shell.run(&format!("keylane {B} {examine} --json")).await);
+    // Two checks can have the same remedy.
+    commands.dedup();
     for command in &commands {
         let said = shell.run(command).await;
         assert!(
@@ -49,7 +51,10 @@ async fn state_of_a(url: &str) -> Vec<Vec<String>> {
 
 async fn pasted_commands_spare_the_other_outbox(url: &str) {
     let shell = Shell::new(url);
-    shell.write("outbox b.toml", "table_prefix = 'b_'\ncluster.rebalance_interval = '100ms'");
+    shell.write(
+        "outbox b.toml",
+        "table_prefix = 'b_'\ncluster.rebalance_interval = '100ms'\nschedule.route_refresh = '1s'",
+    );
     shell.write("FILE", "1");
     deliver(url, "outbox_", &[("a", "no"), ("b", "no"), ("c", "no")]).await;
     shell.run("keylane handlers pause mail").await.has(0, "paused");

@@ -25,10 +25,11 @@ pub(crate) async fn overview(page: Page) -> Rendered {
     // The notices of stalls and of workers say more than their alarms.
     let alarms =
         overview.alarms.iter().filter(|alarm| !alarm.kind.has_stalls() && alarm.kind != AlarmKind::Ejected);
+    let options = if overview.unhandled.is_empty() { String::new() } else { page.pinned_options().await? };
     let view = json!({
         "alarms": alarms.map(alarm).collect::<Value>(),
         "troubled": overview.troubled.iter().map(trouble).collect::<Value>(),
-        "stalls": overview.stalls.iter().map(stall).collect::<Value>(),
+        "stalls": overview.stalls.iter().map(|found| stall_with_remedy(found, &options)).collect::<Value>(),
         "backlog": views::backlog(&overview.backlog),
         "activity": views::activity(&overview.activity),
         "workers": overview.workers.iter().filter(|worker| worker.live).count(),
@@ -107,10 +108,20 @@ fn stall(stall: &Stall) -> Value {
     json!({
         "handler": &*stall.handler,
         "cause": stall.cause.as_str().replace('_', " "),
-        "summary": stall.summary(),
+        "summary": stall.problem(),
         "lasted": format::duration(stall.lasted),
         "error": stall.last_error,
     })
+}
+
+fn stall_with_remedy(found: &Stall, options: &str) -> Value {
+    let remedy = found.remedy().unwrap_or_default();
+    let remedy = remedy.trim_end_matches('`').split_once('`');
+    let mut view = stall(found);
+    view["remedy"] = remedy
+        .map(|(advice, command)| json!({ "advice": advice, "command": format!("{command}{options}") }))
+        .into();
+    view
 }
 
 fn trouble(worker: &TroubledWorker) -> Value {

@@ -2,7 +2,7 @@
 
 use std::{collections::BTreeMap, time::Duration};
 
-use keylane::{Config, Mode, Outbox, admin::Failures, sqlx};
+use keylane::{Config, Mode, Outbox, RawEvent, ScheduleOptions, admin::Failures, sqlx};
 use keylane_dashboard::Dashboard;
 use tokio::net::TcpListener;
 
@@ -45,6 +45,26 @@ async fn a_stalled_handler_shows_with_its_start_and_error() {
     }
     pages["handlers"].shows(200, "Retrying, 16 min");
     pages["keys?handler=shipping"].shows(200, "&lt;marquee&gt;");
+}
+
+#[tokio::test]
+async fn a_type_without_a_worker_shows_a_complete_command() {
+    let shop = Shop::open().await;
+    let admin = shop.outbox.admin();
+    admin.publish_handler("shipping", &["order.paid".to_owned()]).await.unwrap();
+    let event = || RawEvent::new("order.paid", "a", "1");
+    shop.outbox
+        .transaction(async |tx| shop.outbox.schedule_raw(tx, event(), ScheduleOptions::new()).await)
+        .await
+        .unwrap();
+    until("the alarm", async || {
+        sqlx::query("UPDATE outbox_lane SET since = 0").execute(&shop.pool).await.unwrap();
+        !admin.overview().await.unwrap().stalls.is_empty()
+    })
+    .await;
+    let page = Client::of(shop.dashboard().cli_options("--config shop.toml")).await.get("overview").await;
+    page.shows(200, "renamed or will return");
+    page.shows(200, "retire shipping --type order.paid --discard --config shop.toml --expect-outbox");
 }
 
 #[tokio::test]

@@ -1,15 +1,15 @@
 //! Checks of what order and atomicity depend on, and of lanes that no worker will release.
 
-use std::{collections::BTreeMap, time::Duration};
+use std::collections::BTreeMap;
 
 use async_trait::async_trait;
 
 use super::overview::micros;
 use crate::{
-    model::{name::Name, record::RecordId},
+    model::record::RecordId,
     partition::PartitionSet,
     store::{
-        AuditStore, Finding, StoreError, Warning,
+        AuditStore, Finding, StoreError, UnroutableLanes, Warning,
         sql::{
             SqlStore,
             connection::{
@@ -43,18 +43,23 @@ impl<D: Driver> AuditStore for SqlStore<D> {
         self.setup_warnings().await
     }
 
-    async fn unroutable(&self) -> Result<Vec<(Name, Duration)>, StoreError> {
+    async fn unroutable(&self) -> Result<Vec<UnroutableLanes>, StoreError> {
         self.call("audit", async {
             let mut conn = self.audit_link().borrow().await?;
             let (matching, next) = self.unroutable.read::<D>(&mut conn, &self.sql).await?;
             let find = fill(&self.sql.unroutable_handlers, &[("{matching}", matching)]);
-            let rows = D::query_text(&mut conn, find, &[Kind::Text, Kind::Int]).await?;
+            let rows = D::query_text(&mut conn, find, &[Kind::Text, Kind::Text, Kind::Int]).await?;
             // The window stays on what it has found, so that the report does not come and go.
             if rows.is_empty() {
                 self.unroutable.move_to(next);
             }
             conn.keep();
-            Ok(rows.iter().map(|row| (row.text(0).into(), micros(row.int(1)))).collect())
+            let lanes = rows.iter().map(|row| UnroutableLanes {
+                handler: row.text(0).into(),
+                record_type: row.optional_text(1),
+                waited: micros(row.int(2)),
+            });
+            Ok(lanes.collect())
         })
         .await
     }
