@@ -7,6 +7,7 @@ mod explain;
 mod instances;
 mod keys;
 mod publish;
+mod rename;
 mod replay;
 mod retire;
 mod retire_type;
@@ -65,6 +66,7 @@ pub(crate) enum Handlers {
     Discard(discard::Discard),
     /// Stops scheduling events for a handler, or for one of its types. Its records stay, unless --discard is given.
     ///
+    /// Retiring the former id of a renamed handler completes the rename. Do that only once no rollback can follow. The alias may stay.
     Retire {
         id: String,
         /// Only this type or pattern, as it was published. Refused while a live worker or a route of --config takes it.
@@ -115,7 +117,7 @@ impl Command {
             }
             Self::Handlers { action: Some(Handlers::Retire { id, record_type: None, discard }), format } => {
                 let retire = Handlers::Retire { id: id.clone(), record_type: None, discard };
-                let retire = retire.run(outbox, shard, suggestions, format);
+                let retire = rename::with_warning(admin, &id, retire.run(outbox, shard, suggestions, format));
                 publish::with_undo(admin, &id, None, suggestions, retire).await?;
             }
             Self::Handlers { action, format } => {
