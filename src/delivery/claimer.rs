@@ -330,12 +330,11 @@ impl Claimer {
 
     fn start_settle(&mut self) -> Option<Task<Settled>> {
         let locked = self.locked.take_due(Instant::now());
-        let were_locked = WriteSet::of_records(locked.iter().flatten().map(|outcome| outcome.id));
         let outcomes = locked.or_else(|| self.claims.next_outcomes(Instant::now()))?;
         self.ownership.vitals().settle_begins();
         let mut writer = self.writer.clone();
         Some(Task::start(async move {
-            let written = writer.write(&outcomes, &were_locked).await;
+            let written = writer.write(&outcomes).await;
             (writer, outcomes, written)
         }))
     }

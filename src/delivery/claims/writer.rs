@@ -72,18 +72,13 @@ impl Writer {
     }
 
     /// Writes the outcomes, and tries again while the database is unreachable. A repetition after a lost reply
-    /// writes nothing twice. The rows that `were_locked` are probed first.
-    pub(in crate::delivery) async fn write(
-        &mut self,
-        outcomes: &[ClaimOutcome],
-        were_locked: &WriteSet,
-    ) -> Written {
-        let locked = self.locks.find(were_locked).await;
-        if locked.is_empty() {
-            self.write_all(outcomes).await
-        } else {
-            self.write_without(outcomes, locked).await
+    /// writes nothing twice. Beside known locks, the rows are probed first.
+    pub(in crate::delivery) async fn write(&mut self, outcomes: &[ClaimOutcome]) -> Written {
+        if !self.locks.expects_locks() {
+            return self.write_all(outcomes).await;
         }
+        let locked = self.locks.find(&WriteSet::of_records(outcomes.iter().map(|outcome| outcome.id))).await;
+        self.write_without(outcomes, locked).await
     }
 
     async fn write_without(&mut self, outcomes: &[ClaimOutcome], locked: BTreeSet<RecordId>) -> Written {

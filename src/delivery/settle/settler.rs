@@ -134,9 +134,8 @@ impl Settler {
     /// durable or deferred. Errors: [`Evicted`], if the fence row is closed.
     pub(in crate::delivery) async fn settle(&mut self, batch: &mut Batch) -> Result<Written, Evicted> {
         let mut written = Written::default();
-        if batch.origins.iter().any(|origin| origin.is_locked) {
-            let marked = (0..batch.len()).filter(|at| batch.origins[*at].is_locked);
-            let set = WriteSet::of(marked.map(|at| &batch.settlements[at]));
+        if self.locks.expects_locks() || batch.origins.iter().any(|origin| origin.is_locked) {
+            let set = WriteSet::of(&batch.settlements);
             written.defer_locked(batch, 0, &self.locks.find(&set).await);
         }
         // A refused write is found by halves. These are the ends of the halves that remain, the nearest last.
