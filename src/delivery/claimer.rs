@@ -373,13 +373,18 @@ impl Claimer {
                 self.answered();
                 // The lease of the process stands for all claims, so it is extended only once the locked ones are
                 // renewed too, or given up.
-                if !locked.is_empty() && self.ownership.lease_left() > renew_after(self.lease) {
+                let left = self.ownership.lease_left();
+                let waits = !locked.is_empty() && left > renew_after(self.lease);
+                if waits {
                     self.claims.renew_again(Instant::now());
                 } else {
-                    lost.extend(locked);
+                    lost.extend(&locked);
                     self.ownership.renew(sent, self.lease);
                 }
                 let lost = self.claims.lost(claims.into_iter().filter(|(id, _)| lost.contains(id)));
+                if !waits && !locked.is_empty() {
+                    self.executor.cancel_at(locked, Instant::now() + left);
+                }
                 if lost > 0 {
                     self.observers.emit(Signal::ClaimsOutlived { records: lost });
                 }

@@ -174,7 +174,12 @@ pub(crate) async fn a_locked_claim_does_not_stop_the_renewal_of_others<T: User +
     stage.schedule(&outbox, &[placed("gated-locked", 1), placed("gated-free", 1)]).await;
     ledger.until(Step::Began, None, 2).await;
     let tx = lock(stage, UPDATE, "record_key = 'gated-locked'").await;
+    let waiting = gate.receiver_count();
     sleep(LEASE).await;
+    eventually("the cancellation of the expired call", async || {
+        (gate.receiver_count() == waiting - 1).then_some(())
+    })
+    .await;
     assert_eq!(stage.signals.count(|signal| matches!(signal, Signal::LeaseLapsed)), 0);
     gate.send_replace(true);
     until_gone(stage, "gated-free").await;

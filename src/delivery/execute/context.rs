@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use super::{slot::Transacted, suspension::Suspension};
+use super::{expiry::Expiry, slot::Transacted, suspension::Suspension};
 use crate::{
     delivery::{config::DeliveryConfig, outage::Circuits},
     handler::{Entry, Registry, States},
@@ -32,6 +32,7 @@ pub(in crate::delivery) struct ExecContext {
     /// For the operator's pauses, and the troubles of this instance.
     pub(super) vitals: Vitals,
     pub(super) suspension: Suspension,
+    pub(super) expiry: Expiry,
     /// Whether the generation of a record is the token of its claim.
     pub(in crate::delivery) is_claimed: bool,
 }
@@ -54,6 +55,7 @@ impl ExecContext {
             longest_hold,
             vitals: ownership.vitals().clone(),
             suspension: Suspension::default(),
+            expiry: Expiry::default(),
             is_claimed: false,
         }
     }

@@ -1,10 +1,11 @@
 //! The executor: the tasks of the runs under way, and what the tasks report.
 
-use std::{future::Future, sync::Arc, time::Duration};
+use std::{collections::BTreeSet, future::Future, sync::Arc, time::Duration};
 
 use tokio::{
     sync::mpsc,
     task::{JoinError, JoinSet},
+    time::Instant,
 };
 
 use super::{
@@ -188,6 +189,11 @@ impl Executor {
     pub(in crate::delivery) fn suspend(&self, on: bool, keeps_transactions: bool) {
         self.context.suspension.keep_transactions(keeps_transactions);
         self.context.suspension.set(on, self.context.clock.now());
+    }
+
+    /// Cancels the runs of these lost claims, unless they end by this time.
+    pub(in crate::delivery) fn cancel_at(&self, records: BTreeSet<RecordId>, at: Instant) {
+        self.context.expiry.set(records, at);
     }
 
     /// Cancels all runs. One whose call blocks its thread ends when the call returns.

@@ -5,6 +5,7 @@ mod breaker;
 mod call;
 mod context;
 mod executor;
+mod expiry;
 mod flight;
 mod pilot;
 mod run;

@@ -1,6 +1,6 @@
 //! A run: passes the records of one lane (or of several, for mixed batches) to their handler.
 
-use std::sync::Arc;
+use std::{pin::pin, sync::Arc};
 
 use super::{
     attempt::{decide, end_expired},
@@ -11,6 +11,7 @@ use super::{
     transactional::run_in_transactions,
 };
 use crate::{
+    delivery::work::Item,
     handler::{BatchCall, Call, Entry, Form, HandlerError, behind},
     model::record::Record,
     state::caller::{DELIVERING, Delivering},
@@ -18,13 +19,18 @@ use crate::{
 
 /// Runs until the last record, or until the lane may not go on.
 pub(super) async fn run(flight: &mut Flight<'_>, entry: &Entry, context: &ExecContext) {
-    let last = (0..flight.lanes()).filter_map(|lane| flight.rest(lane).last());
-    let own: Delivering = last.map(|item| (Arc::clone(&item.record), item.permit.ticket())).collect();
+    let (lanes, own) = (0..flight.lanes(), |item: &Item| (Arc::clone(&item.record), item.permit.ticket()));
+    let own: Delivering = match context.is_claimed {
+        true => lanes.flat_map(|lane| flight.rest(lane)).map(own).collect(),
+        false => lanes.filter_map(|lane| flight.rest(lane).last()).map(own).collect(),
+    };
+    let run = pin!(async {
+        let run = pin!(run_form(flight, entry, context));
+        if context.is_claimed { context.expiry.attend(run).await } else { run.await }
+    });
     match context.circuits.of_destinations(entry) {
-        Some(circuits) => {
-            Box::pin(behind(circuits, DELIVERING.scope(own, run_form(flight, entry, context)))).await
-        }
-        None => DELIVERING.scope(own, run_form(flight, entry, context)).await,
+        Some(circuits) => Box::pin(behind(circuits, DELIVERING.scope(own, run))).await,
+        None => DELIVERING.scope(own, run).await,
     }
 }
 

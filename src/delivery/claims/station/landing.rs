@@ -28,6 +28,10 @@ impl Claims {
             match outcome {
                 Outcome::Completed => self.end(&item.record, ClaimEnd::Complete),
                 Outcome::Changed(change) => self.change(&item.record, *change, now),
+                // Its call was cancelled for another record of the batch.
+                Outcome::Lost if !run.entry.form.is_transactional() && self.holds(id, token) => {
+                    self.release(&item)
+                }
                 Outcome::Written | Outcome::Lost => self.remove(id, token),
                 Outcome::Stale => self.release(&item),
                 Outcome::Untried if self.stopping => self.end(&item.record, ClaimEnd::Release),
