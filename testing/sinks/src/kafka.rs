@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use keylane_kafka::{KafkaConfig, KafkaSink};
 use keylane_message::Sink;
+use keylane_testkit::kafka::topics::create_topic;
 use rdkafka::{
     ClientConfig, Message, Offset, TopicPartitionList,
     admin::{AdminClient, AdminOptions, NewTopic, TopicReplication},
@@ -66,10 +67,8 @@ impl Destination for Topic {
     }
 
     async fn attach(&self) {
-        let admin: AdminClient<DefaultClientContext> = client().create().unwrap();
         let topic = NewTopic::new(&self.0, 1, TopicReplication::Fixed(1)).set("max.message.bytes", "262144");
-        let created = admin.create_topics([&topic], &AdminOptions::new()).await.unwrap().remove(0).unwrap();
-        spawn_blocking(move || drop(open(&created))).await.unwrap();
+        create_topic(client(), &topic).await.unwrap();
     }
 
     fn target(&self) -> String {

@@ -6,6 +6,7 @@ use std::{
     time::Duration,
 };
 
+use keylane_testkit::kafka::topics::create_topic;
 use rdkafka::{
     ClientConfig, Message as _, Offset, TopicPartitionList,
     admin::{AdminClient, AdminOptions, NewTopic, TopicReplication, TopicResult},
@@ -16,10 +17,7 @@ use rdkafka::{
     producer::{FutureProducer, FutureRecord},
 };
 
-use crate::{
-    clients::with_another_client,
-    leaders::{PATIENCE_WITH_A_CLIENT, await_leaders},
-};
+use crate::{clients::with_another_client, leaders::PATIENCE_WITH_A_CLIENT};
 
 static NAMES: AtomicU32 = AtomicU32::new(0);
 const PARTITIONS: i32 = 6;
@@ -87,11 +85,7 @@ pub(crate) async fn copy(message: &OwnedMessage, topic: &str) {
 }
 
 async fn create(name: &str, partitions: i32) -> TopicResult {
-    let admin: AdminClient<DefaultClientContext> = client().create().unwrap();
-    let topic = NewTopic::new(name, partitions, TopicReplication::Fixed(1));
-    let made = admin.create_topics([&topic], &AdminOptions::new()).await.unwrap().remove(0);
-    await_leaders(client(), name, partitions).await;
-    made
+    create_topic(client(), &NewTopic::new(name, partitions, TopicReplication::Fixed(1))).await
 }
 
 /// Sends messages in order: key, event id and body.

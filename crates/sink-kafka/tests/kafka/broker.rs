@@ -8,14 +8,13 @@ use std::{
 
 use rdkafka::{
     ClientConfig, Message as _, Offset, TopicPartitionList,
-    admin::{AdminClient, AdminOptions, NewTopic, TopicReplication},
-    client::DefaultClientContext,
+    admin::{NewTopic, TopicReplication},
     consumer::{BaseConsumer, Consumer},
     error::KafkaError,
     message::{Headers, OwnedMessage},
 };
 
-use crate::{clients::with_another_client, leaders::await_leaders};
+use crate::{clients::with_another_client, topics::create_topic};
 
 const PARTITIONS: i32 = 6;
 /// Longer than a broker needs for an answer here.
@@ -45,14 +44,11 @@ pub(crate) async fn topic(settings: &[(&str, &str)]) -> String {
 }
 
 pub(crate) async fn create(name: String, settings: &[(&str, &str)]) -> String {
-    let admin: AdminClient<DefaultClientContext> = client().create().unwrap();
     let mut topic = NewTopic::new(&name, PARTITIONS, TopicReplication::Fixed(1));
     for (key, value) in settings {
         topic = topic.set(key, value);
     }
-    let made = admin.create_topics([&topic], &AdminOptions::new()).await.unwrap();
-    assert!(made.iter().all(Result::is_ok), "{made:?}");
-    await_leaders(client(), &name, PARTITIONS).await;
+    create_topic(client(), &topic).await.unwrap();
     name
 }
 

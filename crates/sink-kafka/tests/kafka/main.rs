@@ -15,4 +15,4 @@ mod secure;
 mod stage;
 mod tombstones;
 
-use keylane_testkit::kafka::{away, clients, leaders, relay};
+use keylane_testkit::kafka::{away, clients, relay, topics};

@@ -4,3 +4,4 @@ pub mod away;
 pub mod clients;
 pub mod leaders;
 pub mod relay;
+pub mod topics;

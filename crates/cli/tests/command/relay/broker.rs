@@ -9,13 +9,12 @@ use std::{
 
 use rdkafka::{
     ClientConfig, Message, Offset, TopicPartitionList,
-    admin::{AdminClient, AdminOptions, NewTopic, TopicReplication},
-    client::DefaultClientContext,
+    admin::{NewTopic, TopicReplication},
     consumer::{BaseConsumer, Consumer},
     message::Headers,
 };
 
-use super::{clients::with_another_client, leaders::await_leaders};
+use super::{clients::with_another_client, topics::create_topic};
 use crate::keylane::url;
 
 const PARTITIONS: i32 = 3;
@@ -43,11 +42,8 @@ pub(crate) fn unused_topic() -> String {
 /// A new topic.
 pub(crate) async fn topic() -> String {
     let name = unused_topic();
-    let admin: AdminClient<DefaultClientContext> = client().create().unwrap();
     let topic = NewTopic::new(&name, PARTITIONS, TopicReplication::Fixed(1));
-    let made = admin.create_topics([&topic], &AdminOptions::new()).await.unwrap();
-    assert!(made.iter().all(Result::is_ok), "{made:?}");
-    await_leaders(client(), &name, PARTITIONS).await;
+    create_topic(client(), &topic).await.unwrap();
     name
 }
 

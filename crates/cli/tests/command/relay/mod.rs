@@ -30,4 +30,4 @@ mod stalls;
 mod stream;
 mod webhook;
 
-pub(crate) use keylane_testkit::kafka::{away, clients, leaders};
+pub(crate) use keylane_testkit::kafka::{away, clients, topics};
