@@ -72,7 +72,7 @@ async fn cancelling_when_due<T: Target>(outbox: &Outbox<T>, due_after: Duration)
 }
 
 /// Runs a case whose cancels must come before a time. `None`: they were late, and the case is run with other tables
-/// and a later time.
+/// and a later time. A late run leaves its records behind, so a test calls this only once.
 async fn in_time<T: Target>(outbox: &Outbox<T>, case: impl AsyncFn(&Outbox<T>, Duration) -> Option<()>) {
     let [first, rest @ ..] = SHORT_MS.map(Duration::from_millis);
     let mut is_done = case(outbox, first).await.is_some();
@@ -239,26 +239,24 @@ pub(crate) async fn a_cancel_leaves_a_dedup_key_that_another_event_has_got<T: Ta
 
 /// The time of the record comes while the cancelling transaction is open: a fetch must not see the record.
 pub(crate) async fn what_is_being_cancelled_is_not_fetched<T: Target>(outbox: &Outbox<T>) {
-    for commits in [true, false] {
-        in_time(outbox, async |outbox, due_after| {
-            let tx = cancelling_when_due(outbox, due_after).await?;
-            assert!(promptly(outbox.due()).await.is_empty(), "who has it may deliver it after the commit");
-            if commits {
-                outbox.commit(tx).await;
-                assert!(outbox.due().await.is_empty());
-            } else {
-                drop(tx);
-                // The rollback happens when the connection returns to the pool.
-                let started = Instant::now();
-                while outbox.due().await.is_empty() {
-                    assert!(started.elapsed().as_secs() < 60, "the rollback gives it back");
-                    a_moment().await;
-                }
-            }
-            Some(())
-        })
-        .await;
-    }
+    in_time(outbox, async |outbox, due_after| {
+        let tx = cancelling_when_due(outbox, due_after).await?;
+        assert!(promptly(outbox.due()).await.is_empty(), "who has it may deliver it after the commit");
+        outbox.commit(tx).await;
+        assert!(outbox.due().await.is_empty());
+
+        let tx = cancelling_when_due(outbox, due_after).await?;
+        assert!(promptly(outbox.due()).await.is_empty());
+        drop(tx);
+        // The rollback happens when the connection returns to the pool.
+        let started = Instant::now();
+        while outbox.due().await.is_empty() {
+            assert!(started.elapsed().as_secs() < 60, "the rollback gives it back");
+            a_moment().await;
+        }
+        Some(())
+    })
+    .await;
 }
 
 pub(crate) async fn what_is_being_cancelled_hides_nothing_that_is_due<T: Target>(outbox: &Outbox<T>) {
