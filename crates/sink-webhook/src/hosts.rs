@@ -78,8 +78,8 @@ impl Hosts {
         self.silence().responded(host, Instant::now());
     }
 
-    pub(crate) fn timed_out(&self, host: &str, started: Instant) {
-        self.silence().timed_out(host, started, Instant::now());
+    pub(crate) fn unanswered(&self, host: &str, started: Instant) {
+        self.silence().unanswered(host, started, Instant::now());
     }
 
     pub(crate) async fn slot<'a>(&'a self, host: &'a str) -> Result<Slot<'a>, Deferral> {

@@ -20,6 +20,8 @@ use crate::{
 
 /// The shortest pause that an endpoint can ask for.
 const LEAST_PAUSE: Duration = Duration::from_millis(100);
+/// A request that fails after this long has blocked its slot much like one that times out.
+const SLOW_FAILURE: Duration = Duration::from_secs(2);
 const TOO_MANY_REQUESTS: u16 = 429;
 
 /// The state that the calls of a sink share.
@@ -76,21 +78,23 @@ impl Sender {
             let error = SendError::Paused { cause }.told(until - now);
             return Err(if is_pacing { error.retry_after(until - now) } else { error });
         }
-        let unanswered = match timeout(limit, self.client.send(&endpoint, request)).await {
-            Ok(Ok(answer)) => {
-                self.hosts.responded(&endpoint);
-                return self.judge((&url, endpoint), answer, route);
+        let sent = timeout(limit, self.client.send(&endpoint, request)).await;
+        match &sent {
+            Err(_) | Ok(Err((_, Reached::ConnectTimeout))) => self.hosts.unanswered(&endpoint, now),
+            // Such a status comes from a gateway that has given up on the host.
+            Ok(Ok(Answer { status: 502..=504, .. }) | Err(_)) if now.elapsed() >= SLOW_FAILURE => {
+                self.hosts.unanswered(&endpoint, now);
             }
+            Ok(Ok(_)) => self.hosts.responded(&endpoint),
+            Ok(Err(_)) => {}
+        }
+        let unanswered = match sent {
+            Ok(Ok(answer)) => return self.judge((&url, endpoint), answer, route),
             Ok(Err((error, Reached::Connection))) => error,
-            Ok(Err((error, Reached::NoConnection))) => return Err(error.told(retry_after)),
-            Ok(Err((error, Reached::ConnectTimeout))) => {
-                self.hosts.timed_out(&endpoint, now);
+            Ok(Err((error, Reached::NoConnection | Reached::ConnectTimeout))) => {
                 return Err(error.told(retry_after));
             }
-            Err(_) => {
-                self.hosts.timed_out(&endpoint, now);
-                SendError::TimedOut { endpoint, limit }
-            }
+            Err(_) => SendError::TimedOut { endpoint, limit },
         };
         // One bad record can hang or crash an endpoint that serves all others.
         Err(unanswered.judged(Verdict::Other, retry_after).uncounted(retry_after).unless_target_works())

@@ -46,7 +46,7 @@ impl Silence {
     }
 
     /// `started` is the start of the request.
-    pub(crate) fn timed_out(&mut self, host: &str, started: Instant, now: Instant) {
+    pub(crate) fn unanswered(&mut self, host: &str, started: Instant, now: Instant) {
         let host = self.hasher.hash_one(host);
         if !matches!(self.heard(host), Some(Heard::At(at)) if at >= started || now - at < LATELY) {
             self.remember(host, Heard::Silent);
@@ -111,9 +111,9 @@ mod tests {
     #[test]
     fn memory_is_bounded_and_keeps_a_silent_host_that_is_in_use() {
         let (mut silence, now) = (Silence::default(), Instant::now());
-        silence.timed_out("used", now, now);
+        silence.unanswered("used", now, now);
         for host in (0..3 * MOST_HOSTS).map(|number| number.to_string()) {
-            silence.timed_out(&host, now, now);
+            silence.unanswered(&host, now, now);
             silence.take_turn(&host);
             silence.keep_turn(&host, now);
             assert!(silence.is_silent("used"));

@@ -145,8 +145,8 @@ pub enum SendError {
         /// Scheme, host and port.
         endpoint: String,
     },
-    /// No request was sent, because the host has timed out, and all such hosts have one share of the requests.
-    #[error("{endpoint} has timed out, and waits for its turn among the silent hosts")]
+    /// No request was sent, because the host has timed out or failed slowly, and all such hosts have one share of the requests.
+    #[error("{endpoint} has timed out or failed slowly, and waits for its turn among the silent hosts")]
     #[non_exhaustive]
     Silent {
         /// Scheme, host and port.

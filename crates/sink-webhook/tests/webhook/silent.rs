@@ -1,8 +1,11 @@
-//! Hosts that time out take turns in one common share of the requests.
+//! Hosts that time out or fail slowly take turns in one common share of the requests.
 
 use std::time::Duration;
 
-use tokio::net::{TcpListener, TcpSocket, TcpStream};
+use tokio::{
+    io::{AsyncReadExt, AsyncWriteExt},
+    net::{TcpListener, TcpSocket, TcpStream},
+};
 
 use crate::{
     direct::{Call, Direct, TIMEOUT, skip},
@@ -72,7 +75,7 @@ async fn silent_hosts_have_one_share_and_take_turns() {
 }
 
 #[tokio::test]
-async fn any_response_ends_the_silence_of_its_host() {
+async fn a_prompt_response_ends_the_silence_of_its_host() {
     let sink = Direct::new(config().concurrency(1));
     let hosts = silent_hosts(&sink, 3).await;
     assert!(request(&sink, &hosts[0], "/busy").await.unwrap().await.unwrap().unwrap_err().contains("503"));
@@ -119,4 +122,43 @@ async fn a_connect_timeout_silences_a_host_also_behind_a_proxy() {
         let error = bounded(second).await.unwrap().unwrap_err();
         assert!(error.contains("waits for its turn"), "{error}");
     }
+}
+
+/// Whether a host is silent after requests that take these seconds, and end with this status or without a response.
+async fn is_silent_after(requests: &[(u64, Option<u16>)]) -> bool {
+    let sink = Direct::new(config().concurrency(1));
+    let _fills_the_share = hang(&sink, &silent_hosts(&sink, 1).await).await;
+    let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+    let url = format!("http://{}/", listener.local_addr().unwrap());
+    for (seconds, status) in requests {
+        let call = sink.call(url.clone());
+        let (mut stream, _) = bounded(listener.accept()).await.unwrap();
+        stream.read_u8().await.unwrap();
+        skip(Duration::from_secs(*seconds)).await;
+        if let Some(status) = status {
+            let response = format!("HTTP/1.1 {status} \r\nconnection: close\r\n\r\n");
+            stream.write_all(response.as_bytes()).await.unwrap();
+        }
+        stream.shutdown().await.unwrap();
+        assert_eq!(call.await.unwrap().is_ok(), *status == Some(200));
+    }
+    tokio::select! {
+        _ = listener.accept() => false,
+        ended = sink.call(url) => ended.unwrap().unwrap_err().contains("waits for its turn"),
+    }
+}
+
+#[tokio::test]
+async fn a_slow_gateway_error_or_disconnect_silences_a_host() {
+    for status in [Some(502), Some(503), Some(504), None] {
+        assert!(is_silent_after(&[(10, status)]).await, "{status:?}");
+    }
+}
+
+#[tokio::test]
+async fn a_prompt_failure_or_another_slow_response_silences_no_host() {
+    for request in [(0, Some(504)), (0, None), (10, Some(200)), (10, Some(429)), (10, Some(500))] {
+        assert!(!is_silent_after(&[request]).await, "{request:?}");
+    }
+    assert!(!is_silent_after(&[(0, Some(200)), (10, Some(504))]).await, "only one path fails");
 }
