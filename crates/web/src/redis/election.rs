@@ -8,6 +8,9 @@ pub(super) struct Vote<P> {
     pub(super) epoch: u64,
     /// False if the sentinel reports that server as down, or as a replica.
     pub(super) is_sound: bool,
+    /// The sentinel knows no other, although its quorum needs some. Sentinels meet through the server that they watch,
+    /// so it probably watches the wrong one.
+    pub(super) is_isolated: bool,
 }
 
 /// Whether most of the `listed` sentinels name this primary.
@@ -21,7 +24,11 @@ fn count<P: PartialEq>(primary: &P, votes: &[&Vote<P>]) -> usize {
 
 /// The vote with the highest epoch, and then with the most support. The URL's order breaks a tie.
 fn best<'a, P: PartialEq>(votes: &[&'a Vote<P>]) -> Option<&'a Vote<P>> {
-    votes.iter().rev().copied().max_by_key(|vote| (vote.epoch, count(&vote.primary, votes), vote.is_sound))
+    votes
+        .iter()
+        .rev()
+        .copied()
+        .max_by_key(|vote| (vote.epoch, count(&vote.primary, votes), !vote.is_isolated, vote.is_sound))
 }
 
 /// The known primary is left only for sound votes: one with a higher epoch, or those of most of the `listed` sentinels.
@@ -34,7 +41,9 @@ pub(super) fn choose<'a, P: PartialEq>(
     listed: usize,
 ) -> Option<&'a Vote<P>> {
     let known = known.or_else(|| best(votes))?;
-    let sound = Vec::from_iter(votes.iter().copied().filter(|vote| vote.is_sound));
+    // An isolated sentinel counts only if it may be the only one, on which an operator has forced a failover.
+    let counts = |vote: &Vote<P>| !vote.is_isolated || known.is_isolated && vote.epoch > known.epoch;
+    let sound = Vec::from_iter(votes.iter().copied().filter(|vote| vote.is_sound && counts(vote)));
     let Some(newest) = best(&sound) else { return Some(known) };
     if newest.epoch > known.epoch {
         return Some(newest);
@@ -50,13 +59,14 @@ pub(super) fn choose<'a, P: PartialEq>(
 mod tests {
     use super::*;
 
-    /// A letter for the primary, in lower case if the vote is not sound, and a digit for the epoch.
+    /// A letter for the primary, in lower case if the vote is not sound, a digit for the epoch, and `?` if it is isolated.
     fn vote(text: &str) -> Vote<char> {
         let letter = text.chars().next().unwrap();
         Vote {
             primary: letter.to_ascii_uppercase(),
-            epoch: text[1..].parse().unwrap(),
+            epoch: text[1..2].parse().unwrap(),
             is_sound: letter.is_uppercase(),
+            is_isolated: text.ends_with('?'),
         }
     }
 
@@ -80,6 +90,10 @@ mod tests {
             ("B0", "A0 A0 B0", "A0", "a wrong first choice"),
             ("A5", "B0 B0 a5", "B0", "a recreated set"),
             ("A5", "A0 A0", "A0", "a recreated set with the same primary"),
+            ("", "B0? a0", "A0", "an isolated stray in a tie"),
+            ("A0", "a0 a0 B7?", "A0", "an isolated stray with a higher epoch"),
+            ("A0?", "B0? B0?", "A0", "isolated strays beside a set that has just started"),
+            ("A0?", "B1?", "B1", "a forced failover of the only sentinel"),
         ] {
             let known = (!known.is_empty()).then(|| vote(known));
             let votes = Vec::from_iter(votes.split(' ').map(vote));

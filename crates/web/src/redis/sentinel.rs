@@ -135,14 +135,19 @@ impl Sentinels {
             agrees = state.chosen.as_ref().is_some_and(|chosen| chosen.primary == vote.primary);
             state.awaited = if agrees { 0 } else { state.awaited.saturating_sub(1) };
         });
-        if agrees && vote.is_sound {
+        if agrees && vote.is_sound && !vote.is_isolated {
             return;
         }
         // Its name may stand for several sentinels.
         sentinel.disconnect_after(RECONNECT_INTERVAL);
         if self.doubt_warnings.allows() {
-            let problem =
-                if vote.is_sound { "the others disagree" } else { "reports it as down or as a replica" };
+            let problem = if vote.is_isolated {
+                "knows no other sentinel, so it cannot reach its quorum"
+            } else if vote.is_sound {
+                "the others disagree"
+            } else {
+                "reports it as down or as a replica"
+            };
             tracing::warn!(
                 target: "keylane_web", sentinel = %sentinel.address(), address = %vote.primary.address(),
                 "a sentinel names a Redis primary, but {problem} (logged once a minute)"
@@ -184,6 +189,7 @@ impl Sentinels {
                 primary: Arc::new(self.url.primary_at(&address.0, address.1)?),
                 epoch: detail("config-epoch").parse().unwrap_or(0),
                 is_sound: !(is_same && is_unfit),
+                is_isolated: detail("num-other-sentinels") == "0" && detail("quorum") != "1",
             })
         };
         sentinel.call(limit, send).await.map_err(|_| NO_RESPONSE)?.map_err(|error| explained(&error))

@@ -20,10 +20,14 @@ use crate::{
 /// Nothing listens there.
 const PLACEHOLDER: u16 = 9;
 
-/// The quorum is never reached.
+/// Its primary has no replica, so it never fails over.
 async fn sentinel(primary: u16, epoch: u64) -> OwnRedis {
+    with_quorum(primary, epoch, 1).await
+}
+
+async fn with_quorum(primary: u16, epoch: u64, quorum: u8) -> OwnRedis {
     let settings =
-        format!("sentinel monitor shop 127.0.0.1 {primary} 9\nsentinel config-epoch shop {epoch}\n");
+        format!("sentinel monitor shop 127.0.0.1 {primary} {quorum}\nsentinel config-epoch shop {epoch}\n");
     OwnRedis::with(&settings).await
 }
 
@@ -167,7 +171,7 @@ async fn a_set_that_is_recreated_with_epoch_0_is_followed() {
     three.kill().await;
     for sentinel in [&one, &two] {
         query::<()>(sentinel.address(), "SENTINEL REMOVE shop").await.unwrap();
-        let monitor = format!("SENTINEL MONITOR shop 127.0.0.1 {} 9", new.port);
+        let monitor = format!("SENTINEL MONITOR shop 127.0.0.1 {} 1", new.port);
         query::<()>(sentinel.address(), &monitor).await.unwrap();
     }
     until_it_uses(&redis, &new).await;
@@ -183,4 +187,38 @@ async fn a_sentinel_that_answers_alone_is_used_even_if_it_cannot_reach_the_prima
     until_reported_down(&alone).await;
     let url = format!("redis+sentinel://:hunter2@127.0.0.1:{},127.0.0.1:{}/shop", frozen.port, alone.port);
     assert_eq!(status(&Redis::open(&url).await.unwrap().timeout(PATIENCE / 2)).await, 200);
+}
+
+#[tokio::test]
+#[cfg_attr(not(feature = "server-tests"), ignore = "needs a server")]
+async fn a_sentinel_without_peers_does_not_displace_the_known_primary() {
+    let (log, _guard) = Log::begin();
+    let (old, new, empty) = tokio::join!(OwnRedis::start(), OwnRedis::start(), OwnRedis::start());
+    let (mut before, after, stray) =
+        tokio::join!(sentinel(old.port, 0), sentinel(new.port, 1), with_quorum(empty.port, 0, 2));
+    let (name, target) = name_of(before.port, Duration::ZERO).await;
+    let redis = open(&[name]).await;
+    assert_uses(&redis, &old).await;
+    target.send_replace(stray.port);
+    before.kill().await;
+    until(async || {
+        assert_uses(&redis, &old).await;
+        !log.lines_with("knows no other sentinel").is_empty()
+    })
+    .await;
+    target.send_replace(after.port);
+    until_it_uses(&redis, &new).await;
+    assert_eq!(keys(&empty).await, 0);
+}
+
+#[tokio::test]
+#[cfg_attr(not(feature = "server-tests"), ignore = "needs a server")]
+async fn a_sentinel_without_peers_is_used_until_its_name_leads_to_another() {
+    let (primary, empty) = tokio::join!(OwnRedis::start(), OwnRedis::start());
+    let (right, stray) = tokio::join!(sentinel(primary.port, 0), with_quorum(empty.port, 0, 2));
+    let (name, target) = name_of(stray.port, Duration::ZERO).await;
+    let redis = open(&[name]).await;
+    assert_uses(&redis, &empty).await;
+    target.send_replace(right.port);
+    until_it_uses(&redis, &primary).await;
 }
