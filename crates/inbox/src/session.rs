@@ -98,14 +98,12 @@ impl<DB: InboxDatabase> Session<DB> {
 
 /// Whether the server refuses a transaction for what it contains, as opposed to a full disk or a lost session.
 pub(crate) fn rejects_work<DB: InboxDatabase>(error: &InboxError) -> bool {
-    let refusal = error.cause().filter(|cause| DB::is_refusal(cause));
-    let Some(answer) = refusal.and_then(sqlx::Error::as_database_error) else { return false };
-    let code = DB::code_of(answer);
+    let Some(cause @ sqlx::Error::Database(answer)) = error.cause() else { return false };
+    let code = DB::code_of(&**answer);
     match DB::DIALECT.family {
-        // A deferred trigger can raise any code, so this lists the server's own troubles.
-        Family::Postgres => {
-            !["08", "25P03", "25P04", "53", "57", "58", "XX"].iter().any(|class| code.starts_with(class))
-        }
+        // A deferred trigger can raise any code. `feature_not_supported` is transient only for a cached query whose
+        // columns have changed, and these statements return none.
+        Family::Postgres => DB::is_refusal(cause) || code == "0A000",
         // No constraint is deferred, but a transaction can be too large for the binary log.
         Family::MySql => code == "1197",
         // SQLITE_CONSTRAINT, with its extended codes.

@@ -48,9 +48,17 @@ pub trait SqlDatabase: Database + sealed::Sealed {
     #[doc(hidden)]
     fn is_passing(error: &dyn sqlx::error::DatabaseError) -> bool;
 
-    /// Whether the server is shutting down, starting or no longer the primary, so that a new connection may succeed.
+    /// Whether a new connection may succeed: the session is broken, or the server is shutting down, starting or no
+    /// longer the primary.
     #[doc(hidden)]
     fn is_failover(_: &dyn sqlx::error::DatabaseError) -> bool {
+        false
+    }
+
+    /// Whether the database cannot serve for now, such as for lack of connections or disk space. Reconnecting would
+    /// only add to its load.
+    #[doc(hidden)]
+    fn is_unavailable(_: &dyn sqlx::error::DatabaseError) -> bool {
         false
     }
 
@@ -67,10 +75,12 @@ pub trait SqlDatabase: Database + sealed::Sealed {
     }
 
     /// Whether a repetition may succeed by itself: after a passing state of the database, a lost
-    /// connection or a failover.
+    /// connection, a failover or a lack of resources.
     fn is_retryable(error: &sqlx::Error) -> bool {
         match error {
-            sqlx::Error::Database(error) => Self::is_passing(&**error) || Self::is_failover(&**error),
+            sqlx::Error::Database(error) => {
+                Self::is_passing(&**error) || Self::is_failover(&**error) || Self::is_unavailable(&**error)
+            }
             sqlx::Error::Io(_)
             | sqlx::Error::PoolTimedOut
             | sqlx::Error::Protocol(_)

@@ -119,8 +119,13 @@ async fn a_message_whose_transaction_can_never_commit_becomes_a_dead_letter() {
         )
         .await;
     let insert = |parent| format!("INSERT INTO {}effect VALUES ('a', '{parent}')", effects.prefix);
+    let unsupported = "CREATE TEMP TABLE t (n int); \
+        CREATE FUNCTION pg_temp.no() RETURNS trigger LANGUAGE plpgsql AS 'BEGIN RAISE feature_not_supported; END'; \
+        CREATE CONSTRAINT TRIGGER no AFTER INSERT ON t INITIALLY DEFERRED FOR EACH ROW EXECUTE FUNCTION pg_temp.no(); \
+        INSERT INTO t VALUES (1)";
     let messages = [
         ("deferred", insert("missing")),
+        ("unsupported", unsupported.to_owned()),
         ("aborted", "SELECT missing -- ignored".to_owned()),
         ("disconnects", "SELECT pg_terminate_backend(pg_backend_pid())".to_owned()),
         ("sound", insert("a")),
@@ -133,8 +138,8 @@ async fn a_message_whose_transaction_can_never_commit_becomes_a_dead_letter() {
         .transactional(&scene.topic, inbox, handler)
         .start()
         .unwrap();
-    scene.until_committed(4).await;
-    assert_eq!(scene.letters().await, ["deferred", "aborted", "disconnects"]);
+    scene.until_committed(5).await;
+    assert_eq!(scene.letters().await, ["deferred", "unsupported", "aborted", "disconnects"]);
     assert_eq!(broker::headers(&broker::read(&scene.dead).await[0])["keylane-attempts"], "3");
     assert_eq!(effects.counts().await, [("a".to_owned(), 1)]);
     effects.end().await;

@@ -19,11 +19,23 @@ impl SqlDatabase for MySql {
     };
 
     fn is_passing(error: &dyn sqlx::error::DatabaseError) -> bool {
-        matches!(number_of(error), 1020 | 1205 | 1213 | 1467 | 3101 | 3572 | 6235)
+        matches!(number_of(error), 1020 | 1205 | 1213 | 1467 | 1969 | 3024 | 3101 | 3572 | 6235 | 9007)
     }
 
     fn is_failover(error: &dyn sqlx::error::DatabaseError) -> bool {
-        matches!(number_of(error), 1047 | 1053 | 1290 | 1792 | 1836 | 1927 | 3032 | 3100 | 3781..=3783 | 3796..=3799 | 4094)
+        match number_of(error) {
+            // The node is read-only, or is leaving its group.
+            1047 | 1290 | 1792 | 1836 | 3032 | 3100 | 3781..=3783 | 3796..=3799 | 4094 => true,
+            // Shutdowns, kills and expired sessions.
+            1053 | 1077..=1081 | 1152 | 1184 | 1317 | 1927 | 3169 | 4012 | 4031 => true,
+            // Errors of the operating system, the storage engine, the network or a proxy.
+            1..=999 | 1042 | 1043 | 1154..=1161 | 1180 | 1189 | 1190 | 2000..=2999 | 9001 => true,
+            _ => false,
+        }
+    }
+
+    fn is_unavailable(error: &dyn sqlx::error::DatabaseError) -> bool {
+        matches!(number_of(error), 1021 | 1040 | 1041 | 1114 | 1203 | 1226)
     }
 
     fn code_of(error: &dyn sqlx::error::DatabaseError) -> String {

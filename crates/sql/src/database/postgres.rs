@@ -4,6 +4,10 @@ use sqlx::Postgres;
 
 use super::*;
 
+/// The starts of PgBouncer's texts that waiting does not fix. It has one SQLSTATE for all its errors.
+const REFUSED_BY_POOLERS: [&str; 4] =
+    ["unsupported startup parameter", "no such database", "no such user", "transaction blocks not allowed"];
+
 impl SqlDatabase for Postgres {
     const DIALECT: &'static Dialect = &Dialect {
         family: Family::Postgres,
@@ -31,7 +35,18 @@ impl SqlDatabase for Postgres {
     }
 
     fn is_failover(error: &dyn sqlx::error::DatabaseError) -> bool {
-        matches!(&*error.code().unwrap_or_default(), "25006" | "57P01" | "57P02" | "57P03")
+        match &*error.code().unwrap_or_default() {
+            // An aborted transaction and a cancelled statement leave the session intact.
+            "25P02" | "57014" => false,
+            "08P01" => !REFUSED_BY_POOLERS.iter().any(|text| error.message().starts_with(text)),
+            state => {
+                matches!(state.get(..2), Some("08" | "0A" | "0B" | "25" | "26" | "57" | "58" | "F0" | "XX"))
+            }
+        }
+    }
+
+    fn is_unavailable(error: &dyn sqlx::error::DatabaseError) -> bool {
+        error.code().is_some_and(|state| state.starts_with("53"))
     }
 
     statements_of!(|done| Executed { rows: done.rows_affected(), last_insert_id: 0 }, |query, value| {

@@ -20,9 +20,19 @@ impl SqlDatabase for Sqlite {
     };
 
     fn is_passing(error: &dyn sqlx::error::DatabaseError) -> bool {
-        let code: i64 = error.code().and_then(|code| code.parse().ok()).unwrap_or(0);
-        // SQLITE_BUSY and SQLITE_LOCKED, with all their extended codes.
-        matches!(code & 0xff, 5 | 6)
+        // SQLITE_BUSY and SQLITE_LOCKED.
+        matches!(primary_code(error), Some(5 | 6))
+    }
+
+    /// No error counts as a failover, because closing a connection can erase a database in memory.
+    fn is_unavailable(error: &dyn sqlx::error::DatabaseError) -> bool {
+        match primary_code(error) {
+            // Mistakes in the statement, its values or the setup, and a corrupt file.
+            None | Some(1 | 3 | 11 | 18..=20 | 26) => false,
+            // An unknown name gets SQLITE_SCHEMA while another connection is changing the schema.
+            Some(17) => !error.message().starts_with("no such"),
+            Some(_) => !Self::is_passing(error),
+        }
     }
 
     statements_of!(|done| Executed { rows: done.rows_affected(), last_insert_id: 0 }, |query, value| {
@@ -33,4 +43,9 @@ impl SqlDatabase for Sqlite {
             Value::Texts(list) | Value::Exacts(list) => query.bind(serde_json::Value::from(list).to_string()),
         }
     });
+}
+
+/// The result code without its extension.
+fn primary_code(error: &dyn sqlx::error::DatabaseError) -> Option<i64> {
+    error.code()?.parse().ok().map(|code: i64| code & 0xff)
 }
