@@ -9,7 +9,7 @@ use crate::{
     database::LockDatabase,
     error::LockError,
     place::{Place, task_error},
-    shared::persist,
+    shared::{again, persist},
 };
 
 /// A lock that is held until it is released or lost. The client renews it in the background.
@@ -71,7 +71,8 @@ impl<DB: LockDatabase> LockGuard<DB> {
     ///
     /// # Errors
     /// [`LockError::Lost`] if the lease ended before, and another client has deleted the ticket. If the database
-    /// fails, the lock is free when its lease ends, because its renewals have ended.
+    /// stays unavailable, the call fails after ten retries, and the release continues in the background. The lock is
+    /// free when its lease ends at the latest.
     ///
     /// # Cancel safety
     /// If it is dropped, the release continues in the background.
@@ -123,7 +124,7 @@ impl<DB: LockDatabase> Hold<DB> {
         match *entries {
             0 if self.place.leave().await? => Ok(()),
             0 => Err(self.lost()),
-            entered => self.count(entered).await,
+            entered => again(|| self.count(entered)).await,
         }
     }
 

@@ -6,7 +6,7 @@ use std::sync::{
 };
 
 use keylane_sql::Value;
-use tokio::time::{Duration, Instant, sleep};
+use tokio::time::{Duration, Instant, sleep, timeout_at};
 
 use crate::{
     clock,
@@ -60,7 +60,7 @@ impl<DB: LockDatabase> Place<DB> {
 
     /// Waits until nobody is ahead. `false` if the ticket has gone: it was not renewed in time.
     pub(crate) async fn wait(&self) -> Result<bool, LockError> {
-        let waiter = self.shared.waiters.open();
+        let waiter = self.shared.waiters.open(&self.resource, self.token);
         let standing = |highest| rules::standing(self.token, highest);
         if !self.shared.wait(&self.resource, self.token, &waiter, standing).await? {
             self.trust.lose();
@@ -144,11 +144,11 @@ impl<DB: LockDatabase> Shared<DB> {
 
     async fn leave(self: Arc<Self>, ticket: String, trust: Arc<Trust>) -> Result<bool, LockError> {
         self.tickets.remove(&ticket);
+        let expires = Instant::now() + self.lease;
         let mut tries = 0;
         let deleted = again(|| {
             tries += 1;
-            let values = vec![Value::Text(ticket.clone())];
-            self.run("release", &self.sql.leave, values)
+            self.delete(&ticket)
         });
         let deleted = deleted.await;
         // A try whose answer was lost may have deleted the ticket. While the trust lasts, no other client deletes it.
@@ -156,7 +156,20 @@ impl<DB: LockDatabase> Shared<DB> {
         trust.lose();
         self.waiters.gone(&ticket);
         DB::Wake::close(&self.wake, &ticket).await;
+        if deleted.as_ref().is_err_and(LockError::is_retryable) && Instant::now() < expires {
+            // The caller need not wait out an outage, but the ticket would block its resource after it.
+            tokio::spawn(timeout_at(expires, async move {
+                if persist(|| self.delete(&ticket)).await.is_ok() {
+                    self.waiters.gone(&ticket);
+                }
+            }));
+        }
         deleted.map(|_| was_ours)
+    }
+
+    async fn delete(&self, ticket: &str) -> Result<u64, LockError> {
+        let values = vec![Value::Text(ticket.to_owned())];
+        self.run("release", &self.sql.leave, values).await
     }
 
     /// The standing of a token. Expired tickets ahead of it are deleted on the way.
@@ -200,9 +213,13 @@ impl<DB: LockDatabase> Shared<DB> {
         waiter.wait_for(&ahead.ticket);
         // The database rounds to milliseconds, so the wait is one longer.
         let longest = ahead.left + Duration::from_millis(1);
-        match ahead.client == self.client {
-            true => waiter.notified(longest).await,
-            false => self.wake.wait(waiter, &ahead.ticket, longest).await,
+        if ahead.client == self.client {
+            return waiter.notified(longest).await;
+        }
+        // Watching the database costs a connection or polls, and this request cannot precede an earlier one anyway.
+        let expires = Instant::now() + longest;
+        if timeout_at(expires, self.waiters.until_earliest(waiter)).await.is_ok() {
+            self.wake.wait(waiter, &ahead.ticket, expires.saturating_duration_since(Instant::now())).await;
         }
     }
 }

@@ -75,10 +75,11 @@ impl<DB: LockDatabase> Shared<DB> {
             *has_connected = true;
             let limit = rules::row_wait(attempt, source == Source::Spare, self.lease);
             let restore = row_wait::limit::<DB>(lent.conn(), limit).await?;
-            let token = ticket::queue::<DB>(lent.conn(), &self.sql, new, limit, self.named).await;
+            let wanted_for = attempt.left.unwrap_or(self.lease);
+            let token = ticket::queue::<DB>(lent.conn(), &self.sql, new, limit, wanted_for, self.named).await;
             match restore.finish(lent, token).await {
                 Err(error) if row_wait::has_expired::<DB>(&error) => Ok(None),
-                token => token.map(Some),
+                token => token,
             }
         };
         self.limited("queue", queued).await?.ok_or_else(|| LockError::Held { resource: new.resource.clone() })

@@ -5,7 +5,10 @@ use std::{
     time::Duration,
 };
 
-use tokio::{sync::Notify, time::timeout};
+use tokio::{
+    sync::{Notify, watch},
+    time::timeout,
+};
 
 /// The most tickets that are kept while a waiter reads the queue. If more have gone, the waiter reads again.
 const MEANWHILE: usize = 1000;
@@ -17,6 +20,10 @@ pub struct Waiters(Mutex<Vec<Weak<Waiter>>>);
 /// Wakes one waiter. A notification too many does no harm: the waiter reads the queue again.
 #[derive(Debug, Default)]
 pub struct Waiter {
+    resource: String,
+    token: i64,
+    /// Nothing is sent: the channel closes when the wait ends, for any reason.
+    waiting: watch::Sender<()>,
     state: Mutex<State>,
     notify: Notify,
 }
@@ -32,12 +39,27 @@ struct State {
 }
 
 impl Waiters {
-    pub(crate) fn open(&self) -> Arc<Waiter> {
-        let waiter = Arc::default();
+    pub(crate) fn open(&self, resource: &str, token: i64) -> Arc<Waiter> {
+        let waiter = Arc::new(Waiter { resource: resource.to_owned(), token, ..Waiter::default() });
         let mut waiters = lock(&self.0);
         waiters.retain(|waiter| waiter.strong_count() > 0);
         waiters.push(Arc::downgrade(&waiter));
         waiter
+    }
+
+    /// Returns when no earlier request of this client waits for the same resource.
+    pub(crate) async fn until_earliest(&self, waiter: &Waiter) {
+        while let Some(mut previous) = self.previous(waiter) {
+            let _ = previous.changed().await;
+        }
+    }
+
+    fn previous(&self, waiter: &Waiter) -> Option<watch::Receiver<()>> {
+        let is_earlier =
+            |other: &Arc<Waiter>| other.token < waiter.token && other.resource == waiter.resource;
+        // From the back, so that the end of a wait wakes one waiter and not all.
+        let previous = lock(&self.0).iter().rev().filter_map(Weak::upgrade).find(is_earlier)?;
+        Some(previous.waiting.subscribe())
     }
 
     /// A ticket has gone.
@@ -115,7 +137,7 @@ mod tests {
     #[tokio::test]
     async fn a_waiter_wakes_for_the_ticket_ahead_and_no_other() {
         let waiters = Waiters::default();
-        let waiter = waiters.open();
+        let waiter = waiters.open("one", 1);
         waiter.read_begins();
         waiter.wait_for("ahead");
         waiters.gone("another");
@@ -127,7 +149,7 @@ mod tests {
     #[tokio::test]
     async fn a_ticket_that_goes_while_the_waiter_reads_is_not_missed() {
         let waiters = Waiters::default();
-        let waiter = waiters.open();
+        let waiter = waiters.open("one", 1);
         waiter.read_begins();
         waiters.gone("another");
         waiters.gone("ahead");
@@ -141,7 +163,7 @@ mod tests {
     #[test]
     fn waiters_that_are_gone_leave_nothing_behind() {
         let waiters = Waiters::default();
-        (0..100).for_each(|_| drop(waiters.open()));
+        (0..100).for_each(|_| drop(waiters.open("one", 1)));
         assert!(lock(&waiters.0).len() <= 1);
     }
 }

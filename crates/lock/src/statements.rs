@@ -29,6 +29,8 @@ pub(crate) const DRAW_MYSQL: &str = "\
     ON DUPLICATE KEY UPDATE last_token = LAST_INSERT_ID(GREATEST(last_token + 1, {micros})), used_at = {now}";
 
 /// Draws and queues in one statement. Unless it is empty, `$6` limits the wait for the row.
+///
+/// The statement commits even if its client has given up, so it queues nothing after `$7` milliseconds.
 pub(crate) const QUEUE_POSTGRES: &str = concat!(
     "WITH drawn AS (",
     draw_upsert!(
@@ -37,7 +39,8 @@ pub(crate) const QUEUE_POSTGRES: &str = concat!(
          FROM set_config('lock_timeout', coalesce(nullif($6, ''), current_setting('lock_timeout')), true)"
     ),
     ") INSERT INTO {lock}ticket (resource, token, ticket, client, owner, entries, queued_at, expires_at) \
-     SELECT $1, last_token, $2, $3, $4, 1, {now}, {later:$5} FROM drawn RETURNING token"
+     SELECT $1, last_token, $2, $3, $4, 1, {now}, {later:$5} FROM drawn \
+     WHERE statement_timestamp() > {ago:$7} RETURNING token"
 );
 
 /// Lowers the transaction's `statement_timeout`, since `lock_timeout` would start anew behind each holder. Returns the

@@ -30,19 +30,22 @@ pub(crate) async fn draw<DB: SqlDatabase>(
             let drawn = DB::execute(conn, sql, values, named).await?.last_insert_id;
             i64::try_from(drawn).map_err(|_| sqlx::Error::RowNotFound)
         }
-        Family::Postgres | Family::Sqlite => token::<DB>(conn, sql, values, named).await,
+        Family::Postgres | Family::Sqlite => {
+            token::<DB>(conn, sql, values, named).await?.ok_or(sqlx::Error::RowNotFound)
+        }
     }
 }
 
 /// Draws a token and queues the ticket with it, in a transaction or in one statement. Returns the token.
-/// `limit` is that of the wait for the row.
+/// `limit` is that of the wait for the row. `None` if PostgreSQL has got the row only after `wanted_for`.
 pub(crate) async fn queue<DB: SqlDatabase>(
     conn: &mut DB::Connection,
     sql: &Statements,
     new: &NewTicket,
     limit: Option<Duration>,
+    wanted_for: Duration,
     named: bool,
-) -> Result<i64, sqlx::Error> {
+) -> Result<Option<i64>, sqlx::Error> {
     let resource = Value::Exact(new.resource.clone());
     let rest = [
         Value::Text(new.ticket.clone()),
@@ -53,7 +56,7 @@ pub(crate) async fn queue<DB: SqlDatabase>(
     if DB::DIALECT.family == Family::Postgres {
         // Zero would turn the limit off.
         let limit = Value::Text(limit.map(|limit| limit.as_millis().max(1).to_string()).unwrap_or_default());
-        let values = [resource].into_iter().chain(rest).chain([limit]).collect();
+        let values = [resource].into_iter().chain(rest).chain([limit, Value::millis(wanted_for)]).collect();
         return token::<DB>(conn, &sql.queue, values, named).await;
     }
     row_wait::begin::<DB>(conn, sql, &new.resource, limit).await?;
@@ -61,7 +64,7 @@ pub(crate) async fn queue<DB: SqlDatabase>(
     let values = [resource, Value::Int(token)].into_iter().chain(rest).collect();
     DB::execute(conn, &sql.queue, values, named).await?;
     DB::TransactionManager::commit(conn).await?;
-    Ok(token)
+    Ok(Some(token))
 }
 
 /// The token that a statement returns as a row.
@@ -70,7 +73,7 @@ async fn token<DB: SqlDatabase>(
     sql: &str,
     values: Vec<Value>,
     named: bool,
-) -> Result<i64, sqlx::Error> {
+) -> Result<Option<i64>, sqlx::Error> {
     let rows = DB::query(conn, sql, values, &[Kind::Int], named).await?;
-    rows.first().and_then(|row| row.int(0)).ok_or(sqlx::Error::RowNotFound)
+    Ok(rows.first().and_then(|row| row.int(0)))
 }

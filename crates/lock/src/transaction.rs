@@ -85,7 +85,7 @@ impl<DB: LockDatabase> LockClient<DB> {
             Family::MySql => {
                 let Some(token) = mysql::draw(shared, conn, resource, limit).await? else { return Ok(None) };
                 // On another connection: the caller's would read an old snapshot, or fix a new one too early.
-                let waiter = shared.waiters.open();
+                let waiter = shared.waiters.open(resource, token);
                 let waited = shared.wait(resource, token, &waiter, standing_without_ticket);
                 return Ok(timeout_at(deadline, waited).await.ok().transpose()?.map(|_| token));
             }
@@ -119,7 +119,7 @@ impl<DB: LockDatabase> LockClient<DB> {
         token: i64,
         deadline: Option<Instant>,
     ) -> Result<Option<i64>, LockError> {
-        let (shared, waiter) = (&self.shared, self.shared.waiters.open());
+        let (shared, waiter) = (&self.shared, self.shared.waiters.open(resource, token));
         let values = |token| vec![Value::Exact(resource.to_owned()), Value::Int(token)];
         loop {
             waiter.read_begins();

@@ -43,12 +43,10 @@ async fn an_owner_enters_again_and_each_release_takes_one_down<T: Target>() {
     assert_eq!(entries(&stage).await, [3]);
     first.release().await.unwrap();
     assert_eq!(entries(&stage).await, [2]);
-    // Not another owner, and not an owner of this name of another client.
-    let other = stage.locks.request("one").owner("another job").timeout(SHORT).lock().await;
-    assert!(matches!(other, Err(LockError::TimedOut { .. })), "{other:?}");
-    let other = stage.other().await.locks.request("one").owner("job").timeout(SHORT).lock().await.map(|_| ());
-    assert!(matches!(other, Err(LockError::TimedOut { .. })), "{other:?}");
-    stage.queued("one", 1).await;
+    // Not another owner, and not an owner of this name of another client. Unlike a request that times out, these have
+    // withdrawn their tickets when they return.
+    assert!(stage.locks.request("one").owner("another job").try_lock().await.unwrap().is_none());
+    assert!(stage.other().await.locks.request("one").owner("job").try_lock().await.unwrap().is_none());
     third.release().await.unwrap();
     assert_eq!(entries(&stage).await, [1]);
     assert!(second.is_held());

@@ -4,6 +4,7 @@
 
 mod answers;
 mod crashes;
+mod crowds;
 mod entries;
 mod exclusion;
 mod failures;

@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use keylane_lock::{LockClient, LockError};
 use keylane_testkit::log::Log;
+use sqlx::mysql::MySqlPoolOptions;
 use tokio::time::{sleep, timeout};
 
 use crate::{
@@ -158,5 +159,55 @@ async fn a_held_lock_is_no_outage() {
     stage.locks.request("one").timeout(Duration::from_millis(300)).lock().await.unwrap_err();
     holder.commit().await.unwrap();
     assert_eq!(log.lines_with("keylane_lock"), [""; 0]);
+    stage.end().await;
+}
+
+/// The limit is the user's, because other tests share the server.
+#[tokio::test]
+#[cfg_attr(not(feature = "server-tests"), ignore = "needs a server")]
+async fn calls_outlast_a_server_without_free_connections() {
+    let stage = Stage::<OnMariaDb>::with("READ COMMITTED", LONG).await.unwrap();
+    let (log, _guard) = Log::begin();
+    // The server counts only the sessions that were opened under a limit.
+    stage.execute("CREATE USER {} IDENTIFIED BY 'secret' WITH MAX_USER_CONNECTIONS 100").await;
+    stage.execute("GRANT ALL ON {}ticket TO {}; GRANT ALL ON {}resource TO {}").await;
+    let options = (*stage.locks.pool().connect_options()).clone().username(&stage.prefix).password("secret");
+    let pool = MySqlPoolOptions::new().before_acquire(|_, _| Box::pin(async { Ok(false) }));
+    let builder = LockClient::builder(pool.connect_lazy_with(options)).table_prefix(stage.prefix.as_str());
+    let locks = builder.lease(LONG).timeout(PATIENCE).build().unwrap();
+    let holder = locks.lock("one").await.unwrap();
+
+    // The session of the ticket names takes that one.
+    stage.execute("ALTER USER {} WITH MAX_USER_CONNECTIONS 1").await;
+    let (next, released) = tokio::join!(locks.lock("one"), async {
+        let released = holder.release().await;
+        stage.execute("ALTER USER {} WITH MAX_USER_CONNECTIONS 0").await;
+        released
+    });
+    next.unwrap().release().await.unwrap();
+    assert!(released.unwrap_err().is_retryable());
+    assert_eq!(log.lines_with("code 1226").len(), 1, "{:?}", log.lines_with(""));
+    stage.execute("DROP USER {}").await;
+    stage.end().await;
+}
+
+#[tokio::test]
+#[cfg_attr(not(feature = "server-tests"), ignore = "needs a server")]
+async fn a_failed_release_is_retried_until_the_lease_ends() {
+    let stage = Stage::<OnPostgres>::new().await.unwrap();
+    for outlasts_lease in [false, true] {
+        let (locks, relay) = client(&stage, LONG).await;
+        let holder = locks.lock("one").await.unwrap();
+        relay.leave();
+        holder.release().await.unwrap_err();
+        if outlasts_lease {
+            tokio::time::pause();
+            tokio::time::advance(LONG).await;
+            tokio::time::resume();
+        }
+        relay.come_back();
+        sleep(Duration::from_secs(1)).await;
+        stage.queued("one", usize::from(outlasts_lease)).await;
+    }
     stage.end().await;
 }

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use keylane_lock::LockError;
-use tokio::time::{Instant, timeout};
+use tokio::time::{Instant, sleep, timeout};
 
 use crate::{
     stage::{DELAY, LEASE, RENEWED, Stage},
@@ -13,6 +13,7 @@ use crate::{
 on_each!(
     a_wait_that_is_dropped_leaves_the_queue,
     a_wait_that_is_too_long_leaves_the_queue,
+    a_request_that_times_out_before_it_is_queued_leaves_no_ticket,
     waiters_that_have_died_are_passed_over,
     who_only_tries_does_not_wait_and_overtakes_nobody,
     resources_that_nobody_asks_for_are_purged,
@@ -54,6 +55,23 @@ async fn a_wait_that_is_too_long_leaves_the_queue<T: Target>() {
         stage.queued("one", 1).await;
     }
     holder.release().await.unwrap();
+    stage.end().await;
+}
+
+/// Its statement continues when the transaction ends. By then, the client may have stopped waiting for the response.
+async fn a_request_that_times_out_before_it_is_queued_leaves_no_ticket<T: Target>() {
+    let Some(stage) = Stage::<T>::new().await else { return };
+    for overtime in [Duration::ZERO, LEASE / 2] {
+        let mut tx = stage.begin().await;
+        stage.locks.lock_in(&mut tx, "one").await.unwrap();
+        let refused = stage.locks.request("one").timeout(LEASE * 3 / 4).lock().await;
+        assert!(matches!(refused, Err(LockError::TimedOut { .. })), "{refused:?}");
+        sleep(overtime).await;
+        tx.commit().await.unwrap();
+        sleep(LEASE / 4).await;
+        // Only a waiter would delete an expired ticket.
+        stage.queued("one", 0).await;
+    }
     stage.end().await;
 }
 
