@@ -277,6 +277,8 @@ pub(crate) struct Source {
     pub(crate) client: Arc<Client>,
     pub(crate) events: mpsc::Receiver<Event>,
     paused: Paused,
+    /// A static member keeps its place in the group for its successor.
+    is_static: bool,
     stop: Arc<AtomicBool>,
     thread: std::thread::JoinHandle<Commits>,
 }
@@ -297,6 +299,7 @@ impl Source {
             runtime: Handle::current(),
         };
         let paused = Arc::clone(&opener.paused);
+        let is_static = opener.config.get("group.instance.id").is_some_and(|id| !id.is_empty());
         let client = opener.open().map_err(ConfigError::client)?;
         let stop = Arc::new(AtomicBool::new(false));
         let mut commits = Commits::start(Arc::clone(&client)).map_err(ConfigError::Thread)?;
@@ -308,7 +311,7 @@ impl Source {
             commits
         };
         let thread = std::thread::Builder::new().name("kafka-consumer".to_owned()).spawn(poll);
-        Ok(Self { client, events, paused, stop, thread: thread.map_err(ConfigError::Thread)? })
+        Ok(Self { client, events, paused, is_static, stop, thread: thread.map_err(ConfigError::Thread)? })
     }
 
     pub(crate) fn is_paused(&self, place: &Place) -> bool {
@@ -327,13 +330,17 @@ impl Source {
     /// partitions are drained by then.
     pub(crate) async fn end(self) {
         self.stop.store(true, Relaxed);
-        let Self { client, events, thread, .. } = self;
+        let Self { client, events, thread, is_static, .. } = self;
         // The thread may be about to send an event.
         drop(events);
         let (ends, ended) = oneshot::channel();
         let close = move || {
             if let Ok(commits) = thread.join() {
                 commits.end();
+            }
+            // librdkafka closes a member without partitions silently, and the next rebalance would wait out its session.
+            if !is_static && client.assignment().is_ok_and(|assigned| assigned.count() == 0) {
+                client.unsubscribe();
             }
             drop(client);
             let _ = ends.send(());

@@ -5,8 +5,9 @@ use std::time::Duration;
 use keylane_consumer::{HandlerError, RetryPolicy};
 
 use crate::{
+    log::Log,
     scene::{Scene, Script, reasons},
-    stage::until,
+    stage::{skip_seconds, until},
 };
 
 const SECOND: Duration = Duration::from_secs(1);
@@ -57,4 +58,26 @@ async fn a_wait_beyond_unavailable_alarm_degrades_the_health() {
         running.shutdown().await;
         assert_eq!(value("keylane_consumer_stalled_seconds", "target_away"), 0.0);
     }
+}
+
+#[tokio::test]
+#[cfg_attr(not(feature = "server-tests"), ignore = "needs a server")]
+async fn a_standby_and_a_rolling_restart_are_no_stall() {
+    let (log, _guard) = Log::begin();
+    let scene = Scene::new().await;
+    // A member that does not leave blocks the group for longer than the test waits.
+    let builder = || scene.builder(|config| config.property("session.timeout.ms", "300000"));
+    let start = || builder().topic(&scene.topic, script()).start().unwrap();
+    let mut members = vec![start(), start()];
+    for stops_standby in [true, false] {
+        // The topic has one partition.
+        let standbys = || members.iter().filter(|member| member.lag().is_empty()).count();
+        until(|| members.iter().all(|member| member.health().ready) && standbys() == 1).await;
+        let stopped = members.iter().position(|member| member.lag().is_empty() == stops_standby).unwrap();
+        skip_seconds(120).await;
+        members.remove(stopped).shutdown().await;
+        members.push(start());
+    }
+    until(|| members.iter().all(|member| member.health().ready)).await;
+    assert_eq!(log.lines_with("not_joined"), [""; 0]);
 }
