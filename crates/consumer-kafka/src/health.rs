@@ -33,7 +33,8 @@ pub enum HealthState {
 pub enum Degradation {
     /// The consumer has ended, or is about to.
     Stopping,
-    /// The consumer is not connected, or not a member of its group.
+    /// The consumer is not connected, or not a member of its group. After a minute, this is also logged and exported
+    /// as a stall of each topic.
     NotJoined,
     /// The inbox has failed, or has had no free connection, for more than 5 s. Time in which the consumer's own slow
     /// handlers hold at least half of the pool does not count.
@@ -167,10 +168,11 @@ pub(crate) enum Stall {
     TopicDenied,
     GroupDenied,
     Leader,
+    NotJoined,
 }
 
 impl Stall {
-    pub(crate) const ALL: [Self; 9] = [
+    pub(crate) const ALL: [Self; 10] = [
         Self::Inbox,
         Self::Held,
         Self::Target,
@@ -180,6 +182,7 @@ impl Stall {
         Self::TopicDenied,
         Self::GroupDenied,
         Self::Leader,
+        Self::NotJoined,
     ];
 
     pub(crate) fn name(self) -> &'static str {
@@ -193,6 +196,7 @@ impl Stall {
             Self::TopicDenied => "topic_unauthorized",
             Self::GroupDenied => "group_unauthorized",
             Self::Leader => "leader_unreachable",
+            Self::NotJoined => "not_joined",
         }
     }
 
@@ -208,6 +212,7 @@ impl Stall {
             Self::TopicDenied => Degradation::TopicUnauthorized { topic, waiting_for },
             Self::GroupDenied => Degradation::GroupUnauthorized { topic, waiting_for },
             Self::Leader => Degradation::LeaderUnreachable { topic, waiting_for },
+            Self::NotJoined => Degradation::NotJoined,
         }
     }
 }

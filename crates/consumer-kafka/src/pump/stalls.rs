@@ -23,6 +23,8 @@ pub(super) const GRACE: Duration = Duration::from_secs(5);
 const FULL_FOR: Duration = Duration::from_secs(30);
 /// How long a leader must be unreachable until it is reported. Replacing one that has crashed can take half of that.
 const UNREACHABLE_FOR: Duration = Duration::from_secs(60);
+/// How long the consumer must be outside its group until it is reported. A group waits 45 s for a member that has crashed.
+const NOT_JOINED_FOR: Duration = Duration::from_secs(60);
 /// The time between two log lines about the same trouble.
 pub(super) const LOG_EVERY: Duration = Duration::from_secs(60);
 
@@ -50,6 +52,7 @@ pub(super) struct Stalls {
     /// How many messages each full partition has finished, and since when it has been that many.
     full: HashMap<Place, (u64, Instant)>,
     pub(super) unreachable: Unreachable,
+    not_joined_since: Option<Instant>,
     /// The current stalls, with the time of their last log line.
     logged: HashMap<(Stall, Arc<str>), Instant>,
 }
@@ -103,9 +106,12 @@ impl Pump {
             let reason = stall.reason(topic, *waited);
             if self.stalls.logged.get(key).is_none_or(|at| at.elapsed() >= LOG_EVERY) {
                 self.stalls.logged.insert(key.clone(), Instant::now());
-                tracing::error!(target: "keylane_consumer", reason = stall.name(), "[ALERT] {reason}");
+                tracing::error!(target: "keylane_consumer", reason = stall.name(), %topic, "[ALERT] {reason}");
             }
-            reasons.push(reason);
+            // The health has this one from its first moment, and once for all topics.
+            if *stall != Stall::NotJoined {
+                reasons.push(reason);
+            }
         }
         self.export_stalls(&longest);
         self.status.send_modify(|status| status.reasons = reasons);
@@ -162,6 +168,14 @@ impl Pump {
         for ((topic, _), lasted) in self.stalls.unreachable.durations() {
             if self.topics.contains(topic) {
                 note(Stall::Leader, topic, lasted, UNREACHABLE_FOR);
+            }
+        }
+        if self.status.borrow().ready {
+            self.stalls.not_joined_since = None;
+        } else {
+            let since = *self.stalls.not_joined_since.get_or_insert(now);
+            for topic in &self.topics {
+                note(Stall::NotJoined, topic, now - since, NOT_JOINED_FOR);
             }
         }
         let before = std::mem::take(&mut self.stalls.heads);

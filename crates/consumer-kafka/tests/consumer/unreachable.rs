@@ -122,6 +122,44 @@ async fn a_leader_that_stays_unreachable_is_a_stall() {
     until(|| script.handled().len() == 8 && running.lag().len() == 4 && reasons(&running).is_empty()).await;
 }
 
+async fn lose(brokers: &[i32]) {
+    let (log, _guard) = Log::begin();
+    let recorder = metrics_exporter_prometheus::PrometheusBuilder::new().build_recorder();
+    #[cfg(feature = "metrics")]
+    let _guard = metrics::set_default_local_recorder(&recorder);
+    let is_exported = || {
+        recorder.handle().render().lines().any(|line| line.contains("not_joined") && !line.ends_with(" 0"))
+    };
+    let cluster = cluster(&["unused", "orders"]).await;
+    let config = impatient(cluster.bootstrap_servers()).property("session.timeout.ms", "6000");
+    let (running, _) = consume(config, &["orders"]);
+    until(|| running.health().ready).await;
+    skip_seconds(120).await;
+
+    brokers.iter().for_each(|broker| cluster.broker_down(*broker).unwrap());
+    until(|| !running.health().ready).await;
+    skip_seconds(50).await;
+    assert_eq!(log.lines_with("not_joined"), [""; 0], "it may be a restart");
+    skip_seconds(15).await;
+    assert_eq!(log.lines_with("[ALERT] the consumer has not joined").len(), 1);
+    assert_eq!(is_exported(), cfg!(feature = "metrics"));
+    assert_eq!(reasons(&running), ["not_joined"]);
+
+    brokers.iter().for_each(|broker| cluster.broker_up(*broker).unwrap());
+    until_logged(&log, r#"a stall has ended topic=orders reason="not_joined""#).await;
+    assert!(!is_exported());
+}
+
+#[tokio::test]
+async fn a_lost_coordinator_is_a_stall() {
+    lose(&[1]).await;
+}
+
+#[tokio::test]
+async fn a_lost_cluster_is_a_stall() {
+    lose(&[1, 2]).await;
+}
+
 #[tokio::test]
 async fn a_broker_that_hands_over_before_it_stops_is_no_stall() {
     const TOPICS: [&str; 2] = ["stays", "moves"];
