@@ -117,7 +117,7 @@ mod tests {
         (100..400).step_by(5).find(|now| {
             let (began, ended) = last_try(*now);
             let latest = FailedTry { began: s(began), ended: s(ended) };
-            let failures = Failures { since: s(100), evidence_from: s(90), latest };
+            let failures = Failures { since: s(100), evidence_from: s(90), latest, success: None };
             let peers = peers(*now).into_iter().map(|condition| Peer { condition, lacks_handlers: false });
             let before = comparison.unwrap_or(Comparison::new(&failures, s(95)));
             let (after, ejects) = compare(before, &failures, &Vec::from_iter(peers), s(*now));

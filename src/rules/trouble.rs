@@ -41,20 +41,27 @@ impl Failures {
 }
 
 /// The failed calls of a handler. They are trouble once first attempts have failed for enough keys in a row, and until two
-/// calls succeed with no failed first attempt between them.
+/// calls succeed with no failed first attempt between them. Among many retries that happens by luck, so two first attempts,
+/// or as many records as began the trouble, must have been delivered in a row.
 #[derive(Debug, Default)]
 pub(crate) struct Streak {
     /// Hashes of the keys, until there are enough.
     keys: Vec<u64>,
     began: Option<Duration>,
     failures: Option<Failures>,
+    /// The records delivered since any call failed, and the first attempts delivered since one of those did.
+    delivered: usize,
+    delivered_at_once: usize,
 }
 
 impl Streak {
     /// `first_of_key` is the hash of the record's key, if this was its first attempt.
     pub(crate) fn failed(&mut self, failed: FailedTry, first_of_key: Option<u64>) {
         if let Some(failures) = &mut self.failures {
-            failures.success = failures.success.filter(|_| first_of_key.is_none());
+            self.delivered = 0;
+            if first_of_key.is_some() {
+                (failures.success, self.delivered_at_once) = (None, 0);
+            }
             return failures.add(failed);
         }
         let Some(key) = first_of_key.filter(|key| !self.keys.contains(key)) else { return };
@@ -68,11 +75,15 @@ impl Streak {
 
     /// The call that `began` then has delivered a record. Returns whether that ends the streak. The records of a batch
     /// share one call.
-    pub(crate) fn succeeded(&mut self, began: Duration, is_batch: bool) -> bool {
-        if let Some(failures) = &mut self.failures
-            && failures.success.replace(began).is_none_or(|earlier| is_batch && earlier == began)
-        {
-            return false;
+    pub(crate) fn succeeded(&mut self, began: Duration, is_batch: bool, is_first: bool) -> bool {
+        if let Some(failures) = &mut self.failures {
+            self.delivered += 1;
+            self.delivered_at_once += usize::from(is_first);
+            let is_second_call = failures.success.is_some_and(|earlier| !is_batch || earlier != began);
+            failures.success.get_or_insert(began);
+            if !is_second_call || self.delivered_at_once < 2 && self.delivered < KEYS {
+                return false;
+            }
         }
         *self = Self::default();
         true
@@ -110,12 +121,13 @@ impl RecentAttempts {
 mod tests {
     use super::*;
 
-    /// A digit is a failed first attempt of that key, `r` a failed retry, `+` a success, and `b` one within a batch.
+    /// A digit is a failed first attempt of that key, `r` a failed retry, `+` a successful first attempt, `b` one within a
+    /// batch, and `s` a successful retry.
     fn after(calls: &str) -> Option<Failures> {
         let (mut streak, at) = (Streak::default(), Duration::ZERO);
         for call in calls.chars() {
             match call {
-                '+' | 'b' => drop(streak.succeeded(at, call == 'b')),
+                '+' | 'b' | 's' => drop(streak.succeeded(at, call == 'b', call != 's')),
                 _ => streak.failed(FailedTry { began: at, ended: at }, call.to_digit(10).map(u64::from)),
             }
         }
@@ -124,10 +136,10 @@ mod tests {
 
     #[test]
     fn trouble_begins_with_four_keys_and_ends_with_two_successes() {
-        for calls in ["1234", "1234+", "1234+5+", "1234bb"] {
+        for calls in ["1234", "1234+", "1234+5+", "1234bb", "1234srssrsr+"] {
             assert!(after(calls).is_some(), "{calls}");
         }
-        for calls in ["123123", "rrrrr", "123+4", "1234++", "1234+r+"] {
+        for calls in ["123123", "rrrrr", "123+4", "1234++", "1234+r+", "1234rssss"] {
             assert!(after(calls).is_none(), "{calls}");
         }
         let is_recovering = |calls| after(calls).unwrap().success.is_some();

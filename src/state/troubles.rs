@@ -114,7 +114,7 @@ impl Troubles {
     }
 
     /// The call that began at this time has delivered its record.
-    pub(crate) fn delivered(&self, handler: usize, began: Duration, is_batch: bool) {
+    pub(crate) fn delivered(&self, handler: usize, began: Duration, is_batch: bool, is_first: bool) {
         let Some(calls) = self.of(handler) else { return };
         let millis = (began.as_millis() as u64).max(1);
         if calls.delivered_at.load(Relaxed) < millis {
@@ -122,7 +122,7 @@ impl Troubles {
         }
         if calls.has_streak.load(Relaxed) {
             let (streak, _) = &mut *lock(&calls.streak);
-            calls.has_streak.store(!streak.succeeded(began, is_batch), Relaxed);
+            calls.has_streak.store(!streak.succeeded(began, is_batch, is_first), Relaxed);
         }
     }
 

@@ -22,7 +22,7 @@ pub enum TroubleCause {
     Settles,
     /// The transactions of a handler cannot begin, as when the service's pool is exhausted.
     Transactions,
-    /// The first attempts of a handler have failed for four keys in a row, and no two calls have succeeded in a row since.
+    /// The first attempts of a handler have failed for four keys in a row, and calls have rarely succeeded since, if at all.
     Handler,
     /// The database refuses its login. It still delivers over the connections that it has.
     Login,

@@ -93,8 +93,9 @@ impl ExecContext {
         }
         // A transactional call counts as delivered even if it has sent nothing.
         if attempt == Attempt::Delivered && record.delivery.destination.get().is_some() {
-            self.vitals.troubles().delivered(entry.number, started, entry.form.batch().is_some());
-            if record.is_first_attempt() {
+            let is_first = record.is_first_attempt();
+            self.vitals.troubles().delivered(entry.number, started, entry.form.batch().is_some(), is_first);
+            if is_first {
                 self.vitals.troubles().first_attempt(entry.number, true);
             }
         }
