@@ -19,7 +19,7 @@ use super::{
     outage::{Circuits, Paused},
     settle::{Evicted, SettleQueue, Settler, Written},
     shares::Shares,
-    work::Batch,
+    work::{Batch, Write},
 };
 use crate::{
     handler::{Groups, Registry},
@@ -324,8 +324,10 @@ impl Dispatcher {
 
     /// Passes the wishes of the lanes on to the other stations.
     fn follow_wishes(&mut self) {
-        let Wishes { writes, signals, tracks_ended, due_in, due, fetch, pause, missed, stops, released } =
+        let Wishes { mut writes, signals, tracks_ended, due_in, due, fetch, pause, missed, stops, released } =
             self.lanes.take_wishes();
+        // A batch can be split anywhere. A hold has no effect before its stop, and must not pass that of an older record.
+        writes.sort_by_key(Write::held_record);
         for mut write in writes {
             let of = |lane| self.outside.ownership.permit(self.lanes.partition_of(lane)?);
             write.origin.permit = write.origin.permit.or_else(|| of(write.origin.lane));

@@ -5,7 +5,7 @@ use std::{sync::Arc, time::Duration};
 use smallvec::SmallVec;
 
 use crate::{
-    model::record::{Record, RecordId, Settlement},
+    model::record::{Change, Record, RecordId, Settlement},
     rules::crashes::Care,
     state::ownership::Permit,
 };
@@ -108,5 +108,12 @@ impl Batch {
     pub(super) fn writes(self) -> impl Iterator<Item = Write> {
         let pairs = self.settlements.into_iter().zip(self.origins);
         pairs.map(|(settlement, origin)| Write { settlement, origin })
+    }
+}
+
+impl Write {
+    /// The record that it holds behind a stop, if it is a hold.
+    pub(super) fn held_record(&self) -> Option<RecordId> {
+        matches!(self.settlement.change, Change::Hold { .. }).then_some(self.settlement.id)
     }
 }
