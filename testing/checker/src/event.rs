@@ -268,6 +268,11 @@ pub enum What {
     Resuming,
     /// An operator begins a pause, a repair, a step of a replay or a retirement. There is one such operation at a time.
     Operating,
+    /// A write or a probe has found this record locked, or its outcome refused.
+    Unwritable {
+        /// The record.
+        id: i64,
+    },
     /// That repair or step has returned.
     Repaired {
         /// The number of records that it claims to have written.

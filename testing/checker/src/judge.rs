@@ -196,7 +196,9 @@ impl Judge {
             What::CallBegan { .. } => self.call_began(line),
             What::CallEnded { call, ends } => self.call_ended(*call, ends, line),
             What::Settled { event } => self.judge_settled(event, line),
-            What::MetOutage { .. } | What::Deleting { .. } | What::Deleted => Ok(()),
+            What::Unwritable { .. } | What::MetOutage { .. } | What::Deleting { .. } | What::Deleted => {
+                Ok(())
+            }
             What::Paused { .. } | What::Resuming | What::Starting | What::Started => Ok(()),
             What::Operating | What::Repaired { .. } | What::Retired { .. } => Ok(()),
             What::Stored { .. } => self.stored(line),

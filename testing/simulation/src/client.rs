@@ -135,7 +135,9 @@ impl Conditions for Client {
     }
 
     fn row_fault(&self, id: i64) -> Option<RowFault> {
-        lock(&self.world.weather).row_fault(id)
+        let fault = lock(&self.world.weather).row_fault(id)?;
+        self.world.recorder.note("database", What::Unwritable { id });
+        Some(fault)
     }
 
     fn now(&self) -> Instant {
