@@ -28,6 +28,16 @@ pub(crate) async fn stamp(store: &dyn Store, ownership: &Ownership, records: Vec
     }
 }
 
+/// Those of the records that this instance remembers as waiting. One that is pending again has been with another owner since,
+/// and an operator may have retried it, so only the table knows whether its wait continues.
+pub(crate) fn remembered<'a>(
+    ownership: &Ownership,
+    records: &'a [Arc<Record>],
+) -> impl Iterator<Item = &'a Arc<Record>> {
+    let targets = ownership.vitals().targets();
+    records.iter().filter(|record| !targets.waited(record.delivery.id, || ownership.clock().now()).is_zero())
+}
+
 /// Forgets the waits of records that were discarded, or have ended elsewhere. Returns the changes of the alarms.
 pub(crate) async fn review(store: &dyn Store, ownership: &Ownership) -> Result<Vec<Signal>, StoreError> {
     let (targets, mut ended) = (ownership.vitals().targets(), Vec::new());

@@ -129,7 +129,7 @@ impl Targets {
 
     /// How long this record has waited for its target, or zero if it does not wait. The clock is read only if
     /// a record waits.
-    fn waited(&self, id: RecordId, now: impl FnOnce() -> Duration) -> Duration {
+    pub(super) fn waited(&self, id: RecordId, now: impl FnOnce() -> Duration) -> Duration {
         if self.0.waiting.load(Relaxed) == 0 {
             return Duration::ZERO;
         }

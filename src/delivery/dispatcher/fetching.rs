@@ -38,7 +38,12 @@ impl Dispatcher {
                 None => result.records.len() < request.limit && requests::may_be_retried(&result.records),
             };
             requests::stamp(&*store, &ownership, &result.records, is_outdated).await;
-            failing::stamp(&*store, &ownership, result.retries()).await;
+            let mut retries = result.retries();
+            retries.extend(failing::remembered(
+                &ownership,
+                result.records.get(result.due..).unwrap_or_default(),
+            ));
+            failing::stamp(&*store, &ownership, retries).await;
             if let Some((_, Some(probe))) = &result.probe {
                 probe.delivery.destination.set_retries(ownership.retries());
             }
