@@ -422,11 +422,12 @@ mod tests {
         delivery::{
             fetch::{FetchRequest, FetchResult, Kind},
             fixtures,
+            outcome::Outcome,
             work::InMemory,
         },
         model::{
             instance::Generation,
-            record::{Stop, StopReason},
+            record::{Change, Stop, StopReason},
         },
         partition::{Partition, PartitionSet},
         rules::reading::Readings,
@@ -530,6 +531,22 @@ mod tests {
         }
         assert_eq!(dispatcher.lanes.in_memory(), InMemory::default());
         assert_eq!(dispatcher.outside.ownership.permits_out(), 0);
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_stop_is_written_before_its_holds_and_those_in_order() {
+        let mut dispatcher = fixtures::dispatcher();
+        let (request, mut answer) = answer(&mut dispatcher).await;
+        answer.records = (1..=2).map(|id| Arc::new(fixtures::record(id, "a"))).collect();
+        dispatcher.fetched(&request, answer);
+        let mut run = dispatcher.lanes.next_run(fixtures::PLAIN, Instant::now()).unwrap();
+        dispatcher.admit(Arc::new(fixtures::record(3, "a")), Duration::ZERO, false);
+        run.lanes[0].items[0].1 = Outcome::of(Change::Unroutable);
+        run.end();
+        dispatcher.lanes.land(run);
+        dispatcher.follow_wishes();
+        let batch = dispatcher.queue.next_batch(Instant::now()).unwrap();
+        assert_eq!(Vec::from_iter(batch.settlements.iter().map(|write| write.id)), [1, 2, 3]);
     }
 
     /// After a failure, the next connection may lead to another database, so the known ids do not count.
