@@ -286,7 +286,7 @@ pub(crate) fn ends_after_crash(view: &View<'_>) -> Vec<Vec<Event>> {
 
 pub(crate) fn ignored_pause(view: &View<'_>) -> Vec<Vec<Event>> {
     let paused = view.calls.iter().filter(|call| call.kind != CallKind::Fallback).filter_map(|call| {
-        let joined = What::Joined { instance: call.instance.clone() };
+        let joined = What::Joined { instance: call.instance.to_owned() };
         let before = view.history.iter().position(|event| event.what == joined)?.checked_sub(1)?;
         Some(view.after(before, [What::Operating, What::Paused { handler: call.records[0].handler.clone() }]))
     });
