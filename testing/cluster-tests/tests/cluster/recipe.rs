@@ -50,6 +50,8 @@ async fn the_web_service_finishes_its_requests_through_a_drain_and_sigterm() {
     let pool = Postgres::connect(&url);
     let config = Config::default().schema("outbox");
     let admin = Outbox::builder(pool.clone()).config(config).build().await.unwrap().admin();
+    let table = "CREATE TABLE orders (id bigint PRIMARY KEY, address text, paid bool, shipped bool)";
+    Postgres::run(&pool, table.to_owned()).await;
     Postgres::run(&pool, "INSERT INTO orders (id, address) VALUES (1, 'Main Street'), (2, NULL)".to_owned())
         .await;
 
