@@ -447,13 +447,15 @@ mod tests {
     }
 
     #[test]
-    fn an_alarm_whose_records_have_gone_is_not_that_of_the_next_outage() {
+    fn an_alarm_whose_records_have_gone_ends_once_and_is_not_repeated() {
         let targets = Targets::default();
         for at in 0..=10 {
             waits_at(&targets, 1, "relay", at);
         }
         assert_eq!(waits_at(&targets, 2, "relay", 100), None);
-        assert_eq!(ends_at(&targets, 2, 101), None, "no alarm was raised for it");
+        assert_eq!(ends_at(&targets, 2, 101), Some(101), "observers have yet to hear of its end");
+        assert_eq!(waits_at(&targets, 3, "relay", 102), None);
+        assert_eq!(ends_at(&targets, 3, 103), None, "no alarm was raised for it");
     }
 
     #[test]

@@ -15,6 +15,7 @@ const TOKENS: &[&str] = &[
     "exact",
     "lock",
     "unlocked",
+    "skip_locked",
     "identity",
     "marked",
     "by",

@@ -101,8 +101,8 @@ fn the_users_code_is_called_in_one_place() {
 
 #[test]
 fn the_stations_have_neither_async_nor_clock_but_at_their_edges() {
-    // The executor, the settler and the writer are tasks, and the query calls the store.
-    let edges = ["execute/", "settle/settler.rs", "claims/writer.rs", "fetch/query.rs"];
+    // The executor, the settler and the writer are tasks, and the query and the renewal call the store.
+    let edges = ["execute/", "settle/settler.rs", "claims/writer.rs", "claims/renewal.rs", "fetch/query.rs"];
     let mut problems = Vec::new();
     for (file, _, text) in wing().into_iter().filter(|(_, station, _)| station.is_some()) {
         if edges.iter().any(|edge| file.trim_start_matches("src/delivery/").starts_with(edge)) {

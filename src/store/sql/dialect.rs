@@ -102,7 +102,7 @@ impl Dialect {
             "lock" => self.lock,
             "unlocked" => self.unlocked,
             "skip_locked" if self.has_one_writer() => "",
-            "skip_locked" => "FOR UPDATE SKIP LOCKED",
+            "skip_locked" => "SKIP LOCKED",
             "server" => self.server,
             "identity" => self.identity,
             "marked" => self.mark.condition,
