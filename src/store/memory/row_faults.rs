@@ -22,7 +22,8 @@ impl Outbox {
             let mut lanes = self.lanes.get(id).into_iter().flat_map(|stop| &stop.lanes);
             lanes.any(|lane| self.records.held_after(lane, 0).into_iter().any(has_fault))
         };
-        let records = set.records.iter().filter(|id| has_fault(**id));
+        // In the order of ids, because a simulation records each fault that is met.
+        let records = BTreeSet::from_iter(&set.records).into_iter().filter(|id| has_fault(**id));
         records.chain(set.releases.iter().filter(holds_one)).copied().collect()
     }
 }
