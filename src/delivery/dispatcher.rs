@@ -427,7 +427,7 @@ mod tests {
         },
         model::{
             instance::Generation,
-            record::{Change, Stop, StopReason},
+            record::{Change, Due, Stop, StopReason},
         },
         partition::{Partition, PartitionSet},
         rules::reading::Readings,
@@ -450,6 +450,20 @@ mod tests {
         dispatcher.fetched(&request, answer);
         dispatcher.admit(Arc::new(fixtures::record(1, "a")), Duration::ZERO, false);
         assert_eq!(dispatcher.lanes.in_memory().records, 1);
+    }
+
+    /// The record failed under another owner, and an operator retried it before its partition returned.
+    #[tokio::test(start_paused = true)]
+    async fn a_remembered_wait_does_not_count_for_a_record_that_is_pending_again() {
+        let (mut dispatcher, pool) = (fixtures::dispatcher(), crate::memory::MemoryPool::new());
+        dispatcher.outside.store = fixtures::store(&pool);
+        fixtures::schedule(&pool, &[Due::Now]).await;
+        let ownership = dispatcher.outside.ownership.clone();
+        let (targets, now) = (ownership.vitals().targets(), || ownership.clock().now());
+        targets.wait(1, (&"h".into(), "refused"), (now(), now()), None);
+        tokio::time::advance(Duration::from_secs(10)).await;
+        let (_, answer) = answer(&mut dispatcher).await;
+        assert_eq!(targets.failing_for("h", &answer.records[0].delivery, now()), Duration::ZERO);
     }
 
     /// Another instance owned the partition between the two generations, and may have stopped lanes there.
