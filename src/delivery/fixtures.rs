@@ -49,6 +49,18 @@ pub(super) fn registry(
 
 /// The registry of one handler.
 pub(super) fn registry_of(handler: Registration) -> Arc<Registry> {
+    build(vec![handler])
+}
+
+/// A group of two handlers that do nothing.
+pub(super) fn group(ids: [&str; 2]) -> Arc<Registry> {
+    build(
+        ids.map(|id| Registration::single(id, RecordTypes::all(), Act(|_: &Record| Ok(()))).group("g"))
+            .into(),
+    )
+}
+
+fn build(handlers: Vec<Registration>) -> Arc<Registry> {
     let defaults = Defaults {
         retry: Default::default(),
         timeout: Duration::from_secs(1),
@@ -58,7 +70,7 @@ pub(super) fn registry_of(handler: Registration) -> Arc<Registry> {
         ordered: true,
         grouping: None,
     };
-    Arc::new(Registry::build(vec![handler], States::default(), &defaults, "memory", &|_| None).unwrap())
+    Arc::new(Registry::build(handlers, States::default(), &defaults, "memory", &|_| None).unwrap())
 }
 
 /// The executor has places for any number of runs.

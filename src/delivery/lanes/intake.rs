@@ -49,6 +49,10 @@ impl Lanes {
         let stale = !self.fetches.all_fresh() && self.fetches.is_stale(&name(&record));
         let admitted =
             admission((id, partition, Partition::of(&delivery.key)), (state, stop), release, stale);
+        let is_newer_than_stops = self.names.note_fetched(&record);
+        if is_newer_than_stops && matches!(admitted, Admission::Hold { .. } | Admission::Miss) {
+            return self.read_stops_first(&record);
+        }
         if admitted == Admission::Miss {
             // The write that has made the row stale is durable already, so nothing else would prompt another fetch.
             if stale && stop.is_some() && !self.is_rejoining {

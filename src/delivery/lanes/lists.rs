@@ -83,6 +83,15 @@ impl Lanes {
         keys
     }
 
+    /// Leaves a record, and the later ones of its key and group, to a fetch that reads the key's stops again.
+    pub(super) fn read_stops_first(&mut self, record: &Record) {
+        let lane = self.names.shared(&record.lane());
+        self.fetches.mark_stale(&lane);
+        self.wishes.read_stops_of(&lane);
+        self.wishes.missed.insert(lane.partition);
+        self.wishes.due = true;
+    }
+
     /// If the lane of a fetched record is detached and no longer stopped, lets it rejoin its group. Returns false if the
     /// lane has to drain first: the record and the later ones of its key are then fetched again.
     pub(super) fn rejoin(&mut self, record: &Record) -> bool {

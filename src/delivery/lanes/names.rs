@@ -4,16 +4,21 @@
 //! by its own record. The oldest stop then becomes that of the group; the other members stay *detached*, in lanes of
 //! their own, until their stops have ended. The aliases of a member are detached with it, or its records under one id would
 //! overtake those under another.
+//!
+//! An operator can end a stop before this instance knows of it. Within one lane that is harmless: the database rejects the hold,
+//! and the record is fetched again. But another member would overtake it meanwhile. So on a key with a detached member, a record is
+//! held only once the key's stops have been read after it.
 
 use std::collections::{BTreeMap, HashMap, HashSet};
 
 use crate::{
-    delivery::scope::Scope,
+    delivery::scope::{Scope, key_of},
     handler::{Entry, Groups},
     model::{
         name::Name,
-        record::{Lane, Record, Stop},
+        record::{Lane, Record, RecordId, Stop},
     },
+    partition::Partition,
 };
 
 #[derive(Default)]
@@ -23,11 +28,20 @@ pub(super) struct Names {
     /// The stored lanes that are detached, each with the stored id that names its lane in memory. Added by `take_list`,
     /// removed by it and by `rejoin`.
     detached: BTreeMap<Lane, Name>,
+    /// Of keys with a detached member. Added by `note_fetched`, removed by `rejoin`.
+    newest: HashMap<(Partition, Name), Newest>,
+}
+
+/// The newest records that were fetched of a key.
+#[derive(Default)]
+struct Newest {
+    so_far: RecordId,
+    before_last_list: RecordId,
 }
 
 impl Names {
     pub(super) fn new(groups: Groups) -> Self {
-        Self { groups, detached: BTreeMap::new() }
+        Self { groups, ..Self::default() }
     }
 
     pub(super) fn is_detached(&self, lane: &Lane) -> bool {
@@ -37,6 +51,29 @@ impl Names {
     /// The lane in memory of a record, if it is detached.
     pub(super) fn detached_lane(&self, record: &Record) -> Option<Lane> {
         (!self.detached.is_empty()).then(|| self.apart(&record.lane()))?
+    }
+
+    /// Returns whether the record's key has a detached member, and its stops have not been read since the record was first fetched.
+    pub(super) fn note_fetched(&mut self, record: &Record) -> bool {
+        if self.detached.is_empty() {
+            return false;
+        }
+        let (id, key) = (record.delivery.id, key_of(&record.lane()));
+        if self.detached_of(&key).next().is_none() {
+            return false;
+        }
+        let newest = self.newest.entry(key).or_default();
+        newest.so_far = newest.so_far.max(id);
+        id > newest.before_last_list
+    }
+
+    fn detached_from(&self, partition: Partition, key: Name) -> impl Iterator<Item = &Lane> {
+        let lanes = self.detached.range(Lane { partition, key, handler: Name::default() }..);
+        lanes.map(|(lane, _)| lane).take_while(move |lane| lane.partition == partition)
+    }
+
+    fn detached_of(&self, (partition, key): &(Partition, Name)) -> impl Iterator<Item = &Lane> {
+        self.detached_from(*partition, key.clone()).take_while(move |lane| lane.key == *key)
     }
 
     fn apart(&self, stored: &Lane) -> Option<Lane> {
@@ -51,6 +88,7 @@ impl Names {
     /// Ends the detachment of the stored lanes that share this lane in memory.
     pub(super) fn rejoin(&mut self, lane: &Lane) {
         self.detached.remove(lane);
+        self.newest.remove(&key_of(lane));
         for id in self.groups.other_ids(&lane.handler) {
             let other = Lane { handler: id.clone(), ..lane.clone() };
             if self.detached.get(&other) == Some(&lane.handler) {
@@ -80,16 +118,13 @@ impl Names {
         in_use: impl Fn(&Lane) -> bool,
     ) -> Vec<Stop> {
         let listed: HashSet<Lane> = stops.iter().filter_map(|stop| self.apart(&stop.lane)).collect();
-        let from = |partition, key| {
-            self.detached.range(Lane { partition, key, handler: Name::default() }..).map(|(lane, _)| lane)
-        };
-        let whole = of.partitions.iter().flat_map(|partition| {
-            from(partition, Name::default()).take_while(move |lane| lane.partition == partition)
-        });
-        let single = of.keys.iter().flat_map(|(partition, key)| {
-            from(*partition, key.clone())
-                .take_while(move |lane| lane.partition == *partition && lane.key == *key)
-        });
+        for key in &of.keys {
+            if let Some(newest) = self.newest.get_mut(key) {
+                newest.before_last_list = newest.so_far;
+            }
+        }
+        let whole = of.partitions.iter().flat_map(|partition| self.detached_from(partition, Name::default()));
+        let single = of.keys.iter().flat_map(|key| self.detached_of(key));
         // A whole partition is read when it is claimed. A listed stop may then be a new one, which its last owner wrote for
         // the group.
         let unlisted = single.filter_map(|lane| self.apart(lane)).filter(|lane| !listed.contains(lane));

@@ -1,5 +1,6 @@
 //! How lanes stop, go on and wait for their writes, driven as the dispatcher does.
 
+mod adoption;
 mod cuts;
 mod order;
 mod releases;

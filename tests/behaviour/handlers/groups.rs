@@ -191,6 +191,33 @@ pub(crate) async fn a_group_is_adopted_while_two_members_are_blocked<T: User>(st
     running.shutdown().await;
 }
 
+pub(crate) async fn a_separately_blocked_member_delays_no_other_and_rejoins_after_an_erasure<T: User>(
+    stage: &Stage<T>,
+) {
+    let (member, repaired) = Member::failing(&[1, 2]);
+    let (outbox, running) = stage.run(member.independent()).await;
+    let events = run_of("k", 330);
+    schedule(stage, &events[..2]).await;
+    until_count(&outbox, Status::Failed, 2).await;
+    running.shutdown().await;
+    let (outbox, running) = stage.run(member.grouped()).await;
+    schedule(stage, &events[2..3]).await;
+    until_count(&outbox, Status::Held, 1).await;
+    repaired.store(true, SeqCst);
+    assert_eq!(outbox.admin().retry_all(&Filter::all().handler("placed"), 0).await.unwrap().next, None);
+    for some in events[3..300].chunks(30) {
+        schedule(stage, some).await;
+    }
+    member.0.until_done(200).await;
+    until_count(&outbox, Status::Held, 99).await;
+    stage.outbox([]).await.admin().erase_key("k", false).await.unwrap();
+    schedule(stage, &events[300..]).await;
+    until_empty(&outbox).await;
+    let expected = (1..=330).filter(|number| number % 3 != 2 || *number > 300);
+    assert_eq!(member.0.done_of("k"), Vec::from_iter(expected));
+    running.shutdown().await;
+}
+
 /// The renamed handler is blocked apart from its new group, and its new records are stored under the new id.
 pub(crate) async fn a_member_that_is_renamed_while_its_group_is_adopted_keeps_its_order<T: User>(
     stage: &Stage<T>,

@@ -46,6 +46,7 @@ cases! { everywhere;
         a_retry_of_the_second_member_does_not_rerun_the_first
         a_blocked_group_is_one_lane_and_resumes_in_order_after_a_restart
         a_group_is_adopted_while_two_members_are_blocked
+        a_separately_blocked_member_delays_no_other_and_rejoins_after_an_erasure
         a_member_that_is_renamed_while_its_group_is_adopted_keeps_its_order
         a_worker_without_the_group_returns_all_its_held_records
         a_member_of_the_next_version_is_not_overtaken
