@@ -20,7 +20,7 @@ use crate::{
         name::Name,
         record::{NAME_LIMIT_BYTES, OnFailure},
     },
-    rules::{breaker::CircuitBreaker, lifecycle::LaneRules, rate::Rate, retry::RetryPolicy},
+    rules::{breaker::CircuitBreaker, horizon::Server, lifecycle::LaneRules, rate::Rate, retry::RetryPolicy},
     store::TransactionalRun,
 };
 
@@ -174,6 +174,15 @@ impl Registry {
     /// The handler with this id or former id.
     pub(crate) fn entry_of(&self, handler: &str) -> Option<&Arc<Entry>> {
         self.entries.get(handler).or_else(|| self.entries.get(self.aliases.0.get(handler)?))
+    }
+
+    /// Tells the transactional handlers on which server a session begins.
+    pub(crate) fn joined(&self, server: Server) {
+        for entry in self.entries() {
+            if let Form::Transactional { call, .. } = &entry.form {
+                call.joined(server);
+            }
+        }
     }
 
     /// Whether there is a handler with this id.

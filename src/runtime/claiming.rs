@@ -69,6 +69,7 @@ impl Worker {
         let all: Vec<_> = Partition::all().map(|partition| (partition, GENERATION)).collect();
         ownership.grant(&all);
         let mut monitor = Monitor::new(&self.0, &*store, &ownership, me.instance, &paused);
+        self.0.registry.joined(server);
         let mut claimer = Claimer::new(ClaimerSetup {
             store: Arc::clone(&store),
             registry: Arc::clone(&self.0.registry),

@@ -200,6 +200,7 @@ impl Worker {
     ) -> Session {
         let Membership { me, store, ownership, .. } = member;
         let (vitals, _notifier) = (ownership.vitals(), self.parts.notifier_of(&**store));
+        self.parts.registry.joined(member.fence().server);
         let dispatcher = Dispatcher::new(Setup {
             store: Arc::clone(store),
             registry: Arc::clone(&self.parts.registry),

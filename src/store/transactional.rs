@@ -8,6 +8,7 @@ use super::{FenceRow, StoreError};
 use crate::{
     handler::{HandlerError, States},
     model::record::{Record, RecordId},
+    rules::horizon::Server,
 };
 
 /// The error of a handler that has ended the transaction of its completion, or has begun another one instead.
@@ -71,4 +72,7 @@ pub trait TransactionalRun: Send + Sync + 'static {
     /// row, so only the instance and the server of `owner` matter. If the reply of the commit is lost, nothing more is
     /// to be done: the lease decides.
     async fn run_claimed(&self, owner: FenceRow, work: &Work<'_>) -> Transacted;
+
+    /// The workers begin a session on this server.
+    fn joined(&self, _server: Server) {}
 }

@@ -17,7 +17,7 @@ use crate::{
 };
 
 /// Runs a statement, and keeps only the text of its error.
-struct Run<T>(String, PhantomData<T>);
+pub(crate) struct Run<T>(pub(crate) String, pub(crate) PhantomData<T>);
 
 impl<T: SqlTarget> TransactionalHandler<T::Db> for Run<T> {
     type Event = Placed;

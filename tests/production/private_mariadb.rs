@@ -2,6 +2,7 @@
 
 use std::{
     env,
+    marker::PhantomData,
     path::{Path, PathBuf},
     process::Stdio,
     sync::atomic::{AtomicUsize, Ordering::SeqCst},
@@ -9,19 +10,19 @@ use std::{
 };
 
 use keylane::{
-    CircuitBreaker, HandlerError, Outbox,
+    CircuitBreaker, HandlerError, Mode, Outbox, Registration, RetryPolicy, Signal,
     admin::{Filter, Status},
     inner::Tables,
     partition::Partition,
 };
-use sqlx::{ConnectOptions, Executor, MySqlConnection, MySqlPool, mysql::MySqlConnectOptions};
+use sqlx::{ConnectOptions, Executor, MySql, MySqlConnection, MySqlPool, mysql::MySqlConnectOptions};
 use tokio::process::{Child, Command};
 
 use crate::{
-    demoted::only_attempt,
+    demoted::{Run, only_attempt},
     ledger::{Ledger, dealt},
-    recorder::{bounded, eventually},
-    stage::{quick_config, until_count},
+    recorder::{Recorder, bounded, eventually},
+    stage::{quick_config, until_count, until_empty},
     target::MariaDbTarget,
 };
 
@@ -114,6 +115,52 @@ async fn a_demoted_primary_costs_no_attempt() {
     server.kill().await.unwrap();
     std::fs::remove_dir_all(directory).unwrap();
     assert_eq!(error, None);
+}
+
+/// A frozen primary wakes up after the workers have moved on, and accepts writes until its cluster stops it. Sessions keep the
+/// `server_id` with which they began, so the older ones stand for that primary.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[cfg_attr(not(feature = "server-tests"), ignore = "needs a server")]
+async fn a_pooled_connection_to_a_former_primary_costs_no_attempt() {
+    let (mut server, directory, options, mut root) = start("former").await;
+    root.execute("CREATE DATABASE shop; CREATE USER app@localhost; GRANT ALL ON shop.* TO app@localhost")
+        .await
+        .unwrap();
+    let (options, mut failed) = (options.database("shop"), Vec::new());
+    for (mode, prefix) in [(Mode::default(), "ordered_"), (Mode::Claimed, "claimed_")] {
+        let pool = MySqlPool::connect_lazy_with(options.clone());
+        let former = pool.acquire().await.unwrap();
+        pool.set_connect_options(options.clone().username("app"));
+        let mut config = quick_config(&Tables::new(None, prefix).unwrap());
+        (config.mode, config.retry) = (mode, RetryPolicy::default().max_retries(0));
+        let stop = "IF @@server_id <> @@global.server_id THEN KILL connection_id(); END IF".to_owned();
+        let handler =
+            Registration::transactional::<MySql, _>("books", Run::<MariaDbTarget>(stop, PhantomData));
+        let signals = Recorder::default();
+        let builder = Outbox::builder(pool).config(config).observer(signals.clone());
+        let outbox = builder.handler(handler).build().await.unwrap();
+        outbox.migrate().await.unwrap();
+        let running = outbox.start().await.unwrap();
+        // Only a delivery shows that a claiming worker has found its server.
+        if mode == Mode::Claimed {
+            outbox.transaction(async |tx| outbox.schedule_all(tx, &dealt(1, 1)).await).await.unwrap();
+            until_empty(&outbox).await;
+        }
+
+        root.execute("SET GLOBAL server_id = @@global.server_id + 1; KILL USER app").await.unwrap();
+        signals.first("the failover", |it| matches!(it, Signal::ServerChanged { .. }).then_some(())).await;
+        drop(former);
+        outbox.transaction(async |tx| outbox.schedule_all(tx, &dealt(20, 1)).await).await.unwrap();
+        let outcomes = eventually("the outcomes", async || {
+            let counts = outbox.admin().counts().await.ok()?;
+            Some(counts.of(Status::Failed)).filter(|failed| *failed > 0 || counts.records.is_empty())
+        });
+        failed.push(outcomes.await);
+        running.shutdown().await;
+    }
+    server.kill().await.unwrap();
+    std::fs::remove_dir_all(directory).unwrap();
+    assert_eq!(failed, [0, 0]);
 }
 
 /// A restarted MariaDB keeps its identity, so the fence would accept the failed attempt.

@@ -15,6 +15,7 @@ use super::{
         abandoned::SessionGuard,
         call::within,
         exhaustion::name_exhaustion,
+        former_primary::FormerPrimary,
         link::answering,
         work::{Fence, begin, begin_marked, check_depth, has_ended, take_mark},
     },
@@ -29,10 +30,8 @@ use super::{
 use crate::{
     handler::{FailureKind, HandlerError, TransactionalBatchCall, guarded},
     model::{instance::InstanceId, record::RecordId},
-    store::{
-        ErrorClass, FenceRow, NESTED, OTHER_SERVER, StoreError, StoreSettings, Transacted, TransactionalRun,
-        Work,
-    },
+    rules::horizon::Server,
+    store::{ErrorClass, FenceRow, NESTED, StoreError, StoreSettings, Transacted, TransactionalRun, Work},
     support::naming::with_names,
     telemetry::trace::traced,
 };
@@ -52,6 +51,19 @@ enum Right {
     Claims(FenceRow),
 }
 
+impl Right {
+    /// Fails unless the connection leads to the server that the workers have joined.
+    async fn check_server<D: Driver>(self, conn: &mut D::Connection) -> Result<(), sqlx::Error> {
+        let (Self::Fence(joined) | Self::Claims(joined)) = self;
+        if answering::<D>(conn).await? != joined.server {
+            return Err(sqlx::Error::Io(std::io::Error::other(
+                "the connection leads to another server than the one that this instance joined, as after a failover",
+            )));
+        }
+        Ok(())
+    }
+}
+
 /// Runs a transactional handler on connections from the pool of the user.
 pub(crate) struct SqlTransactional<D: Driver> {
     pool: D::Pool,
@@ -61,6 +73,7 @@ pub(crate) struct SqlTransactional<D: Driver> {
     /// Whether the server may keep named statements of the pool's connections.
     named: bool,
     can_end_sessions: OnceLock<bool>,
+    former_primary: FormerPrimary,
     completion: Completion,
     call: Arc<dyn TransactionalBatchCall<D>>,
 }
@@ -81,16 +94,20 @@ impl<D: Driver> SqlTransactional<D> {
             unchecked: Unchecked::new(),
             named,
             can_end_sessions: OnceLock::new(),
+            former_primary: FormerPrimary::default(),
             completion,
             call,
         }
     }
 
-    async fn open(&self) -> Result<(D::Lent, SessionGuard<D>), StoreError> {
+    async fn open(&self, right: Right) -> Result<(D::Lent, SessionGuard<D>), StoreError> {
         let mut has_connection = false;
         let opened = within::<D, _>("begin", self.settings.call_timeout, async {
             let mut conn = D::lend(&self.pool).await?;
             has_connection = true;
+            if self.former_primary.may_be_pooled() {
+                right.check_server::<D>(&mut conn).await?;
+            }
             let guard = SessionGuard::<D>::new(
                 &mut conn,
                 &self.pool,
@@ -210,10 +227,7 @@ impl<D: Driver> SqlTransactional<D> {
         let session = Session { role: Role::Plain, timeout: self.settings.call_timeout, async_commit: false };
         let probed = within::<D, _>("transaction", session.timeout, async {
             let mut conn = D::open_session(&self.pool, session).await?;
-            let (Right::Fence(joined) | Right::Claims(joined)) = right;
-            if answering::<D>(&mut conn).await? != joined.server {
-                return Err(sqlx::Error::Io(std::io::Error::other(OTHER_SERVER)));
-            }
+            right.check_server::<D>(&mut conn).await?;
             self.probe(&mut conn).await?;
             drop(D::close(conn).await);
             Ok(())
@@ -301,12 +315,16 @@ impl<D: Driver> TransactionalRun for SqlTransactional<D> {
     async fn run_claimed(&self, owner: FenceRow, work: &Work<'_>) -> Transacted {
         self.run_under(Right::Claims(owner), work).await
     }
+
+    fn joined(&self, server: Server) {
+        self.former_primary.joined(server);
+    }
 }
 
 impl<D: Driver> SqlTransactional<D> {
     async fn run_under(&self, right: Right, work: &Work<'_>) -> Transacted {
         let Work { records, states, timeout, may_start, may_continue, .. } = *work;
-        let (mut conn, mut guard) = match self.open().await {
+        let (mut conn, mut guard) = match self.open(right).await {
             Ok(opened) => opened,
             Err(error) => return Transacted::Aborted(error),
         };

@@ -7,6 +7,7 @@ pub(crate) mod connecting;
 pub(crate) mod exhaustion;
 #[cfg(any(feature = "mysql", feature = "postgres"))]
 pub(crate) mod files;
+pub(crate) mod former_primary;
 mod handshakes;
 pub(crate) mod lent;
 pub(crate) mod link;
