@@ -232,9 +232,13 @@ pub(crate) async fn a_refused_login_shares_the_open_connections<T: Doorman>(stag
     stage.schedule(&producer, &run_of("order-2", 3)).await;
     ledger.until_done(6).await;
     assert_eq!(ledger.assert_in_order(), 6);
-    let is_named = async || producer.admin().overview().await.unwrap().troubled.pop();
-    let trouble = eventually("the worker to name its login", is_named).await.trouble;
-    assert!(trouble.cause == TroubleCause::Login && trouble.last_error.contains(&user), "{trouble}");
+    // On a busy machine, a call that lost its connection is reported too, until the next one succeeds.
+    let is_named = async || {
+        let mut troubled = producer.admin().overview().await.unwrap().troubled;
+        troubled.pop().filter(|last| troubled.is_empty() && last.trouble.cause == TroubleCause::Login)
+    };
+    let trouble = eventually("the worker to name only its login", is_named).await.trouble;
+    assert!(trouble.last_error.contains(&user), "{trouble}");
     assert!(running.shutdown().await.graceful);
     assert_eq!(stage.signals.count(|signal| matches!(signal, Signal::Left { .. })), 1);
     assert!(outbox.start().await.is_err(), "a start still needs a valid login");
