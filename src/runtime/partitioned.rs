@@ -231,12 +231,19 @@ impl Worker {
             self.parts.overtime(leaving.subscribe()).await;
             ownership.permits_out()
         };
+        let departure = async {
+            match rebalancer.run().await {
+                Departure::Evicted => (Session::Evicted, None),
+                // Cancelling the other branches closes the connections that they use, and leaving needs one.
+                Departure::Drained => (
+                    Session::Left(ShutdownReport { graceful: true, cancelled: 0 }),
+                    store.reserve_connection().await,
+                ),
+            }
+        };
         tokio::select! {
             ended = dispatcher.run() => match ended { Ended::Evicted | Ended::Broken => Session::Evicted },
-            departure = rebalancer.run() => match departure {
-                Departure::Evicted => Session::Evicted,
-                Departure::Drained => Session::Left(ShutdownReport { graceful: true, cancelled: 0 }),
-            },
+            (session, _reserved) = departure => session,
             () = evicted.nudged() => Session::Evicted,
             () = store.server_changed() => {
                 self.parts.observers.emit(Signal::ServerChanged { instance: *me });

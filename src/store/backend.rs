@@ -59,6 +59,10 @@ pub trait Store:
     }
     /// Gives an open connection of a bound store to the store that it was made from.
     async fn return_connection(&self) {}
+    /// While the login is refused, waits for an idle connection and keeps calls off it until the guard is dropped.
+    async fn reserve_connection(&self) -> Option<Box<dyn Send>> {
+        None
+    }
     /// For how long the database has refused the login of new connections, and its last error.
     fn refused_login(&self) -> Option<(Duration, String)> {
         None

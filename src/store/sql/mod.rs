@@ -246,6 +246,10 @@ impl<D: Driver> Store for SqlStore<D> {
         }
     }
 
+    async fn reserve_connection(&self) -> Option<Box<dyn Send>> {
+        self.places.reserve().await
+    }
+
     async fn check_login(&self) -> Result<(), StoreError> {
         self.call("connect", self.control.try_opening(1)).await
     }

@@ -106,6 +106,14 @@ impl<D: Driver> Places<D> {
         login.as_ref().map(|login| (login.since.elapsed(), login.error.clone()))
     }
 
+    /// Locks a place that has a connection, if the login is refused and no other could be opened.
+    pub(crate) async fn reserve(&self) -> Option<Box<dyn Send>> {
+        self.refused_login()?;
+        let (mut place, open) = self.any(Role::Control).await?;
+        place.idle = Some(open);
+        Some(Box::new(place))
+    }
+
     /// Waits for the first place that has a connection.
     pub(super) async fn any(&self, role: Role) -> Option<(OwnedMutexGuard<Place<D>>, Open<D>)> {
         let all = self.all.lock().unwrap_or_else(PoisonError::into_inner).clone();
