@@ -196,7 +196,13 @@ impl OwnRedis {
             .expect("redis-server: dev/services install redis");
         self.process = Some(process);
         let client = keylane_web::redis_client::Client::open(self.address()).unwrap();
-        until(async || client.get_multiplexed_async_connection().await.is_ok()).await;
+        // Redis accepts connections while it loads its data. Other errors, such as a missing password, are expected.
+        until(async || {
+            let Ok(mut connection) = client.get_multiplexed_async_connection().await else { return false };
+            let reply = keylane_web::redis_client::cmd("PING").exec_async(&mut connection).await;
+            !reply.is_err_and(|error| error.is_timeout() || error.code() == Some("LOADING"))
+        })
+        .await;
     }
 
     pub(crate) async fn kill(&mut self) {
