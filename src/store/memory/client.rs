@@ -10,7 +10,7 @@ use super::{
     state::{Data, Shared},
 };
 use crate::{
-    model::record::RecordId,
+    model::record::{Lane, RecordId},
     store::{ErrorClass, StoreError},
     support::wake::yield_to_others,
 };
@@ -31,6 +31,11 @@ pub trait Conditions: fmt::Debug + Send + Sync {
     /// Why workers cannot write this record now. The database is locked during this call, too.
     fn row_fault(&self, _: RecordId) -> Option<RowFault> {
         None
+    }
+
+    /// Whether a write that stops or resumes this lane waits for a lock that no probe finds, such as one on the whole table.
+    fn is_lane_locked(&self, _: &Lane) -> bool {
+        false
     }
 }
 
@@ -112,6 +117,10 @@ impl Client {
 
     pub(super) fn row_fault(&self, id: RecordId) -> Option<RowFault> {
         self.conditions.as_ref()?.row_fault(id)
+    }
+
+    pub(super) fn is_lane_locked(&self, lane: &Lane) -> bool {
+        self.conditions.as_ref().is_some_and(|conditions| conditions.is_lane_locked(lane))
     }
 
     /// The clock of the database.

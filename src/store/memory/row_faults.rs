@@ -7,6 +7,7 @@ use tokio::time::Instant;
 use super::{
     client::{Client, RowFault, wait},
     outbox::Outbox,
+    rows::Row,
     store::MemoryStore,
 };
 use crate::{
@@ -26,6 +27,19 @@ impl Outbox {
         let records = BTreeSet::from_iter(&set.records).into_iter().filter(|id| has_fault(**id));
         records.chain(set.releases.iter().filter(holds_one)).copied().collect()
     }
+
+    /// Whether the set changes a lane that cannot be written.
+    pub(super) fn has_locked_lane(&self, set: &WriteSet, client: &Client) -> bool {
+        let mut is_locked = false;
+        // Each is asked, because a simulation records each fault that is met.
+        for id in BTreeSet::from_iter(&set.stops) {
+            let stopped = self.lanes.get(id).map(|stop| stop.lane.clone());
+            if let Some(lane) = stopped.or_else(|| self.records.get(*id).map(Row::lane)) {
+                is_locked |= client.is_lane_locked(&lane);
+            }
+        }
+        is_locked
+    }
 }
 
 impl MemoryStore {
@@ -40,6 +54,7 @@ impl MemoryStore {
         let written = self.call(name, |outbox, now| {
             match faults.iter().find(|fault| !outbox.with_fault(**fault, &set, &self.client).is_empty()) {
                 Some(fault) => Err(*fault),
+                None if outbox.has_locked_lane(&set, &self.client) => Err(RowFault::Locked),
                 None => Ok(work(outbox, now)),
             }
         });

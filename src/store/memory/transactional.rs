@@ -125,12 +125,15 @@ impl MemoryTransactional {
         let client = &self.pool.client;
         let set = WriteSet::of_completions(records.iter().map(|record| record.delivery.id), work.stopping);
         let locked = client.call("complete", |data, _| {
-            data.outbox(&self.settings.tables).with_fault(RowFault::Locked, &set, client)
+            let outbox = data.outbox(&self.settings.tables);
+            // Claims have no lanes.
+            !outbox.with_fault(RowFault::Locked, &set, client).is_empty()
+                || (matches!(right, Right::Fence(_)) && outbox.has_locked_lane(&set, client))
         });
         match locked.await {
             Ok(_) if tx.has_savepoint() => Transacted::Failed(HandlerError::permanent(NESTED)),
-            Ok(locked) if locked.is_empty() => self.complete(right, work, tx).await,
-            Ok(_) => {
+            Ok(false) => self.complete(right, work, tx).await,
+            Ok(true) => {
                 wait(self.settings.call_timeout).await;
                 Transacted::Aborted(lock_error("complete"))
             }

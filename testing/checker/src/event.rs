@@ -131,6 +131,11 @@ pub enum What {
         /// The end of each record, in the order of the call.
         ends: Vec<End>,
     },
+    /// An open call is dropped before its end and its timeout. Written before its [`What::CallEnded`].
+    CallCancelled {
+        /// The call.
+        call: u64,
+    },
     /// An outage of the handler's target makes an open call fail for this record. The target serves no call during it.
     MetOutage {
         /// The call.
@@ -273,6 +278,13 @@ pub enum What {
         /// The record.
         id: i64,
     },
+    /// A write that stops or resumes this lane has met a lock on the lanes.
+    LaneLocked {
+        /// The key.
+        key: String,
+        /// The handler.
+        handler: String,
+    },
     /// That repair or step has returned.
     Repaired {
         /// The number of records that it claims to have written.
@@ -287,6 +299,20 @@ pub enum What {
     Starting,
     /// Its workers have started.
     Started,
+    /// This process begins to shut its workers down.
+    Stopping,
+    /// An instance has decided to leave, because it cannot deliver.
+    Ejected {
+        /// The instance.
+        instance: String,
+        /// The handler whose calls fail; none for trouble with the database.
+        handler: Option<String>,
+    },
+    /// The deadline of a shutdown or an ejection has passed, so the instance gives up its calls and outcomes.
+    ShutdownForced {
+        /// The instance.
+        instance: String,
+    },
     /// A producer cancels a delayed event of another transaction, in this one. Written before the commit.
     Cancelled {
         /// The transaction.
@@ -313,6 +339,9 @@ pub enum What {
         bounds: BTreeMap<String, u64>,
         /// The longest time in nanoseconds from a discard to a call of its record.
         discard_noticed: u64,
+        /// The shortest time in nanoseconds for which a shutdown waits for calls.
+        #[serde(default)]
+        shutdown_waits: u64,
     },
     /// A sample that must stay within a bound of [`Expect::bounds`](crate::Expect::bounds).
     Sampled {

@@ -66,6 +66,9 @@ pub struct Expect {
     pub takeover: Option<Takeover>,
     /// The longest time in nanoseconds that the head of a lane may wait for its call after the faults.
     pub head_waits: Option<u64>,
+    /// The longest time in nanoseconds from the commit of a record to its first call, unless it is delayed or its lane has
+    /// met a lock. Only for histories in which locks are the only faults, and calls are short.
+    pub first_call_within: Option<u64>,
     /// The longest time in nanoseconds from a discard to a call of its record, unless the worker has met a fault.
     pub discard_noticed: u64,
     /// The longest time in nanoseconds from a pause to a call by a worker that was running, unless that has met a fault.
@@ -118,6 +121,7 @@ impl Default for Expect {
             explains_evictions: false,
             takeover: None,
             head_waits: None,
+            first_call_within: None,
             discard_noticed: 0,
             pause_noticed: None,
             retirement_noticed: None,
@@ -163,7 +167,8 @@ pub enum Repeats {
     /// At any time while its end is not durable.
     #[default]
     Any,
-    /// Only if the instance of the earlier call had a fault in or after that call.
+    /// Only if the instance of the earlier call had a fault, a forced shutdown or an eviction in or after that call, if the
+    /// call was rolled back, or if a handover gave up the outcomes of a lane that could not be written.
     Explained,
 }
 

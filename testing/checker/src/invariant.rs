@@ -32,8 +32,7 @@ pub enum Invariant {
     Outcomes = 6,
     /// A successful record is called again only if its outcome may have been lost, and a new owner then
     /// begins at the first record without a durable end. Under
-    /// [`Repeats::Explained`](crate::Repeats::Explained) each repetition needs a fault of the earlier
-    /// instance.
+    /// [`Repeats::Explained`](crate::Repeats::Explained) each repetition needs a cause.
     Replays = 7,
     /// A partition has one owner per generation. Each change of owner raises the generation by one, and calls
     /// have the generation of their owner. In claimed mode the same holds of a record and the tokens of its
@@ -85,11 +84,17 @@ pub enum Invariant {
     /// A paused handler is not called, and a retired one gets no new records. An erasure leaves no record of its key, and a
     /// repair or a replay has written what it reports.
     Operator = 24,
+    /// A call is cancelled only by its timeout, a fault, a deletion, an eviction, or the deadline of a shutdown. An ejection
+    /// has such a deadline only for trouble with the database.
+    Cancellation = 25,
+    /// An instance ejects itself only after a fault, or after first attempts of a handler have failed for four keys in a
+    /// row. Locks are no such fault, and the slow failures of a burst that otherwise delivers do not count.
+    Ejection = 26,
 }
 
 impl Invariant {
     /// All invariants, by number.
-    pub const ALL: [Self; 24] = [
+    pub const ALL: [Self; 26] = [
         Self::NoLoss,
         Self::NoGhost,
         Self::AtLeastOnce,
@@ -114,6 +119,8 @@ impl Invariant {
         Self::Sometimes,
         Self::Outage,
         Self::Operator,
+        Self::Cancellation,
+        Self::Ejection,
     ];
 
     /// The number, from 1.
@@ -148,6 +155,8 @@ impl Invariant {
             Self::Sometimes => "sometimes reached",
             Self::Outage => "an outage fails nothing",
             Self::Operator => "operations take effect",
+            Self::Cancellation => "no needless cancellation",
+            Self::Ejection => "no needless ejection",
         }
     }
 }

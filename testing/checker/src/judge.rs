@@ -5,9 +5,11 @@
 //! Each open thing keeps its lines, and a violation shows exactly these lines.
 
 mod calls;
+mod cancellations;
 mod claims;
 mod dedup;
 mod deletions;
+mod ejections;
 mod end;
 mod endings;
 mod faults;
@@ -16,12 +18,14 @@ mod ids;
 mod joins;
 mod lanes;
 mod line;
+mod locks;
 mod members;
 mod names;
 mod operations;
 mod outages;
 mod ownership;
 mod records;
+mod repeats;
 mod rows;
 mod shares;
 mod starts;
@@ -58,6 +62,7 @@ use crate::{Event, Expect, Invariant, Report, Truth, Violation, What};
 struct Limits {
     bounds: BTreeMap<String, u64>,
     discard_noticed: u64,
+    shutdown_waits: u64,
 }
 
 /// A judge of one history.
@@ -87,6 +92,9 @@ pub struct Judge {
     forgets: Forgets,
     outages: Outages,
     endings: endings::Endings,
+    locks: locks::Locks,
+    departures: cancellations::Departures,
+    ejections: ejections::Ejections,
     /// Completed records that are kept, and deleted ones.
     kept: Ids,
     gone: Ids,
@@ -142,6 +150,9 @@ impl Judge {
             forgets: Forgets::new(expect.forgets),
             outages: Outages::default(),
             endings: endings::Endings::default(),
+            locks: locks::Locks::default(),
+            departures: cancellations::Departures::default(),
+            ejections: ejections::Ejections::default(),
             kept: Ids::default(),
             gone: Ids::default(),
             highest_id: i64::MIN,
@@ -170,6 +181,8 @@ impl Judge {
         self.judge_deletions(&line)?;
         self.judge_operations(&line)?;
         self.judge_joins(&line)?;
+        self.judge_locks(&line)?;
+        self.judge_ejections(&line)?;
         self.judge_shares(event.at, &line)?;
         self.judge_waits(event.at, &line)?;
         self.judge_outages(&line)?;
@@ -196,9 +209,10 @@ impl Judge {
             What::CallBegan { .. } => self.call_began(line),
             What::CallEnded { call, ends } => self.call_ended(*call, ends, line),
             What::Settled { event } => self.judge_settled(event, line),
-            What::Unwritable { .. } | What::MetOutage { .. } | What::Deleting { .. } | What::Deleted => {
-                Ok(())
-            }
+            What::CallCancelled { .. } | What::ShutdownForced { .. } => self.of_cancellations(line),
+            What::Stopping | What::Ejected { .. } => self.of_cancellations(line),
+            What::Unwritable { .. } | What::LaneLocked { .. } | What::MetOutage { .. } => Ok(()),
+            What::Deleting { .. } | What::Deleted => Ok(()),
             What::Paused { .. } | What::Resuming | What::Starting | What::Started => Ok(()),
             What::Operating | What::Repaired { .. } | What::Retired { .. } => Ok(()),
             What::Stored { .. } => self.stored(line),
@@ -296,8 +310,8 @@ impl Judge {
     /// Judges samples and log lines.
     fn sampled(&mut self, line: &Line) -> Result<(), Violation> {
         match &line.event.what {
-            What::Limits { bounds, discard_noticed } => {
-                let limits = Limits { bounds: bounds.clone(), discard_noticed: *discard_noticed };
+            &What::Limits { ref bounds, discard_noticed, shutdown_waits } => {
+                let limits = Limits { bounds: bounds.clone(), discard_noticed, shutdown_waits };
                 self.limits.insert(line.event.process.clone(), limits);
             }
             What::Sampled { name, value } => {

@@ -16,7 +16,7 @@ use crate::{Plan, play};
 const ENOUGH: u64 = 500;
 /// The number of seeds between two reports of the progress.
 const PROGRESS: u64 = 10_000;
-const SOMETIMES: [&str; 68] = [
+const SOMETIMES: [&str; 69] = [
     "alias retired",
     "batch",
     "call after a discard",
@@ -54,6 +54,7 @@ const SOMETIMES: [&str; 68] = [
     "held",
     "key erased",
     "hot partition",
+    "lane locked",
     "late commit with a lower id",
     "order in an adopted group",
     "paused",

@@ -8,7 +8,7 @@ use std::{
 
 use fastrand::Rng;
 use keylane::{
-    admin::{InstanceState, Status as RowStatus},
+    admin::{InstanceState, Lane, Status as RowStatus},
     inner::conditions::{Conditions, Passage, RowFault, Written},
     memory::Fault,
 };
@@ -138,6 +138,15 @@ impl Conditions for Client {
         let fault = lock(&self.world.weather).row_fault(id)?;
         self.world.recorder.note("database", What::Unwritable { id });
         Some(fault)
+    }
+
+    fn is_lane_locked(&self, lane: &Lane) -> bool {
+        let is_locked = lock(&self.world.weather).locks_lanes();
+        if is_locked {
+            let (key, handler) = (lane.key.to_string(), first_id(&lane.handler).to_owned());
+            self.world.recorder.note("database", What::LaneLocked { key, handler });
+        }
+        is_locked
     }
 
     fn now(&self) -> Instant {

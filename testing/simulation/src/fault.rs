@@ -47,6 +47,8 @@ pub enum Kind {
     Sick(usize, Sickness),
     /// One record in this many is locked, or its settles are refused.
     Rows(RowFault, u64),
+    /// No lane can be stopped or resumed, and no probe finds the lock.
+    Lanes,
 }
 
 /// What fails on a sick node.
@@ -118,7 +120,7 @@ impl Fault {
             | Kind::Hang(node)
             | Kind::Flaky(node, _)
             | Kind::Slow(node, _) => node,
-            Kind::FailOver | Kind::Deploy | Kind::Rows(..) => None,
+            Kind::FailOver | Kind::Deploy | Kind::Rows(..) | Kind::Lanes => None,
         }
     }
 
@@ -145,7 +147,7 @@ impl Fault {
             Kind::Cut(_) => "cut",
             Kind::Deploy => "deploy",
             Kind::Sick(..) => "sick",
-            Kind::Rows(..) => "rows",
+            Kind::Rows(..) | Kind::Lanes => "rows",
         }
     }
 }

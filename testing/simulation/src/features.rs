@@ -7,6 +7,7 @@ use keylane::{CircuitBreaker, Completed, OrderLevel, handler::Rate};
 
 use crate::{
     fault::{Fault, Kind},
+    incidents::Incident,
     outage::{Outage, outages, outlasting, quiet},
     plan::{Form, Plan},
 };
@@ -28,6 +29,8 @@ pub(crate) struct Features {
     pub(crate) deletes: bool,
     /// Whether it is a plan of [`joins`](crate::joins), which has no other features.
     pub(crate) joins: bool,
+    /// The one thing that goes wrong in a plan of [`incidents`](crate::incidents), which has no other features either.
+    pub(crate) incident: Option<Incident>,
     pub(crate) pauses: bool,
     /// Whether the operator retires handlers that still have records and workers.
     pub(crate) retires: bool,
@@ -69,6 +72,7 @@ pub(crate) fn with_features(mut plan: Plan, dice: &mut Rng) -> Plan {
         deadlines: one_of(4),
         deletes: plan.seed.is_multiple_of(3),
         joins: false,
+        incident: None,
         pauses: one_of(3),
         retires: one_of(5),
         // A replay does not lock keys, so the ids of its records need not follow the commits of producers.

@@ -203,6 +203,10 @@ impl<E, DB: Backend> Act<E, DB> {
         if world.has_joins() {
             return crate::joins::fate(seed, handler, world.is_settling());
         }
+        if let Some(incident) = world.incident() {
+            let is_sound = repaired || self.kind == CallKind::Fallback;
+            return incident.fate(seed, delivery, is_sound, self.process.has_sick_handlers());
+        }
         let repaired = repaired || self.kind == CallKind::Fallback && !seed.is_multiple_of(4);
         let fate = fate(seed, call, repaired, self.timeout, self.habits.strays, world.is_resting());
         let may_be_slow = self.kind == CallKind::Single || world.has_stall() && seed.is_multiple_of(3);

@@ -21,6 +21,7 @@ mod fate;
 mod fault;
 mod features;
 mod handlers;
+mod incidents;
 mod joins;
 mod node;
 mod operator;

@@ -10,13 +10,15 @@ use std::{
 
 use fastrand::Rng;
 use futures::future::join_all;
-use keylane::{HandlerError, Observer, Outbox, Running, Signal, handler::HandlerCall, rules::lease};
+use keylane::{
+    HandlerError, Observer, Outbox, Running, Signal, admin::TroubleCause, handler::HandlerCall, rules::lease,
+};
 use keylane_checker::{Invariant, Violation, What};
 use tokio::{runtime::Runtime, time::Instant};
 
 use crate::{
-    backend::Backend, client::Client, handlers, panics::panicking, plan::Plan, shared::Shared, stray::Kept,
-    time::TRUE, writer,
+    backend::Backend, client::Client, features::first_id, handlers, panics::panicking, plan::Plan,
+    shared::Shared, stray::Kept, time::TRUE, writer,
 };
 
 pub(crate) const TROUBLE: &str = "failed statement or lapsed lease";
@@ -237,6 +239,7 @@ impl Node {
             loop {
                 let running = lock(&process.running).take();
                 if let Some(running) = running {
+                    process.note(What::Stopping);
                     running.shutdown().await;
                     return process.left.store(true, Relaxed);
                 }
@@ -367,7 +370,11 @@ impl Observer for Watch {
                 process.note(What::LeaseLapsed { instance: process.identity.instance() });
             }
             Signal::Evicted { .. } => saw("evicted"),
-            Signal::Ejected { .. } => saw("ejected"),
+            Signal::Ejected { instance, trouble, .. } if !is_real => {
+                let handler = trouble.handler.as_deref().filter(|_| trouble.cause == TroubleCause::Handler);
+                let handler = handler.map(|id| first_id(id).to_owned());
+                process.note(What::Ejected { instance: instance.to_string(), handler });
+            }
             Signal::ClaimsLost { .. } => saw("claims lost"),
             Signal::ServerChanged { .. } => saw("server changed"),
             Signal::PeerEvicted { silent_for: Some(time), instance } if *time < self.stale && !is_real => {
@@ -382,7 +389,9 @@ impl Observer for Watch {
             Signal::Undecodable { .. } => saw("undecodable"),
             Signal::FallbackTaken { .. } => saw("fallback"),
             Signal::TargetUnavailable { .. } => saw("target unavailable"),
-            Signal::ShutdownForced { .. } => saw("shutdown forced"),
+            Signal::ShutdownForced { .. } if !is_real => {
+                process.note(What::ShutdownForced { instance: process.identity.instance() });
+            }
             Signal::RecordFailed { .. } => saw("record failed"),
             Signal::CrashesSuspected { .. } => saw("crashes suspected"),
             Signal::CircuitClosed { .. } => saw("circuit closed"),

@@ -11,12 +11,13 @@ use keylane::{
     CircuitBreaker, Config, Mode, OnFailure, OrderLevel, RetryPolicy,
     handler::{OnUndecodable, Rate},
 };
-use keylane_checker::{Backoff, Expect, Order, Takeover, What};
+use keylane_checker::{Backoff, Expect, Order, Repeats, Takeover, What};
 
 use crate::{
     client::USUAL,
     fault::{Fault, Kind},
     features::{Features, with_features},
+    incidents::{Incident, with_incident},
     settings::{config, ms},
     time::TRUE,
 };
@@ -199,6 +200,9 @@ impl Plan {
         if seed % 4 == 1 && crate::joins::suits(&plan) {
             return crate::joins::with_joins(plan, &mut dice);
         }
+        if seed % 20 == 11 && !plan.is_claimed() {
+            return with_incident(plan, Incident::ALL[(seed / 20 % 4) as usize], &mut dice);
+        }
         if seed % 20 == 3 {
             plan = crate::sickness::with_sickness(plan, &mut dice);
         }
@@ -235,7 +239,12 @@ impl Plan {
             (PLAIN_CALLS.to_owned(), delivery.concurrency as u64),
             (TRANSACTIONAL_CALLS.to_owned(), delivery.transactional_concurrency as u64),
         ];
-        What::Limits { bounds: bounds.into(), discard_noticed: nanoseconds(self.discard_noticed()) }
+        let shutdown = (self.config.cluster.graceful_shutdown_timeout * 96 / 100).saturating_sub(self.turn);
+        What::Limits {
+            bounds: bounds.into(),
+            discard_noticed: nanoseconds(self.discard_noticed()),
+            shutdown_waits: nanoseconds(shutdown),
+        }
     }
 
     /// Whether either build can deliver every record.
@@ -344,7 +353,12 @@ impl Plan {
         let groups =
             self.handlers.iter().filter_map(|handler| Some((handler.id.clone(), handler.group?.to_owned())));
         let called_within = self.features.called_within.filter(|_| self.server.is_none());
+        let incident = self.features.incident.filter(|_| self.server.is_none());
         Expect {
+            // A real machine stalls without a trace in the history.
+            repeats: if self.server.is_none() { Repeats::Explained } else { Repeats::Any },
+            first_call_within: incident.and_then(Incident::first_call_within).map(nanoseconds),
+            sometimes: incident.and_then(Incident::must_reach).map(str::to_owned).into_iter().collect(),
             takeover: self.rests.then_some(takeover),
             head_waits: self.rests.then_some(settled),
             handover: settled,

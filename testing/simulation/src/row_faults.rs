@@ -1,4 +1,4 @@
-//! Plans in which some records are locked, or their outcomes refused, while partitions move.
+//! Plans in which the lanes or some records are locked, or outcomes are refused, while partitions move.
 
 use fastrand::Rng;
 use keylane::inner::conditions::RowFault;
@@ -13,8 +13,12 @@ use crate::{
 pub(crate) fn with_row_faults(mut plan: Plan, dice: &mut Rng) -> Plan {
     for _ in 0..dice.u8(1..=3) {
         let (at, lasts) = (ms(dice, 500, plan.run.as_millis() as u64), ms(dice, 100, 8_000));
-        let fault = if dice.bool() { RowFault::Locked } else { RowFault::Refused };
-        plan.faults.push(Fault { at, lasts, kind: Kind::Rows(fault, dice.u64(2..20)) });
+        let kind = match dice.u8(..5) {
+            0 => Kind::Lanes,
+            1 | 2 => Kind::Rows(RowFault::Locked, dice.u64(2..20)),
+            _ => Kind::Rows(RowFault::Refused, dice.u64(2..20)),
+        };
+        plan.faults.push(Fault { at, lasts, kind });
         if dice.bool() {
             let kind = Kind::Leave(dice.usize(..plan.rates.len()));
             plan.faults.push(Fault { at: at + lasts / 2, lasts: ms(dice, 20, 2_000), kind });

@@ -16,6 +16,7 @@ use xxhash_rust::xxh3::xxh3_64_with_seed;
 
 use crate::{
     features::{Features, first_id},
+    incidents::Incident,
     node::lock,
     outage::{Outage, destination_of},
     plan::{Plan, Server},
@@ -161,6 +162,10 @@ impl Shared {
 
     pub(crate) fn has_joins(&self) -> bool {
         self.features.joins
+    }
+
+    pub(crate) fn incident(&self) -> Option<Incident> {
+        self.features.incident
     }
 
     pub(crate) fn names_destinations(&self) -> bool {

@@ -46,8 +46,7 @@ mod tests {
             plan.faults = vec![Fault { at, lasts: plan.run - at, kind }];
             let outcome = play(&plan, true, false);
             outcome.verdict.unwrap();
-            let ejected = What::Saw { what: "ejected".to_owned() };
-            let ejections = outcome.history.iter().filter(|event| event.what == ejected);
+            let ejections = outcome.history.iter().filter(|event| matches!(event.what, What::Ejected { .. }));
             assert_eq!(Vec::from_iter(ejections.map(|event| &*event.process)), ["node-0.1"], "{sickness:?}");
         }
     }

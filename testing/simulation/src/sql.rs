@@ -94,7 +94,7 @@ fn in_real_time(mut plan: Plan) -> Plan {
     let speedup = (plan.run.as_secs() / LONGEST_RUN.as_secs()) as u32 + 1;
     (plan.run, plan.pause) = (plan.run / speedup, plan.pause / speedup);
     plan.faults.retain(|fault| {
-        !matches!(fault.kind, Kind::FailOver | Kind::Cut(_) | Kind::Sick(..) | Kind::Rows(..))
+        !matches!(fault.kind, Kind::FailOver | Kind::Cut(_) | Kind::Sick(..) | Kind::Rows(..) | Kind::Lanes)
     });
     plan.faults.iter_mut().for_each(|fault| fault.at /= speedup);
     plan.rates.fill(TRUE);

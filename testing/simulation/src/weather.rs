@@ -28,6 +28,10 @@ impl Weather {
         self.0.iter().any(|(_, fault)| fault.kind == Kind::Sick(node, Sickness::Handlers))
     }
 
+    pub(crate) fn locks_lanes(&self) -> bool {
+        self.0.iter().any(|(_, fault)| fault.kind == Kind::Lanes)
+    }
+
     pub(crate) fn row_fault(&self, id: i64) -> Option<RowFault> {
         self.0.iter().find_map(|(_, fault)| {
             let Kind::Rows(row_fault, one_in) = fault.kind else { return None };

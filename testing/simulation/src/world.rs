@@ -244,9 +244,10 @@ impl<'a, DB: Backend> World<'a, DB> {
         }
     }
 
-    /// A network fault belongs to a node, so it also affects the instances that join there while it lasts.
+    /// A network fault or a sickness belongs to a node, so it also affects the instances that join there while it lasts.
     fn strike_new_instances(&mut self) {
-        for (fault, struck) in self.under_way.values_mut().filter(|(fault, _)| fault.is_of_network()) {
+        let stays = |fault: &Fault| fault.is_of_network() || matches!(fault.kind, Kind::Sick(..));
+        for (fault, struck) in self.under_way.values_mut().filter(|(fault, _)| stays(fault)) {
             let Some(node) = fault.node().and_then(|node| self.nodes[node].as_ref()) else { continue };
             let instance = Some(node.process.label());
             if !struck.contains(&instance) {

@@ -12,6 +12,7 @@ use uuid::Uuid;
 
 use crate::{
     backend::Backend,
+    incidents::{Incident, STEP},
     node::{Process, Start},
     plan::Plan,
     told::{Moved, MovedAgain, Writing},
@@ -31,6 +32,9 @@ pub(crate) async fn write<DB: Backend>(
     dice: Rng,
 ) {
     let mut writer = Writer::new(process, outbox, plan, start, dice);
+    if let Some(incident) = writer.plan.features.incident {
+        return writer.steadily(incident, &pool).await;
+    }
     loop {
         // Opened before the check, so that the run does not count as done while a producer is about to begin.
         let _open = writer.process.world.opens();
@@ -124,6 +128,24 @@ impl<DB: Backend> Writer<DB> {
             last: None,
             has_failed: false,
             cancel_failed: false,
+        }
+    }
+
+    /// Commits the events of an incident, step by step.
+    async fn steadily(&mut self, incident: Incident, pool: &DB::Pool) {
+        for step in 0.. {
+            let _open = self.process.world.opens();
+            if self.process.world.is_settling() {
+                return;
+            }
+            if let Ok(mut tx) = DB::begin(pool).await {
+                let number = self.process.world.number();
+                for key in incident.keys(step, &mut self.dice) {
+                    self.schedule(&mut tx, number, &format!("key-{key}")).await;
+                }
+                self.commit(tx, number).await;
+            }
+            sleep(STEP).await;
         }
     }
 

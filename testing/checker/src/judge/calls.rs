@@ -19,7 +19,7 @@ use crate::{CallKind, Called, End, Invariant, Violation, What};
 pub(super) struct OpenCall {
     pub(super) line: Line,
     pub(super) instance: Name,
-    kind: CallKind,
+    pub(super) kind: CallKind,
     /// Whether the instance had lost the partition when the call began.
     former: bool,
     was_suspended: bool,
@@ -28,7 +28,7 @@ pub(super) struct OpenCall {
 }
 
 impl OpenCall {
-    fn called(&self) -> &[Called] {
+    pub(super) fn called(&self) -> &[Called] {
         match &self.line.event.what {
             What::CallBegan { records, .. } => records,
             _ => &[],
@@ -55,6 +55,8 @@ pub(super) struct Calls {
     left_behind: HashSet<Name>,
     /// The time at which an instance had a lease again after a lapse. What the instance knew before is lost.
     lapses: HashMap<Name, u64>,
+    /// The time of each instance's last [`What::LeaseLapsed`].
+    lapsed_at: HashMap<Name, u64>,
 }
 
 impl Judge {
@@ -74,6 +76,7 @@ impl Judge {
         let instance = self.names.of(instance);
         self.judge_crashed(instance, line)?;
         self.reach("lease lapsed");
+        self.calls.lapsed_at.insert(instance, line.event.at);
         for call in self.calls.open.values_mut().filter(|call| call.instance == instance) {
             call.was_suspended = true;
         }
@@ -102,6 +105,18 @@ impl Judge {
     /// Whether the lease of the instance has lapsed since this time.
     pub(super) fn has_lapsed(&self, instance: Name, since: u64) -> bool {
         self.calls.lapses.get(&instance).is_some_and(|at| *at > since)
+    }
+
+    /// Whether the instance has had a fault since this time, or has lost its lease or its membership to an earlier one.
+    pub(super) fn is_disturbed(&self, instance: Name, since: u64) -> bool {
+        let lapsed_at = self.calls.lapsed_at.get(&instance).filter(|at| **at >= since);
+        let is_evicted =
+            self.members.end(instance).is_some_and(|end| matches!(end.event.what, What::Evicted { .. }));
+        self.faults.delay(instance, since)
+            || self.forgets.is_stranger(instance)
+            || lapsed_at
+                .is_some_and(|at| self.faults.delay(instance, at.saturating_sub(self.expect.handover)))
+            || (is_evicted && self.expect.explains_evictions)
     }
 
     pub(super) fn call_began(&mut self, line: &Line) -> Result<(), Violation> {

@@ -10,7 +10,7 @@ use super::{
     Judge,
     line::{Line, violation},
     names::Name,
-    records::{Lane, Record, State},
+    records::{Record, State},
 };
 use crate::{CallKind, Called, Invariant, Status, Violation, What};
 
@@ -23,8 +23,6 @@ pub(super) struct Deletions {
     deleted: HashMap<i64, Deleted>,
     /// Instances that have made a call. The history may not name the faults of others.
     callers: HashSet<Name>,
-    /// When a row of each lane was last found locked or refused.
-    unwritable: HashMap<Lane, u64>,
 }
 
 #[derive(Debug)]
@@ -85,10 +83,6 @@ impl Judge {
                 );
                 is_other.then(|| (Invariant::AtLeastOnce, format!("changes record {id} of another key")))
             }
-            (What::Unwritable { id }, _) => {
-                self.deletions.unwritable.extend(self.records.get(*id).map(|record| (record.lane, at)));
-                None
-            }
             (What::Evicted { instance }, Some(_)) => {
                 let name = self.names.of(instance);
                 self.is_healthy(name).then(|| (Invariant::OneOwner, "evicts a healthy instance".to_owned()))
@@ -123,15 +117,8 @@ impl Judge {
             return false;
         };
         let began = record.began.as_ref().map_or(0, |began| began.event.at);
-        // A handover gives up the outcomes of such a lane, whatever happens to other keys.
-        let was_given_up = called.generation > record.generation
-            && self
-                .deletions
-                .unwritable
-                .get(&record.lane)
-                .is_some_and(|at| at + self.expect.handover >= began);
         matches!(record.state, State::Done | State::Redo)
-            && !was_given_up
+            && !self.was_given_up(record, called)
             && self.deletions.ended_at.is_none_or(|ended_at| began <= ended_at)
             && !self.transactional.contains(&record.handler)
             && self.members.is_active(record.instance)

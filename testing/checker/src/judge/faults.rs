@@ -47,6 +47,8 @@ impl Kind {
 pub(super) struct Faults {
     excusing: Kind,
     delaying: Kind,
+    /// Faults that explain an ejection, and nothing else.
+    sickening: Kind,
     /// The number of faults that have not ended, without crashes, and the end of the last one.
     pub(super) active: u32,
     pub(super) calm_since: u64,
@@ -55,7 +57,8 @@ pub(super) struct Faults {
 impl Faults {
     pub(super) fn new(expect: &Expect) -> Self {
         let (excusing, delaying) = (Kind::new(&expect.excusing), Kind::new(&expect.delaying));
-        Self { excusing, delaying, active: 0, calm_since: 0 }
+        let sickening = Kind::new(&["sick".to_owned()].into());
+        Self { excusing, delaying, sickening, active: 0, calm_since: 0 }
     }
 
     /// Whether an excusing fault of the instance, or of all, was active at or after this time.
@@ -73,6 +76,10 @@ impl Faults {
     pub(super) fn delay(&self, instance: Name, from: u64) -> bool {
         let delayed = self.delaying.reaches(Some(instance), from) || self.delaying.reaches(None, from);
         delayed || self.excuse(instance, from)
+    }
+
+    pub(super) fn was_sick(&self, instance: Name) -> bool {
+        self.sickening.reaches(Some(instance), 0)
     }
 
     /// Whether no fault is active, nor was active at or after this time.
@@ -96,7 +103,7 @@ impl Judge {
         };
         let at = line.event.at;
         let name = instance.as_deref().map(|instance| self.names.of(instance));
-        for kind in [&mut self.faults.excusing, &mut self.faults.delaying] {
+        for kind in [&mut self.faults.excusing, &mut self.faults.delaying, &mut self.faults.sickening] {
             kind.note((fault, begins), name, at);
         }
         match (fault.as_str(), instance) {

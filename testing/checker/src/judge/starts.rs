@@ -8,7 +8,7 @@ use super::{
     names::Name,
     records::{Record, State},
 };
-use crate::{CallKind, Called, End, Invariant, Repeats, Status, Violation};
+use crate::{CallKind, Called, End, Invariant, Status, Violation};
 
 /// A shared transaction has at most 1,000 calls, so a failing one is alone after this many bisections.
 const MOST_BISECTIONS: u32 = 10;
@@ -23,7 +23,7 @@ impl Judge {
     ) -> Result<(), Violation> {
         let Some(record) = self.records.get(id) else { return Ok(()) };
         let passed = self.judge_order(record, call, called.generation, line)?;
-        self.judge_repeat(record, line)?;
+        self.judge_repeat(record, called, line)?;
         if kind != CallKind::Fallback && record.generation == called.generation {
             self.judge_rerun(record, line)?;
         }
@@ -183,23 +183,6 @@ impl Judge {
     /// Whether a call of the record has failed since the last repair by a person.
     fn has_failed(&self, record: &Record) -> bool {
         record.state == State::Failed || record.failures + record.unavailable > 0
-    }
-
-    /// Judges that a successful record is called again for a reason.
-    fn judge_repeat(&self, record: &Record, line: &Line) -> Result<(), Violation> {
-        if !matches!(record.state, State::Done | State::Redo)
-            || self.expect.repeats == Repeats::Any
-            || record.exempt
-        {
-            return Ok(());
-        }
-        let from = record.began.as_ref().map_or(0, |began| began.event.at);
-        if self.faults.excuse(record.instance, from) {
-            return Ok(());
-        }
-        let text = format!("record {} had succeeded and is called again without a fault", record.number());
-        let shown = [record.began.as_ref(), record.ended.as_ref(), Some(line)];
-        Err(violation(Invariant::Replays, text, shown))
     }
 
     /// Judges that a call whose effects may have committed runs again only after a fault or an operator's retry.

@@ -125,6 +125,14 @@ impl Model {
         }
     }
 
+    /// An instance is sick for a moment, and decides to leave.
+    pub(crate) fn eject(&mut self) {
+        let name = self.instances[self.live().next().expect("an instance")].name.clone();
+        self.tell("test", What::FaultBegan { fault: "sick".to_owned(), instance: Some(name.clone()) });
+        self.tell(&name, What::Ejected { instance: name.clone(), handler: None });
+        self.tell("test", What::FaultEnded { fault: "sick".to_owned(), instance: Some(name) });
+    }
+
     /// An instance loses what it knew, and others get its partitions.
     fn evict(&mut self, place: usize) {
         self.now += 3 * LEASE / 2;
@@ -198,6 +206,7 @@ impl Model {
             let name = self.instances[*place].name.clone();
             for open in std::mem::take(&mut self.instances[*place].calls) {
                 let ends = open.ids.iter().map(|_| keylane_checker::End::Dropped).collect();
+                self.tell(&name, What::CallCancelled { call: open.call });
                 self.tell(&name, What::CallEnded { call: open.call, ends });
             }
             self.instances[*place].outcomes.clear();

@@ -3,6 +3,7 @@
 #![allow(clippy::expect_used, clippy::unwrap_used, clippy::panic, missing_docs)]
 
 mod by_hand;
+mod causes;
 mod claims;
 mod cluster;
 mod command;

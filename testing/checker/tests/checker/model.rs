@@ -148,6 +148,7 @@ impl Model {
         while !self.transactions.is_empty() {
             self.end_transaction();
         }
+        self.eject();
         self.tell("test", What::Saw { what: "tea".to_owned() });
         self.tell("test", What::Sampled { name: "connections".to_owned(), value: 5 });
         self.tell("test", What::Logged { text: "all is well".to_owned() });

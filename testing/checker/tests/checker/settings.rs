@@ -23,7 +23,7 @@ fn each_process_has_its_own_bounds() {
     let bounds = |calls| [("calls".to_owned(), calls)].into();
     for (process, own, is_valid) in [("hand", 9, true), ("hand", 7, false), ("other", 9, false)] {
         let mut history = Script::default()
-            .then(What::Limits { bounds: bounds(own), discard_noticed: 0 })
+            .then(What::Limits { bounds: bounds(own), discard_noticed: 0, shutdown_waits: 0 })
             .then(What::Sampled { name: "calls".to_owned(), value: 8 });
         history.0[0].process = process.to_owned();
         assert_eq!(caught(&history, Expect { bounds: bounds(5), ..Expect::default() }).is_none(), is_valid);

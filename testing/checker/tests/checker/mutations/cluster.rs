@@ -292,3 +292,19 @@ pub(crate) fn ignored_pause(view: &View<'_>) -> Vec<Vec<Event>> {
     });
     paused.take(2).collect()
 }
+
+pub(crate) fn cancelled(view: &View<'_>) -> Vec<Vec<Event>> {
+    let cancelled = view.calls.iter().filter_map(|call| {
+        let What::CallBegan { call: number, .. } = view.history[call.began].what else { return None };
+        Some(view.after(call.began, [What::CallCancelled { call: number }]))
+    });
+    cancelled.take(2).collect()
+}
+
+pub(crate) fn ejected(view: &View<'_>) -> Vec<Vec<Event>> {
+    let ejected = view.history.iter().enumerate().filter_map(|(place, event)| {
+        let What::Joined { instance } = &event.what else { return None };
+        Some(view.after(place, [What::Ejected { instance: instance.clone(), handler: None }]))
+    });
+    ejected.take(2).collect()
+}

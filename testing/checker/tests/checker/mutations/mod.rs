@@ -18,7 +18,7 @@ use crate::{
 /// Changes a history at one place, where the change makes it wrong. Returns one history per such place.
 type Mutation = fn(&View<'_>) -> Vec<Vec<Event>>;
 
-const TABLE: [(&str, Invariant, Mutation); 47] = [
+const TABLE: [(&str, Invariant, Mutation); 49] = [
     ("the last record of a lane has no end", Invariant::NoLoss, rows::no_end),
     ("a committed row is not there", Invariant::NoLoss, rows::no_row),
     ("what was seen is rolled back", Invariant::NoGhost, rows::rolled_back),
@@ -66,6 +66,8 @@ const TABLE: [(&str, Invariant, Mutation); 47] = [
     ("an outage costs two attempts", Invariant::Outage, changes::two_attempts_in_an_outage),
     ("an outage fails a sound record", Invariant::Outage, changes::failed_by_an_outage),
     ("a new instance calls a paused handler", Invariant::Operator, cluster::ignored_pause),
+    ("a call is cancelled at once", Invariant::Cancellation, cluster::cancelled),
+    ("a new instance ejects itself", Invariant::Ejection, cluster::ejected),
 ];
 
 /// The same for a mutation that has a place in every history.

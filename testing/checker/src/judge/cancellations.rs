@@ -1,0 +1,96 @@
+//! A call is cancelled only for a cause, and a shutdown is forced only after its deadline.
+
+use std::collections::HashMap;
+
+use super::{
+    Judge,
+    calls::OpenCall,
+    line::{Line, violation},
+    names::Name,
+};
+use crate::{Called, Invariant, Violation, What};
+
+#[derive(Debug, Default)]
+pub(super) struct Departures {
+    /// When each process was told to stop.
+    stopping: HashMap<String, u64>,
+    /// The ejection of each instance.
+    ejected: HashMap<Name, Ejection>,
+    /// When the shutdown of each instance was forced.
+    forced: HashMap<Name, u64>,
+}
+
+#[derive(Debug)]
+struct Ejection {
+    at: u64,
+    is_for_database: bool,
+}
+
+impl Departures {
+    pub(super) fn was_forced(&self, instance: Name, since: u64) -> bool {
+        self.forced.get(&instance).is_some_and(|at| *at >= since)
+    }
+}
+
+impl Judge {
+    pub(super) fn of_cancellations(&mut self, line: &Line) -> Result<(), Violation> {
+        let at = line.event.at;
+        match &line.event.what {
+            What::Stopping => {
+                self.departures.stopping.insert(line.event.process.clone(), at);
+            }
+            What::Ejected { instance, handler } => {
+                let ejection = Ejection { at, is_for_database: handler.is_none() };
+                self.departures.ejected.insert(self.names.of(instance), ejection);
+            }
+            What::ShutdownForced { instance } => {
+                self.reach("shutdown forced");
+                let name = self.names.of(instance);
+                let ejected_at = self.departures.ejected.get(&name).map(|ejection| ejection.at);
+                // A failover ends the claims for which the shutdown was waiting.
+                let has_lost_claims =
+                    self.expect.claimed && (instance.is_empty() || self.forgets.is_stranger(name));
+                if !has_lost_claims && !self.is_past_deadline(ejected_at, line) {
+                    let text = format!("the shutdown of {instance} is forced before its deadline");
+                    return Err(violation(Invariant::Cancellation, text, [Some(line)]));
+                }
+                self.departures.forced.insert(name, at);
+            }
+            What::CallCancelled { call } => {
+                self.count(Invariant::Cancellation);
+                if let Some(open) = self.calls.open.get(call).filter(|open| !self.may_cancel(open, line)) {
+                    let text = format!("call {call} is cancelled without a cause");
+                    return Err(violation(Invariant::Cancellation, text, [Some(&open.line), Some(line)]));
+                }
+            }
+            _ => {}
+        }
+        Ok(())
+    }
+
+    fn may_cancel(&self, open: &OpenCall, line: &Line) -> bool {
+        let began = open.line.event.at;
+        let ejection =
+            self.departures.ejected.get(&open.instance).filter(|ejection| ejection.is_for_database);
+        let explains = |called: &Called| match self.records.get(called.id) {
+            // An operator has deleted it.
+            None => true,
+            // The lease of a locked claim cannot be renewed.
+            Some(record) if self.expect.claimed && self.has_met_lock(record, began) => true,
+            // The timeout is that of the transaction, whose start the history lacks.
+            Some(_) => self.expect.shared_transactions.contains(&called.handler) && called.attempt == 1,
+        };
+        self.is_disturbed(open.instance, began)
+            || self.is_past_deadline(ejection.map(|ejection| ejection.at), line)
+            || open.called().iter().any(explains)
+    }
+
+    /// Whether the process of this line has waited for as long as a shutdown does, since it was told to stop or since
+    /// `ejected_at`.
+    fn is_past_deadline(&self, ejected_at: Option<u64>, line: &Line) -> bool {
+        let process = &line.event.process;
+        let waits = self.limits.get(process).map_or(0, |own| own.shutdown_waits);
+        let stopping_at = self.departures.stopping.get(process).copied();
+        [stopping_at, ejected_at].into_iter().flatten().any(|since| since + waits <= line.event.at)
+    }
+}

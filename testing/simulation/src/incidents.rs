@@ -1,0 +1,133 @@
+//! Plans in which one thing goes wrong for a minute, beside steady traffic. Other faults would excuse the repeats,
+//! cancellations and ejections that it must not cause.
+
+use std::time::Duration;
+
+use fastrand::Rng;
+use keylane::{Delivery, inner::conditions::RowFault, rules::lease};
+use keylane_checker::End;
+
+use crate::{
+    client::USUAL,
+    fate::Fate,
+    fault::{Fault, Kind, Sickness},
+    plan::{Form, Habits, HandlerPlan, Plan},
+    settings::ms,
+    time::TRUE,
+};
+
+/// The time between two transactions of the producer.
+pub(crate) const STEP: Duration = Duration::from_millis(400);
+const KEYS: usize = 200;
+const TIMEOUT: Duration = Duration::from_secs(30);
+const BEGINS: Duration = Duration::from_secs(5);
+const LASTS: Duration = Duration::from_secs(65);
+const FIRST_HANDLER: &str = "handler-0";
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Incident {
+    /// A few records of a burst keep failing, and each failure takes seconds.
+    SlowFailures,
+    /// The first handler fails on one node, while calls of the second outlast a graceful shutdown.
+    SickHandler,
+    LockedRows,
+    LockedLanes,
+}
+
+impl Incident {
+    pub(crate) const ALL: [Self; 4] =
+        [Self::SlowFailures, Self::SickHandler, Self::LockedRows, Self::LockedLanes];
+
+    /// The keys of the producer's transaction with this number.
+    pub(crate) fn keys(self, step: u32, dice: &mut Rng) -> Vec<usize> {
+        match self {
+            Self::SlowFailures if step == 10 => (1..dice.usize(200..400)).collect(),
+            // Only the owner of this key delivers after the burst, so it is a sound peer for the others.
+            Self::SlowFailures => vec![0],
+            _ => vec![dice.usize(..KEYS)],
+        }
+    }
+
+    /// The fate of a call. `is_sound` if the record has been repaired.
+    pub(crate) fn fate(self, seed: u64, delivery: &Delivery, is_sound: bool, is_sick: bool) -> Fate {
+        let dice = &mut Rng::with_seed(seed);
+        let (roll, short) = (dice.u8(..100), ms(dice, 0, 3));
+        let (takes, end) = match self {
+            Self::SickHandler if delivery.handler == FIRST_HANDLER && is_sick => (short, End::Failed),
+            _ if is_sound => (short, End::Ok),
+            Self::SlowFailures if roll < 4 && delivery.key != "key-0" => {
+                (ms(dice, 5_000, 25_000), End::Failed)
+            }
+            Self::SickHandler if delivery.handler != FIRST_HANDLER && roll < 25 => {
+                (ms(dice, 12_000, 28_000), End::Ok)
+            }
+            // So few that some replicas stop no lane, and look sound.
+            Self::LockedRows | Self::LockedLanes if roll < 2 && delivery.attempt == 1 => (short, End::Failed),
+            _ => (short, End::Ok),
+        };
+        Fate { takes, end, drop_panics: false, text_panics: false, stray: None }
+    }
+
+    /// The longest wait of a key that has met no lock. It includes a handover, and is far shorter than the lock.
+    pub(crate) fn first_call_within(self) -> Option<Duration> {
+        matches!(self, Self::LockedRows | Self::LockedLanes).then_some(LASTS / 4)
+    }
+
+    /// What must happen in each such plan.
+    pub(crate) fn must_reach(self) -> Option<&'static str> {
+        (self == Self::SickHandler).then_some("ejected")
+    }
+}
+
+pub(crate) fn with_incident(mut plan: Plan, incident: Incident, dice: &mut Rng) -> Plan {
+    plan.features.incident = Some(incident);
+    plan.habits = Habits { unwritable: false, versions: false, unreadable: false, ..plan.habits };
+    (plan.run, plan.writers, plan.keys, plan.rests) = (BEGINS + LASTS, 0, KEYS, false);
+    (plan.latency, plan.turn) = (USUAL, plan.turn.max(Duration::from_millis(30)));
+    plan.rates.resize(plan.rates.len().max(2), TRUE);
+    plan.handlers.iter_mut().for_each(|handler| handler.builds = (true, true));
+
+    let config = &mut plan.config;
+    (config.delivery.concurrency, config.delivery.max_in_flight) = (128, 2_000);
+    config.delivery.handler_timeout = TIMEOUT;
+    config.cluster.handover_timeout =
+        lease::longest_hold(TIMEOUT, config.database.call_timeout, true) + ms(dice, 0, 4_000);
+
+    let plain =
+        HandlerPlan { form: Form::Single, concurrency: None, group: None, ..plan.handlers[0].clone() };
+    let (kind, restart_at) = match incident {
+        Incident::SlowFailures => {
+            (plan.handlers, plan.faults) = (vec![plain], Vec::new());
+            return plan;
+        }
+        Incident::SickHandler => {
+            let form = if dice.bool() { Form::Single } else { Form::Transactional };
+            plan.handlers = vec![plain.clone(), HandlerPlan { id: "handler-1".to_owned(), form, ..plain }];
+            // By then it has ejected itself, and may still be waiting for its calls.
+            (Kind::Sick(0, Sickness::Handlers), ms(dice, 60_000, 70_000))
+        }
+        Incident::LockedRows => (Kind::Rows(RowFault::Locked, dice.u64(2..40)), ms(dice, 5_000, 70_000)),
+        Incident::LockedLanes => (Kind::Lanes, ms(dice, 5_000, 70_000)),
+    };
+    plan.faults = vec![Fault { at: BEGINS, lasts: LASTS, kind }];
+    if let Some(kind) = [Kind::Leave(0), Kind::Deploy].get(dice.usize(..4)) {
+        plan.faults.push(Fault { at: restart_at, lasts: ms(dice, 20, 2_000), kind: *kind });
+    }
+    plan
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::verdict;
+
+    #[test]
+    fn an_incident_causes_no_needless_repeat_cancellation_or_ejection() {
+        for incident in Incident::ALL {
+            for plan in (0..).map(Plan::draw).filter(|plan| plan.features.incident == Some(incident)).take(2)
+            {
+                verdict(&plan, false).unwrap_or_else(|violation| panic!("seed {}: {violation}", plan.seed));
+            }
+        }
+    }
+}
