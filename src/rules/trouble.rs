@@ -5,6 +5,8 @@ use std::time::Duration;
 
 /// The keys whose first attempts must fail in a row.
 const KEYS: usize = 4;
+/// The time after which a [`Surplus`] is halved.
+const HALF_LIFE_SECONDS: u64 = 15;
 
 /// A failed try. Times are on the clock.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -95,6 +97,38 @@ impl Streak {
     }
 }
 
+/// The records that were delivered at their first attempts, less the *overtaken* failures: those whose calls began no later
+/// than a successful one. Slow failures end after the rest of their burst, and would otherwise look like failures in a row.
+///
+/// It fits into an atomic: the number of half-lives on the clock, above the count.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(crate) struct Surplus(pub(crate) u64);
+
+impl Surplus {
+    #[must_use]
+    pub(crate) fn and_delivery(self, at: Duration) -> Self {
+        let (period, count) = self.decayed(at);
+        Self::new(period, count.saturating_add(1))
+    }
+
+    /// `None` if nothing is left to excuse the failure.
+    pub(crate) fn less_failure(self, at: Duration) -> Option<Self> {
+        let (period, count) = self.decayed(at);
+        Some(Self::new(period, count.checked_sub(1)?))
+    }
+
+    fn new(period: u32, count: u32) -> Self {
+        Self(u64::from(period) << 32 | u64::from(count))
+    }
+
+    /// Calls end in any order, so `at` may be before the last change.
+    fn decayed(self, at: Duration) -> (u32, u32) {
+        let (before, count) = ((self.0 >> 32) as u32, self.0 as u32);
+        let period = before.max((at.as_secs() / HALF_LIFE_SECONDS) as u32);
+        (period, count.checked_shr(period - before).unwrap_or(0))
+    }
+}
+
 /// Which of the last 32 first attempts delivered something. It fits into an atomic: one bit per attempt, above a bit per
 /// delivery.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -144,6 +178,15 @@ mod tests {
         }
         let is_recovering = |calls| after(calls).unwrap().success.is_some();
         assert_eq!(["1234+", "1234+r", "1234+1"].map(is_recovering), [true, true, false]);
+    }
+
+    #[test]
+    fn a_surplus_excuses_one_failure_per_delivery_and_is_halved_every_15_seconds() {
+        let s = Duration::from_secs;
+        let surplus = (0..40).fold(Surplus::default(), |surplus, _| surplus.and_delivery(s(100)));
+        let excused =
+            |at| std::iter::successors(surplus.less_failure(at), |rest| rest.less_failure(at)).count();
+        assert_eq!([0, 100, 115, 130, 190, 10_000].map(s).map(excused), [40, 40, 20, 10, 0, 0]);
     }
 
     #[test]

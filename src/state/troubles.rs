@@ -13,7 +13,7 @@ use crossbeam_utils::CachePadded;
 
 use crate::{
     model::name::Name,
-    rules::trouble::{FailedTry, Failures, RecentAttempts, Streak},
+    rules::trouble::{FailedTry, Failures, RecentAttempts, Streak, Surplus},
     support::wake::Wake,
     telemetry::{
         Trouble, TroubleCause,
@@ -43,10 +43,23 @@ struct HandlerCalls {
     recent: AtomicU64,
     /// When its last successful call began, in milliseconds. Zero if there was none.
     delivered_at: AtomicU64,
+    /// Its [`Surplus`].
+    surplus: AtomicU64,
     /// Whether the streak has begun, so that a success takes no lock otherwise.
     has_streak: AtomicBool,
     /// With the last error.
     streak: Mutex<(Streak, String)>,
+}
+
+impl HandlerCalls {
+    /// Pays for a failed first attempt from the surplus, if it was overtaken. Returns whether it did.
+    fn spend_surplus(&self, failed: FailedTry) -> bool {
+        if failed.began.as_millis() as u64 > self.delivered_at.load(Relaxed) {
+            return false;
+        }
+        let less = |before| Surplus(before).less_failure(failed.ended).map(|rest| rest.0);
+        self.surplus.fetch_update(Relaxed, Relaxed, less).is_ok()
+    }
 }
 
 /// One trouble of this session.
@@ -67,8 +80,8 @@ impl Troubles {
     /// Takes the ids in the order of their numbers. The calls of a handler are ignored until then.
     pub(crate) fn set_handlers(&self, ids: impl Iterator<Item = Name>) {
         let calls = |id| {
-            let (recent, delivered_at, has_streak, streak) = Default::default();
-            CachePadded::new(HandlerCalls { id, recent, delivered_at, has_streak, streak })
+            let (recent, delivered_at, surplus, has_streak, streak) = Default::default();
+            CachePadded::new(HandlerCalls { id, recent, delivered_at, surplus, has_streak, streak })
         };
         self.handlers.get_or_init(|| ids.map(calls).collect());
     }
@@ -120,6 +133,10 @@ impl Troubles {
         if calls.delivered_at.load(Relaxed) < millis {
             calls.delivered_at.store(millis, Relaxed);
         }
+        if is_first {
+            let more = |before| Some(Surplus(before).and_delivery(began).0);
+            let _ = calls.surplus.fetch_update(Relaxed, Relaxed, more);
+        }
         if calls.has_streak.load(Relaxed) {
             let (streak, _) = &mut *lock(&calls.streak);
             calls.has_streak.store(!streak.succeeded(began, is_batch, is_first), Relaxed);
@@ -136,6 +153,10 @@ impl Troubles {
     ) {
         let Some(calls) = self.of(handler) else { return };
         let (streak, last_error) = &mut *lock(&calls.streak);
+        let is_paid_for = first_of_key.is_some() && calls.spend_surplus(failed);
+        if is_paid_for && streak.failures().is_none() {
+            return;
+        }
         streak.failed(failed, first_of_key);
         error.clone_into(last_error);
         calls.has_streak.store(true, Relaxed);
