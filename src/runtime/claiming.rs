@@ -89,7 +89,7 @@ impl Worker {
                 self.0.observers.emit(Signal::ServerChanged { instance: me.instance });
                 None
             }
-            () = self.0.overtime(self.0.stopped.clone()) => Some(ShutdownReport { graceful: false, cancelled: 0 }),
+            () = self.0.overtime() => Some(ShutdownReport { graceful: false, cancelled: 0 }),
             () = self.housekeeping(&*store) => None,
             () = monitor.run() => None,
             () = self.keep_checking_pool(&ownership) => None,

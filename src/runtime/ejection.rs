@@ -2,7 +2,7 @@
 
 use std::{collections::BTreeMap, time::Duration};
 
-use tokio::time::sleep;
+use tokio::time::{Instant, sleep};
 
 use super::{
     membership::Membership,
@@ -90,6 +90,9 @@ pub(super) fn begin(
 
 /// Keeps reporting in the row of a session that has ended, until it is time to join again or to stop.
 pub(super) async fn wait_to_rejoin(parts: &WorkerParts, member: &Membership, mut monitor: Monitor<'_>) {
+    parts
+        .ejected
+        .send_modify(|ejection| ejection.iter_mut().for_each(|of| of.left_at = Some(Instant::now())));
     // The session's store is bound to a server that may be replaced meanwhile.
     let store = &*parts.store;
     let reporting = async {

@@ -27,7 +27,7 @@ use crate::{
     state::{ejection::Ejection, ownership::Ownership},
     store::{NewInstance, SPARE_ROWS, SchemaError, Store},
     support::wake::Wake,
-    telemetry::Signal,
+    telemetry::{Signal, TroubleCause},
 };
 
 /// Joins, and returns with the workers running.
@@ -228,7 +228,7 @@ impl Worker {
         };
         // The permits are counted before the wings are dropped, which drops the permits.
         let in_flight = async {
-            self.parts.overtime(leaving.subscribe()).await;
+            self.until_deadline(member, &leaving, backoff).await;
             ownership.permits_out()
         };
         let departure = async {
@@ -258,12 +258,11 @@ impl Worker {
             () = keep_auditing(&self.parts, &**store, ownership) => Session::Evicted,
             () = heartbeat.report_unowned(vitals) => Session::Evicted,
             () = self.stop_when_drained() => Session::Evicted,
-            () = self.begin_leaving(member, &leaving, backoff) => Session::Evicted,
         }
     }
 
-    /// Sets `leaving` at a shutdown, or when this instance ejects itself. Never ends.
-    async fn begin_leaving(
+    /// Sets `leaving` at a shutdown, or when this instance ejects itself. Returns when the time to leave has run out.
+    async fn until_deadline(
         &self,
         member: &Membership,
         leaving: &watch::Sender<bool>,
@@ -275,11 +274,17 @@ impl Worker {
             _ = stopped.wait_for(|stop| *stop) => None,
             trouble = ejection::until_due(&self.parts, member, backoff), if self.parts.config.cluster.auto_eject => Some(trouble),
         };
+        let mut limit = self.parts.config.cluster.graceful_shutdown_timeout;
         if let Some(trouble) = trouble {
+            // The calls of other handlers may be sound, and their outcomes can be stored.
+            if trouble.cause == TroubleCause::Handler {
+                limit = limit.max(self.parts.longest_hold());
+            }
             ejection::begin(&self.parts, member.me, trouble, backoff);
         }
         leaving.send_replace(true);
-        std::future::pending().await
+        // A stop shortens a longer wait.
+        let _ = tokio::time::timeout(limit, self.parts.overtime()).await;
     }
 
     /// Stops a drained instance as a shutdown does, with the same time limit. Never ends.

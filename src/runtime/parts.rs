@@ -142,9 +142,9 @@ impl WorkerParts {
         self.config.cluster.handover_timeout.saturating_sub(self.config.database.call_timeout)
     }
 
-    /// Returns when the time limit of a shutdown has passed since `leaving` turned true.
-    pub(crate) async fn overtime(&self, mut leaving: watch::Receiver<bool>) {
-        if leaving.wait_for(|stop| *stop).await.is_err() {
+    /// Returns when the time limit of a shutdown has passed since the workers were told to stop.
+    pub(crate) async fn overtime(&self) {
+        if self.stopped.clone().wait_for(|stop| *stop).await.is_err() {
             std::future::pending::<()>().await;
         }
         tokio::time::sleep(self.config.cluster.graceful_shutdown_timeout).await;

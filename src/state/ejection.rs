@@ -24,12 +24,14 @@ pub(crate) struct Ejection {
     trouble: Trouble,
     at: Instant,
     backoff: Duration,
+    /// The start of the backoff. `None` while the instance waits for its calls.
+    pub(crate) left_at: Option<Instant>,
     pub(crate) has_rejoined: bool,
 }
 
 impl Ejection {
     pub(crate) fn new(trouble: Trouble, backoff: Duration) -> Self {
-        Self { trouble, at: Instant::now(), backoff, has_rejoined: false }
+        Self { trouble, at: Instant::now(), backoff, left_at: None, has_rejoined: false }
     }
 
     pub(crate) fn trouble(&self) -> Trouble {
@@ -38,7 +40,7 @@ impl Ejection {
 
     /// The rest of the backoff.
     pub(crate) fn rejoins_in(&self) -> Duration {
-        self.backoff.saturating_sub(self.at.elapsed())
+        self.backoff.saturating_sub(self.left_at.map_or(Duration::ZERO, |at| at.elapsed()))
     }
 
     pub(crate) fn report(&self) -> EjectionReport {

@@ -352,7 +352,7 @@ pub enum Signal {
         instance: InstanceId,
         /// What keeps failing.
         trouble: Trouble,
-        /// The time until it tries to join again.
+        /// The time from its departure until it tries to join again.
         rejoins_in: Duration,
     },
 }
