@@ -22,6 +22,7 @@ use crate::{
     schedule::{DefaultHeaders, Routes, Scheduler},
     state::{
         notifications::{Announcer, Owned},
+        owner_wake::OwnerWake,
         waiters::Waiters,
     },
     store::{OpenError, TransactionalRun},
@@ -369,6 +370,13 @@ impl<DB: Database> OutboxBuilder<DB> {
         let own = worker_pool.as_ref().map(|_| DB::open(&pool, settings.clone())).transpose()?;
         let store = DB::open(worker_pool.as_ref().unwrap_or(&pool), settings.clone())?;
         dead_letters.open(&store);
+        observers.insert(0, Arc::new(LogObserver::named(config.monitoring.name.as_deref())));
+        let observers =
+            Observers::new(observers.into_iter().chain(export::observer(config.label())).collect());
+        let notifier = store.notifier().filter(|_| config.database.notifications);
+        let announce = |notifier| Announcer::start(notifier, observers.clone());
+        let announcer = notifier.and_then(announce).map(Arc::new);
+        let (mode, owned, wake) = (config.mode, Owned::default(), CommitWake::default());
         let scheduler = Scheduler {
             producer: DB::producer(&settings.tables),
             config: config.schedule.clone(),
@@ -378,15 +386,10 @@ impl<DB: Database> OutboxBuilder<DB> {
             store: Arc::clone(&store),
             named: DB::names_statements(&pool),
             written: Default::default(),
+            owners: Arc::new(OwnerWake { mode, owned, announcer, wake }),
             has_checked_client: AtomicBool::new(false),
             on_early_deadline: Once::new(),
         };
-        observers.insert(0, Arc::new(LogObserver::named(config.monitoring.name.as_deref())));
-        let observers =
-            Observers::new(observers.into_iter().chain(export::observer(config.label())).collect());
-        let notifier = store.notifier().filter(|_| config.database.notifications);
-        let announce = |notifier| Announcer::start(notifier, observers.clone());
-        let announcer = notifier.and_then(announce).map(Arc::new);
         Ok(this.set(Parts {
             pool,
             config,
@@ -395,10 +398,7 @@ impl<DB: Database> OutboxBuilder<DB> {
             companion,
             registry: Arc::new(registry),
             scheduler,
-            wake: CommitWake::default(),
             waiters: Waiters::default(),
-            announcer,
-            owned: Owned::default(),
             observers,
             shutdown: self.shutdown,
             started: AtomicBool::new(false),

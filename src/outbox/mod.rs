@@ -24,7 +24,6 @@ use crate::{
     model::record::{Named, OutboxEvent},
     runtime::{claiming, partitioned, parts::Parts, readiness::StartError, running::Running},
     schedule::{Caller, RawEvent, ScheduleError, ScheduleOptions, Scheduled},
-    state::ownership::Ownership,
     store::{Mode, StoreError},
 };
 
@@ -343,7 +342,7 @@ impl<DB: Database> Outbox<DB> {
     /// because there may be work. The call is cheap: many calls count as one.
     ///
     /// Call it in the task that has scheduled, and only the owners of those keys fetch. From any other task it wakes all
-    /// workers.
+    /// workers. A transactional handler need not call it, because its commit wakes the workers.
     ///
     /// ```
     #[doc = include_str!("../doc/outbox.txt")]
@@ -355,18 +354,8 @@ impl<DB: Database> Outbox<DB> {
     /// # }
     /// ```
     pub fn wake(&self) {
-        let Parts { scheduler, owned, config, announcer, wake, .. } = &*self.inner;
-        let written = scheduler.written.take();
-        // In claimed mode, any process may deliver any record.
-        let own = owned.borrow().as_ref().filter(|_| config.mode == Mode::Partitioned).map(Ownership::owned);
-        let of_others = written.without(own.unwrap_or_default());
-        // What is woken last runs first on this thread.
-        if let Some(announcer) = announcer {
-            announcer.announce(of_others);
-        }
-        if own.is_none() || of_others != written {
-            wake.nudge();
-        }
+        let scheduler = &self.inner.scheduler;
+        scheduler.owners.wake(scheduler.written.take());
     }
 
     /// Joins the cluster, unless the mode is claimed, and starts to deliver. If the database is unreachable, waits
@@ -402,7 +391,7 @@ impl<DB: Database> Outbox<DB> {
     /// # }
     /// ```
     pub fn admin(&self) -> Admin {
-        let Parts { store, config, wake, announcer, .. } = &*self.inner;
+        let Parts { store, config, scheduler, .. } = &*self.inner;
         Admin {
             store: Arc::clone(store),
             table_prefix: config.table_prefix.clone(),
@@ -410,8 +399,8 @@ impl<DB: Database> Outbox<DB> {
             monitoring: config.monitoring.clone(),
             poll_interval: config.delivery.poll_interval,
             stale_after: config.cluster.stale_instance_timeout,
-            wake: wake.clone(),
-            announcer: announcer.clone(),
+            wake: scheduler.owners.wake.clone(),
+            announcer: scheduler.owners.announcer.clone(),
         }
     }
 

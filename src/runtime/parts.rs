@@ -23,6 +23,7 @@ use crate::{
     state::{
         ejection::Ejected,
         notifications::{Announcer, Owned},
+        owner_wake::OwnerWake,
         waiters::Waiters,
     },
     store::{Companion, Notifier, PURGED_AT_ONCE, SchemaError, Store, StoreError, location_check},
@@ -39,11 +40,7 @@ pub(crate) struct Parts<DB: Database> {
     pub(crate) companion: Option<Arc<dyn Companion>>,
     pub(crate) registry: Arc<Registry>,
     pub(crate) scheduler: Scheduler<DB>,
-    pub(crate) wake: CommitWake,
     pub(crate) waiters: Waiters,
-    /// Tells other processes of commits, if notifications are enabled.
-    pub(crate) announcer: Option<Arc<Announcer>>,
-    pub(crate) owned: Owned,
     pub(crate) observers: Observers,
     /// Cancelled by the service when the workers are to shut down.
     pub(crate) shutdown: CancellationToken,
@@ -96,15 +93,16 @@ impl<DB: Database> Parts<DB> {
         let (stop, stopped) = watch::channel(false);
         let (announce, instance) = watch::channel(InstanceId::generate());
         let (pool, limit) = (self.pool.clone(), self.config.database.call_timeout);
+        let OwnerWake { owned, announcer, wake, .. } = &*self.scheduler.owners;
         let parts = WorkerParts {
             store: Arc::clone(&self.store),
             companion: self.companion.clone(),
             registry: Arc::clone(&self.registry),
             routes: Arc::clone(&self.scheduler.routes),
             config: self.config.clone(),
-            wake: self.wake.clone(),
-            announcer: self.announcer.clone(),
-            owned: Arc::clone(&self.owned),
+            wake: wake.clone(),
+            announcer: announcer.clone(),
+            owned: Arc::clone(owned),
             ejected: Ejected::default(),
             check_pool: Box::new(move || {
                 let pool = pool.clone();
@@ -120,9 +118,9 @@ impl<DB: Database> Parts<DB> {
             token: self.shutdown.clone(),
             stop,
             instance,
-            owned: Arc::clone(&self.owned),
+            owned: Arc::clone(owned),
             ejected: Arc::clone(&parts.ejected),
-            wake: self.wake.clone(),
+            wake: wake.clone(),
             poll_interval: self.config.delivery.poll_interval,
         };
         (parts, controls)

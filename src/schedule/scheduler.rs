@@ -24,7 +24,7 @@ use crate::{
         },
     },
     partition::Partition,
-    state::written::Written,
+    state::{owner_wake::OwnerWake, written::Written},
     store::{ErrorClass, Store, StoreError},
     support::naming::with_names,
     telemetry::trace,
@@ -65,6 +65,7 @@ pub(crate) struct Scheduler<DB: Database> {
     /// Whether the server may keep named statements of the pool's connections.
     pub(crate) named: bool,
     pub(crate) written: Written,
+    pub(crate) owners: Arc<OwnerWake>,
     /// Whether another client has been found to lead to tables that are delivered.
     pub(crate) has_checked_client: AtomicBool,
     pub(crate) on_early_deadline: Once,
@@ -178,7 +179,9 @@ impl<DB: Database> Scheduler<DB> {
             scheduled.push(Scheduled { event_id, records: handlers.len(), duplicate: false });
             add_records(&mut records, event, event_id, &handlers, options);
         }
-        self.written.note(records.iter().map(|record| record.partition).collect());
+        let partitions = records.iter().map(|record| record.partition).collect();
+        self.written.note(partitions);
+        self.owners.note_follow_up(partitions);
         self.on_first_event.0.call_once(&self.on_first_event.1);
         Ok((scheduled, records))
     }

@@ -1,6 +1,6 @@
 //! Transactional runs: all records of a run in one transaction, fewer after a failure.
 
-use std::{collections::BTreeSet, sync::Arc, time::Duration};
+use std::{collections::BTreeSet, pin::pin, sync::Arc, time::Duration};
 
 use super::{
     attempt::{decide, end_expired},
@@ -13,7 +13,7 @@ use crate::{
     delivery::{lock_probe::PROBE_INTERVAL, outcome::Outcome, signals::failed},
     handler::{Entry, HandlerError},
     model::record::{Change, OnFailure, Record, RecordId},
-    state::ownership::Ticket,
+    state::{owner_wake::FollowUps, ownership::Ticket},
     store::{DEFERRED, ENDED, TransactionalRun, Work, WriteSet},
     telemetry::{Signal, meter::Attempt},
 };
@@ -179,7 +179,11 @@ async fn run_part(
             tickets.first().is_some_and(Ticket::lease_holds) && !tickets.iter().any(Ticket::is_discarded)
         },
     };
-    let transacted = match flight.wait(slot.run(&**call, &work)).await {
+    let (transacted, follow_ups) = flight.wait(FollowUps::of(pin!(slot.run(&**call, &work)))).await;
+    if matches!(transacted, Transacted::Committed) {
+        follow_ups.wake();
+    }
+    let transacted = match transacted {
         Transacted::Ended if rest.is_empty() => Transacted::Failed(HandlerError::permanent(ENDED)),
         transacted => transacted,
     };

@@ -6,6 +6,7 @@ mod delayed;
 mod due_order;
 mod expiring;
 mod first_service;
+mod follow_ups;
 mod options;
 mod refusals;
 mod routing;

@@ -1,0 +1,71 @@
+//! Wakes the workers that own the partitions of a commit, and does so for the commits of transactional handlers.
+
+use std::{cell::RefCell, sync::Arc};
+
+use super::{
+    notifications::{Announcer, Owned},
+    ownership::Ownership,
+};
+use crate::{partition::PartitionSet, store::Mode, support::commit_wake::CommitWake};
+
+tokio::task_local! {
+    /// Set during the transaction of a handler. Runs share tasks, so the task does not identify it.
+    static FOLLOW_UPS: RefCell<FollowUps>;
+}
+
+/// The ways to the workers of one outbox, in this process and in others.
+pub(crate) struct OwnerWake {
+    pub(crate) mode: Mode,
+    pub(crate) owned: Owned,
+    /// Tells other processes of commits, if notifications are enabled.
+    pub(crate) announcer: Option<Arc<Announcer>>,
+    pub(crate) wake: CommitWake,
+}
+
+impl OwnerWake {
+    pub(crate) fn wake(&self, written: PartitionSet) {
+        // In claimed mode, any process may deliver any record.
+        let own =
+            self.owned.borrow().as_ref().filter(|_| self.mode == Mode::Partitioned).map(Ownership::owned);
+        let of_others = written.without(own.unwrap_or_default());
+        // What is woken last runs first on this thread.
+        if let Some(announcer) = &self.announcer {
+            announcer.announce(of_others);
+        }
+        if own.is_none() || of_others != written {
+            self.wake.nudge();
+        }
+    }
+
+    /// If a transactional handler is scheduling, its commit wakes the owners of these partitions.
+    pub(crate) fn note_follow_up(self: &Arc<Self>, written: PartitionSet) {
+        let _ = FOLLOW_UPS.try_with(|noted| {
+            let outboxes = &mut noted.borrow_mut().0;
+            match outboxes.iter_mut().find(|(outbox, _)| Arc::ptr_eq(outbox, self)) {
+                Some((_, partitions)) => *partitions = partitions.union(written),
+                None => outboxes.push((Arc::clone(self), written)),
+            }
+        });
+    }
+}
+
+/// The partitions for which a handler has scheduled, by outbox. That need not be the one that has called the handler.
+#[derive(Default)]
+pub(crate) struct FollowUps(Vec<(Arc<OwnerWake>, PartitionSet)>);
+
+impl FollowUps {
+    /// Runs a handler's transaction, and returns what it has scheduled.
+    pub(crate) async fn of<T>(transaction: impl Future<Output = T>) -> (T, Self) {
+        let noting = async {
+            let ended = transaction.await;
+            (ended, FOLLOW_UPS.try_with(RefCell::take).unwrap_or_default())
+        };
+        FOLLOW_UPS.scope(RefCell::default(), noting).await
+    }
+
+    pub(crate) fn wake(self) {
+        for (outbox, partitions) in self.0 {
+            outbox.wake(partitions);
+        }
+    }
+}

@@ -1,0 +1,131 @@
+//! Events that a transactional handler schedules start at its commit. Polls are further apart than a case may take.
+
+use std::{
+    sync::{
+        Arc, OnceLock,
+        atomic::{AtomicUsize, Ordering::Relaxed},
+    },
+    time::Duration,
+};
+
+use keylane::{
+    Config, Delivery, HandlerError, Mode, Outbox, Registration, TransactionalHandler,
+    database::Database,
+    inner::conditions::{Conditions, Passage, Written},
+    memory::{Memory, MemoryPool},
+};
+use tokio::time::{Instant, sleep};
+
+use crate::{
+    guarantees::leases::s,
+    ledger::{Ledger, Placed, Step, placed},
+    stage::Stage,
+    target::PostgresTarget,
+};
+
+/// Schedules the event with the next number under another key, up to the `last`.
+#[derive(Clone)]
+struct Saga<DB: Database> {
+    next: Arc<OnceLock<Outbox<DB>>>,
+    ledger: Ledger,
+    last: u32,
+}
+
+impl<DB: Database> Saga<DB> {
+    fn up_to(last: u32) -> Self {
+        Self { next: Arc::default(), ledger: Ledger::default(), last }
+    }
+}
+
+impl<DB: Database> TransactionalHandler<DB> for Saga<DB> {
+    type Event = Placed;
+
+    async fn handle(
+        &self,
+        event: Placed,
+        tx: &mut DB::Connection,
+        delivery: &Delivery,
+    ) -> Result<(), HandlerError> {
+        self.ledger.push(Step::Began, &event, delivery);
+        if event.number < self.last {
+            let (outbox, number) = (self.next.get().unwrap(), event.number + 1);
+            outbox.schedule(tx, &placed(&format!("step-{number}"), number)).await?;
+            // Too early, because nothing has committed.
+            outbox.wake();
+        }
+        sleep(s(1)).await;
+        self.ledger.push(Step::Done, &event, delivery);
+        Ok(())
+    }
+}
+
+fn without_polls(mut config: Config, mode: Mode) -> Config {
+    config.mode = mode;
+    (config.delivery.poll_interval, config.delivery.claim_lease) = (s(3_000), s(6_000));
+    // A fetch follows each view of the cluster.
+    (config.cluster.rebalance_interval, config.cluster.stale_instance_timeout) = (s(100), s(200));
+    config
+}
+
+/// Counts the calls that look for records.
+#[derive(Debug, Default)]
+struct Fetches(AtomicUsize);
+
+impl Conditions for Fetches {
+    fn meet(&self, call: &'static str) -> Passage {
+        if ["fetch", "scan", "claim"].iter().any(|name| call.starts_with(name)) {
+            self.0.fetch_add(1, Relaxed);
+        }
+        Passage::default()
+    }
+
+    fn now(&self) -> Instant {
+        Instant::now()
+    }
+
+    fn wrote(&self, _: Vec<Written>) {}
+}
+
+#[tokio::test(start_paused = true)]
+async fn each_step_starts_at_the_commit_before_it_and_the_last_causes_no_fetch() {
+    for mode in [Mode::Partitioned, Mode::Claimed] {
+        let (saga, fetches) = (Saga::<Memory>::up_to(4), Arc::<Fetches>::default());
+        let builder = Outbox::builder(MemoryPool::new().under(Arc::<Fetches>::clone(&fetches)));
+        let builder = builder.config(without_polls(Config::default(), mode));
+        let outbox = builder
+            .handler(Registration::transactional::<Memory, _>("saga", saga.clone()))
+            .build()
+            .await
+            .unwrap();
+        saga.next.get_or_init(|| outbox.clone());
+        let running = outbox.start().await.unwrap();
+        sleep(s(10)).await;
+        outbox.transaction(async |tx| outbox.schedule(tx, &placed("step-1", 1)).await).await.unwrap();
+
+        saga.ledger.until(Step::Began, None, 4).await;
+        let began = saga.ledger.steps(Step::Began);
+        assert!(began[3].at - began[0].at < s(3) + Duration::from_millis(50), "{mode:?}");
+        sleep(Duration::from_millis(900)).await;
+        let before = fetches.0.load(Relaxed);
+        sleep(Duration::from_millis(200)).await;
+        assert_eq!((saga.ledger.steps(Step::Done).len(), fetches.0.load(Relaxed)), (4, before), "{mode:?}");
+        running.shutdown().await;
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[cfg_attr(not(feature = "server-tests"), ignore = "needs a server")]
+async fn postgres_the_outbox_that_scheduled_notifies_its_workers_in_other_processes() {
+    let (first, mut second) =
+        (Stage::<PostgresTarget>::open().await.unwrap(), Stage::<PostgresTarget>::open().await.unwrap());
+    second.config = without_polls(second.config, Mode::Partitioned);
+    let (saga, ledger) = (Saga::<sqlx::Postgres>::up_to(2), Ledger::default());
+    let (_, next_worker) = second.run([ledger.keeper("books")]).await;
+    let producer = second.outbox([]).await;
+    saga.next.get_or_init(|| producer);
+    let (outbox, running) = first.run([Registration::transactional::<sqlx::Postgres, _>("saga", saga)]).await;
+    first.schedule(&outbox, &[placed("step-1", 1)]).await;
+    ledger.until_done(1).await;
+    tokio::join!(running.shutdown(), next_worker.shutdown());
+    tokio::join!(first.erase(), second.erase());
+}
