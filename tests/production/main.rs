@@ -23,6 +23,7 @@ mod pool;
 mod postgres_server;
 #[cfg(unix)]
 mod private_mariadb;
+mod read_splitting;
 mod repairs;
 mod replays;
 mod retention;

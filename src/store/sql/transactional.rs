@@ -16,11 +16,10 @@ use super::{
         call::within,
         exhaustion::name_exhaustion,
         former_primary::FormerPrimary,
-        link::answering,
         work::{Fence, begin, begin_marked, check_depth, has_ended, take_mark},
     },
     dialect::Family,
-    driver::{Driver, Role, Session},
+    driver::{Driver, Kind, Role, Session},
     ignored,
     release::resume_lanes_of_work,
     reused_ids::{after_collision, renumber_archived},
@@ -55,7 +54,11 @@ impl Right {
     /// Fails unless the connection leads to the server that the workers have joined.
     async fn check_server<D: Driver>(self, conn: &mut D::Connection) -> Result<(), sqlx::Error> {
         let (Self::Fence(joined) | Self::Claims(joined)) = self;
-        if answering::<D>(conn).await? != joined.server {
+        // A pooler may send a bare `SELECT` to a standby. The handler's transaction cannot be used, because a query would
+        // keep the handler from setting its isolation level.
+        let ask = format!("{}; SELECT {}; ROLLBACK", D::DIALECT.begin, D::DIALECT.server);
+        let rows = D::query_text(conn, safe(&ask.into()), &[Kind::Int]).await?;
+        if rows.first().map(|row| Server(row.int(0))) != Some(joined.server) {
             return Err(sqlx::Error::Io(std::io::Error::other(
                 "the connection leads to another server than the one that this instance joined, as after a failover",
             )));

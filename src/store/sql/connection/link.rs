@@ -282,7 +282,7 @@ impl<D: Driver> Outlet for Link<D> {
 }
 
 /// The server to which a connection leads.
-pub(crate) async fn answering<D: Driver>(conn: &mut D::Connection) -> Result<Server, sqlx::Error> {
+async fn answering<D: Driver>(conn: &mut D::Connection) -> Result<Server, sqlx::Error> {
     let sql = AssertSqlSafe(Arc::from(format!("SELECT {}", D::DIALECT.server)));
     let rows = D::query_text(conn, sql, &[Kind::Int]).await?;
     Ok(Server(rows.first().map_or(0, |row| row.int(0))))
