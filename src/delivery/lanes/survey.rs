@@ -27,7 +27,10 @@ impl Lanes {
         for (_, state) in self.table.iter() {
             let oldest =
                 state.run().map(|run| run.fetched_at).or(state.queue.first().map(|item| item.fetched_at));
-            if oldest.is_some_and(|fetched_at| fetched_at + SLOW <= now) {
+            if state.is_deferred {
+                // A pause empties its queue, but its backlog still hides the other keys of its partition.
+                slow += records(state).max(1);
+            } else if oldest.is_some_and(|fetched_at| fetched_at + SLOW <= now) {
                 slow += records(state);
             }
             if let Some(entry) = state.entry.as_ref().filter(|_| state.ready) {
