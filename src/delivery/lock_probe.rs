@@ -4,7 +4,7 @@ use std::{collections::BTreeSet, sync::Arc, time::Duration};
 
 use crate::{
     model::record::RecordId,
-    state::ownership::Ownership,
+    state::{ownership::Ownership, row_locks::RowLocks},
     store::{Store, StoreError, WriteSet},
     support::unwind::caught,
 };
@@ -20,6 +20,14 @@ pub(super) struct LockProbe {
     call_timeout: Duration,
 }
 
+/// The write that has timed out.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum TimedOut {
+    Settle,
+    /// In the transaction of a handler.
+    Completion,
+}
+
 impl LockProbe {
     pub(super) fn new(store: &Arc<dyn Store>, ownership: &Ownership, call_timeout: Duration) -> Self {
         Self { store: Arc::clone(store), ownership: ownership.clone(), call_timeout }
@@ -27,25 +35,52 @@ impl LockProbe {
 
     /// The ids of the set that name a locked row. Empty if the probe fails: the write that follows reports the cause.
     pub(super) async fn find(&self, set: &WriteSet) -> BTreeSet<RecordId> {
-        if set.records.is_empty() && set.stops.is_empty() {
-            return BTreeSet::new();
+        self.probe(set).await.unwrap_or_default()
+    }
+
+    /// Like [`find`](Self::find), but if no row is locked, all stops of the set count as locked. No probe finds a lock on
+    /// the table of lanes or on a gap in it, and the other writes do not need that table.
+    pub(super) async fn find_or_blame_lanes(&self, set: &WriteSet, write: TimedOut) -> BTreeSet<RecordId> {
+        match self.probe(set).await {
+            Ok(locked) if !locked.is_empty() || set.stops.is_empty() => return locked,
+            // A lock on the table may block the probe too. After any other failure, the database is the cause.
+            Err(error) if !error.lock_timed_out || set.stops.is_empty() => return BTreeSet::new(),
+            _ => {}
         }
-        let Ok(locked) = self.store.find_locks(set).await else { return BTreeSet::new() };
+        self.note(|locks, now| locks.lanes_timed_out(write == TimedOut::Completion, self.call_timeout, now));
+        set.stops.iter().copied().collect()
+    }
+
+    async fn probe(&self, set: &WriteSet) -> Result<BTreeSet<RecordId>, StoreError> {
+        if set.records.is_empty() && set.stops.is_empty() {
+            return Ok(BTreeSet::new());
+        }
+        let locked = self.store.find_locks(set).await?;
+        self.note(|locks, now| locks.probed(set, &locked, self.call_timeout, now));
+        Ok(locked)
+    }
+
+    /// Changes the known locks, and logs the first that lasts.
+    fn note(&self, change: impl FnOnce(&RowLocks, Duration)) {
         let (locks, now) = (self.ownership.vitals().row_locks(), self.ownership.clock().now());
         let is_logged = locks.trouble(now).is_some();
-        locks.probed(set, &locked, self.call_timeout, now);
+        change(locks, now);
         if !is_logged && let Some(trouble) = locks.trouble(now) {
             // The subscriber is the user's code.
             let _ = caught(|| {
                 tracing::warn!(target: "keylane", error = trouble.last_error, "keys wait for locked rows; end that transaction");
             });
         }
-        locked
     }
 
     /// Whether a recent probe has found a lock. Whoever has locked one row may have locked more.
     pub(super) fn expects_locks(&self) -> bool {
         self.ownership.vitals().row_locks().is_any(self.ownership.clock().now())
+    }
+
+    /// Whether a completion has recently timed out for a lock on the lanes.
+    pub(super) fn lanes_block_resumes(&self) -> bool {
+        self.ownership.vitals().row_locks().lanes_block_resumes(self.ownership.clock().now())
     }
 
     /// Whether this failure only shows a lock for which the write has not yet `waited` long enough to report it.

@@ -1,4 +1,4 @@
-//! The locked rows that this session has met. Times are on the clock.
+//! The locks that this session has met. Times are on the clock.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -12,16 +12,38 @@ use crate::{
     telemetry::{Trouble, TroubleCause},
 };
 
-/// A lock that matters is probed every second. One that is not has moved to another instance.
+/// A lock that matters is met every second or two. One that is not has moved to another instance.
 const FORGOTTEN_AFTER: Duration = Duration::from_secs(10);
 
 #[derive(Default)]
-pub(crate) struct RowLocks(Mutex<BTreeMap<RecordId, Sighting>>);
+pub(crate) struct RowLocks(Mutex<BTreeMap<Locked, Sighting>>);
+
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+enum Locked {
+    /// The rows that a [`WriteSet`] names by this id.
+    Record(RecordId),
+    /// What keeps lanes from stopping or resuming although no row is locked: a lock on their table, or on a gap in it.
+    Lanes,
+}
 
 struct Sighting {
     first: Duration,
     last: Duration,
     is_lasting: bool,
+    /// Whether it was met on the way to resume a lane. Other writes of that lane may not meet it.
+    blocks_resume: bool,
+}
+
+impl Sighting {
+    fn new(now: Duration) -> Self {
+        Self { first: now, last: now, is_lasting: false, blocks_resume: false }
+    }
+
+    fn renew(&mut self, blocks_resume: bool, lasting: Duration, now: Duration) {
+        self.last = now;
+        self.is_lasting = now >= self.first + lasting;
+        self.blocks_resume |= blocks_resume;
+    }
 }
 
 impl RowLocks {
@@ -34,29 +56,64 @@ impl RowLocks {
         now: Duration,
     ) {
         let mut seen = self.current(now);
+        let releases = BTreeSet::from_iter(&set.releases);
         for id in set.records.iter().chain(&set.releases).filter(|id| !locked.contains(id)) {
-            seen.remove(id);
+            // Only the probe of a release looks at the held records.
+            let may_have_missed = !releases.contains(id)
+                && seen.get(&Locked::Record(*id)).is_some_and(|sighting| sighting.blocks_resume);
+            if !may_have_missed {
+                seen.remove(&Locked::Record(*id));
+            }
         }
         for id in locked {
-            let first = seen.get(id).map_or(now, |sighting| sighting.first);
-            seen.insert(*id, Sighting { first, last: now, is_lasting: now >= first + lasting });
+            let sighting = seen.entry(Locked::Record(*id)).or_insert(Sighting::new(now));
+            sighting.renew(releases.contains(id), lasting, now);
         }
     }
 
+    /// A write of lanes has timed out, although no row is locked. `blocks_resume` if it was a transactional completion.
+    pub(crate) fn lanes_timed_out(&self, blocks_resume: bool, lasting: Duration, now: Duration) {
+        self.current(now).entry(Locked::Lanes).or_insert(Sighting::new(now)).renew(
+            blocks_resume,
+            lasting,
+            now,
+        );
+    }
+
+    /// The writes that wait for locks have been tried again from `began` on. Unless one has timed out, the lock on the
+    /// lanes has ended, and the next is another.
+    pub(crate) fn retried(&self, began: Duration, now: Duration) {
+        let mut seen = self.current(now);
+        if seen.get(&Locked::Lanes).is_some_and(|sighting| sighting.last <= began) {
+            seen.remove(&Locked::Lanes);
+        }
+    }
+
+    /// Whether a probe has found a lock.
     pub(crate) fn is_any(&self, now: Duration) -> bool {
-        !self.current(now).is_empty()
+        self.current(now).keys().any(|locked| *locked != Locked::Lanes)
+    }
+
+    /// Whether a transactional completion that resumes its lane would time out.
+    pub(crate) fn lanes_block_resumes(&self, now: Duration) -> bool {
+        self.current(now).get(&Locked::Lanes).is_some_and(|sighting| sighting.blocks_resume)
     }
 
     /// Names the oldest of the lasting locks.
     pub(crate) fn trouble(&self, now: Duration) -> Option<Trouble> {
         let seen = self.current(now);
         let lasting = seen.iter().filter(|(_, sighting)| sighting.is_lasting);
-        let (id, oldest) = lasting.min_by_key(|(_, sighting)| sighting.first)?;
-        let error = format!("record {id} or another row of its key is locked by another transaction");
+        let (locked, oldest) = lasting.min_by_key(|(_, sighting)| sighting.first)?;
+        let error = match locked {
+            Locked::Record(id) => {
+                format!("record {id} or another row of its key is locked by another transaction")
+            }
+            Locked::Lanes => "the table of lanes seems to be locked by another transaction".to_owned(),
+        };
         Some(Trouble::new(TroubleCause::LockedRows, None, now.saturating_sub(oldest.first), error))
     }
 
-    fn current(&self, now: Duration) -> MutexGuard<'_, BTreeMap<RecordId, Sighting>> {
+    fn current(&self, now: Duration) -> MutexGuard<'_, BTreeMap<Locked, Sighting>> {
         let mut seen = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         seen.retain(|_, sighting| now < sighting.last + FORGOTTEN_AFTER);
         seen

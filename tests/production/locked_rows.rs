@@ -4,7 +4,9 @@ use std::time::Duration;
 
 use keylane::{
     Delivery, HandlerError, Mode, Outbox, Registration, RetryPolicy, Signal, TransactionalHandler,
-    admin::Status, database::Database, inner::Tables,
+    admin::{Status, TroubleCause},
+    database::Database,
+    inner::Tables,
 };
 use tokio::{sync::watch, time::sleep};
 
@@ -203,28 +205,100 @@ pub(crate) async fn claims_pass_over_many_locked_rows<T: User + SqlTarget>(stage
     running.shutdown().await;
 }
 
+pub(crate) async fn a_pause_beside_a_locked_backlog_does_not_starve_its_partition<T: User + SqlTarget>(
+    stage: &mut Stage<T>,
+) {
+    stage.config.database.call_timeout = Duration::from_secs(4);
+    (stage.config.delivery.max_in_flight, stage.config.delivery.batch_size) = (200, 50);
+    let outbox = stage.outbox([Ledger::default().keeper("books")]).await;
+    stage.schedule(&outbox, &run_of("locked", 600)).await;
+    let tx = lock(stage, UPDATE, "id = 1").await;
+    let running = outbox.start().await.unwrap();
+    until_health(&running, "locked rows").await;
+    outbox.admin().pause_handler("books").await.unwrap();
+    until_health(&running, "paused").await;
+    outbox.admin().resume_handler("books").await.unwrap();
+    another_key_is_settled(stage, &outbox, &neighbour_of("locked")).await;
+    T::rollback(tx).await;
+    until_empty(&outbox).await;
+    running.shutdown().await;
+}
+
+/// Another key of the same partition.
+fn neighbour_of(key: &str) -> String {
+    let partition = keylane::partition::Partition::of;
+    (0..).map(|n| format!("key-{n}")).find(|other| partition(other) == partition(key)).unwrap()
+}
+
+/// Keeps workers from stopping a lane, without locking a row that a probe would find. The transaction stays open.
+async fn lock_lanes<T: User + SqlTarget>(stage: &Stage<T>) -> T::Work {
+    let statement = match T::Db::NAME {
+        "PostgreSQL" => "CREATE INDEX ON {outbox}lane (held)",
+        // It locks the gap in which later stops belong.
+        _ => "DELETE FROM {outbox}lane WHERE record_id = 1",
+    };
+    let mut tx = T::begin(&stage.pool).await;
+    T::execute(&mut tx, statement.replace("{outbox}", &qualifier(&stage.tables))).await.unwrap();
+    tx
+}
+
+pub(crate) async fn a_lock_on_the_lanes_delays_only_the_keys_that_stop<T: User + SqlTarget>(
+    stage: &mut Stage<T>,
+) {
+    stage.config.database.call_timeout = Duration::from_secs(4);
+    let ledger = Ledger::default();
+    let handler = ledger.handler("books", |event, delivery| match event.key.as_str() {
+        "failing" if delivery.attempt == 1 => Err(HandlerError::new("busy")),
+        _ => Ok(()),
+    });
+    let (outbox, running) = stage.run([handler]).await;
+    let tx = lock_lanes(stage).await;
+    stage.schedule(&outbox, &[placed("failing", 1)]).await;
+    ledger.until(Step::Failed, None, 1).await;
+    another_key_is_settled(stage, &outbox, "first").await;
+    let is_named = async || outbox.admin().overview().await.unwrap().troubled.pop();
+    let worker = eventually("the lock to be reported", is_named).await;
+    assert_eq!(worker.trouble.cause, TroubleCause::LockedRows);
+    assert!(worker.trouble.last_error.starts_with("the table of lanes"), "{worker}");
+    another_key_is_settled(stage, &outbox, "second").await;
+    T::rollback(tx).await;
+    until_empty(&outbox).await;
+    until_health(&running, "healthy").await;
+    assert!(running.shutdown().await.graceful);
+    assert_eq!(ledger.assert_in_order(), 7);
+}
+
 /// Writes the key and the number of each event as an effect.
-struct Books<T>(Tables, std::marker::PhantomData<T>);
+struct Books<T>(Tables, Ledger, std::marker::PhantomData<T>);
 
 impl<T: User> TransactionalHandler<T::Db> for Books<T> {
     type Event = Placed;
 
-    async fn handle(&self, event: Placed, tx: &mut Connection<T>, _: &Delivery) -> Result<(), HandlerError> {
+    async fn handle(
+        &self,
+        event: Placed,
+        tx: &mut Connection<T>,
+        delivery: &Delivery,
+    ) -> Result<(), HandlerError> {
+        self.1.push(Step::Began, &event, delivery);
         T::write_effect(tx, &self.0, &format!("{} {}", event.key, event.number)).await;
         Ok(())
     }
 }
 
-async fn books<T: User>(stage: &mut Stage<T>) -> Registration {
+async fn books<T: User>(stage: &mut Stage<T>, calls: &Ledger) -> Registration {
     stage.config.database.call_timeout = Duration::from_secs(4);
     T::make_effects(&stage.pool, &stage.tables).await;
-    Registration::transactional::<T::Db, _>("books", Books::<T>(stage.tables.clone(), Default::default()))
+    Registration::transactional::<T::Db, _>(
+        "books",
+        Books::<T>(stage.tables.clone(), calls.clone(), Default::default()),
+    )
 }
 
 pub(crate) async fn a_shared_transaction_reruns_without_its_locked_rows<T: User + SqlTarget>(
     stage: &mut Stage<T>,
 ) {
-    let handler = books(stage).await.shared_transaction(8);
+    let handler = books(stage, &Ledger::default()).await.shared_transaction(8);
     let outbox = stage.outbox([handler]).await;
     stage.schedule(&outbox, &dealt(100, 2)).await;
     let tx = lock(stage, UPDATE, "id <= 100 AND id % 2 = 0").await;
@@ -241,16 +315,43 @@ pub(crate) async fn a_shared_transaction_reruns_without_its_locked_rows<T: User 
 pub(crate) async fn a_transaction_resumes_its_key_beside_a_locked_held_record<T: User + SqlTarget>(
     stage: &mut Stage<T>,
 ) {
-    let partition = keylane::partition::Partition::of;
-    let neighbour =
-        (0..).map(|n| format!("key-{n}")).find(|key| partition(key) == partition("locked")).unwrap();
+    let neighbour = neighbour_of("locked");
     let outbox = retrying(stage, &[run_of("locked", 2), run_of(&neighbour, 2)].concat()).await;
     let tx = lock(stage, DELETE, "status = 3 AND record_key = 'locked'").await;
-    let handler = books(stage).await;
+    let handler = books(stage, &Ledger::default()).await;
     let (_, running) = stage.run([handler]).await;
     until_gone(stage, &neighbour).await;
     T::rollback(tx).await;
     until_empty(&outbox).await;
     running.shutdown().await;
     assert_eq!(T::effects(&stage.pool, &stage.tables).await.len(), 4);
+}
+
+/// The completions of 20 retrying keys would each wait for the lock until their timeout.
+async fn one_timeout_finds_the_lock_for_all_keys<T: User + SqlTarget>(
+    stage: &mut Stage<T>,
+    lock: impl AsyncFnOnce(&Stage<T>) -> T::Work,
+) {
+    let (outbox, calls) = (retrying(stage, &dealt(20, 2)).await, Ledger::default());
+    let handler = books(stage, &calls).await;
+    let tx = lock(stage).await;
+    let (_, running) = stage.run([handler]).await;
+    until_health(&running, "locked rows").await;
+    another_key_is_settled(stage, &outbox, "free").await;
+    let rolled_back = calls.all().len() - 3;
+    assert!(rolled_back < 10, "{rolled_back}");
+    T::rollback(tx).await;
+    until_empty(&outbox).await;
+    until_health(&running, "healthy").await;
+    running.shutdown().await;
+    assert_eq!(T::effects(&stage.pool, &stage.tables).await.len(), 43);
+}
+
+pub(crate) async fn transactions_remember_a_locked_held_record<T: User + SqlTarget>(stage: &mut Stage<T>) {
+    one_timeout_finds_the_lock_for_all_keys(stage, async |stage| lock(stage, UPDATE, "status = 3").await)
+        .await;
+}
+
+pub(crate) async fn transactions_remember_a_lock_on_the_lanes<T: User + SqlTarget>(stage: &mut Stage<T>) {
+    one_timeout_finds_the_lock_for_all_keys(stage, lock_lanes).await;
 }

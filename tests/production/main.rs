@@ -144,6 +144,8 @@ cases! {
         claims_pass_over_many_locked_rows
         a_shared_transaction_reruns_without_its_locked_rows
         a_transaction_resumes_its_key_beside_a_locked_held_record
+        a_pause_beside_a_locked_backlog_does_not_starve_its_partition
+        a_lock_on_the_lanes_delays_only_the_keys_that_stop
     }
     demoted {
         a_read_only_connection_costs_no_attempt
@@ -177,6 +179,10 @@ cases! {
     [postgres: PostgresTarget]
     ignored {
         row_level_security_enabled_later_degrades_health
+    }
+    locked_rows {
+        transactions_remember_a_locked_held_record
+        transactions_remember_a_lock_on_the_lanes
     }
     migrating {
         a_migration_waits_for_a_database_that_wakes_up

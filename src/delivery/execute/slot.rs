@@ -7,7 +7,10 @@ use std::{
 };
 
 use crate::{
-    delivery::{lock_probe::LockProbe, resolve::resolve},
+    delivery::{
+        lock_probe::{LockProbe, TimedOut},
+        resolve::resolve,
+    },
     handler::HandlerError,
     model::record::RecordId,
     store::{
@@ -124,7 +127,12 @@ impl Slot {
                     work.records.iter().map(|record| record.delivery.id),
                     work.stopping,
                 );
-                let locked = self.pool.locks.find(&set).await;
+                // Claims have no lanes.
+                let locked = if self.pool.claimed {
+                    self.pool.locks.find(&set).await
+                } else {
+                    self.pool.locks.find_or_blame_lanes(&set, TimedOut::Completion).await
+                };
                 if !locked.is_empty() {
                     return Transacted::Locked(locked);
                 }

@@ -10,7 +10,7 @@ use tokio::time::Instant;
 
 use crate::{
     delivery::{
-        lock_probe::LockProbe,
+        lock_probe::{LockProbe, TimedOut},
         resolve::{FIRST_PAUSE, LAST_PAUSE, resolve},
         signals::NO_TEXT,
         work::{Batch, LaneId},
@@ -134,7 +134,9 @@ impl Settler {
     /// durable or deferred. Errors: [`Evicted`], if the fence row is closed.
     pub(in crate::delivery) async fn settle(&mut self, batch: &mut Batch) -> Result<Written, Evicted> {
         let mut written = Written::default();
-        if self.locks.expects_locks() || batch.origins.iter().any(|origin| origin.is_locked) {
+        let (began, retries_locked) =
+            (self.ownership.clock().now(), batch.origins.iter().any(|origin| origin.is_locked));
+        if retries_locked || self.locks.expects_locks() {
             let set = WriteSet::of(&batch.settlements);
             written.defer_locked(batch, 0, &self.locks.find(&set).await);
         }
@@ -171,6 +173,9 @@ impl Settler {
                 Together::Refused => ends.push(open[open.len() / 2]),
                 Together::TooLarge => {}
             }
+        }
+        if retries_locked {
+            self.ownership.vitals().row_locks().retried(began, self.ownership.clock().now());
         }
         Ok(written)
     }
@@ -224,8 +229,13 @@ impl Settler {
                 }
                 Resolution::NotApplied => self.fence = self.fence.invalidated(),
             }
-            if error.as_ref().is_some_and(StoreError::may_be_locked) {
-                let locked = self.locks.find(&WriteSet::of(settlements)).await;
+            if let Some(error) = error.as_ref().filter(|error| error.may_be_locked()) {
+                let set = WriteSet::of(settlements);
+                let locked = if error.lock_timed_out {
+                    self.locks.find_or_blame_lanes(&set, TimedOut::Settle).await
+                } else {
+                    self.locks.find(&set).await
+                };
                 if !locked.is_empty() {
                     return Ok(Together::Locked(locked));
                 }
