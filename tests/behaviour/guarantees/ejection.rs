@@ -1,6 +1,9 @@
 //! When a replica gives up its partitions, and when it must keep them.
 
+use std::time::Duration;
+
 use keylane::{Mode, Signal};
+use tokio::time::Instant;
 
 use super::replicas::{Cluster, Fault, Replica};
 use crate::{guarantees::leases::s, ledger::Step};
@@ -77,6 +80,107 @@ async fn an_outage_of_one_handler_does_not_hide_sound_peers_for_another() {
 #[tokio::test(start_paused = true)]
 async fn a_rare_success_does_not_keep_a_sick_replica() {
     assert!(hands_over(Cluster::new(), Fault::MostlyErrors).await.replicas[0].departures() > 0);
+}
+
+#[tokio::test(start_paused = true)]
+async fn earlier_deliveries_do_not_keep_a_busy_replica_whose_calls_hang() {
+    let mut cluster = Cluster::new().with(3).await;
+    cluster.interval = s(1);
+    let key = |number| format!("order-{number}");
+    for second in -20..140 {
+        if second == 0 {
+            cluster.replicas[0].set(Fault::MostlyHangs(50));
+        }
+        cluster.burst(30, key).await;
+        cluster.traffic(1).await;
+    }
+    assert_eq!(cluster.departures(), [1, 0, 0]);
+    assert!(cluster.longest_wait() < s(135), "{:?}", cluster.longest_wait());
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_slow_failures_of_a_burst_move_nothing() {
+    let mut cluster = Cluster::new().with(2).await;
+    let partitions = cluster.admin().overview().await.unwrap().partitions;
+    let second = Some(cluster.replicas[1].running.instance());
+    let is_of_second =
+        |key: &String| partitions[keylane::partition::Partition::of(key).index()].owner == second;
+    let busy = (0..).map(|number| format!("own-{number}")).find(is_of_second).unwrap();
+    let key =
+        |number| if number % 25 == 0 { format!("bad-slow-{number}") } else { format!("order-{number}") };
+    cluster.burst(400, key).await;
+    // No later success on the first replica hides its failures, while its peer delivers.
+    cluster.traffic_of(90, |_| busy.clone()).await;
+    assert_eq!(cluster.departures(), [0, 0]);
+    assert!(cluster.admin().overview().await.unwrap().troubled.is_empty());
+}
+
+/// Two replicas, of which the first has just ejected itself for its mailer, with payments of 25 s in flight.
+async fn ejected_beside_long_calls() -> Cluster {
+    let mut cluster = Cluster::new();
+    cluster.handlers = &["mailer", "payments"];
+    let mut cluster = cluster.with(2).await;
+    cluster.replicas[0].condition.failing.lock().unwrap().push("mailer");
+    cluster.replicas[0].set(Fault::Slow);
+    until(&mut cluster, Replica::has_ejected_itself).await;
+    cluster
+}
+
+/// Returns how long it has taken until this holds for the first replica.
+async fn until(cluster: &mut Cluster, holds: impl Fn(&Replica) -> bool) -> Duration {
+    let began = Instant::now();
+    while !holds(&cluster.replicas[0]) {
+        assert!(began.elapsed() < s(300));
+        cluster.traffic(1).await;
+    }
+    began.elapsed()
+}
+
+fn is_forced(replica: &Replica) -> bool {
+    replica.signals.count(|signal| matches!(signal, Signal::ShutdownForced { .. })) > 0
+}
+
+#[tokio::test(start_paused = true)]
+async fn an_ejection_for_one_handler_waits_for_the_calls_of_another() {
+    let mut cluster = ejected_beside_long_calls().await;
+    let waited = until(&mut cluster, |replica| replica.departures() > 0).await;
+    assert!(!is_forced(&cluster.replicas[0]) && waited > s(20), "{waited:?}");
+    let joins = |replica: &Replica| replica.signals.count(|signal| matches!(signal, Signal::Joined { .. }));
+    let stayed_out = until(&mut cluster, |replica| joins(replica) > 1).await;
+    assert!((s(58)..s(70)).contains(&stayed_out), "{stayed_out:?}");
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_stop_or_database_trouble_keeps_the_limit_of_a_shutdown() {
+    let mut cluster = ejected_beside_long_calls().await;
+    let (limit, began) = (cluster.config.cluster.graceful_shutdown_timeout, Instant::now());
+    assert!(!cluster.replicas.remove(0).running.shutdown().await.graceful);
+    assert_eq!(began.elapsed().as_secs(), limit.as_secs());
+
+    let mut cluster = Cluster::new().with(2).await;
+    cluster.replicas[0].set(Fault::Settles);
+    until(&mut cluster, Replica::has_ejected_itself).await;
+    assert!(until(&mut cluster, is_forced).await < limit + s(2));
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_lock_on_the_lanes_moves_nothing_and_is_reported_only_if_it_lasts() {
+    let mut cluster = Cluster::new().with(3).await;
+    let is_reported = |replica: &Replica| replica.running.health().state.to_string().contains("locked rows");
+    cluster.burst(30, |number| format!("bad-{number}")).await;
+    for second in 0..30 {
+        cluster.replicas[0].set(if second % 6 < 2 { Fault::LockedLanes } else { Fault::None });
+        cluster.traffic(1).await;
+        assert!(!is_reported(&cluster.replicas[0]), "a brief lock in second {second}");
+    }
+    cluster.replicas[0].set(Fault::LockedLanes);
+    cluster.traffic(90).await;
+    assert_eq!(cluster.departures(), [0, 0, 0]);
+    assert!(is_reported(&cluster.replicas[0]));
+    cluster.replicas[0].set(Fault::None);
+    cluster.traffic(5).await;
+    assert!(!is_reported(&cluster.replicas[0]));
+    assert!(cluster.longest_wait() < s(6), "{:?}", cluster.longest_wait());
 }
 
 #[tokio::test(start_paused = true)]

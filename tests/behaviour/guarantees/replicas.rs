@@ -12,7 +12,7 @@ use std::{
 use keylane::{
     CircuitBreaker, Config, Delivery, HandlerError, Outbox, Registration, Running, Signal,
     TransactionalHandler,
-    admin::Admin,
+    admin::{Admin, Lane},
     inner::conditions::{Conditions, Passage, Written},
     memory::{self, Memory, MemoryConnection, MemoryPool},
 };
@@ -48,6 +48,10 @@ pub(super) enum Fault {
     SlowToJoin,
     /// One call in 20 succeeds.
     MostlyErrors,
+    /// One call in this many succeeds, and the others hang.
+    MostlyHangs(u32),
+    /// No key can stop or resume.
+    LockedLanes,
 }
 
 /// The fault of one replica, which its handlers and its way to the database share.
@@ -89,6 +93,10 @@ impl Conditions for Condition {
     }
 
     fn wrote(&self, _: Vec<Written>) {}
+
+    fn is_lane_locked(&self, _: &Lane) -> bool {
+        self.fault() == Fault::LockedLanes
+    }
 }
 
 pub(super) struct Replica {
@@ -101,6 +109,10 @@ pub(super) struct Replica {
 impl Replica {
     pub(super) fn set(&self, fault: Fault) {
         *self.condition.fault.lock().unwrap() = fault;
+    }
+
+    pub(super) fn has_ejected_itself(&self) -> bool {
+        self.signals.count(|signal| matches!(signal, Signal::Ejected { .. })) > 0
     }
 
     /// How often it has left the cluster.
@@ -116,12 +128,19 @@ impl Mailer {
     async fn send(&self, event: &Placed, delivery: &Delivery) -> Result<(), HandlerError> {
         let refused = || HandlerError::new("connection refused");
         match self.1.fault() {
+            _ if event.key.starts_with("bad-slow") => {
+                sleep(s(10)).await;
+                return Err(refused());
+            }
             _ if event.key.starts_with("bad") => return Err(refused().uncounted(s(1))),
             _ if self.1.failing.lock().unwrap().contains(&delivery.handler.as_str()) => return Err(refused()),
             Fault::MostlyErrors if self.1.sends.fetch_add(1, Relaxed) % 20 < 19 => return Err(refused()),
             Fault::Errors | Fault::NoFiles | Fault::SlowToDrain => return Err(refused()),
             Fault::Unavailable => return Err(refused().uncounted(s(1))),
             Fault::Hangs => std::future::pending().await,
+            Fault::MostlyHangs(one_in) if !self.1.sends.fetch_add(1, Relaxed).is_multiple_of(one_in) => {
+                std::future::pending().await
+            }
             Fault::PermanentErrors => return Err(HandlerError::permanent("status 422")),
             Fault::RateLimited => return Err(refused().uncounted(s(5)).retry_after(s(5))),
             Fault::Defers => return Err(refused().deferred(s(5))),
@@ -226,14 +245,19 @@ impl Cluster {
     }
 
     pub(super) async fn traffic_of(&mut self, seconds: u64, key: impl Fn(u32) -> String) {
-        let (until, outbox) = (Instant::now() + s(seconds), self.producer.as_ref().unwrap());
+        let until = Instant::now() + s(seconds);
         while Instant::now() < until {
-            let number = self.scheduled.len() as u32;
-            let event = placed(&key(number), number);
-            outbox.transaction(async |tx| outbox.schedule(tx, &event).await).await.unwrap();
-            self.scheduled.insert((event.key, number), Instant::now());
+            self.burst(1, &key).await;
             sleep(self.interval).await;
         }
+    }
+
+    /// Schedules this many events at once.
+    pub(super) async fn burst(&mut self, events: u32, key: impl Fn(u32) -> String) {
+        let (first, outbox) = (self.scheduled.len() as u32, self.producer.as_ref().unwrap());
+        let events = Vec::from_iter((first..first + events).map(|number| placed(&key(number), number)));
+        outbox.transaction(async |tx| outbox.schedule_all(tx, &events).await).await.unwrap();
+        self.scheduled.extend(events.into_iter().map(|event| ((event.key, event.number), Instant::now())));
     }
 
     /// How long each event has waited for its first delivery, or has been waiting.
