@@ -39,6 +39,7 @@ mod payloads;
 mod records;
 mod repair;
 mod replay;
+mod retirement;
 mod routes;
 mod search;
 mod settled;
@@ -58,6 +59,7 @@ pub use self::{
     records::{Failures, RecordDetail},
     repair::Repairable,
     replay::Replay,
+    retirement::{Retirement, RetirementBacklog},
     routes::{PublishError, Unpublished},
     search::Found,
     settled::SettledError,
@@ -106,6 +108,7 @@ const STEP: usize = 100;
 /// | held records | `held`, `replace_held_payload`, `discard_held`, `discard_all_held`; `discard_all_held_with` reports progress |
 /// | all undelivered records of a handler | `count_backlog`, `discard_backlog` |
 /// | one record type of a handler | `retire_type`, `count_type`, `discard_type` |
+/// | the effect of a retirement | `preview_retirement`, `count_retirement` |
 /// | dead letters | `dead_letters`, `retry_dead_letter`, `retry_dead_letters`, `discard_dead_letter`, `discard_dead_letters` |
 /// | diagnosis | `explain_key`, `explain_record`, `explain_event`, `record`, `records`, `failures`, `held_behind`, `warnings`, `unpublished` |
 /// | maintenance | `pause_handler`, `resume_handler`, `replay`, `drain`, `retire_handler`, `publish_handler`, `purge`, `erase_key` |
@@ -355,6 +358,7 @@ impl Admin {
     /// a version that knows only the former id would schedule each event under both.
     ///
     /// Producers fail to schedule a type that no handler takes, so retiring its last handler logs a warning.
+    /// [`preview_retirement`](Self::preview_retirement) shows that beforehand, and
     /// [`publish_handler`](Self::publish_handler) undoes the change.
     ///
     /// ```

@@ -116,6 +116,6 @@ impl Admin {
 }
 
 /// The `*` of a pattern is matched as text, which only another `*` can take.
-fn is_taken(record_type: &str, routes: &[Route]) -> bool {
+pub(super) fn is_taken(record_type: &str, routes: &[Route]) -> bool {
     routes.iter().any(|route| is_of_pattern(record_type, &route.record_type))
 }

@@ -2,7 +2,7 @@
 
 use super::Admin;
 use crate::{
-    handler::is_of_pattern,
+    handler::{ANY_TEXT, is_of_pattern},
     model::record::RecordId,
     store::{BacklogPage, ErrorClass, StoreError},
     telemetry::report::Report,
@@ -42,6 +42,7 @@ impl Admin {
     }
 
     /// Counts the records that [`discard_type`](Self::discard_type) would delete and spare. It reads the whole record table.
+    /// Before the retirement, use [`count_retirement`](Self::count_retirement).
     ///
     /// ```
     #[doc = include_str!("../doc/failed.txt")]
@@ -109,7 +110,11 @@ impl Admin {
     }
 
     /// Fails if a live worker takes the type. Returns the types that live workers take for this handler.
-    async fn require_untaken(&self, handler: &str, record_type: &str) -> Result<Vec<String>, StoreError> {
+    pub(super) async fn require_untaken(
+        &self,
+        handler: &str,
+        record_type: &str,
+    ) -> Result<Vec<String>, StoreError> {
         let (fleet, mut taken) = (self.fleet().await?, Vec::new());
         for member in fleet.members.iter().filter(|member| member.live) {
             if let Some(objection) = objection(&member.report, handler, record_type) {
@@ -139,22 +144,27 @@ fn objection(report: &Report, handler: &str, record_type: &str) -> Option<String
             "still takes {record_type} for {handler}; reload it without that type or stop it, and try again"
         ));
     }
+    // A discard by a pattern would also delete the failed records of the types that stay.
+    let otherwise = match record_type.contains(ANY_TEXT) {
+        true => "see its failed records with `failed list --type`",
+        false => "delete only the failed records with `failed discard --type`",
+    };
     // Stopping the worker would not help, because the published pattern spares the records.
     Some(format!(
         "still takes {record_type} as part of {pattern} for {handler}; reload it without that pattern and retire the pattern, or \
-         delete only the failed records with `failed discard --type`"
+         {otherwise}"
     ))
 }
 
 /// The records of a type within a range of ids.
-struct Page {
-    retired: Vec<RecordId>,
-    spared: u64,
-    next: Option<RecordId>,
+pub(super) struct Page {
+    pub(super) retired: Vec<RecordId>,
+    pub(super) spared: u64,
+    pub(super) next: Option<RecordId>,
 }
 
 impl Page {
-    fn select(page: &BacklogPage, pattern: &str, taken: &[String]) -> Self {
+    pub(super) fn select(page: &BacklogPage, pattern: &str, taken: &[String]) -> Self {
         let mut selected = Self { retired: Vec::new(), spared: 0, next: page.next };
         for record in page.records.iter().filter(|record| is_of_pattern(&record.record_type, pattern)) {
             if taken.iter().any(|other| is_of_pattern(&record.record_type, other)) {

@@ -74,6 +74,10 @@ pub trait AdminStore: Send + Sync + 'static {
     fn has_dedup_owners(&self) -> bool {
         true
     }
+    /// The routes that [`retire_handler`](Self::retire_handler) would pass to the new id of a renamed handler.
+    async fn inherited_routes(&self, _handler: &str) -> Result<Vec<Route>, StoreError> {
+        Err(StoreError::new("routes", ErrorClass::Setup, "this store cannot preview a retirement"))
+    }
     /// Deletes the published routes of a handler, so that nothing more is scheduled for the handler. Returns
     /// false if there were none.
     async fn retire_handler(&self, handler: &str) -> Result<bool, StoreError>;

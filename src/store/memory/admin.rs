@@ -168,15 +168,16 @@ impl AdminStore for MemoryStore {
         self.call("routes", |outbox, _| outbox.routes.iter().cloned().collect()).await
     }
 
+    async fn inherited_routes(&self, handler: &str) -> Result<Vec<Route>, StoreError> {
+        self.call("routes", |outbox, _| inherited(outbox, handler)).await
+    }
+
     async fn retire_handler(&self, handler: &str) -> Result<bool, StoreError> {
         self.call("retire handler", |outbox, _| {
             outbox.cluster_changes += 1;
-            if let Some(id) = outbox.successors.remove(handler) {
-                let retired = outbox.routes.iter().filter(|route| route.handler == handler);
-                let inherited: Vec<_> =
-                    retired.map(|route| Route { handler: id.clone(), ..route.clone() }).collect();
-                outbox.routes.extend(inherited);
-            }
+            let inherited = inherited(outbox, handler);
+            outbox.successors.remove(handler);
+            outbox.routes.extend(inherited);
             let before = outbox.routes.len();
             outbox.routes.retain(|route| route.handler != handler);
             outbox.routes.len() < before
@@ -191,6 +192,12 @@ impl AdminStore for MemoryStore {
         })
         .await
     }
+}
+
+fn inherited(outbox: &Outbox, handler: &str) -> Vec<Route> {
+    let Some(id) = outbox.successors.get(handler) else { return Vec::new() };
+    let retired = outbox.routes.iter().filter(|route| route.handler == handler);
+    retired.map(|route| Route { handler: id.clone(), ..route.clone() }).collect()
 }
 
 fn failed<'a>(

@@ -205,6 +205,12 @@ impl<D: Driver> AdminStore for SqlStore<D> {
         self.has_dedup_owners.load(Relaxed)
     }
 
+    async fn inherited_routes(&self, handler: &str) -> Result<Vec<Route>, StoreError> {
+        let sql = safe(&self.sql.successor_of);
+        let rows = self.read("routes", sql, vec![handler.into()], &[Kind::Text, Kind::Text]).await?;
+        Ok(rows.iter().map(route).collect())
+    }
+
     async fn retire_handler(&self, handler: &str) -> Result<bool, StoreError> {
         let retired = self.call("retire handler", async {
             let mut conn = self.control.borrow().await?;
