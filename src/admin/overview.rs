@@ -1,6 +1,9 @@
 //! The state of an outbox at a glance.
 
-use std::{collections::BTreeSet, time::Duration};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    time::Duration,
+};
 
 use super::{
     Admin,
@@ -65,6 +68,8 @@ pub struct Worker {
     pub route_refresh: Duration,
     /// Its handler ids and their aliases. Empty until it has reported them.
     pub handlers: Vec<Name>,
+    /// The types and patterns that it takes for each of those.
+    pub record_types: BTreeMap<Name, Vec<String>>,
     /// Its calls.
     pub activity: Activity,
 }
@@ -136,6 +141,9 @@ impl Admin {
                 rebalance_interval: Duration::from_millis(member.report.rebalance_interval_ms),
                 route_refresh: Duration::from_millis(member.report.route_refresh_ms),
                 handlers: member.report.stored_ids().map(|(id, _)| id.into()).collect(),
+                record_types: BTreeMap::from_iter(
+                    member.report.stored_ids().map(|(id, of)| (id.into(), of.record_types.clone())),
+                ),
                 activity: Activity::of(member.handlers()),
             });
         let partitions = Partition::all().map(|partition| {

@@ -9,7 +9,10 @@ use keylane::{
 };
 use tokio::time::{Instant, sleep};
 
-use super::finding::{Finding, Level, bad, ok, warn};
+use super::{
+    finding::{Finding, Level, bad, ok, warn},
+    rollout::partial_types,
+};
 use crate::suggestions::quoted;
 
 const START: &str = "start the service or the relay, and read its log";
@@ -93,7 +96,11 @@ fn silent_workers(overview: &Overview) -> Finding {
 
 fn handlers(overview: &Overview, rollout: Duration) -> Vec<Finding> {
     let mut findings = Vec::from_iter(overview.unhandled.iter().map(|found| unhandled(found, overview)));
-    let others = partial_or_paused(overview, rollout);
+    let is_rollout = overview.workers.iter().any(|worker| worker.live && worker.instance.started < rollout);
+    if !is_rollout {
+        findings.extend(partial_types(overview));
+    }
+    let others = partial_or_paused(overview, is_rollout);
     if findings.is_empty() || others.level > Level::Ok {
         findings.push(others);
     }
@@ -117,9 +124,8 @@ fn unhandled(found: &Unhandled, overview: &Overview) -> Finding {
     }
 }
 
-fn partial_or_paused(overview: &Overview, rollout: Duration) -> Finding {
+fn partial_or_paused(overview: &Overview, is_rollout: bool) -> Finding {
     let live = || overview.workers.iter().filter(|worker| worker.live);
-    let is_rollout = live().any(|worker| worker.instance.started < rollout);
     let mut finding = ok("handlers", "every published handler has a worker");
     for handler in overview.handlers.iter().filter(|handler| !handler.record_types.is_empty()) {
         let id = &handler.id;

@@ -6,6 +6,7 @@ mod exposure;
 mod finding;
 mod innodb;
 mod missing_tables;
+mod rollout;
 mod routes;
 mod server;
 mod setup;
@@ -34,7 +35,7 @@ pub(crate) struct Command {
     /// Warns of more unreclaimed space in the record table.
     #[arg(long, value_name = "MIB", default_value_t = 256)]
     max_bloat: u32,
-    /// Workers may differ in their handlers for this long after one has started.
+    /// Workers may differ in their handlers and types for this long after one has started.
     #[arg(long, value_name = "DURATION", default_value = "15m", value_parser = humantime::parse_duration)]
     max_rollout: Duration,
     #[command(flatten)]
