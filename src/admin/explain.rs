@@ -53,7 +53,7 @@ pub enum Reason {
     NoOwner,
     /// A worker has claimed it, in claimed mode.
     InFlight,
-    /// Nothing blocks it.
+    /// Nothing is known to block it. The message says if its worker waits for locked rows.
     Queued,
     /// It was delivered and kept.
     Delivered,

@@ -13,7 +13,7 @@ use crate::{
     partition::{Partition, PartitionSet},
     rules::crashes::is_last_try,
     store::{Mode, StoreError, Suspicion},
-    telemetry::Trouble,
+    telemetry::{Trouble, TroubleCause},
 };
 
 impl Admin {
@@ -31,6 +31,7 @@ impl Admin {
         for explanation in found {
             name_last_try(explanation, &suspicions, fleet);
             name_trouble(explanation, fleet);
+            name_locked_rows(explanation, fleet);
         }
         Ok(())
     }
@@ -79,6 +80,31 @@ fn name_trouble(explanation: &mut Explanation, fleet: &Fleet) {
         Reason::Retrying | Reason::InFlight | Reason::Failed | Reason::BehindFailed => {
             explanation.message += &format!(" Note that {}.", worker.summary());
         }
+        _ => {}
+    }
+}
+
+/// A worker does not report which keys wait for locks, so the reason stays as it is.
+fn name_locked_rows(explanation: &mut Explanation, fleet: &Fleet) {
+    let locked = fleet.serving(Partition::of(&explanation.key)).find_map(|member| {
+        let trouble = member.troubles().find(|trouble| trouble.cause == TroubleCause::LockedRows)?;
+        Some((member.instance.name.escape_debug(), trouble))
+    });
+    let Some((worker, trouble)) = locked else { return };
+    let waiting = format!(
+        "worker {worker} has waited for locked rows since {}, which may be another key's",
+        trouble.since_text()
+    );
+    match explanation.reason {
+        Reason::Queued => {
+            explanation.message = match explanation.blocked_by {
+                Some(id) => format!("It waits behind record {id}, and its {waiting}."),
+                None => format!("It is queued or in flight, but its {waiting}."),
+            };
+            explanation.error.get_or_insert(trouble.last_error);
+            explanation.remedy = Some("keylane doctor".to_owned());
+        }
+        Reason::Retrying | Reason::InFlight => explanation.message += &format!(" Note that {waiting}."),
         _ => {}
     }
 }

@@ -29,8 +29,8 @@ fn trouble(worker: &TroubledWorker) -> Finding {
             );
         }
         TroubleCause::LockedRows => {
-            "commit or roll back that transaction; to find its session, look for the oldest one in pg_stat_activity or \
-             information_schema.innodb_trx (docs/runbook.md, \"Locked rows\")"
+            "commit or roll back the transaction that holds the lock; find it with the query in docs/runbook.md, \
+             \"Locked rows\", because the oldest transaction may be a backup that only reads"
         }
         TroubleCause::Settles => {
             "fix the cause of the error; after a timeout, look for a session that has locked an outbox table \
