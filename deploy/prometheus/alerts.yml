@@ -74,8 +74,8 @@ groups:
         for: 1m
         labels: { severity: critical }
         annotations:
-          summary: A handler that no worker has blocks keys.
-          description: "{{ $labels.handler }}, since {{ $value | humanizeTimestamp }}. Deploy it, or retire it in {{ $labels.outbox }}."
+          summary: Records that no worker takes block keys.
+          description: "{{ $labels.handler }} of {{ $labels.outbox }}, since {{ $value | humanizeTimestamp }}. `keylane doctor` shows whether the handler or one of its types is missing."
           runbook_url: '{{ or $externalLabels.outbox_docs "docs" }}/runbook.md#keylanemissinghandler'
       - alert: KeylaneFailed
         expr: >-

@@ -103,7 +103,8 @@ impl Routes {
                     handler = id,
                     alias,
                     "a handler is listed under its id and its alias, so other producers schedule each event \
-                     for it twice; once the rollout has ended, run `keylane handlers retire {alias}`"
+                     for it twice; once the rollout has ended, preview the repair with \
+                     `keylane handlers retire {alias} --dry-run`"
                 );
             }
         }

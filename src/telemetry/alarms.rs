@@ -158,7 +158,7 @@ impl fmt::Display for Alarm {
                 return write!(f, "oldest retrying or held record: {value}s (threshold {threshold}s)");
             }
             AlarmKind::MissingHandler => {
-                return write!(f, "handlers that block keys and have no worker: {value}");
+                return write!(f, "handlers with records that no worker takes: {value}");
             }
             AlarmKind::Ejected => {
                 return write!(f, "workers that have ejected themselves and not delivered since: {value}");

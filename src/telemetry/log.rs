@@ -170,7 +170,7 @@ fn alarm(signal: &Signal) -> bool {
         Signal::HandlersMissing { handlers } => tracing::warn!(
             target: "keylane", handlers = super::routine::list(handlers),
             "this process lacks published handlers, so their records wait; unless a rollout is in progress, give \
-             each service its own outbox (table_prefix), or call Admin::retire_handler for removed handlers"
+             each service its own outbox (table_prefix), or run `keylane doctor` if a handler was removed"
         ),
         Signal::Quarantined { record, partition, belongs } => tracing::error!(
             target: "keylane", record, %partition, %belongs, "[ALERT] record was in the wrong partition"

@@ -113,7 +113,8 @@ impl Stall {
         }
     }
 
-    /// What to do about [`StallCause::Missing`]. It ends with a command in backticks, which lacks the options that select the outbox.
+    /// What to do about [`StallCause::Missing`]. It ends with a command in backticks, which previews a retirement and
+    /// changes nothing. The command lacks the options that select the outbox.
     pub fn remedy(&self) -> Option<String> {
         (self.cause == StallCause::Missing)
             .then(|| deploy_or_retire(&self.handler, self.record_type.as_deref()))
@@ -145,8 +146,8 @@ pub(crate) fn deploy_or_retire(handler: &str, record_type: Option<&str>) -> Stri
         None => ("handler", shell_word(handler, "ID")),
     };
     format!(
-        "if the {subject} was renamed or will return, deploy a version that has it; otherwise, to delete its undelivered \
-         events permanently, run `keylane handlers retire {target} --discard`"
+        "if the {subject} was renamed or will return, deploy a version that has it; otherwise, to preview retiring it \
+         and deleting its undelivered events permanently, run `keylane handlers retire {target} --discard --dry-run`"
     )
 }
 

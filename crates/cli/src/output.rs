@@ -54,7 +54,7 @@ fn cell(column: &str, value: &Value) -> String {
     }
 }
 
-fn short(seconds: f64) -> String {
+pub(crate) fn short(seconds: f64) -> String {
     match seconds {
         ..1.0 => format!("{:.1}ms", seconds * 1e3),
         1.0..60.0 => format!("{seconds:.1}s"),

@@ -338,12 +338,14 @@ async fn a_rollback_that_lists_an_alias_again_is_reported_with_its_remedy() {
         let outbox = Outbox::builder(pool.clone()).handlers(handlers).build().await.unwrap();
         outbox.migrate().await.unwrap();
         outbox.publish_handlers().await.unwrap();
-        (log.lines_with("run `keylane handlers retire cancelled`").len(), outbox)
+        (log.lines_with("`keylane handlers retire cancelled --dry-run`").len(), outbox)
     };
     assert_eq!(publish(handlers![refund]).await.0, 0);
     assert_eq!(publish(handlers![on_cancelled]).await.0, 0);
     let (warnings, outbox) = publish(handlers![refund]).await;
     assert_eq!(warnings, 1);
+    let preview = outbox.admin().preview_retirement("cancelled", None).await.unwrap();
+    assert_eq!((preview.renamed_to, preview.types_without_handler), (vec!["refund".into()], vec![]));
     assert!(outbox.admin().retire_handler("cancelled").await.unwrap());
     assert_eq!(publish(handlers![refund]).await.0, 1, "the remedy ends the warnings");
 }

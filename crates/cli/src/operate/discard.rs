@@ -32,7 +32,7 @@ impl Discard {
         if id.strip_prefix(relay).is_some_and(|kind| kind.is_empty() || kind.starts_with('-')) {
             eprintln!(
                 "keylane: warning: a relay has one handler for each kind of target, so this affects all routes of {}, \
-                 including those that work; to spare them, use handlers retire --type; see \"Removing a route\" in docs/relay.md",
+                 including those that work; to spare them, see handlers retire --type --dry-run and \"Removing a route\" in docs/relay.md",
                 plain(id)
             );
         }

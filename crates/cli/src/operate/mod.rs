@@ -7,18 +7,16 @@ mod explain;
 mod instances;
 mod keys;
 mod publish;
-mod rename;
 mod replay;
 mod retire;
-mod retire_type;
 mod rows;
 mod status;
 
 use std::{error::Error, process::ExitCode};
 
-use clap::{Subcommand, builder::NonEmptyStringValueParser};
+use clap::Subcommand;
+use keylane::admin::Admin;
 
-use self::retire_type::RetireType;
 pub(crate) use self::{publish::publish_command, status::Status};
 use crate::{
     database::AnyOutbox,
@@ -66,19 +64,10 @@ pub(crate) enum Handlers {
     Discard(discard::Discard),
     /// Stops scheduling events for a handler, or for one of its types. Its records stay, unless --discard is given.
     ///
+    /// Producers fail to schedule a type that has lost its last handler, so run this with --dry-run first.
+    ///
     /// Retiring the former id of a renamed handler completes the rename. Do that only once no rollback can follow. The alias may stay.
-    Retire {
-        id: String,
-        /// Only this type or pattern, as it was published. Refused while a live worker or a route of --config takes it.
-        ///
-        /// Records that another published type of the handler matches are spared.
-        #[arg(long = "type", value_name = "TYPE", value_parser = NonEmptyStringValueParser::new())]
-        record_type: Option<String>,
-        /// Also deletes its undelivered records permanently, including delayed ones. If the handler or type was renamed or will
-        /// return, deploy it instead. Without --type, this is refused while a live worker has the handler.
-        #[arg(long)]
-        discard: bool,
-    },
+    Retire(retire::Retire),
     /// Schedules events for a handler again. This undoes `retire`.
     Publish {
         id: String,
@@ -106,22 +95,8 @@ impl Command {
                 format.print(&rows::partitions(&admin.overview().await?), rows::PARTITIONS)
             }
             Self::Instances(instances) => instances.run(admin).await?,
-            Self::Handlers {
-                action: Some(Handlers::Retire { id, record_type: Some(record_type), discard }),
-                format,
-            } => {
-                let retire =
-                    RetireType { admin, suggestions, handler: &id, record_type: &record_type, discard };
-                let retire = retire.run(settings, shard, format);
-                publish::with_undo(admin, &id, Some(&record_type), suggestions, retire).await?;
-            }
-            Self::Handlers { action: Some(Handlers::Retire { id, record_type: None, discard }), format } => {
-                let retire = Handlers::Retire { id: id.clone(), record_type: None, discard };
-                let retire = rename::with_warning(admin, &id, retire.run(outbox, shard, suggestions, format));
-                publish::with_undo(admin, &id, None, suggestions, retire).await?;
-            }
             Self::Handlers { action, format } => {
-                action.unwrap_or(Handlers::List).run(outbox, shard, suggestions, format).await?
+                action.unwrap_or(Handlers::List).run(admin, settings, shard, suggestions, format).await?
             }
         }
         Ok(ExitCode::SUCCESS)
@@ -131,12 +106,12 @@ impl Command {
 impl Handlers {
     async fn run(
         self,
-        outbox: &dyn AnyOutbox,
+        admin: &Admin,
+        settings: &Settings,
         shard: &Shard,
         suggestions: &Suggestions,
         format: Format,
     ) -> Outcome {
-        let admin = &outbox.admin();
         let (done, id, needs, state) = match self {
             Self::List => {
                 let columns = format!("handler state {} {} record_types", rows::BACKLOG, rows::ACTIVITY);
@@ -152,11 +127,9 @@ impl Handlers {
                 admin.publish_handler(&id, &record_types).await?;
                 (true, id, "", "published")
             }
-            Self::Retire { id, discard: true, .. } => {
-                return retire::with_records(admin, &id, outbox.config().schedule.route_refresh, format)
-                    .await;
+            Self::Retire(retire) => {
+                return retire.run(retire::Context { admin, settings, shard, suggestions, format }).await;
             }
-            Self::Retire { id, .. } => (admin.retire_handler(&id).await?, id, "published", "retired"),
         };
         if !done {
             return Err(format!("no handler {id:?} is {needs}: see `keylane handlers`").into());

@@ -95,8 +95,8 @@ async fn database(plan: &Plan, opened: &Opened, suggestions: &Suggestions, repor
     let others = rights::other_handlers(outbox, &plan.config, &plan.relay.handlers()).await;
     if !others.is_empty() {
         let text = "registered alongside the relay, which cannot deliver to them: give the relay an outbox of its own \
-                    (table_prefix), or retire them";
-        report.warning("handlers", &format!("{}: {text}", others.join(", ")));
+                    (table_prefix), or run `keylane doctor` if they were removed";
+        report.warning("handlers", &format!("{}: {}", others.join(", "), suggestions.apply(text)));
     }
     let mut groups = plan.relay.groups().unwrap_or_default();
     for kind in Kind::ALL {
@@ -107,9 +107,10 @@ async fn database(plan: &Plan, opened: &Opened, suggestions: &Suggestions, repor
         }
         let left = rights::left_over(outbox, &plan.config, &handler, &group.routes).await;
         if let Some(first) = left.first() {
-            let retire = format!("keylane handlers retire {} --type {}", quoted(&handler), quoted(first));
+            let retire =
+                format!("keylane handlers retire {} --type {} --dry-run", quoted(&handler), quoted(first));
             let text = format!(
-                "listed for producers, but no route takes them: add a route, or stop their producers and retire each, as \
+                "listed for producers, but no route takes them: add a route, or preview the retirement of each, as \
                  with `{retire}`"
             );
             report

@@ -13,7 +13,7 @@ on_every_database! {
 const TYPES: &str = "SELECT record_type FROM outbox_record ORDER BY id";
 
 /// Three failed records of `mail`, each with a held one behind it. Only `t` is published.
-async fn backlog(url: &str, prefix: &str) {
+pub(crate) async fn backlog(url: &str, prefix: &str) {
     let events = ["a", "b", "c"].map(|key| [(key, "declined"), (key, "")]);
     deliver(url, prefix, events.as_flattened()).await;
     let retype = format!(
@@ -50,7 +50,8 @@ async fn a_retired_type_loses_only_its_own_records(url: &str) {
     spared
         .has(0, "discarded: 0")
         .has(0, "spared: 2")
-        .has(0, "failed discard --handler mail --type order.paid");
+        .has(0, "retire mail --type 'order.*' --discard --dry-run")
+        .lacks("failed discard");
 
     handlers("publish books --type 'order.*'").await.has(0, "");
     handlers("retire mail --type 'order.*'").await.has(0, "").lacks("undo");

@@ -2,6 +2,7 @@
 
 use crate::{
     keylane::File,
+    preview::command_of,
     scene::{Said, Shell, deliver, on_every_database, sql},
 };
 
@@ -65,8 +66,8 @@ async fn a_type_that_no_worker_takes_is_reported_with_its_repair(url: &str) {
     set_aside(url).await;
     keylane(shell, "status --json").await.has(0, "missing_handler");
     let command = remedy(shell).await;
-    assert!(command.starts_with("keylane handlers retire mail --type t --discard"), "{command}");
-    shell.run(&command).await.has(0, "discarded: 1");
+    assert!(command.starts_with("keylane handlers retire mail --type t --discard --dry-run"), "{command}");
+    shell.run(command_of(shell.run(&command).await.has(0, "deleted: 1"))).await.has(0, "discarded: 1");
     assert_eq!(sql(url, "SELECT record_type FROM shop_record WHERE status = 0").await, ["u"]);
     keylane(shell, "doctor").await.lacks("retire");
 }
@@ -86,7 +87,7 @@ async fn the_command_names_what_must_be_retired() {
         set_aside(url).await;
         let command = remedy(shell).await;
         assert!(command.contains(expected), "{command}");
-        shell.run(&command).await.has(0, "discarded: 2");
+        shell.run(command_of(shell.run(&command).await.has(0, "deleted: 2"))).await.has(0, "discarded: 2");
         keylane(shell, "status --check").await.has(0, "No alarms");
     }
 }
@@ -117,6 +118,33 @@ async fn patterns_aliases_and_rollouts_are_not_reported() {
 }
 
 #[tokio::test]
+async fn a_type_that_only_some_workers_take_is_a_warning_after_the_rollout() {
+    let file = File::new("partial-type");
+    let (url, shell) = (&file.url(), &shop(&file.url()).await);
+    keylane(shell, "handlers publish mail --type u").await.has(0, "");
+    deploy(url, r#""mail":{"record_types":["t","u"]}"#).await;
+    let old = "INSERT INTO shop_instance (instance_id, name, version, state, reported_at)
+        SELECT '00000000-0000-7000-8000-000000000000', 'old', version, state, reported_at FROM shop_instance";
+    sql(url, old).await;
+    for (handlers, is_lacking) in [
+        (r#""mail":{"record_types":["t"]}"#, true),
+        (r#""post":{"aliases":["mail"],"record_types":["t*"]}"#, true),
+        (r#""post":{"aliases":["mail"],"record_types":["t","u"]}"#, false),
+        (r#""mail":{"record_types":["*"]}"#, false),
+        ("", false),
+    ] {
+        let report = format!(r#"{{"stale_after_ms":900000,"handlers":{{{handlers}}}}}"#);
+        sql(url, &format!("UPDATE shop_instance SET report = '{report}' WHERE name = 'old'")).await;
+        let said = keylane(shell, "doctor --max-rollout 0s").await;
+        said.has(0, "").lacks("retire");
+        assert_eq!(said.out.contains("warn  handlers"), is_lacking, "{handlers}: {said:#?}");
+        assert_eq!(said.out.contains("mail does not take u on old\n"), is_lacking, "{handlers}: {said:#?}");
+        keylane(shell, "doctor").await.lacks("warn  handlers");
+        keylane(shell, "status --json").await.lacks("missing_handler");
+    }
+}
+
+#[tokio::test]
 async fn a_type_that_blocks_no_key_is_a_warning() {
     let file = File::new("unused-type");
     let (url, shell) = (&file.url(), &shop(&file.url()).await);
@@ -136,7 +164,7 @@ async fn a_command_in_an_error_is_not_completed() {
                    UPDATE shop_lane SET reason = 'unroutable' WHERE record_key = 'b'";
     sql(url, waiting).await;
     for (words, code) in [("doctor", 1), ("status", 0), ("status --table", 0)] {
-        keylane(shell, words).await.has(code, ERROR).has(code, "mail --discard --config");
+        keylane(shell, words).await.has(code, ERROR).has(code, "mail --discard --dry-run --config");
     }
 }
 

@@ -232,9 +232,12 @@ async fn a_rolled_back_canary_raises_an_alarm_whose_command_clears_it() {
     eventually("a report", async || json(url, "instances").await.pop().filter(has_reported)).await;
     execute(pool, "UPDATE outbox_lane SET since = since - 40000000").await;
     let (code, text) = run(url, "status --check").await;
-    assert!(code == 3 && text.contains("`keylane handlers retire audit --discard --"), "{code}: {text}");
+    assert!(
+        code == 3 && text.contains("`keylane handlers retire audit --discard --dry-run --"),
+        "{code}: {text}"
+    );
     assert_eq!(was_refused, Some(()), "while the canary ran");
-    let is_degraded = || running.health().state.to_string().contains("retire audit --discard");
+    let is_degraded = || running.health().state.to_string().contains("retire audit --discard --dry-run");
     eventually("the health", async || is_degraded().then_some(())).await;
 
     assert_eq!(json(url, "handlers retire audit --discard").await[0]["discarded"], 10);

@@ -64,7 +64,10 @@ async fn a_type_without_a_worker_shows_a_complete_command() {
     .await;
     let page = Client::of(shop.dashboard().cli_options("--config shop.toml")).await.get("overview").await;
     page.shows(200, "renamed or will return");
-    page.shows(200, "retire shipping --type order.paid --discard --config shop.toml --expect-outbox");
+    page.shows(
+        200,
+        "retire shipping --type order.paid --discard --dry-run --config shop.toml --expect-outbox",
+    );
 }
 
 #[tokio::test]

@@ -19,6 +19,7 @@ mod filters;
 mod forms;
 mod health;
 mod outage;
+mod pasting;
 pub(crate) mod process;
 mod prometheus;
 mod removal;

@@ -9,7 +9,8 @@ fn recipe() -> String {
     let (_, section) =
         include_str!("../../../../../docs/relay.md").split_once("### Removing a route").unwrap();
     let blocks = section.split("\n## ").next().unwrap().split("```sh").skip(1);
-    blocks.map(|block| block.split_once("```").unwrap().0).collect()
+    // An operator stops at a refused preview.
+    format!("set -e\n{}", String::from_iter(blocks.map(|block| block.split_once("```").unwrap().0)))
 }
 
 fn schedule(event: &str, key: &str, number: u32) -> String {
@@ -104,7 +105,9 @@ async fn a_relay_that_skips_is_told_to_discard_the_failed_records() {
         shell.write("keylane.toml", &kept);
         let said = shell.run(&recipe()).await;
         said.has(1, "failed discard").lacks("stop it");
-        shell.run(said.err.split('`').nth(1).unwrap()).await.has(0, "1 failed record deleted");
+        let count = said.err.split('`').nth(1).unwrap();
+        shell.run(count).await.has(1, "would delete 1 failed record");
+        shell.run(&format!("{count} --yes")).await.has(0, "1 failed record deleted");
         assert_eq!(bounded("the other route's event", taken.recv()).await.unwrap().1, "2");
     })
     .await;

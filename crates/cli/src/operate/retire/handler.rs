@@ -1,22 +1,23 @@
-//! `keylane handlers retire --discard`: removes a handler that no worker has, with its records.
+//! Retires a whole handler.
 
-use std::time::Duration;
-
-use keylane::{StoreError, admin::Admin};
+use keylane::admin::{Admin, Retirement};
 use serde_json::json;
-use tokio::time::{Instant, sleep};
 
-use super::Outcome;
-use crate::output::{Format, plain, progress};
+use super::{Context, Retire, rounds::discard_in_rounds, warnings};
+use crate::{
+    operate::{Outcome, confirm},
+    output::{plain, progress},
+};
 
-const ROUND: Duration = Duration::from_millis(500);
-
-pub(super) async fn with_records(
-    admin: &Admin,
-    id: &str,
-    route_refresh: Duration,
-    format: Format,
-) -> Outcome {
+/// Fails if the retirement must be refused.
+pub(super) async fn check(Retire { id, discard, .. }: &Retire, admin: &Admin) -> Outcome<Retirement> {
+    let retirement = admin.preview_retirement(id, None).await?;
+    if !discard {
+        if retirement.record_types.is_empty() {
+            return Err(format!("no handler {id:?} is published: see `keylane handlers`").into());
+        }
+        return Ok(retirement);
+    }
     let overview = admin.overview().await?;
     let mut workers = overview.workers.iter().filter(|worker| worker.live);
     if let Some(worker) = workers.find(|worker| worker.handlers.iter().any(|handler| handler.as_str() == id))
@@ -30,10 +31,28 @@ pub(super) async fn with_records(
     if !overview.handlers.iter().any(|handler| handler.id.as_str() == id) {
         return Err(format!("no handler {id:?} is published or has records: see `keylane handlers`").into());
     }
-    admin.retire_handler(id).await?;
+    Ok(retirement)
+}
+
+pub(super) async fn retire(
+    Retire { id, discard, .. }: &Retire,
+    retirement: &Retirement,
+    context: Context<'_>,
+) -> Outcome {
+    let retired = context.admin.retire_handler(id).await;
+    warnings::after_unpublishing(id, retirement, context).await;
+    retired?;
+    if *discard {
+        return discard_records(id, context).await;
+    }
+    confirm(context.format, id, "retired");
+    Ok(())
+}
+
+async fn discard_records(id: &str, Context { admin, shard, format, .. }: Context<'_>) -> Outcome {
     let bar = progress();
     let round = async || admin.discard_backlog(id, |count| bar.inc(count as u64)).await.map(drop);
-    discard_in_rounds(admin, route_refresh, round).await?;
+    discard_in_rounds(admin, shard.config.schedule.route_refresh, round).await?;
     let left: u64 = admin.count_backlog(id).await?.counts().iter().map(|(_, count)| count.value).sum();
     let discarded = bar.position();
     bar.finish_and_clear();
@@ -47,26 +66,5 @@ pub(super) async fn with_records(
             "records that were scheduled meanwhile: {left}; stop the producers that have the handler, and run this again"
         )
         .into()),
-    }
-}
-
-/// Producers keep scheduling for `route_refresh` after a retirement, so this keeps discarding at least that long.
-pub(super) async fn discard_in_rounds(
-    admin: &Admin,
-    route_refresh: Duration,
-    round: impl AsyncFn() -> Result<(), StoreError>,
-) -> Outcome {
-    // Only workers report their setting, but they are usually the producers too.
-    let workers = admin.overview().await?.workers;
-    let route_refresh = workers.iter().map(|worker| worker.route_refresh).fold(route_refresh, Duration::max);
-    let unlisted = Instant::now() + route_refresh;
-    loop {
-        let began = Instant::now();
-        round().await?;
-        if began >= unlisted {
-            return Ok(());
-        }
-        // Each round reads the whole table.
-        sleep(began.elapsed().min(route_refresh).max(ROUND)).await;
     }
 }
