@@ -15,9 +15,9 @@ use crate::{
     batch::Batch,
     claim::Claim,
     dead_letters::mark_of,
-    error::{InboxError, OnceError},
+    error::{InboxError, OnceError, rejects_work},
     inbox::{Inbox, InboxDatabase},
-    session::{Session, rejects_work},
+    session::Session,
     take::{Taken, new_token},
     templates::Templates,
 };

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use keylane_sql::{BadName, SqlError};
+use keylane_sql::{BadName, Family, SqlError};
 
 use crate::{blame::Blame, inbox::InboxDatabase};
 
@@ -15,7 +15,8 @@ pub enum InboxError {
     Database {
         /// The name of the call.
         call: &'static str,
-        /// Whether a repetition may succeed: a deadlock, a conflict of snapshots, a lost connection.
+        /// Whether a repetition may succeed: a deadlock, a conflict of snapshots, a lost connection. False if the work
+        /// has outlasted one of PostgreSQL's transaction timeouts, or its commit was refused for what it contains.
         retryable: bool,
         /// The error of the driver.
         source: SqlError,
@@ -128,9 +129,20 @@ impl InboxError {
     pub(crate) fn of<DB: InboxDatabase>(call: &'static str) -> impl Fn(sqlx::Error) -> Self {
         move |error| Self::Database {
             call,
-            retryable: DB::is_retryable(&error),
+            retryable: DB::is_retryable(&error) && !is_transaction_timeout::<DB>(&error),
             source: SqlError::of::<DB>(error),
         }
+    }
+
+    /// Like [`of`](Self::of), for the commit of a transaction.
+    pub(crate) fn of_commit<DB: InboxDatabase>(error: sqlx::Error) -> Self {
+        let mut error = Self::of::<DB>("commit")(error);
+        if rejects_work::<DB>(&error)
+            && let Self::Database { retryable, .. } = &mut error
+        {
+            *retryable = false;
+        }
+        error
     }
 
     pub(crate) fn cause(&self) -> Option<&sqlx::Error> {
@@ -152,5 +164,27 @@ impl<E> OnceError<E> {
             Self::Commit(error) | Self::Inbox(error) => error.is_retryable(),
             _ => false,
         }
+    }
+}
+
+/// Whether `idle_in_transaction_session_timeout` or `transaction_timeout` has ended the session. A new session would
+/// work, but the same work would end it again.
+pub(crate) fn is_transaction_timeout<DB: InboxDatabase>(error: &sqlx::Error) -> bool {
+    DB::DIALECT.family == Family::Postgres
+        && error.as_database_error().is_some_and(|answer| matches!(&*DB::code_of(answer), "25P03" | "25P04"))
+}
+
+/// Whether the server refuses a transaction for what it contains, as opposed to a full disk or a lost session.
+pub(crate) fn rejects_work<DB: InboxDatabase>(error: &InboxError) -> bool {
+    let Some(cause @ sqlx::Error::Database(answer)) = error.cause() else { return false };
+    let code = DB::code_of(&**answer);
+    match DB::DIALECT.family {
+        // A deferred trigger can raise any code. `feature_not_supported` is transient only for a cached query whose
+        // columns have changed, and these statements return none.
+        Family::Postgres => DB::is_refusal(cause) || code == "0A000",
+        // No constraint is deferred, but a transaction can be too large for the binary log.
+        Family::MySql => code == "1197",
+        // SQLITE_CONSTRAINT, with its extended codes.
+        Family::Sqlite => code.parse().is_ok_and(|code: i64| code & 0xff == 19),
     }
 }

@@ -6,9 +6,9 @@ use tokio::time::Instant;
 
 use crate::{
     batch::Batch,
-    error::{InboxError, OnceError},
+    error::{InboxError, OnceError, is_transaction_timeout, rejects_work},
     inbox::{Inbox, InboxDatabase},
-    session::{Session, rejects_work},
+    session::Session,
 };
 
 /// The outcome of a message.
@@ -51,6 +51,11 @@ impl<DB: InboxDatabase> Inbox<DB> {
             OnceError::Work(error) => Some(error.to_string()),
             OnceError::Ended => Some(error.to_string()),
             OnceError::Commit(error) if rejects_work::<DB>(error) => Some(error.to_string()),
+            OnceError::Commit(error) | OnceError::Inbox(error)
+                if error.cause().is_some_and(is_transaction_timeout::<DB>) =>
+            {
+                Some(error.to_string())
+            }
             _ => None,
         };
         if let Some(text) = text

@@ -32,7 +32,7 @@ impl<DB: InboxDatabase> Session<DB> {
             Ok(done) => done,
             Err(error) => return Err(self.fail(error).await),
         };
-        let failed = InboxError::of::<DB>("commit");
+        let failed = InboxError::of_commit::<DB>;
         match DB::TransactionManager::commit(self.conn()).await {
             Ok(()) => self.release().await.map(|()| done).map_err(failed),
             Err(error) => Err(self.fail(failed(error)).await),
@@ -93,20 +93,5 @@ impl<DB: InboxDatabase> Session<DB> {
             Err(_) => OnceError::Inbox,
         };
         self.end(finished).await.map(drop).map_err(otherwise)
-    }
-}
-
-/// Whether the server refuses a transaction for what it contains, as opposed to a full disk or a lost session.
-pub(crate) fn rejects_work<DB: InboxDatabase>(error: &InboxError) -> bool {
-    let Some(cause @ sqlx::Error::Database(answer)) = error.cause() else { return false };
-    let code = DB::code_of(&**answer);
-    match DB::DIALECT.family {
-        // A deferred trigger can raise any code. `feature_not_supported` is transient only for a cached query whose
-        // columns have changed, and these statements return none.
-        Family::Postgres => DB::is_refusal(cause) || code == "0A000",
-        // No constraint is deferred, but a transaction can be too large for the binary log.
-        Family::MySql => code == "1197",
-        // SQLITE_CONSTRAINT, with its extended codes.
-        Family::Sqlite => code.parse().is_ok_and(|code: i64| code & 0xff == 19),
     }
 }

@@ -13,6 +13,7 @@ mod poolers;
 mod pools;
 mod redis;
 mod retention;
+mod retries;
 mod sources;
 mod stage;
 

@@ -1,0 +1,105 @@
+//! Which errors a consumer may retry without counting an attempt.
+
+use keylane_inbox::{Once, OnceError};
+use sqlx::PgConnection;
+use tokio::time::timeout;
+
+use crate::{
+    stage::Stage,
+    target::{OnPostgres, PATIENCE},
+};
+
+/// Work that leaves its transaction idle until the server has ended the session.
+async fn outlast(stage: &Stage<OnPostgres>, tx: &mut PgConnection) -> sqlx::Result<()> {
+    let pid: i32 = sqlx::query_scalar("SELECT pg_backend_pid()").fetch_one(&mut *tx).await?;
+    stage.affect(tx, "event").await?;
+    sqlx::raw_sql("SET LOCAL idle_in_transaction_session_timeout = '200ms'").execute(tx).await?;
+    let session = format!("pg_stat_activity WHERE pid = {pid}");
+    timeout(PATIENCE, async { while stage.count(&session).await > 0 {} }).await.unwrap();
+    Ok(())
+}
+
+#[tokio::test]
+#[cfg_attr(not(feature = "server-tests"), ignore = "needs a server")]
+async fn work_that_outlasts_the_idle_timeout_has_failed() {
+    let stage = Stage::<OnPostgres>::new().await.unwrap();
+    let slow = async |tx: &mut PgConnection| outlast(&stage, tx).await;
+    let error = stage.inbox.run("event", "group", slow).await.unwrap_err();
+    assert!(!error.is_retryable() && error.to_string().contains("25P03"), "{error}");
+    assert_eq!(stage.messages("status = 'FAILED' AND error LIKE '%25P03%'").await, 1);
+
+    let mut tx = stage.inbox.pool().begin().await.unwrap();
+    let error = stage.inbox.once(&mut tx, "event", "group", slow).await.unwrap_err();
+    assert!(!error.is_retryable() && error.to_string().contains("25P03"), "{error}");
+    drop(tx);
+
+    let done = stage.inbox.run("event", "group", async |tx| stage.affect(tx, "event").await).await.unwrap();
+    assert_eq!((done, stage.effects_of("event").await), (Once::Done(()), 1));
+    stage.end().await;
+}
+
+#[tokio::test]
+#[cfg_attr(not(feature = "server-tests"), ignore = "needs a server")]
+async fn a_lost_connection_is_retryable() {
+    let stage = Stage::<OnPostgres>::new().await.unwrap();
+    let cut_off = stage.inbox.run("event", "group", async |tx| {
+        let pid: i32 = sqlx::query_scalar("SELECT pg_backend_pid()").fetch_one(tx).await?;
+        stage.execute(&format!("SELECT pg_terminate_backend({pid}, 60000)")).await;
+        Ok::<_, sqlx::Error>(())
+    });
+    let error = cut_off.await.unwrap_err();
+    assert!(error.is_retryable(), "{error}");
+    assert_eq!(stage.messages("true").await, 0);
+    stage.end().await;
+}
+
+#[tokio::test]
+#[cfg_attr(not(feature = "server-tests"), ignore = "needs a server")]
+async fn a_failed_commit_is_retryable_unless_the_work_is_the_cause() {
+    let stage = Stage::<OnPostgres>::new().await.unwrap();
+    stage
+        .execute(
+            "CREATE FUNCTION {}refuse() RETURNS trigger LANGUAGE plpgsql AS \
+             $$ BEGIN RAISE 'refused' USING ERRCODE = NEW.event_id; END $$; \
+             CREATE CONSTRAINT TRIGGER refuse AFTER INSERT ON {}effect INITIALLY DEFERRED \
+             FOR EACH ROW EXECUTE FUNCTION {}refuse()",
+        )
+        .await;
+    for (code, is_retryable, case) in [
+        ("0A000", false, "a trigger's feature_not_supported"),
+        ("P0001", false, "a trigger's default code"),
+        ("25P04", false, "transaction_timeout"),
+        ("53100", true, "a full disk"),
+        ("53300", true, "a full server"),
+        ("40001", true, "a serialization failure"),
+        ("25006", true, "a former primary"),
+    ] {
+        let error =
+            stage.inbox.run(code, "group", async |tx| stage.affect(tx, code).await).await.unwrap_err();
+        assert!(matches!(error, OnceError::Commit(_)), "{case}: {error}");
+        assert_eq!(error.is_retryable(), is_retryable, "{case}: {error}");
+        let recorded = stage.messages(&format!("event_id = '{code}' AND status = 'FAILED'")).await;
+        assert_eq!(recorded, i64::from(!is_retryable), "{case}");
+    }
+    stage.execute("DROP FUNCTION {}refuse CASCADE").await;
+    stage.end().await;
+}
+
+/// PostgreSQL reports a stale cached query with the code of `feature_not_supported`.
+#[tokio::test]
+#[cfg_attr(not(feature = "server-tests"), ignore = "needs a server")]
+async fn an_unsupported_feature_before_the_work_is_retryable() {
+    let stage = Stage::<OnPostgres>::new().await.unwrap();
+    stage
+        .execute(
+            "CREATE FUNCTION {}refuse() RETURNS trigger LANGUAGE plpgsql AS \
+             $$ BEGIN RAISE feature_not_supported; END $$; \
+             CREATE TRIGGER refuse BEFORE INSERT ON {}message EXECUTE FUNCTION {}refuse()",
+        )
+        .await;
+    let error =
+        stage.inbox.run("event", "group", async |tx| stage.affect(tx, "event").await).await.unwrap_err();
+    assert!(error.is_retryable() && error.to_string().contains("0A000"), "{error}");
+    stage.execute("DROP FUNCTION {}refuse CASCADE").await;
+    stage.end().await;
+}
