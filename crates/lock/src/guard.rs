@@ -3,7 +3,7 @@
 use std::{fmt, sync::Arc};
 
 use keylane_sql::Value;
-use tokio::sync::Mutex;
+use tokio::{sync::Mutex, time::timeout};
 
 use crate::{
     database::LockDatabase,
@@ -71,19 +71,21 @@ impl<DB: LockDatabase> LockGuard<DB> {
     ///
     /// # Errors
     /// [`LockError::Lost`] if the lease ended before, and another client has deleted the ticket. If the database
-    /// stays unavailable, the call fails after ten retries, and the release continues in the background. The lock is
-    /// free when its lease ends at the latest.
+    /// stays unavailable, the call fails after ten retries, or with [`LockError::NoAnswer`] after the length of a
+    /// lease, whichever comes first. The release continues in the background, and the lock is free when its lease
+    /// ends at the latest.
     ///
     /// # Cancel safety
     /// If it is dropped, the release continues in the background.
     pub async fn release(mut self) -> Result<(), LockError> {
-        match self.0.take() {
-            // In a task of its own: it waits for others of its owner, and goes on if the caller is dropped meanwhile.
-            Some(hold) => {
-                let released = tokio::spawn(hold.take_down()).await;
-                released.unwrap_or_else(|error| Err(LockError::of::<DB>("release")(task_error(error))))
-            }
-            None => Ok(()),
+        let Some(hold) = self.0.take() else { return Ok(()) };
+        // A whole lease, because a renewal may be in flight, and a ticket that has expired is still worth deleting.
+        let limit = hold.place.shared.lease;
+        // In a task of its own: it waits for others of its owner, and goes on if the caller is dropped meanwhile.
+        match timeout(limit, tokio::spawn(hold.take_down())).await {
+            Ok(Ok(released)) => released,
+            Ok(Err(error)) => Err(LockError::of::<DB>("release")(task_error(error))),
+            Err(_) => Err(LockError::NoAnswer { call: "release", limit }),
         }
     }
 

@@ -150,7 +150,9 @@ impl<DB: LockDatabase> Shared<DB> {
             tries += 1;
             self.delete(&ticket)
         });
-        let deleted = deleted.await;
+        // Each try may take a lease, but after the first lease any waiter deletes the ticket itself.
+        let too_late = LockError::NoAnswer { call: "release", limit: self.lease };
+        let deleted = timeout_at(expires, deleted).await.unwrap_or(Err(too_late));
         // A try whose answer was lost may have deleted the ticket. While the trust lasts, no other client deletes it.
         let was_ours = matches!(deleted, Ok(1..)) || (tries > 1 && trust.is_held());
         trust.lose();

@@ -211,3 +211,35 @@ async fn a_failed_release_is_retried_until_the_lease_ends() {
     }
     stage.end().await;
 }
+
+/// An owner's other entry must not delay a release either: here it waits to enter again.
+async fn silent_release<T: Remote>(is_entering: bool) {
+    const LEASE: Duration = Duration::from_secs(60);
+    let stage = Stage::<T>::new().await.unwrap();
+    let (locks, relay) = client(&stage, LEASE).await;
+    let request = || locks.request("one").owner("job").lock();
+    let guard = request().await.unwrap();
+    relay.freeze();
+    let mut entering = Box::pin(request());
+    if is_entering {
+        assert!(futures::poll!(&mut entering).is_pending());
+    }
+    // Virtual time, so that the load of the machine does not count.
+    tokio::time::pause();
+    let began = tokio::time::Instant::now();
+    let released = timeout(LEASE + LEASE / 10, guard.release()).await;
+    let waited = began.elapsed();
+    tokio::time::resume();
+    let error = released.expect("the release has outlasted its lease").unwrap_err();
+    assert!(error.is_retryable() && waited >= LEASE, "{error} after {waited:?}");
+    stage.end().await;
+}
+
+#[tokio::test]
+#[cfg_attr(not(feature = "server-tests"), ignore = "needs a server")]
+async fn a_release_waits_for_a_silent_database_for_one_lease() {
+    for is_entering in [false, true] {
+        silent_release::<OnPostgres>(is_entering).await;
+        silent_release::<OnMariaDb>(is_entering).await;
+    }
+}
