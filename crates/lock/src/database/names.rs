@@ -16,10 +16,9 @@ use crate::{
     signals::{Waiter, Waiters},
 };
 
-/// The most sessions of a client that wait for names. Further waiters poll.
-const WAITING_SESSIONS: u32 = 64;
-/// A time longer than the longest lease, which ends each wait.
-const LONGEST_WAIT_SECONDS: i64 = 100_000;
+/// The most sessions of a client that wait for names. Further waiters poll. Several clients must fit into a
+/// server's default of 151 connections.
+const WAITING_SESSIONS: u32 = 16;
 /// How long a call that does not wait for a name may take.
 const CALL_LIMIT: Duration = Duration::from_secs(5);
 /// The pause after a failed attempt to connect. Calls take turns, so they would pile up if each waited for an attempt of its own.
@@ -30,6 +29,14 @@ struct Holding {
     session: Option<MySqlConnection>,
     /// When the last attempt to open a session failed, unless one has succeeded since.
     failed_at: Option<Instant>,
+}
+
+/// How a wait for a name has ended.
+enum NameWait {
+    Free,
+    StillHeld,
+    /// There was no session, or the server has interrupted the wait.
+    Unknown,
 }
 
 /// The sessions of a client that hold names and wait for names.
@@ -85,10 +92,10 @@ impl Wake<MySql> for Names {
         if waiter.ignores(ticket) {
             return sleep(longest.min(POLL_INTERVAL)).await;
         }
-        match timeout(longest, self.got(ticket)).await {
-            Ok(Ok(true)) => waiter.ignore(ticket),
-            Ok(_) => sleep(longest.min(POLL_INTERVAL)).await,
-            Err(_) => {}
+        match timeout(longest, self.wait_for_name(ticket, longest)).await {
+            Ok(Ok(NameWait::Free)) => waiter.ignore(ticket),
+            Ok(Ok(NameWait::StillHeld)) | Err(_) => {}
+            Ok(Ok(NameWait::Unknown) | Err(_)) => sleep(longest.min(POLL_INTERVAL)).await,
         }
     }
 }
@@ -146,18 +153,26 @@ impl Names {
         session.ok()?.ok()
     }
 
-    /// Whether a session got the name. It gives the name back at once, for the next waiter.
-    async fn got(&self, ticket: &str) -> Result<bool, sqlx::Error> {
-        let Some(mut session) = self.session().await else { return Ok(false) };
+    /// A session that gets the name gives it back at once, for the next waiter.
+    async fn wait_for_name(&self, ticket: &str, longest: Duration) -> Result<NameWait, sqlx::Error> {
+        let Some(mut session) = self.session().await else { return Ok(NameWait::Unknown) };
+        // The server should end the wait before `longest` does. It takes up to a second to notice a closed socket, and
+        // the next wait would open another session meanwhile. MySQL counts whole seconds.
+        let seconds = longest.saturating_sub(2 * POLL_INTERVAL).as_secs().max(1);
         // The server ends a wait for a name when its socket closes.
         session.disconnect_on_drop();
-        let got = sqlx::query_scalar("SELECT CASE GET_LOCK(?, ?) WHEN 1 THEN RELEASE_LOCK(?) END")
-            .bind(name(ticket))
-            .bind(LONGEST_WAIT_SECONDS)
-            .bind(name(ticket));
+        let got =
+            sqlx::query_scalar("SELECT CASE GET_LOCK(?, ?) WHEN 1 THEN RELEASE_LOCK(?) WHEN 0 THEN 0 END")
+                .bind(name(ticket))
+                .bind(seconds)
+                .bind(name(ticket));
         let got: Option<i64> = got.fetch_one(session.conn()).await?;
         session.commit().await?;
-        Ok(got == Some(1))
+        Ok(match got {
+            Some(1) => NameWait::Free,
+            Some(0) => NameWait::StillHeld,
+            _ => NameWait::Unknown,
+        })
     }
 }
 
