@@ -5,10 +5,15 @@ mod node;
 mod sentinel;
 mod sentinel_url;
 
-use std::{fmt, sync::Arc, time::Duration};
+use std::{
+    fmt,
+    sync::{Arc, atomic::AtomicBool},
+    time::Duration,
+};
 
 use redis::{
-    Client, ConnectionAddr, FromRedisValue, IntoConnectionInfo, ScriptInvocation, aio::ConnectionManager,
+    Client, ConnectionAddr, FromRedisValue, IntoConnectionInfo, RedisResult, ScriptInvocation,
+    aio::ConnectionManager,
 };
 use tokio::time::{Instant, timeout};
 
@@ -21,7 +26,7 @@ use crate::error::{CONNECT, SettingError, StoreError};
 
 /// How long an answer may take.
 const CALL_TIMEOUT: Duration = Duration::from_millis(500);
-const NO_CLUSTER: &str = "Redis Cluster is not supported: use a single primary, a redis+sentinel:// URL, or SqlStore for idempotency keys";
+const NO_CLUSTER: &str = "Redis Cluster is not supported with several shards: use a single primary, a redis+sentinel:// URL, or SqlStore for idempotency keys";
 
 /// A Redis server, or a server with its protocol, for the guards of one process. Clones are cheap and share one
 /// connection. The first call opens the connection, and it is opened again when it is lost, when its server does
@@ -30,6 +35,8 @@ const NO_CLUSTER: &str = "Redis Cluster is not supported: use a single primary, 
 pub struct Redis {
     connection: Arc<Connection>,
     timeout: Duration,
+    /// Set once the server has refused a script for naming keys of two slots, as any server in cluster mode does.
+    pub(crate) has_slots: Arc<AtomicBool>,
 }
 
 enum Connection {
@@ -81,13 +88,17 @@ impl Redis {
         } else if asks_for_tls(url) {
             return Err(SettingError::Unencrypted);
         }
-        Ok(Self { connection: Arc::new(connection), timeout: CALL_TIMEOUT })
+        Ok(Self { connection: Arc::new(connection), timeout: CALL_TIMEOUT, has_slots: Arc::default() })
     }
 
     /// A connection of the service, with settings of its own. Its timeouts apply as well, and it is not replaced
     /// when its server becomes a replica.
     pub fn with(connection: ConnectionManager) -> Self {
-        Self { connection: Arc::new(Connection::Given(connection)), timeout: CALL_TIMEOUT }
+        Self {
+            connection: Arc::new(Connection::Given(connection)),
+            timeout: CALL_TIMEOUT,
+            has_slots: Arc::default(),
+        }
     }
 
     /// How long a guard waits for an answer; 500 ms by default.
@@ -106,8 +117,16 @@ impl Redis {
         call: &'static str,
         script: &ScriptInvocation<'_>,
     ) -> Result<T, StoreError> {
+        self.call(call, |mut connection| async move { script.invoke_async(&mut connection).await }).await
+    }
+
+    /// Like [`run`](Self::run), for several commands under one time limit. `invoke` is repeated if its connection closes.
+    pub(crate) async fn call<T, F: Future<Output = RedisResult<T>>>(
+        &self,
+        call: &'static str,
+        invoke: impl Fn(ConnectionManager) -> F,
+    ) -> Result<T, StoreError> {
         let (began, limit) = (Instant::now(), self.timeout);
-        let invoke = |mut connection| async move { script.invoke_async(&mut connection).await };
         let result = match &*self.connection {
             Connection::Given(connection) => timeout(limit, resending(connection, invoke)).await,
             Connection::Managed(node) => node.call(limit, invoke).await,

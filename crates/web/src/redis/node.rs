@@ -86,7 +86,7 @@ impl Node {
 }
 
 pub(super) fn is_of_cluster(error: &RedisError) -> bool {
-    matches!(error.code(), Some("MOVED" | "ASK" | "CROSSSLOT"))
+    matches!(error.code(), Some("MOVED" | "ASK"))
 }
 
 /// The client notices a closed connection only when a call fails, and reconnects for the next one. If a script did

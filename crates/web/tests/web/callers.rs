@@ -18,7 +18,7 @@ pub(crate) fn with(key: &str, name: &'static str, value: &str) -> Request<Full<B
     request
 }
 
-fn user(parts: &Parts) -> Option<String> {
+pub(crate) fn user(parts: &Parts) -> Option<String> {
     Some(parts.headers.get("user")?.to_str().ok()?.to_owned())
 }
 

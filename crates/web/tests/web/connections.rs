@@ -10,7 +10,10 @@ use tokio::{
 };
 use tower::Layer;
 
-use crate::stage::{Calls, OwnRedis, PATIENCE, counting, post, send, unique, until};
+use crate::{
+    callers::{user, with},
+    stage::{Calls, OwnRedis, PATIENCE, counting, post, send, unique, until},
+};
 
 const TLS_URL: &str = "KEYLANE_WEB_TEST_TLS_URL";
 
@@ -185,4 +188,33 @@ async fn a_cluster_is_named_once_with_its_alternatives() {
         lines.len() == 2 && lines.iter().all(|line| line.contains("Redis Cluster is not supported")),
         "{lines:?}"
     );
+}
+
+#[tokio::test]
+#[cfg_attr(not(feature = "server-tests"), ignore = "needs a server")]
+async fn a_cluster_with_one_shard_takes_anonymous_keys_with_a_colon() {
+    let bus = TcpListener::bind("127.0.0.1:0").await.unwrap().local_addr().unwrap().port();
+    let node = OwnRedis::with(&format!("cluster-enabled yes\ncluster-port {bus}")).await;
+    command(&node, &["CLUSTER", "ADDSLOTSRANGE", "0", "16383"]).await;
+    let open = async || node.open().await.timeout(PATIENCE);
+    let (redis, calls) = (open().await, Calls::default());
+    until(async || status(&redis).await == 200).await;
+
+    // A clone, and another process.
+    for redis in [redis.clone(), redis, open().await] {
+        let layer = IdempotencyLayer::builder(redis, "shop").by(user).build().unwrap();
+        let service = layer.layer(counting(&calls));
+        assert_eq!(send(&service, post("a:1", "order")).await.body(), "1");
+        assert_eq!(send(&service, with("1", "user", "a")).await.body(), "2");
+    }
+
+    let client = redis_client::Client::open(node.address()).unwrap();
+    let mut raw = client.get_multiplexed_async_connection().await.unwrap();
+    raw.set_response_timeout(PATIENCE);
+    let mut names: Vec<String> =
+        redis_client::cmd("KEYS").arg("idempotent:shop*").query_async(&mut raw).await.unwrap();
+    names.sort();
+    assert_eq!(names, ["idempotent:shop#:a:1", "idempotent:shop:a:1"]);
+    let errors: String = redis_client::cmd("INFO").arg("errorstats").query_async(&mut raw).await.unwrap();
+    assert!(errors.lines().any(|line| line == "errorstat_CROSSSLOT:count=2"), "once per process: {errors}");
 }
