@@ -23,6 +23,7 @@ mod ordering;
 mod otlp;
 mod outages;
 mod poison;
+mod protocols;
 mod proxy;
 mod rebalance;
 #[cfg(target_os = "linux")]
