@@ -49,7 +49,7 @@ impl Judge {
                 let ejected_at = self.departures.ejected.get(&name).map(|ejection| ejection.at);
                 // A failover ends the claims for which the shutdown was waiting.
                 let has_lost_claims =
-                    self.expect.claimed && (instance.is_empty() || self.forgets.is_stranger(name));
+                    self.expect.claimed && self.faults.excuse_of_all(at.saturating_sub(self.expect.handover));
                 if !has_lost_claims && !self.is_past_deadline(ejected_at, line) {
                     let text = format!("the shutdown of {instance} is forced before its deadline");
                     return Err(violation(Invariant::Cancellation, text, [Some(line)]));
