@@ -10,7 +10,7 @@ use keylane::{
 use super::finding::{Finding, warn};
 
 const REMEDY: &str =
-    "finish the rollout, or reload those workers; until then, such records wait when they reach them";
+    "give all workers the same version and routes; until then, such records wait on those workers";
 
 pub(super) fn partial_types(overview: &Overview) -> Vec<Finding> {
     let mut findings = Vec::new();

@@ -93,7 +93,7 @@ async fn producers_need_not_stop_if_another_handler_takes_all_of_a_pattern() {
     let shell = &shop(&file.url()).await;
     shell.run("keylane handlers publish mail --type 'order.*'").await.has(0, "");
     shell.run("keylane handlers publish books --type 'order.p*'").await.has(0, "");
-    preview(shell, "mail --type 'order.*' --discard").await.has(0, STOP);
+    preview(shell, "mail --type 'order.*' --discard").await.has(0, STOP).has(0, "retire one at a time");
     shell.run("keylane handlers publish books --type 'o*'").await.has(0, "");
     let said = preview(shell, "mail --type 'order.*' --discard").await;
     assert_eq!(said.has(0, "deleted: 4").has(0, "no type would lose its last handler").err, "");

@@ -24,7 +24,8 @@ pub(super) async fn check(Retire { id, discard, .. }: &Retire, admin: &Admin) ->
     {
         let name = plain(&worker.instance.name);
         return Err(format!(
-            "the worker {name} still has the handler {id:?}: stop it, or leave out --discard"
+            "the worker {name} still has the handler {id:?}: stop it, or use --dry-run instead of --discard to preview \
+             a retirement that keeps the records"
         )
         .into());
     }

@@ -45,6 +45,10 @@ pub(super) async fn print(retire: &Retire, retirement: &Retirement, context: Con
         warn(&format!("{id} would still be published for {wider}, which includes {record_type}"));
     }
     if !context.format.json {
+        // Two handlers that are both missing count as each other's remaining handler.
+        println!(
+            "any other retirement can change this preview: retire one at a time, and preview each just before"
+        );
         println!("nothing was changed; {}, run `{}`", condition(retirement), plain(&command));
     }
     Ok(())
