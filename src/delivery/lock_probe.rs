@@ -20,12 +20,12 @@ pub(super) struct LockProbe {
     call_timeout: Duration,
 }
 
-/// The write that has timed out.
-#[derive(Clone, Copy, PartialEq, Eq)]
-pub(super) enum TimedOut {
-    Settle,
-    /// In the transaction of a handler.
-    Completion,
+/// What a write that has timed out was waiting for.
+pub(super) enum Blocker {
+    /// The rows that these ids name. Empty if no lock was found.
+    Rows(BTreeSet<RecordId>),
+    /// Presumably a lock on the table of lanes or on a gap in it, which no probe finds. Only the set's stops need that table.
+    Lanes,
 }
 
 impl LockProbe {
@@ -38,17 +38,23 @@ impl LockProbe {
         self.probe(set).await.unwrap_or_default()
     }
 
-    /// Like [`find`](Self::find), but if no row is locked, all stops of the set count as locked. No probe finds a lock on
-    /// the table of lanes or on a gap in it, and the other writes do not need that table.
-    pub(super) async fn find_or_blame_lanes(&self, set: &WriteSet, write: TimedOut) -> BTreeSet<RecordId> {
-        match self.probe(set).await {
-            Ok(locked) if !locked.is_empty() || set.stops.is_empty() => return locked,
-            // A lock on the table may block the probe too. After any other failure, the database is the cause.
-            Err(error) if !error.lock_timed_out || set.stops.is_empty() => return BTreeSet::new(),
-            _ => {}
+    /// Blames the lanes if the set has stops, no row is locked, and records can be written.
+    pub(super) async fn blocker_of(&self, set: &WriteSet) -> Blocker {
+        let may_be_lanes = match self.probe(set).await {
+            Ok(locked) if !locked.is_empty() => return Blocker::Rows(locked),
+            Ok(_) => true,
+            // A lock on the lanes may block the probe too. After any other failure, the database is the cause.
+            Err(error) => error.lock_timed_out,
+        };
+        if may_be_lanes && !set.stops.is_empty() && self.store.probe_records().await.is_ok() {
+            return Blocker::Lanes;
         }
-        self.note(|locks, now| locks.lanes_timed_out(write == TimedOut::Completion, self.call_timeout, now));
-        set.stops.iter().copied().collect()
+        Blocker::Rows(BTreeSet::new())
+    }
+
+    /// A settle has waited for a lock on the lanes.
+    pub(super) fn met_locked_lanes(&self) {
+        self.note(|locks, now| locks.lanes_timed_out(self.call_timeout, now));
     }
 
     async fn probe(&self, set: &WriteSet) -> Result<BTreeSet<RecordId>, StoreError> {
@@ -78,9 +84,8 @@ impl LockProbe {
         self.ownership.vitals().row_locks().is_any(self.ownership.clock().now())
     }
 
-    /// Whether a completion has recently timed out for a lock on the lanes.
-    pub(super) fn lanes_block_resumes(&self) -> bool {
-        self.ownership.vitals().row_locks().lanes_block_resumes(self.ownership.clock().now())
+    pub(super) fn are_lanes_locked(&self) -> bool {
+        self.ownership.vitals().row_locks().are_lanes_locked(self.ownership.clock().now())
     }
 
     /// Whether this failure only shows a lock for which the write has not yet `waited` long enough to report it.

@@ -30,19 +30,18 @@ struct Sighting {
     first: Duration,
     last: Duration,
     is_lasting: bool,
-    /// Whether it was met on the way to resume a lane. Other writes of that lane may not meet it.
-    blocks_resume: bool,
+    /// Whether the locked row may be a record that is held behind this one.
+    may_be_held: bool,
 }
 
 impl Sighting {
     fn new(now: Duration) -> Self {
-        Self { first: now, last: now, is_lasting: false, blocks_resume: false }
+        Self { first: now, last: now, is_lasting: false, may_be_held: false }
     }
 
-    fn renew(&mut self, blocks_resume: bool, lasting: Duration, now: Duration) {
+    fn renew(&mut self, lasting: Duration, now: Duration) {
         self.last = now;
         self.is_lasting = now >= self.first + lasting;
-        self.blocks_resume |= blocks_resume;
     }
 }
 
@@ -60,24 +59,21 @@ impl RowLocks {
         for id in set.records.iter().chain(&set.releases).filter(|id| !locked.contains(id)) {
             // Only the probe of a release looks at the held records.
             let may_have_missed = !releases.contains(id)
-                && seen.get(&Locked::Record(*id)).is_some_and(|sighting| sighting.blocks_resume);
+                && seen.get(&Locked::Record(*id)).is_some_and(|sighting| sighting.may_be_held);
             if !may_have_missed {
                 seen.remove(&Locked::Record(*id));
             }
         }
         for id in locked {
             let sighting = seen.entry(Locked::Record(*id)).or_insert(Sighting::new(now));
-            sighting.renew(releases.contains(id), lasting, now);
+            sighting.renew(lasting, now);
+            sighting.may_be_held |= releases.contains(id);
         }
     }
 
-    /// A write of lanes has timed out, although no row is locked. `blocks_resume` if it was a transactional completion.
-    pub(crate) fn lanes_timed_out(&self, blocks_resume: bool, lasting: Duration, now: Duration) {
-        self.current(now).entry(Locked::Lanes).or_insert(Sighting::new(now)).renew(
-            blocks_resume,
-            lasting,
-            now,
-        );
+    /// A settle has timed out, although no row is locked.
+    pub(crate) fn lanes_timed_out(&self, lasting: Duration, now: Duration) {
+        self.current(now).entry(Locked::Lanes).or_insert(Sighting::new(now)).renew(lasting, now);
     }
 
     /// The writes that wait for locks have been tried again from `began` on. Unless one has timed out, the lock on the
@@ -94,9 +90,8 @@ impl RowLocks {
         self.current(now).keys().any(|locked| *locked != Locked::Lanes)
     }
 
-    /// Whether a transactional completion that resumes its lane would time out.
-    pub(crate) fn lanes_block_resumes(&self, now: Duration) -> bool {
-        self.current(now).get(&Locked::Lanes).is_some_and(|sighting| sighting.blocks_resume)
+    pub(crate) fn are_lanes_locked(&self, now: Duration) -> bool {
+        self.current(now).contains_key(&Locked::Lanes)
     }
 
     /// Names the oldest of the lasting locks.

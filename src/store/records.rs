@@ -128,6 +128,11 @@ pub trait RecordStore: Send + Sync + 'static {
         Ok(BTreeSet::new())
     }
 
+    /// Fails if no record can be written, as behind a lock on their table.
+    async fn probe_records(&self) -> Result<(), StoreError> {
+        Ok(())
+    }
+
     /// Finds out what became of a settle whose reply was lost, and makes the result final: if the counter
     /// still has the value of `fence`, moves it on by two, then reads it. May be repeated.
     async fn resolve(&self, fence: FenceRow) -> Result<Resolution, StoreError>;

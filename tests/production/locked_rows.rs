@@ -355,3 +355,50 @@ pub(crate) async fn transactions_remember_a_locked_held_record<T: User + SqlTarg
 pub(crate) async fn transactions_remember_a_lock_on_the_lanes<T: User + SqlTarget>(stage: &mut Stage<T>) {
     one_timeout_finds_the_lock_for_all_keys(stage, lock_lanes).await;
 }
+
+/// No outcome could pass the one that resumes its key, so deferring it would only let a shutdown give it up.
+pub(crate) async fn a_lock_on_all_records_is_not_blamed_on_the_lanes<T: User + SqlTarget>(
+    stage: &mut Stage<T>,
+) {
+    stage.config.database.call_timeout = Duration::from_secs(4);
+    let (ledger, gate) = (Ledger::default(), watch::Sender::new(false));
+    let outbox = retrying(stage, &run_of("gated", 2)).await;
+    let (_, running) = stage.run([gated(&ledger, &gate)]).await;
+    ledger.until(Step::Began, None, 1).await;
+    // The first purge would wait for the lock on the connection that resolves settles, which is trouble too.
+    sleep(Duration::from_secs(2)).await;
+    let mut tx = T::begin(&stage.pool).await;
+    T::execute(&mut tx, format!("LOCK TABLE {}record IN SHARE MODE", qualifier(&stage.tables)))
+        .await
+        .unwrap();
+    gate.send_replace(true);
+    let is_named = async || outbox.admin().overview().await.unwrap().troubled.pop();
+    assert_eq!(eventually("the trouble", is_named).await.trouble.cause, TroubleCause::Settles);
+    T::rollback(tx).await;
+    until_empty(&outbox).await;
+    running.shutdown().await;
+    assert_eq!(ledger.assert_in_order(), 2);
+}
+
+pub(crate) async fn a_slow_completion_puts_off_no_other_key<T: User + SqlTarget>(stage: &mut Stage<T>) {
+    let (outbox, calls) = (retrying(stage, &dealt(10, 2)).await, Ledger::default());
+    let handler = books(stage, &calls).await;
+    stage.config.delivery.transactional_concurrency = 1;
+    // The first completion stalls, and the records that are put off leave a trace.
+    stage
+        .execute(
+            "CREATE SEQUENCE {outbox}completions; CREATE TABLE {outbox}put_off (id bigint); \
+             CREATE FUNCTION {outbox}watch() RETURNS trigger LANGUAGE plpgsql AS $$ BEGIN \
+               IF TG_OP = 'DELETE' THEN PERFORM pg_sleep(CASE nextval('{outbox}completions') WHEN 1 THEN 60 ELSE 0 END); \
+               ELSIF NEW.last_error LIKE '%locked%' THEN INSERT INTO {outbox}put_off VALUES (NEW.id); END IF; \
+               RETURN NULL; END $$; \
+             CREATE TRIGGER watch AFTER UPDATE OR DELETE ON {outbox}record FOR EACH ROW EXECUTE FUNCTION {outbox}watch()",
+        )
+        .await;
+    let (_, running) = stage.run([handler]).await;
+    until_empty(&outbox).await;
+    running.shutdown().await;
+    let put_off = stage.execute("SELECT DISTINCT id FROM {outbox}put_off").await;
+    assert!(put_off < 5, "{put_off}");
+    assert!(stage.signals.count(|signal| matches!(signal, Signal::StoreFailed { call: "complete", .. })) > 0);
+}

@@ -8,7 +8,7 @@ use std::{
 
 use crate::{
     delivery::{
-        lock_probe::{LockProbe, TimedOut},
+        lock_probe::{Blocker, LockProbe},
         resolve::resolve,
     },
     handler::HandlerError,
@@ -18,7 +18,7 @@ use crate::{
         WriteSet,
     },
     support::wake::{Wake, unhindered},
-    telemetry::Observers,
+    telemetry::{Observers, Signal},
 };
 
 /// The most tries of a transaction that conflicts with others, and the pause before the second try. Each
@@ -121,18 +121,11 @@ impl Slot {
         loop {
             tries += 1;
             let transacted = self.run_once(call, work).await;
-            if matches!(&transacted, Transacted::Aborted(error) if error.call == "complete" && error.may_be_locked())
+            if let Transacted::Aborted(error) = &transacted
+                && error.call == "complete"
+                && error.may_be_locked()
             {
-                let set = WriteSet::of_completions(
-                    work.records.iter().map(|record| record.delivery.id),
-                    work.stopping,
-                );
-                // Claims have no lanes.
-                let locked = if self.pool.claimed {
-                    self.pool.locks.find(&set).await
-                } else {
-                    self.pool.locks.find_or_blame_lanes(&set, TimedOut::Completion).await
-                };
+                let locked = self.find_locks(work, error).await;
                 if !locked.is_empty() {
                     return Transacted::Locked(locked);
                 }
@@ -146,6 +139,24 @@ impl Slot {
                 return Transacted::Failed(conflict);
             }
             tokio::time::sleep(CONFLICT_PAUSE * tries).await;
+        }
+    }
+
+    /// The records that must wait after their completion has timed out.
+    async fn find_locks(&self, work: &Work<'_>, error: &StoreError) -> BTreeSet<RecordId> {
+        let set =
+            WriteSet::of_completions(work.records.iter().map(|record| record.delivery.id), work.stopping);
+        // Claims have no lanes.
+        if self.pool.claimed {
+            return self.pool.locks.find(&set).await;
+        }
+        match self.pool.locks.blocker_of(&set).await {
+            Blocker::Rows(locked) => locked,
+            // It may only have been slow. The settle that puts these records off finds out, and reports a lock.
+            Blocker::Lanes => {
+                self.pool.observers.emit(Signal::StoreFailed { call: error.call, error: error.chain() });
+                BTreeSet::from_iter(set.stops)
+            }
         }
     }
 

@@ -10,7 +10,7 @@ use tokio::time::Instant;
 
 use crate::{
     delivery::{
-        lock_probe::{LockProbe, TimedOut},
+        lock_probe::{Blocker, LockProbe},
         resolve::{FIRST_PAUSE, LAST_PAUSE, resolve},
         signals::NO_TEXT,
         work::{Batch, LaneId},
@@ -230,12 +230,7 @@ impl Settler {
                 Resolution::NotApplied => self.fence = self.fence.invalidated(),
             }
             if let Some(error) = error.as_ref().filter(|error| error.may_be_locked()) {
-                let set = WriteSet::of(settlements);
-                let locked = if error.lock_timed_out {
-                    self.locks.find_or_blame_lanes(&set, TimedOut::Settle).await
-                } else {
-                    self.locks.find(&set).await
-                };
+                let locked = self.find_locks(WriteSet::of(settlements), error).await;
                 if !locked.is_empty() {
                     return Ok(Together::Locked(locked));
                 }
@@ -248,6 +243,20 @@ impl Settler {
             }
             tokio::time::sleep(pause).await;
             pause = (pause * 2).min(LAST_PAUSE);
+        }
+    }
+
+    /// The ids whose writes must wait after this timeout.
+    async fn find_locks(&self, set: WriteSet, error: &StoreError) -> BTreeSet<RecordId> {
+        if !error.lock_timed_out {
+            return self.locks.find(&set).await;
+        }
+        match self.locks.blocker_of(&set).await {
+            Blocker::Rows(locked) => locked,
+            Blocker::Lanes => {
+                self.locks.met_locked_lanes();
+                BTreeSet::from_iter(set.stops)
+            }
         }
     }
 

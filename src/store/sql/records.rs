@@ -216,6 +216,16 @@ impl<D: Driver> RecordStore for SqlStore<D> {
         .await
     }
 
+    async fn probe_records(&self) -> Result<(), StoreError> {
+        self.call("find locks", async {
+            let mut conn = self.settle.borrow().await?;
+            D::script(&mut conn, safe(&self.sql.probe_records)).await?;
+            conn.keep();
+            Ok(())
+        })
+        .await
+    }
+
     async fn resolve(&self, fence: FenceRow) -> Result<Resolution, StoreError> {
         let who = || vec![Value::from(fence.instance.to_string()), Value::Int(i64::from(fence.slot))];
         // It waits for the end of the write in doubt, which can outlast the lock timeout of settles.

@@ -46,7 +46,9 @@ impl Judge {
             What::ShutdownForced { instance } => {
                 self.reach("shutdown forced");
                 let name = self.names.of(instance);
-                let ejected_at = self.departures.ejected.get(&name).map(|ejection| ejection.at);
+                let ejection = self.departures.ejected.get(&name);
+                let ejection = ejection.filter(|it| it.is_for_database || self.is_disturbed(name, it.at));
+                let ejected_at = ejection.map(|ejection| ejection.at);
                 // A failover ends the claims for which the shutdown was waiting.
                 let has_lost_claims =
                     self.expect.claimed && self.faults.excuse_of_all(at.saturating_sub(self.expect.handover));
