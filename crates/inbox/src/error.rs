@@ -127,9 +127,11 @@ impl<E: std::fmt::Debug> std::fmt::Debug for OnceError<E> {
 impl InboxError {
     /// Turns an error of sqlx into an error of this call.
     pub(crate) fn of<DB: InboxDatabase>(call: &'static str) -> impl Fn(sqlx::Error) -> Self {
+        // Before the work, a timeout shows a slow database or a lock.
+        let follows_work = matches!(call, "savepoint" | "finish" | "commit");
         move |error| Self::Database {
             call,
-            retryable: DB::is_retryable(&error) && !is_transaction_timeout::<DB>(&error),
+            retryable: DB::is_retryable(&error) && !(follows_work && is_transaction_timeout::<DB>(&error)),
             source: SqlError::of::<DB>(error),
         }
     }

@@ -52,7 +52,7 @@ impl<DB: InboxDatabase> Inbox<DB> {
             OnceError::Ended => Some(error.to_string()),
             OnceError::Commit(error) if rejects_work::<DB>(error) => Some(error.to_string()),
             OnceError::Commit(error) | OnceError::Inbox(error)
-                if error.cause().is_some_and(is_transaction_timeout::<DB>) =>
+                if !error.is_retryable() && error.cause().is_some_and(is_transaction_timeout::<DB>) =>
             {
                 Some(error.to_string())
             }

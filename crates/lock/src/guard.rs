@@ -72,8 +72,8 @@ impl<DB: LockDatabase> LockGuard<DB> {
     /// # Errors
     /// [`LockError::Lost`] if the lease ended before, and another client has deleted the ticket. If the database
     /// stays unavailable, the call fails after ten retries, or with [`LockError::NoAnswer`] after the length of a
-    /// lease, whichever comes first. The release continues in the background, and the lock is free when its lease
-    /// ends at the latest.
+    /// lease, whichever comes first. The release continues in the background until the lease ends, when the lock is
+    /// free in any case.
     ///
     /// # Cancel safety
     /// If it is dropped, the release continues in the background.

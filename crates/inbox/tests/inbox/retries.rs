@@ -85,21 +85,24 @@ async fn a_failed_commit_is_retryable_unless_the_work_is_the_cause() {
     stage.end().await;
 }
 
-/// PostgreSQL reports a stale cached query with the code of `feature_not_supported`.
+/// PostgreSQL reports a stale cached query with the code of `feature_not_supported`, and a lock on the inbox's table can
+/// outlast `transaction_timeout`.
 #[tokio::test]
 #[cfg_attr(not(feature = "server-tests"), ignore = "needs a server")]
-async fn an_unsupported_feature_before_the_work_is_retryable() {
+async fn the_same_errors_before_the_work_are_retryable() {
     let stage = Stage::<OnPostgres>::new().await.unwrap();
-    stage
-        .execute(
-            "CREATE FUNCTION {}refuse() RETURNS trigger LANGUAGE plpgsql AS \
-             $$ BEGIN RAISE feature_not_supported; END $$; \
-             CREATE TRIGGER refuse BEFORE INSERT ON {}message EXECUTE FUNCTION {}refuse()",
-        )
-        .await;
-    let error =
-        stage.inbox.run("event", "group", async |tx| stage.affect(tx, "event").await).await.unwrap_err();
-    assert!(error.is_retryable() && error.to_string().contains("0A000"), "{error}");
-    stage.execute("DROP FUNCTION {}refuse CASCADE").await;
+    for code in ["0A000", "25P04"] {
+        stage
+            .execute(&format!(
+                "CREATE FUNCTION {{}}refuse() RETURNS trigger LANGUAGE plpgsql AS \
+                 $$ BEGIN RAISE SQLSTATE '{code}'; END $$; \
+                 CREATE TRIGGER refuse BEFORE INSERT ON {{}}message EXECUTE FUNCTION {{}}refuse()"
+            ))
+            .await;
+        let error =
+            stage.inbox.run(code, "group", async |tx| stage.affect(tx, code).await).await.unwrap_err();
+        assert!(error.is_retryable() && error.to_string().contains(code), "{error}");
+        stage.execute("DROP FUNCTION {}refuse CASCADE").await;
+    }
     stage.end().await;
 }
