@@ -38,7 +38,7 @@ impl LockProbe {
         self.probe(set).await.unwrap_or_default()
     }
 
-    /// Blames the lanes if the set has stops, no row is locked, and records can be written.
+    /// Blames the lanes if the set has stops, no row is locked, and records can be completed.
     pub(super) async fn blocker_of(&self, set: &WriteSet) -> Blocker {
         let may_be_lanes = match self.probe(set).await {
             Ok(locked) if !locked.is_empty() => return Blocker::Rows(locked),
@@ -55,6 +55,11 @@ impl LockProbe {
     /// A settle has waited for a lock on the lanes.
     pub(super) fn met_locked_lanes(&self) {
         self.note(|locks, now| locks.lanes_timed_out(self.call_timeout, now));
+    }
+
+    /// A transactional completion may have done so.
+    pub(super) fn completion_timed_out(&self) {
+        self.note(RowLocks::completion_timed_out);
     }
 
     async fn probe(&self, set: &WriteSet) -> Result<BTreeSet<RecordId>, StoreError> {
@@ -84,8 +89,8 @@ impl LockProbe {
         self.ownership.vitals().row_locks().is_any(self.ownership.clock().now())
     }
 
-    pub(super) fn are_lanes_locked(&self) -> bool {
-        self.ownership.vitals().row_locks().are_lanes_locked(self.ownership.clock().now())
+    pub(super) fn lanes_block_completions(&self) -> bool {
+        self.ownership.vitals().row_locks().lanes_block_completions(self.ownership.clock().now())
     }
 
     /// Whether this failure only shows a lock for which the write has not yet `waited` long enough to report it.

@@ -32,11 +32,13 @@ struct Sighting {
     is_lasting: bool,
     /// Whether the locked row may be a record that is held behind this one.
     may_be_held: bool,
+    /// Whether a transactional completion has timed out during this lock on the lanes.
+    blocks_completions: bool,
 }
 
 impl Sighting {
     fn new(now: Duration) -> Self {
-        Self { first: now, last: now, is_lasting: false, may_be_held: false }
+        Self { first: now, last: now, is_lasting: false, may_be_held: false, blocks_completions: false }
     }
 
     fn renew(&mut self, lasting: Duration, now: Duration) {
@@ -76,6 +78,13 @@ impl RowLocks {
         self.current(now).entry(Locked::Lanes).or_insert(Sighting::new(now)).renew(lasting, now);
     }
 
+    /// A transactional completion has timed out, although no row is locked. Without a known lock, it may only have been slow.
+    pub(crate) fn completion_timed_out(&self, now: Duration) {
+        if let Some(sighting) = self.current(now).get_mut(&Locked::Lanes) {
+            sighting.blocks_completions = true;
+        }
+    }
+
     /// The writes that wait for locks have been tried again from `began` on. Unless one has timed out, the lock on the
     /// lanes has ended, and the next is another.
     pub(crate) fn retried(&self, began: Duration, now: Duration) {
@@ -90,8 +99,9 @@ impl RowLocks {
         self.current(now).keys().any(|locked| *locked != Locked::Lanes)
     }
 
-    pub(crate) fn are_lanes_locked(&self, now: Duration) -> bool {
-        self.current(now).contains_key(&Locked::Lanes)
+    /// Whether a transactional completion that resumes its lane would time out. A lock on a gap blocks only new stops.
+    pub(crate) fn lanes_block_completions(&self, now: Duration) -> bool {
+        self.current(now).get(&Locked::Lanes).is_some_and(|sighting| sighting.blocks_completions)
     }
 
     /// Names the oldest of the lasting locks.

@@ -128,7 +128,7 @@ pub trait RecordStore: Send + Sync + 'static {
         Ok(BTreeSet::new())
     }
 
-    /// Fails if no record can be written, as behind a lock on their table.
+    /// Fails if no record can be completed, as behind a lock on their table or on the archive.
     async fn probe_records(&self) -> Result<(), StoreError> {
         Ok(())
     }

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use keylane::{
-    Delivery, HandlerError, Mode, Outbox, Registration, RetryPolicy, Signal, TransactionalHandler,
+    Completed, Delivery, HandlerError, Mode, Outbox, Registration, RetryPolicy, Signal, TransactionalHandler,
     admin::{Status, TroubleCause},
     database::Database,
     inner::Tables,
@@ -357,9 +357,7 @@ pub(crate) async fn transactions_remember_a_lock_on_the_lanes<T: User + SqlTarge
 }
 
 /// No outcome could pass the one that resumes its key, so deferring it would only let a shutdown give it up.
-pub(crate) async fn a_lock_on_all_records_is_not_blamed_on_the_lanes<T: User + SqlTarget>(
-    stage: &mut Stage<T>,
-) {
+async fn is_not_blamed_on_the_lanes<T: User + SqlTarget>(stage: &mut Stage<T>, table: &str) {
     stage.config.database.call_timeout = Duration::from_secs(4);
     let (ledger, gate) = (Ledger::default(), watch::Sender::new(false));
     let outbox = retrying(stage, &run_of("gated", 2)).await;
@@ -368,7 +366,7 @@ pub(crate) async fn a_lock_on_all_records_is_not_blamed_on_the_lanes<T: User + S
     // The first purge would wait for the lock on the connection that resolves settles, which is trouble too.
     sleep(Duration::from_secs(2)).await;
     let mut tx = T::begin(&stage.pool).await;
-    T::execute(&mut tx, format!("LOCK TABLE {}record IN SHARE MODE", qualifier(&stage.tables)))
+    T::execute(&mut tx, format!("LOCK TABLE {}{table} IN SHARE MODE", qualifier(&stage.tables)))
         .await
         .unwrap();
     gate.send_replace(true);
@@ -378,6 +376,41 @@ pub(crate) async fn a_lock_on_all_records_is_not_blamed_on_the_lanes<T: User + S
     until_empty(&outbox).await;
     running.shutdown().await;
     assert_eq!(ledger.assert_in_order(), 2);
+}
+
+pub(crate) async fn a_lock_on_all_records_is_not_blamed_on_the_lanes<T: User + SqlTarget>(
+    stage: &mut Stage<T>,
+) {
+    is_not_blamed_on_the_lanes(stage, "record").await;
+}
+
+pub(crate) async fn a_lock_on_the_archive_is_not_blamed_on_the_lanes<T: User + SqlTarget>(
+    stage: &mut Stage<T>,
+) {
+    stage.config.retention.completed = Completed::Archive;
+    is_not_blamed_on_the_lanes(stage, "archive").await;
+}
+
+/// A lock on a gap blocks only new stops.
+pub(crate) async fn retries_pass_a_lock_that_blocks_no_completion<T: User + SqlTarget>(stage: &mut Stage<T>) {
+    let ledger = Ledger::default();
+    let failing = |id| ledger.handler(id, |_, _| Err(HandlerError::new("busy")));
+    let policy = RetryPolicy::fixed(Duration::from_millis(200)).max_retries(1_000);
+    let (outbox, running) = stage.run([failing("books").stop_on_first_failure(false).retry(policy)]).await;
+    stage.schedule(&outbox, &[placed("retried", 1)]).await;
+    until_count(&outbox, Status::Delayed, 1).await;
+    running.shutdown().await;
+    outbox.admin().pause_handler("books").await.unwrap();
+
+    let handler = books(stage, &Ledger::default()).await.stop_on_first_failure(false);
+    let (outbox, running) = stage.run([handler, failing("mail")]).await;
+    let tx = lock_lanes(stage).await;
+    stage.schedule(&outbox, &[placed("failing", 1)]).await;
+    until_health(&running, "locked rows").await;
+    outbox.admin().resume_handler("books").await.unwrap();
+    until_gone(stage, "retried").await;
+    T::rollback(tx).await;
+    running.shutdown().await;
 }
 
 pub(crate) async fn a_slow_completion_puts_off_no_other_key<T: User + SqlTarget>(stage: &mut Stage<T>) {

@@ -184,6 +184,7 @@ cases! {
         transactions_remember_a_locked_held_record
         transactions_remember_a_lock_on_the_lanes
         a_lock_on_all_records_is_not_blamed_on_the_lanes
+        a_lock_on_the_archive_is_not_blamed_on_the_lanes
         a_slow_completion_puts_off_no_other_key
     }
     migrating {
@@ -199,6 +200,9 @@ cases! {
 
 cases! {
     [mariadb: MariaDbTarget]
+    locked_rows {
+        retries_pass_a_lock_that_blocks_no_completion
+    }
     migrating {
         index_builds_are_bounded
     }

@@ -155,6 +155,7 @@ impl Slot {
             // It may only have been slow. The settle that puts these records off finds out, and reports a lock.
             Blocker::Lanes => {
                 self.pool.observers.emit(Signal::StoreFailed { call: error.call, error: error.chain() });
+                self.pool.locks.completion_timed_out();
                 BTreeSet::from_iter(set.stops)
             }
         }

@@ -104,7 +104,7 @@ async fn known_locks(flight: &mut Flight<'_>, parts: &[Vec<PartRecord>]) -> BTre
         let set = WriteSet::of_completions(all.iter().map(|item| item.record.delivery.id), &stopping(&all));
         locked = slot.locks().find(&set).await;
     }
-    if slot.locks().are_lanes_locked() {
+    if slot.locks().lanes_block_completions() {
         locked.extend(parts.iter().flat_map(|part| stopping(part)));
     }
     flight.take_slot_back(slot);

@@ -25,8 +25,8 @@ use crate::{
         witnesses::Witness,
     },
     store::{
-        CLOSED, FenceRow, IdScan, Pick, RecordStore, Resolution, SettleError, Settled, StoreError, Suspicion,
-        WriteSet, cancelling::Cancelling,
+        CLOSED, Completed, FenceRow, IdScan, Pick, RecordStore, Resolution, SettleError, Settled, StoreError,
+        Suspicion, WriteSet, cancelling::Cancelling,
     },
 };
 
@@ -220,6 +220,9 @@ impl<D: Driver> RecordStore for SqlStore<D> {
         self.call("find locks", async {
             let mut conn = self.settle.borrow().await?;
             D::script(&mut conn, safe(&self.sql.probe_records)).await?;
+            if self.settings.completed == Completed::Archive {
+                D::script(&mut conn, safe(&self.sql.probe_archive)).await?;
+            }
             conn.keep();
             Ok(())
         })

@@ -85,7 +85,7 @@ statements! {
         "fetch/" [id_bounds ids_after list_ready stops_of_keys next_id reread_records]
         "settle/" [move_fence move_marked_fence lock_records invalidate_fence read_fence complete_delete
             complete_keep copy_to_archive copy_to_dead_letters lowest_archived renumber_archived still_due
-            mark_undelivered unlocked_records probe_records]
+            mark_undelivered unlocked_records probe_records probe_archive]
         "failing/" [start_failing backdate_failing restart_failing failing_for still_waiting release_failing]
         "lanes/" [reason_of_lanes stop_lanes set_aside count_held lock_lanes held_without_lane share_stops
             resume_lanes begin_release release_step stop_release return_some stops lanes_of lane_window
