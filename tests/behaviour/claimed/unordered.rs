@@ -300,6 +300,8 @@ pub(crate) async fn a_record_that_no_process_survives_is_set_aside<T: User>(stag
     assert!(error.starts_with("crashed: the process ended 1 times"), "{error}");
     ledger.until_done(3).await;
     until_count(&scheduled, Status::Failed, 1).await;
+    // The ledger has a call before its outcome is stored, and that call may have followed the failure.
+    until_count(&scheduled, Status::Delayed, 0).await;
     assert_eq!(scheduled.admin().counts().await.unwrap().records.len(), 1, "the others are completed");
     assert!(ledger.steps(Step::Done).iter().all(|entry| entry.event.number != 1));
     running.shutdown().await;
