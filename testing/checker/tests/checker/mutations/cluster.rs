@@ -15,7 +15,9 @@ fn up(view: &View<'_>, place: usize) -> Vec<String> {
             What::Draining { instance } | What::Left { instance } | What::Evicted { instance } => {
                 up.retain(|other| other != instance);
             }
-            What::FaultBegan { instance: Some(instance), .. } => up.retain(|other| other != instance),
+            What::FaultBegan { fault, instance: Some(instance) } if fault != "sick" => {
+                up.retain(|other| other != instance);
+            }
             _ => {}
         }
     }
