@@ -386,7 +386,7 @@ impl<DB: Database> OutboxBuilder<DB> {
             store: Arc::clone(&store),
             named: DB::names_statements(&pool),
             written: Default::default(),
-            owners: Arc::new(OwnerWake { mode, owned, announcer, wake }),
+            owners: Arc::new(OwnerWake { mode, owned, announcer, wake, delayed: Default::default() }),
             has_checked_client: AtomicBool::new(false),
             on_early_deadline: Once::new(),
         };

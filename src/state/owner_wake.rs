@@ -1,12 +1,21 @@
 //! Wakes the workers that own the partitions of a commit, and does so for the commits of transactional handlers.
 
-use std::{cell::RefCell, sync::Arc};
+use std::{
+    cell::RefCell,
+    sync::{Arc, Mutex, MutexGuard, PoisonError},
+    time::Duration,
+};
 
 use super::{
     notifications::{Announcer, Owned},
     ownership::Ownership,
 };
 use crate::{partition::PartitionSet, store::Mode, support::commit_wake::CommitWake};
+
+/// With this many records in memory, a worker has a backlog. A fetch per commit would slow it down, so the follow-ups
+/// within the delay share one wake-up.
+const BACKLOG: usize = 100;
+const BACKLOG_DELAY: Duration = Duration::from_millis(50);
 
 tokio::task_local! {
     /// Set during the transaction of a handler. Runs share tasks, so the task does not identify it.
@@ -20,6 +29,8 @@ pub(crate) struct OwnerWake {
     /// Tells other processes of commits, if notifications are enabled.
     pub(crate) announcer: Option<Arc<Announcer>>,
     pub(crate) wake: CommitWake,
+    /// The partitions of the follow-ups whose wake-up is delayed.
+    pub(crate) delayed: Mutex<PartitionSet>,
 }
 
 impl OwnerWake {
@@ -35,6 +46,33 @@ impl OwnerWake {
         if own.is_none() || of_others != written {
             self.wake.nudge();
         }
+    }
+
+    fn wake_for_follow_ups(self: Arc<Self>, written: PartitionSet) {
+        let has_backlog = self.owned.borrow().as_ref().is_some_and(|own| own.permits_out() >= BACKLOG);
+        let mut delayed = self.delayed();
+        let has_timer = !delayed.is_empty();
+        *delayed = delayed.union(written);
+        drop(delayed);
+        if !has_backlog {
+            self.wake_delayed();
+        } else if !has_timer {
+            tokio::spawn(async move {
+                tokio::time::sleep(BACKLOG_DELAY).await;
+                self.wake_delayed();
+            });
+        }
+    }
+
+    fn wake_delayed(&self) {
+        let written = std::mem::take(&mut *self.delayed());
+        if !written.is_empty() {
+            self.wake(written);
+        }
+    }
+
+    fn delayed(&self) -> MutexGuard<'_, PartitionSet> {
+        self.delayed.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// If a transactional handler is scheduling, its commit wakes the owners of these partitions.
@@ -65,7 +103,7 @@ impl FollowUps {
 
     pub(crate) fn wake(self) {
         for (outbox, partitions) in self.0 {
-            outbox.wake(partitions);
+            outbox.wake_for_follow_ups(partitions);
         }
     }
 }

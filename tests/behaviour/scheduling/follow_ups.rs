@@ -113,6 +113,28 @@ async fn each_step_starts_at_the_commit_before_it_and_the_last_causes_no_fetch()
     }
 }
 
+#[tokio::test(start_paused = true)]
+async fn beside_a_backlog_a_step_waits_briefly_for_a_shared_wake_up() {
+    let saga = Saga::<Memory>::up_to(3);
+    let builder =
+        Outbox::builder(MemoryPool::new()).config(without_polls(Config::default(), Mode::Partitioned));
+    let handler = Registration::transactional::<Memory, _>("saga", saga.clone());
+    let outbox = builder.handler(handler).build().await.unwrap();
+    saga.next.get_or_init(|| outbox.clone());
+    let running = outbox.start().await.unwrap();
+    let backlog = vec![placed("busy", saga.last); 200];
+    outbox.transaction(async |tx| outbox.schedule_all(tx, &backlog).await).await.unwrap();
+    sleep(Duration::from_millis(10_500)).await;
+    outbox.transaction(async |tx| outbox.schedule(tx, &placed("step-1", 1)).await).await.unwrap();
+
+    saga.ledger.until(Step::Began, Some("step-3"), 1).await;
+    let began =
+        |key| saga.ledger.steps(Step::Began).into_iter().find(|call| call.event.key == key).unwrap().at;
+    let took = (began("step-3") - began("step-1")).as_millis();
+    assert!((2_090..2_200).contains(&took), "two calls and two delays: {took} ms");
+    running.shutdown().await;
+}
+
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[cfg_attr(not(feature = "server-tests"), ignore = "needs a server")]
 async fn postgres_the_outbox_that_scheduled_notifies_its_workers_in_other_processes() {
