@@ -57,7 +57,7 @@ impl LockProbe {
         self.note(|locks, now| locks.lanes_timed_out(self.call_timeout, now));
     }
 
-    /// A transactional completion may have done so.
+    /// A transactional completion has timed out, although no row is locked.
     pub(super) fn completion_timed_out(&self) {
         self.note(RowLocks::completion_timed_out);
     }

@@ -342,7 +342,8 @@ impl<DB: Database> Outbox<DB> {
     /// because there may be work. The call is cheap: many calls count as one.
     ///
     /// Call it in the task that has scheduled, and only the owners of those keys fetch. From any other task it wakes all
-    /// workers. A transactional handler need not call it, because its commit wakes the workers.
+    /// workers. A transactional handler need not call it: its commit wakes the workers, unless it has scheduled in SQL or in
+    /// another task.
     ///
     /// ```
     #[doc = include_str!("../doc/outbox.txt")]
