@@ -1,6 +1,6 @@
 //! One attempt: the call, its limits, and the change that its end leads to.
 
-use std::{sync::Arc, time::Duration};
+use std::{pin::pin, sync::Arc, time::Duration};
 
 use super::{breaker::FailedAttempt, call::fall_back, context::ExecContext, flight::Flight};
 use crate::{
@@ -89,7 +89,10 @@ async fn decide_failure(
         };
         let signal = Signal::FallbackTaken { record: record.delivery.id, lane: record.lane() };
         context.observers.emit(signal);
-        let called = flight.wait(fall_back(fallback, record, failure, (entry, context))).await;
+        let call = pin!(fall_back(fallback, record, failure, (entry, context)));
+        let Some(called) = flight.wait(context.while_claimed(&[record], call)).await else {
+            return Outcome::Lost;
+        };
         if called.as_ref().is_err_and(|cause| is_excused(cause, flight, context)) {
             return repeat(&cause, entry);
         }

@@ -1,6 +1,6 @@
 //! What all attempts of an instance have in common.
 
-use std::time::Duration;
+use std::{pin::Pin, time::Duration};
 
 use super::{expiry::Expiry, slot::Transacted, suspension::Suspension};
 use crate::{
@@ -58,6 +58,15 @@ impl ExecContext {
             expiry: Expiry::default(),
             is_claimed: false,
         }
+    }
+
+    /// Waits for a call of these records. `None` if one of their claims has expired, and the caller must drop the call.
+    pub(super) async fn while_claimed<T>(
+        &self,
+        records: &[&Record],
+        call: Pin<&mut impl Future<Output = T>>,
+    ) -> Option<T> {
+        if self.is_claimed { self.expiry.attend(records, call).await } else { Some(call.await) }
     }
 
     /// Counts a call that has just returned.

@@ -191,7 +191,7 @@ impl Executor {
         self.context.suspension.set(on, self.context.clock.now());
     }
 
-    /// Cancels the runs of these lost claims, unless they end by this time.
+    /// Cancels the calls of these lost claims, unless they end by this time.
     pub(in crate::delivery) fn cancel_at(&self, records: BTreeSet<RecordId>, at: Instant) {
         self.context.expiry.set(records, at);
     }

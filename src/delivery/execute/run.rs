@@ -24,10 +24,7 @@ pub(super) async fn run(flight: &mut Flight<'_>, entry: &Entry, context: &ExecCo
         true => lanes.flat_map(|lane| flight.rest(lane)).map(own).collect(),
         false => lanes.filter_map(|lane| flight.rest(lane).last()).map(own).collect(),
     };
-    let run = pin!(async {
-        let run = pin!(run_form(flight, entry, context));
-        if context.is_claimed { context.expiry.attend(run).await } else { run.await }
-    });
+    let run = pin!(run_form(flight, entry, context));
     match context.circuits.of_destinations(entry) {
         Some(circuits) => Box::pin(behind(circuits, DELIVERING.scope(own, run))).await,
         None => DELIVERING.scope(own, run).await,
@@ -62,7 +59,11 @@ async fn run_lane(
         flight.begin(lane, 1, started);
         let result = match has_expired {
             true => Err(HandlerError::expired()),
-            false => flight.wait(handle(call, &record, entry, context)).await.flatten(),
+            false => {
+                let call = pin!(handle(call, &record, entry, context));
+                let Some(result) = flight.wait(context.while_claimed(&[&record], call)).await else { return };
+                result.flatten()
+            }
         };
         if !has_expired {
             context.called(entry, started);
@@ -98,7 +99,9 @@ async fn run_batch(flight: &mut Flight<'_>, entry: &Entry, call: &dyn BatchCall,
         return lanes.for_each(|lane| flight.stop(lane));
     }
     let given: Vec<&Record> = records.iter().map(|record| &**record).collect();
-    let results = flight.wait(handle_batch(call, &given, entry, context)).await;
+    let results =
+        flight.wait(context.while_claimed(&given, pin!(handle_batch(call, &given, entry, context)))).await;
+    let Some(results) = results else { return };
     context.called(entry, started);
     if results.iter().any(Result::is_err) {
         // Only the first result of a lane is sure to count.

@@ -182,7 +182,12 @@ async fn run_part(
             tickets.first().is_some_and(Ticket::lease_holds) && !tickets.iter().any(Ticket::is_discarded)
         },
     };
-    let (transacted, follow_ups) = flight.wait(FollowUps::of(pin!(slot.run(&**call, &work)))).await;
+    let (transacted, follow_ups) =
+        flight.wait(FollowUps::of(context.while_claimed(work.records, pin!(slot.run(&**call, &work))))).await;
+    let Some(transacted) = transacted else {
+        part.iter().for_each(|item| flight.end(item.lane, Outcome::Lost));
+        return None;
+    };
     if matches!(transacted, Transacted::Committed) {
         follow_ups.wake();
     }

@@ -1,6 +1,7 @@
 //! Claimed mode: `docs/claimed.md`.
 
 mod leases;
+mod locked_claims;
 mod modes;
 pub(crate) mod unordered;
 
