@@ -1,6 +1,10 @@
 //! A call of a handler of the simulation, from its begin to its end.
 
-use std::{sync::atomic::Ordering::Relaxed, time::Duration};
+use std::{
+    ops::Range,
+    sync::{Mutex, atomic::Ordering::Relaxed},
+    time::Duration,
+};
 
 use keylane::{Delivery, HandlerError};
 use keylane_checker::{CallKind, Called, End, What};
@@ -8,7 +12,7 @@ use tokio::time::Instant;
 
 use crate::{
     fate::Fate,
-    node::Process,
+    node::{Process, lock},
     panics::{Unspeakable, panicking},
     plan::{PLAIN_CALLS, TRANSACTIONAL_CALLS},
     takeover::judge_progress,
@@ -27,6 +31,8 @@ pub(crate) struct UnderWay<'a> {
     began: Instant,
     /// The same on the true clock.
     began_at: u64,
+    /// The start of its timeout, which in a shared transaction is that of the first call.
+    timed_from: Instant,
     /// The lapses of its process before it began.
     lapses: u64,
     done: bool,
@@ -76,6 +82,7 @@ impl<'a> UnderWay<'a> {
             records: deliveries.len(),
             began: Instant::now(),
             began_at: process.world.time.now(),
+            timed_from: Instant::now(),
             lapses: process.lapses.load(Relaxed),
             done: false,
             drop_panics: false,
@@ -140,6 +147,23 @@ impl<'a> UnderWay<'a> {
     }
 }
 
+/// The time that a shared transaction has used. On the paused clock, its next call begins at the instant at which the
+/// previous one ended.
+#[derive(Default)]
+pub(crate) struct SharedTimeout(Mutex<Option<Range<Instant>>>);
+
+impl SharedTimeout {
+    pub(crate) fn apply_to(&self, call: &mut UnderWay<'_>) {
+        if let Some(before) = lock(&self.0).take().filter(|before| before.end == call.began) {
+            call.timed_from = before.start;
+        }
+    }
+
+    pub(crate) fn pass_on(&self, call: &UnderWay<'_>) {
+        *lock(&self.0) = Some(call.timed_from..Instant::now());
+    }
+}
+
 impl Drop for UnderWay<'_> {
     fn drop(&mut self) {
         if !self.done {
@@ -151,7 +175,7 @@ impl Drop for UnderWay<'_> {
             // In real time, the library's timer has started somewhat earlier.
             let limit = if process.world.server.is_some() { self.timeout / 2 } else { self.timeout };
             let timed_out = !dead && !cancelled && self.began.elapsed() >= limit;
-            if self.began.elapsed() < limit && process.world.server.is_none() {
+            if self.timed_from.elapsed() < limit && process.world.server.is_none() {
                 process.note(What::CallCancelled { call: self.call });
             }
             let end = match (timed_out, self.drop_panics) {

@@ -13,7 +13,7 @@ use keylane_checker::{CallKind, End, What};
 
 use crate::{
     backend::{Backend, push_within},
-    call::UnderWay,
+    call::{SharedTimeout, UnderWay},
     fate::{Fate, fate},
     features::RENAMED,
     node::{Process, Start},
@@ -70,6 +70,7 @@ fn act<E, DB: Backend>(
         pool: pool.clone(),
         kind,
         timeout: plan.config.delivery.handler_timeout,
+        shared_timeout: handler.shared_transaction.map(|_| SharedTimeout::default()),
         stops: handler.stop_on_first_failure,
         // A call cannot tell the history which other records fail with its transaction.
         habits: Habits { strays: plan.habits.strays && handler.shared_transaction.is_none(), ..plan.habits },
@@ -133,6 +134,7 @@ pub(crate) struct Act<E, DB: Backend> {
     pool: DB::Pool,
     kind: CallKind,
     timeout: Duration,
+    shared_timeout: Option<SharedTimeout>,
     /// Whether the handler must stop at the first failure of a lane.
     stops: bool,
     habits: Habits,
@@ -277,6 +279,7 @@ impl<E, DB: Backend> Act<E, DB> {
         conn: &mut DB::Connection,
     ) -> Result<(), HandlerError> {
         let mut call = self.begin(deliveries);
+        self.shared_timeout.iter().for_each(|timeout| timeout.apply_to(&mut call));
         let (mut effects, mut strayed) = (Vec::new(), false);
         for delivery in deliveries {
             let (event, handler) =
@@ -318,6 +321,7 @@ impl<E, DB: Backend> Act<E, DB> {
             // The handler does not know of the misuse, but the library finds it if the database answers.
             call.whole(End::Refused);
         }
+        self.shared_timeout.iter().for_each(|timeout| timeout.pass_on(&call));
         call.end();
         Ok(())
     }

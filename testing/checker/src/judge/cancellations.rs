@@ -78,9 +78,7 @@ impl Judge {
             // An operator has deleted it.
             None => true,
             // The lease of a locked claim cannot be renewed.
-            Some(record) if self.expect.claimed && self.has_met_lock(record, began) => true,
-            // The timeout is that of the transaction, whose start the history lacks.
-            Some(_) => self.expect.shared_transactions.contains(&called.handler) && called.attempt == 1,
+            Some(record) => self.expect.claimed && self.has_met_lock(record, began),
         };
         self.is_disturbed(open.instance, began)
             || self.is_past_deadline(ejection.map(|ejection| ejection.at), line)
