@@ -330,10 +330,11 @@ pub(crate) async fn a_transaction_resumes_its_key_beside_a_locked_held_record<T:
 /// The completions of 20 retrying keys would each wait for the lock until their timeout.
 async fn one_timeout_finds_the_lock_for_all_keys<T: User + SqlTarget>(
     stage: &mut Stage<T>,
+    shared: Option<usize>,
     lock: impl AsyncFnOnce(&Stage<T>) -> T::Work,
 ) {
     let (outbox, calls) = (retrying(stage, &dealt(20, 2)).await, Ledger::default());
-    let handler = books(stage, &calls).await;
+    let handler = shared.into_iter().fold(books(stage, &calls).await, Registration::shared_transaction);
     let tx = lock(stage).await;
     let (_, running) = stage.run([handler]).await;
     until_health(&running, "locked rows").await;
@@ -348,12 +349,27 @@ async fn one_timeout_finds_the_lock_for_all_keys<T: User + SqlTarget>(
 }
 
 pub(crate) async fn transactions_remember_a_locked_held_record<T: User + SqlTarget>(stage: &mut Stage<T>) {
-    one_timeout_finds_the_lock_for_all_keys(stage, async |stage| lock(stage, UPDATE, "status = 3").await)
-        .await;
+    one_timeout_finds_the_lock_for_all_keys(stage, None, async |stage| {
+        lock(stage, UPDATE, "status = 3").await
+    })
+    .await;
 }
 
 pub(crate) async fn transactions_remember_a_lock_on_the_lanes<T: User + SqlTarget>(stage: &mut Stage<T>) {
-    one_timeout_finds_the_lock_for_all_keys(stage, lock_lanes).await;
+    one_timeout_finds_the_lock_for_all_keys(stage, None, lock_lanes).await;
+}
+
+pub(crate) async fn a_shared_run_remembers_a_locked_held_record<T: User + SqlTarget>(stage: &mut Stage<T>) {
+    stage.config.delivery.transactional_concurrency = 1;
+    one_timeout_finds_the_lock_for_all_keys(stage, Some(20), async |stage| {
+        lock(stage, UPDATE, "status = 3").await
+    })
+    .await;
+}
+
+pub(crate) async fn a_shared_run_remembers_a_lock_on_the_lanes<T: User + SqlTarget>(stage: &mut Stage<T>) {
+    stage.config.delivery.transactional_concurrency = 1;
+    one_timeout_finds_the_lock_for_all_keys(stage, Some(20), lock_lanes).await;
 }
 
 /// No outcome could pass the one that resumes its key, so deferring it would only let a shutdown give it up.

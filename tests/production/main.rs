@@ -183,6 +183,8 @@ cases! {
     locked_rows {
         transactions_remember_a_locked_held_record
         transactions_remember_a_lock_on_the_lanes
+        a_shared_run_remembers_a_locked_held_record
+        a_shared_run_remembers_a_lock_on_the_lanes
         a_lock_on_all_records_is_not_blamed_on_the_lanes
         a_lock_on_the_archive_is_not_blamed_on_the_lanes
         a_slow_completion_puts_off_no_other_key

@@ -81,8 +81,9 @@ pub(super) async fn run_in_transactions(
                 parts.extend([second, part]);
             }
             Some(Rerun::Without(records)) => {
-                locked.extend(records);
                 parts.push(part);
+                locked.extend(records);
+                locked.extend(known_locks(flight, &parts).await);
             }
         }
     }
