@@ -147,6 +147,17 @@ fn stopping(part: &[PartRecord]) -> Vec<RecordId> {
     part.iter().filter(|item| item.stops_lane).map(|item| item.record.delivery.id).collect()
 }
 
+/// The tickets on which a part depends. A handover waits for the whole run, whereas each claim ends alone.
+fn tickets(flight: &Flight<'_>, part: &[PartRecord], context: &ExecContext) -> Vec<Ticket> {
+    let rest = |lane| flight.rest(lane).map(|item| item.permit.ticket());
+    if context.is_claimed {
+        let lanes = part.chunk_by(|one, next| one.lane == next.lane);
+        lanes.flat_map(|of_lane| rest(of_lane[0].lane).take(of_lane.len())).collect()
+    } else {
+        (0..flight.lanes()).flat_map(rest).collect()
+    }
+}
+
 /// The last check before the call, which may have waited for a connection.
 fn may_start(entry: &Entry, part: &[PartRecord], tickets: &[Ticket], context: &ExecContext) -> bool {
     !context.vitals.is_paused(&entry.id)
@@ -171,8 +182,7 @@ async fn run_part(
     for of_lane in part.chunk_by(|one, next| one.lane == next.lane) {
         flight.begin(of_lane[0].lane, of_lane.len(), started);
     }
-    let rest_of_run = (0..flight.lanes()).flat_map(|lane| flight.rest(lane));
-    let tickets: Vec<Ticket> = rest_of_run.map(|item| item.permit.ticket()).collect();
+    let tickets = tickets(flight, part, context);
     let work = Work {
         records: &Vec::from_iter(part.iter().map(|item| &*item.record)),
         stopping: &stopping(part),

@@ -7,7 +7,7 @@ use std::{
 
 use keylane::{
     BatchHandler, BatchResults, Config, Delivery, Failure, FallbackHandler, HandlerError, Mode, Outbox,
-    Registration,
+    Registration, TransactionalHandler,
     handler::TransactionalBatchHandler,
     inner::conditions::{Conditions, Passage, RowFault, Written},
     memory::{Memory, MemoryConnection, MemoryPool},
@@ -18,7 +18,7 @@ use crate::ledger::{Placed, placed};
 
 const LEASE: Duration = Duration::from_secs(12);
 
-/// Fails a batch of two records, and has one of them locked. Later calls outlast the lease.
+/// Fails a batch of two records, and has one of them locked. Later calls last for a whole lease.
 #[derive(Clone, Debug, Default)]
 struct Job {
     locked_index: usize,
@@ -37,18 +37,18 @@ impl Job {
         }
         let numbers = Vec::from_iter(deliveries.iter().map(|delivery| delivery.id));
         self.steps.lock().unwrap().push(format!("began {numbers:?}"));
-        sleep(2 * LEASE).await;
+        sleep(LEASE).await;
         self.steps.lock().unwrap().push(format!("ended {numbers:?}"));
         Ok(())
     }
 
-    async fn steps_of(&self, handlers: impl IntoIterator<Item = Registration>) -> Vec<String> {
+    async fn steps_of(&self, events: u32, handlers: impl IntoIterator<Item = Registration>) -> Vec<String> {
         let mut config = Config::default();
         (config.mode, config.delivery.claim_lease, config.database.call_timeout) =
             (Mode::Claimed, LEASE, LEASE / 6);
         let builder = Outbox::builder(MemoryPool::new().under(Arc::new(self.clone())));
         let outbox = builder.config(config).handlers(handlers).build().await.unwrap();
-        let events = [placed("job", 1), placed("job", 2)];
+        let events = Vec::from_iter((1..=events).map(|number| placed("job", number)));
         outbox.transaction(async |tx| outbox.schedule_all(tx, &events).await).await.unwrap();
         let running = outbox.start().await.unwrap();
         sleep(6 * LEASE).await;
@@ -86,6 +86,23 @@ impl TransactionalBatchHandler<Memory> for Job {
     }
 }
 
+/// Its first call fails, which splits the shared transaction.
+impl TransactionalHandler<Memory> for Job {
+    type Event = Placed;
+
+    async fn handle(
+        &self,
+        _: Placed,
+        _: &mut MemoryConnection,
+        delivery: &Delivery,
+    ) -> Result<(), HandlerError> {
+        if self.locked.set(delivery.id + self.locked_index as i64).is_ok() {
+            return Err(HandlerError::new("busy"));
+        }
+        self.call(&[delivery]).await
+    }
+}
+
 impl BatchHandler for Job {
     type Event = Placed;
 
@@ -104,14 +121,14 @@ impl FallbackHandler for Job {
 }
 
 async fn in_transactions(job: Job) -> Vec<String> {
-    job.steps_of([Registration::transactional_mixed_batch::<Memory, _>("job", 2, job.clone())]).await
+    job.steps_of(2, [Registration::transactional_mixed_batch::<Memory, _>("job", 2, job.clone())]).await
 }
 
 async fn with_fallback(job: Job) -> Vec<String> {
-    job.steps_of([
-        Registration::mixed_batch("job", 2, job.clone()),
-        Registration::fallback("job", job.clone()),
-    ])
+    job.steps_of(
+        2,
+        [Registration::mixed_batch("job", 2, job.clone()), Registration::fallback("job", job.clone())],
+    )
     .await
 }
 
@@ -122,6 +139,14 @@ fn locking(locked_index: usize) -> Job {
 #[tokio::test(start_paused = true)]
 async fn a_transaction_without_the_locked_record_continues() {
     assert_eq!(in_transactions(locking(1)).await, ["began [1]", "ended [1]"]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_shared_transaction_without_the_locked_record_continues() {
+    let job = locking(3);
+    let handler = Registration::transactional::<Memory, _>("job", job.clone()).shared_transaction(4);
+    let steps = job.steps_of(4, [handler]).await;
+    assert_eq!(steps, ["began [1]", "ended [1]", "began [2]", "ended [2]", "began [3]", "ended [3]"]);
 }
 
 #[tokio::test(start_paused = true)]
