@@ -148,7 +148,7 @@ impl<'a> UnderWay<'a> {
 }
 
 /// The time that a shared transaction has used. On the paused clock, its next call begins at the instant at which the
-/// previous one ended.
+/// previous one ended. Another transaction that begins at that very instant is judged too leniently.
 #[derive(Default)]
 pub(crate) struct SharedTimeout(Mutex<Option<Range<Instant>>>);
 
