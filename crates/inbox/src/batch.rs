@@ -121,12 +121,13 @@ impl<DB: InboxDatabase> Inbox<DB> {
             inner.rollback().await.map_err(in_call)?;
             return Ok(batch);
         }
+        let after_work = |error| InboxError::of::<DB>("savepoint")(error).after_work::<DB>();
         let began = Instant::now();
         match work(&mut inner, &batch.fresh).await {
             Ok(done) => batch.done = Some(done),
             Err(error) => {
                 // After a timeout, the rollback precedes the next statement of the connection.
-                timeout(ROLLBACK_TIMEOUT, inner.rollback()).await.unwrap_or(Ok(())).map_err(in_call)?;
+                timeout(ROLLBACK_TIMEOUT, inner.rollback()).await.unwrap_or(Ok(())).map_err(after_work)?;
                 return Err(OnceError::Work(error));
             }
         }
@@ -134,10 +135,11 @@ impl<DB: InboxDatabase> Inbox<DB> {
         if nested || !Shared::is_same::<DB>(&mut *inner).await? {
             return Err(OnceError::Ended);
         }
-        if !self.shared.finish::<DB>(&mut *inner, group, &taken, began.elapsed(), true).await? {
+        let finished = self.shared.finish::<DB>(&mut *inner, group, &taken, began.elapsed(), true).await;
+        if !finished.map_err(InboxError::after_work::<DB>)? {
             return Err(OnceError::Ended);
         }
-        inner.commit().await.map_err(in_call)?;
+        inner.commit().await.map_err(after_work)?;
         Ok(batch)
     }
 }

@@ -127,24 +127,21 @@ impl<E: std::fmt::Debug> std::fmt::Debug for OnceError<E> {
 impl InboxError {
     /// Turns an error of sqlx into an error of this call.
     pub(crate) fn of<DB: InboxDatabase>(call: &'static str) -> impl Fn(sqlx::Error) -> Self {
-        // Before the work, a timeout shows a slow database or a lock.
-        let follows_work = matches!(call, "savepoint" | "finish" | "commit");
         move |error| Self::Database {
             call,
-            retryable: DB::is_retryable(&error) && !(follows_work && is_transaction_timeout::<DB>(&error)),
+            retryable: DB::is_retryable(&error),
             source: SqlError::of::<DB>(error),
         }
     }
 
-    /// Like [`of`](Self::of), for the commit of a transaction.
-    pub(crate) fn of_commit<DB: InboxDatabase>(error: sqlx::Error) -> Self {
-        let mut error = Self::of::<DB>("commit")(error);
-        if rejects_work::<DB>(&error)
-            && let Self::Database { retryable, .. } = &mut error
-        {
+    /// For an error of the transaction in which the work has run. Anywhere else, a timeout shows a slow database or a lock.
+    pub(crate) fn after_work<DB: InboxDatabase>(mut self) -> Self {
+        let would_recur = self.cause().is_some_and(is_transaction_timeout::<DB>)
+            || (matches!(self, Self::Database { call: "commit", .. }) && rejects_work::<DB>(&self));
+        if would_recur && let Self::Database { retryable, .. } = &mut self {
             *retryable = false;
         }
-        error
+        self
     }
 
     pub(crate) fn cause(&self) -> Option<&sqlx::Error> {

@@ -61,7 +61,7 @@ impl<'a, DB: InboxDatabase> OpenMessage<'a, DB> {
 
     /// Marks the message as consumed if the work has succeeded, and otherwise rolls back to the savepoint.
     pub async fn end<T, E>(self, conn: &mut impl Wire, work: Result<T, E>) -> Result<Once<T>, OnceError<E>> {
-        let failed = InboxError::of::<DB>("savepoint");
+        let failed = |error| InboxError::of::<DB>("savepoint")(error).after_work::<DB>();
         let done = match work {
             Ok(done) => done,
             Err(error) => {
@@ -72,7 +72,7 @@ impl<'a, DB: InboxDatabase> OpenMessage<'a, DB> {
         let error = match self.finish(conn).await {
             Ok(true) => return Ok(conn.script(RELEASE).await.map(|()| Once::Done(done)).map_err(failed)?),
             Ok(false) => return Err(OnceError::Ended),
-            Err(error) => error,
+            Err(error) => error.after_work::<DB>(),
         };
         undo(conn).await.unwrap_or_default();
         Err(error.into())

@@ -32,7 +32,7 @@ impl<DB: InboxDatabase> Session<DB> {
             Ok(done) => done,
             Err(error) => return Err(self.fail(error).await),
         };
-        let failed = InboxError::of_commit::<DB>;
+        let failed = InboxError::of::<DB>("commit");
         match DB::TransactionManager::commit(self.conn()).await {
             Ok(()) => self.release().await.map(|()| done).map_err(failed),
             Err(error) => Err(self.fail(failed(error)).await),
@@ -92,6 +92,6 @@ impl<DB: InboxDatabase> Session<DB> {
             Ok(true) => OnceError::Commit,
             Err(_) => OnceError::Inbox,
         };
-        self.end(finished).await.map(drop).map_err(otherwise)
+        self.end(finished).await.map(drop).map_err(InboxError::after_work::<DB>).map_err(otherwise)
     }
 }

@@ -1,6 +1,6 @@
 //! Which errors a consumer may retry without counting an attempt.
 
-use keylane_inbox::{Once, OnceError};
+use keylane_inbox::{ClaimError, Once, OnceError};
 use sqlx::PgConnection;
 use tokio::time::timeout;
 
@@ -104,5 +104,37 @@ async fn the_same_errors_before_the_work_are_retryable() {
         assert!(error.is_retryable() && error.to_string().contains(code), "{error}");
         stage.execute("DROP FUNCTION {}refuse CASCADE").await;
     }
+    stage.end().await;
+}
+
+#[tokio::test]
+#[cfg_attr(not(feature = "server-tests"), ignore = "needs a server")]
+async fn a_timeout_that_precedes_once_is_retryable() {
+    let stage = Stage::<OnPostgres>::new().await.unwrap();
+    let mut tx = stage.inbox.pool().begin().await.unwrap();
+    outlast(&stage, &mut tx).await.unwrap();
+    let work = async |tx: &mut PgConnection| stage.affect(tx, "event").await;
+    let error = stage.inbox.once(&mut tx, "event", "group", work).await.unwrap_err();
+    assert!(error.is_retryable() && error.to_string().contains("25P03"), "{error}");
+    drop(tx);
+    stage.end().await;
+}
+
+/// The work of a claim runs outside any transaction.
+#[tokio::test]
+#[cfg_attr(not(feature = "server-tests"), ignore = "needs a server")]
+async fn a_timeout_in_the_completion_of_a_claim_is_retryable() {
+    let stage = Stage::<OnPostgres>::new().await.unwrap();
+    stage
+        .execute(
+            "CREATE FUNCTION {}refuse() RETURNS trigger LANGUAGE plpgsql AS \
+             $$ BEGIN RAISE SQLSTATE '25P04'; END $$; \
+             CREATE TRIGGER refuse BEFORE UPDATE ON {}message FOR EACH ROW EXECUTE FUNCTION {}refuse()",
+        )
+        .await;
+    let claim = stage.inbox.claim("event", "group").await.unwrap().unwrap();
+    let Err(ClaimError::Inbox(error)) = claim.complete().await else { panic!("no error of the database") };
+    assert!(error.is_retryable() && error.to_string().contains("finish"), "{error}");
+    stage.execute("DROP FUNCTION {}refuse CASCADE").await;
     stage.end().await;
 }
