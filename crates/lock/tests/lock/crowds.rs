@@ -8,7 +8,7 @@ use sqlx::mysql::MySqlPoolOptions;
 use tokio::{
     sync::mpsc,
     task::JoinHandle,
-    time::{Instant, sleep, timeout},
+    time::{sleep, timeout},
 };
 
 use crate::{
@@ -129,32 +129,25 @@ async fn a_client_waits_with_sixteen_sessions_and_polls_for_further_resources() 
 async fn a_waiter_keeps_its_session_while_the_holder_renews() {
     let stage = Stage::<OnMariaDb>::with("READ COMMITTED", RENEWED).await.unwrap();
     let locks = client_with_own_user(&stage).await;
+    let holder = stage.locks.lock("one").await.unwrap();
+    let waiter = tokio::spawn(async move { locks.lock("one").await?.release().await });
     // One number for the session and its statement.
     let current = format!("SELECT CAST(COALESCE(max(id << 32 | query_id), 0) AS SIGNED) FROM {WAITING}");
-    let waits_again = async || {
-        let mut before = 0;
+    let waits_again = async {
+        // A wait can begin before the pool has the last session back. Two sessions then take turns.
+        let mut seen = Vec::new();
         loop {
             match stage.number(&current).await {
                 0 => {}
-                now if now != before && now >> 32 == before >> 32 => return,
-                now => before = now,
+                now if seen.iter().any(|&before| now != before && now >> 32 == before >> 32) => return,
+                now => seen.push(now),
             }
             sleep(Duration::from_millis(50)).await;
         }
     };
-    // If a stall of the machine costs the holder its lease or its name, no further wait follows in that round.
-    let began = Instant::now();
-    loop {
-        let (holder, locks) = (stage.locks.lock("one").await.unwrap(), locks.clone());
-        let waiter = tokio::spawn(async move { locks.lock("one").await?.release().await });
-        let has_waited_again = timeout(3 * RENEWED, waits_again()).await.is_ok();
-        drop(holder);
-        timeout(PATIENCE, waiter).await.unwrap().unwrap().unwrap();
-        if has_waited_again {
-            break;
-        }
-        assert!(began.elapsed() < 2 * PATIENCE, "each wait takes a new session");
-    }
+    timeout(PATIENCE, waits_again).await.expect("each wait takes a new session");
+    holder.release().await.unwrap();
+    timeout(PATIENCE, waiter).await.unwrap().unwrap().unwrap();
     stage.execute("DROP USER {}").await;
     stage.end().await;
 }
