@@ -151,7 +151,8 @@ impl Writer {
         }
         let (first, second) = outcomes.split_at(outcomes.len() / 2);
         let mut written = self.write_all(first).await;
-        written.add(self.write_all(second).await);
+        // The first half may have met a lock.
+        written.add(self.write(second).await);
         written
     }
 }

@@ -54,8 +54,8 @@ pub(in crate::delivery) struct Settler {
 enum Together {
     Written(Settled),
     Refused,
-    /// It was not written, because the rows that these ids name are locked.
-    Locked(BTreeSet<RecordId>),
+    /// It was not written, because it has waited for a lock.
+    Locked(Blocker),
     /// It was written, except for the records that the database has skipped.
     Partly(Settled, Vec<RecordId>),
     /// It has timed out and was not written. The limit is lower now.
@@ -166,7 +166,10 @@ impl Settler {
                     }
                     next = last + 1;
                 }
-                Together::Locked(locked) => written.defer_locked(batch, next, &locked),
+                Together::Locked(blocker) => {
+                    let locked = self.ids_behind(blocker, &part, &batch.settlements[last + 1..]).await;
+                    written.defer_locked(batch, next, &locked);
+                }
                 Together::Refused if first == last => {
                     written.unwritten.insert(batch.origins[first].lane, first);
                 }
@@ -230,9 +233,9 @@ impl Settler {
                 Resolution::NotApplied => self.fence = self.fence.invalidated(),
             }
             if let Some(error) = error.as_ref().filter(|error| error.may_be_locked()) {
-                let locked = self.find_locks(WriteSet::of(settlements), error).await;
-                if !locked.is_empty() {
-                    return Ok(Together::Locked(locked));
+                match self.find_blocker(&WriteSet::of(settlements), error).await {
+                    Blocker::Rows(locked) if locked.is_empty() => {}
+                    blocker => return Ok(Together::Locked(blocker)),
                 }
             }
             if has_shrunk {
@@ -246,17 +249,27 @@ impl Settler {
         }
     }
 
-    /// The ids whose writes must wait after this timeout.
-    async fn find_locks(&self, set: WriteSet, error: &StoreError) -> BTreeSet<RecordId> {
+    async fn find_blocker(&self, set: &WriteSet, error: &StoreError) -> Blocker {
         if !error.lock_timed_out {
-            return self.locks.find(&set).await;
+            return Blocker::Rows(self.locks.find(set).await);
         }
-        match self.locks.blocker_of(&set).await {
-            Blocker::Rows(locked) => locked,
-            Blocker::Lanes => {
-                self.locks.met_locked_lanes();
-                BTreeSet::from_iter(set.stops)
-            }
+        let blocker = self.locks.blocker_of(set).await;
+        if matches!(blocker, Blocker::Lanes) {
+            self.locks.met_locked_lanes();
+        }
+        blocker
+    }
+
+    /// The ids whose writes must wait after `part` has timed out. Each `later` part would otherwise cost a timeout too.
+    async fn ids_behind(
+        &self,
+        blocker: Blocker,
+        part: &[Settlement],
+        later: &[Settlement],
+    ) -> BTreeSet<RecordId> {
+        match blocker {
+            Blocker::Rows(locked) => &locked | &self.locks.find(&WriteSet::of(later)).await,
+            Blocker::Lanes => BTreeSet::from_iter(WriteSet::of(part.iter().chain(later)).stops),
         }
     }
 

@@ -52,9 +52,10 @@ impl MemoryStore {
         work: impl FnOnce(&mut Outbox, Instant) -> T + Send,
     ) -> Result<T, StoreError> {
         let written = self.call(name, |outbox, now| {
+            let has_locked_lane = outbox.has_locked_lane(&set, &self.client);
             match faults.iter().find(|fault| !outbox.with_fault(**fault, &set, &self.client).is_empty()) {
                 Some(fault) => Err(*fault),
-                None if outbox.has_locked_lane(&set, &self.client) => Err(RowFault::Locked),
+                None if has_locked_lane => Err(RowFault::Locked),
                 None => Ok(work(outbox, now)),
             }
         });
