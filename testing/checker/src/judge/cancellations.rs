@@ -7,6 +7,7 @@ use super::{
     calls::OpenCall,
     line::{Line, violation},
     names::Name,
+    records::Record,
 };
 use crate::{Called, Invariant, Violation, What};
 
@@ -78,11 +79,26 @@ impl Judge {
             // An operator has deleted it.
             None => true,
             // The lease of a locked claim cannot be renewed.
-            Some(record) => self.expect.claimed && self.has_met_lock(record, began),
+            Some(record) => {
+                self.expect.claimed
+                    && (self.has_met_lock(record, began) || self.may_share_with_locked(record, open))
+            }
         };
         self.is_disturbed(open.instance, began)
             || self.is_past_deadline(ejection.map(|ejection| ejection.at), line)
             || open.called().iter().any(explains)
+    }
+
+    /// A shared transaction ends with any of its claims, and the history does not list those that it has yet to call.
+    fn may_share_with_locked(&self, record: &Record, open: &OpenCall) -> bool {
+        let may_share = |other: &&Record| {
+            other.handler == record.handler
+                && other.attempts == 0
+                && self.claims.owner(other.id) == Some(open.instance)
+        };
+        self.expect.shared_transactions.contains(self.names.text(record.handler))
+            && record.attempts == 0
+            && self.records.iter().filter(may_share).any(|other| self.has_met_lock(other, open.line.event.at))
     }
 
     /// Whether the process of this line has waited for as long as a shutdown does, since it was told to stop or since

@@ -48,6 +48,10 @@ impl Claims {
         self.all.get(&id).is_some_and(|claim| claim.token > 1 && !claim.after_lapse)
     }
 
+    pub(super) fn owner(&self, id: i64) -> Option<Name> {
+        self.all.get(&id).map(|claim| claim.instance)
+    }
+
     /// Restores the claim before.
     pub(super) fn restore(&mut self, id: i64, before: Option<Claim>) {
         match before {
