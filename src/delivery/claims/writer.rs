@@ -151,8 +151,8 @@ impl Writer {
         }
         let (first, second) = outcomes.split_at(outcomes.len() / 2);
         let mut written = self.write_all(first).await;
-        // The first half may have met a lock.
-        written.add(self.write(second).await);
+        let has_met_lock = !written.locked.is_empty();
+        written.add(if has_met_lock { self.write(second).await } else { self.write_all(second).await });
         written
     }
 }

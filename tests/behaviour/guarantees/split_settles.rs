@@ -23,6 +23,7 @@ use crate::ledger::{Placed, placed};
 struct Faults {
     locks_lanes: bool,
     settles: AtomicUsize,
+    probes: AtomicUsize,
     completed: AtomicUsize,
 }
 
@@ -36,6 +37,7 @@ impl Faults {
 impl Conditions for Faults {
     fn meet(&self, call: &'static str) -> Passage {
         self.settles.fetch_add(usize::from(call.starts_with("settle")), Relaxed);
+        self.probes.fetch_add(usize::from(call == "find locks"), Relaxed);
         Passage::default()
     }
 
@@ -84,6 +86,7 @@ async fn completed_after_one_timeout(mode: Mode, locks_lanes: bool) -> usize {
     outbox.transaction(async |tx| outbox.schedule_all(tx, &events).await).await.unwrap();
     sleep(Duration::from_millis(1_900)).await;
     let completed = faults.completed.load(Relaxed);
+    assert!(faults.probes.load(Relaxed) < 15, "a probe per part: {faults:?}");
     running.shutdown().await;
     completed
 }
