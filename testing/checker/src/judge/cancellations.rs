@@ -94,7 +94,7 @@ impl Judge {
         let may_share = |other: &&Record| {
             other.handler == record.handler
                 && other.attempts == 0
-                && self.claims.owner(other.id) == Some(open.instance)
+                && self.claims.expires_before(other.id, record.id)
         };
         self.expect.shared_transactions.contains(self.names.text(record.handler))
             && record.attempts == 0

@@ -48,8 +48,10 @@ impl Claims {
         self.all.get(&id).is_some_and(|claim| claim.token > 1 && !claim.after_lapse)
     }
 
-    pub(super) fn owner(&self, id: i64) -> Option<Name> {
-        self.all.get(&id).map(|claim| claim.instance)
+    /// Whether one instance holds both records, and has renewed the second without the first.
+    pub(super) fn expires_before(&self, id: i64, other: i64) -> bool {
+        let (Some(claim), Some(other)) = (self.all.get(&id), self.all.get(&other)) else { return false };
+        claim.instance == other.instance && claim.ended.is_none() && claim.until < other.until
     }
 
     /// Restores the claim before.
