@@ -155,7 +155,7 @@ impl Conditions for Client {
 
     fn wrote(&self, mut written: Vec<Written>) {
         if let Some(identity) = &self.identity {
-            // In claimed mode nothing else tells the identity of a process.
+            // In claimed mode no signal tells of a new identity.
             let owner = |written: &Written| match written {
                 Written::RecordClaimed { owner, .. } => Some(owner.to_string()),
                 _ => None,

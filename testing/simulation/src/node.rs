@@ -320,6 +320,10 @@ async fn run<DB: Backend>(process: Arc<Process>, plan: Plan, start: Start) {
     loop {
         match outbox.start().await {
             Ok(running) => {
+                // A fault that precedes its first claim must name it too.
+                if plan.is_claimed() && world.server.is_none() {
+                    process.identity.is_now(running.instance().to_string());
+                }
                 process.note(What::Started);
                 process.started.store(plan.is_claimed(), Relaxed);
                 return drop(lock(&process.running).replace(running));
