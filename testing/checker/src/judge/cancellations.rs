@@ -80,8 +80,7 @@ impl Judge {
             None => true,
             // The lease of a locked claim cannot be renewed.
             Some(record) => {
-                self.expect.claimed
-                    && (self.has_met_lock(record, began) || self.may_share_with_locked(record, open))
+                self.expect.claimed && (self.is_claim_locked(record) || self.may_share_with_locked(record))
             }
         };
         self.is_disturbed(open.instance, began)
@@ -89,8 +88,13 @@ impl Judge {
             || open.called().iter().any(explains)
     }
 
+    /// Whether it has met a lock since its last renewal. That may have been just before its call began.
+    fn is_claim_locked(&self, record: &Record) -> bool {
+        self.claims.leased_at(record.id).is_some_and(|at| self.has_met_lock(record, at))
+    }
+
     /// A shared transaction ends with any of its claims, and the history does not list those that it has yet to call.
-    fn may_share_with_locked(&self, record: &Record, open: &OpenCall) -> bool {
+    fn may_share_with_locked(&self, record: &Record) -> bool {
         let may_share = |other: &&Record| {
             other.handler == record.handler
                 && other.attempts == 0
@@ -98,7 +102,7 @@ impl Judge {
         };
         self.expect.shared_transactions.contains(self.names.text(record.handler))
             && record.attempts == 0
-            && self.records.iter().filter(may_share).any(|other| self.has_met_lock(other, open.line.event.at))
+            && self.records.iter().filter(may_share).any(|other| self.is_claim_locked(other))
     }
 
     /// Whether the process of this line has waited for as long as a shutdown does, since it was told to stop or since

@@ -16,6 +16,8 @@ use crate::{Called, Invariant, Violation, What};
 pub(super) struct Claim {
     instance: Name,
     token: i64,
+    /// When it was made or last renewed.
+    leased_at: u64,
     /// The end of its lease.
     until: u64,
     /// Whether the lease of the claim before has run out.
@@ -46,6 +48,10 @@ impl Claims {
     /// Whether the owner itself has ended the claim before.
     pub(super) fn is_handed_over(&self, id: i64) -> bool {
         self.all.get(&id).is_some_and(|claim| claim.token > 1 && !claim.after_lapse)
+    }
+
+    pub(super) fn leased_at(&self, id: i64) -> Option<u64> {
+        self.all.get(&id).map(|claim| claim.leased_at)
     }
 
     /// Whether one instance holds both records, and has renewed the second without the first.
@@ -94,12 +100,13 @@ impl Judge {
             return refused("it has its end, or was never stored");
         }
         let renewed = before.as_ref().filter(|claim| claim.is(instance, token));
+        let leased_at = line.event.at;
         let claim = match renewed {
-            Some(claim) => Claim { until, ..claim.clone() },
+            Some(claim) => Claim { leased_at, until, ..claim.clone() },
             None => {
                 let after_lapse = before.as_ref().is_some_and(|claim| claim.ended.is_none());
                 let line = Arc::clone(line);
-                Claim { instance, token, until, after_lapse, line, ended: None }
+                Claim { instance, token, leased_at, until, after_lapse, line, ended: None }
             }
         };
         if renewed.is_none() {
