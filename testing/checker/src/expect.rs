@@ -34,6 +34,8 @@ pub struct Expect {
     pub adopts_groups: bool,
     /// Handlers with a circuit breaker, whose failures need not count, and which outlast outages.
     pub breakers: BTreeSet<String>,
+    /// Handlers with a fallback, which a handover may skip.
+    pub fallbacks: BTreeSet<String>,
     /// The `max_unavailable` of all handlers in nanoseconds, if an outage can last that long.
     pub max_unavailable: Option<u64>,
     /// The time in nanoseconds from a record's first stored failure after which all its failures count. Only for histories in
@@ -107,6 +109,7 @@ impl Default for Expect {
             groups: BTreeMap::new(),
             adopts_groups: false,
             breakers: BTreeSet::new(),
+            fallbacks: BTreeSet::new(),
             max_unavailable: None,
             counts_after: None,
             called_within: None,

@@ -379,6 +379,7 @@ impl Plan {
             passes_failed: ids(&|plan| !self.is_claimed() && plan.on_failure == OnFailure::Continue),
             transactional: ids(&|plan| plan.form.is_transactional()),
             breakers: ids(&|plan| plan.breaker.is_some()),
+            fallbacks: ids(&|plan| plan.fallback),
             shared_transactions: ids(&|plan| plan.shared_transaction.is_some()),
             unavailable_counts: self.features.called_within.is_some(),
             max_unavailable: Some(nanoseconds(self.config.retry.max_unavailable * 96 / 100)),

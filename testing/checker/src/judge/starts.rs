@@ -8,7 +8,7 @@ use super::{
     names::Name,
     records::{Record, State},
 };
-use crate::{CallKind, Called, End, Invariant, Status, Violation};
+use crate::{CallKind, Called, End, Invariant, Status, Violation, What};
 
 /// A shared transaction has at most 1,000 calls, so a failing one is alone after this many bisections.
 const MOST_BISECTIONS: u32 = 10;
@@ -228,6 +228,17 @@ impl Judge {
         called.attempt == record.attempt
             && kind != CallKind::Fallback
             && self.must_count(record, called, instance)
+            && !self.may_have_skipped_fallback(record)
+    }
+
+    /// A fallback does not delay the handover of any partition of its batch. The attempt is then repeated.
+    fn may_have_skipped_fallback(&self, record: &Record) -> bool {
+        let Some(What::CallBegan { records, .. }) = record.began.as_ref().map(|line| &line.event.what) else {
+            return false;
+        };
+        self.expect.ownership
+            && self.expect.fallbacks.contains(self.names.text(record.handler))
+            && records.iter().any(|other| !self.still_owns(other, record.instance))
     }
 
     /// Whether the last call of a record has failed under the same owner, who has met no fault since.
