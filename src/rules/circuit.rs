@@ -299,7 +299,16 @@ impl Circuit {
 
     /// Whether [`Circuit::seek`] would return something.
     pub(crate) fn wants_probe(&self, now: Duration) -> bool {
-        matches!(&self.state, State::Open(open) if !open.is_exhausted && open.next_search().is_some_and(|at| at <= now))
+        self.probe_due_since(now).is_some()
+    }
+
+    /// Since when the probe that [`Circuit::seek`] would look for has been due.
+    pub(crate) fn probe_due_since(&self, now: Duration) -> Option<Duration> {
+        let State::Open(open) = &self.state else { return None };
+        [open.scheduled.due(), open.next_search()]
+            .into_iter()
+            .flatten()
+            .find(|at| *at <= now && !open.is_exhausted)
     }
 
     /// If a probe is due, returns where to look for one and the records to avoid. [`Circuit::found`] or

@@ -203,19 +203,22 @@ impl Circuits {
         review
     }
 
-    /// The search for a probe that is due. [`Circuits::found`] or [`Circuits::search_failed`] must follow.
+    /// The search for the most overdue probe. [`Circuits::found`] or [`Circuits::search_failed`] must follow.
     pub(in crate::delivery) fn seek(&self, is_paused: impl Fn(&str) -> bool) -> Option<Search> {
-        self.restless().filter(|breaker| !is_paused(&breaker.entry.id)).find_map(|breaker| {
-            let ((place, avoid), now) =
-                breaker.change_whole(|circuit, now| Some((circuit.seek(now)?, now)))??;
-            Some(Search {
-                handler: breaker.entry.number,
-                own: Handlers::AnyOf(breaker.entry.stored_ids().map(Name::from).collect()),
-                members: breaker.members.clone(),
-                place,
-                roll: roll(now.as_micros() as i64, 0),
-                avoid,
-            })
+        let due = self.restless().filter(|breaker| !is_paused(&breaker.entry.id)).filter_map(|breaker| {
+            Some((breaker.change_whole(|circuit, now| circuit.probe_due_since(now))??, breaker))
+        });
+        // With slow searches, the first circuit may always be due, and its records may wait for another member of its group.
+        let (_, breaker) = due.min_by_key(|(since, _)| *since)?;
+        let ((place, avoid), now) =
+            breaker.change_whole(|circuit, now| Some((circuit.seek(now)?, now)))??;
+        Some(Search {
+            handler: breaker.entry.number,
+            own: Handlers::AnyOf(breaker.entry.stored_ids().map(Name::from).collect()),
+            members: breaker.members.clone(),
+            place,
+            roll: roll(now.as_micros() as i64, 0),
+            avoid,
         })
     }
 
@@ -296,5 +299,37 @@ impl Admit for Breaker {
             HandlerError::new(format!("not tried, the circuit is open: {last_error}"))
                 .postponed_for(Postponed::Circuit(destination), delay)
         })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::{
+        delivery::fixtures,
+        rules::{breaker::CircuitBreaker, circuit::FailedCall},
+    };
+
+    /// In a group, the searches of one member fail for as long as its records wait behind those of the other.
+    #[tokio::test(start_paused = true)]
+    async fn circuits_take_turns_if_a_search_outlasts_the_probe_interval() {
+        let (registry, ownership) = (fixtures::group(["a", "b"]), fixtures::owning_all());
+        let circuits = Circuits::new(&registry, &Observers::default(), &ownership, (1, 1));
+        let settings = CircuitBreaker { keys: 1, ..CircuitBreaker::default() };
+        for breaker in circuits.0.iter() {
+            breaker.change(false, |target, _| *target = Target::new(Some(settings.clone()), false));
+            let (policy, waited) = (&breaker.entry.retry, Duration::ZERO);
+            let call = FailedCall { id: 1, key: 1, retry_after: None, is_pacing: false, policy, waited };
+            breaker.change_whole(|circuit, now| circuit.failed(call, true, now));
+        }
+        tokio::time::advance(settings.probe_interval).await;
+        let mut searches = [0, 0];
+        for _ in 0..20 {
+            let handler = circuits.seek(|_| false).unwrap().handler;
+            searches[handler] += 1;
+            tokio::time::advance(2 * settings.probe_interval).await;
+            circuits.search_failed(handler);
+        }
+        assert!(searches.iter().all(|count| *count >= 5), "{searches:?}");
     }
 }
