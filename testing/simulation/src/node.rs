@@ -144,7 +144,14 @@ impl Process {
 
     /// How faults name the process. In real time its instance is known only afterward.
     pub(crate) fn label(&self) -> String {
-        if self.world.server.is_some() { self.name.clone() } else { self.identity.instance() }
+        if self.world.server.is_some() {
+            return self.name.clone();
+        }
+        match &*lock(&self.running) {
+            // In claimed mode, a fault can precede the first claim under a new identity.
+            Some(running) if self.started.load(Relaxed) => running.instance().to_string(),
+            _ => self.identity.instance(),
+        }
     }
 
     pub(crate) fn has_sick_handlers(&self) -> bool {
@@ -320,10 +327,6 @@ async fn run<DB: Backend>(process: Arc<Process>, plan: Plan, start: Start) {
     loop {
         match outbox.start().await {
             Ok(running) => {
-                // A fault that precedes its first claim must name it too.
-                if plan.is_claimed() && world.server.is_none() {
-                    process.identity.is_now(running.instance().to_string());
-                }
                 process.note(What::Started);
                 process.started.store(plan.is_claimed(), Relaxed);
                 return drop(lock(&process.running).replace(running));
