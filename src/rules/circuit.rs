@@ -365,9 +365,8 @@ impl Circuit {
         open.inconclusive = open.inconclusive.saturating_add(1);
         if is_meant(open.scheduled) {
             // If the first records of all keys are avoided, searches find only those behind them, which cannot be called.
-            if id.is_some() {
-                open.probed.truncate(1);
-            }
+            // Nor can those behind another member of the group, for which the search fails.
+            open.probed.truncate(usize::from(id.is_some()));
             open.scheduled = next;
             self.turn = (self.turn + 1) % PLACES.len();
         }

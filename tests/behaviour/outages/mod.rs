@@ -7,6 +7,7 @@ mod limit;
 mod partial;
 mod policy;
 mod service;
+mod two_members;
 mod unavailable;
 
 cases! { everywhere;

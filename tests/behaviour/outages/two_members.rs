@@ -1,0 +1,74 @@
+//! Two members of a group have open circuits, and records of one wait behind those of the other.
+
+use std::{
+    marker::PhantomData,
+    sync::{
+        Arc,
+        atomic::{AtomicBool, AtomicUsize, Ordering::Relaxed},
+    },
+    time::Duration,
+};
+
+use keylane::{
+    CircuitBreaker, Delivery, Handler, HandlerError, Outbox, OutboxEvent, Registration,
+    memory::{Memory, MemoryPool},
+};
+use serde::{Deserialize, Serialize};
+use tokio::time::sleep;
+
+use crate::ledger::{Placed, placed};
+
+#[derive(Serialize, Deserialize, OutboxEvent)]
+#[outbox(record_type = "order.charged", key = "{key}")]
+struct Charged {
+    key: String,
+}
+
+#[derive(Default)]
+struct Service {
+    is_up: AtomicBool,
+    calls: AtomicUsize,
+}
+
+struct Member<E>(Arc<Service>, PhantomData<fn() -> E>);
+
+impl<E: OutboxEvent> Handler for Member<E> {
+    type Event = E;
+
+    async fn handle(&self, _: E, _: &Delivery) -> Result<(), HandlerError> {
+        self.0.calls.fetch_add(1, Relaxed);
+        if self.0.is_up.load(Relaxed) { Ok(()) } else { Err(HandlerError::new("connection refused")) }
+    }
+}
+
+fn member<E: OutboxEvent>(id: &str, service: &Arc<Service>) -> Registration {
+    Registration::typed(id, Member::<E>(Arc::clone(service), PhantomData)).group("orders")
+}
+
+async fn schedule<E: OutboxEvent>(outbox: &Outbox<Memory>, prefix: &str, keys: u32, event: fn(String) -> E) {
+    let events = Vec::from_iter((0..keys).map(|number| event(format!("{prefix}-{number}"))));
+    outbox.transaction(async |tx| outbox.schedule_all(tx, &events).await).await.unwrap();
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_member_recovers_while_the_other_stays_down() {
+    let (mail, payments) = (Arc::default(), Arc::default());
+    let handlers = [member::<Placed>("mail", &mail), member::<Charged>("payments", &payments)];
+    let builder = Outbox::builder(MemoryPool::new()).circuit_breaker(CircuitBreaker::default());
+    let outbox = builder.handlers(handlers).build().await.unwrap();
+    let running = outbox.start().await.unwrap();
+    schedule(&outbox, "mail", 10, |key| placed(&key, 1)).await;
+    schedule(&outbox, "payments", 10, |key| Charged { key }).await;
+    sleep(Duration::from_secs(5)).await;
+    schedule(&outbox, "both", 200, |key| Charged { key }).await;
+    schedule(&outbox, "both", 200, |key| placed(&key, 1)).await;
+
+    // Long enough to probe each mail that can be called.
+    sleep(Duration::from_secs(200)).await;
+    let failed = mail.calls.swap(0, Relaxed);
+    assert!(failed < 50, "probes keep their pace: {failed}");
+    mail.is_up.store(true, Relaxed);
+    sleep(Duration::from_secs(30)).await;
+    assert_eq!(mail.calls.load(Relaxed), 10, "the other mails wait for their payments");
+    running.shutdown().await;
+}
