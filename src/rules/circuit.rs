@@ -365,8 +365,12 @@ impl Circuit {
         open.inconclusive = open.inconclusive.saturating_add(1);
         if is_meant(open.scheduled) {
             // If the first records of all keys are avoided, searches find only those behind them, which cannot be called.
-            // Nor can those behind another member of the group, for which the search fails.
-            open.probed.truncate(usize::from(id.is_some()));
+            if id.is_some() {
+                open.probed.truncate(1);
+            } else if now.saturating_sub(open.last_found) >= self.settings.max_probe_interval * 2 {
+                // All others may wait behind another member of the group. Forgetting sooner would favor bad records.
+                open.probed.clear();
+            }
             open.scheduled = next;
             self.turn = (self.turn + 1) % PLACES.len();
         }

@@ -184,3 +184,17 @@ fn an_overdue_record_lifts_it_only_at_its_own_limit() {
         assert_eq!((circuit.stops_calls(), circuit.held_for(second(50) + age)), (stops_calls, age));
     }
 }
+
+#[test]
+fn failed_searches_avoid_a_probed_record_for_two_of_the_longest_intervals() {
+    let mut circuit = circuit();
+    open(&mut circuit, 0);
+    let (at, _) = probe(&mut circuit, 1, 0);
+    circuit.failed(call(1), true, second(at));
+    let avoids = |after: &u64| {
+        let (_, avoided) = circuit.seek(second(at + after)).unwrap();
+        circuit.inconclusive(None, second(at + after));
+        avoided == [1]
+    };
+    assert_eq!((2..60).take_while(avoids).last(), Some(20));
+}
