@@ -9,7 +9,7 @@ use crate::{
         roll::roll,
         signals::{ERROR_LIMIT_BYTES, failed},
     },
-    handler::{Entry, Failure, HandlerError},
+    handler::{Entry, Failure, Form, HandlerError},
     model::record::{Change, Destination, Record, Undelivered},
     rules::{
         lease,
@@ -83,9 +83,7 @@ async fn decide_failure(
         let may_start = may_fall_back(flight, lane, entry, context);
         let Some(failure) = may_start.map(|took| failure(record, failures, &cause, took, (policy, waited)))
         else {
-            // The handler is called again, here or by the next owner, and then the fallback.
-            let stays = flight.next(lane).is_some_and(|item| item.permit.may_start());
-            return if stays { repeat(&cause, entry) } else { Outcome::Lost };
+            return skip_fallback(flight, lane, entry, &cause);
         };
         let signal = Signal::FallbackTaken { record: record.delivery.id, lane: record.lane() };
         context.observers.emit(signal);
@@ -152,6 +150,20 @@ fn repeat(cause: &HandlerError, entry: &Entry) -> Outcome {
     }
     let error = cause.text(ERROR_LIMIT_BYTES);
     Outcome::of(Change::Retry { delay: Duration::ZERO, error, stop: true, counted: false })
+}
+
+/// The handler is called again, here or by the next owner, and then the fallback.
+fn skip_fallback(flight: &Flight<'_>, lane: usize, entry: &Entry, cause: &HandlerError) -> Outcome {
+    let Some(item) = flight.next(lane) else { return Outcome::Lost };
+    // A lost record would take the later results of its key with it.
+    let has_later_results = matches!(entry.form, Form::Batch { .. })
+        && !entry.lane_rules.stop_on_first_failure
+        && flight.rest(lane).nth(1).is_some();
+    if has_later_results && item.permit.may_go_on() {
+        let error = cause.text(ERROR_LIMIT_BYTES);
+        return Outcome::of(Change::Retry { delay: Duration::ZERO, error, stop: false, counted: false });
+    }
+    if item.permit.may_start() { repeat(cause, entry) } else { Outcome::Lost }
 }
 
 /// How long the handler took, if its fallback may start now: the lease holds, and others that want the

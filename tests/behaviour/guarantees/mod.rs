@@ -10,6 +10,7 @@ pub(crate) mod leases;
 mod ordering;
 mod rejoining;
 mod replicas;
+mod skipped_fallbacks;
 mod split_settles;
 
 cases! { everywhere;

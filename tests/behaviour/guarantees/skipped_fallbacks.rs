@@ -1,0 +1,69 @@
+//! A handover skips a fallback that could outlast it. Only that record is repeated.
+
+use std::{
+    sync::{Arc, Mutex},
+    time::Duration,
+};
+
+use keylane::{
+    BatchHandler, BatchResults, Config, Delivery, Failure, FallbackHandler, HandlerError, Outbox,
+    Registration, memory::MemoryPool,
+};
+use tokio::time::sleep;
+
+use crate::ledger::{Placed, placed};
+
+const CALL: Duration = Duration::from_secs(35);
+
+/// Refuses the second event.
+#[derive(Clone, Default)]
+struct Export(Arc<Mutex<Vec<String>>>);
+
+impl BatchHandler for Export {
+    type Event = Placed;
+
+    async fn handle(&self, events: Vec<Placed>, _: &[&Delivery]) -> BatchResults {
+        let numbers = Vec::from_iter(events.iter().map(|event| event.number));
+        self.0.lock().unwrap().push(format!("{numbers:?}"));
+        sleep(CALL).await;
+        let result = |number| if number == 2 { Err(HandlerError::permanent("refused")) } else { Ok(()) };
+        numbers.into_iter().map(result).collect()
+    }
+}
+
+impl FallbackHandler for Export {
+    type Event = Placed;
+
+    async fn handle(&self, event: Placed, failure: &Failure) -> Result<(), HandlerError> {
+        self.0.lock().unwrap().push(format!("fallback of {} after {}", event.number, failure.attempts));
+        Ok(())
+    }
+}
+
+async fn calls_across_a_restart(stops: bool) -> Vec<String> {
+    let (pool, export, mut config) = (MemoryPool::new(), Export::default(), Config::default());
+    config.delivery.handler_timeout = Duration::from_secs(40);
+    config.cluster.graceful_shutdown_timeout = Duration::from_secs(45);
+    for (events, runs_for) in [(3, CALL / 2), (0, CALL * 3)] {
+        let handler = Registration::batch("export", 3, export.clone()).stop_on_first_failure(stops);
+        let handlers = [handler, Registration::fallback("export", export.clone())];
+        let outbox =
+            Outbox::builder(pool.clone()).config(config.clone()).handlers(handlers).build().await.unwrap();
+        let events = Vec::from_iter((1..=events).map(|number| placed("order", number)));
+        outbox.transaction(async |tx| outbox.schedule_all(tx, &events).await).await.unwrap();
+        let running = outbox.start().await.unwrap();
+        sleep(runs_for).await;
+        assert!(running.shutdown().await.graceful);
+    }
+    export.0.lock().unwrap().clone()
+}
+
+#[tokio::test(start_paused = true)]
+async fn later_successes_of_the_batch_are_kept() {
+    assert_eq!(calls_across_a_restart(false).await, ["[1, 2, 3]", "[2]", "fallback of 2 after 1"]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_key_that_stops_at_a_failure_keeps_its_order() {
+    assert_eq!(calls_across_a_restart(true).await, ["[1, 2, 3]", "[2, 3]", "fallback of 2 after 1", "[3]"]);
+}
