@@ -159,7 +159,7 @@ fn skip_fallback(flight: &Flight<'_>, lane: usize, entry: &Entry, cause: &Handle
     let has_later_results = matches!(entry.form, Form::Batch { .. })
         && !entry.lane_rules.stop_on_first_failure
         && flight.rest(lane).nth(1).is_some();
-    if has_later_results && item.permit.may_go_on() {
+    if has_later_results && item.permit.ticket().lease_holds() {
         let error = cause.text(ERROR_LIMIT_BYTES);
         return Outcome::of(Change::Retry { delay: Duration::ZERO, error, stop: false, counted: false });
     }

@@ -1,4 +1,4 @@
-//! A handover skips a fallback that could outlast it. Only that record is repeated.
+//! A handover skips a fallback that could outlast it, and a discard that of its record. No success is repeated for that.
 
 use std::{
     sync::{Arc, Mutex},
@@ -7,7 +7,9 @@ use std::{
 
 use keylane::{
     BatchHandler, BatchResults, Config, Delivery, Failure, FallbackHandler, HandlerError, Outbox,
-    Registration, memory::MemoryPool,
+    Registration, ScheduleOptions,
+    admin::{Repair, Repairable},
+    memory::MemoryPool,
 };
 use tokio::time::sleep;
 
@@ -66,4 +68,24 @@ async fn later_successes_of_the_batch_are_kept() {
 #[tokio::test(start_paused = true)]
 async fn a_key_that_stops_at_a_failure_keeps_its_order() {
     assert_eq!(calls_across_a_restart(true).await, ["[1, 2, 3]", "[2, 3]", "fallback of 2 after 1", "[3]"]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_record_that_is_discarded_during_its_call_repeats_no_other() {
+    let export = Export::default();
+    let handler = Registration::batch("export", 3, export.clone())
+        .stop_on_first_failure(false)
+        .timeout(Duration::from_secs(40));
+    let handlers = [handler, Registration::fallback("export", export.clone())];
+    let outbox = Outbox::builder(MemoryPool::new()).handlers(handlers).build().await.unwrap();
+    let events = [1, 2, 3].map(|number| placed("order", number));
+    // A pending record cannot be discarded.
+    let delayed = || ScheduleOptions::default().after(Duration::from_secs(1));
+    outbox.transaction(async |tx| outbox.schedule_all_with(tx, &events, delayed()).await).await.unwrap();
+    let running = outbox.start().await.unwrap();
+    sleep(CALL / 2).await;
+    outbox.admin().repair(&[2], &[Repairable::Scheduled], &Repair::Discard).await.unwrap();
+    sleep(CALL * 3).await;
+    running.shutdown().await;
+    assert_eq!(*export.0.lock().unwrap(), ["[1, 2, 3]"]);
 }
