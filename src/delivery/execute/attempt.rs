@@ -152,7 +152,7 @@ fn repeat(cause: &HandlerError, entry: &Entry) -> Outcome {
     Outcome::of(Change::Retry { delay: Duration::ZERO, error, stop: true, counted: false })
 }
 
-/// The handler is called again, here or by the next owner, and then the fallback.
+/// Unless the record was discarded, the handler is called again, here or by the next owner, and then the fallback.
 fn skip_fallback(flight: &Flight<'_>, lane: usize, entry: &Entry, cause: &HandlerError) -> Outcome {
     let Some(item) = flight.next(lane) else { return Outcome::Lost };
     // A lost record would take the later results of its key with it.
