@@ -33,7 +33,10 @@ impl WriteSet {
                 set.records.push(*id);
             }
             match change {
-                Change::Complete | Change::CompleteUndelivered { resume: false, .. } => {}
+                Change::Complete
+                | Change::CompleteUndelivered { resume: false, .. }
+                | Change::Retry { stop: false, .. }
+                | Change::Wait { stop: false, .. } => {}
                 Change::Hold { behind } => set.stops.push(*behind),
                 Change::Retry { .. }
                 | Change::Wait { .. }

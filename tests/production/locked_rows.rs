@@ -268,6 +268,33 @@ pub(crate) async fn a_lock_on_the_lanes_delays_only_the_keys_that_stop<T: User +
     assert_eq!(ledger.assert_in_order(), 7);
 }
 
+/// Their failures write no lane, even in a settle with those of keys that stop.
+pub(crate) async fn keys_that_pass_their_failures_pass_a_lock_on_the_lanes<T: User + SqlTarget>(
+    stage: &mut Stage<T>,
+) {
+    stage.config.database.call_timeout = Duration::from_secs(4);
+    let ledger = Ledger::default();
+    let fails_once = |id: &'static str| {
+        let handler = ledger.handler(id, move |event, delivery| {
+            let fails = event.key.starts_with(id) && event.number == 1 && delivery.attempt == 1;
+            if fails { Err(HandlerError::new("busy")) } else { Ok(()) }
+        });
+        handler.retry(RetryPolicy::fixed(Duration::from_millis(200))).independent()
+    };
+    let outbox = stage.outbox([fails_once("stops"), fails_once("passes").stop_on_first_failure(false)]).await;
+    let running = outbox.start().await.unwrap();
+    let tx = lock_lanes(stage).await;
+    let keys = Vec::from_iter((0..5).flat_map(|n| [format!("stops-{n}"), format!("passes-{n}")]));
+    stage.schedule(&outbox, &Vec::from_iter(keys.iter().flat_map(|key| run_of(key, 2)))).await;
+    for key in keys.iter().filter(|key| key.starts_with("passes")) {
+        until_gone(stage, key).await;
+    }
+    T::rollback(tx).await;
+    until_empty(&outbox).await;
+    assert!(running.shutdown().await.graceful);
+    assert_eq!(ledger.steps(Step::Done).len(), 40);
+}
+
 /// Writes the key and the number of each event as an effect.
 struct Books<T>(Tables, Ledger, std::marker::PhantomData<T>);
 

@@ -146,6 +146,7 @@ cases! {
         a_transaction_resumes_its_key_beside_a_locked_held_record
         a_pause_beside_a_locked_backlog_does_not_starve_its_partition
         a_lock_on_the_lanes_delays_only_the_keys_that_stop
+        keys_that_pass_their_failures_pass_a_lock_on_the_lanes
     }
     demoted {
         a_read_only_connection_costs_no_attempt
