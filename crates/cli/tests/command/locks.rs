@@ -71,30 +71,65 @@ async fn the_runbook_finds_writers_and_omits_a_dump_on_postgres() {
     .await;
 }
 
+/// The open transactions of a dump and of a writer, with their connection ids.
+async fn dump_and_writer(url: &str) -> [(MySqlConnection, u64); 2] {
+    deliver(url, "outbox_", &[("a", "no")]).await;
+    let begin = async |statement: &str| {
+        let mut conn = MySqlConnection::connect(url).await.unwrap();
+        let id = raw_sql("SELECT CONNECTION_ID()").fetch_one(&mut conn).await.unwrap();
+        let begin = format!("START TRANSACTION WITH CONSISTENT SNAPSHOT; {statement}");
+        raw_sql(AssertSqlSafe(begin)).execute(&mut conn).await.unwrap();
+        (conn, id.get_unchecked::<u64, _>(0))
+    };
+    [
+        begin("SELECT * FROM outbox_record").await,
+        begin("UPDATE outbox_record SET attempts = 2 WHERE id = 1").await,
+    ]
+}
+
 #[tokio::test]
 #[cfg_attr(not(feature = "server-tests"), ignore = "needs a server")]
-async fn the_runbook_finds_writers_and_omits_a_dump_on_mysql_and_mariadb() {
-    let test = async |url: &str| {
-        deliver(url, "outbox_", &[("a", "no")]).await;
-        let begin = async |statement: &str| {
-            let mut conn = MySqlConnection::connect(url).await.unwrap();
-            let id = raw_sql("SELECT CONNECTION_ID()").fetch_one(&mut conn).await.unwrap();
-            let begin = format!("START TRANSACTION WITH CONSISTENT SNAPSHOT; {statement}");
-            raw_sql(AssertSqlSafe(begin)).execute(&mut conn).await.unwrap();
-            (conn, id.get_unchecked::<u64, _>(0))
-        };
-        let (_dump, reader) = begin("SELECT * FROM outbox_record").await;
-        let (_client, writer) = begin("UPDATE outbox_record SET attempts = 2 WHERE id = 1").await;
+async fn the_runbook_finds_writers_and_omits_a_dump_on_mariadb() {
+    on_mariadb("runbook_locks", async |url| {
+        let [(_dump, reader), (_client, writer)] = dump_and_writer(url).await;
         let mut operator = MySqlConnection::connect(url).await.unwrap();
         let listed = eventually("the writer to be listed", async || {
             // InnoDB refreshes its list only if nobody has read it for 100 ms.
             tokio::time::sleep(Duration::from_millis(150)).await;
-            let rows = raw_sql(runbook_query("MySQL")).fetch_all(&mut operator).await.unwrap();
+            let rows = raw_sql(runbook_query("MariaDB")).fetch_all(&mut operator).await.unwrap();
             let ids = Vec::from_iter(rows.iter().map(|row| row.get_unchecked::<u64, _>(0)));
             ids.contains(&writer).then_some(ids)
         });
         assert!(!listed.await.contains(&reader));
-    };
-    on_mariadb("runbook_locks", test).await;
-    on_mysql("runbook_locks", test).await;
+    })
+    .await;
+}
+
+/// MySQL's tables of sessions and transactions cannot be read while any statement has binary data or an emoji.
+#[tokio::test]
+#[cfg_attr(not(feature = "server-tests"), ignore = "needs a server")]
+async fn the_runbook_tells_writers_from_a_dump_on_mysql_beside_any_statement() {
+    on_mysql("runbook_locks", async |url| {
+        let [(_dump, reader), (mut client, writer)] = dump_and_writer(url).await;
+        let mut operator = MySqlConnection::connect(url).await.unwrap();
+        raw_sql("DO GET_LOCK(DATABASE(), 0)").execute(&mut operator).await.unwrap();
+        let blocked = raw_sql("DO '\u{1F680}', GET_LOCK(DATABASE(), 300)").execute(&mut client);
+        let (blocked, ()) = tokio::join!(blocked, async move {
+            let (of_writer, of_reader) = eventually("the writer's statement to be in flight", async || {
+                let row = raw_sql(runbook_query("MySQL")).fetch_one(&mut operator).await.unwrap();
+                let status: String = row.get("Status");
+                let entry = |id| {
+                    let thread = format!("thread id {id},");
+                    status.split("\n---TRANSACTION ").skip(1).find(|entry| entry.contains(&thread))
+                };
+                let of_writer = entry(writer).filter(|entry| entry.contains("GET_LOCK"))?;
+                Some((of_writer.to_owned(), entry(reader).map(str::to_owned)))
+            })
+            .await;
+            assert!(of_writer.contains("ACTIVE") && of_writer.contains(" 1 row lock(s)"), "{of_writer}");
+            assert!(of_reader.is_none_or(|entry| entry.contains(" 0 row lock(s)")));
+        });
+        blocked.unwrap();
+    })
+    .await;
 }
