@@ -368,8 +368,8 @@ impl Circuit {
             if id.is_some() {
                 open.probed.truncate(1);
             } else if now.saturating_sub(open.last_found) >= self.settings.max_probe_interval * 2 {
-                // All others may wait behind another member of the group. Forgetting sooner would favor bad records.
-                open.probed.clear();
+                // All others may wait behind another member of the group. Forgetting sooner, or all at once, would favor bad records.
+                open.probed.pop_back();
             }
             open.scheduled = next;
             self.turn = (self.turn + 1) % PLACES.len();

@@ -198,3 +198,21 @@ fn failed_searches_avoid_a_probed_record_for_two_of_the_longest_intervals() {
     };
     assert_eq!((2..60).take_while(avoids).last(), Some(20));
 }
+
+/// Each of them may be bad, and no sound record is sought until the interval after its probe has passed.
+#[test]
+fn failed_searches_forget_one_probed_record_at_a_time() {
+    let mut circuit = circuit();
+    open(&mut circuit, 0);
+    let mut at = 0;
+    for id in 1..=3 {
+        (at, _) = probe(&mut circuit, id, at);
+        circuit.failed(call(id), true, second(at));
+    }
+    let search = |after: u64| {
+        let (_, avoided) = circuit.seek(second(at + after)).unwrap();
+        circuit.inconclusive(None, second(at + after));
+        avoided
+    };
+    assert_eq!([20, 21, 22, 23].map(search), [vec![3, 2, 1], vec![3, 2], vec![3], vec![]]);
+}
