@@ -34,7 +34,7 @@ pub struct Expect {
     pub adopts_groups: bool,
     /// Handlers with a circuit breaker, whose failures need not count, and which outlast outages.
     pub breakers: BTreeSet<String>,
-    /// Handlers with a fallback, which a handover may skip.
+    /// Handlers with a fallback, which a handover may skip. Their `backoff`, if given, has one pause per retry.
     pub fallbacks: BTreeSet<String>,
     /// The `max_unavailable` of all handlers in nanoseconds, if an outage can last that long.
     pub max_unavailable: Option<u64>,

@@ -236,8 +236,15 @@ impl Judge {
         let Some(What::CallBegan { records, .. }) = record.began.as_ref().map(|line| &line.event.what) else {
             return false;
         };
+        let handler = self.names.text(record.handler);
+        let has_retry_left = self
+            .expect
+            .backoff
+            .get(handler)
+            .is_some_and(|pauses| record.attempt as usize <= pauses.least.len());
         self.expect.ownership
-            && self.expect.fallbacks.contains(self.names.text(record.handler))
+            && self.expect.fallbacks.contains(handler)
+            && (record.end == Some(End::Permanent) || !has_retry_left)
             && records.iter().any(|other| !self.still_owns(other, record.instance))
     }
 

@@ -1,6 +1,6 @@
 //! Histories with repeats, cancellations and ejections, with and without their causes.
 
-use keylane_checker::{CallKind, Called, End, Expect, Invariant, Judge, Repeats, Status, What};
+use keylane_checker::{Backoff, CallKind, Called, End, Expect, Invariant, Judge, Repeats, Status, What};
 use uuid::Uuid;
 
 use crate::script::Script;
@@ -97,4 +97,50 @@ fn slow_failures_are_a_cause_for_an_ejection_only_if_few_calls_deliver() {
     assert_eq!([after(4, 0), after(4, 5)], [None, None]);
     assert_eq!([after(3, 0), after(4, 100)], [Some(Invariant::Ejection); 2]);
     assert_eq!(caught(calling().fault("rows", "a").then(ejected(None))), Some(Invariant::Ejection));
+}
+
+#[test]
+fn a_handover_of_a_batch_excuses_an_uncounted_failure_only_if_its_fallback_was_due() {
+    let repeated = |end: End, retries: usize| {
+        let called = |id: i64, key: &str, partition| {
+            let (event, handler) = (Uuid::from_u128(id as u128), "worker".to_owned());
+            Called { id, event, handler, key: key.to_owned(), partition, generation: 1, attempt: 1 }
+        };
+        let records = vec![called(1, "key", 7), called(2, "other", 8)];
+        let Called { event, handler, key, .. } = records[1].clone();
+        let instance = || "a".to_owned();
+        let script = Script::default()
+            .joined(&["a"])
+            .claim("a", 1)
+            .then(What::Claimed { partition: 8, instance: instance(), generation: 1 })
+            .scheduled(1)
+            .stored(1)
+            .then(What::Scheduling {
+                call: 2,
+                tx: 2,
+                event,
+                key: key.clone(),
+                handlers: vec![],
+                delayed: false,
+            })
+            .committed(2)
+            .then(What::Stored {
+                id: 2,
+                event,
+                handler: handler.clone(),
+                key,
+                partition: 8,
+                status: Status::Pending,
+            })
+            .then(What::CallBegan { call: 1, instance: instance(), kind: CallKind::Batch, records })
+            .then(What::CallEnded { call: 1, ends: vec![end, End::Ok] })
+            .then(What::Changed { id: 2, status: Status::Gone, attempts: 0, by: Some(instance()) })
+            .then(What::Unclaimed { partition: 8, generation: 1 })
+            .begin(2, "a", 1, 1);
+        let backoff = [(handler.clone(), Backoff { least: vec![0; retries], most: vec![] })].into();
+        let mut judge = Judge::new(Expect { fallbacks: [handler].into(), backoff, ..Expect::default() });
+        script.0.iter().find_map(|event| judge.take(event).err()).map(|violation| violation.invariant)
+    };
+    assert_eq!([repeated(End::Permanent, 3), repeated(End::Failed, 0)], [None, None]);
+    assert_eq!(repeated(End::Failed, 1), Some(Invariant::Attempts));
 }
