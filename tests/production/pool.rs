@@ -12,7 +12,7 @@ use tokio::time::timeout;
 
 use crate::{
     ledger::{Ledger, Placed, placed},
-    recorder::bounded,
+    recorder::{bounded, eventually},
     stage::Stage,
     target::{Connection, MariaDbTarget, SqlTarget},
     user::qualifier,
@@ -76,7 +76,10 @@ pub(crate) async fn dropped_transactions_stay_within_the_pool<T: SqlTarget>(stag
         "PostgreSQL" => "pg_stat_activity WHERE query",
         _ => "information_schema.processlist WHERE info",
     };
-    let waiting = T::number(&mut observer, format!("SELECT count(*) FROM {sessions} = '{update}'")).await;
+    let count = format!("SELECT count(*) FROM {sessions} = '{update}'");
+    // MySQL cannot list sessions while another one sends binary data.
+    let listed = async || T::numbers(&mut observer, count.clone()).await.ok()?.pop();
+    let waiting = eventually("a list of sessions", listed).await;
     assert!(waiting <= T::Db::pool_size(&stage.pool).unwrap().into(), "{waiting} sessions wait");
 
     T::execute(&mut holder, "ROLLBACK".to_owned()).await.unwrap();
