@@ -79,7 +79,12 @@ pub(crate) async fn a_retry_probes_an_open_circuit<T: User>(stage: &Stage<T>) {
         let waiting = ids_in(&admin, admin::Stage::Retrying, 2).await;
         stage.signals.at_least(1, "an open circuit", |it| matches!(it, Signal::CircuitOpened { .. })).await;
         assert_eq!(admin.retry_records(Failures::Records, &waiting).await.unwrap(), 2);
-        until_empty(&outbox).await;
+        // The worker may not know yet that the failures are stored. Its probe is then put off by a tenth of the interval.
+        let is_delivered = async || {
+            admin.retry_records(Failures::Records, &waiting).await.unwrap();
+            admin.counts().await.unwrap().records.is_empty().then_some(())
+        };
+        eventually("a retry to close the circuit", is_delivered).await;
         running.shutdown().await;
     }
 }
