@@ -146,8 +146,9 @@ impl Judge {
         let longest = shares.unowned.order.first().copied();
         let late = longest.filter(|(since, _)| calm.max(*since).saturating_add(bound) < now);
         if let Some((since, partition)) = late {
-            // Members that have crashed since then cannot take over.
-            let healthy = self.healthy();
+            // Members that have crashed since then cannot take over, nor can those of an earlier server.
+            let mut healthy = self.healthy();
+            healthy.retain(|name| !self.forgets.is_stranger(*name));
             let since_when =
                 healthy.iter().filter_map(|name| self.members.end(*name)).map(|line| line.event.at);
             let first = since_when.min().unwrap_or(u64::MAX);

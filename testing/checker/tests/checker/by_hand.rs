@@ -89,6 +89,19 @@ fn a_takeover_is_late_only_while_a_member_with_a_lease_could_have_claimed() {
 }
 
 #[test]
+fn a_member_that_a_failover_has_revived_takes_nothing_over() {
+    let judged = |events: u64| {
+        let left = Script::default().joined(&["a"]).then(What::Left { instance: "a".to_owned() });
+        let idle = |history: Script, _| history.then(What::Saw { what: "nothing".to_owned() });
+        let revived = (0..5).fold(left.then(What::FailedOver { back_to: 0 }), idle);
+        let history = (0..events).fold(revived.joined(&["b"]), idle);
+        let takeover = Some(Takeover { bound: 10, settled: 1_000 });
+        history.judged(Expect { takeover, forgets: Some(1_000), ..rows() }).err().map(|it| it.invariant)
+    };
+    assert_eq!([judged(8), judged(12)], [None, Some(Invariant::Takeover)]);
+}
+
+#[test]
 fn what_a_former_owner_ends_does_not_count() {
     let history = Script::default().scheduled(2).begin(1, "a", 1, 1).fault("pause", "a").begin(2, "b", 1, 2);
     let history = history.end(1, End::Ok).end(2, End::Failed).called(3, "b", 2, 2);
