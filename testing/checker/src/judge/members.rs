@@ -20,6 +20,8 @@ pub(super) enum Membership {
 #[derive(Clone, Debug)]
 pub(super) struct Member {
     pub(super) state: Membership,
+    /// Whether a failover has undone its end. Only its row is back, so it takes nothing over.
+    pub(super) is_revived: bool,
     line: Line,
 }
 
@@ -53,8 +55,12 @@ impl Members {
     }
 
     pub(super) fn restore(&mut self, instance: Name, before: Option<Member>) {
+        let is_revived = self
+            .all
+            .get(&instance)
+            .is_some_and(|member| member.state == Membership::Gone || member.is_revived);
         match before {
-            Some(before) => self.all.insert(instance, before),
+            Some(before) => self.all.insert(instance, Member { is_revived, ..before }),
             None => self.all.remove(&instance),
         };
     }
@@ -84,7 +90,7 @@ impl Judge {
             let text = format!("{} joins, drains or ends twice, or never joined", self.names.text(instance));
             return Err(violation(Invariant::OneOwner, text, [self.members.end(instance), Some(line)]));
         }
-        let member = Member { state, line: Arc::clone(line) };
+        let member = Member { state, is_revived: false, line: Arc::clone(line) };
         let before = self.members.all.insert(instance, member);
         self.forgets.note(|| Undo::Member { instance, before });
         if state == Membership::Gone {

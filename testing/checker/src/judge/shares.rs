@@ -55,7 +55,10 @@ impl Unowned {
 
 impl Judge {
     fn healthy(&self) -> Vec<Name> {
-        let active = self.members.live().filter(|(_, member)| member.state == Membership::Active);
+        let active = self
+            .members
+            .live()
+            .filter(|(_, member)| member.state == Membership::Active && !member.is_revived);
         let active = active.map(|(name, _)| name).filter(|name| !self.calls.crashes.contains_key(name));
         active.filter(|name| self.may_have_a_lease(*name)).collect()
     }
@@ -146,9 +149,8 @@ impl Judge {
         let longest = shares.unowned.order.first().copied();
         let late = longest.filter(|(since, _)| calm.max(*since).saturating_add(bound) < now);
         if let Some((since, partition)) = late {
-            // Members that have crashed since then cannot take over, nor can those of an earlier server.
-            let mut healthy = self.healthy();
-            healthy.retain(|name| !self.forgets.is_stranger(*name));
+            // Members that have crashed since then cannot take over.
+            let healthy = self.healthy();
             let since_when =
                 healthy.iter().filter_map(|name| self.members.end(*name)).map(|line| line.event.at);
             let first = since_when.min().unwrap_or(u64::MAX);
