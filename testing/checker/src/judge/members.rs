@@ -102,7 +102,10 @@ impl Judge {
                 self.release(partition, line);
             }
         }
-        self.members_changed(instance, line.event.at);
+        match state {
+            Membership::Active => self.member_joined(instance, line.event.at),
+            Membership::Draining | Membership::Gone => self.members_changed(instance, line.event.at),
+        }
         Ok(())
     }
 }

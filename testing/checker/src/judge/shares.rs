@@ -30,6 +30,8 @@ pub(super) struct Shares {
     /// The owners at the last equal shares, if only members have come and gone since; and the members then.
     before: Option<BTreeMap<u16, Name>>,
     others: BTreeSet<Name>,
+    /// Whether one of `others` has joined since then.
+    joined: bool,
     claims: u32,
     begun: bool,
 }
@@ -80,6 +82,11 @@ impl Judge {
         self.shares.begun = true;
         self.shares.others.insert(instance);
         self.count_unowned(at);
+    }
+
+    pub(super) fn member_joined(&mut self, instance: Name, at: u64) {
+        self.shares.joined = true;
+        self.members_changed(instance, at);
     }
 
     pub(super) fn member_crashed(&mut self, instance: Name, at: u64) {
@@ -190,7 +197,7 @@ impl Judge {
         let shares = &mut self.shares;
         shares.stable = true;
         shares.before = Some(owners);
-        (shares.claims, shares.others) = (0, BTreeSet::new());
+        (shares.claims, shares.others, shares.joined) = (0, BTreeSet::new(), false);
         Ok(())
     }
 
@@ -213,7 +220,10 @@ impl Judge {
             .enumerate()
             .map(|(rank, count)| (*count).min(base + usize::from(rank < larger)))
             .sum();
-        let (least, claims) = (usize::from(PARTITIONS) - kept, shares.claims as usize);
+        // A member that has joined and left again took its share, and gave it back.
+        let has_left_again = shares.joined && !shares.others.iter().any(|name| healthy.contains(name));
+        let returned = if has_left_again { usize::from(PARTITIONS) / (held.len() + 1) } else { 0 };
+        let (least, claims) = (usize::from(PARTITIONS) - kept + 2 * returned, shares.claims as usize);
         let moved = owners.iter().filter(|(partition, owner)| before.get(*partition) != Some(owner)).count();
         let who = shares.others.first().and_then(|name| self.members.end(*name)).cloned();
         self.count(Invariant::Movement);

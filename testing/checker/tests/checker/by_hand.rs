@@ -102,6 +102,27 @@ fn a_member_that_a_failover_has_revived_takes_nothing_over() {
 }
 
 #[test]
+fn a_member_that_joins_and_leaves_at_once_moves_its_share_twice() {
+    let claim = |history: Script, instance: &str, partitions: u16, generation| {
+        let claimed = |partition| What::Claimed { partition, instance: instance.to_owned(), generation };
+        (0..partitions).map(claimed).fold(history, Script::then)
+    };
+    let release = |history: Script, partitions: u16, generation| {
+        (0..partitions).map(|partition| What::Unclaimed { partition, generation }).fold(history, Script::then)
+    };
+    let settle =
+        |history| (0..1_001).fold(history, |it, _| Script::then(it, What::Saw { what: String::new() }));
+    let judged = |share: u16| {
+        let alone = settle(claim(Script::default().joined(&["a"]), "a", 256, 1));
+        let shared = claim(release(alone.joined(&["b"]), share, 1), "b", share, 2);
+        let history = settle(claim(shared.then(What::Left { instance: "b".to_owned() }), "a", share, 3));
+        let takeover = Some(Takeover { bound: 1_000, settled: 1_000 });
+        history.judged(Expect { takeover, ..Expect::default() }).err().map(|it| it.invariant)
+    };
+    assert_eq!([judged(128), judged(129)], [None, Some(Invariant::Movement)]);
+}
+
+#[test]
 fn what_a_former_owner_ends_does_not_count() {
     let history = Script::default().scheduled(2).begin(1, "a", 1, 1).fault("pause", "a").begin(2, "b", 1, 2);
     let history = history.end(1, End::Ok).end(2, End::Failed).called(3, "b", 2, 2);
