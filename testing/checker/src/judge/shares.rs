@@ -33,6 +33,8 @@ pub(super) struct Shares {
     /// Whether one of `others` has joined since then.
     joined: bool,
     claims: u32,
+    /// How many of `claims` were those of `others`.
+    taken: u32,
     begun: bool,
 }
 
@@ -133,6 +135,7 @@ impl Judge {
             self.shares.unowned.insert(partition, line.event.at);
         } else {
             self.shares.claims += 1;
+            self.shares.taken += u32::from(owner.is_some_and(|name| self.shares.others.contains(&name)));
             if self.shares.unowned.remove(partition) {
                 self.count(Invariant::Takeover);
             }
@@ -197,12 +200,12 @@ impl Judge {
         let shares = &mut self.shares;
         shares.stable = true;
         shares.before = Some(owners);
-        (shares.claims, shares.others, shares.joined) = (0, BTreeSet::new(), false);
+        (shares.claims, shares.taken, shares.others, shares.joined) = (0, 0, BTreeSet::new(), false);
         Ok(())
     }
 
-    /// If one member came or went since shares were equal, judges that the smallest possible number of
-    /// partitions has moved.
+    /// If one member came, went, or did both since shares were equal, judges that the smallest possible number
+    /// of partitions has moved.
     fn judge_movement(
         &mut self,
         healthy: &[Name],
@@ -220,15 +223,18 @@ impl Judge {
             .enumerate()
             .map(|(rank, count)| (*count).min(base + usize::from(rank < larger)))
             .sum();
-        // A member that has joined and left again took its share, and gave it back.
+        // If a member has joined and left again, the rest claim back the share that they released for it, however
+        // much of that it had taken.
         let has_left_again = shares.joined && !shares.others.iter().any(|name| healthy.contains(name));
         let returned = if has_left_again { usize::from(PARTITIONS) / (held.len() + 1) } else { 0 };
-        let (least, claims) = (usize::from(PARTITIONS) - kept + 2 * returned, shares.claims as usize);
+        let taken = returned.min(shares.taken as usize);
+        let (least, claims) = (usize::from(PARTITIONS) - kept + taken + returned, shares.claims as usize);
         let moved = owners.iter().filter(|(partition, owner)| before.get(*partition) != Some(owner)).count();
         let who = shares.others.first().and_then(|name| self.members.end(*name)).cloned();
         self.count(Invariant::Movement);
         if claims > least {
-            let text = format!("{claims} claims, {moved} partitions moved, {least} had to");
+            let text =
+                format!("{claims} claims, {moved} partitions moved, at most {least} claims were needed");
             return Err(violation(Invariant::Movement, text, [who.as_ref(), Some(line)]));
         }
         self.reach("movement");
