@@ -53,8 +53,8 @@ pub enum Invariant {
     /// In a window without faults, the shares of the active members differ by at most one, and every
     /// partition has an owner.
     Balance = 12,
-    /// If one member joins, leaves, or does both between two balanced states, the smallest possible number of
-    /// partitions moves.
+    /// Between two balanced states with one member more or fewer, the smallest possible number of partitions
+    /// moves. If one member joins and leaves between them, at most its share moves to it and back.
     Movement = 13,
     /// After the faults, each record at the head of its lane is called within the bound.
     Starvation = 14,

@@ -32,9 +32,8 @@ pub(super) struct Shares {
     others: BTreeSet<Name>,
     /// Whether one of `others` has joined since then.
     joined: bool,
-    claims: u32,
-    /// How many of `claims` were those of `others`.
-    taken: u32,
+    /// The claims since then: the partition, and its new owner.
+    claims: Vec<(u16, Name)>,
     begun: bool,
 }
 
@@ -131,14 +130,13 @@ impl Judge {
         if self.expect.takeover.is_none() {
             return Ok(());
         }
-        if owner.is_none() {
-            self.shares.unowned.insert(partition, line.event.at);
-        } else {
-            self.shares.claims += 1;
-            self.shares.taken += u32::from(owner.is_some_and(|name| self.shares.others.contains(&name)));
+        if let Some(owner) = owner {
+            self.shares.claims.push((partition, owner));
             if self.shares.unowned.remove(partition) {
                 self.count(Invariant::Takeover);
             }
+        } else {
+            self.shares.unowned.insert(partition, line.event.at);
         }
         if self.shares.stable {
             let text =
@@ -200,12 +198,12 @@ impl Judge {
         let shares = &mut self.shares;
         shares.stable = true;
         shares.before = Some(owners);
-        (shares.claims, shares.taken, shares.others, shares.joined) = (0, 0, BTreeSet::new(), false);
+        (shares.claims, shares.others, shares.joined) = (Vec::new(), BTreeSet::new(), false);
         Ok(())
     }
 
-    /// If one member came, went, or did both since shares were equal, judges that the smallest possible number
-    /// of partitions has moved.
+    /// If one member came, went, or did both since shares were equal, judges that no partition has moved
+    /// needlessly.
     fn judge_movement(
         &mut self,
         healthy: &[Name],
@@ -223,21 +221,38 @@ impl Judge {
             .enumerate()
             .map(|(rank, count)| (*count).min(base + usize::from(rank < larger)))
             .sum();
-        // If a member has joined and left again, the rest claim back the share that they released for it, however
-        // much of that it had taken.
-        let has_left_again = shares.joined && !shares.others.iter().any(|name| healthy.contains(name));
-        let returned = if has_left_again { usize::from(PARTITIONS) / (held.len() + 1) } else { 0 };
-        let taken = returned.min(shares.taken as usize);
-        let (least, claims) = (usize::from(PARTITIONS) - kept + taken + returned, shares.claims as usize);
+        let (least, claims) = (usize::from(PARTITIONS) - kept, shares.claims.len());
         let moved = owners.iter().filter(|(partition, owner)| before.get(*partition) != Some(owner)).count();
-        let who = shares.others.first().and_then(|name| self.members.end(*name)).cloned();
+        let other = shares.others.first().copied();
+        let excess = match other.filter(|name| shares.joined && least == 0 && !healthy.contains(name)) {
+            Some(transient) => excess_of_round_trip(&shares.claims, transient, healthy),
+            None => (claims > least).then(|| format!("{least} had to")),
+        };
+        let who = other.and_then(|name| self.members.end(name)).cloned();
         self.count(Invariant::Movement);
-        if claims > least {
-            let text =
-                format!("{claims} claims, {moved} partitions moved, at most {least} claims were needed");
+        if let Some(excess) = excess {
+            let text = format!("{claims} claims, {moved} partitions moved, {excess}");
             return Err(violation(Invariant::Movement, text, [who.as_ref(), Some(line)]));
         }
         self.reach("movement");
         Ok(())
     }
+}
+
+/// Says which claims are too many for a member that has joined, and then drained, left or crashed. Its share
+/// may move to it and back. A member with a stale view may release its part after the departure, so the
+/// whole share may come back, however little of it was claimed.
+fn excess_of_round_trip(claims: &[(u16, Name)], transient: Name, remaining: &[Name]) -> Option<String> {
+    let mut seen = BTreeSet::new();
+    let repeated = claims.iter().find(|(partition, owner)| !seen.insert((*partition, *owner == transient)));
+    if let Some((partition, _)) = repeated {
+        return Some(format!("partition {partition} twice in one direction"));
+    }
+    let share = usize::from(PARTITIONS) / (remaining.len() + 1);
+    let surplus = usize::from(PARTITIONS).div_ceil(remaining.len()) - share;
+    let returned = remaining.iter().map(|name| claims.iter().filter(|(_, owner)| owner == name).count());
+    let (total, most) = (returned.clone().sum::<usize>(), returned.max().unwrap_or(0));
+    (total > share || most > surplus).then(|| {
+        format!("{total} claimed back (at most {share}), {most} of them by one member (at most {surplus})")
+    })
 }

@@ -1,8 +1,6 @@
 //! Short histories by hand: those of worker processes, which do not know the rows, and those that are judged only by
 //! what is expected of them.
 
-use std::ops::Range;
-
 use keylane_checker::{End, Expect, Invariant, Judge, Order, Status, Takeover, Truth, What};
 use uuid::Uuid;
 
@@ -101,32 +99,6 @@ fn a_member_that_a_failover_has_revived_takes_nothing_over() {
         history.judged(Expect { takeover, forgets: Some(1_000), ..rows() }).err().map(|it| it.invariant)
     };
     assert_eq!([judged(8), judged(12)], [None, Some(Invariant::Takeover)]);
-}
-
-#[test]
-fn a_member_that_joins_and_leaves_at_once_moves_its_share_twice() {
-    let claim = |history: Script, instance: &str, partitions: Range<u16>, generation| {
-        let claimed = |partition| What::Claimed { partition, instance: instance.to_owned(), generation };
-        partitions.map(claimed).fold(history, Script::then)
-    };
-    let release = |history: Script, partitions: u16, generation| {
-        (0..partitions).map(|partition| What::Unclaimed { partition, generation }).fold(history, Script::then)
-    };
-    let settle =
-        |history| (0..1_001).fold(history, |it, _| Script::then(it, What::Saw { what: String::new() }));
-    let judged = |released: u16, taken: u16| {
-        let alone = settle(claim(Script::default().joined(&["a"]), "a", 0..256, 1));
-        let shared = claim(release(alone.joined(&["b"]), released, 1), "b", 0..taken, 2);
-        let left = shared.then(What::Left { instance: "b".to_owned() });
-        let history = settle(claim(claim(left, "a", 0..taken, 3), "a", taken..released, 2));
-        let takeover = Some(Takeover { bound: 1_000, settled: 1_000 });
-        history.judged(Expect { takeover, ..Expect::default() }).err().map(|it| it.invariant)
-    };
-    // It may leave before it has claimed what was released for it.
-    for taken in [0, 50, 128] {
-        assert_eq!([judged(128, taken), judged(129, taken)], [None, Some(Invariant::Movement)], "{taken}");
-    }
-    assert_eq!(judged(129, 129), Some(Invariant::Movement));
 }
 
 #[test]

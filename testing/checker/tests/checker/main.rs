@@ -13,6 +13,7 @@ mod groups;
 mod handlers;
 mod history;
 mod model;
+mod movement;
 mod mutations;
 mod operations;
 mod producers;
