@@ -30,8 +30,8 @@ pub(super) struct Shares {
     /// The owners at the last equal shares, if only members have come and gone since; and the members then.
     before: Option<BTreeMap<u16, Name>>,
     others: BTreeSet<Name>,
-    /// Whether one of `others` has joined since then.
-    joined: bool,
+    /// Whether one of `others` has joined since then, and the rest have claimed nothing while it was active.
+    may_return: bool,
     /// The claims since then: the partition, and its new owner.
     claims: Vec<(u16, Name)>,
     begun: bool,
@@ -86,7 +86,7 @@ impl Judge {
     }
 
     pub(super) fn member_joined(&mut self, instance: Name, at: u64) {
-        self.shares.joined = true;
+        self.shares.may_return = true;
         self.members_changed(instance, at);
     }
 
@@ -131,6 +131,10 @@ impl Judge {
             return Ok(());
         }
         if let Some(owner) = owner {
+            let is_active = |name| self.members.is_active(name) && !self.calls.crashes.contains_key(&name);
+            if self.shares.others.iter().any(|other| *other != owner && is_active(*other)) {
+                self.shares.may_return = false;
+            }
             self.shares.claims.push((partition, owner));
             if self.shares.unowned.remove(partition) {
                 self.count(Invariant::Takeover);
@@ -198,7 +202,7 @@ impl Judge {
         let shares = &mut self.shares;
         shares.stable = true;
         shares.before = Some(owners);
-        (shares.claims, shares.others, shares.joined) = (Vec::new(), BTreeSet::new(), false);
+        (shares.claims, shares.others, shares.may_return) = (Vec::new(), BTreeSet::new(), false);
         Ok(())
     }
 
@@ -224,7 +228,7 @@ impl Judge {
         let (least, claims) = (usize::from(PARTITIONS) - kept, shares.claims.len());
         let moved = owners.iter().filter(|(partition, owner)| before.get(*partition) != Some(owner)).count();
         let other = shares.others.first().copied();
-        let excess = match other.filter(|name| shares.joined && least == 0 && !healthy.contains(name)) {
+        let excess = match other.filter(|name| shares.may_return && least == 0 && !healthy.contains(name)) {
             Some(transient) => excess_of_round_trip(&shares.claims, transient, healthy),
             None => (claims > least).then(|| format!("{least} had to")),
         };

@@ -18,9 +18,9 @@ impl Cluster {
     /// The members have equal, contiguous shares, and then `new` joins.
     fn of(members: &[&str]) -> Self {
         let mut cluster = Self { history: Script::default().joined(members), generations: BTreeMap::new() };
-        let share = 256 / u16::try_from(members.len()).unwrap();
+        let start = |rank: u16| rank * 256 / u16::try_from(members.len()).unwrap();
         for (rank, member) in (0..).zip(members) {
-            cluster = cluster.claim(member, rank * share..(rank + 1) * share);
+            cluster = cluster.claim(member, start(rank)..start(rank + 1));
         }
         let cluster = cluster.settle();
         Self { history: cluster.history.joined(&["new"]), ..cluster }
@@ -48,6 +48,10 @@ impl Cluster {
 
     fn new_leaves(self) -> Self {
         self.then(What::Left { instance: "new".to_owned() })
+    }
+
+    fn new_drains(self) -> Self {
+        self.then(What::Draining { instance: "new".to_owned() })
     }
 
     fn then(self, what: What) -> Self {
@@ -78,7 +82,7 @@ fn its_share_moves_to_it_and_back() {
 }
 
 #[test]
-fn each_member_gives_up_only_its_surplus() {
+fn each_member_claims_back_only_its_surplus() {
     let judged = |of_a: u16, of_b: u16| {
         let (of_a, of_b) = (128 - of_a..128, 128..128 + of_b);
         let shared = Cluster::of(&["a", "b"]).hand_over(of_a.start..of_b.end, "new");
@@ -86,6 +90,12 @@ fn each_member_gives_up_only_its_surplus() {
     };
     assert_eq!([judged(43, 42), judged(42, 43)], [None; 2]);
     assert_eq!([judged(43, 43), judged(44, 41), judged(85, 0)], [CAUGHT; 3]);
+    // Of three members, the last has the larger share.
+    let shared = Cluster::of(&["a", "b", "c"]).hand_over(64..106, "new").hand_over(234..256, "new");
+    assert_eq!(
+        shared.new_leaves().claim("a", 64..85).claim("b", 85..106).claim("c", 234..256).judged(),
+        None
+    );
 }
 
 #[test]
@@ -100,4 +110,17 @@ fn no_partition_flaps() {
 fn a_member_that_stays_moves_its_share_once() {
     let shared = || Cluster::of(&["a"]).hand_over(0..128, "new");
     assert_eq!([shared().judged(), shared().hand_over(128..129, "a").judged()], [None, CAUGHT]);
+}
+
+#[test]
+fn nothing_moves_back_while_it_is_active() {
+    let shared = || Cluster::of(&["a"]).hand_over(0..128, "new");
+    assert_eq!(shared().new_drains().hand_over(0..128, "a").new_leaves().judged(), None);
+    assert_eq!(shared().hand_over(0..128, "a").new_drains().new_leaves().judged(), CAUGHT);
+}
+
+#[test]
+fn nothing_moves_if_it_leaves_after_the_shares_were_judged() {
+    let left = || Cluster::of(&["a"]).new_drains().settle().new_leaves();
+    assert_eq!([left().judged(), left().hand_over(0..1, "a").judged()], [None, CAUGHT]);
 }
