@@ -54,8 +54,8 @@ pub enum Invariant {
     /// partition has an owner.
     Balance = 12,
     /// Between two balanced states with one member more or fewer, the smallest possible number of partitions
-    /// moves. If one member joins and leaves between them, the rest claim at most its share, and only once it is
-    /// no longer active.
+    /// moves. If one member joins and leaves between them, the rest claim at most its share, and only once it
+    /// has drained, left or crashed.
     Movement = 13,
     /// After the faults, each record at the head of its lane is called within the bound.
     Starvation = 14,

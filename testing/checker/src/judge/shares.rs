@@ -30,7 +30,8 @@ pub(super) struct Shares {
     /// The owners at the last equal shares, if only members have come and gone since; and the members then.
     before: Option<BTreeMap<u16, Name>>,
     others: BTreeSet<Name>,
-    /// Whether one of `others` has joined since then, and the rest have claimed nothing while it was active.
+    /// Whether one of `others` has joined since then, and the rest have claimed nothing before it drained, left
+    /// or crashed.
     may_return: bool,
     /// The claims since then: the partition, and its new owner.
     claims: Vec<(u16, Name)>,

@@ -120,6 +120,16 @@ fn nothing_moves_back_while_it_is_active() {
 }
 
 #[test]
+fn its_share_may_return_between_its_crash_and_its_eviction() {
+    let judged = |shared: Cluster| {
+        shared.claim("a", 0..128).then(What::Evicted { instance: "new".to_owned() }).judged()
+    };
+    let shared = || Cluster::of(&["a"]).release(0..128);
+    let crash = What::FaultBegan { fault: "crash".to_owned(), instance: Some("new".to_owned()) };
+    assert_eq!([judged(shared().then(crash)), judged(shared())], [None, CAUGHT]);
+}
+
+#[test]
 fn nothing_moves_if_it_leaves_after_the_shares_were_judged() {
     let left = || Cluster::of(&["a"]).new_drains().settle().new_leaves();
     assert_eq!([left().judged(), left().hand_over(0..1, "a").judged()], [None, CAUGHT]);
