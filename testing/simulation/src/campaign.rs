@@ -13,7 +13,9 @@ use keylane_checker::{Report, Violation};
 use crate::{Plan, play};
 
 /// The number of seeds after which each state must have been reached. Otherwise the campaign proves nothing.
-const ENOUGH: u64 = 500;
+/// About one campaign of 1,000 seeds in twenty misses the rarest state by chance. `dev/checks` must play at least
+/// this many.
+const ENOUGH: u64 = 5_000;
 /// The number of seeds between two reports of the progress.
 const PROGRESS: u64 = 10_000;
 const SOMETIMES: [&str; 69] = [
