@@ -12,10 +12,6 @@ use keylane_checker::{Report, Violation};
 
 use crate::{Plan, play};
 
-/// The number of seeds after which each state must have been reached. Otherwise the campaign proves nothing.
-/// About one campaign of 1,000 seeds in twenty misses the rarest state by chance. `dev/checks` must play at least
-/// this many.
-const ENOUGH: u64 = 5_000;
 /// The number of seeds between two reports of the progress.
 const PROGRESS: u64 = 10_000;
 const SOMETIMES: [&str; 69] = [
@@ -89,6 +85,12 @@ const SOMETIMES: [&str; 69] = [
     "unroutable",
     "upcast panicked",
 ];
+
+/// The number of seeds after which a state must have been reached. Otherwise the campaign proves nothing.
+fn enough(state: &str) -> u64 {
+    // About one campaign of 1,000 seeds in fifty misses this state by chance.
+    if state == "call of a forgotten record" { 5_000 } else { 500 }
+}
 
 /// A seed whose run has failed.
 #[derive(Debug)]
@@ -173,8 +175,8 @@ impl Campaign {
     /// The states that this many seeds must have reached and have not, or `None`.
     pub fn vacuous(&self) -> Option<String> {
         let state = self.state.lock().unwrap_or_else(PoisonError::into_inner);
-        let missing = state.report.require(SOMETIMES).err();
-        missing.filter(|_| state.seeds >= ENOUGH).map(|violation| violation.to_string())
+        let due = SOMETIMES.into_iter().filter(|what| state.seeds >= enough(what));
+        state.report.require(due).err().map(|violation| violation.to_string())
     }
 
     /// The number of played seeds, the sum of the good reports, and the failures.
@@ -220,12 +222,18 @@ mod tests {
 
     #[test]
     fn a_campaign_that_never_reaches_a_situation_fails() {
-        assert_eq!(campaign(ENOUGH, None).vacuous(), None);
+        assert_eq!(campaign(5_000, None).vacuous(), None);
         for what in SOMETIMES {
-            let told = campaign(ENOUGH, Some(what)).vacuous();
+            let told = campaign(enough(what), Some(what)).vacuous();
             assert!(told.is_some_and(|told| told.ends_with(&format!(": {what}"))), "{what}");
-            assert_eq!(campaign(ENOUGH - 1, Some(what)).vacuous(), None, "too few seeds to tell");
+            assert_eq!(campaign(enough(what) - 1, Some(what)).vacuous(), None, "too few seeds to tell");
         }
+    }
+
+    #[test]
+    fn only_the_rarest_situation_needs_a_long_campaign() {
+        let excused = SOMETIMES.into_iter().filter(|what| campaign(1_000, Some(what)).vacuous().is_none());
+        assert_eq!(excused.collect::<Vec<_>>(), ["call of a forgotten record"]);
     }
 
     /// What a campaign must reach is counted from what happens, and not from what was drawn.
