@@ -83,25 +83,28 @@ impl Worker {
             last_try_after: self.0.longest_hold(),
         });
         self.0.owned.send_replace(Some(ownership.clone()));
-        let ended = tokio::select! {
-            all_done = claimer.run() => all_done.then_some(ShutdownReport { graceful: true, cancelled: 0 }),
-            () = store.server_changed() => {
-                self.0.observers.emit(Signal::ServerChanged { instance: me.instance });
-                None
+        let work = Box::pin(async {
+            tokio::select! {
+                all_done = claimer.run() => all_done.then_some(ShutdownReport { graceful: true, cancelled: 0 }),
+                () = store.server_changed() => {
+                    self.0.observers.emit(Signal::ServerChanged { instance: me.instance });
+                    None
+                }
+                () = self.0.overtime() => Some(ShutdownReport { graceful: false, cancelled: 0 }),
+                () = self.housekeeping(&*store) => None,
+                () = self.keep_checking_pool(&ownership) => None,
+                () = keep_auditing(&self.0, &*store, &ownership) => None,
+                _ = listen(self.0.notifier_of(&*store), &self.0.wake, &ownership, &self.0.observers) => None,
             }
-            () = self.0.overtime() => Some(ShutdownReport { graceful: false, cancelled: 0 }),
-            () = self.housekeeping(&*store) => None,
-            () = monitor.run() => None,
-            () = self.keep_checking_pool(&ownership) => None,
-            () = keep_auditing(&self.0, &*store, &ownership) => None,
-            _ = listen(self.0.notifier_of(&*store), &self.0.wake, &ownership, &self.0.observers) => None,
-        };
+        });
+        let is_graceful = |ended: &Option<ShutdownReport>| ended.is_some_and(|report| report.graceful);
+        let ended = monitor.run_beside(work, is_graceful).await;
         self.0.owned.send_replace(None);
         let cancelled = claimer.held();
         // Dropping the claimer cancels its handlers. Their records come again after the lease.
         drop(claimer);
         ownership.end_alarms(&self.0.observers);
-        if ended.is_some_and(|report| report.graceful) {
+        if is_graceful(&ended) {
             monitor.finish(&*store).await;
         }
         store.close_idle(Duration::ZERO).await;

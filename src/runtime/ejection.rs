@@ -2,11 +2,12 @@
 
 use std::{collections::BTreeMap, time::Duration};
 
-use tokio::time::{Instant, sleep};
+use tokio::time::{Instant, sleep, timeout};
+use tokio_util::sync::CancellationToken;
 
 use super::{
     membership::Membership,
-    monitor::{Monitor, report_interval},
+    monitor::{Monitor, report_interval, stop_reporting},
     parts::WorkerParts,
 };
 use crate::{
@@ -95,12 +96,13 @@ pub(super) async fn wait_to_rejoin(parts: &WorkerParts, member: &Membership, mut
         .send_modify(|ejection| ejection.iter_mut().for_each(|of| of.left_at = Some(Instant::now())));
     // The session's store is bound to a server that may be replaced meanwhile.
     let store = &*parts.store;
-    let reporting = async {
-        loop {
+    let (pause, ended) = (report_interval(&parts.config).min(CHECK_INTERVAL), CancellationToken::new());
+    let mut reporting = Box::pin(async {
+        monitor.report_to(store).await;
+        while timeout(pause, ended.cancelled()).await.is_err() {
             monitor.report_to(store).await;
-            sleep(report_interval(&parts.config).min(CHECK_INTERVAL)).await;
         }
-    };
+    });
     // Otherwise the service's requests would have to read the list of handlers.
     let refreshing = async {
         loop {
@@ -119,11 +121,12 @@ pub(super) async fn wait_to_rejoin(parts: &WorkerParts, member: &Membership, mut
     };
     let mut stopped = parts.stopped.clone();
     tokio::select! {
-        () = reporting => {}
+        () = &mut reporting => {}
         () = refreshing => {}
         () = waiting => {}
         _ = stopped.wait_for(|stop| *stop) => {}
     }
+    stop_reporting(reporting, &ended).await;
     monitor.finish(store).await;
     parts.ejected.send_modify(|ejection| ejection.iter_mut().for_each(|of| of.has_rejoined = true));
 }

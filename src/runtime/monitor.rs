@@ -1,11 +1,12 @@
 //! The monitoring of one session: it follows pauses, reports its handlers and samples the backlog.
 
-use std::{collections::BTreeSet, time::Duration};
+use std::{collections::BTreeSet, pin::pin, time::Duration};
 
 use tokio::{
     sync::watch,
     time::{Instant, sleep, timeout},
 };
+use tokio_util::sync::CancellationToken;
 
 use super::{parts::WorkerParts, patience::Patience};
 use crate::{
@@ -37,7 +38,7 @@ const REVIEW_INTERVAL: Duration = Duration::from_secs(15);
 const REPORTED_TROUBLES: usize = 8;
 /// A call that fails once and then succeeds is not reported.
 const SHORTEST_TROUBLE: Duration = Duration::from_secs(1);
-/// How long a shutdown waits for the last report.
+/// How long a shutdown waits for the report in flight, and then for the last one.
 const LAST_REPORT: Duration = Duration::from_secs(1);
 
 /// The settings that other processes need in order to judge this worker, or to wait for it.
@@ -67,6 +68,13 @@ pub(super) fn report_interval(config: &Config) -> Duration {
         // Readers find such a worker only by a report within the window.
         Mode::Claimed => config.cluster.heartbeat_interval.min(WINDOW / 3),
     }
+}
+
+/// Lets a loop of reports reach its next pause, where `ended` stops it. The database would finish a write that is
+/// dropped in flight, perhaps after the last report, and the worker would then seem to run on.
+pub(super) async fn stop_reporting(reporting: impl Future, ended: &CancellationToken) {
+    ended.cancel();
+    let _ = timeout(LAST_REPORT, reporting).await;
 }
 
 pub(super) struct Monitor<'a> {
@@ -116,16 +124,32 @@ impl<'a> Monitor<'a> {
         Self { session, me, report, counted_at: Instant::now() }
     }
 
-    /// Never ends.
-    pub(super) async fn run(&mut self) {
+    /// Runs until `work` ends. Only a graceful end waits for the report in flight, because any other is urgent.
+    pub(super) async fn run_beside<T>(
+        &mut self,
+        work: impl Future<Output = T> + Unpin,
+        is_graceful: fn(&T) -> bool,
+    ) -> T {
         let (session, handlers) = (self.session, self.report.clone());
-        let applied = watch::Sender::default();
-        tokio::join!(
-            session.follow_pauses(&handlers, &applied),
-            session.keep_sampling(),
-            session.keep_reviewing(),
-            self.keep_reporting(applied.subscribe())
-        );
+        let (applied, ended) = (watch::Sender::default(), CancellationToken::new());
+        let mut reporting = pin!(self.keep_reporting(applied.subscribe(), &ended));
+        let monitoring = async {
+            tokio::join!(
+                session.follow_pauses(&handlers, &applied),
+                session.keep_sampling(),
+                session.keep_reviewing(),
+                &mut reporting
+            );
+            std::future::pending().await
+        };
+        let result = tokio::select! {
+            result = work => result,
+            never = monitoring => never,
+        };
+        if is_graceful(&result) {
+            stop_reporting(reporting, &ended).await;
+        }
+        result
     }
 
     /// Reports the last calls after a graceful shutdown, or the end of an ejection.
@@ -142,13 +166,16 @@ impl<'a> Monitor<'a> {
         self.write(store).await;
     }
 
-    async fn keep_reporting(&mut self, applied: watch::Receiver<PauseReport>) {
+    async fn keep_reporting(&mut self, applied: watch::Receiver<PauseReport>, ended: &CancellationToken) {
         let interval = report_interval(&self.session.parts.config);
         let (mut outdated, mut backoff) = (true, Patience::default());
         loop {
             outdated = outdated && !self.write(self.session.store).await;
             // In claimed mode, a worker without a current report is taken for dead.
-            sleep(if outdated { backoff.next().min(interval) } else { interval }).await;
+            let pause = if outdated { backoff.next().min(interval) } else { interval };
+            if timeout(pause, ended.cancelled()).await.is_ok() {
+                return;
+            }
             let paused = applied.borrow().clone();
             outdated |= self.count() || paused != self.report.paused;
             self.report.paused = paused;

@@ -69,6 +69,12 @@ enum Session {
     Ejected,
 }
 
+impl Session {
+    fn is_graceful(&self) -> bool {
+        matches!(self, Self::Left(ShutdownReport { graceful: true, .. }))
+    }
+}
+
 impl Worker {
     /// Runs one session after another: an evicted or ejected instance joins again with a new id.
     async fn run(mut self, joined: Joined) -> Finished {
@@ -130,10 +136,8 @@ impl Worker {
         }
         self.parts.owned.send_replace(Some(ownership.clone()));
         let mut monitor = Monitor::new(&self.parts, &**store, ownership, me, &member.paused);
-        let session = tokio::select! {
-            session = self.work(&member, &heartbeat, pulse, &evicted, backoff) => session,
-            () = monitor.run() => Session::Evicted,
-        };
+        let work = Box::pin(self.work(&member, &heartbeat, pulse, &evicted, backoff));
+        let session = monitor.run_beside(work, Session::is_graceful).await;
         self.parts.owned.send_replace(None);
         ownership.end_alarms(&self.parts.observers);
         if matches!(session, Session::Evicted | Session::ServerChanged) {
@@ -163,7 +167,7 @@ impl Worker {
             ejection::wait_to_rejoin(&self.parts, member, monitor).await;
             return Session::Ejected;
         }
-        if is_ejected || matches!(session, Session::Left(ShutdownReport { graceful: true, .. })) {
+        if is_ejected || session.is_graceful() {
             let has_returned = self.parts.ejected.borrow().is_some();
             monitor.finish(if has_returned { &*self.parts.store } else { &*member.store }).await;
         }

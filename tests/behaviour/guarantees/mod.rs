@@ -6,6 +6,7 @@ mod early_takeover;
 mod ejection;
 mod faults;
 mod hanging_connections;
+mod last_report;
 pub(crate) mod leases;
 mod ordering;
 mod rejoining;

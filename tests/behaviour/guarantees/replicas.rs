@@ -42,6 +42,8 @@ pub(super) enum Fault {
     /// Calls fail, and no further connection can be opened.
     NoFiles,
     Reports,
+    /// Each report takes this long.
+    SlowReports(Duration),
     /// Calls fail, and it takes seconds to mark its row as draining.
     SlowToDrain,
     /// It takes seconds to find its server, and to read the pauses.
@@ -79,6 +81,7 @@ impl Conditions for Condition {
             (Fault::SlowToDrain, "drain") | (Fault::SlowToJoin, "server" | "switches") => {
                 return Passage { before: s(3), ..Passage::default() };
             }
+            (Fault::SlowReports(before), "report") => return Passage { before, ..Passage::default() },
             (Fault::Reports, "report") | (Fault::Settles, "settle") | (Fault::NoFiles, "connect") => {
                 Duration::ZERO
             }

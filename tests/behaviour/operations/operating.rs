@@ -120,7 +120,8 @@ pub(crate) async fn a_record_that_was_not_sent_is_reported_as_skipped<T: User>(s
                 if call.event.number == 1 { "skipped" } else { "delivered" }
             );
         }
-        let handlers = admin.overview().await.unwrap().handlers;
+        let admin::Overview { handlers, workers, .. } = admin.overview().await.unwrap();
+        assert!(workers.is_empty(), "{workers:?}");
         let activity =
             &handlers.iter().find(|handler| handler.id.as_str() == mode.as_str()).unwrap().activity;
         assert_eq!((activity.delivered, activity.errors), (1, 0));
