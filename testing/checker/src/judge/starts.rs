@@ -266,6 +266,8 @@ impl Judge {
             && record.state == State::Failed
             && self.faults.is_calm_since(since)
             && !self.has_lapsed(instance, since)
+            // Claims have no lease events. A claimer that wakes too late drops its claims, with their outcomes.
+            && !(self.expect.claimed && self.is_disturbed(record.instance, since))
     }
 
     /// The number of attempts that may have been counted.
