@@ -124,11 +124,11 @@ impl<'a> Monitor<'a> {
         Self { session, me, report, counted_at: Instant::now() }
     }
 
-    /// Runs until `work` ends. Only a graceful end waits for the report in flight, because any other is urgent.
+    /// Runs until `work` ends. If `may_wait` allows it, the report in flight is then finished.
     pub(super) async fn run_beside<T>(
         &mut self,
         work: impl Future<Output = T> + Unpin,
-        is_graceful: fn(&T) -> bool,
+        may_wait: impl FnOnce(&T) -> bool,
     ) -> T {
         let (session, handlers) = (self.session, self.report.clone());
         let (applied, ended) = (watch::Sender::default(), CancellationToken::new());
@@ -146,7 +146,7 @@ impl<'a> Monitor<'a> {
             result = work => result,
             never = monitoring => never,
         };
-        if is_graceful(&result) {
+        if may_wait(&result) {
             stop_reporting(reporting, &ended).await;
         }
         result

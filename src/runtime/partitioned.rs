@@ -137,7 +137,9 @@ impl Worker {
         self.parts.owned.send_replace(Some(ownership.clone()));
         let mut monitor = Monitor::new(&self.parts, &**store, ownership, me, &member.paused);
         let work = Box::pin(self.work(&member, &heartbeat, pulse, &evicted, backoff));
-        let session = monitor.run_beside(work, Session::is_graceful).await;
+        // Any other end is urgent. While logins fail, a slow report could also close the connection that leaving needs.
+        let may_wait = |session: &Session| session.is_graceful() && store.refused_login().is_none();
+        let session = monitor.run_beside(work, may_wait).await;
         self.parts.owned.send_replace(None);
         ownership.end_alarms(&self.parts.observers);
         if matches!(session, Session::Evicted | Session::ServerChanged) {

@@ -246,6 +246,45 @@ pub(crate) async fn a_refused_login_shares_the_open_connections<T: Doorman>(stag
     T::dismiss(&stage.pool, &user).await;
 }
 
+/// With these delays a report is often queued for the only connection as the session ends, and outlasts any wait for it.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[cfg_attr(not(feature = "server-tests"), ignore = "needs a server")]
+async fn postgres_a_slow_report_does_not_take_the_connection_for_leaving() {
+    let mut stage = Stage::<PostgresTarget>::open().await.unwrap();
+    stage.config.cluster.heartbeat_interval = Duration::from_millis(100);
+    stage.config.cluster.graceful_shutdown_timeout = Duration::from_secs(60);
+    let (ledger, user) = (Ledger::default(), format!("u{}", stage.unique()));
+    let (outbox, running) = run_on(&stage, PostgresTarget::pool_of(&stage.pool, &user).await, &ledger).await;
+    stage.schedule(&outbox, &run_of("order-1", 1)).await;
+    until_empty(&outbox).await;
+    PostgresTarget::lock_out(&stage.pool, &user).await;
+    let admin = stage.outbox([]).await.admin();
+    let is_named = async || {
+        let worker = admin.overview().await.unwrap().troubled.pop();
+        worker.filter(|worker| worker.trouble.cause == TroubleCause::Login)
+    };
+    eventually("the worker to name its login", is_named).await;
+    let delay = "CREATE FUNCTION {outbox}nap() RETURNS trigger LANGUAGE plpgsql AS \
+                 'BEGIN PERFORM pg_sleep(TG_ARGV[0]::float); RETURN NULL; END'";
+    stage.execute(delay).await;
+    for trigger in [
+        "TRIGGER nap AFTER UPDATE ON {outbox}partition EXECUTE FUNCTION {outbox}nap('0.2')",
+        "TRIGGER nap AFTER UPDATE ON {outbox}instance EXECUTE FUNCTION {outbox}nap('0.2')",
+        "TRIGGER report AFTER UPDATE OF report ON {outbox}instance EXECUTE FUNCTION {outbox}nap('1')",
+    ] {
+        stage.execute(&format!("CREATE {trigger}")).await;
+    }
+    let reporting = "SELECT 1 FROM pg_stat_activity WHERE usename = $1 AND wait_event = 'PgSleep' \
+                     AND query LIKE '%SET report%' AND now() - query_start > '0.4 s'";
+    let is_reporting = async || sqlx::query(reporting).bind(&user).fetch_optional(&stage.pool).await.unwrap();
+    eventually("a report in flight", is_reporting).await;
+    assert!(running.shutdown().await.graceful);
+    assert_eq!(stage.signals.count(|signal| matches!(signal, Signal::Left { .. })), 1);
+    drop(outbox);
+    PostgresTarget::dismiss(&stage.pool, &user).await;
+    stage.erase().await;
+}
+
 pub(crate) async fn a_login_that_works_again_ends_its_trouble<T: Doorman>(stage: &Stage<T>) {
     let (ledger, user) = (Ledger::default(), format!("u{}", stage.unique()));
     let (outbox, running) = run_on(stage, T::pool_of(&stage.pool, &user).await, &ledger).await;
