@@ -107,15 +107,19 @@ impl Judge {
         self.calls.lapses.get(&instance).is_some_and(|at| *at > since)
     }
 
+    /// Whether the instance has reported a lapse since this time, which a recent fault explains.
+    pub(super) fn has_lapsed_by_fault(&self, instance: Name, since: u64) -> bool {
+        let lapsed_at = self.calls.lapsed_at.get(&instance).filter(|at| **at >= since);
+        lapsed_at.is_some_and(|at| self.faults.delay(instance, at.saturating_sub(self.expect.handover)))
+    }
+
     /// Whether the instance has had a fault since this time, or has lost its lease or its membership to an earlier one.
     pub(super) fn is_disturbed(&self, instance: Name, since: u64) -> bool {
-        let lapsed_at = self.calls.lapsed_at.get(&instance).filter(|at| **at >= since);
         let is_evicted =
             self.members.end(instance).is_some_and(|end| matches!(end.event.what, What::Evicted { .. }));
         self.faults.delay(instance, since)
             || self.forgets.is_stranger(instance)
-            || lapsed_at
-                .is_some_and(|at| self.faults.delay(instance, at.saturating_sub(self.expect.handover)))
+            || self.has_lapsed_by_fault(instance, since)
             || (is_evicted && self.expect.explains_evictions)
     }
 

@@ -231,7 +231,8 @@ impl Judge {
             && !self.may_have_skipped_fallback(record)
     }
 
-    /// A fallback does not delay the handover of any partition of its batch. The attempt is then repeated.
+    /// A fallback does not delay the handover of any partition of its batch, and does not start under an expired
+    /// claim. The attempt is then repeated.
     fn may_have_skipped_fallback(&self, record: &Record) -> bool {
         let Some(What::CallBegan { records, .. }) = record.began.as_ref().map(|line| &line.event.what) else {
             return false;
@@ -242,10 +243,13 @@ impl Judge {
             .backoff
             .get(handler)
             .is_some_and(|pauses| record.attempt as usize <= pauses.least.len());
-        self.expect.ownership
-            && self.expect.fallbacks.contains(handler)
+        let is_handed_over = || records.iter().any(|other| !self.still_owns(other, record.instance));
+        let has_expired = || {
+            record.ended.as_ref().is_some_and(|end| self.has_lapsed_by_fault(record.instance, end.event.at))
+        };
+        self.expect.fallbacks.contains(handler)
             && (record.end == Some(End::Permanent) || !has_retry_left)
-            && records.iter().any(|other| !self.still_owns(other, record.instance))
+            && (self.expect.ownership && is_handed_over() || self.expect.claimed && has_expired())
     }
 
     /// Whether the last call of a record has failed under the same owner, who has met no fault since.
@@ -266,8 +270,6 @@ impl Judge {
             && record.state == State::Failed
             && self.faults.is_calm_since(since)
             && !self.has_lapsed(instance, since)
-            // Claims have no lease events. A claimer that wakes too late drops its claims, with their outcomes.
-            && !(self.expect.claimed && self.is_disturbed(record.instance, since))
     }
 
     /// The number of attempts that may have been counted.

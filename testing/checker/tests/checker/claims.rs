@@ -63,24 +63,27 @@ fn a_claim_holds_until_its_lease_ends_or_its_owner_gives_it_back() {
 }
 
 #[test]
-fn only_the_callers_lapse_after_a_fault_excuses_an_uncounted_failure() {
-    let repeated = |paused: &str, lapsed: Option<&str>| {
+fn a_lapse_after_a_fault_excuses_a_failure_whose_fallback_it_skips() {
+    let repeated = |paused: &str, then: What, has_fallback: bool| {
         let pause = || ("pause".to_owned(), Some(paused.to_owned()));
         let ((fault, instance), called) = (pause(), Script::default().claimed_and_called());
         let (frozen, (fault, instance)) = (called.then(What::FaultBegan { fault, instance }), pause());
-        let mut failed = frozen.then(What::FaultEnded { fault, instance }).end(1, End::Permanent);
-        if let Some(instance) = lapsed {
-            failed = failed.then(What::LeaseLapsed { instance: instance.to_owned() });
-        }
-        let given_back = failed.written("a", Status::Pending, 0).unclaimed(1);
+        let failed = frozen.then(What::FaultEnded { fault, instance }).end(1, End::Permanent);
+        let given_back = failed.written("a", Status::Pending, 0).then(then).unclaimed(1);
         let done = given_back.claimed("b", 2).called(2, "b", 1, 2).written("b", Status::Gone, 0);
-        let expect = Expect { claimed: true, ownership: false, handover: LEASE, ..Expect::default() };
+        let fallbacks = has_fallback.then(|| "worker".to_owned()).into_iter().collect();
+        let expect =
+            Expect { claimed: true, ownership: false, handover: LEASE, fallbacks, ..Expect::default() };
         done.judged(expect).err().map(|violation| violation.invariant)
     };
-    assert_eq!(repeated("a", Some("a")), None);
-    assert_eq!(repeated("a", None), Some(Invariant::Attempts), "the lease has outlasted the pause");
-    assert_eq!(repeated("b", Some("a")), Some(Invariant::Attempts), "no fault explains the lapse");
-    assert_eq!(repeated("b", Some("b")), Some(Invariant::Attempts), "the lapse is not the caller's");
+    let lapse = |instance: &str| What::LeaseLapsed { instance: instance.to_owned() };
+    let crash = What::FaultBegan { fault: "crash".to_owned(), instance: Some("a".to_owned()) };
+    let uncounted = Some(Invariant::Attempts);
+    assert_eq!(repeated("a", lapse("a"), true), None);
+    assert_eq!(repeated("a", lapse("a"), false), uncounted, "a known outcome is still written");
+    assert_eq!(repeated("a", crash, true), uncounted, "the lease has outlasted the pause");
+    assert_eq!(repeated("b", lapse("a"), true), uncounted, "no fault explains the lapse");
+    assert_eq!(repeated("b", lapse("b"), true), uncounted, "the lapse is not the caller's");
 }
 
 #[test]
