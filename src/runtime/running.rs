@@ -133,8 +133,9 @@ impl Running {
         Self { observers, stop, task, finished, instance, owned, ejected, poll_interval }
     }
 
-    /// Finishes the work in flight, hands the partitions over and leaves, within
-    /// `cluster.graceful_shutdown_timeout`. Then cancels the rest.
+    /// Finishes the work in flight, hands the partitions over and leaves. Calls that outlast
+    /// `cluster.graceful_shutdown_timeout` are cancelled. On a slow database, leaving can add twice
+    /// `database.call_timeout`, and the last reports two seconds.
     ///
     /// ```
     #[doc = include_str!("../doc/outbox.txt")]
