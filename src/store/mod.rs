@@ -18,7 +18,7 @@
 //!
 //! A [`Store`] has all of them. Only ages and delays cross this seam, never timestamps: the clock of the
 //! database is the only wall clock. Every write of an outcome carries a [`FenceRow`], which the database
-//! checks *by writing the row* in the same transaction; see `docs/guarantees.md`, "The fence".
+//! checks *by writing the row* in the same transaction; see `docs/cluster.md`, "The fence".
 
 mod admin;
 mod allowance;

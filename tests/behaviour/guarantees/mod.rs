@@ -1,4 +1,4 @@
-//! Order, leases and takeover: `docs/guarantees.md`.
+//! Order, leases and takeover: `docs/guarantees.md` and `docs/cluster.md`.
 
 mod crossing;
 mod durability;
