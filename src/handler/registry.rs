@@ -2,7 +2,10 @@
 
 use std::{
     collections::{BTreeMap, BTreeSet, HashMap},
-    sync::{Arc, atomic::AtomicBool},
+    sync::{
+        Arc,
+        atomic::{AtomicBool, Ordering::Relaxed},
+    },
     time::Duration,
 };
 
@@ -85,6 +88,8 @@ pub(crate) struct Entry {
     /// The most runs of the handler at once.
     pub(crate) concurrency: Option<usize>,
     pub(crate) rate: Option<Rate>,
+    /// The flag of its registry.
+    is_under_test: Arc<AtomicBool>,
     pub(crate) circuit_breaker: Option<CircuitBreaker>,
     /// Whether only its lack of retries keeps it from inheriting a breaker.
     pub(crate) forgoes_breaker: bool,
@@ -95,6 +100,11 @@ pub(crate) struct Entry {
 }
 
 impl Entry {
+    /// The rate that workers keep to. A test does not wait for it.
+    pub(crate) fn enforced_rate(&self) -> Option<Rate> {
+        self.rate.filter(|_| !self.is_under_test.load(Relaxed))
+    }
+
     /// The ids that its records may store.
     pub(crate) fn stored_ids(&self) -> impl Iterator<Item = &str> {
         std::iter::once(&self.id).chain(&self.aliases).map(String::as_str)
@@ -107,8 +117,8 @@ pub(crate) struct Registry {
     pub(crate) states: States,
     pub(crate) groups: Groups,
     pub(crate) aliases: Aliases,
-    /// Whether workers that start now count failures without evidence that the target works.
-    pub(crate) is_under_test: AtomicBool,
+    /// Whether workers that start now ignore rates, and count failures without evidence that the target works.
+    pub(crate) is_under_test: Arc<AtomicBool>,
 }
 
 /// Converts a declared transactional handler to the form of the database, or returns the name of the
@@ -162,8 +172,10 @@ impl Registry {
             return Err(problems);
         }
         let groups = assign_numbers(&mut entries, defaults);
-        let entries = entries.into_iter().map(|(id, entry)| (id, Arc::new(entry))).collect();
-        Ok(Self { entries, states, groups, aliases, is_under_test: AtomicBool::new(false) })
+        let is_under_test = Arc::new(AtomicBool::new(false));
+        let shared = |entry| Arc::new(Entry { is_under_test: Arc::clone(&is_under_test), ..entry });
+        let entries = entries.into_iter().map(|(id, entry)| (id, shared(entry))).collect();
+        Ok(Self { entries, states, groups, aliases, is_under_test })
     }
 
     /// The handler with this id, if it takes the record type.
@@ -248,6 +260,7 @@ fn entry(id: String, takes: RecordTypes, form: Form, options: Options, defaults:
         timeout_origin: options.timeout_origin,
         concurrency: options.concurrency,
         rate: options.rate,
+        is_under_test: Arc::default(),
         forgoes_breaker: never_retries
             && options.circuit_breaker.is_none()
             && defaults.circuit_breaker.is_some(),

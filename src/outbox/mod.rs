@@ -296,6 +296,38 @@ impl<DB: Database> Outbox<DB> {
         scheduler.cancel(&mut scheduler.on(conn), key, Named::DedupKey(dedup_key.into()), Caller::Async).await
     }
 
+    /// Like [`cancel`](Self::cancel), for every event of type `E` under this key that is not due yet. Events of
+    /// other types stay.
+    ///
+    /// Cancel and schedule again to send one event after a series of changes. An event that a concurrent transaction
+    /// schedules may be missed, so the handler must tolerate more than one.
+    ///
+    /// ```
+    /// # use std::time::Duration;
+    /// # use keylane::{Outbox, OutboxEvent, ScheduleError, memory::{Memory, MemoryConnection}};
+    /// #[derive(serde::Serialize, serde::Deserialize, OutboxEvent)]
+    /// #[outbox(record_type = "digest.due", key = "user-{user}")]
+    /// struct DigestDue { user: i64 }
+    ///
+    /// # async fn comment(outbox: &Outbox<Memory>, tx: &mut MemoryConnection) -> Result<(), ScheduleError> {
+    /// let digest = DigestDue { user: 7 };
+    /// outbox.cancel_type::<DigestDue>(tx, &digest.key()).await?;
+    /// outbox.schedule_after(tx, &digest, Duration::from_secs(600)).await?;
+    /// # Ok(())
+    /// # }
+    /// ```
+    ///
+    /// # Errors
+    /// Those of [`cancel`](Self::cancel).
+    pub async fn cancel_type<E: OutboxEvent>(
+        &self,
+        conn: &mut DB::Connection,
+        key: &str,
+    ) -> Result<u64, ScheduleError> {
+        let scheduler = &self.inner.scheduler;
+        scheduler.cancel(&mut scheduler.on(conn), key, Named::Type(E::RECORD_TYPE), Caller::Async).await
+    }
+
     /// Runs work in a transaction of the pool, commits it and [wakes](Self::wake) the workers, including those of
     /// other processes if notifications are in use. The work has one type of error; to use `?` on several, call
     /// [`transact`](Self::transact).

@@ -121,6 +121,11 @@ impl<DB: SqlDatabase, C: Client> Through<'_, DB, C> {
         self.delete(key, Named::DedupKey(dedup_key.into())).await
     }
 
+    /// See [`Outbox::cancel_type`].
+    pub async fn cancel_type<E: OutboxEvent>(&mut self, key: &str) -> Result<u64, ScheduleError> {
+        self.delete(key, Named::Type(E::RECORD_TYPE)).await
+    }
+
     async fn write(
         &mut self,
         events: Vec<RawEvent>,

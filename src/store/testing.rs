@@ -15,4 +15,7 @@ pub trait TestingStore: Send + Sync + 'static {
 
     /// Makes every record that is waiting for a retry due now.
     async fn skip_backoff(&self) -> Result<(), StoreError>;
+
+    /// Replaces the records that are not due yet by pending ones, in the order of their due times and then ids.
+    async fn skip_delays(&self) -> Result<(), StoreError>;
 }

@@ -1,23 +1,25 @@
 //! Reads and drains an outbox under test.
 
 use std::{
-    collections::HashSet,
+    collections::{HashMap, HashSet},
     sync::atomic::{AtomicBool, Ordering::Relaxed},
     time::Duration,
 };
 
 use tokio::time::{Instant, sleep, timeout_at};
+use uuid::Uuid;
 
 use crate::{
     database::Database,
     model::{
         codec::decode,
-        record::{OutboxEvent, RecordId, StopReason},
+        record::{Headers, OutboxEvent, RecordId, StopReason},
     },
     outbox::Outbox,
     partition::PartitionSet,
     runtime::readiness::StartError,
     store::{Counts, Store, StoreError},
+    telemetry::backlog::Stage,
 };
 
 const MAX_RECORDS: usize = 10_000;
@@ -48,34 +50,87 @@ pub enum TestError {
     /// [`run_until_idle`] reached one of its limits.
     #[error(
         "the outbox is still busy after {TIME_LIMIT:?} or {MAX_ROUNDS} rounds of retries: look for a handler \
-         that hangs or always reports its target as unavailable, or for an open circuit: to let many keys fail, give the \
-         test's breaker `keys(65_536)`"
+         that hangs, always defers its record or always reports its target as unavailable, or for an open circuit: \
+         to let many keys fail, give the test's breaker `keys(65_536)`"
     )]
     NeverIdle,
 }
 
 crate::support::report::debug_as_display!(TestError);
 
+/// An event that is not yet delivered, with what was stored beside it.
+#[derive(Clone, Debug)]
+#[non_exhaustive]
+pub struct ScheduledEvent<E> {
+    /// The decoded event.
+    pub event: E,
+    /// The id that scheduling returned.
+    pub event_id: Uuid,
+    /// The key under which it is ordered.
+    pub key: String,
+    /// Its headers, including default and inherited ones.
+    pub headers: Headers,
+    /// What remains of its delay, on the database's clock. `None` if it has no delay, is due or has been attempted.
+    pub due_in: Option<Duration>,
+}
+
 /// The committed events of this type that are not yet delivered, in the order they were scheduled. Delayed,
 /// held and failed events are included, and an event with several handlers appears once.
 ///
 /// The outbox may hold up to 10,000 records.
 pub async fn scheduled<E: OutboxEvent>(outbox: &Outbox<impl Database>) -> Result<Vec<E>, TestError> {
-    let mut records = outbox.inner.store.unfinished(MAX_RECORDS + 1).await?;
+    Ok(scheduled_events(outbox).await?.into_iter().map(|found| found.event).collect())
+}
+
+/// Like [`scheduled`], with the key, headers and due time of each event.
+pub async fn scheduled_events<E: OutboxEvent>(
+    outbox: &Outbox<impl Database>,
+) -> Result<Vec<ScheduledEvent<E>>, TestError> {
+    let store = &outbox.inner.store;
+    let mut records = store.unfinished(MAX_RECORDS + 1).await?;
     if records.len() > MAX_RECORDS {
         return Err(TestError::TooManyRecords);
     }
     let mut seen = HashSet::new();
     records.retain(|record| record.record_type == E::RECORD_TYPE && seen.insert(record.event_id));
-    let events = records.iter().map(|record| {
-        decode(&record.content_type, &record.payload)
-            .map_err(|error| TestError::Decode { id: record.id, problem: error.to_string() })
+    if records.is_empty() {
+        return Ok(Vec::new());
+    }
+    let ids: Vec<RecordId> = records.iter().map(|record| record.id).collect();
+    let mut delays = HashMap::new();
+    for state in store.record_states(&ids).await? {
+        if state.stage == Some(Stage::Scheduled) {
+            delays.insert(state.summary.id, state.due_in);
+        }
+    }
+    let events = records.into_iter().map(|record| {
+        let event = decode(&record.content_type, &record.payload)
+            .map_err(|error| TestError::Decode { id: record.id, problem: error.to_string() })?;
+        Ok(ScheduledEvent {
+            event,
+            event_id: record.event_id,
+            key: record.lane.key.to_string(),
+            headers: record.headers,
+            due_in: delays.get(&record.id).copied().flatten(),
+        })
     });
     events.collect()
 }
 
-/// Runs the real workers until nothing is left to deliver, skipping the waits between retries, and returns
-/// the counts of what remains. Events scheduled for later stay in the outbox.
+/// Makes every event that was scheduled for later due now, so that [`run_until_idle`] delivers it. The events keep
+/// their order by due time, and then by id, and follow those that were due already. The clock does not move, so no
+/// deadline passes.
+///
+/// Call this only on a test database. The records get new ids; their events keep theirs.
+pub async fn make_due(outbox: &Outbox<impl Database>) -> Result<(), TestError> {
+    outbox.inner.store.skip_delays().await?;
+    outbox.wake();
+    Ok(())
+}
+
+/// Runs the real workers until nothing is left to deliver, skipping the waits between retries and ignoring
+/// the handlers' rates, and returns the counts of what remains. Events scheduled for later stay in the outbox, unless
+/// you call [`make_due`] first.
 ///
 /// Call this instead of [`Outbox::start`], and only on a test database: it changes the due time of records. It
 /// gives up after two minutes on tokio's clock or 1,000 rounds of retries.

@@ -62,6 +62,7 @@ const SMALL: &[&str] = &[
     "share_stops",
     // Only run by `keylane::testing`, on the small tables of a test.
     "testing_skip_backoff",
+    "testing_delayed",
     "resumed_migration",
     "fill_partitions",
     "delete_dead_letters",

@@ -186,7 +186,7 @@ impl Queues {
 impl Queue {
     /// When a run may start beside `running` others. `None`: not before one of them has ended.
     fn may_start(&self, running: usize) -> Option<Duration> {
-        let at = self.entry.rate.and_then(|rate| rate.take(self.paid_to, Duration::ZERO).err());
+        let at = self.entry.enforced_rate().and_then(|rate| rate.take(self.paid_to, Duration::ZERO).err());
         let is_free = self.entry.concurrency.is_none_or(|most| running < most);
         is_free.then_some(at.unwrap_or_default())
     }

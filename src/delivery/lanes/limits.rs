@@ -72,7 +72,7 @@ impl Limits {
     pub(super) fn queue_apart(&mut self, entry: &Entry) -> &mut VecDeque<LaneId> {
         let new = || Limited {
             concurrency: entry.concurrency.unwrap_or(usize::MAX),
-            rate: entry.rate,
+            rate: entry.enforced_rate(),
             transactional: entry.form.is_transactional(),
             waiting: VecDeque::new(),
             paid_to: Duration::ZERO,

@@ -93,7 +93,7 @@ pub struct Cancel {
     pub partition: Partition,
     /// The key of the records.
     pub key: String,
-    /// The event id or dedup key of the records.
+    /// The event id, dedup key or type of the records.
     pub named: Named,
     /// Whether the schema stores who shares a dedup key.
     pub has_dedup_owners: bool,
@@ -106,4 +106,6 @@ pub enum Named {
     Event(Uuid),
     /// The dedup key with which the event was scheduled.
     DedupKey(String),
+    /// The record type, which names all events of that type.
+    Type(&'static str),
 }

@@ -78,6 +78,7 @@ fn is_cancelled(row: &Row, cancel: &Cancel, due: &HashSet<Uuid>) -> bool {
     let named = match &cancel.named {
         Named::Event(event_id) => row.new.event_id == *event_id,
         Named::DedupKey(dedup_key) => row.new.dedup_key.as_ref() == Some(dedup_key),
+        Named::Type(record_type) => row.new.record_type.as_str() == *record_type,
     };
     named
         && row.new.key == cancel.key

@@ -2,10 +2,11 @@
 
 use async_trait::async_trait;
 
-use super::{admin::failed_record, store::MemoryStore};
+use super::{admin::failed_record, rows::Row, store::MemoryStore};
 use crate::{
     model::record::Status,
     store::{FailedRecord, NO_HANDLER, StoreError, TestingStore},
+    telemetry::backlog::Stage,
 };
 
 #[async_trait]
@@ -36,6 +37,23 @@ impl TestingStore for MemoryStore {
             });
             for id in waiting.map(|(id, _)| id).collect::<Vec<_>>() {
                 outbox.records.change(id, |row| row.next_attempt = Some(now));
+            }
+        })
+        .await
+    }
+
+    async fn skip_delays(&self) -> Result<(), StoreError> {
+        self.call("skip delays", |outbox, now| {
+            let delayed = outbox.records.all().filter(|(id, row)| {
+                row.stage(now) == Some(Stage::Scheduled) && !outbox.cancelling.contains(id)
+            });
+            let mut in_order: Vec<_> = delayed.map(|(id, row)| (row.next_attempt, id)).collect();
+            in_order.sort_unstable();
+            // Workers take a key's records by id, so only new ids keep the order of the due times.
+            for (_, id) in in_order {
+                let Some(row) = outbox.records.remove(id) else { continue };
+                let id = outbox.draw_id();
+                outbox.records.insert(id, Row { status: Status::Pending, next_attempt: None, ..row });
             }
         })
         .await

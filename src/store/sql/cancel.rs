@@ -45,16 +45,23 @@ pub(super) async fn cancel_records<D: Driver>(
         // Finds and locks the records, then deletes those that are not due at that moment.
         Family::MySql => {
             let (find, values) = naming::<D>(here(&sql.find_cancelled)?, cancel);
-            let found = conn.query(find, values, &[Kind::Int, Kind::Text, Kind::Text]).await?;
+            let mut found = conn.query(find, values, &[Kind::Int, Kind::Text, Kind::Text]).await?;
             if found.is_empty() {
                 return Ok(0);
             }
             let ids = [("{ids}", list(found.iter().map(|row| row.int(0))))];
-            conn.query(filled(&sql.lock_records, &ids).into(), Vec::new(), &[]).await?;
+            let lock = Arc::from(filled(&sql.lock_records, &ids));
+            let locked = ids_of(conn, &lock).await?;
             let cancelled = conn.execute(filled(&sql.cancel, &ids).into(), Vec::new()).await?;
-            if cancelled == found.len() as u64 {
-                free_dedup_keys(conn, sql, cancel, &found, 1).await?;
+            if cancelled == 0 {
+                return Ok(0);
             }
+            if cancelled < found.len() as u64 {
+                // Another transaction has cancelled some of the events since the snapshot, or they have become due.
+                let left = ids_of(conn, &lock).await?;
+                found.retain(|row| locked.contains(&row.int(0)) && !left.contains(&row.int(0)));
+            }
+            free_dedup_keys(conn, sql, cancel, &found, 1).await?;
             Ok(cancelled)
         }
         Family::Sqlite => {
@@ -66,11 +73,18 @@ pub(super) async fn cancel_records<D: Driver>(
     }
 }
 
+/// The ids in the first column of a query's rows.
+async fn ids_of(conn: &mut dyn Wire, query: &Arc<str>) -> Result<HashSet<RecordId>, sqlx::Error> {
+    let rows = conn.query(Arc::clone(query), Vec::new(), &[Kind::Int]).await?;
+    Ok(rows.iter().map(|row| row.int(0)).collect())
+}
+
 /// A statement that finds the records to cancel, with its parameters.
 fn naming<D: Driver>(sql: &str, cancel: &Cancel) -> (Arc<str>, Vec<Value>) {
     let (column, name) = match &cancel.named {
         Named::Event(event_id) => ("event_id", uuid_value(D::FAMILY, *event_id)),
         Named::DedupKey(dedup_key) => ("dedup_key", key_value(D::FAMILY, dedup_key)),
+        Named::Type(record_type) => ("record_type", (*record_type).into()),
     };
     let sql = filled(sql, &[("{named}", column.to_owned())]);
     let partition = partition_value(D::FAMILY, cancel.partition);

@@ -100,7 +100,7 @@ statements! {
             erased_links delete_records delete_archived erase_lanes dedup_page delete_dedup_keys changes existing
             backlog_window lock_undelivered]
         "purge/" [old_completed old_archived old_dedup]
-        "testing/" [testing_unfinished testing_has_work testing_skip_backoff]
+        "testing/" [testing_unfinished testing_has_work testing_skip_backoff testing_delayed testing_requeue]
         "routes/" [routes retire_handler retire_type publish_successor successor_of other_successors
             inherit_routes switches set_paused]
         "schedule/" [insert_rows insert_dedup_key insert_owned_dedup_key free_dedup_key]

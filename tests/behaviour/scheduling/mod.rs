@@ -1,6 +1,7 @@
 //! Scheduling events: `docs/scheduling.md`.
 
 mod cancelling;
+mod cancelling_types;
 mod codecs;
 mod delayed;
 mod due_order;
@@ -11,10 +12,15 @@ mod options;
 mod refusals;
 mod routing;
 mod settled;
+mod under_test;
 
 cases! { everywhere;
     cancelling {
         a_cancelled_event_is_not_delivered
+    }
+    cancelling_types {
+        a_type_is_cancelled_only_under_its_key_and_before_it_is_due
+        concurrent_replacements_leave_at_most_one_event_each
     }
     codecs {
         an_event_arrives_as_its_codec_wrote_it
@@ -70,6 +76,17 @@ cases! { everywhere;
         a_key_does_not_settle_before_a_retry
         a_blocked_or_paused_key_gives_its_reason
         a_key_behind_a_long_backlog_is_not_taken_for_settled
+    }
+    under_test {
+        scheduled_events_show_their_key_headers_and_delay
+        events_that_are_made_due_keep_their_order
+        an_event_that_is_made_due_keeps_its_deadline
+    }
+}
+
+cases! { on_servers;
+    cancelling_types {
+        dedup_keys_are_freed_although_another_cancel_came_first
     }
 }
 

@@ -6,8 +6,9 @@ use crate::store::{
     FailedRecord, StoreError, TestingStore,
     sql::{
         SqlStore,
+        connection::call::{begin, commit},
         driver::{Driver, Kind},
-        statements::safe,
+        statements::{fill, list, safe},
     },
 };
 
@@ -27,6 +28,23 @@ impl<D: Driver> TestingStore for SqlStore<D> {
         self.call("skip back-off", async {
             let mut conn = self.control.borrow().await?;
             D::execute(&mut conn, safe(&self.sql.testing_skip_backoff), Vec::new()).await?;
+            conn.keep();
+            Ok(())
+        })
+        .await
+    }
+
+    async fn skip_delays(&self) -> Result<(), StoreError> {
+        self.call("skip delays", async {
+            let mut conn = self.control.borrow().await?;
+            begin::<D>(&mut conn).await?;
+            let delayed = D::query_text(&mut conn, safe(&self.sql.testing_delayed), &[Kind::Int]).await?;
+            if !delayed.is_empty() {
+                let ids = [("{ids}", list(delayed.iter().map(|row| row.int(0))))];
+                D::script(&mut conn, fill(&self.sql.testing_requeue, &ids)).await?;
+                D::script(&mut conn, fill(&self.sql.delete_records, &ids)).await?;
+            }
+            commit::<D>(&mut conn).await?;
             conn.keep();
             Ok(())
         })
