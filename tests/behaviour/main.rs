@@ -21,6 +21,7 @@ mod lifecycle;
 mod operations;
 mod outages;
 mod performance;
+mod recipes;
 mod scheduling;
 
 use keylane_testkit::outbox::{ledger, recorder, stage, target, user};
