@@ -87,7 +87,9 @@ async fn run_batch(flight: &mut Flight<'_>, entry: &Entry, call: &dyn BatchCall,
     let mut counts = Vec::with_capacity(lanes.len());
     for lane in lanes.clone() {
         let before = records.len();
-        if flight.next(lane).is_some() {
+        // The fallback of a later lane's expired record may have outlasted the check above.
+        let is_stopped = stop_if_open(flight, entry, lane, context);
+        if !is_stopped && flight.next(lane).is_some() {
             // Records behind an expired one wait until it has ended: they belong to the next run.
             let fresh = flight.rest(lane).take_while(|item| !item.has_expired(started));
             records.extend(fresh.map(|item| Arc::clone(&item.record)));

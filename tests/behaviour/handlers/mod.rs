@@ -7,6 +7,7 @@ mod groups;
 mod hooks;
 mod nested;
 mod panics;
+mod pauses;
 mod rollouts;
 mod shared_transactions;
 mod transaction_ends;
