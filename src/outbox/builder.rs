@@ -376,7 +376,8 @@ impl<DB: Database> OutboxBuilder<DB> {
         let notifier = store.notifier().filter(|_| config.database.notifications);
         let announce = |notifier| Announcer::start(notifier, observers.clone());
         let announcer = notifier.and_then(announce).map(Arc::new);
-        let (mode, owned, wake) = (config.mode, Owned::default(), CommitWake::default());
+        let (mode, has_one_writer) = (config.mode, store.has_one_writer());
+        let (owned, wake, delayed) = (Owned::default(), CommitWake::default(), Default::default());
         let scheduler = Scheduler {
             producer: DB::producer(&settings.tables),
             config: config.schedule.clone(),
@@ -386,7 +387,7 @@ impl<DB: Database> OutboxBuilder<DB> {
             store: Arc::clone(&store),
             named: DB::names_statements(&pool),
             written: Default::default(),
-            owners: Arc::new(OwnerWake { mode, owned, announcer, wake, delayed: Default::default() }),
+            owners: Arc::new(OwnerWake { mode, has_one_writer, owned, announcer, wake, delayed }),
             has_checked_client: AtomicBool::new(false),
             on_early_deadline: Once::new(),
         };

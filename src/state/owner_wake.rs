@@ -15,6 +15,7 @@ use crate::{partition::PartitionSet, store::Mode, support::commit_wake::CommitWa
 /// With this many records in memory, a worker has a backlog. A fetch per commit would slow it down, so the follow-ups
 /// within the delay share one wake-up.
 const BACKLOG: usize = 100;
+/// It also applies to every follow-up in a database with one writer, where a chain of them would lock out all others.
 const BACKLOG_DELAY: Duration = Duration::from_millis(50);
 
 tokio::task_local! {
@@ -25,6 +26,7 @@ tokio::task_local! {
 /// The ways to the workers of one outbox, in this process and in others.
 pub(crate) struct OwnerWake {
     pub(crate) mode: Mode,
+    pub(crate) has_one_writer: bool,
     pub(crate) owned: Owned,
     /// Tells other processes of commits, if notifications are enabled.
     pub(crate) announcer: Option<Arc<Announcer>>,
@@ -54,7 +56,7 @@ impl OwnerWake {
         let has_timer = !delayed.is_empty();
         *delayed = delayed.union(written);
         drop(delayed);
-        if !has_backlog {
+        if !has_backlog && !self.has_one_writer {
             self.wake_delayed();
         } else if !has_timer {
             tokio::spawn(async move {

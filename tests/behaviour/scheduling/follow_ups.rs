@@ -20,20 +20,26 @@ use crate::{
     guarantees::leases::s,
     ledger::{Ledger, Placed, Step, placed},
     stage::Stage,
-    target::PostgresTarget,
+    target::{PostgresTarget, SqliteTarget},
 };
 
 /// Schedules the event with the next number under another key, up to the `last`.
-#[derive(Clone)]
 struct Saga<DB: Database> {
     next: Arc<OnceLock<Outbox<DB>>>,
     ledger: Ledger,
     last: u32,
+    takes: Duration,
 }
 
 impl<DB: Database> Saga<DB> {
     fn up_to(last: u32) -> Self {
-        Self { next: Arc::default(), ledger: Ledger::default(), last }
+        Self { next: Arc::default(), ledger: Ledger::default(), last, takes: s(1) }
+    }
+}
+
+impl<DB: Database> Clone for Saga<DB> {
+    fn clone(&self) -> Self {
+        Self { next: Arc::clone(&self.next), ledger: self.ledger.clone(), ..*self }
     }
 }
 
@@ -49,11 +55,12 @@ impl<DB: Database> TransactionalHandler<DB> for Saga<DB> {
         self.ledger.push(Step::Began, &event, delivery);
         if event.number < self.last {
             let (outbox, number) = (self.next.get().unwrap(), event.number + 1);
-            outbox.schedule(tx, &placed(&format!("step-{number}"), number)).await?;
+            let chain = event.key.split('-').next().unwrap();
+            outbox.schedule(tx, &placed(&format!("{chain}-{number}"), number)).await?;
             // Too early, because nothing has committed.
             outbox.wake();
         }
-        sleep(s(1)).await;
+        sleep(self.takes).await;
         self.ledger.push(Step::Done, &event, delivery);
         Ok(())
     }
@@ -150,4 +157,52 @@ async fn postgres_the_outbox_that_scheduled_notifies_its_workers_in_other_proces
     ledger.until_done(1).await;
     tokio::join!(running.shutdown(), next_worker.shutdown());
     tokio::join!(first.erase(), second.erase());
+}
+
+const REQUESTS: u32 = 40;
+
+/// Runs endless chains of calls of 200 ms on SQLite, beside requests that wait this long for its one writer. Returns
+/// the calls, and the number of requests that have failed.
+async fn requests_beside(chains: usize, busy_timeout: Duration) -> (Ledger, usize) {
+    let mut stage = Stage::<SqliteTarget>::open().await.unwrap();
+    stage.config = without_polls(stage.config, Mode::Partitioned);
+    stage.config.delivery.transactional_concurrency = 4;
+    let saga = Saga::<sqlx::Sqlite> { takes: Duration::from_millis(200), ..Saga::up_to(u32::MAX) };
+    let handler = Registration::transactional::<sqlx::Sqlite, _>("saga", saga.clone());
+    let (outbox, running) = stage.run([handler]).await;
+    saga.next.get_or_init(|| outbox.clone());
+    stage.execute("CREATE TABLE requests (number INTEGER)").await;
+    let firsts = Vec::from_iter((0..chains).map(|chain| placed(&format!("chain{chain}-1"), 1)));
+    stage.schedule(&outbox, &firsts).await;
+
+    let options = stage.pool.connect_options().as_ref().clone().busy_timeout(busy_timeout);
+    let pool = sqlx::sqlite::SqlitePoolOptions::new().max_connections(REQUESTS).connect_lazy_with(options);
+    let request = async |number: u32| {
+        sleep(Duration::from_millis(100) * number).await;
+        sqlx::query("INSERT INTO requests VALUES (1)").execute(&pool).await
+    };
+    let ended = futures::future::join_all((0..REQUESTS).map(request)).await;
+    running.shutdown().await;
+    pool.close().await;
+    stage.erase().await;
+    (saga.ledger, ended.iter().filter(|ended| ended.is_err()).count())
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn sqlite_a_chain_leaves_a_pause_for_other_writers() {
+    let (calls, failed) = requests_beside(1, s(5)).await;
+    let (began, done) = (calls.steps(Step::Began), calls.steps(Step::Done));
+    let mut pauses = Vec::from_iter(done.iter().zip(&began[1..]).map(|(done, next)| next.at - done.at));
+    pauses.sort_unstable();
+    assert_eq!(failed, 0);
+    // On a busy machine, the fetch of the saga's early wake-up can come late enough to find the next step.
+    assert!(pauses[pauses.len() / 2] >= Duration::from_millis(50), "{pauses:?}");
+}
+
+/// While one chain pauses, another takes the lock, so a few requests would wait for more than 5 s.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn sqlite_requests_outlast_several_chains_with_a_longer_busy_timeout() {
+    let (calls, failed) = requests_beside(3, s(30)).await;
+    assert_eq!(failed, 0);
+    assert!(calls.steps(Step::Done).len() >= 3, "the chains have run meanwhile");
 }
