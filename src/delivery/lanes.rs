@@ -201,6 +201,12 @@ impl Lanes {
         self.ready.lead_with(self.table.get(lane)?, lane, handler)
     }
 
+    /// Makes a probe of the first lane that waits only for this blocked handler. Returns its head.
+    pub(super) fn lead_with_first_waiting(&mut self, handler: usize) -> Option<RecordId> {
+        let lane = self.ready.first_waiting(&self.table, handler)?;
+        self.ready.lead_with(self.table.get(lane)?, lane, handler)
+    }
+
     /// Whether a probe of this handler has yet to be called or to end.
     pub(super) fn is_probing(&self, handler: usize, probe: RecordId) -> bool {
         self.memory.is_active(probe) && self.ready.will_call(&self.table, handler, probe)

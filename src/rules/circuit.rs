@@ -325,6 +325,10 @@ impl Circuit {
         Some((Place::After(after), tried.iter().copied().chain(in_flight).collect()))
     }
 
+    pub(crate) fn seeks_scheduled_probe(&self) -> bool {
+        matches!(self.state, State::Open(Open { scheduled: Probe::Sought, .. }))
+    }
+
     /// Takes the result of the search for a probe.
     pub(crate) fn found(&mut self, id: Option<RecordId>, now: Duration) {
         let State::Open(open) = &mut self.state else { return };

@@ -156,7 +156,12 @@ impl Dispatcher {
         if !request.skip.contains(&record.delivery.id) {
             self.admit(Arc::clone(&record), request.began, true);
         }
-        match self.lanes.lead_with(&record, handler) {
+        let mut probe = self.lanes.lead_with(&record, handler);
+        // Most records of a group's member may wait behind another member, so that search after search would fail.
+        if probe.is_none() && self.outside.circuits.seeks_scheduled_probe(handler) {
+            probe = self.lanes.lead_with_first_waiting(handler);
+        }
+        match probe {
             Some(id) => self.outside.circuits.found(handler, Some(id)),
             None => self.outside.circuits.search_failed(handler),
         }

@@ -159,6 +159,13 @@ impl Ready {
         Some(head)
     }
 
+    /// The first lane in the queue of a blocked handler that has a record to call.
+    pub(super) fn first_waiting(&mut self, table: &LaneTable, handler: usize) -> Option<LaneId> {
+        let entry = self.entries.get(handler)?.as_ref()?;
+        let may_run = |state: &LaneState| !state.queue.is_empty() && !state.must_wait();
+        self.limits.queue_apart(entry).iter().copied().find(|lane| table.get(*lane).is_some_and(may_run))
+    }
+
     /// Whether a probe in memory is running or will run. That of a blocked handler stays in memory if its run did not try it.
     pub(super) fn will_call(&self, table: &LaneTable, handler: usize, probe: RecordId) -> bool {
         let is_next = self.limits.first_of(handler).and_then(|lane| table.get(lane)?.head()) == Some(probe);

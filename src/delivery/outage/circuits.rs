@@ -222,6 +222,13 @@ impl Circuits {
         })
     }
 
+    /// Whether the search in flight is for the probe that follows the intervals, rather than for a new record.
+    pub(in crate::delivery) fn seeks_scheduled_probe(&self, handler: usize) -> bool {
+        let seeks =
+            |breaker: &Arc<Breaker>| breaker.change_whole(|circuit, _| circuit.seeks_scheduled_probe());
+        self.0.get(handler).and_then(seeks).unwrap_or(false)
+    }
+
     pub(in crate::delivery) fn found(&self, handler: usize, id: Option<RecordId>) {
         if let Some(breaker) = self.0.get(handler) {
             breaker.change_whole(|circuit, now| circuit.found(id, now));

@@ -14,9 +14,9 @@ use keylane::{
     memory::{Memory, MemoryPool},
 };
 use serde::{Deserialize, Serialize};
-use tokio::time::sleep;
+use tokio::time::{Instant, sleep};
 
-use crate::ledger::{Placed, placed};
+use crate::ledger::{Ledger, Placed, Step, placed};
 
 #[derive(Serialize, Deserialize, OutboxEvent)]
 #[outbox(record_type = "order.charged", key = "{key}")]
@@ -71,4 +71,50 @@ async fn a_member_recovers_while_the_other_stays_down() {
     sleep(Duration::from_secs(30)).await;
     assert_eq!(mail.calls.load(Relaxed), 10, "the other mails wait for their payments");
     running.shutdown().await;
+}
+
+/// How long the first good mail waits. They lie among bad ones, and most searches for a probe find a mail that
+/// waits behind its payment. `round` varies their places.
+async fn wait_of_good_mails(round: u32) -> Duration {
+    let (ledger, payments) = (Ledger::default(), Arc::default());
+    let mail = ledger.handler("mail", |event, _| match event.key.starts_with("bad") {
+        true => Err(HandlerError::new("connection reset")),
+        false => Ok(()),
+    });
+    let builder = Outbox::builder(MemoryPool::new()).circuit_breaker(CircuitBreaker::default());
+    let handlers = [mail.group("orders").concurrency(1), member::<Charged>("payments", &payments)];
+    let outbox = builder.handlers(handlers).build().await.unwrap();
+    let running = outbox.start().await.unwrap();
+    schedule(&outbox, "payments", 10, |key| Charged { key }).await;
+    sleep(Duration::from_secs(5)).await;
+
+    // The first ten open the circuit.
+    let mut dice = fastrand::Rng::with_seed(round.into());
+    let mut kind = |number| if number >= 10 && dice.u32(..100) < 50 { "good" } else { "bad" };
+    let mails =
+        Vec::from_iter((0..60).map(|number| placed(&format!("{}-{round}-{number}", kind(number)), 1)));
+    let both = || (0..1_000).map(|number| format!("both-{round}-{number}"));
+    let all = outbox.transaction(async |tx| {
+        outbox.schedule_all(tx, &mails).await?;
+        outbox.schedule_all(tx, &Vec::from_iter(both().map(|key| Charged { key }))).await?;
+        outbox.schedule_all(tx, &Vec::from_iter(both().map(|key| placed(&key, 1)))).await
+    });
+    all.await.unwrap();
+    let began = Instant::now();
+    while ledger.steps(Step::Done).is_empty() {
+        assert!(began.elapsed() < Duration::from_secs(3_600));
+        sleep(Duration::from_secs(1)).await;
+    }
+    running.shutdown().await;
+    ledger.steps(Step::Done)[0].at - began
+}
+
+#[tokio::test(start_paused = true)]
+async fn good_records_among_bad_ones_do_not_wait_for_searches_that_cannot_succeed() {
+    let mut waits = Vec::new();
+    for round in 0..9 {
+        waits.push(wait_of_good_mails(round).await.as_secs());
+    }
+    waits.sort_unstable();
+    assert!(waits[4] < 10, "{waits:?}");
 }
