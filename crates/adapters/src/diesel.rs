@@ -142,6 +142,11 @@ impl<DB: SqlDatabase, C: LoadConnection<Backend: AnyBackend>> Blocking<'_, DB, C
     ) -> Result<u64, ScheduleError> {
         finish(self.0.cancel_dedup_key(key, dedup_key))
     }
+
+    /// See [`Outbox::cancel_type`].
+    pub fn cancel_type<E: OutboxEvent>(&mut self, key: &str) -> Result<u64, ScheduleError> {
+        finish(self.0.cancel_type::<E>(key))
+    }
 }
 
 /// Runs a call over a blocking client, which finishes in its first poll.

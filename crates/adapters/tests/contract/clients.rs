@@ -7,7 +7,7 @@ use keylane::{
 };
 use keylane_adapters::InboxDatabase;
 
-use crate::rig::{End, Outcome, Outcomes, Step, Work};
+use crate::rig::{End, Note, Outcome, Outcomes, Step, Work};
 
 /// `$run` runs `$sql` on `$conn`. `$async` and `$await` are left out for a blocking client.
 macro_rules! steps {
@@ -32,6 +32,7 @@ macro_rules! steps {
                 Step::CancelDedupKey(key, name) => {
                     Outcome::Cancelled(outbox.on($tx).cancel_dedup_key(key, name)$(.$await)?)
                 }
+                Step::CancelNotes(key) => Outcome::Cancelled(outbox.on($tx).cancel_type::<Note>(key)$(.$await)?),
                 Step::Once { id, sql: $sql, fails } => {
                     let once = inbox.once_on($tx, &id, "billing", $($async)? move |$conn| {
                         $run.unwrap();

@@ -78,6 +78,13 @@ pub(crate) async fn cancelling_follows_the_transaction<T: Server>(rig: &mut Rig<
         !scheduled(&rig.run([reminder()], Rollback).await[0])[0].duplicate,
         "the dedup key is free again"
     );
+
+    rig.run([ScheduleWith(note("c", "plain"), later.clone()), reminder()], Commit).await;
+    for (end, left) in [(Rollback, 2), (Commit, 0)] {
+        let steps = [CancelNotes("other"), CancelNotes("c"), CancelNotes("c")];
+        assert_eq!(Vec::from_iter(rig.run(steps, end).await.iter().map(cancelled)), [0, 2, 0]);
+        assert_eq!(rig.count("record WHERE status = 4").await, left);
+    }
 }
 
 pub(crate) async fn strict_order_holds_its_locks_until_the_commit<T: Server>(rig: &mut Rig<T>) {

@@ -47,6 +47,7 @@ pub(crate) enum Step {
     ScheduleAll(Vec<Note>),
     Cancel(&'static str, Uuid),
     CancelDedupKey(&'static str, &'static str),
+    CancelNotes(&'static str),
     /// The work runs `sql`, and then fails if `fails`.
     Once {
         id: String,
