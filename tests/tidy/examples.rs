@@ -77,7 +77,8 @@ fn verbs(text: &str, name: &str) -> Vec<String> {
 
 /// What is wrong with the docs of a verb.
 fn problem(name: &str, verb: &str, file: &str, examples: &str) -> Option<String> {
-    let shown = [".", "::"].iter().any(|before| examples.contains(&format!("{before}{verb}(")));
+    let calls = [format!(".{verb}("), format!("::{verb}("), format!(".{verb}::<")];
+    let shown = calls.iter().any(|call| examples.contains(call));
     let full = format!("{name}::{verb}");
     let listed = EXCEPTIONS.iter().any(|(listed, _)| *listed == full);
     match (shown, listed) {
