@@ -34,7 +34,7 @@ pub trait Wake<DB: SqlDatabase>: Send + Sync + 'static {
     }
 
     /// Returns when the ticket of another client may have gone, and after `longest` at the latest. Where no
-    /// signal can come, after a poll interval.
+    /// signal can come, when the next poll is due.
     fn wait(&self, waiter: &Waiter, ticket: &str, longest: Duration) -> impl Future<Output = ()> + Send;
 }
 

@@ -6,6 +6,8 @@ use std::time::Duration;
 pub(crate) const POLL_INTERVAL: Duration = Duration::from_millis(100);
 /// The same on SQLite, where a query takes microseconds and no network.
 pub(crate) const SQLITE_POLL_INTERVAL: Duration = Duration::from_millis(10);
+/// The shortest sleep between two polls of a server.
+const SHORTEST_POLL: Duration = Duration::from_millis(2);
 /// The longest pause between two tries of a statement that may succeed later.
 const LONGEST_BACKOFF: Duration = Duration::from_millis(250);
 
@@ -95,6 +97,12 @@ pub(crate) fn needs_renewal(now: Duration, trusted_until: Duration, lease: Durat
 /// learned of it, so it does not get the lock back.
 pub(crate) fn may_extend(is_held: bool, acknowledged_at: Duration, trusted_until: Duration) -> bool {
     !is_held || acknowledged_at < trusted_until
+}
+
+/// The sleep before the next poll of a ticket that has been watched for this long. At a fixed interval, each handover
+/// would take that interval however short the hold, and the queue of a busy lock would never drain.
+pub(crate) fn poll_delay(watched: Duration) -> Duration {
+    (watched / 4).clamp(SHORTEST_POLL, POLL_INTERVAL)
 }
 
 /// The pause before the next try, after so many failures. `chance` is in 0..1.

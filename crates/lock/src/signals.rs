@@ -7,8 +7,10 @@ use std::{
 
 use tokio::{
     sync::{Notify, watch},
-    time::timeout,
+    time::{Instant, timeout},
 };
+
+use crate::rules;
 
 /// The most tickets that are kept while a waiter reads the queue. If more have gone, the waiter reads again.
 const MEANWHILE: usize = 1000;
@@ -36,6 +38,8 @@ struct State {
     meanwhile: Vec<String>,
     /// A ticket that stayed although its name was free. No notification comes for it.
     ignored: Option<String>,
+    /// The last ticket that was polled, and since when.
+    polled: Option<(String, Instant)>,
 }
 
 impl Waiters {
@@ -97,6 +101,14 @@ impl Waiter {
     /// Returns when the ticket has gone, or the time is over.
     pub(crate) async fn notified(&self, longest: Duration) {
         drop(timeout(longest, self.notify.notified()).await);
+    }
+
+    /// How long to sleep before looking again whether the ticket has gone.
+    pub(crate) fn poll_delay(&self, ticket: &str) -> Duration {
+        let mut state = lock(&self.state);
+        state.polled.take_if(|(polled, _)| polled != ticket);
+        let (_, since) = state.polled.get_or_insert_with(|| (ticket.to_owned(), Instant::now()));
+        rules::poll_delay(since.elapsed())
     }
 
     pub(crate) fn ignores(&self, ticket: &str) -> bool {

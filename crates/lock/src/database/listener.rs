@@ -53,9 +53,10 @@ impl Wake<Postgres> for Listener {
         Self { direct, pool, waiters, is_live: Arc::default(), task: Mutex::default() }
     }
 
-    async fn wait(&self, waiter: &Waiter, _: &str, longest: Duration) {
+    async fn wait(&self, waiter: &Waiter, ticket: &str, longest: Duration) {
         self.start();
-        let longest = if self.is_live.load(SeqCst) { longest } else { longest.min(POLL_INTERVAL) };
+        let longest =
+            if self.is_live.load(SeqCst) { longest } else { longest.min(waiter.poll_delay(ticket)) };
         waiter.notified(longest).await;
     }
 }

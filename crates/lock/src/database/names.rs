@@ -6,7 +6,7 @@ use std::{sync::Arc, time::Duration};
 use keylane_sql::Lent;
 use sqlx::{ConnectOptions, Connection, MySql, MySqlConnection, MySqlPool, mysql::MySqlPoolOptions};
 use tokio::{
-    sync::Mutex,
+    sync::{Mutex, Semaphore},
     time::{Instant, sleep, timeout},
 };
 
@@ -47,6 +47,8 @@ pub struct Names {
     holding: Mutex<Holding>,
     /// Each session asks for one name.
     waiting: MySqlPool,
+    /// A permit for each of those sessions. A waiter that gets none polls at once, because the others may wait for hours.
+    permits: Semaphore,
     /// When a waiter last got no session in time. Its attempt to connect may still be in flight.
     missed_at: Mutex<Option<Instant>>,
 }
@@ -63,7 +65,14 @@ impl Wake<MySql> for Names {
             .idle_timeout(Duration::from_secs(10))
             .test_before_acquire(false)
             .connect_lazy_with((*direct.connect_options()).clone());
-        Self { direct: direct.clone(), holding: Mutex::default(), waiting, missed_at: Mutex::default() }
+        let permits = Semaphore::new(WAITING_SESSIONS as usize);
+        Self {
+            direct: direct.clone(),
+            holding: Mutex::default(),
+            waiting,
+            permits,
+            missed_at: Mutex::default(),
+        }
     }
 
     async fn open(&self, ticket: &str) {
@@ -90,12 +99,12 @@ impl Wake<MySql> for Names {
     async fn wait(&self, waiter: &Waiter, ticket: &str, longest: Duration) {
         // The name was free although the ticket was there: no session holds the name, so it brings no signal.
         if waiter.ignores(ticket) {
-            return sleep(longest.min(POLL_INTERVAL)).await;
+            return sleep(longest.min(waiter.poll_delay(ticket))).await;
         }
         match timeout(longest, self.wait_for_name(ticket, longest)).await {
             Ok(Ok(NameWait::Free)) => waiter.ignore(ticket),
             Ok(Ok(NameWait::StillHeld)) | Err(_) => {}
-            Ok(Ok(NameWait::Unknown) | Err(_)) => sleep(longest.min(POLL_INTERVAL)).await,
+            Ok(Ok(NameWait::Unknown) | Err(_)) => sleep(longest.min(waiter.poll_delay(ticket))).await,
         }
     }
 }
@@ -147,14 +156,17 @@ impl Names {
         // The options change with a new primary or a new password.
         self.waiting.set_connect_options((*self.direct.connect_options()).clone());
         let session = timeout(POLL_INTERVAL, Lent::from(&self.waiting, true)).await;
-        if session.is_err() {
+        let session = session.ok().and_then(Result::ok);
+        // Also after a refusal, or each poll would try to connect.
+        if session.is_none() {
             *self.missed_at.lock().await = Some(Instant::now());
         }
-        session.ok()?.ok()
+        session
     }
 
     /// A session that gets the name gives it back at once, for the next waiter.
     async fn wait_for_name(&self, ticket: &str, longest: Duration) -> Result<NameWait, sqlx::Error> {
+        let Ok(_permit) = self.permits.try_acquire() else { return Ok(NameWait::Unknown) };
         let Some(mut session) = self.session().await else { return Ok(NameWait::Unknown) };
         // The server should end the wait before `longest` does. It takes up to a second to notice a closed socket, and
         // the next wait would open another session meanwhile. MySQL counts whole seconds.

@@ -85,10 +85,10 @@ async fn a_waiter_does_not_depend_on_other_requests_of_its_client<T: Target>() {
 }
 
 /// The sessions of [`client_with_own_user`] that wait for a ticket.
-const WAITING: &str = "information_schema.processlist WHERE user = '{}' AND state = 'User lock'";
+pub(crate) const WAITING: &str = "information_schema.processlist WHERE user = '{}' AND state = 'User lock'";
 
 /// Other tests share the server, so only its user tells a client's sessions apart.
-async fn client_with_own_user(stage: &Stage<OnMariaDb>) -> LockClient<sqlx::MySql> {
+pub(crate) async fn client_with_own_user(stage: &Stage<OnMariaDb>) -> LockClient<sqlx::MySql> {
     stage.execute("CREATE USER {} IDENTIFIED BY 'secret'").await;
     stage.execute("GRANT ALL ON {}ticket TO {}; GRANT ALL ON {}resource TO {}").await;
     let options = (*stage.locks.pool().connect_options()).clone().username(&stage.prefix).password("secret");

@@ -15,6 +15,7 @@ mod leases;
 mod linear;
 mod migrations;
 mod outages;
+mod polling;
 mod poolers;
 mod pools;
 mod process;
