@@ -77,13 +77,18 @@ pub enum ConfigError {
     /// A route can never deliver.
     #[error("{0}")]
     Route(String),
+    /// `brokers` has a user or password, which the client would take for part of a host name.
+    #[error(
+        "brokers contains credentials: list only host:port, and set the properties sasl.username and sasl.password"
+    )]
+    Credentials,
 }
 
 /// The debug form shows only the names of properties, because a value can be a secret.
 impl fmt::Debug for KafkaConfig {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("KafkaConfig")
-            .field("brokers", &self.brokers)
+            .field("brokers", &self.shown_brokers())
             .field("client_id", &self.client_id)
             .field("source", &self.source)
             .field("linger", &self.linger)
@@ -206,7 +211,17 @@ impl KafkaConfig {
             .unwrap_or(MAX_MESSAGE_BYTES)
     }
 
+    /// The addresses without any credentials.
+    pub(crate) fn shown_brokers(&self) -> &str {
+        self.brokers.rsplit('@').next().unwrap_or_default()
+    }
+
+    pub(crate) fn check_brokers(&self) -> Result<(), ConfigError> {
+        if self.brokers.contains('@') { Err(ConfigError::Credentials) } else { Ok(()) }
+    }
+
     pub(crate) fn check(&self) -> Result<(), ConfigError> {
+        self.check_brokers()?;
         if let Some(name) = self.properties.keys().find(|name| OWN.contains(&name.as_str())) {
             return Err(ConfigError::Own { name: name.clone() });
         }

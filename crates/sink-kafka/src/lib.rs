@@ -36,6 +36,7 @@
 
 mod call;
 mod config;
+mod leaders;
 mod oauth;
 mod probe;
 mod producer;
@@ -47,6 +48,7 @@ mod verdict;
 
 pub use config::{ConfigError, KafkaConfig};
 pub use keylane_message::{Event, Form, Message, Route, RouteConfig, Sink, Template, route};
+pub use leaders::LeaderState;
 pub use probe::{ProbeError, TopicState};
 pub use producer::KafkaProducer;
 pub use rdkafka::client::OAuthToken;

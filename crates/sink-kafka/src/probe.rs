@@ -43,11 +43,8 @@ impl KafkaConfig {
     /// [`ProbeError`] if no broker answers within this time, or if the brokers refuse the client.
     pub async fn topics(&self, names: &[String], within: Duration) -> Result<Vec<TopicState>, ProbeError> {
         let config = self.client(true);
-        let (asked, reader, tokens) = (names.to_vec(), config.clone(), self.tokens.clone());
-        let counted = tokio::task::spawn_blocking(move || partitions(&reader, tokens, &asked, within)).await;
-        let code = |error: KafkaError| error.rdkafka_error_code().unwrap_or(Code::Unknown);
-        let counted = counted.map_or(Err(Code::Fail), |counted| counted.map_err(code));
-        let counted = counted.map_err(|code| ProbeError { brokers: self.brokers.clone(), code })?;
+        let (asked, copy, tokens) = (names.to_vec(), config.clone(), self.tokens.clone());
+        let counted = self.probe(move || partitions(&reader(&copy, tokens)?, &asked, within)).await?;
         let known = names.iter().zip(&counted).filter(|(_, partitions)| partitions.is_ok());
         // The admin client never calls a token callback.
         let mut limits = match self.tokens.0 {
@@ -61,15 +58,23 @@ impl KafkaConfig {
         };
         Ok(names.iter().zip(counted).map(state).collect())
     }
+
+    /// Runs blocking requests to the brokers.
+    pub(crate) async fn probe<T: Send + 'static>(
+        &self,
+        requests: impl FnOnce() -> Result<T, KafkaError> + Send + 'static,
+    ) -> Result<T, ProbeError> {
+        let code = match tokio::task::spawn_blocking(requests).await {
+            Ok(Ok(found)) => return Ok(found),
+            Ok(Err(error)) => error.rdkafka_error_code().unwrap_or(Code::Unknown),
+            Err(_) => Code::Fail,
+        };
+        Err(ProbeError { brokers: self.shown_brokers().to_owned(), code })
+    }
 }
 
 /// Asks as a consumer. A producer that asks for a topic creates it if the brokers allow that.
-fn partitions(
-    config: &ClientConfig,
-    tokens: Tokens,
-    names: &[String],
-    within: Duration,
-) -> Result<Vec<Result<usize, Code>>, KafkaError> {
+pub(crate) fn reader(config: &ClientConfig, tokens: Tokens) -> Result<BaseConsumer<Events>, KafkaError> {
     let mut config = config.clone();
     config.set("allow.auto.create.topics", "false").set("group.id", "keylane-check");
     // A consumer derives the size of its buffers from this one.
@@ -82,6 +87,14 @@ fn partitions(
             reader.poll(Duration::from_millis(5));
         }
     }
+    Ok(reader)
+}
+
+fn partitions(
+    reader: &BaseConsumer<Events>,
+    names: &[String],
+    within: Duration,
+) -> Result<Vec<Result<usize, Code>>, KafkaError> {
     // Without a topic to ask about, the brokers must at least identify themselves.
     if names.is_empty() && reader.client().fetch_cluster_id(within).is_none() {
         return Err(KafkaError::MetadataFetch(Code::BrokerTransportFailure));

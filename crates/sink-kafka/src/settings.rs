@@ -2,7 +2,7 @@
 
 use std::{collections::BTreeMap, time::Duration};
 
-use serde::{Deserialize, Deserializer};
+use serde::{Deserialize, Deserializer, de::Error};
 
 use crate::config::KafkaConfig;
 
@@ -26,11 +26,12 @@ struct Table {
 }
 
 /// Keys are named after the setters, in the plural for those that can be repeated. Durations are text such as
-/// `"2s"`. Unknown keys are rejected; ranges are checked when the configuration is used.
+/// `"2s"`. Unknown keys and credentials in `brokers` are rejected; ranges are checked when the configuration is used.
 impl<'de> Deserialize<'de> for KafkaConfig {
     fn deserialize<D: Deserializer<'de>>(from: D) -> Result<Self, D::Error> {
         let table = Table::deserialize(from)?;
         let mut config = Self::new(table.brokers);
+        config.check_brokers().map_err(D::Error::custom)?;
         config.client_id = table.client_id.unwrap_or(config.client_id);
         config.source = table.source.unwrap_or(config.source);
         config.linger = table.linger.unwrap_or(config.linger);

@@ -5,7 +5,7 @@ use std::time::Duration;
 use async_trait::async_trait;
 use keylane::{Config, Registration};
 pub(crate) use keylane_kafka::KafkaConfig;
-use keylane_kafka::KafkaSink;
+use keylane_kafka::{KafkaSink, LeaderState};
 use keylane_message::Route;
 
 use super::token::Tokens;
@@ -30,6 +30,22 @@ pub(in crate::relay) fn target(
     }))
 }
 
+fn report_unreachable(leaders: &[LeaderState], topics: &[String], report: &mut Report) {
+    let unreachable = leaders.iter().filter(|leader| !leader.is_reachable);
+    let addresses = Vec::from_iter(unreachable.map(|leader| leader.address.as_str()));
+    let text = format!(
+        "partition leaders advertise {}, where the relay gets no response within {PATIENCE:?}: correct the brokers' \
+         advertised.listeners, or allow the relay to connect there",
+        addresses.join(", ")
+    );
+    // Without fixed topics, these are the leaders of all topics, and the relay may need only the reachable ones.
+    if topics.is_empty() && addresses.len() < leaders.len() {
+        report.warning("kafka", &text);
+    } else {
+        report.bad("kafka", &text);
+    }
+}
+
 #[async_trait]
 impl Target for KafkaConfig {
     fn problem(&self, route: &Route) -> Option<String> {
@@ -38,7 +54,14 @@ impl Target for KafkaConfig {
 
     async fn check(&self, targets: &[&str], config: &Config, report: &mut Report) {
         let names = Vec::from_iter(targets.iter().map(|name| (*name).to_owned()));
-        let states = match self.topics(&names, PATIENCE).await {
+        let (leaders, states) = tokio::join!(self.leaders(&names, PATIENCE), self.topics(&names, PATIENCE));
+        // First, because an unreachable leader can also be why the topics could not be read.
+        if let Ok(leaders) = &leaders
+            && leaders.iter().any(|leader| !leader.is_reachable)
+        {
+            return report_unreachable(leaders, &names, report);
+        }
+        let states = match leaders.and(states) {
             Ok(states) => states,
             // The client does not say why a connection has failed.
             Err(error) => {

@@ -145,6 +145,10 @@ async fn settings_that_cannot_be_are_told_before_anything_is_asked() {
         ),
         (good.replace("[relay.kafka]", "[relay.kafka]\npatience = '5'"), "write it as in \"2s\""),
         (good.replace("[relay.kafka]", "[relay.kafka]\nproperties = { acks = '1' }"), "acks is reserved"),
+        (
+            good.replace("brokers = '", "brokers = 'SASL_SSL://ann:hunter2@"),
+            "set the properties sasl.username and sasl.password",
+        ),
         (good.replace("orders", "${RELAY_NOTHING}"), "the variable RELAY_NOTHING"),
         (good.split("[[relay.route]]").next().unwrap().to_owned(), "there is no route"),
         ("table_prefix = 'a_'".to_owned(), "has no table [relay]"),

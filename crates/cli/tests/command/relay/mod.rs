@@ -9,6 +9,7 @@ mod brokers;
 mod certificates;
 mod check;
 mod check_elsewhere;
+mod check_leaders;
 mod check_routes;
 mod credentials;
 mod databases;

@@ -1,0 +1,123 @@
+//! `keylane relay --check` and the addresses that Kafka's brokers advertise.
+
+use std::io;
+
+use tokio::{
+    io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt, copy},
+    net::{TcpListener, TcpStream},
+};
+
+use super::{
+    away::BROKER,
+    broker::{address, topic},
+    check::{bad, check},
+    process::Settings,
+    stage::settings,
+};
+use crate::keylane::File;
+
+const CLOSED: &str = "127.0.0.1:1";
+
+async fn read_frame(from: &mut (impl AsyncRead + Unpin)) -> io::Result<Vec<u8>> {
+    let mut frame = vec![0; from.read_u32().await? as usize];
+    from.read_exact(&mut frame).await?;
+    Ok(frame)
+}
+
+async fn write_frame(to: &mut (impl AsyncWrite + Unpin), frame: &[u8]) -> io::Result<()> {
+    to.write_all(&[&(frame.len() as u32).to_be_bytes(), frame].concat()).await
+}
+
+/// An address as Kafka's responses have it, without the length of the host.
+fn encoded(address: &str) -> Vec<u8> {
+    let (host, port) = address.split_once(':').unwrap();
+    [host.as_bytes(), &port.parse::<u32>().unwrap().to_be_bytes()].concat()
+}
+
+/// Starts a proxy through which the broker advertises [`CLOSED`], and returns its address.
+async fn misadvertised() -> String {
+    let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+    let proxy = listener.local_addr().unwrap().to_string();
+    tokio::spawn(async move {
+        while let Ok((client, _)) = listener.accept().await {
+            tokio::spawn(pass(client));
+        }
+    });
+    proxy
+}
+
+async fn pass(client: TcpStream) -> io::Result<()> {
+    let (mut requests, mut to_client) = client.into_split();
+    let (mut responses, mut to_broker) = TcpStream::connect(address()).await?.into_split();
+    tokio::spawn(async move { copy(&mut requests, &mut to_broker).await });
+    let real = encoded(&address());
+    loop {
+        let mut frame = read_frame(&mut responses).await?;
+        if let Some(at) = frame.windows(real.len()).position(|part| part == real) {
+            frame[at..at + real.len()].copy_from_slice(&encoded(CLOSED));
+        }
+        write_frame(&mut to_client, &frame).await?;
+    }
+}
+
+#[tokio::test]
+#[cfg_attr(not(feature = "server-tests"), ignore = "needs a server")]
+async fn an_advertised_address_that_cannot_be_reached_is_named() {
+    let (_shared, file, proxy) = (BROKER.read().await, File::new("leaders"), misadvertised().await);
+    let through_proxy = |routes| settings(&file.url(), routes).replace(&address(), &proxy);
+    let (one, two) = (topic().await, topic().await);
+    let (fixed, templated) = ([("a", &*one), ("b", &*two)], [("a", "{type}")]);
+    let (fixed, templated) = (through_proxy(&fixed), through_proxy(&templated));
+    Settings::new("leaders", &fixed).printed(&["migrate"]).await;
+    let direct = templated.replace(&proxy, &address());
+    let (fixed, templated, direct) = tokio::join!(
+        check("leaders-fixed", &fixed),
+        check("leaders-templated", &templated),
+        check("leaders-direct", &direct)
+    );
+    for (code, said) in [fixed, templated] {
+        assert_eq!(code, Some(1), "{said}");
+        assert!(
+            bad(&said).contains(&format!(" {CLOSED},")) && said.contains("advertised.listeners"),
+            "{said}"
+        );
+        assert!(!said.contains("are reachable"), "{said}");
+    }
+    assert!(direct.0 == Some(0) && direct.1.contains("the brokers are reachable"), "{direct:?}");
+}
+
+#[tokio::test]
+#[cfg(feature = "kafka-ssl")]
+#[cfg_attr(not(feature = "server-tests"), ignore = "needs a server")]
+async fn a_principal_that_may_only_write_passes() {
+    use base64::{Engine, prelude::BASE64_URL_SAFE_NO_PAD};
+
+    use crate::keylane::url as variable;
+
+    let (_shared, file, topic) = (BROKER.read().await, File::new("writer"), topic().await);
+    // The client has no call for ACLs. This is CreateAcls in version 1, with one entry: a literal topic, write, allow.
+    let text = |text: &str| [&(text.len() as u16).to_be_bytes(), text.as_bytes()].concat();
+    let head = [0, 30, 0, 1, 0, 0, 0, 0, 0, 0, 0, 0, 0, 1];
+    let request = [&head[..], &[2], &text(&topic), &[3], &text("User:writer"), &text("*"), &[4, 3]].concat();
+    let mut admin = TcpStream::connect(address()).await.unwrap();
+    write_frame(&mut admin, &request).await.unwrap();
+    assert_eq!(read_frame(&mut admin).await.unwrap()[12..14], [0, 0], "the error code");
+
+    // The broker of the tests accepts unsigned tokens.
+    let claims =
+        format!(r#"{{"sub":"writer","exp":{}}}"#, std::time::UNIX_EPOCH.elapsed().unwrap().as_secs() + 3600);
+    let token = [r#"{"alg":"none"}"#, &claims, ""].map(|part| BASE64_URL_SAFE_NO_PAD.encode(part)).join(".");
+    let path = file.0.join("token");
+    std::fs::write(&path, token).unwrap();
+    let secure = format!(
+        "{}'\nproperties.'ssl.ca.location' = '{}'\n[relay.kafka_token]\npassword_file = '{}",
+        variable("KEYLANE_TEST_KAFKA_TLS"),
+        variable("KEYLANE_TEST_KAFKA_CA"),
+        path.display()
+    );
+    let writer =
+        Settings::new("writer", &settings(&file.url(), &[("a", &topic)]).replace(&address(), &secure));
+    writer.printed(&["migrate"]).await;
+    let said = writer.printed(&["relay", "--check"]).await;
+    assert!(said.contains("the brokers are reachable") && said.contains(&topic), "{said}");
+}
