@@ -37,8 +37,15 @@ impl RabbitMq {
     /// Takes `amqp://user:password@host:5672/vhost`, or `amqps://…` for TLS. The default vhost is `%2f`.
     ///
     /// # Errors
-    /// The URL is invalid or has an unknown parameter.
+    /// The URL is invalid, lists several servers or has an unknown parameter.
     pub fn new(url: &str) -> Result<Self, ConfigError> {
+        if lists_servers(url) {
+            return Err(ConfigError::new(
+                "url",
+                "it lists several servers, but RabbitMQ takes one URL: name one node, or a load balancer in front of \
+                 the cluster",
+            ));
+        }
         let expected =
             "expected amqp[s]://user:password@host:port/vhost, with special characters percent-encoded";
         let uri: AMQPUri = url.parse().map_err(|_| ConfigError::new("url", expected))?;
@@ -87,13 +94,33 @@ impl RabbitMq {
     }
 }
 
+/// The client would read a second URL as part of the vhost, which the broker quotes in its errors, password included.
+fn lists_servers(url: &str) -> bool {
+    let rest = url.split_once("://").unwrap_or_default().1.to_ascii_lowercase();
+    let (authority, path) = rest.split_once('/').unwrap_or((&rest, ""));
+    let host = authority.rsplit('@').next().unwrap_or_default();
+    // A comma or an `@` alone can be part of a vhost's name.
+    let after_comma = path.split_once(',').unwrap_or_default().1;
+    let has_second_login = after_comma.rsplit_once('@').is_some_and(|(login, _)| login.contains(':'));
+    rest.contains("amqp://") || rest.contains("amqps://") || host.contains(',') || has_second_login
+}
+
 impl Broker for RabbitMq {
     const NAME: &'static str = "rabbitmq";
     const BINDING: Binding = Binding::Amqp;
     type Connection = RabbitMqConnection;
 
     async fn connect(&self) -> Result<RabbitMqConnection, SendError> {
-        self.open().await.map_err(SendError::unavailable)
+        self.open().await.map_err(|error| {
+            let mut cause = error.to_string();
+            // Such a vhost can exist, so only the broker can tell that the URL is wrong.
+            if self.uri.vhost.is_empty() && cause.contains("vhost") {
+                cause.push_str(
+                    ": a URL whose path is only / selects the vhost with an empty name; write /%2f for the default vhost",
+                );
+            }
+            SendError::Unavailable(cause)
+        })
     }
 
     fn check_target(exchange: &str) -> Result<(), String> {

@@ -4,12 +4,16 @@ use std::time::Duration;
 
 use keylane::{RawEvent, ScheduleOptions};
 use keylane_message::{Route, Template};
+use keylane_rabbitmq::{RabbitMq, RabbitMqSink, SinkConfig};
 use keylane_sink_tests::{
     Destination, Worker, assert_complete, exclusive, handler, numbered,
     rabbitmq::{Queue, channel, control},
     shared,
 };
-use lapin::types::{AMQPValue, FieldTable};
+use lapin::{
+    options::QueueDeclareOptions,
+    types::{AMQPValue, FieldTable},
+};
 
 use crate::contract::worker;
 
@@ -41,6 +45,47 @@ async fn exactly_the_unroutable_messages_fail() {
     let mut messages = to.read().await;
     messages.retain(|message| message.headers["routing_key"] != "steady");
     assert_complete(&messages, 1000, 1);
+}
+
+/// The remedy of the manual for a type without a subscriber.
+#[tokio::test]
+#[cfg_attr(not(feature = "server-tests"), ignore = "needs a server")]
+async fn a_queue_without_room_discards_only_its_routing_key() {
+    let (_lock, to) = (shared("rabbitmq").await, Queue::create().await);
+    let by_type = Route::to(to.target()).key_template(Template::parse("{type}").unwrap());
+    let worker = worker::<Queue>([by_type]).await;
+    let events = [("order.viewed", "a"), ("placed", "a"), ("order.paid", "b")];
+    worker.schedule(events.map(|(record_type, key)| RawEvent::new(record_type, key, "0"))).await;
+    worker.until_unavailable().await;
+    assert_eq!(worker.backlog().await, 3);
+    let (channel, discard) = (channel().await, || format!("{}-discard", to.0).into());
+    let mut no_room = FieldTable::default();
+    no_room.insert("x-max-length".into(), AMQPValue::LongInt(0));
+    channel.queue_declare(discard(), QueueDeclareOptions::durable(), no_room).await.unwrap();
+    let (exchange, key) = (to.target().into(), "order.viewed".into());
+    channel.queue_bind(discard(), exchange, key, Default::default(), Default::default()).await.unwrap();
+    worker.until_backlog(1).await;
+    worker.until_unavailable().await;
+    assert_eq!((worker.backlog().await, to.read().await.len()), (1, 1));
+    assert_eq!(channel.queue_delete(discard(), Default::default()).await.unwrap(), 0);
+}
+
+#[tokio::test]
+#[cfg_attr(not(feature = "server-tests"), ignore = "needs a server")]
+async fn an_empty_vhost_is_explained() {
+    let (_lock, url) = (shared("rabbitmq").await, keylane_testkit::url("KEYLANE_TEST_RABBITMQ_URL"));
+    let server = url.strip_suffix("/%2f").unwrap();
+    let probe = async |path: &str, password: &str| {
+        let broker = RabbitMq::new(&format!("{server}{path}")).unwrap().credentials("keylane", password);
+        let probed = RabbitMqSink::new(broker, SinkConfig::default()).unwrap().probe(&[]).await;
+        probed.err().map(|error| error.to_string())
+    };
+    let error = probe("/", "keylane").await.unwrap();
+    assert!(error.contains("empty name") && error.contains("/%2f"), "{error}");
+    for (path, password) in [("/other", "keylane"), ("/", "wrong")] {
+        assert!(!probe(path, password).await.unwrap().contains("empty name"), "{path}");
+    }
+    assert_eq!([probe("/%2f", "keylane").await, probe("", "keylane").await], [None, None]);
 }
 
 /// The broker expects a list in these headers, and would close the channel.

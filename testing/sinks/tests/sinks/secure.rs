@@ -129,3 +129,38 @@ fn a_url_parameter_that_would_be_ignored_is_rejected() {
     }
     assert!(RabbitMq::new("amqp://127.0.0.1/%2f?heartbeat=5&frame_max=8192").is_ok());
 }
+
+#[test]
+fn a_list_of_rabbitmq_urls_is_rejected_without_quoting_it() {
+    for list in [
+        "amqp://ann:hunter2@a/%2f,amqp://ann:hunter2@b/%2f",
+        "amqps://ann:hunter2@a:5671/shop; AMQPS://ann:hunter2@b:5671/shop",
+        "amqp://ann:hunter2@a,amqp://ann:hunter2@b",
+        "amqp://ann:hunter2@a/%2f?heartbeat=5,amqp://ann:hunter2@b/%2f",
+        "amqp://ann:hunter2@a/%2f,ann:hunter2@b/%2f",
+        "amqp://ann:hunter2@a:5672,b:5672/%2f",
+        "amqp://a,b",
+    ] {
+        let error = RabbitMq::new(list).expect_err(list).to_string();
+        assert!(error.contains("load balancer") && !error.contains("hunter2"), "{list}: {error}");
+    }
+    for one in ["amqp://ann:a,b@a/%2f", "amqp://a/shop,eu", "amqp://a/ann@shop", "amqp://a/amqp%3A%2F%2Fb"] {
+        assert!(RabbitMq::new(one).is_ok(), "{one}");
+    }
+}
+
+#[test]
+fn credentials_in_a_list_of_other_brokers_are_rejected_without_quoting_them() {
+    use keylane_kafka::{KafkaConfig, KafkaSink};
+    let list = |scheme: &str| format!("{scheme}://127.0.0.1:1/,{scheme}://ann:hunter2@127.0.0.1:1/");
+    let kafka = KafkaConfig::new(list("PLAINTEXT"));
+    assert!(!format!("{kafka:?}").contains("hunter2"), "{kafka:?}");
+    for error in [
+        keylane_nats::Nats::new(&list("nats")).unwrap_err().to_string(),
+        keylane_rocketmq::RocketMq::new(&list("http")).unwrap_err().to_string(),
+        keylane_aws::Aws::from_env().endpoint(list("http")).unwrap_err().to_string(),
+        KafkaSink::new(kafka).unwrap_err().to_string(),
+    ] {
+        assert!(error.contains("credentials") && !error.contains("hunter2"), "{error}");
+    }
+}
