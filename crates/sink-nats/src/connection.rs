@@ -1,6 +1,6 @@
 //! Acknowledged publishes. A JetStream publish is a request whose response is the acknowledgement.
 
-use std::collections::HashMap;
+use std::{collections::HashMap, time::Duration};
 
 use async_nats::{
     Client, ConnectOptions, Event, HeaderMap, HeaderName, RequestErrorKind, ServerAddr, ServerError,
@@ -8,7 +8,13 @@ use async_nats::{
 };
 use keylane_sink::{Connection, Outgoing, SendError, join_until};
 use serde::Deserialize;
-use tokio::{sync::watch, time::Instant};
+use tokio::{
+    sync::watch,
+    time::{Instant, timeout},
+};
+
+/// How long a check waits for the server to deny the inbox, which takes one round trip.
+const DENIAL_WAIT: Duration = Duration::from_secs(2);
 
 /// A connection of a [`NatsSink`](crate::NatsSink).
 #[derive(Debug)]
@@ -23,6 +29,8 @@ pub struct NatsConnection {
 #[derive(Debug, Default)]
 struct Notices {
     disconnected: bool,
+    /// The server has denied the client's only subscription, on which all responses arrive.
+    is_inbox_denied: bool,
     /// The server's errors, by subject.
     denied: HashMap<String, String>,
 }
@@ -53,12 +61,18 @@ impl Notices {
                 if let Some((_, subject)) = text.split_once("Violation for Publish to ") {
                     self.denied.insert(subject.trim_matches('"').to_owned(), text.clone());
                 }
+                self.is_inbox_denied |= text.contains("Violation for Subscription to ");
             }
             _ => {}
         }
     }
 
     fn about(&self, subject: &str) -> Option<SendError> {
+        if self.is_inbox_denied {
+            return Some(SendError::NotPermitted(
+                "the user may not receive acknowledgements: allow it to subscribe to _INBOX.>".to_owned(),
+            ));
+        }
         let denied = self.denied.get(subject).cloned().map(SendError::Failed);
         denied.or_else(|| self.disconnected.then(|| SendError::unavailable("the connection was lost")))
     }
@@ -143,7 +157,9 @@ impl NatsConnection {
 
 impl Connection for NatsConnection {
     fn is_open(&self) -> bool {
-        !self.notices.borrow().disconnected
+        // The client does not subscribe again, so only a new connection gains from a granted permission.
+        let notices = self.notices.borrow();
+        !notices.disconnected && !notices.is_inbox_denied
     }
 
     async fn publish(&mut self, messages: &[Outgoing<'_>], deadline: Instant) -> Vec<Result<(), SendError>> {
@@ -152,6 +168,15 @@ impl Connection for NatsConnection {
         // The client never forgets an unanswered request, so a denial retires the connection.
         self.notices.send_modify(|notices| notices.disconnected |= !notices.denied.is_empty());
         results
+    }
+
+    /// The client subscribes to its inbox with its first request. Any other result of that request is ignored, because
+    /// publishing works without JetStream's API.
+    async fn check_credentials(&mut self) -> Result<(), SendError> {
+        match timeout(DENIAL_WAIT, self.stream_of("keylane-check")).await {
+            Ok(Err(denied @ SendError::NotPermitted(_))) => Err(denied),
+            _ => Ok(()),
+        }
     }
 
     async fn probe(&mut self, subject: &str) -> Result<String, SendError> {

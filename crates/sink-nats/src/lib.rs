@@ -4,7 +4,7 @@
 //! use keylane_nats::{Nats, NatsSink, Route, SinkConfig, Template};
 //!
 //! let handler = NatsSink::new(Nats::new("nats://127.0.0.1:4222")?, SinkConfig::default())?
-//!     .route(Route::to_template(Template::parse("orders.{key}")?).events(["order.*"]))
+//!     .route(Route::to_template(Template::parse("shop.{type}")?).events(["order.*"]))
 //!     .registration("nats"); // for Outbox::builder(pool).handler(…)
 //! # Ok::<(), Box<dyn std::error::Error>>(())
 //! ```

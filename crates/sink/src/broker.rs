@@ -45,7 +45,7 @@ pub trait Connection: Send + 'static {
         deadline: Instant,
     ) -> impl Future<Output = Vec<Result<(), SendError>>> + Send;
 
-    /// Checks the credentials, for a broker that authenticates requests instead of connections.
+    /// Checks the credentials, for a broker that authenticates or authorizes requests instead of connections.
     fn check_credentials(&mut self) -> impl Future<Output = Result<(), SendError>> + Send {
         std::future::ready(Ok(()))
     }

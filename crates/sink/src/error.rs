@@ -48,6 +48,10 @@ pub enum SendError {
     /// Two connections in a row have closed on this message alone. It counts only if the broker accepts other messages.
     #[error("the connection closes on this message: {0}")]
     ClosesConnection(String),
+    /// The user lacks a permission that every message needs. No attempt is counted, and no message is suspected if the
+    /// connection is closed for it.
+    #[error("unavailable: {0}")]
+    NotPermitted(String),
 }
 
 impl SendError {
@@ -65,7 +69,7 @@ impl SendError {
                 HandlerError::new(text).class(broker.to_owned()).uncounted(retry_after).unless_target_works()
             }
             Self::Deferred => HandlerError::new(text).uncounted(Duration::ZERO),
-            Self::Unavailable(_) | Self::TimedOut => {
+            Self::Unavailable(_) | Self::TimedOut | Self::NotPermitted(_) => {
                 HandlerError::new(text).class(format!("{broker}-unavailable")).uncounted(retry_after)
             }
         }

@@ -168,6 +168,7 @@ impl<B: Broker> Sender<B> {
                     isolated.insert(record.delivery.id);
                     blame_broker(record);
                 }
+                Err(SendError::NotPermitted(_)) => blame_broker(record),
                 _ => {}
             }
             batch.settle(*index, result, alone);

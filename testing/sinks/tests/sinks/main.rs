@@ -7,6 +7,7 @@ mod contract;
 mod deduplication;
 mod nats;
 mod nats_clusters;
+mod nats_permissions;
 mod rabbitmq;
 mod rabbitmq_cluster;
 mod rocketmq;
