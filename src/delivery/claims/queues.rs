@@ -109,10 +109,11 @@ impl Queues {
     }
 
     /// When the next record may run, if only the rate of its handler delays it.
-    pub(super) fn next_start(&self) -> Option<Instant> {
+    pub(super) fn next_start(&self, now: Instant) -> Option<Instant> {
         let waiting = self.queues.iter().filter(|(_, queue)| !queue.items.is_empty());
         let starts = waiting.filter_map(|(number, queue)| queue.may_start(self.shares.runs(*number)));
-        Some(self.start + starts.min()?)
+        // A handler whose time has come waits for the end of a run, and must not hide the times of the others.
+        starts.map(|after| self.start + after).filter(|at| *at > now).min()
     }
 
     /// Drops these records, and returns how many of them were waiting.
@@ -247,7 +248,7 @@ mod tests {
             waiting.next_run(fixtures::PLAIN, now).is_some()
                 && waiting.next_run(fixtures::PLAIN, now).is_some()
         );
-        assert!(waiting.next_run(fixtures::PLAIN, now).is_none() && waiting.next_start().is_none());
+        assert!(waiting.next_run(fixtures::PLAIN, now).is_none() && waiting.next_start(now).is_none());
         waiting.land(&Run { goes_on: false, ..fixtures::run(&fixtures::owning_all(), 1) });
         assert!(waiting.next_run(fixtures::PLAIN, now).is_some());
     }
@@ -281,7 +282,7 @@ mod tests {
         assert!(waiting.next_run(fixtures::PLAIN, now).is_some());
         let later = now + Duration::from_millis(100);
         assert!(waiting.next_run(fixtures::PLAIN, now).is_none());
-        assert_eq!(waiting.next_start(), Some(later));
+        assert_eq!(waiting.next_start(now), Some(later));
         assert!(waiting.next_run(fixtures::PLAIN, later).is_some());
     }
 

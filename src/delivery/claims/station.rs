@@ -346,8 +346,7 @@ impl Claims {
 
     /// When to call `fire`.
     pub(in crate::delivery) fn next_timer(&self, now: Instant) -> Instant {
-        // A run whose time has come waits for the end of another run.
-        let start = self.waiting.next_start().filter(|at| *at > now);
+        let start = self.waiting.next_start(now);
         let write = self.outcomes.next_write(self.limits.batch_size).filter(|at| *at > now);
         let settled = self.pace.settles_by().filter(|at| *at > now);
         // A renewal whose time has come waits for the end of the one under way.
