@@ -207,6 +207,7 @@ setters! { DeliveryConfig {
     stop_on_first_failure: bool
     ; some on_failure: OnFailure
     ; some circuit_breaker: crate::rules::breaker::CircuitBreaker
+    ; some tenant_separator: String
 } }
 
 number_setters! { DeliveryConfig {

@@ -71,6 +71,11 @@ pub struct DeliveryConfig {
     /// for up to `retry.max_unavailable`.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub circuit_breaker: Option<CircuitBreaker>,
+    /// The text that ends the name of a tenant in a key. Default: none. With `"/"`, the key `acme/order-42` belongs to
+    /// the tenant `acme`, and keys without a `/` count as one tenant. Set it so that one tenant's backlog does not delay
+    /// the others. A named tenant then gets at most three quarters of a handler's calls. Not for claimed mode.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub tenant_separator: Option<String>,
 }
 
 /// The defaults, and the sizes from which they are reached. A field cannot tell whether it was set, so the defaults are
@@ -139,6 +144,7 @@ impl Default for DeliveryConfig {
             max_crashes: 3,
             on_failure: None,
             circuit_breaker: None,
+            tenant_separator: None,
         }
     }
 }
@@ -161,6 +167,12 @@ impl DeliveryConfig {
                     .to_owned(),
             );
         }
+        if let Some(separator) = &self.tenant_separator {
+            problems.push(format!(
+                "delivery.tenant_separator is {separator:?}, but claimed mode cannot look past a tenant's backlog: \
+                 leave it out, or use partitioned mode"
+            ));
+        }
     }
 
     pub(crate) fn problems(&self, problems: &mut Vec<String>) {
@@ -181,6 +193,13 @@ impl DeliveryConfig {
         problems.extend(self.circuit_breaker.iter().flat_map(|it| it.problems("delivery.circuit_breaker")));
         if self.max_in_flight_bytes == 0 {
             problems.push("delivery.max_in_flight_bytes is 0, but must be at least 1".to_owned());
+        }
+        if self.tenant_separator.as_deref() == Some("") {
+            problems.push(
+                "delivery.tenant_separator is empty, but needs at least one character, such as \"/\": set that, or leave \
+                 it out"
+                    .to_owned(),
+            );
         }
     }
 }

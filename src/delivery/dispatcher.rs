@@ -24,7 +24,7 @@ use super::{
 use crate::{
     handler::{Groups, Registry},
     model::instance::InstanceId,
-    rules::pacing,
+    rules::{pacing, tenants::TenantSeparator},
     state::{
         ownership::{Calls, Ownership},
         vitals::ListenState,
@@ -142,7 +142,8 @@ impl Dispatcher {
                 Shares::new(registry.entries(), config.memory()),
                 registry.groups.clone(),
             )
-            .with_room_for_deferred(config.max_in_flight),
+            .with_room_for_deferred(config.max_in_flight)
+            .with_tenants(TenantSeparator::new(config.tenant_separator.as_deref())),
             executor: Executor::new(executor),
             queue: SettleQueue::default(),
             settler: Some(
@@ -364,8 +365,7 @@ impl Dispatcher {
         let lapse = (!left.is_zero()).then(|| now + left);
         // A step whose time has come waits for the end of the settle under way.
         let step = self.lanes.next_step().filter(|at| *at > now);
-        // A run whose time has come waits for the end of another run.
-        let start = self.lanes.next_start().filter(|at| *at > now);
+        let start = self.lanes.next_start(now);
         let review = self.paused.circuits.next.map(|pause| now + pause);
         // A round whose time has come waits for the end of the fetch in flight.
         let round = self.lookahead.next_round().filter(|at| *at > now);

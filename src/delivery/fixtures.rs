@@ -105,6 +105,7 @@ pub(super) fn record(id: i64, key: &str) -> Record {
         id,
         event_id: uuid::Uuid::nil(),
         key: key.into(),
+        tenant: None,
         handler: "h".into(),
         record_type: "t".into(),
         content_type: "application/json".into(),

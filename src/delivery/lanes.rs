@@ -11,6 +11,7 @@ mod memory;
 mod names;
 mod outcomes;
 mod parked;
+mod queue;
 mod ready;
 mod releases;
 mod requeue;
@@ -40,7 +41,7 @@ use crate::{
     handler::Groups,
     model::record::{Change, Lane, Record, RecordId},
     partition::{PARTITION_COUNT, Partition, PartitionSet},
-    rules::{crashes::Care, handover::Handlers},
+    rules::{crashes::Care, handover::Handlers, tenants::TenantSeparator},
     store::Suspicion,
     telemetry::Signal,
 };
@@ -83,6 +84,17 @@ impl Lanes {
             wishes: Wishes::default(),
             is_rejoining: false,
         }
+    }
+
+    /// Lets the tenants of each handler take turns, if keys name them.
+    pub(super) fn with_tenants(mut self, separator: TenantSeparator) -> Self {
+        self.ready.queue_by_tenant(separator.is_set());
+        self.table.separator = separator;
+        self
+    }
+
+    pub(super) fn tenants(&self) -> &TenantSeparator {
+        &self.table.separator
     }
 
     /// The wishes since the last call.
@@ -160,8 +172,8 @@ impl Lanes {
     }
 
     /// When the next waiting lane may run, if only its rate delays it.
-    pub(super) fn next_start(&self) -> Option<Instant> {
-        self.ready.next_start()
+    pub(super) fn next_start(&self, now: Instant) -> Option<Instant> {
+        self.ready.next_start(now)
     }
 
     /// Asks for the next steps of releases, at least `pause` after the last steps. Returns whether a lane is

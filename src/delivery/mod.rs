@@ -42,6 +42,8 @@
 //! | hot handler | a handler that fills more than its share of memory: it is fetched by itself, too |
 //! | lookahead | lists the table behind a backlog, and picks the records of lanes that could run now |
 //! | saturated | a handler with many ready lanes that it cannot start |
+//! | tenant | the keys that have one prefix. The tenants of a handler take turns |
+//! | quota | the places of memory that the lookahead fills for one tenant of a saturated handler |
 //! | share | the part of the calls and of the memory that the runs of one handler may take |
 //! | exhausted | a hot partition whose last fetch brought nothing that could be admitted |
 //! | releasing | a lane whose held records return in steps |
@@ -68,6 +70,7 @@ mod lanes;
 mod lock_probe;
 mod outage;
 mod outcome;
+mod quotas;
 mod resolve;
 mod roll;
 mod scope;

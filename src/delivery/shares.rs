@@ -71,16 +71,31 @@ impl Shares {
     /// nothing to share.
     pub(super) fn longest_run(&self, handler: usize, vacancy: Vacancy) -> usize {
         let Taken { runs, places } = self.of(handler);
-        let alone_in_kind = if vacancy.transactional { self.transactional < 2 } else { self.plain < 2 };
         if self.ramps.iter().any(|(number, most)| *number == handler && runs >= *most) {
             0
         } else if self.is_alone() {
             usize::MAX
-        } else if alone_in_kind || sharing::may_call(runs, vacancy.free) {
+        } else if self.is_alone_in_kind(vacancy) || sharing::may_call(runs, vacancy.free) {
             sharing::run_records(places, self.outside_runs())
         } else {
             0
         }
+    }
+
+    /// How many runs this handler could begin now, as far as calls limit them.
+    pub(super) fn runs_left(&self, handler: usize, vacancy: Vacancy) -> usize {
+        let runs = self.runs(handler);
+        let left = if self.is_alone_in_kind(vacancy) {
+            vacancy.free
+        } else {
+            sharing::calls_left(runs, vacancy.free)
+        };
+        let ramp = self.ramps.iter().find(|(number, _)| *number == handler);
+        ramp.map_or(left, |(_, most)| left.min(most.saturating_sub(runs)))
+    }
+
+    fn is_alone_in_kind(&self, vacancy: Vacancy) -> bool {
+        if vacancy.transactional { self.transactional < 2 } else { self.plain < 2 }
     }
 
     /// Limits the runs of these handlers, and no longer those of others.

@@ -153,6 +153,9 @@ pub struct Delivery {
     pub event_id: Uuid,
     /// The record key.
     pub key: Name,
+    /// The part of the key before the first [`tenant_separator`](field@crate::DeliveryConfig::tenant_separator). `None`
+    /// without that setting, and if the key has no separator or begins with it.
+    pub tenant: Option<Name>,
     /// The id of the handler that the record is for.
     pub handler: Name,
     /// The record type.

@@ -51,6 +51,7 @@ pub mod reading;
 pub mod retry;
 pub mod sharing;
 pub mod takeover;
+pub(crate) mod tenants;
 pub(crate) mod trouble;
 pub mod watermark;
 pub mod witnesses;

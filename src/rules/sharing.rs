@@ -31,6 +31,12 @@ pub fn may_call(running: usize, free: usize) -> bool {
     free > 0 && (running == 0 || running < CALLS_PER_FREE.saturating_mul(free - 1))
 }
 
+/// How many calls [`may_call`] would let a handler begin, one after another.
+pub(crate) fn calls_left(running: usize, free: usize) -> usize {
+    let left = CALLS_PER_FREE.saturating_mul(free.saturating_sub(1)).saturating_sub(running);
+    left.div_ceil(CALLS_PER_FREE + 1).max(usize::from(may_call(running, free)))
+}
+
 /// The bytes of one place of the memory, of which there are `max_in_flight`.
 pub fn bytes_per_place(limits: FetchLimits) -> usize {
     (limits.max_in_flight_bytes / limits.max_in_flight.max(1)).max(1)
@@ -64,4 +70,17 @@ pub fn places(payload: usize, bytes_per_place: usize) -> usize {
 pub fn run_records(held: usize, free: usize) -> usize {
     let left = (free / FREE_PER_PLACE).saturating_sub(held);
     left.div_ceil(RUNS_AHEAD).max(usize::from(held == 0))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_calls_that_are_left_are_those_that_may_begin() {
+        for (running, free) in (0..50).flat_map(|running| (0..50).map(move |free| (running, free))) {
+            let begun = (0..free).take_while(|more| may_call(running + more, free - more)).count();
+            assert_eq!(calls_left(running, free), begun, "{running} running, {free} free");
+        }
+    }
 }

@@ -21,6 +21,7 @@ pub fn delivery() -> Delivery {
         id: 1,
         event_id: Uuid::now_v7(),
         key: "test".into(),
+        tenant: None,
         handler: "test".into(),
         record_type: "test".into(),
         content_type: "application/json".into(),

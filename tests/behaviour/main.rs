@@ -23,5 +23,6 @@ mod outages;
 mod performance;
 mod recipes;
 mod scheduling;
+mod tenants;
 
 use keylane_testkit::outbox::{ledger, recorder, stage, target, user};

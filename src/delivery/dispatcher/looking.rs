@@ -6,11 +6,11 @@ use super::{Dispatcher, Outside};
 use crate::{
     delivery::{
         fetch::{Blocked, FetchBudget, FetchRequest, Need},
-        lanes::Survey,
-        outage::Paused,
+        lanes::{Lanes, Survey},
+        quotas::HandlerTenant,
     },
     handler::Entry,
-    model::name::Name,
+    model::{name::Name, record::Lane},
     partition::PartitionSet,
     store::{Handlers, Listed},
 };
@@ -33,21 +33,25 @@ impl Dispatcher {
         let survey = self.lanes.survey(self.outside.ownership.clock().now());
         let (partitions, handlers) = self.hidden(&blocked, &survey)?;
         let Outside { registry, ownership, .. } = &self.outside;
+        let (lanes, paused) = (&self.lanes, &self.paused);
         let need = |(id, stored): &Listed| {
-            let entry =
-                registry.entry_of(&stored.handler).filter(|entry| takes_more(entry, &survey, &self.paused));
+            if lanes.is_in_memory(*id) {
+                return Need::InMemory;
+            }
+            let entry = registry.entry_of(&stored.handler).filter(|entry| paused.is_called(entry));
             match entry {
-                _ if self.lanes.is_in_memory(*id) => Need::InMemory,
-                Some(_)
-                    if partitions.contains(stored.partition) && !self.lanes.has_enough(stored, &survey) =>
-                {
-                    Need::Now
+                Some(entry) if partitions.contains(stored.partition) => {
+                    need_of(stored, entry, lanes, &survey)
                 }
                 _ => Need::Later,
             }
         };
-        let round = self.lookahead.begin(partitions, blocked.limit, &registry.groups, need, now)?;
-        let busy = registry.entries().filter(|entry| !takes_more(entry, &survey, &self.paused));
+        let quotas = lanes.quotas(blocked.free);
+        let round = self.lookahead.begin(partitions, blocked.limit, &registry.groups, need, quotas, now)?;
+        // Due records are read without regard to quotas, so one tenant's retries would fill the lookahead's memory.
+        let busy = registry
+            .entries()
+            .filter(|entry| survey.saturated.contains(&entry.number) || !paused.is_called(entry));
         let not_due = busy.flat_map(|entry| entry.stored_ids()).map(Name::from).collect();
         let budget = FetchBudget { partitions, handlers, limit: blocked.limit };
         Some((self.planner.begin_round(round, budget, self.lanes.begin_fetch(), ownership), not_due))
@@ -60,7 +64,10 @@ impl Dispatcher {
         let is_hot = |entry: &Entry| {
             blocked.hot_handlers.iter().any(|first| *registry.groups.lane_name(first) == entry.lane)
         };
-        let open = registry.entries().filter(|entry| takes_more(entry, survey, &self.paused));
+        // A handler that one tenant has saturated still takes the records of the others.
+        let takes_more =
+            |entry: &Entry| self.lanes.tenants().is_set() || !survey.saturated.contains(&entry.number);
+        let open = registry.entries().filter(|entry| takes_more(entry) && self.paused.is_called(entry));
         let open = Vec::from_iter(open.filter(|entry| is_full || !blocked.hot.is_empty() || is_hot(entry)));
         let owned = ownership.owned();
         let everywhere = is_full || open.iter().any(|entry| is_hot(entry));
@@ -70,6 +77,13 @@ impl Dispatcher {
     }
 }
 
-fn takes_more(entry: &Entry, survey: &Survey, paused: &Paused) -> bool {
-    !survey.saturated.contains(&entry.number) && paused.is_called(entry)
+/// Whether a handler that is being called has use for a record of this lane.
+fn need_of(stored: &Lane, entry: &Entry, lanes: &Lanes, survey: &Survey) -> Need {
+    if !survey.saturated.contains(&entry.number) {
+        return if lanes.has_enough(stored, survey) { Need::Later } else { Need::Now };
+    }
+    if !lanes.tenants().is_set() || lanes.is_deferred(stored) {
+        return Need::Later;
+    }
+    Need::ByQuota(HandlerTenant { handler: entry.number, tenant: lanes.tenants().tenant_of(&stored.key) })
 }

@@ -54,6 +54,8 @@ pub(in crate::delivery) struct Blocked {
     pub(in crate::delivery) hot_handlers: Vec<Name>,
     /// The most records that a lookahead may bring.
     pub(in crate::delivery) limit: usize,
+    /// The places of memory that are free.
+    pub(in crate::delivery) free: usize,
 }
 
 /// Decides how memory is shared.
@@ -262,7 +264,13 @@ impl Budget {
         let (hot, hot_handlers) = (self.hot, self.handlers.ids());
         let is_blocked = is_full || !hot.is_empty() || !hot_handlers.is_empty();
         let limit = self.sizing.of_part(self.share(), 0, in_memory);
-        is_blocked.then_some(Blocked { is_full, hot, hot_handlers, limit })
+        is_blocked.then(|| Blocked {
+            is_full,
+            hot,
+            hot_handlers,
+            limit,
+            free: self.sizing.free_places(in_memory),
+        })
     }
 
     /// The limit of a fetch of all partitions, if one is worthwhile now.

@@ -4,7 +4,8 @@
 //! While they are blocked, the lookahead lists the table without payloads and picks the records of other lanes. All that
 //! it knows is a hint: before a picked record is admitted, the database confirms that it overtakes nothing.
 //!
-//! A *sweep* lists the whole backlog. A *tail* lists only the newest ids, so that new records do not wait for a sweep.
+//! A *sweep* lists the whole backlog. A *tail* lists only the newest ids, so that new records do not wait for a sweep. With
+//! tenants, a *refill* lists one page from where a tenant was refused, once half of its quota is free again.
 
 use std::{
     collections::{HashMap, VecDeque},
@@ -14,7 +15,9 @@ use std::{
 use tokio::time::Instant;
 use xxhash_rust::xxh3::{xxh3_64, xxh3_64_with_seed};
 
+use super::refusals::Refusals;
 use crate::{
+    delivery::quotas::{HandlerTenant, Quotas},
     handler::Groups,
     model::record::{Lane, RecordId},
     partition::PartitionSet,
@@ -51,6 +54,8 @@ pub(in crate::delivery) enum Need {
     /// It would only wait in memory, because its handler or its lane has enough to do.
     Later,
     Now,
+    /// Its handler has enough to do, but this tenant may not have had its part of that.
+    ByQuota(HandlerTenant),
 }
 
 /// The work of one fetch that looks ahead.
@@ -58,8 +63,8 @@ pub(in crate::delivery) enum Need {
 pub(in crate::delivery) struct Round {
     /// The records to check and read, in id order.
     pub(super) picked: Vec<Listed>,
-    /// The pages to list, for the tail and for the sweep.
-    pub(super) pages: [Option<Page>; 2],
+    /// The pages to list, one for each kind of pass.
+    pub(super) pages: [Option<Page>; PASSES],
 }
 
 /// What a round has learned.
@@ -67,7 +72,7 @@ pub(in crate::delivery) struct Round {
 pub(in crate::delivery) struct Found {
     /// The records that picked ones would have overtaken.
     pub(super) passed: Vec<Listed>,
-    pub(super) listings: [Option<Listing>; 2],
+    pub(super) listings: [Option<Listing>; PASSES],
 }
 
 impl Round {
@@ -84,7 +89,7 @@ pub(super) struct Page {
     pub(super) after: Option<RecordId>,
 }
 
-/// A sweep or a tail in progress.
+/// A tail, a refill or a sweep in progress.
 #[derive(Default)]
 struct Pass {
     after: Option<RecordId>,
@@ -95,19 +100,24 @@ struct Pass {
     took: Duration,
 }
 
+/// The kinds of passes, in the order in which they fill a round.
 const TAIL: usize = 0;
-const SWEEP: usize = 1;
+const REFILL: usize = 1;
+const SWEEP: usize = 2;
+pub(super) const PASSES: usize = 3;
 
 /// The lookahead of one instance.
 pub(in crate::delivery) struct Lookahead {
-    passes: [Option<Pass>; 2],
-    next_pass: [Instant; 2],
+    passes: [Option<Pass>; PASSES],
+    next_tail: Instant,
+    next_sweep: Instant,
     /// The partitions of the last sweep. A further one makes the next sweep due.
     swept: PartitionSet,
     /// Where the table ended at recent times, the oldest first.
     ends: VecDeque<(Instant, RecordId)>,
     /// The first record that was left in the table, by the hash of its lane. Cleared by each sweep.
     passed: HashMap<u64, RecordId, foldhash::fast::RandomState>,
+    refusals: Refusals,
     next_round: Instant,
     /// When the last round began.
     began: Instant,
@@ -116,13 +126,15 @@ pub(in crate::delivery) struct Lookahead {
 
 impl Lookahead {
     pub(in crate::delivery) fn new(now: Instant) -> Self {
-        let (passes, swept, ends, passed) = Default::default();
+        let (passes, swept, ends, passed, refusals) = Default::default();
         Self {
             passes,
-            next_pass: [now; 2],
+            next_tail: now,
+            next_sweep: now,
             swept,
             ends,
             passed,
+            refusals,
             next_round: now,
             began: now,
             is_blocked: false,
@@ -155,12 +167,13 @@ impl Lookahead {
         limit: usize,
         groups: &Groups,
         need: impl Fn(&Listed) -> Need,
+        mut quotas: Quotas,
         now: Instant,
     ) -> Option<Round> {
         self.began = now;
-        self.start_passes(partitions, now);
+        self.start_passes(partitions, &quotas, now);
         let (mut round, mut of_lanes) = (Round::default(), HashMap::<u64, usize>::new());
-        for kind in [TAIL, SWEEP] {
+        for kind in [TAIL, REFILL, SWEEP] {
             let Some(mut pass) = self.passes[kind].take() else { continue };
             while round.picked.len() < limit
                 && let Some(row) = pass.rows.pop_front()
@@ -172,13 +185,22 @@ impl Lookahead {
                     Some(first) if *first == id => drop(self.passed.remove(&lane)),
                     _ => {}
                 }
-                match need(&row) {
-                    Need::InMemory => {}
-                    Need::Now if of_lanes.get(&lane).is_none_or(|picked| *picked < PER_LANE) => {
-                        *of_lanes.entry(lane).or_default() += 1;
-                        round.picked.push(row);
-                    }
-                    Need::Now | Need::Later => self.pass_over(lane, id),
+                let (need, has_room) =
+                    (need(&row), || of_lanes.get(&lane).is_none_or(|picked| *picked < PER_LANE));
+                let is_picked = match need {
+                    Need::InMemory => continue,
+                    Need::Later => false,
+                    Need::Now => has_room(),
+                    Need::ByQuota(of) => has_room() && quotas.pick(of, id),
+                };
+                if is_picked {
+                    *of_lanes.entry(lane).or_default() += 1;
+                    round.picked.push(row);
+                    continue;
+                }
+                self.pass_over(lane, id);
+                if let Need::ByQuota(of) = need {
+                    self.refusals.note(of, id);
                 }
             }
             match (pass.rows.is_empty(), pass.is_listed) {
@@ -215,33 +237,42 @@ impl Lookahead {
                 // The newest records need not wait for the first sweep.
                 self.ends.push_back((now, listing.highest.saturating_sub(FIRST_TAIL)));
             }
-            (pass.after, pass.is_listed) = (Some(listing.listed_to), listing.is_last() || is_behind);
+            if kind == REFILL {
+                self.refusals.forget(pass.after.unwrap_or_default(), listing.listed_to);
+            }
+            pass.after = Some(listing.listed_to);
+            pass.is_listed = listing.is_last() || is_behind || kind == REFILL;
             pass.rows = listing.rows.into();
         }
     }
 
-    fn start_passes(&mut self, partitions: PartitionSet, now: Instant) {
+    fn start_passes(&mut self, partitions: PartitionSet, quotas: &Quotas, now: Instant) {
         let has_grown = !partitions.without(self.swept).is_empty();
-        if self.passes[SWEEP].is_none() && (has_grown || now >= self.next_pass[SWEEP]) {
+        if self.passes[SWEEP].is_none() && (has_grown || now >= self.next_sweep) {
             (self.passes[SWEEP], self.swept) = (Some(Pass::default()), partitions);
             self.passed.clear();
         }
         while self.ends.get(1).is_some_and(|(at, _)| *at + TAIL_OVERLAP <= now) {
             self.ends.pop_front();
         }
-        if self.passes[TAIL].is_none() && now >= self.next_pass[TAIL] {
+        if self.passes[TAIL].is_none() && now >= self.next_tail {
             self.passes[TAIL] =
                 self.ends.front().map(|(_, end)| Pass { after: Some(*end), ..Pass::default() });
+        }
+        if self.passes[REFILL].is_none() {
+            let first = self.refusals.take_next(|of| quotas.is_half_free(of));
+            self.passes[REFILL] =
+                first.map(|first| Pass { after: Some(first.saturating_sub(1)), ..Pass::default() });
         }
     }
 
     fn end_pass(&mut self, kind: usize, pass: &Pass, now: Instant) {
-        let pause = if kind == TAIL {
-            TICK
-        } else {
-            (pass.took * PAUSE_PER_SWEEP).clamp(LEAST_SWEEP_PAUSE, LONGEST_SWEEP_PAUSE)
-        };
-        self.next_pass[kind] = now + pause;
+        if kind == TAIL {
+            self.next_tail = now + TICK;
+        } else if kind == SWEEP {
+            self.next_sweep =
+                now + (pass.took * PAUSE_PER_SWEEP).clamp(LEAST_SWEEP_PAUSE, LONGEST_SWEEP_PAUSE);
+        }
     }
 
     fn pass_over(&mut self, lane: u64, id: RecordId) {

@@ -7,6 +7,7 @@ mod listening;
 mod lookahead;
 mod planner;
 mod query;
+mod refusals;
 mod request;
 mod sizing;
 mod stop_reads;

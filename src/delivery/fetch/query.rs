@@ -5,7 +5,7 @@ use std::{sync::Arc, time::Duration};
 use tokio::time::Instant;
 
 use super::{
-    lookahead::{PAGE, Round, in_order},
+    lookahead::{PAGE, PASSES, Round, in_order},
     request::{FetchRequest, FetchResult, Kind, Selection},
 };
 use crate::{
@@ -81,7 +81,7 @@ async fn fill(
         let free = in_order(&round.picked, &result.found.passed, &selection.groups);
         result.records.extend(read_picked(store, free, pick).await?);
         result.due = result.records.len();
-        result.found.listings = list_pages(store, round, *partitions, pick).await?;
+        result.found.listings = list_pages(store, round, request, selection, pick).await?;
         return Ok(());
     }
     let (pending, more) = loop {
@@ -120,22 +120,47 @@ async fn read_picked(
 async fn list_pages(
     store: &dyn Store,
     round: &Round,
-    partitions: PartitionSet,
+    request: &FetchRequest,
+    selection: &Selection,
     pick: Pick<'_>,
-) -> Result<[Option<Listing>; 2], StoreError> {
-    let mut listings = [None, None];
+) -> Result<[Option<Listing>; PASSES], StoreError> {
+    let mut listings: [Option<Listing>; PASSES] = Default::default();
     for (page, listing) in round.pages.iter().zip(&mut listings) {
-        let Some(page) = page else { continue };
-        let after = match page.after {
-            Some(after) => after,
-            None => {
-                let head = store.find_head(partitions, pick.skip).await?;
-                head.first.map_or(head.horizon.last_id, |first| first.saturating_sub(1))
+        *listing = match page.as_ref().map(|page| page.after) {
+            None => None,
+            Some(Some(after)) => {
+                Some(store.list_ready(request.partitions, pick.handlers, after, PAGE).await?)
             }
+            Some(None) => Some(first_page(store, request, selection, pick).await?),
         };
-        *listing = Some(store.list_ready(partitions, pick.handlers, after, PAGE).await?);
     }
     Ok(listings)
+}
+
+/// The first page of a sweep. It begins at the first pending record, because completed and delayed ones may fill any part
+/// of the table before that.
+async fn first_page(
+    store: &dyn Store,
+    request: &FetchRequest,
+    selection: &Selection,
+    pick: Pick<'_>,
+) -> Result<Listing, StoreError> {
+    let head = store.find_head(request.partitions, pick.skip).await?;
+    let after = head.first.map_or(head.horizon.last_id, |first| first.saturating_sub(1));
+    if !selection.has_tenants || selection.not_due.is_empty() {
+        return store.list_ready(request.partitions, pick.handlers, after, PAGE).await;
+    }
+    // Rounds leave out the due records of saturated handlers, so only a sweep brings those of quiet tenants. If the backlog
+    // consists of due records too, it begins about where those in memory do.
+    let after = pick.skip.iter().fold(after, |after, id| after.min(*id));
+    let mut listing = store.list_ready(request.partitions, pick.handlers, after, PAGE).await?;
+    // Still older ones are sampled. They only become rows of the listing, and are picked and checked like the others.
+    let (mut due, sample) = (FetchResult::default(), Pick { not_due: &[], limit: pick.limit.max(1), ..pick });
+    read_due(store, request.partitions, request.first, sample, &mut due).await?;
+    let older = due.records.iter().filter(|record| record.delivery.id <= after);
+    listing.rows.extend(older.map(|record| (record.delivery.id, record.lane())));
+    listing.rows.sort_unstable_by_key(|(id, _)| *id);
+    Ok(listing)
 }
 
 /// The partitions take turns from `first` on, or retries that keep coming due in the lowest would starve the others.
@@ -261,7 +286,12 @@ mod tests {
 
     async fn fetched(pool: &MemoryPool, request: FetchRequest) -> FetchResult {
         let (pending, not_due, groups) = (Handlers::Every, Vec::new(), Arc::default());
-        fetch(&*fixtures::store(pool), &request, &Selection { pending, not_due, groups, probe: None }).await
+        fetch(
+            &*fixtures::store(pool),
+            &request,
+            &Selection { pending, not_due, has_tenants: false, groups, probe: None },
+        )
+        .await
     }
 
     /// If its limit cuts a fetch short, the result says what is to be fetched again at once.

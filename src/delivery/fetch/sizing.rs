@@ -9,6 +9,7 @@ use crate::{
     rules::{
         fetch_window::{FetchWindow, Sample},
         pacing::{self, FetchLimits},
+        sharing::bytes_per_place,
     },
 };
 
@@ -100,6 +101,13 @@ impl Sizing {
     /// How many of `wanted` records fit, if this many eighths of memory are to stay free.
     pub(super) fn of_part(&self, wanted: usize, kept: usize, in_memory: InMemory) -> usize {
         self.fitting(wanted, kept, self.surplus, in_memory)
+    }
+
+    /// The places of memory that are free, by records and by bytes.
+    pub(super) fn free_places(&self, in_memory: InMemory) -> usize {
+        let by_records = (self.limits.max_in_flight + self.surplus).saturating_sub(in_memory.records);
+        let free_bytes = self.limits.max_in_flight_bytes.saturating_sub(in_memory.bytes);
+        by_records.min(free_bytes / bytes_per_place(self.limits))
     }
 
     /// The byte limit of a fetch, with this many payload bytes in memory.

@@ -60,7 +60,9 @@ impl Lanes {
             }
             return self.wishes.missed.insert(partition);
         }
-        Arc::make_mut(&mut record).delivery.generation = permit.generation();
+        let delivery = &mut Arc::make_mut(&mut record).delivery;
+        delivery.generation = permit.generation();
+        delivery.tenant = self.table.separator.name_in(&delivery.key).map(Into::into);
         self.memory.add(id, partition, record.payload.len(), entry.map(|entry| entry.group_number));
         let lane = found.unwrap_or_else(|| self.table.insert(hash, name(&record)));
         self.place(lane, (record, began), permit, admitted, entry);

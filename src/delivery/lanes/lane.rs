@@ -10,15 +10,18 @@ use crate::{
     rules::{
         crashes::Care,
         handover::{Handlers, bit},
+        tenants::Tenant,
     },
 };
 
-/// A lane in memory. The table writes the name and the hash, the station all other fields.
+/// A lane in memory. The table writes the name, the hash and the tenant, the station all other fields.
 pub(super) struct LaneState {
     /// Never changes.
     pub(super) name: Lane,
     /// The hash of the name. Never changes.
     pub(super) hash: u64,
+    /// Never changes.
+    pub(super) tenant: Tenant,
     /// Records that wait for their run, in id order. Added by `admit`, taken by a run, a stop or a cut.
     pub(super) queue: Items,
     /// The handler of its next run, in whose queue a ready lane waits. Set when the lane is offered.
@@ -53,6 +56,7 @@ impl LaneState {
         Self {
             name,
             hash,
+            tenant: Tenant::UNNAMED,
             queue: Items::new(),
             entry: None,
             running: false,

@@ -1,13 +1,12 @@
 //! Handlers with a limit on their rate or their concurrency, those that have had their share of all calls, and members of
-//! groups whose circuit is open. Their lanes wait in queues of their own, so that no other lane waits behind them.
+//! groups whose circuit is open. Their lanes wait in queues of their own, so that no other lane waits behind them. With
+//! tenants, so do those of every handler.
 
-use std::{
-    collections::{BTreeMap, VecDeque},
-    time::Duration,
-};
+use std::{collections::BTreeMap, time::Duration};
 
 use tokio::time::Instant;
 
+use super::queue::HandlerQueue;
 use crate::{
     delivery::{
         shares::{Shares, Vacancy},
@@ -15,7 +14,7 @@ use crate::{
     },
     handler::Entry,
     model::record::RecordId,
-    rules::rate::Rate,
+    rules::{rate::Rate, tenants::HandlerCalls},
 };
 
 /// A handler whose lanes wait by themselves.
@@ -26,10 +25,14 @@ struct Limited {
     rate: Option<Rate>,
     /// Whether the handler is transactional. Never changes.
     transactional: bool,
+    /// Whether a named tenant leaves some calls to the others. A mixed batch has no single tenant. Never changes.
+    has_reserve: bool,
     /// Lanes that are ready and wait only for the limit or the share. Pushed when a lane becomes ready, popped by `next`.
-    waiting: VecDeque<LaneId>,
+    waiting: HandlerQueue,
     /// Up to when the rate has granted calls, since `Limits::start`. Moved on by `begin`.
     paid_to: Duration,
+    /// The value of `Limits::begun` at its last run.
+    last_begun: u64,
 }
 
 /// The handlers with a limit that have had a ready lane, and those that have had their share.
@@ -42,6 +45,10 @@ pub(super) struct Limits {
     /// The numbers of the handlers that run nothing but `probes`.
     blocked: Vec<usize>,
     probes: Vec<RecordId>,
+    /// Set before the first lane is queued.
+    pub(super) is_by_tenant: bool,
+    /// The number of runs so far.
+    begun: u64,
 }
 
 impl Limits {
@@ -58,30 +65,31 @@ impl Limits {
     }
 
     pub(super) fn first_of(&self, handler: usize) -> Option<LaneId> {
-        self.limited.get(&handler)?.waiting.front().copied()
+        self.limited.get(&handler)?.waiting.first(None)
     }
 
     /// The queue of ready lanes of this handler, or `None` if its lanes do not wait by themselves.
-    pub(super) fn queue(&mut self, entry: &Entry) -> Option<&mut VecDeque<LaneId>> {
-        let is_limited = entry.concurrency.is_some() || entry.rate.is_some();
+    pub(super) fn queue(&mut self, entry: &Entry) -> Option<&mut HandlerQueue> {
+        let is_limited = self.is_by_tenant || entry.concurrency.is_some() || entry.rate.is_some();
         let is_apart = is_limited || self.limited.contains_key(&entry.number);
         is_apart.then(|| self.queue_apart(entry))
     }
 
     /// The queue of a handler whose lanes wait by themselves from now on.
-    pub(super) fn queue_apart(&mut self, entry: &Entry) -> &mut VecDeque<LaneId> {
+    pub(super) fn queue_apart(&mut self, entry: &Entry) -> &mut HandlerQueue {
         let new = || Limited {
             concurrency: entry.concurrency.unwrap_or(usize::MAX),
             rate: entry.enforced_rate(),
             transactional: entry.form.is_transactional(),
-            waiting: VecDeque::new(),
+            has_reserve: self.is_by_tenant && !matches!(entry.form.batch(), Some((_, true))),
+            waiting: HandlerQueue::new(self.is_by_tenant),
             paid_to: Duration::ZERO,
+            last_begun: 0,
         };
         &mut self.limited.entry(entry.number).or_insert_with(new).waiting
     }
 
-    /// The next lane that the limits and the share of its handler let run now. Handlers take their turns by the id at
-    /// the `head` of their next lanes, so that records complete in ranges of ids, which are cheaper to settle.
+    /// The next lane that the limits and the share of its handler let run now. `head` gives the id of a lane's first record.
     pub(super) fn next(
         &mut self,
         shares: &Shares,
@@ -90,43 +98,53 @@ impl Limits {
         head: impl Fn(LaneId) -> Option<RecordId>,
     ) -> Option<LaneId> {
         let now = now - *self.start.get_or_insert(now);
-        let of_kind = |limited: &Limited| limited.transactional == vacancy.transactional;
-        let is_open = |number: usize, limited: &Limited| {
-            let may_start = limited.may_start(shares.runs(number)).is_some_and(|at| at <= now);
-            let is_probe = || {
-                limited
-                    .waiting
-                    .front()
-                    .and_then(|lane| head(*lane))
-                    .is_some_and(|id| self.probes.contains(&id))
-            };
-            may_start
-                && (!self.blocked.contains(&number) || is_probe())
-                && shares.longest_run(number, vacancy) > 0
-        };
-        let waiting = self.limited.iter_mut().filter(|(_, limited)| !limited.waiting.is_empty());
-        let open = waiting.filter(|(number, limited)| of_kind(limited) && is_open(**number, limited));
-        let (_, oldest) =
-            open.min_by_key(|(_, limited)| limited.waiting.front().and_then(|lane| head(*lane)))?;
-        oldest.waiting.pop_front()
+        let mut next = None;
+        for (number, limited) in &self.limited {
+            if limited.waiting.is_empty() || limited.transactional != vacancy.transactional {
+                continue;
+            }
+            let running = shares.runs(*number);
+            if limited.may_start(running).is_none_or(|at| at > now)
+                || shares.longest_run(*number, vacancy) == 0
+            {
+                continue;
+            }
+            let free = || shares.runs_left(*number, vacancy).min(limited.concurrency - running);
+            let reserve = limited.has_reserve.then(|| HandlerCalls { running, free: free() });
+            let Some(lane) = limited.waiting.first(reserve) else { continue };
+            if self.is_blocked(*number) && head(lane).is_none_or(|id| !self.probes.contains(&id)) {
+                continue;
+            }
+            // Handlers go by the oldest record, so that records complete in ranges of ids, which are cheaper to settle. With
+            // tenants they take turns instead, because a quiet tenant's record is newer than any backlog.
+            let rank =
+                if self.is_by_tenant { (running, limited.last_begun, None) } else { (0, 0, head(lane)) };
+            if next.is_none_or(|(best, _, _)| rank < best) {
+                next = Some((rank, *number, reserve));
+            }
+        }
+        let (_, number, reserve) = next?;
+        self.limited.get_mut(&number)?.waiting.pop(reserve)
     }
 
     /// A run of this handler begins.
     pub(super) fn begin(&mut self, handler: usize, now: Instant) {
         let now = now - *self.start.get_or_insert(now);
         let Some(limited) = self.limited.get_mut(&handler) else { return };
+        self.begun += 1;
+        limited.last_begun = self.begun;
         if let Some(Ok(paid_to)) = limited.rate.map(|rate| rate.take(limited.paid_to, now)) {
             limited.paid_to = paid_to;
         }
     }
 
     /// When the next waiting lane may run, if only its rate delays it.
-    pub(super) fn next_start(&self, shares: &Shares) -> Option<Instant> {
+    pub(super) fn next_start(&self, shares: &Shares, now: Instant) -> Option<Instant> {
+        let start = self.start?;
         let waiting = self.limited.iter().filter(|(_, limited)| !limited.waiting.is_empty());
-        // The time of a blocked handler has always come, and would hide those of the others.
-        let waiting = waiting.filter(|(number, _)| !self.is_blocked(**number) || !self.probes.is_empty());
         let starts = waiting.filter_map(|(number, limited)| limited.may_start(shares.runs(*number)));
-        Some(self.start? + starts.min()?)
+        // A handler whose time has come waits for something else, and must not hide the times of the others.
+        starts.map(|after| start + after).filter(|at| *at > now).min()
     }
 }
 
@@ -147,6 +165,7 @@ mod tests {
             fixtures::{self, PLAIN, TRANSACTIONAL},
             outcome::Run,
         },
+        rules::tenants::Tenant,
         state::ownership::Ownership,
     };
 
@@ -155,7 +174,7 @@ mod tests {
         let of = std::sync::Arc::get_mut(&mut entry).unwrap();
         (of.concurrency, of.rate) = (concurrency, rate);
         let mut limits = Limits::default();
-        limits.queue(&entry).unwrap().extend([LaneId(1), LaneId(2), LaneId(3)]);
+        (1..=3).for_each(|lane| limits.queue(&entry).unwrap().push(LaneId(lane), Tenant::UNNAMED));
         limits
     }
 
@@ -177,7 +196,7 @@ mod tests {
             limits.begin(0, now);
             shares.begin(&run(&ownership));
         }
-        let next = (limits.next(&shares, PLAIN, now, head), limits.next_start(&shares));
+        let next = (limits.next(&shares, PLAIN, now, head), limits.next_start(&shares, now));
         assert_eq!(next, (None, None), "it waits for an end");
         shares.land(&run(&ownership));
         assert_eq!(limits.next(&shares, TRANSACTIONAL, now, head), None, "none is transactional");
@@ -191,7 +210,10 @@ mod tests {
         assert_eq!(limits.next(&shares, PLAIN, now, head), Some(LaneId(1)));
         limits.begin(0, now);
         let later = now + Duration::from_millis(100);
-        assert_eq!((limits.next(&shares, PLAIN, now, head), limits.next_start(&shares)), (None, Some(later)));
+        assert_eq!(
+            (limits.next(&shares, PLAIN, now, head), limits.next_start(&shares, now)),
+            (None, Some(later))
+        );
         assert_eq!(limits.next(&shares, PLAIN, later, head), Some(LaneId(2)));
     }
 
@@ -200,7 +222,7 @@ mod tests {
         let (mut limits, mut entry, shares) = (Limits::default(), fixtures::entry(), fixtures::shares());
         for (number, lanes) in [[2, 3], [1, 4]].into_iter().enumerate() {
             std::sync::Arc::get_mut(&mut entry).unwrap().number = number;
-            limits.queue_apart(&entry).extend(lanes.map(LaneId));
+            lanes.into_iter().for_each(|lane| limits.queue_apart(&entry).push(LaneId(lane), Tenant::UNNAMED));
         }
         let order = std::iter::from_fn(|| limits.next(&shares, PLAIN, Instant::now(), head));
         assert_eq!(Vec::from_iter(order), [1, 2, 3, 4].map(LaneId));

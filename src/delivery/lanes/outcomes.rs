@@ -18,7 +18,7 @@ use crate::{
 impl Lanes {
     /// Takes over the outcomes of a run.
     pub(in crate::delivery) fn land(&mut self, run: Run) {
-        self.ready.land(&run);
+        self.ready.land(&self.table, &run);
         for LaneRun { lane, items, over, .. } in run.lanes {
             let mut untried = Items::new();
             let mut lost = false;

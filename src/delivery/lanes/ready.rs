@@ -16,7 +16,7 @@ use crate::{
     },
     handler::Entry,
     model::record::RecordId,
-    rules::crashes::Care,
+    rules::{crashes::Care, tenants::Tenant},
 };
 
 /// The most records per run of a lane, unless its handler takes batches.
@@ -55,6 +55,10 @@ impl Ready {
         }
     }
 
+    pub(super) fn queue_by_tenant(&mut self, is_by_tenant: bool) {
+        self.limits.is_by_tenant = is_by_tenant;
+    }
+
     /// Queues a record in id order.
     pub(super) fn push(&mut self, table: &mut LaneTable, lane: LaneId, entry: &Arc<Entry>, item: Item) {
         let id = item.id();
@@ -79,7 +83,7 @@ impl Ready {
         if let Some(entry) = state.entry.as_ref().filter(|entry| state.ready && self.is_blocked(entry.number))
             && state.other_handler().is_some()
         {
-            self.limits.queue_apart(entry).retain(|other| *other != lane);
+            self.limits.queue_apart(entry).remove(lane, state.tenant);
             state.ready = false;
         }
         if !state.ready
@@ -90,7 +94,10 @@ impl Ready {
         if state.becomes_ready(&self.turns)
             && let Some(entry) = &state.entry
         {
-            self.queue(entry).push_back(lane);
+            match self.limits.queue(entry) {
+                Some(queue) => queue.push(lane, state.tenant),
+                None => self.of(entry.form.is_transactional()).push_back(lane),
+            }
         }
     }
 
@@ -118,6 +125,7 @@ impl Ready {
             }
         };
         self.limits.begin(entry.number, now);
+        self.count_running(table, &entry, lane);
         let mut lanes: SmallVec<[LaneRun; 1]> = smallvec![LaneRun::new(lane, items)];
         if let Some((size, true)) = entry.form.batch().filter(|_| !self.is_blocked(entry.number)) {
             self.fill_mixed(table, &entry, size, &mut lanes);
@@ -142,7 +150,9 @@ impl Ready {
             };
             let own: VecDeque<LaneId>;
             (own, *queue) = queue.drain(..).partition(is_own);
-            self.limits.queue_apart(entry).extend(own);
+            // With tenants, all lanes wait apart from the start.
+            let apart = self.limits.queue_apart(entry);
+            own.into_iter().for_each(|lane| apart.push(lane, Tenant::UNNAMED));
         }
     }
 
@@ -153,9 +163,8 @@ impl Ready {
     /// Moves a lane to the front of the queue of its blocked handler. Returns its head, unless it does not wait there.
     pub(super) fn lead_with(&mut self, state: &LaneState, lane: LaneId, handler: usize) -> Option<RecordId> {
         let entry = state.entry.as_ref().filter(|entry| state.ready && entry.number == handler)?;
-        let (head, queue) = (state.head()?, self.limits.queue_apart(entry));
-        queue.retain(|other| *other != lane);
-        queue.push_front(lane);
+        let head = state.head()?;
+        self.limits.queue_apart(entry).lead_with(lane, state.tenant);
         Some(head)
     }
 
@@ -163,7 +172,7 @@ impl Ready {
     pub(super) fn first_waiting(&mut self, table: &LaneTable, handler: usize) -> Option<LaneId> {
         let entry = self.entries.get(handler)?.as_ref()?;
         let may_run = |state: &LaneState| !state.queue.is_empty() && !state.must_wait();
-        self.limits.queue_apart(entry).iter().copied().find(|lane| table.get(*lane).is_some_and(may_run))
+        self.limits.queue_apart(entry).iter().find(|lane| table.get(*lane).is_some_and(may_run))
     }
 
     /// Whether a probe in memory is running or will run. That of a blocked handler stays in memory if its run did not try it.
@@ -182,13 +191,28 @@ impl Ready {
     }
 
     /// A run was reported, or a part of it.
-    pub(super) fn land(&mut self, run: &Run) {
+    pub(super) fn land(&mut self, table: &LaneTable, run: &Run) {
         self.shares.land(run);
+        if self.limits.is_by_tenant {
+            let queue = self.limits.queue_apart(&run.entry);
+            for state in run.lanes.iter().filter(|part| part.over).filter_map(|part| table.get(part.lane)) {
+                queue.end(state.tenant);
+            }
+        }
+    }
+
+    /// Counts a lane that begins a run against its tenant, until `land` finds it over.
+    fn count_running(&mut self, table: &LaneTable, entry: &Entry, lane: LaneId) {
+        if self.limits.is_by_tenant
+            && let Some(state) = table.get(lane)
+        {
+            self.limits.queue_apart(entry).begin(state.tenant);
+        }
     }
 
     /// When the next waiting lane may run, if only its rate delays it.
-    pub(super) fn next_start(&self) -> Option<Instant> {
-        self.limits.next_start(&self.shares)
+    pub(super) fn next_start(&self, now: Instant) -> Option<Instant> {
+        self.limits.next_start(&self.shares, now)
     }
 
     /// The next lane of a handler that has neither a limit nor its share of runs.
@@ -201,7 +225,7 @@ impl Ready {
             let entry = table.get(lane).and_then(|state| state.entry.as_ref());
             match entry {
                 Some(entry) if self.shares.longest_run(entry.number, vacancy) == 0 => {
-                    self.limits.queue_apart(entry).push_back(lane);
+                    self.limits.queue_apart(entry).push(lane, Tenant::UNNAMED);
                 }
                 _ => return Some(lane),
             }
@@ -219,7 +243,6 @@ impl Ready {
         let suspected = lanes[0].items.iter().any(|(item, _)| item.care != Care::Usual);
         let mut left = size.saturating_sub(lanes[0].items.len());
         while left > 0 && !suspected {
-            let waiting = self.queue(entry);
             let is_same = |lane: &LaneId| {
                 let state = table.get(*lane);
                 let same = |state: &LaneState| state.entry.as_ref().is_some_and(|of| Arc::ptr_eq(of, entry));
@@ -227,8 +250,7 @@ impl Ready {
                     same(state) && state.other_handler().is_none() && !state.is_suspected()
                 })
             };
-            let Some(place) = waiting.iter().position(is_same) else { return };
-            let Some(lane) = waiting.remove(place) else { return };
+            let Some(lane) = self.pop_where(entry, is_same) else { return };
             let Some(state) = table.get_mut(lane) else { continue };
             if state.must_wait() || state.queue.is_empty() {
                 state.ready = false;
@@ -237,6 +259,7 @@ impl Ready {
             }
             let items = state.take(left);
             left -= items.len();
+            self.count_running(table, entry, lane);
             lanes.push(LaneRun::new(lane, items));
         }
     }
@@ -250,10 +273,13 @@ impl Ready {
         }
     }
 
-    /// The queue of ready lanes of this handler.
-    fn queue(&mut self, entry: &Entry) -> &mut VecDeque<LaneId> {
-        let Self { plain, transactional, limits, .. } = self;
-        limits.queue(entry).unwrap_or(if entry.form.is_transactional() { transactional } else { plain })
+    /// Takes the first lane that is wanted from the queue in which the lanes of this handler wait.
+    fn pop_where(&mut self, entry: &Entry, is_wanted: impl Fn(&LaneId) -> bool) -> Option<LaneId> {
+        if let Some(queue) = self.limits.queue(entry) {
+            return queue.pop_where(is_wanted);
+        }
+        let common = self.of(entry.form.is_transactional());
+        common.remove(common.iter().position(is_wanted)?)
     }
 
     fn of(&mut self, transactional: bool) -> &mut VecDeque<LaneId> {

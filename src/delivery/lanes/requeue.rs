@@ -1,5 +1,7 @@
 //! Records that leave memory undelivered. They are still pending in the table, and are fetched again.
 
+use std::collections::HashMap;
+
 use super::{Lanes, lane::LaneState};
 use crate::{
     delivery::work::{Items, LaneId},
@@ -58,16 +60,26 @@ impl Lanes {
     }
 
     /// Requeues queued records of a handler until its records take at most `share` places in memory. The lanes
-    /// with the oldest heads keep their queues, and so do those that begin with one of the `probes`.
+    /// with the oldest heads keep their queues, and so do those that begin with one of the `probes`. The tenant with the most
+    /// records is cut first, because the newest lanes are those of the quiet tenants.
     pub(in crate::delivery) fn cut_handler(&mut self, number: usize, share: usize, probes: &[RecordId]) {
         let is_of =
             |state: &LaneState| state.entry.as_ref().is_some_and(|entry| entry.group_number == number);
         let lanes = self.table.iter().filter(|(_, state)| is_of(state));
-        let mut lanes: Vec<_> = lanes.filter_map(|(lane, state)| Some((state.head()?, lane))).collect();
-        lanes.retain(|(head, _)| !probes.contains(head));
-        lanes.sort_unstable_by_key(|(head, _)| *head);
+        let mut by_head =
+            Vec::from_iter(lanes.filter_map(|(lane, state)| Some((state.head()?, lane, state))));
+        by_head.retain(|(head, ..)| !probes.contains(head));
+        by_head.sort_unstable_by_key(|(head, ..)| *head);
+        // Each lane is ranked by the places that its tenant takes up to and with it.
+        let (mut of_tenants, mut ranked) = (HashMap::<_, usize>::new(), Vec::new());
+        for (head, lane, state) in by_head {
+            let places = of_tenants.entry(state.tenant).or_default();
+            *places += self.ready.places_of(&state.queue);
+            ranked.push((*places, head, lane));
+        }
+        ranked.sort_unstable();
         while self.memory.of_handler(number) > share
-            && let Some((_, lane)) = lanes.pop()
+            && let Some((_, _, lane)) = ranked.pop()
         {
             self.abandon(lane);
         }

@@ -3,7 +3,10 @@
 use std::time::Duration;
 
 use super::{Lanes, lane::LaneState};
-use crate::model::record::Lane;
+use crate::{
+    delivery::quotas::{HandlerTenant, Quotas},
+    model::record::Lane,
+};
 
 /// A lane whose first record has been in memory for this long is slow.
 const SLOW: Duration = Duration::from_millis(20);
@@ -42,10 +45,33 @@ impl Lanes {
         Survey { slow, saturated: (0..waiting.len()).filter(|number| waiting[*number] >= least).collect() }
     }
 
+    /// The quotas of a round that begins with this many places of memory free. The records behind a running call count too,
+    /// or a backlog on a few keys would seem to have nothing waiting.
+    pub(in crate::delivery) fn quotas(&self, free: usize) -> Quotas {
+        if !self.table.separator.is_set() {
+            return Quotas::default();
+        }
+        let mut quotas = Quotas::new(self.ready.max_in_flight(), free);
+        for (_, state) in self.table.iter() {
+            for items in state.queue.chunk_by(|one, next| one.handler == next.handler) {
+                let of = HandlerTenant { handler: items[0].handler, tenant: state.tenant };
+                quotas.count(of, items.len(), self.ready.places_of(items));
+            }
+        }
+        quotas
+    }
+
+    pub(in crate::delivery) fn is_deferred(&self, stored: &Lane) -> bool {
+        self.state_of(stored).is_some_and(|state| state.is_deferred)
+    }
+
+    fn state_of(&self, stored: &Lane) -> Option<&LaneState> {
+        self.table.get(self.table.of(&self.names.of(stored))?)
+    }
+
     /// Whether a further record of this stored lane would only wait in memory.
     pub(in crate::delivery) fn has_enough(&self, stored: &Lane, survey: &Survey) -> bool {
-        let state = self.table.of(&self.names.of(stored)).and_then(|lane| self.table.get(lane));
-        state.is_some_and(|state| {
+        self.state_of(stored).is_some_and(|state| {
             let is_saturated =
                 state.entry.as_ref().is_some_and(|entry| survey.saturated.contains(&entry.number));
             state.is_deferred || records(state) >= if is_saturated { 1 } else { ENOUGH }

@@ -6,7 +6,9 @@ use hashbrown::HashTable;
 use slab::Slab;
 
 use super::{lane::LaneState, parked::Parked, stop::StopState};
-use crate::{delivery::work::LaneId, model::record::Lane, partition::Partition};
+use crate::{
+    delivery::work::LaneId, model::record::Lane, partition::Partition, rules::tenants::TenantSeparator,
+};
 
 /// All lanes in memory.
 #[derive(Default)]
@@ -20,6 +22,8 @@ pub(super) struct LaneTable {
     hasher: foldhash::fast::RandomState,
     /// The stops of idle lanes. A stop moves there in `remove_if_idle`, and back in `insert`.
     pub(super) parked: Parked,
+    /// Gives each lane its tenant. Set before the first lane is added.
+    pub(super) separator: TenantSeparator,
 }
 
 /// The name of a lane, borrowed.
@@ -62,8 +66,8 @@ impl LaneTable {
 
     /// Gives a place to a lane that has none; `hash` is from [`LaneTable::find`].
     pub(super) fn insert(&mut self, hash: u64, lane: Lane) -> LaneId {
-        let stop = self.parked.take(&lane);
-        let place = self.places.insert(LaneState { stop, ..LaneState::new(lane, hash) }) as u32;
+        let (stop, tenant) = (self.parked.take(&lane), self.separator.tenant_of(&lane.key));
+        let place = self.places.insert(LaneState { stop, tenant, ..LaneState::new(lane, hash) }) as u32;
         let Self { places, by_name, .. } = self;
         let rehash = |place: &u32| places.get(*place as usize).map_or(0, |state| state.hash);
         by_name.insert_unique(hash, place, rehash);

@@ -131,6 +131,7 @@ impl Row {
                 id,
                 event_id: new.event_id,
                 key: new.key.into(),
+                tenant: None,
                 handler: new.handler,
                 record_type: new.record_type,
                 content_type: new.content_type,

@@ -112,6 +112,7 @@ pub(super) fn record(row: &impl RecordRow, before: Option<&Arc<Record>>) -> Resu
             event_id: Uuid::from_slice(bytes(1)?).inspect_err(|_| mark(Defect::EventId)).unwrap_or_default(),
             partition: Partition::new(int(2)?).ok_or_else(required(2))?,
             key,
+            tenant: None,
             handler,
             record_type: name(5, before.map(|before| &before.record_type), Defect::Type)?,
             content_type: name(6, before.map(|before| &before.content_type), Defect::Type)?,

@@ -29,7 +29,9 @@ impl Stage {
         while self.now < until {
             assert!(self.lookahead.is_due(true, self.now));
             let need = |(id, _): &Listed| if self.slow.contains(id) { Need::Later } else { Need::Now };
-            if let Some(round) = self.lookahead.begin(PartitionSet::ALL, 50, &groups, need, self.now) {
+            if let Some(round) =
+                self.lookahead.begin(PartitionSet::ALL, 50, &groups, need, Quotas::default(), self.now)
+            {
                 self.table.retain(|row| !round.picked.contains(row));
                 picked.extend(round.picked.iter().map(|(id, _)| *id));
                 let listings = round.pages.map(|page| {
@@ -101,7 +103,7 @@ fn rounds_leave_half_of_the_time_to_other_fetches() {
     let mut lookahead = Lookahead::new(now);
     assert!(!lookahead.is_due(false, now) && lookahead.next_round().is_none());
     assert!(lookahead.is_due(true, now));
-    lookahead.begin(PartitionSet::ALL, 1, &groups, |_| Need::Now, now).unwrap();
+    lookahead.begin(PartitionSet::ALL, 1, &groups, |_| Need::Now, Quotas::default(), now).unwrap();
     let second = Duration::from_secs(1);
     lookahead.end(Found::default(), &groups, now + second);
     assert_eq!(lookahead.next_round(), Some(now + 2 * second));
