@@ -7,6 +7,9 @@
 //!
 //! Every host gets at least one request, so enough hanging hosts would take them all. [Silent](crate::silence) hosts therefore
 //! count as one.
+//!
+//! A tenant may have as many calls as a host may have requests, so one backlog would fill its host. The requests of a host's other
+//! tenants therefore count only in part against a tenant, and each tenant's deferred records return in a stream of their own.
 
 use std::{
     collections::HashMap,
@@ -14,7 +17,7 @@ use std::{
     time::Duration,
 };
 
-use keylane::rules::sharing::may_call;
+use keylane::{Name, rules::sharing::may_call};
 use tokio::{
     sync::Notify,
     time::{Instant, timeout},
@@ -29,6 +32,17 @@ const LONGEST_WAIT: Duration = Duration::from_secs(1);
 const LONGEST_DELAY: Duration = Duration::from_secs(60);
 /// The name of the share of all silent hosts. No host has it.
 const SILENT: &str = "";
+/// This many requests of a host's other tenants count as one. Many tenants together then get seven eighths of all requests.
+const OTHERS_PER_REQUEST: usize = 3;
+/// The most tenants of a host with a stream of their own. Further ones share that of the records without a tenant.
+const MOST_STREAMS: usize = 64;
+
+/// The host of a request, and the tenant of its record.
+#[derive(Clone, Copy)]
+pub(crate) struct Applicant<'a> {
+    pub(crate) host: &'a str,
+    pub(crate) tenant: Option<&'a Name>,
+}
 
 pub(crate) struct Hosts {
     concurrency: usize,
@@ -45,20 +59,63 @@ pub(crate) struct Deferral {
     pub(crate) is_silent: bool,
 }
 
+#[derive(Default)]
 struct Host {
-    /// The starts of its requests in flight, oldest first.
-    starts: Vec<Instant>,
+    /// Its requests in flight, oldest first.
+    requests: Vec<Request>,
     /// How long its last two requests took.
     took: [Duration; 2],
-    /// When the last of its deferred records returns.
-    backlog_ends: Instant,
+    /// When the last deferred record of each tenant returns.
+    backlogs: Vec<(Option<Name>, Instant)>,
+}
+
+#[derive(Clone, PartialEq)]
+struct Request {
+    started: Instant,
+    tenant: Option<Name>,
 }
 
 impl Host {
     /// A few slow requests among prompt ones do not make it slow.
     fn is_slow(&self, now: Instant) -> bool {
-        let median = self.starts.get(self.starts.len() / 2);
-        self.took.iter().all(|took| *took >= SLOW) || median.is_some_and(|started| now - *started >= SLOW)
+        let median = self.requests.get(self.requests.len() / 2);
+        self.took.iter().all(|took| *took >= SLOW)
+            || median.is_some_and(|request| now - request.started >= SLOW)
+    }
+
+    /// Whether this tenant may send it another request, if `free` may begin in all.
+    fn has_room(&self, tenant: Option<&Name>, free: usize) -> bool {
+        let Some(first) = self.requests.first() else { return true };
+        let own = self.requests.iter().filter(|request| request.tenant.as_ref() == tenant).count();
+        let others = self.requests.len() - own;
+        // With a concurrency of 4, one tenant's backlog leaves only the last slot.
+        if own == 0 && others > 1 && self.requests.iter().all(|request| request.tenant == first.tenant) {
+            return true;
+        }
+        may_call((own + others / OTHERS_PER_REQUEST).max(1), free)
+    }
+
+    /// Adds a record to the stream of its tenant, `spacing` after the last one. Returns its delay.
+    fn defer(&mut self, tenant: Option<&Name>, spacing: Duration, now: Instant) -> Duration {
+        let tenant = self.stream_of(tenant, now).cloned();
+        let last = self.backlog_ends(tenant.as_ref(), now).unwrap_or(now);
+        let due = (last + spacing).min(now + LONGEST_DELAY);
+        self.backlogs.retain(|(of, ends)| *ends > now && *of != tenant);
+        self.backlogs.push((tenant, due));
+        due - now
+    }
+
+    fn stream_of<'a>(&self, tenant: Option<&'a Name>, now: Instant) -> Option<&'a Name> {
+        tenant.filter(|_| self.backlog_ends(tenant, now).is_some() || self.streams(now) < MOST_STREAMS)
+    }
+
+    fn backlog_ends(&self, tenant: Option<&Name>, now: Instant) -> Option<Instant> {
+        self.backlogs.iter().find(|(of, ends)| *ends > now && of.as_ref() == tenant).map(|(_, ends)| *ends)
+    }
+
+    /// The number of its streams that have records.
+    fn streams(&self, now: Instant) -> usize {
+        self.backlogs.iter().filter(|(_, ends)| *ends > now).count()
     }
 }
 
@@ -66,7 +123,7 @@ impl Host {
 pub(crate) struct Slot<'a> {
     hosts: &'a Hosts,
     host: &'a str,
-    started: Instant,
+    request: Request,
 }
 
 impl Hosts {
@@ -82,27 +139,31 @@ impl Hosts {
         self.silence().unanswered(host, started, Instant::now());
     }
 
-    pub(crate) async fn slot<'a>(&'a self, host: &'a str) -> Result<Slot<'a>, Deferral> {
+    pub(crate) async fn slot<'a>(&'a self, applicant: Applicant<'a>) -> Result<Slot<'a>, Deferral> {
         let gives_up = Instant::now() + LONGEST_WAIT;
         loop {
             let freed = self.freed.notified();
-            if let Some(slot) = self.try_slot(host, gives_up)? {
+            if let Some(slot) = self.try_slot(applicant, gives_up)? {
                 return Ok(slot);
             }
             let _ = timeout(SLOW, freed).await;
         }
     }
 
-    fn try_slot<'a>(&'a self, host: &'a str, gives_up: Instant) -> Result<Option<Slot<'a>>, Deferral> {
-        let (now, mut silence) = (Instant::now(), self.silence());
+    fn try_slot<'a>(
+        &'a self,
+        applicant: Applicant<'a>,
+        gives_up: Instant,
+    ) -> Result<Option<Slot<'a>>, Deferral> {
+        let (host, now, mut silence) = (applicant.host, Instant::now(), self.silence());
         if !silence.is_silent(host) {
             return self
-                .try_share(host, true, gives_up)
+                .try_share(applicant, true, gives_up)
                 .map_err(|delay| Deferral { delay, is_silent: false });
         }
         let has_turn = silence.has_turn(host, now);
         // A request to a silent host is unlikely to end soon, so no call waits for one.
-        let slot = self.try_share(SILENT, has_turn, now);
+        let slot = self.try_share(Applicant { host: SILENT, tenant: None }, has_turn, now);
         match slot {
             Ok(_) => silence.take_turn(host),
             Err(delay) if has_turn => silence.keep_turn(host, now + delay),
@@ -113,26 +174,26 @@ impl Hosts {
 
     fn try_share<'a>(
         &'a self,
-        name: &'a str,
+        Applicant { host: name, tenant }: Applicant<'a>,
         has_turn: bool,
         gives_up: Instant,
     ) -> Result<Option<Slot<'a>>, Duration> {
         let (now, mut busy) = (Instant::now(), self.busy());
-        let free = self.concurrency.saturating_sub(busy.values().map(|host| host.starts.len()).sum());
-        let others = busy.iter().filter(|(other, host)| *other != name && host.backlog_ends > now).count();
-        let idle = || Host { starts: Vec::new(), took: Default::default(), backlog_ends: now };
-        let host = busy.entry(name.to_owned()).or_insert_with(idle);
-        if has_turn && (host.starts.is_empty() || may_call(host.starts.len(), free)) {
-            host.starts.push(now);
-            return Ok(Some(Slot { hosts: self, host: name, started: now }));
+        let free = self.concurrency.saturating_sub(busy.values().map(|host| host.requests.len()).sum());
+        let streams: usize = busy.values().map(|host| host.streams(now)).sum();
+        let host = busy.entry(name.to_owned()).or_default();
+        if has_turn && host.has_room(tenant, free) {
+            let request = Request { started: now, tenant: tenant.cloned() };
+            host.requests.push(request.clone());
+            return Ok(Some(Slot { hosts: self, host: name, request }));
         }
         if !host.is_slow(now) && now < gives_up {
             return Ok(None);
         }
-        // The hosts with a backlog share the stream, which bounds the writes that it costs.
-        let turn = host.backlog_ends.max(now) + SLOW.mul_f64((others + 1) as f64 / self.concurrency as f64);
-        host.backlog_ends = turn.min(now + LONGEST_DELAY);
-        Err(host.backlog_ends - now)
+        // All streams share one pace, which bounds the writes that they cost.
+        let is_new = host.backlog_ends(host.stream_of(tenant, now), now).is_none();
+        let spacing = SLOW.mul_f64((streams + usize::from(is_new)) as f64 / self.concurrency as f64);
+        Err(host.defer(tenant, spacing, now))
     }
 
     fn silence(&self) -> MutexGuard<'_, Silence> {
@@ -148,11 +209,11 @@ impl Drop for Slot<'_> {
     fn drop(&mut self) {
         let mut busy = self.hosts.busy();
         let Some(host) = busy.get_mut(self.host) else { return };
-        if let Some(place) = host.starts.iter().position(|started| *started == self.started) {
-            host.starts.remove(place);
+        if let Some(place) = host.requests.iter().position(|request| *request == self.request) {
+            host.requests.remove(place);
         }
-        host.took = [self.started.elapsed(), host.took[0]];
-        if host.starts.is_empty() {
+        host.took = [self.request.started.elapsed(), host.took[0]];
+        if host.requests.is_empty() {
             busy.remove(self.host);
         }
         self.hosts.freed.notify_waiters();
@@ -166,6 +227,8 @@ mod tests {
 
     use super::*;
 
+    const HOST: Applicant<'static> = Applicant { host: "a", tenant: None };
+
     /// Sends requests of these durations through 32 calls. Returns the time on the paused clock, and the deferrals.
     async fn drain(hosts: &Hosts, millis: impl Iterator<Item = u64>) -> (Duration, usize) {
         let (calls, began) = (&Semaphore::new(32), Instant::now());
@@ -173,7 +236,7 @@ mod tests {
             let mut deferrals = 0;
             loop {
                 let call = calls.acquire().await;
-                match hosts.slot("a").await {
+                match hosts.slot(HOST).await {
                     Ok(_slot) => {
                         sleep(Duration::from_millis(takes)).await;
                         return deferrals;
@@ -193,7 +256,7 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn one_slow_request_defers_nothing() {
         let hosts = Hosts::new(32);
-        let _slow = hosts.slot("a").await;
+        let _slow = hosts.slot(HOST).await;
         sleep(Duration::from_secs(4)).await;
         let (took, deferrals) = drain(&hosts, (0..300).map(|_| 20)).await;
         assert!(took < Duration::from_millis(400) && deferrals == 0, "{took:?}, {deferrals}");
@@ -212,5 +275,25 @@ mod tests {
         let millis = (0..900).map(|number| if number < 24 { 8_000 } else { 20 });
         let (took, _) = drain(&Hosts::new(32), millis).await;
         assert!(took < Duration::from_secs(12), "{took:?}");
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_deferred_record_does_not_return_behind_the_backlog_of_another_tenant() {
+        let (hosts, mut slots) = (Hosts::new(8), Vec::new());
+        let names = Vec::from_iter((0..200).map(|number| Name::from(number.to_string())));
+        let of = |number: usize| Applicant { host: "a", tenant: Some(&names[number]) };
+        for number in 0..7 {
+            slots.push(hosts.slot(of(number)).await.ok().unwrap());
+        }
+        sleep(SLOW).await;
+        let delay = async |number| hosts.slot(of(number)).await.err().unwrap().delay;
+        for _ in 0..10_000 {
+            delay(0).await;
+        }
+        assert_eq!((delay(0).await, delay(7).await), (LONGEST_DELAY, SLOW / 4));
+        for number in 8..200 {
+            delay(number).await;
+        }
+        assert_eq!(hosts.busy()["a"].backlogs.len(), MOST_STREAMS + 1);
     }
 }

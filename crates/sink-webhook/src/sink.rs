@@ -8,7 +8,7 @@ use tokio::time::timeout;
 
 use crate::{
     config::{ConfigError, WebhookConfig},
-    hosts::Deferral,
+    hosts::{Applicant, Deferral},
     lookup::{AnyLookup, Lookup},
     sender::Sender,
     verdict::SendError,
@@ -114,7 +114,8 @@ impl WebhookSink {
         let _slot = match self.routes.has_one_host() {
             true => None,
             false => {
-                Some(self.sender.hosts.slot(&endpoint).await.map_err(|Deferral { delay, is_silent }| {
+                let applicant = Applicant { host: &endpoint, tenant: record.delivery.tenant.as_ref() };
+                Some(self.sender.hosts.slot(applicant).await.map_err(|Deferral { delay, is_silent }| {
                     let endpoint = endpoint.clone();
                     let error =
                         if is_silent { SendError::Silent { endpoint } } else { SendError::Busy { endpoint } };

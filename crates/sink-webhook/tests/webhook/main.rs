@@ -16,4 +16,5 @@ mod server;
 mod settings;
 mod silent;
 mod stage;
+mod tenants;
 mod tls;

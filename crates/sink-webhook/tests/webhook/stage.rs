@@ -41,9 +41,13 @@ pub(crate) fn config() -> WebhookConfig {
 
 impl Stage {
     pub(crate) async fn of(sink: WebhookSink) -> Self {
+        Self::with(sink, Config::default()).await
+    }
+
+    pub(crate) async fn with(sink: WebhookSink, config: Config) -> Self {
         let (sender, signals) = unbounded_channel();
         let outbox = Outbox::builder(MemoryPool::new())
-            .config(Config::default())
+            .config(config)
             .handler(sink.registration("webhook"))
             .observer(Signals(sender))
             .build()
