@@ -71,6 +71,8 @@ pub struct Expect {
     /// The longest time in nanoseconds from the commit of a record to its first call, unless it is delayed or its lane has
     /// met a lock. Only for histories in which locks are the only faults, and calls are short.
     pub first_call_within: Option<u64>,
+    /// The prefix of the keys of a tenant with a backlog. `first_call_within` is a promise to the other tenants.
+    pub backlog_prefix: Option<String>,
     /// The longest time in nanoseconds from a discard to a call of its record, unless the worker has met a fault.
     pub discard_noticed: u64,
     /// The longest time in nanoseconds from a pause to a call by a worker that was running, unless that has met a fault.
@@ -125,6 +127,7 @@ impl Default for Expect {
             takeover: None,
             head_waits: None,
             first_call_within: None,
+            backlog_prefix: None,
             discard_noticed: 0,
             pause_noticed: None,
             retirement_noticed: None,

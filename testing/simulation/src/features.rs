@@ -10,6 +10,7 @@ use crate::{
     incidents::Incident,
     outage::{Outage, outages, outlasting, quiet},
     plan::{Form, Plan},
+    tenants::Tenants,
 };
 
 /// What the second build appends to the id of a handler that it renames.
@@ -52,6 +53,7 @@ pub(crate) struct Features {
     pub(crate) slow: Vec<Range<Duration>>,
     /// Whether the plan has a [stall](crate::takeover::with_stall), in which some calls of the other kinds are slow too.
     pub(crate) stalls: bool,
+    pub(crate) tenants: Option<Tenants>,
 }
 
 /// The same plan with a random subset of the features.
@@ -85,6 +87,7 @@ pub(crate) fn with_features(mut plan: Plan, dice: &mut Rng) -> Plan {
         outages: Vec::new(),
         called_within: None,
         stalls: false,
+        tenants: None,
         slow: cuts.map(|cut| cut.at - Duration::from_secs(1)..cut.at + Duration::from_secs(2)).collect(),
     };
     let has_rates = one_of(4);

@@ -206,7 +206,9 @@ impl<E, DB: Backend> Act<E, DB> {
             return crate::joins::fate(seed, handler, world.is_settling());
         }
         if let Some(incident) = world.incident() {
-            let is_sound = repaired || self.kind == CallKind::Fallback;
+            // A backlog would take minutes more to drain.
+            let is_over = incident.backlog_prefix().is_some() && world.is_settling();
+            let is_sound = repaired || self.kind == CallKind::Fallback || is_over;
             return incident.fate(seed, delivery, is_sound, self.process.has_sick_handlers());
         }
         let repaired = repaired || self.kind == CallKind::Fallback && !seed.is_multiple_of(4);

@@ -13,6 +13,7 @@ use crate::{
     fault::{Fault, Kind, Sickness},
     plan::{Form, Habits, HandlerPlan, Plan},
     settings::ms,
+    tenants::{self, BACKLOG_KEYS, BACKLOG_PREFIX},
     time::TRUE,
 };
 
@@ -32,11 +33,19 @@ pub(crate) enum Incident {
     SickHandler,
     LockedRows,
     LockedLanes,
+    /// One tenant imports more than fits into memory, and its calls are slow.
+    TenantBacklog,
 }
 
 impl Incident {
-    pub(crate) const ALL: [Self; 4] =
-        [Self::SlowFailures, Self::SickHandler, Self::LockedRows, Self::LockedLanes];
+    const ALL: [Self; 5] =
+        [Self::SlowFailures, Self::SickHandler, Self::LockedRows, Self::LockedLanes, Self::TenantBacklog];
+
+    /// Each incident has one seed in 80.
+    pub(crate) fn of_seed(seed: u64) -> Option<Self> {
+        let place = [11, 31, 51, 71, 19].iter().position(|rest| seed % 80 == *rest)?;
+        Some(Self::ALL[place])
+    }
 
     /// The keys of the producer's transaction with this number.
     pub(crate) fn keys(self, step: u32, dice: &mut Rng) -> Vec<usize> {
@@ -44,6 +53,9 @@ impl Incident {
             Self::SlowFailures if step == 10 => (1..dice.usize(200..400)).collect(),
             // Only the owner of this key delivers after the burst, so it is a sound peer for the others.
             Self::SlowFailures => vec![0],
+            Self::TenantBacklog if step == 10 => BACKLOG_KEYS.collect(),
+            // These must not pass the backlog.
+            Self::TenantBacklog if step > 10 => vec![dice.usize(..KEYS), dice.usize(BACKLOG_KEYS)],
             _ => vec![dice.usize(..KEYS)],
         }
     }
@@ -61,6 +73,9 @@ impl Incident {
             Self::SickHandler if delivery.handler != FIRST_HANDLER && roll < 25 => {
                 (ms(dice, 12_000, 28_000), End::Ok)
             }
+            Self::TenantBacklog if delivery.key.starts_with(BACKLOG_PREFIX) => {
+                (tenants::backlog_call(dice), End::Ok)
+            }
             // So few that some replicas stop no lane, and look sound.
             Self::LockedRows | Self::LockedLanes if roll < 2 && delivery.attempt == 1 => (short, End::Failed),
             _ => (short, End::Ok),
@@ -68,9 +83,18 @@ impl Incident {
         Fate { takes, end, drop_panics: false, text_panics: false, stray: None }
     }
 
-    /// The longest wait of a key that has met no lock. It includes a handover, and is far shorter than the lock.
+    /// The longest wait of a key that has neither met a lock nor belongs to a backlog. It includes a handover, and is far
+    /// shorter than the incident.
     pub(crate) fn first_call_within(self) -> Option<Duration> {
-        matches!(self, Self::LockedRows | Self::LockedLanes).then_some(LASTS / 4)
+        match self {
+            Self::LockedRows | Self::LockedLanes => Some(LASTS / 4),
+            Self::TenantBacklog => Some(tenants::PASSES_WITHIN),
+            Self::SlowFailures | Self::SickHandler => None,
+        }
+    }
+
+    pub(crate) fn backlog_prefix(self) -> Option<&'static str> {
+        (self == Self::TenantBacklog).then_some(BACKLOG_PREFIX)
     }
 
     /// What must happen in each such plan.
@@ -96,6 +120,10 @@ pub(crate) fn with_incident(mut plan: Plan, incident: Incident, dice: &mut Rng) 
     let plain =
         HandlerPlan { form: Form::Single, concurrency: None, group: None, ..plan.handlers[0].clone() };
     let (kind, restart_at) = match incident {
+        Incident::TenantBacklog => {
+            plan = tenants::with_backlog(plan, dice);
+            (None, ms(dice, 5_000, 70_000))
+        }
         Incident::SlowFailures => {
             (plan.handlers, plan.faults) = (vec![plain], Vec::new());
             return plan;
@@ -104,12 +132,14 @@ pub(crate) fn with_incident(mut plan: Plan, incident: Incident, dice: &mut Rng) 
             let form = if dice.bool() { Form::Single } else { Form::Transactional };
             plan.handlers = vec![plain.clone(), HandlerPlan { id: "handler-1".to_owned(), form, ..plain }];
             // By then it has ejected itself, and may still be waiting for its calls.
-            (Kind::Sick(0, Sickness::Handlers), ms(dice, 60_000, 70_000))
+            (Some(Kind::Sick(0, Sickness::Handlers)), ms(dice, 60_000, 70_000))
         }
-        Incident::LockedRows => (Kind::Rows(RowFault::Locked, dice.u64(2..40)), ms(dice, 5_000, 70_000)),
-        Incident::LockedLanes => (Kind::Lanes, ms(dice, 5_000, 70_000)),
+        Incident::LockedRows => {
+            (Some(Kind::Rows(RowFault::Locked, dice.u64(2..40))), ms(dice, 5_000, 70_000))
+        }
+        Incident::LockedLanes => (Some(Kind::Lanes), ms(dice, 5_000, 70_000)),
     };
-    plan.faults = vec![Fault { at: BEGINS, lasts: LASTS, kind }];
+    plan.faults = Vec::from_iter(kind.map(|kind| Fault { at: BEGINS, lasts: LASTS, kind }));
     if let Some(kind) = [Kind::Leave(0), Kind::Deploy].get(dice.usize(..4)) {
         plan.faults.push(Fault { at: restart_at, lasts: ms(dice, 20, 2_000), kind: *kind });
     }

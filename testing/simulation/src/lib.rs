@@ -39,6 +39,7 @@ mod sickness;
 pub mod sql;
 mod stray;
 mod takeover;
+mod tenants;
 mod time;
 mod told;
 mod tuning;

@@ -186,7 +186,7 @@ impl Node {
             kept: Mutex::default(),
         });
         let runtime = runtime(world.seed_of(&process.name), world.server.is_none());
-        let plan = plan.of_build(start.second);
+        let plan = plan.of_process(start.node, start.second);
         process.note(plan.limits());
         runtime.spawn(run::<DB>(Arc::clone(&process), plan, start));
         Self {

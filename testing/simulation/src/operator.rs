@@ -73,7 +73,7 @@ async fn maintain(process: &Process, admin: &Admin, plan: &Plan, dice: &mut Rng)
 
 /// Erases a key, or discards its waiting records.
 async fn delete(process: &Process, admin: &Admin, plan: &Plan, dice: &mut Rng) {
-    let (key, erases) = (format!("key-{}", dice.usize(..plan.keys)), dice.bool());
+    let (key, erases) = (plan.key(dice.usize(..plan.keys)), dice.bool());
     process.note(What::Deleting { key: key.clone(), erases });
     if erases {
         while admin.erase_key(&key, false).await.is_err() {

@@ -148,6 +148,14 @@ impl Plan {
     /// Draws the plan of a seed.
     #[must_use]
     pub fn draw(seed: u64) -> Self {
+        let plan = Self::draw_load_and_faults(seed);
+        if matches!(seed % 9, 1 | 6 | 8) && !plan.is_claimed() && plan.features.tenants.is_none() {
+            return crate::tenants::with_tenants(plan, &mut Rng::with_seed(seed.rotate_left(32)));
+        }
+        plan
+    }
+
+    fn draw_load_and_faults(seed: u64) -> Self {
         let mut dice = Rng::with_seed(seed);
         let nodes = dice.usize(1..=3);
         let run = Duration::from_millis(dice.u64(3_000..10_000));
@@ -200,8 +208,8 @@ impl Plan {
         if seed % 4 == 1 && crate::joins::suits(&plan) {
             return crate::joins::with_joins(plan, &mut dice);
         }
-        if seed % 20 == 11 && !plan.is_claimed() {
-            return with_incident(plan, Incident::ALL[(seed / 20 % 4) as usize], &mut dice);
+        if let Some(incident) = Incident::of_seed(seed).filter(|_| !plan.is_claimed()) {
+            return with_incident(plan, incident, &mut dice);
         }
         if seed % 20 == 3 {
             plan = crate::sickness::with_sickness(plan, &mut dice);
@@ -221,10 +229,18 @@ impl Plan {
         if may_tune && seed % 5 == 2 { crate::tuning::with_tuning(plan, &mut dice) } else { plan }
     }
 
-    /// The plan as a process of the first or the second build sees it.
-    pub(crate) fn of_build(&self, second: bool) -> Self {
-        let config = self.tuned.as_ref().filter(|_| second).unwrap_or(&self.config);
-        Self { config: config.clone(), ..self.clone() }
+    /// The plan as a process of the first or the second build sees it, on this node.
+    pub(crate) fn of_process(&self, node: Option<usize>, second: bool) -> Self {
+        let mut config = self.tuned.as_ref().filter(|_| second).unwrap_or(&self.config).clone();
+        if self.features.tenants.is_some_and(|tenants| tenants.are_known_to(node)) {
+            config.delivery.tenant_separator = Some(crate::tenants::SEPARATOR.to_owned());
+        }
+        Self { config, ..self.clone() }
+    }
+
+    /// The key with this number.
+    pub(crate) fn key(&self, number: usize) -> String {
+        self.features.tenants.map_or_else(|| format!("key-{number}"), |tenants| tenants.key(number))
     }
 
     /// The longer value of a setting in the two builds.
@@ -358,6 +374,7 @@ impl Plan {
             // A real machine stalls without a trace in the history.
             repeats: if self.server.is_none() { Repeats::Explained } else { Repeats::Any },
             first_call_within: incident.and_then(Incident::first_call_within).map(nanoseconds),
+            backlog_prefix: incident.and_then(Incident::backlog_prefix).map(str::to_owned),
             sometimes: incident.and_then(Incident::must_reach).map(str::to_owned).into_iter().collect(),
             takeover: self.rests.then_some(takeover),
             head_waits: self.rests.then_some(settled),

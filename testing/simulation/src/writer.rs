@@ -73,7 +73,7 @@ pub(crate) async fn trickle<DB: Backend>(
         let _open = writer.process.world.opens();
         let Ok(mut tx) = DB::begin(&pool).await else { continue };
         let (number, key) = (writer.process.world.number(), writer.dice.usize(..writer.plan.keys));
-        writer.schedule(&mut tx, number, &format!("key-{key}")).await;
+        writer.schedule(&mut tx, number, &writer.plan.key(key)).await;
         writer.commit(tx, number).await;
     }
 }
@@ -93,7 +93,7 @@ pub(crate) async fn revisit<DB: Backend>(
     if let Ok(mut tx) = DB::begin(&pool).await {
         let (number, keys) = (writer.process.world.number(), writer.plan.keys.min(24));
         for key in (0..keys).chain(0..keys) {
-            writer.schedule(&mut tx, number, &format!("key-{key}")).await;
+            writer.schedule(&mut tx, number, &writer.plan.key(key)).await;
         }
         writer.commit(tx, number).await;
     }
@@ -141,7 +141,7 @@ impl<DB: Backend> Writer<DB> {
             if let Ok(mut tx) = DB::begin(pool).await {
                 let number = self.process.world.number();
                 for key in incident.keys(step, &mut self.dice) {
-                    self.schedule(&mut tx, number, &format!("key-{key}")).await;
+                    self.schedule(&mut tx, number, &self.plan.key(key)).await;
                 }
                 self.commit(tx, number).await;
             }
@@ -160,7 +160,7 @@ impl<DB: Backend> Writer<DB> {
                 break;
             }
             let key = burst.unwrap_or_else(|| self.dice.usize(..self.plan.keys));
-            let key = format!("key-{key}");
+            let key = self.plan.key(key);
             match self.plan.habits.savepoints && self.dice.u8(..4) == 0 {
                 true => self.within(&mut tx, number, &key).await,
                 false => drop(self.schedule(&mut tx, number, &key).await),

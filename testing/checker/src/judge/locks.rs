@@ -40,14 +40,19 @@ impl Judge {
             return Ok(());
         };
         let waited = record.stored.as_ref().map_or(0, |stored| line.event.at - stored.event.at);
+        let is_backlog = self.expect.backlog_prefix.as_ref().is_some_and(|of| called.key.starts_with(of));
         if waited <= bound
+            || is_backlog
             || record.state != State::New
             || record.later
             || self.locks.0.contains_key(&record.lane)
         {
             return Ok(());
         }
-        let text = format!("record {} has waited {waited} ns, although its lane has met no lock", record.id);
+        let text = format!(
+            "record {} has waited {waited} ns, although it is behind no lock and in no backlog",
+            record.id
+        );
         Err(violation(Invariant::Starvation, text, [record.stored.as_ref(), Some(line)]))
     }
 
