@@ -65,6 +65,8 @@ pub(in crate::delivery) struct Round {
     pub(super) picked: Vec<Listed>,
     /// The pages to list, one for each kind of pass.
     pub(super) pages: [Option<Page>; PASSES],
+    /// The number of the partition at which a sample of due records begins, if the round takes one.
+    pub(super) first_sampled: u8,
 }
 
 /// What a round has learned.
@@ -73,6 +75,8 @@ pub(in crate::delivery) struct Found {
     /// The records that picked ones would have overtaken.
     pub(super) passed: Vec<Listed>,
     pub(super) listings: [Option<Listing>; PASSES],
+    /// Where the next sample of due records begins, if this one was cut short.
+    pub(super) next_sampled: Option<u8>,
 }
 
 impl Round {
@@ -118,6 +122,8 @@ pub(in crate::delivery) struct Lookahead {
     /// The first record that was left in the table, by the hash of its lane. Cleared by each sweep.
     passed: HashMap<u64, RecordId, foldhash::fast::RandomState>,
     refusals: Refusals,
+    /// The partitions take turns in samples of due records, so that one tenant's cannot hide those of another.
+    next_sampled: u8,
     next_round: Instant,
     /// When the last round began.
     began: Instant,
@@ -135,6 +141,7 @@ impl Lookahead {
             ends,
             passed,
             refusals,
+            next_sampled: 0,
             next_round: now,
             began: now,
             is_blocked: false,
@@ -172,7 +179,8 @@ impl Lookahead {
     ) -> Option<Round> {
         self.began = now;
         self.start_passes(partitions, &quotas, now);
-        let (mut round, mut of_lanes) = (Round::default(), HashMap::<u64, usize>::new());
+        let mut round = Round { first_sampled: self.next_sampled, ..Round::default() };
+        let mut of_lanes = HashMap::<u64, usize>::new();
         for kind in [TAIL, REFILL, SWEEP] {
             let Some(mut pass) = self.passes[kind].take() else { continue };
             while round.picked.len() < limit
@@ -222,6 +230,7 @@ impl Lookahead {
     pub(in crate::delivery) fn end(&mut self, found: Found, groups: &Groups, now: Instant) {
         let took = now - self.began;
         self.next_round = now + took.max(LEAST_PAUSE);
+        self.next_sampled = found.next_sampled.unwrap_or(self.next_sampled);
         found.passed.iter().for_each(|(id, lane)| self.pass_over(hash(groups, lane), *id));
         for (kind, (pass, listing)) in self.passes.iter_mut().zip(found.listings).enumerate() {
             let Some(pass) = pass else { continue };

@@ -5,11 +5,11 @@ use std::{sync::Arc, time::Duration};
 use tokio::time::Instant;
 
 use super::{
-    lookahead::{PAGE, PASSES, Round, in_order},
+    lookahead::{Found, PAGE, PASSES, Round, in_order},
     request::{FetchRequest, FetchResult, Kind, Selection},
 };
 use crate::{
-    model::record::Record,
+    model::record::{Record, RecordId},
     partition::PartitionSet,
     rules::reading::{Reading, Statement},
     store::{IdScan, Listed, Listing, Pick, STOPS_PER_READ, Store, StoreError},
@@ -81,8 +81,7 @@ async fn fill(
         let free = in_order(&round.picked, &result.found.passed, &selection.groups);
         result.records.extend(read_picked(store, free, pick).await?);
         result.due = result.records.len();
-        result.found.listings = list_pages(store, round, request, selection, pick).await?;
-        return Ok(());
+        return list_pages(store, round, *partitions, selection, pick, &mut result.found).await;
     }
     let (pending, more) = loop {
         let read = match &mut result.reading {
@@ -120,47 +119,48 @@ async fn read_picked(
 async fn list_pages(
     store: &dyn Store,
     round: &Round,
-    request: &FetchRequest,
+    partitions: PartitionSet,
     selection: &Selection,
     pick: Pick<'_>,
-) -> Result<[Option<Listing>; PASSES], StoreError> {
+    found: &mut Found,
+) -> Result<(), StoreError> {
+    // Rounds leave out the due records of saturated handlers, so only a sweep brings those of quiet tenants.
+    let seeks_due = selection.has_tenants && !selection.not_due.is_empty();
     let mut listings: [Option<Listing>; PASSES] = Default::default();
-    for (page, listing) in round.pages.iter().zip(&mut listings) {
-        *listing = match page.as_ref().map(|page| page.after) {
-            None => None,
-            Some(Some(after)) => {
-                Some(store.list_ready(request.partitions, pick.handlers, after, PAGE).await?)
-            }
-            Some(None) => Some(first_page(store, request, selection, pick).await?),
+    for (page, slot) in round.pages.iter().zip(&mut listings) {
+        let Some(page) = page else { continue };
+        let after = match page.after {
+            Some(after) => after,
+            None => start_of_sweep(store, partitions, pick.skip, seeks_due).await?,
         };
+        let listing = slot.insert(store.list_ready(partitions, pick.handlers, after, PAGE).await?);
+        if page.after.is_none() && seeks_due {
+            // Older due records are sampled. They only become rows of the listing, to be picked and checked like the others.
+            let (mut due, sample) = (FetchResult::default(), Pick { not_due: &[], ..pick });
+            read_due(store, partitions, round.first_sampled, sample, &mut due).await?;
+            let older = due.records.iter().filter(|record| record.delivery.id <= after);
+            listing.rows.extend(older.map(|record| (record.delivery.id, record.lane())));
+            listing.rows.sort_unstable_by_key(|(id, _)| *id);
+            found.next_sampled = due.next_due;
+        }
     }
-    Ok(listings)
+    found.listings = listings;
+    Ok(())
 }
 
-/// The first page of a sweep. It begins at the first pending record, because completed and delayed ones may fill any part
-/// of the table before that.
-async fn first_page(
+/// The id after which a sweep lists. It skips what precedes the backlog, where completed and delayed records may fill any
+/// part of the table.
+async fn start_of_sweep(
     store: &dyn Store,
-    request: &FetchRequest,
-    selection: &Selection,
-    pick: Pick<'_>,
-) -> Result<Listing, StoreError> {
-    let head = store.find_head(request.partitions, pick.skip).await?;
+    partitions: PartitionSet,
+    in_memory: &[RecordId],
+    seeks_due: bool,
+) -> Result<RecordId, StoreError> {
+    let head = store.find_head(partitions, in_memory).await?;
     let after = head.first.map_or(head.horizon.last_id, |first| first.saturating_sub(1));
-    if !selection.has_tenants || selection.not_due.is_empty() {
-        return store.list_ready(request.partitions, pick.handlers, after, PAGE).await;
-    }
-    // Rounds leave out the due records of saturated handlers, so only a sweep brings those of quiet tenants. If the backlog
-    // consists of due records too, it begins about where those in memory do.
-    let after = pick.skip.iter().fold(after, |after, id| after.min(*id));
-    let mut listing = store.list_ready(request.partitions, pick.handlers, after, PAGE).await?;
-    // Still older ones are sampled. They only become rows of the listing, and are picked and checked like the others.
-    let (mut due, sample) = (FetchResult::default(), Pick { not_due: &[], limit: pick.limit.max(1), ..pick });
-    read_due(store, request.partitions, request.first, sample, &mut due).await?;
-    let older = due.records.iter().filter(|record| record.delivery.id <= after);
-    listing.rows.extend(older.map(|record| (record.delivery.id, record.lane())));
-    listing.rows.sort_unstable_by_key(|(id, _)| *id);
-    Ok(listing)
+    // A backlog of due records has no pending head, but it begins about where those in memory do.
+    let oldest = in_memory.iter().min().filter(|_| seeks_due);
+    Ok(oldest.map_or(after, |oldest| after.min(*oldest)))
 }
 
 /// The partitions take turns from `first` on, or retries that keep coming due in the lowest would starve the others.
@@ -256,7 +256,7 @@ mod tests {
     use crate::{
         delivery::{fixtures, scope::Scope},
         memory::MemoryPool,
-        model::record::{Change, Due, OnFailure, RecordId, Settlement},
+        model::record::{Change, Due, OnFailure, Settlement},
         partition::Partition,
         rules::reading::Readings,
         store::{Handlers, NewInstance},

@@ -42,7 +42,7 @@ impl Stage {
                     self.listed += listing.rows.len();
                     Some(listing)
                 });
-                self.lookahead.end(Found { listings, passed: Vec::new() }, &groups, self.now);
+                self.lookahead.end(Found { listings, ..Found::default() }, &groups, self.now);
             }
             self.now = self.lookahead.next_round().unwrap();
         }
