@@ -3,7 +3,7 @@
 //! Without tenants, that is the order in which they became ready. With tenants, the one with the fewest running lanes is
 //! next, and equals take turns. That shares time rather than records, so slow calls and long runs earn a tenant nothing.
 
-use std::collections::{BTreeMap, HashMap, VecDeque};
+use std::collections::{HashMap, VecDeque};
 
 use crate::{
     delivery::work::LaneId,
@@ -16,8 +16,9 @@ pub(super) struct HandlerQueue {
     ahead: VecDeque<LaneId>,
     /// The tenants with waiting or running lanes.
     tenants: HashMap<Tenant, TenantLanes, foldhash::fast::RandomState>,
-    /// The tenants with waiting lanes, the next one first.
-    order: BTreeMap<Rank, Tenant>,
+    /// The tenants with waiting lanes, sorted by rank. It changes at the front, or among the few running tenants at the back,
+    /// which costs less than a tree.
+    order: VecDeque<(Rank, Tenant)>,
     /// The last turn that was given out.
     turn: u64,
 }
@@ -68,7 +69,7 @@ impl HandlerQueue {
 
     /// The lanes, tenant by tenant.
     pub(super) fn iter(&self) -> impl Iterator<Item = LaneId> {
-        let tenants = self.order.values().filter_map(|tenant| self.tenants.get(tenant));
+        let tenants = self.order.iter().filter_map(|(_, tenant)| self.tenants.get(tenant));
         self.ahead.iter().chain(tenants.flat_map(|lanes| &lanes.waiting)).copied()
     }
 
@@ -91,9 +92,10 @@ impl HandlerQueue {
         if let Some(place) = self.ahead.iter().position(&is_wanted) {
             return self.ahead.remove(place);
         }
-        let place_in =
-            |tenant: &Tenant| Some((*tenant, self.tenants.get(tenant)?.waiting.iter().position(&is_wanted)?));
-        let (tenant, place) = self.order.values().find_map(place_in)?;
+        let place_in = |(_, tenant): &(Rank, Tenant)| {
+            Some((*tenant, self.tenants.get(tenant)?.waiting.iter().position(&is_wanted)?))
+        };
+        let (tenant, place) = self.order.iter().find_map(place_in)?;
         self.change(tenant, |lanes| lanes.waiting.remove(place))
     }
 
@@ -107,7 +109,7 @@ impl HandlerQueue {
     }
 
     fn next_tenant(&self, reserve: Option<HandlerCalls>) -> Option<Tenant> {
-        let (rank, tenant) = self.order.first_key_value()?;
+        let (rank, tenant) = self.order.front()?;
         if reserve.is_none_or(|calls| calls.are_open_to(rank.running)) {
             return Some(*tenant);
         }
@@ -124,12 +126,13 @@ impl HandlerQueue {
         let is_waiting = !lanes.waiting.is_empty();
         if lanes.rank != before || is_waiting != was_waiting {
             if was_waiting {
-                self.order.remove(&before);
+                self.order.remove(self.order.partition_point(|(rank, _)| *rank < before));
             }
             if is_waiting {
                 self.turn += 1;
                 lanes.rank.turn = self.turn;
-                self.order.insert(lanes.rank, tenant);
+                let place = self.order.partition_point(|(rank, _)| *rank < lanes.rank);
+                self.order.insert(place, (lanes.rank, tenant));
             }
         }
         if !is_waiting && lanes.rank.running == 0 {
