@@ -1,4 +1,4 @@
-//! The latency of quiet keys beside a backlog, an import or a handover, with default settings.
+//! The latency of quiet keys beside a backlog, an import or a handover, and that of quiet tenants, with default settings.
 //!
 //! ```sh
 //! cargo bench --bench isolation -- postgres://… [RECORDS [WORKLOAD...]]
@@ -7,6 +7,9 @@
 //! Each run starts new workers. The tables have the prefix `keylane_isolation_` and stay in the database.
 
 #![allow(clippy::print_stdout, reason = "it reports its figures")]
+
+#[path = "isolation/tenants.rs"]
+mod tenants;
 
 use std::time::Duration;
 
@@ -23,6 +26,7 @@ use tokio::{
     time::{Instant, interval, sleep},
 };
 
+const PREFIX: &str = "keylane_isolation_";
 const RUNS: usize = 3;
 /// The quiet keys of a run get one order each, this far apart.
 const QUIET: usize = 800;
@@ -110,12 +114,56 @@ async fn main() -> anyhow::Result<()> {
                 is_filled = many_keys.contains(backlog)
                     || matches!(backlog, Backlog::HotKeys | Backlog::StaleStatistics);
             }
-            let [p50, p99, rate] = [0, 1, 2].map(|figure| {
-                runs.sort_unstable_by_key(|run| run[figure]);
-                format!("{} ({}–{})", runs[RUNS / 2][figure], runs[0][figure], runs[RUNS - 1][figure])
-            });
+            let [p50, p99, rate] = summary(runs);
             println!("{backlog:?}: p50 {p50} ms, p99 {p99} ms, {rate} mails/s");
         }
+    }
+    for workload in tenants::Workload::ALL {
+        if named.is_empty() || named.contains(&format!("{workload:?}")) {
+            with_tenants(&url, workload, size).await?;
+        }
+    }
+    Ok(())
+}
+
+/// The median and the range of each figure.
+fn summary<const N: usize>(mut runs: Vec<[u128; N]>) -> [String; N] {
+    std::array::from_fn(|figure| {
+        runs.sort_unstable_by_key(|run| run[figure]);
+        format!("{} ({}–{})", runs[RUNS / 2][figure], runs[0][figure], runs[RUNS - 1][figure])
+    })
+}
+
+/// Runs with and without the setting alternate, if the workload has such a baseline.
+async fn with_tenants(url: &str, workload: tenants::Workload, size: usize) -> anyhow::Result<()> {
+    let run = async |has_tenants| {
+        let empty = sqlx::raw_sql("TRUNCATE keylane_isolation_record");
+        if url.starts_with("postgres") {
+            let pool = sqlx::PgPool::connect(url).await?;
+            drop(empty.execute(&pool).await);
+            tenants::run::<Postgres>(&pool, workload, size, has_tenants).await
+        } else {
+            let pool = sqlx::MySqlPool::connect(url).await?;
+            drop(empty.execute(&pool).await);
+            tenants::run::<MySql>(&pool, workload, size, has_tenants).await
+        }
+    };
+    let (mut with, mut without) = (Vec::new(), Vec::new());
+    for _ in 0..RUNS {
+        with.push(run(true).await?);
+        if workload.has_baseline() {
+            without.push(run(false).await?);
+        }
+    }
+    let ratios =
+        Vec::from_iter(with.iter().zip(&without).map(|(with, without)| [with[2] * 100 / without[2].max(1)]));
+    let [p50, p99, rate, second] = summary(with);
+    println!("{workload:?}: p50 {p50} ms, p99 {p99} ms, {rate} mails/s, {second} % of a second backlog");
+    if workload.has_baseline() {
+        let ([p50, p99, rate, _], [ratio]) = (summary(without), summary(ratios));
+        println!(
+            "  without the setting: p50 {p50} ms, p99 {p99} ms, {rate} mails/s; with it, {ratio} % of those"
+        );
     }
     Ok(())
 }
@@ -174,7 +222,7 @@ async fn replica<DB: Database>(
         Backlog::None | Backlog::HotKeys => [order.group("all"), mail.group("all")],
         Backlog::LongCalls | Backlog::Join => [order, handler("mail", LONG_CALL)],
     };
-    let builder = Outbox::builder(pool.clone()).config(Config::default().table_prefix("keylane_isolation_"));
+    let builder = Outbox::builder(pool.clone()).config(Config::default().table_prefix(PREFIX));
     Ok(builder.handlers(handlers).build().await?)
 }
 
