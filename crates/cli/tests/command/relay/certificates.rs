@@ -22,9 +22,13 @@ async fn issue(server: &Server, name: &str) {
     run_in_folder(server, &script).await;
 }
 
-/// Gives the clients the files that the server has.
-async fn distribute(server: &Server) {
-    run_in_folder(server, "mkdir -p app; cp server.pem client.pem client.key app").await;
+/// Gives the clients the new files of one side, each in one step. Rewriting the others too could make a client drop what it
+/// has read just before the test removes the files.
+async fn distribute(server: &Server, side: &str) {
+    let files = if side == "client" { "client.pem client.key" } else { "server.pem" };
+    let script =
+        format!("mkdir -p app; for file in {files}; do cp $file app/new; mv app/new app/$file; done");
+    run_in_folder(server, &script).await;
 }
 
 /// Creates a user who needs a client certificate, and returns its URL.
@@ -68,7 +72,8 @@ async fn renew(name: &'static str, port_base: u16, hosts: usize) {
     let (server, mut stream) = (Server::start(name, port_base).await, Stream::new().await);
     let url = require_certificates(&server, &vec![server.address(); hosts].join(",")).await;
     tokio::join!(issue(&server, "server"), issue(&server, "client"));
-    distribute(&server).await;
+    distribute(&server, "server").await;
+    distribute(&server, "client").await;
     server.run("restart").await;
     let file = Settings::new("certificates", &stream.settings(&format!("database_url = '{url}'")));
     file.printed(&["migrate"]).await;
@@ -83,7 +88,7 @@ async fn renew(name: &'static str, port_base: u16, hosts: usize) {
         relay.catch_up();
         run_in_folder(&server, &format!("head -c 200 {side}.pem >app/{side}.pem")).await;
         relay.says("error occurred while attempting to establish a TLS connection").await;
-        distribute(&server).await;
+        distribute(&server, side).await;
         stream.flows(&server.url(), numbers).await;
         dashboard.responds("", "GET /records?state=held", "No records").await;
     }
