@@ -9,6 +9,9 @@ pub struct Handlers;
 #[doc = include_str!("../docs/outages.md")]
 pub struct Outages;
 
+#[doc = include_str!("../docs/tenants.md")]
+pub struct Tenants;
+
 #[doc = include_str!("../docs/upgrades.md")]
 pub struct Upgrades;
 
