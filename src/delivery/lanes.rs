@@ -213,9 +213,14 @@ impl Lanes {
         self.ready.lead_with(self.table.get(lane)?, lane, handler)
     }
 
-    /// Makes a probe of the first lane that waits only for this blocked handler. Returns its head.
-    pub(super) fn lead_with_first_waiting(&mut self, handler: usize) -> Option<RecordId> {
-        let lane = self.ready.first_waiting(&self.table, handler)?;
+    /// Makes a probe of a lane that waits only for this blocked handler. `choose` gets the heads of those lanes, sorted.
+    pub(super) fn lead_with_one_of(
+        &mut self,
+        handler: usize,
+        choose: impl FnOnce(Vec<RecordId>) -> Option<RecordId>,
+    ) -> Option<RecordId> {
+        let lanes = self.ready.callable(&self.table, handler);
+        let lane = *lanes.get(&choose(lanes.keys().copied().collect())?)?;
         self.ready.lead_with(self.table.get(lane)?, lane, handler)
     }
 

@@ -159,8 +159,10 @@ impl Dispatcher {
         }
         let mut probe = self.lanes.lead_with(&record, handler);
         // Most records of a group's member may wait behind another member, so that search after search would fail.
-        if probe.is_none() && self.outside.circuits.seeks_scheduled_probe(handler) {
-            probe = self.lanes.lead_with_first_waiting(handler);
+        if probe.is_none() {
+            probe = self
+                .lanes
+                .lead_with_one_of(handler, |heads| self.outside.circuits.substitute(handler, heads));
         }
         match probe {
             Some(id) => self.outside.circuits.found(handler, Some(id)),

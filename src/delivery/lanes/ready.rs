@@ -1,6 +1,9 @@
 //! The lanes with queued records and without a run, in the order in which they became ready.
 
-use std::{collections::VecDeque, sync::Arc};
+use std::{
+    collections::{BTreeMap, VecDeque},
+    sync::Arc,
+};
 
 use smallvec::{SmallVec, smallvec};
 
@@ -168,11 +171,11 @@ impl Ready {
         Some(head)
     }
 
-    /// The first lane in the queue of a blocked handler that has a record to call.
-    pub(super) fn first_waiting(&mut self, table: &LaneTable, handler: usize) -> Option<LaneId> {
-        let entry = self.entries.get(handler)?.as_ref()?;
-        let may_run = |state: &LaneState| !state.queue.is_empty() && !state.must_wait();
-        self.limits.queue_apart(entry).iter().find(|lane| table.get(*lane).is_some_and(may_run))
+    /// The lanes in the queue of a blocked handler that have a record to call, by their heads.
+    pub(super) fn callable(&mut self, table: &LaneTable, handler: usize) -> BTreeMap<RecordId, LaneId> {
+        let Some(Some(entry)) = self.entries.get(handler) else { return BTreeMap::new() };
+        let by_head = |lane| Some((table.get(lane).filter(|state| !state.must_wait())?.head()?, lane));
+        self.limits.queue_apart(entry).iter().filter_map(by_head).collect()
     }
 
     /// Whether a probe in memory is running or will run. That of a blocked handler stays in memory if its run did not try it.

@@ -222,11 +222,16 @@ impl Circuits {
         })
     }
 
-    /// Whether the search in flight is for the probe that follows the intervals, rather than for a new record.
-    pub(in crate::delivery) fn seeks_scheduled_probe(&self, handler: usize) -> bool {
-        let seeks =
-            |breaker: &Arc<Breaker>| breaker.change_whole(|circuit, _| circuit.seeks_scheduled_probe());
-        self.0.get(handler).and_then(seeks).unwrap_or(false)
+    /// One of these sorted records to probe, instead of the one that a search has found. `None` if it was for a new record.
+    pub(in crate::delivery) fn substitute(
+        &self,
+        handler: usize,
+        callable: Vec<RecordId>,
+    ) -> Option<RecordId> {
+        let choose = |circuit: &mut Circuit, now: Duration| {
+            circuit.substitute(callable, roll(now.as_micros() as i64, 0))
+        };
+        self.0.get(handler)?.change_whole(choose)?
     }
 
     pub(in crate::delivery) fn found(&self, handler: usize, id: Option<RecordId>) {

@@ -73,9 +73,9 @@ async fn a_member_recovers_while_the_other_stays_down() {
     running.shutdown().await;
 }
 
-/// How long the first good mail waits. They lie among bad ones, and most searches for a probe find a mail that
-/// waits behind its payment. `round` varies their places.
-async fn wait_of_good_mails(round: u32) -> Duration {
+/// How long the first good mail waits. The `oldest` of 60 are bad, and this `percent` of the others. Most searches for a
+/// probe find a mail that waits behind its payment. `round` varies their places.
+async fn wait_of_good_mails(round: u32, oldest: u32, percent: u32) -> Duration {
     let (ledger, payments) = (Ledger::default(), Arc::default());
     let mail = ledger.handler("mail", |event, _| match event.key.starts_with("bad") {
         true => Err(HandlerError::new("connection reset")),
@@ -88,9 +88,8 @@ async fn wait_of_good_mails(round: u32) -> Duration {
     schedule(&outbox, "payments", 10, |key| Charged { key }).await;
     sleep(Duration::from_secs(5)).await;
 
-    // The first ten open the circuit.
     let mut dice = fastrand::Rng::with_seed(round.into());
-    let mut kind = |number| if number >= 10 && dice.u32(..100) < 50 { "good" } else { "bad" };
+    let mut kind = |number| if number >= oldest && dice.u32(..100) >= percent { "good" } else { "bad" };
     let mails =
         Vec::from_iter((0..60).map(|number| placed(&format!("{}-{round}-{number}", kind(number)), 1)));
     let both = || (0..1_000).map(|number| format!("both-{round}-{number}"));
@@ -113,8 +112,14 @@ async fn wait_of_good_mails(round: u32) -> Duration {
 async fn good_records_among_bad_ones_do_not_wait_for_searches_that_cannot_succeed() {
     let mut waits = Vec::new();
     for round in 0..9 {
-        waits.push(wait_of_good_mails(round).await.as_secs());
+        waits.push(wait_of_good_mails(round, 10, 50).await.as_secs());
     }
     waits.sort_unstable();
     assert!(waits[4] < 10, "{waits:?}");
+}
+
+#[tokio::test(start_paused = true)]
+async fn old_bad_records_do_not_take_all_probes() {
+    let wait = wait_of_good_mails(0, 50, 0).await;
+    assert!(wait < Duration::from_secs(10), "{wait:?}");
 }

@@ -108,7 +108,7 @@ async fn a_mixed_batch_leaves_out_a_lane_with_a_refused_write() {
 async fn who_asks_is_told_when_the_rate_of_a_handler_lets_it_run_again() {
     let mut stage = Stage::new();
     Arc::get_mut(&mut stage.entry).unwrap().rate = Some(Rate::per_second(1));
-    assert_eq!(stage.lanes.next_start(now), None);
+    assert_eq!(stage.lanes.next_start(Instant::now()), None);
     stage.fetch(1, "a");
     stage.fetch(2, "b");
     let now = Instant::now();
