@@ -85,14 +85,14 @@ impl Host {
 
     /// Whether this tenant may send it another request, if `free` may begin in all.
     fn has_room(&self, tenant: Option<&Name>, free: usize) -> bool {
-        let Some(first) = self.requests.first() else { return true };
-        let own = self.requests.iter().filter(|request| request.tenant.as_ref() == tenant).count();
-        let others = self.requests.len() - own;
-        // With a concurrency of 4, one tenant's backlog leaves only the last slot.
-        if own == 0 && others > 1 && self.requests.iter().all(|request| request.tenant == first.tenant) {
+        if self.requests.is_empty() {
             return true;
         }
-        may_call((own + others / OTHERS_PER_REQUEST).max(1), free)
+        let own = self.requests.iter().filter(|request| request.tenant.as_ref() == tenant).count();
+        let counted = (own + (self.requests.len() - own) / OTHERS_PER_REQUEST).max(1);
+        // The outbox limits a named tenant's calls by the same rule. One of them must remain for its other hosts.
+        let kept = usize::from(tenant.is_some() && own > 0);
+        may_call(counted + kept, free.saturating_sub(kept))
     }
 
     /// Adds a record to the stream of its tenant, `spacing` after the last one. Returns its delay.

@@ -32,7 +32,7 @@ fn event(key: String, body: &str) -> (String, String) {
 #[tokio::test]
 async fn a_quiet_tenant_passes_backlogs_on_its_own_host() {
     // The concurrency, the tenants with backlogs, and the requests that they get at least.
-    for (concurrency, backlogs, requests) in [(32, 1, 24), (32, 2, 24), (32, 4, 24), (8, 1, 6), (4, 1, 3)] {
+    for (concurrency, backlogs, requests) in [(32, 1, 23), (32, 2, 23), (32, 4, 23), (8, 1, 5), (4, 1, 2)] {
         let (stage, shared, _other) = two_hosts(concurrency).await;
         stage.schedule((0..200).map(|key| event(format!("big-{}/{key}", key % backlogs), "hang"))).await;
         for _ in 0..requests {
@@ -60,5 +60,15 @@ async fn many_tenants_on_one_host_leave_requests_to_other_hosts() {
         }
         let requests = shared.rest().await.len();
         assert!(requests <= most, "{requests} of {concurrency}");
+    }
+}
+
+#[tokio::test]
+async fn a_tenants_backlog_on_one_host_does_not_delay_its_records_for_another() {
+    for concurrency in [32, 33, 34, 35, 4] {
+        let (stage, _shared, other) = two_hosts(concurrency).await;
+        stage.schedule((0..200).map(|key| event(format!("big/{key}"), "hang"))).await;
+        stage.schedule([event("big/new".to_owned(), "other")]).await;
+        assert_eq!(other.next().await.body(), "other");
     }
 }
