@@ -36,6 +36,7 @@ use crate::{
 /// Plans the fetches of one instance.
 pub(in crate::delivery) struct Planner {
     poll_interval: Duration,
+    has_tenants: bool,
     /// How memory is shared. Changed by most calls.
     budget: Budget,
     /// The low watermark: the id from which pending records are read. Moved on by fetches and settles.
@@ -76,6 +77,7 @@ impl Planner {
     ) -> Self {
         Self {
             poll_interval: config.poll_interval,
+            has_tenants: config.tenant_separator.is_some(),
             budget: Budget::new(config.clone(), now),
             readings: Readings::default(),
             stop_reads: StopReads::none(),

@@ -55,6 +55,11 @@ impl Sizing {
         self.mean_bytes = mean_bytes.max((self.mean_bytes + mean_bytes) / 2);
     }
 
+    /// Like [`Sizing::brought`], but the estimate does not fall.
+    pub(super) fn brought_out_of_turn(&mut self, mean_bytes: usize) {
+        self.mean_bytes = self.mean_bytes.max(mean_bytes);
+    }
+
     pub(super) fn settling(&mut self, writes: usize, took: Duration) {
         self.settling = (writes, took);
     }

@@ -79,6 +79,18 @@ async fn quiet_tenants_pass_backlogs_of_large_payloads() {
     assert_prompt(service.wait_of_quiet_tenants(MAIL).await, "large payloads");
 }
 
+/// Ordinary fetches are sized by recent payloads, and must not take the backlog's for as small as those that have passed it.
+#[tokio::test(start_paused = true)]
+async fn small_payloads_pass_a_backlog_of_large_ones() {
+    let mut config = config();
+    config.delivery.max_in_flight_bytes = 2 << 20;
+    let mut service = Service { padding: 20 << 10, ..Service::new(config, plain).await };
+    service.schedule(MAIL, &backlog("slow/", 300, 1)).await;
+    let _running = service.start().await;
+    service.padding = 0;
+    assert_prompt(service.wait_of_quiet_tenants(MAIL).await, "small payloads");
+}
+
 #[tokio::test(start_paused = true)]
 async fn without_the_setting_records_are_called_by_id_with_all_calls() {
     let mut config = config();
