@@ -77,7 +77,7 @@ pub enum ConfigError {
     /// A route can never deliver.
     #[error("{0}")]
     Route(String),
-    /// `brokers` has a user or password, which the client would take for part of a host name.
+    /// Each entry of `brokers` has a user or password, which the client would take for part of a host name.
     #[error(
         "brokers contains credentials: list only host:port, and set the properties sasl.username and sasl.password"
     )]
@@ -88,7 +88,7 @@ pub enum ConfigError {
 impl fmt::Debug for KafkaConfig {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("KafkaConfig")
-            .field("brokers", &self.shown_brokers())
+            .field("brokers", &self.usable_brokers())
             .field("client_id", &self.client_id)
             .field("source", &self.source)
             .field("linger", &self.linger)
@@ -211,17 +211,33 @@ impl KafkaConfig {
             .unwrap_or(MAX_MESSAGE_BYTES)
     }
 
-    /// The addresses without any credentials.
-    pub(crate) fn shown_brokers(&self) -> &str {
-        self.brokers.rsplit('@').next().unwrap_or_default()
+    /// The addresses without those that have credentials. The client cannot connect to such an entry, and would log it.
+    pub(crate) fn usable_brokers(&self) -> String {
+        if !self.brokers.contains('@') {
+            return self.brokers.clone();
+        }
+        // A password can contain a separator, so what precedes that must not pass for an address.
+        let is_address = |entry: &&str| {
+            let host = entry.rsplit("://").next().unwrap_or_default();
+            let port = host.rsplit_once(':').map(|(_, port)| port);
+            !host.is_empty() && !entry.contains('@') && port.is_none_or(|port| port.parse::<u16>().is_ok())
+        };
+        Vec::from_iter(self.brokers.split([',', ' ']).filter(is_address)).join(",")
     }
 
+    /// One usable address is enough for the client.
     pub(crate) fn check_brokers(&self) -> Result<(), ConfigError> {
-        if self.brokers.contains('@') { Err(ConfigError::Credentials) } else { Ok(()) }
+        if self.brokers.contains('@') && self.usable_brokers().is_empty() {
+            return Err(ConfigError::Credentials);
+        }
+        Ok(())
     }
 
     pub(crate) fn check(&self) -> Result<(), ConfigError> {
         self.check_brokers()?;
+        if self.brokers.contains('@') {
+            tracing::warn!(target: "keylane_kafka", "{}; the entries with credentials are ignored", ConfigError::Credentials);
+        }
         if let Some(name) = self.properties.keys().find(|name| OWN.contains(&name.as_str())) {
             return Err(ConfigError::Own { name: name.clone() });
         }
@@ -249,7 +265,7 @@ impl KafkaConfig {
         self.properties.iter().for_each(|(name, value)| {
             client.set(name, value);
         });
-        client.set("bootstrap.servers", &self.brokers);
+        client.set("bootstrap.servers", self.usable_brokers());
         client.set("client.id", &self.client_id);
         client.set("enable.idempotence", "true");
         client.set("acks", "all");
@@ -287,6 +303,21 @@ mod tests {
             assert!(matches!(refused, Err(ConfigError::Own { .. })), "{name}");
         }
         assert!(KafkaConfig::new("h:1").property("security.protocol", "ssl").check().is_ok());
+    }
+
+    #[test]
+    fn a_list_is_rejected_only_if_each_entry_has_credentials() {
+        let cases = [
+            ("a:1, b:2", "a:1, b:2"),
+            ("ann:hunter2@a:1,b:2", "b:2"),
+            ("SSL://b, SASL_SSL://ann:hunter2@a:1", "SSL://b"),
+            ("ann:hunter,2@a:1", ""),
+        ];
+        for (brokers, usable) in cases {
+            let config = KafkaConfig::new(brokers);
+            assert_eq!((&*config.usable_brokers(), config.check().is_err()), (usable, usable.is_empty()));
+            assert!(!format!("{config:?}").contains("hunter"));
+        }
     }
 
     #[test]

@@ -69,7 +69,7 @@ impl KafkaConfig {
             Ok(Err(error)) => error.rdkafka_error_code().unwrap_or(Code::Unknown),
             Err(_) => Code::Fail,
         };
-        Err(ProbeError { brokers: self.shown_brokers().to_owned(), code })
+        Err(ProbeError { brokers: self.usable_brokers(), code })
     }
 }
 

@@ -26,7 +26,7 @@ struct Table {
 }
 
 /// Keys are named after the setters, in the plural for those that can be repeated. Durations are text such as
-/// `"2s"`. Unknown keys and credentials in `brokers` are rejected; ranges are checked when the configuration is used.
+/// `"2s"`. Unknown keys are rejected, as is `brokers` if each entry has credentials; ranges are checked when the configuration is used.
 impl<'de> Deserialize<'de> for KafkaConfig {
     fn deserialize<D: Deserializer<'de>>(from: D) -> Result<Self, D::Error> {
         let table = Table::deserialize(from)?;

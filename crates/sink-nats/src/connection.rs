@@ -13,8 +13,9 @@ use tokio::{
     time::{Instant, timeout},
 };
 
-/// How long a check waits for the server to deny the inbox, which takes one round trip.
-const DENIAL_WAIT: Duration = Duration::from_secs(2);
+/// How long a check waits for the server to deny the inbox, which takes one round trip. It counts against the sink's
+/// `timeout`, which may be as short as a second.
+const DENIAL_WAIT: Duration = Duration::from_millis(800);
 
 /// A connection of a [`NatsSink`](crate::NatsSink).
 #[derive(Debug)]

@@ -43,7 +43,7 @@ impl RabbitMq {
             return Err(ConfigError::new(
                 "url",
                 "it lists several servers, but RabbitMQ takes one URL: name one node, or a load balancer in front of \
-                 the cluster",
+                 the cluster. If that is the name of a vhost, percent-encode it",
             ));
         }
         let expected =

@@ -55,21 +55,25 @@ impl Target for KafkaConfig {
     async fn check(&self, targets: &[&str], config: &Config, report: &mut Report) {
         let names = Vec::from_iter(targets.iter().map(|name| (*name).to_owned()));
         let (leaders, states) = tokio::join!(self.leaders(&names, PATIENCE), self.topics(&names, PATIENCE));
-        // First, because an unreachable leader can also be why the topics could not be read.
-        if let Ok(leaders) = &leaders
-            && leaders.iter().any(|leader| !leader.is_reachable)
-        {
-            return report_unreachable(leaders, &names, report);
+        let unreachable =
+            leaders.as_ref().ok().filter(|leaders| leaders.iter().any(|leader| !leader.is_reachable));
+        let has_unreachable = unreachable.is_some();
+        if let Some(leaders) = unreachable {
+            report_unreachable(leaders, &names, report);
         }
         let states = match leaders.and(states) {
             Ok(states) => states,
+            // That leader can also be why the topics could not be read.
+            Err(_) if has_unreachable => return,
             // The client does not say why a connection has failed.
             Err(error) => {
                 let causes = "look at the address, and at security.protocol, user, password and certificate";
                 return report.bad("kafka", &format!("{error}: {causes}"));
             }
         };
-        report.good("kafka", "the brokers are reachable");
+        if !has_unreachable {
+            report.good("kafka", "the brokers are reachable");
+        }
         for topic in states {
             let name = &topic.name;
             match topic.partitions {
