@@ -279,8 +279,9 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn a_deferred_record_does_not_return_behind_the_backlog_of_another_tenant() {
-        let (hosts, mut slots) = (Hosts::new(8), Vec::new());
         let names = Vec::from_iter((0..200).map(|number| Name::from(number.to_string())));
+        let hosts = Hosts::new(8);
+        let mut slots = Vec::new();
         let of = |number: usize| Applicant { host: "a", tenant: Some(&names[number]) };
         for number in 0..7 {
             slots.push(hosts.slot(of(number)).await.ok().unwrap());
