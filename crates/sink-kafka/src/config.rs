@@ -213,16 +213,17 @@ impl KafkaConfig {
 
     /// The addresses without those that have credentials. The client cannot connect to such an entry, and would log it.
     pub(crate) fn usable_brokers(&self) -> String {
-        if !self.brokers.contains('@') {
-            return self.brokers.clone();
-        }
-        // A password can contain a separator, so what precedes that must not pass for an address.
-        let is_address = |entry: &&str| {
-            let host = entry.rsplit("://").next().unwrap_or_default();
-            let port = host.rsplit_once(':').map(|(_, port)| port);
-            !host.is_empty() && !entry.contains('@') && port.is_none_or(|port| port.parse::<u16>().is_ok())
+        let Some((before, after)) = self.brokers.rsplit_once('@') else { return self.brokers.clone() };
+        let is_separator = |character| character == ',' || character == ' ';
+        // A password can contain separators, so what precedes an `@` counts as an address only if it has a port.
+        let has_port = |entry: &&str| {
+            !entry.contains('@')
+                && entry.rsplit_once(':').is_some_and(|(_, port)| port.parse::<u16>().is_ok())
         };
-        Vec::from_iter(self.brokers.split([',', ' ']).filter(is_address)).join(",")
+        let earlier =
+            before.rsplit_once(is_separator).unwrap_or_default().0.split(is_separator).filter(has_port);
+        let later = after.split(is_separator).skip(1).filter(|entry| !entry.is_empty());
+        Vec::from_iter(earlier.chain(later)).join(",")
     }
 
     /// One usable address is enough for the client.
@@ -310,7 +311,10 @@ mod tests {
         let cases = [
             ("a:1, b:2", "a:1, b:2"),
             ("ann:hunter2@a:1,b:2", "b:2"),
-            ("SSL://b, SASL_SSL://ann:hunter2@a:1", "SSL://b"),
+            ("SSL://b:2, SASL_SSL://ann:hunter2@a:1, c", "SSL://b:2,c"),
+            ("ann:12345@a:1", ""),
+            ("ann:a hunter b@a:1", ""),
+            ("ann:a,hunter,b@a:1", ""),
             ("ann:hunter,2@a:1", ""),
         ];
         for (brokers, usable) in cases {

@@ -34,6 +34,8 @@ const LONGEST_DELAY: Duration = Duration::from_secs(60);
 const SILENT: &str = "";
 /// This many requests of a host's other tenants count as one. Many tenants together then get seven eighths of all requests.
 const OTHERS_PER_REQUEST: usize = 3;
+/// The concurrency from which the outbox limits the calls of a named tenant.
+const TENANTS_LIMITED_FROM: usize = 4;
 /// The most tenants of a host with a stream of their own. Further ones share that of the records without a tenant.
 const MOST_STREAMS: usize = 64;
 
@@ -83,15 +85,15 @@ impl Host {
             || median.is_some_and(|request| now - request.started >= SLOW)
     }
 
-    /// Whether this tenant may send it another request, if `free` may begin in all.
-    fn has_room(&self, tenant: Option<&Name>, free: usize) -> bool {
+    /// Whether this tenant may send it another request, if `free` of the sink's `concurrency` may begin.
+    fn has_room(&self, tenant: Option<&Name>, free: usize, concurrency: usize) -> bool {
         if self.requests.is_empty() {
             return true;
         }
         let own = self.requests.iter().filter(|request| request.tenant.as_ref() == tenant).count();
         let counted = (own + (self.requests.len() - own) / OTHERS_PER_REQUEST).max(1);
         // The outbox limits a named tenant's calls by the same rule. One of them must remain for its other hosts.
-        let kept = usize::from(tenant.is_some() && own > 0);
+        let kept = usize::from(tenant.is_some() && own > 0 && concurrency >= TENANTS_LIMITED_FROM);
         may_call(counted + kept, free.saturating_sub(kept))
     }
 
@@ -182,7 +184,7 @@ impl Hosts {
         let free = self.concurrency.saturating_sub(busy.values().map(|host| host.requests.len()).sum());
         let streams: usize = busy.values().map(|host| host.streams(now)).sum();
         let host = busy.entry(name.to_owned()).or_default();
-        if has_turn && host.has_room(tenant, free) {
+        if has_turn && host.has_room(tenant, free, self.concurrency) {
             let request = Request { started: now, tenant: tenant.cloned() };
             host.requests.push(request.clone());
             return Ok(Some(Slot { hosts: self, host: name, request }));
@@ -275,6 +277,19 @@ mod tests {
         let millis = (0..900).map(|number| if number < 24 { 8_000 } else { 20 });
         let (took, _) = drain(&Hosts::new(32), millis).await;
         assert!(took < Duration::from_secs(12), "{took:?}");
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_tenant_keeps_a_call_for_other_hosts_only_where_the_outbox_limits_it() {
+        let tenant = Name::from("acme");
+        for (concurrency, share) in [(2, 1), (3, 2), (4, 2), (32, 23)] {
+            let hosts = Hosts::new(concurrency);
+            let mut slots = Vec::new();
+            while let Ok(slot) = hosts.slot(Applicant { host: "a", tenant: Some(&tenant) }).await {
+                slots.push(slot);
+            }
+            assert_eq!(slots.len(), share, "of {concurrency}");
+        }
     }
 
     #[tokio::test(start_paused = true)]
