@@ -216,3 +216,19 @@ fn failed_searches_forget_one_probed_record_at_a_time() {
     };
     assert_eq!([20, 21, 22, 23].map(search), [vec![3, 2, 1], vec![3, 2], vec![3], vec![]]);
 }
+
+#[test]
+fn a_substitute_comes_from_the_place_of_its_search_and_was_not_probed_lately() {
+    let mut circuit = circuit();
+    open(&mut circuit, 0);
+    let callable = || Vec::from_iter(101..=110);
+    assert_eq!(circuit.substitute(callable(), 0.5), None, "no search is in flight");
+    let chosen = [10, 20, 30, 40].map(|at| {
+        circuit.seek(second(at)).unwrap();
+        let id = circuit.substitute(callable(), 0.5).unwrap();
+        circuit.found(Some(id), second(at));
+        circuit.failed(call(id), true, second(at));
+        id
+    });
+    assert_eq!(chosen, [110, 101, 106, 109]);
+}
