@@ -1,10 +1,13 @@
 //! Whether the partition leaders respond at the addresses that they advertise. Any bootstrap server can describe a
 //! topic, but only its leaders accept messages.
 
-use std::{collections::BTreeMap, thread, time::Duration};
+use std::{collections::BTreeMap, error::Error, sync::OnceLock, thread, time::Duration};
 
 use rdkafka::{
-    consumer::{BaseConsumer, Consumer},
+    ClientContext, Statistics,
+    client::OAuthToken,
+    config::RDKafkaLogLevel,
+    consumer::{BaseConsumer, Consumer, ConsumerContext},
     error::KafkaError,
     metadata::Metadata,
 };
@@ -12,11 +15,15 @@ use tokio::time::Instant;
 
 use crate::{
     config::KafkaConfig,
+    oauth::Tokens,
     probe::{ProbeError, reader},
     session::Events,
 };
 
 const RETRY_PAUSE: Duration = Duration::from_millis(100);
+
+/// The limit for reading statistics that the client has already queued.
+const STATISTICS_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// A broker that leads a partition.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -34,27 +41,74 @@ struct Partition {
     id: i32,
 }
 
+/// Reads the advertised addresses from the client's statistics, their only source if no broker responds there.
+struct Observer {
+    events: Events,
+    brokers: OnceLock<Vec<LeaderState>>,
+}
+
+impl Observer {
+    fn new(tokens: Tokens) -> Self {
+        Self { events: Events::new(tokens), brokers: OnceLock::new() }
+    }
+}
+
+impl ConsumerContext for Observer {}
+
+impl ClientContext for Observer {
+    const ENABLE_REFRESH_OAUTH_TOKEN: bool = Events::ENABLE_REFRESH_OAUTH_TOKEN;
+
+    fn generate_oauth_token(&self, config: Option<&str>) -> Result<OAuthToken, Box<dyn Error>> {
+        self.events.generate_oauth_token(config)
+    }
+
+    fn log(&self, level: RDKafkaLogLevel, facility: &str, text: &str) {
+        self.events.log(level, facility, text);
+    }
+
+    fn error(&self, error: KafkaError, reason: &str) {
+        self.events.error(error, reason);
+    }
+
+    fn stats(&self, statistics: Statistics) {
+        let advertised = statistics.brokers.into_values().filter(|broker| broker.source == "learned");
+        let responded = BTreeMap::from_iter(advertised.map(|broker| (broker.nodename, broker.rx > 0)));
+        let state = |(address, is_reachable)| LeaderState { address, is_reachable };
+        self.brokers.get_or_init(|| responded.into_iter().map(state).collect());
+    }
+}
+
 impl KafkaConfig {
     /// Contacts each broker that leads a partition of these topics, or of any visible topic if `names` is empty. Unknown
     /// topics are skipped. Permission to write to a topic is sufficient.
     ///
-    /// The bootstrap servers have `within` to respond, and then the leaders have it together.
+    /// The brokers have `within` to describe the topics, and then the leaders have it together. If no broker responds at its
+    /// advertised address, the leaders remain unknown, and all brokers are returned as unreachable.
     ///
     /// # Errors
     /// [`ProbeError`] if no bootstrap server responds in time, or if the brokers refuse the client.
     pub async fn leaders(&self, names: &[String], within: Duration) -> Result<Vec<LeaderState>, ProbeError> {
-        let (config, tokens, names) = (self.client(true), self.tokens.clone(), names.to_vec());
-        self.probe(move || contact(&reader(&config, tokens)?, &names, within)).await
+        let (mut config, tokens, names) = (self.client(true), self.tokens.clone(), names.to_vec());
+        // Otherwise the client forgets the advertised addresses as soon as all of them have failed.
+        config.set("metadata.recovery.strategy", "none");
+        config.set("statistics.interval.ms", (within / 2).as_millis().clamp(1, 60_000).to_string());
+        self.probe(move || contact(&reader(&config, tokens, Observer::new)?, &names, within)).await
     }
 }
 
 fn contact(
-    reader: &BaseConsumer<Events>,
+    reader: &BaseConsumer<Observer>,
     names: &[String],
     within: Duration,
 ) -> Result<Vec<LeaderState>, KafkaError> {
-    // One request for all topics: after the first response, the client prefers the advertised addresses.
-    let partitions = by_leader(&reader.fetch_metadata(None, within)?, names);
+    let began = Instant::now();
+    // The client's own first response closes the bootstrap connection, and drops any request in flight. Wait for it, so
+    // that the next request always goes to an advertised address.
+    reader.client().fetch_cluster_id(within);
+    let partitions = match reader.fetch_metadata(None, within.saturating_sub(began.elapsed())) {
+        Ok(metadata) => by_leader(&metadata, names),
+        Err(error) => return all_unreachable(reader).ok_or(error),
+    };
     // Side by side, so that one unreachable leader does not use up the time of the others.
     Ok(thread::scope(|scope| {
         let mut contacts = Vec::new();
@@ -69,6 +123,15 @@ fn contact(
         }
         leaders
     }))
+}
+
+/// The advertised brokers, if the client has learned of some and none of them has responded.
+fn all_unreachable(reader: &BaseConsumer<Observer>) -> Option<Vec<LeaderState>> {
+    let (brokers, began) = (&reader.context().brokers, Instant::now());
+    while brokers.get().is_none() && began.elapsed() < STATISTICS_TIMEOUT {
+        reader.poll(RETRY_PAUSE);
+    }
+    brokers.get().filter(|all| !all.is_empty() && all.iter().all(|broker| !broker.is_reachable)).cloned()
 }
 
 fn by_leader(metadata: &Metadata, names: &[String]) -> BTreeMap<String, Partition> {
@@ -89,8 +152,8 @@ fn by_leader(metadata: &Metadata, names: &[String]) -> BTreeMap<String, Partitio
 }
 
 /// Asks for the partition's offsets, because that request goes to the leader and changes nothing. It is repeated, since
-/// it can fail while the client replaces its bootstrap connection.
-fn responds(reader: &BaseConsumer<Events>, partition: &Partition, within: Duration) -> bool {
+/// it can fail while the client connects.
+fn responds(reader: &BaseConsumer<Observer>, partition: &Partition, within: Duration) -> bool {
     let began = Instant::now();
     while began.elapsed() < within {
         let limit = (within / 4).min(within.saturating_sub(began.elapsed()));

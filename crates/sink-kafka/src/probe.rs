@@ -6,7 +6,7 @@ use rdkafka::{
     ClientConfig,
     admin::{AdminClient, AdminOptions, ConfigEntry, ResourceSpecifier},
     client::DefaultClientContext,
-    consumer::{BaseConsumer, Consumer},
+    consumer::{BaseConsumer, Consumer, ConsumerContext},
     error::{KafkaError, RDKafkaErrorCode as Code},
 };
 
@@ -44,7 +44,8 @@ impl KafkaConfig {
     pub async fn topics(&self, names: &[String], within: Duration) -> Result<Vec<TopicState>, ProbeError> {
         let config = self.client(true);
         let (asked, copy, tokens) = (names.to_vec(), config.clone(), self.tokens.clone());
-        let counted = self.probe(move || partitions(&reader(&copy, tokens)?, &asked, within)).await?;
+        let counted =
+            self.probe(move || partitions(&reader(&copy, tokens, Events::new)?, &asked, within)).await?;
         let known = names.iter().zip(&counted).filter(|(_, partitions)| partitions.is_ok());
         // The admin client never calls a token callback.
         let mut limits = match self.tokens.0 {
@@ -74,13 +75,17 @@ impl KafkaConfig {
 }
 
 /// Asks as a consumer. A producer that asks for a topic creates it if the brokers allow that.
-pub(crate) fn reader(config: &ClientConfig, tokens: Tokens) -> Result<BaseConsumer<Events>, KafkaError> {
+pub(crate) fn reader<C: ConsumerContext>(
+    config: &ClientConfig,
+    tokens: Tokens,
+    context: impl FnOnce(Tokens) -> C,
+) -> Result<BaseConsumer<C>, KafkaError> {
     let mut config = config.clone();
     config.set("allow.auto.create.topics", "false").set("group.id", "keylane-check");
     // A consumer derives the size of its buffers from this one.
     config.remove("message.max.bytes");
     let needs_token = tokens.0.is_some();
-    let reader: BaseConsumer<Events> = config.create_with_context(Events::new(tokens))?;
+    let reader: BaseConsumer<C> = config.create_with_context(context(tokens))?;
     if needs_token {
         // The client asks for its token when it is polled, after the log lines of its start.
         for _ in 0..20 {

@@ -1,10 +1,11 @@
 //! `keylane relay --check` and the addresses that Kafka's brokers advertise.
 
-use std::io;
+use std::{io, time::Duration};
 
 use tokio::{
     io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt, copy},
     net::{TcpListener, TcpStream},
+    time::sleep,
 };
 
 use super::{
@@ -56,6 +57,8 @@ async fn pass(client: TcpStream) -> io::Result<()> {
         if let Some(at) = frame.windows(real.len()).position(|part| part == real) {
             frame[at..at + real.len()].copy_from_slice(&encoded(CLOSED));
         }
+        // As on a network: the client acts on one response, and may disconnect, before the next arrives.
+        sleep(Duration::from_millis(100)).await;
         write_frame(&mut to_client, &frame).await?;
     }
 }
