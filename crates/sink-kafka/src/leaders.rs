@@ -74,7 +74,9 @@ impl ClientContext for Observer {
         let advertised = statistics.brokers.into_values().filter(|broker| broker.source == "learned");
         let responded = BTreeMap::from_iter(advertised.map(|broker| (broker.nodename, broker.rx > 0)));
         let state = |(address, is_reachable)| LeaderState { address, is_reachable };
-        self.brokers.get_or_init(|| responded.into_iter().map(state).collect());
+        if !responded.is_empty() {
+            self.brokers.get_or_init(|| responded.into_iter().map(state).collect());
+        }
     }
 }
 
@@ -91,7 +93,7 @@ impl KafkaConfig {
         let (mut config, tokens, names) = (self.client(true), self.tokens.clone(), names.to_vec());
         // Otherwise the client forgets the advertised addresses as soon as all of them have failed.
         config.set("metadata.recovery.strategy", "none");
-        config.set("statistics.interval.ms", (within / 2).as_millis().clamp(1, 60_000).to_string());
+        config.set("statistics.interval.ms", (within / 4).as_millis().clamp(1, 60_000).to_string());
         self.probe(move || contact(&reader(&config, tokens, Observer::new)?, &names, within)).await
     }
 }
@@ -103,8 +105,8 @@ fn contact(
 ) -> Result<Vec<LeaderState>, KafkaError> {
     let began = Instant::now();
     // The client's own first response closes the bootstrap connection, and drops any request in flight. Wait for it, so
-    // that the next request always goes to an advertised address.
-    reader.client().fetch_cluster_id(within);
+    // that the next request goes to an advertised address. If the broker has no cluster id, this call runs to its limit.
+    reader.client().fetch_cluster_id(within / 4);
     let partitions = match reader.fetch_metadata(None, within.saturating_sub(began.elapsed())) {
         Ok(metadata) => by_leader(&metadata, names),
         Err(error) => return all_unreachable(reader).ok_or(error),
@@ -131,7 +133,7 @@ fn all_unreachable(reader: &BaseConsumer<Observer>) -> Option<Vec<LeaderState>> 
     while brokers.get().is_none() && began.elapsed() < STATISTICS_TIMEOUT {
         reader.poll(RETRY_PAUSE);
     }
-    brokers.get().filter(|all| !all.is_empty() && all.iter().all(|broker| !broker.is_reachable)).cloned()
+    brokers.get().filter(|all| all.iter().all(|broker| !broker.is_reachable)).cloned()
 }
 
 fn by_leader(metadata: &Metadata, names: &[String]) -> BTreeMap<String, Partition> {

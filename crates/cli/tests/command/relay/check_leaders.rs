@@ -5,7 +5,7 @@ use std::{io, time::Duration};
 use tokio::{
     io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt, copy},
     net::{TcpListener, TcpStream},
-    time::sleep,
+    time::{Instant, sleep},
 };
 
 use super::{
@@ -35,19 +35,33 @@ fn encoded(address: &str) -> Vec<u8> {
     [host.as_bytes(), &port.parse::<u32>().unwrap().to_be_bytes()].concat()
 }
 
-/// Starts a proxy through which the broker advertises [`CLOSED`], and returns its address.
-async fn misadvertised() -> String {
+#[derive(Clone, Copy, PartialEq)]
+enum Fault {
+    /// The broker advertises [`CLOSED`].
+    Misadvertised,
+    /// The same, and it drops all connections for half of the check's timeout.
+    MisadvertisedAndLate,
+    /// The broker advertises the proxy, and omits the cluster id, as the protocol allows.
+    NoClusterId,
+}
+
+/// Starts a proxy for the broker, and returns its address.
+async fn start_proxy(fault: Fault) -> String {
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
-    let proxy = listener.local_addr().unwrap().to_string();
+    let (proxy, began) = (listener.local_addr().unwrap().to_string(), Instant::now());
     tokio::spawn(async move {
         while let Ok((client, _)) = listener.accept().await {
-            tokio::spawn(pass(client));
+            if fault != Fault::MisadvertisedAndLate || began.elapsed() > Duration::from_secs(11) {
+                tokio::spawn(pass(client, fault));
+            }
         }
     });
     proxy
 }
 
-async fn pass(client: TcpStream) -> io::Result<()> {
+async fn pass(client: TcpStream, fault: Fault) -> io::Result<()> {
+    let own = client.local_addr()?.to_string();
+    let advertised = encoded(if fault == Fault::NoClusterId { &own } else { CLOSED });
     let (mut requests, mut to_client) = client.into_split();
     let (mut responses, mut to_broker) = TcpStream::connect(address()).await?.into_split();
     tokio::spawn(async move { copy(&mut requests, &mut to_broker).await });
@@ -55,7 +69,12 @@ async fn pass(client: TcpStream) -> io::Result<()> {
     loop {
         let mut frame = read_frame(&mut responses).await?;
         if let Some(at) = frame.windows(real.len()).position(|part| part == real) {
-            frame[at..at + real.len()].copy_from_slice(&encoded(CLOSED));
+            let end = at + real.len();
+            frame[at..end].copy_from_slice(&advertised);
+            // In metadata, a null rack, no tags and the 22 characters of the cluster id follow.
+            if fault == Fault::NoClusterId && frame[end..].starts_with(&[0, 0, 23]) {
+                frame.splice(end + 2..end + 25, [0]);
+            }
         }
         // As on a network: the client acts on one response, and may disconnect, before the next arrives.
         sleep(Duration::from_millis(100)).await;
@@ -66,19 +85,22 @@ async fn pass(client: TcpStream) -> io::Result<()> {
 #[tokio::test]
 #[cfg_attr(not(feature = "server-tests"), ignore = "needs a server")]
 async fn an_advertised_address_that_cannot_be_reached_is_named() {
-    let (_shared, file, proxy) = (BROKER.read().await, File::new("leaders"), misadvertised().await);
+    let (_shared, file) = (BROKER.read().await, File::new("leaders"));
+    let proxy = start_proxy(Fault::Misadvertised).await;
     let through_proxy = |routes| settings(&file.url(), routes).replace(&address(), &proxy);
     let (one, two) = (topic().await, topic().await);
     let (fixed, templated) = ([("a", &*one), ("b", &*two)], [("a", "{type}")]);
     let (fixed, templated) = (through_proxy(&fixed), through_proxy(&templated));
     Settings::new("leaders", &fixed).printed(&["migrate"]).await;
     let direct = templated.replace(&proxy, &address());
-    let (fixed, templated, direct) = tokio::join!(
+    let late = templated.replace(&proxy, &start_proxy(Fault::MisadvertisedAndLate).await);
+    let (fixed, templated, late, direct) = tokio::join!(
         check("leaders-fixed", &fixed),
         check("leaders-templated", &templated),
+        check("leaders-late", &late),
         check("leaders-direct", &direct)
     );
-    for (code, said) in [fixed, templated] {
+    for (code, said) in [fixed, templated, late] {
         assert_eq!(code, Some(1), "{said}");
         assert!(
             bad(&said).contains(&format!(" {CLOSED},")) && said.contains("advertised.listeners"),
@@ -87,6 +109,17 @@ async fn an_advertised_address_that_cannot_be_reached_is_named() {
         assert!(!said.contains("are reachable"), "{said}");
     }
     assert!(direct.0 == Some(0) && direct.1.contains("the brokers are reachable"), "{direct:?}");
+}
+
+#[tokio::test]
+#[cfg_attr(not(feature = "server-tests"), ignore = "needs a server")]
+async fn a_broker_without_a_cluster_id_passes() {
+    let (_shared, file, topic) = (BROKER.read().await, File::new("no-id"), topic().await);
+    let proxy = start_proxy(Fault::NoClusterId).await;
+    let relay = Settings::new("no-id", &settings(&file.url(), &[("a", &topic)]).replace(&address(), &proxy));
+    relay.printed(&["migrate"]).await;
+    let said = relay.printed(&["relay", "--check"]).await;
+    assert!(said.contains("the brokers are reachable") && said.contains(&topic), "{said}");
 }
 
 #[tokio::test]
