@@ -215,15 +215,17 @@ impl KafkaConfig {
     pub(crate) fn usable_brokers(&self) -> String {
         let Some((before, after)) = self.brokers.rsplit_once('@') else { return self.brokers.clone() };
         let is_separator = |character| character == ',' || character == ' ';
-        // A password can contain separators, so what precedes an `@` counts as an address only if it has a port.
-        let has_port = |entry: &&str| {
-            !entry.contains('@')
-                && entry.rsplit_once(':').is_some_and(|(_, port)| port.parse::<u16>().is_ok())
+        // A password can contain separators, so what lies between a colon and an `@` is an address only if it has a port.
+        let mut follows_colon = false;
+        let is_address = |entry: &&str| {
+            follows_colon |= entry.contains(':');
+            let has_port = entry.rsplit_once(':').is_some_and(|(_, port)| port.parse::<u16>().is_ok());
+            !entry.contains('@') && (has_port || !follows_colon)
         };
         let earlier =
-            before.rsplit_once(is_separator).unwrap_or_default().0.split(is_separator).filter(has_port);
-        let later = after.split(is_separator).skip(1).filter(|entry| !entry.is_empty());
-        Vec::from_iter(earlier.chain(later)).join(",")
+            before.rsplit_once(is_separator).unwrap_or_default().0.split(is_separator).filter(is_address);
+        let later = after.split(is_separator).skip(1);
+        Vec::from_iter(earlier.chain(later).filter(|entry| !entry.is_empty())).join(",")
     }
 
     /// One usable address is enough for the client.
@@ -312,6 +314,8 @@ mod tests {
             ("a:1, b:2", "a:1, b:2"),
             ("ann:hunter2@a:1,b:2", "b:2"),
             ("SSL://b:2, SASL_SSL://ann:hunter2@a:1, c", "SSL://b:2,c"),
+            ("b,ann:hunter2@a:1", "b"),
+            ("b c, ann:a,hunter,b@a:1", "b,c"),
             ("ann:12345@a:1", ""),
             ("ann:a hunter b@a:1", ""),
             ("ann:a,hunter,b@a:1", ""),
