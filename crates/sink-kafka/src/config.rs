@@ -218,7 +218,7 @@ impl KafkaConfig {
         // A password can contain separators, so what lies between a colon and an `@` is an address only if it has a port.
         let mut follows_colon = false;
         let is_address = |entry: &&str| {
-            follows_colon |= entry.contains(':');
+            follows_colon |= entry.replacen("://", "", 1).contains(':');
             let has_port = entry.rsplit_once(':').is_some_and(|(_, port)| port.parse::<u16>().is_ok());
             !entry.contains('@') && (has_port || !follows_colon)
         };
@@ -316,6 +316,7 @@ mod tests {
             ("SSL://b:2, SASL_SSL://ann:hunter2@a:1, c", "SSL://b:2,c"),
             ("b,ann:hunter2@a:1", "b"),
             ("b c, ann:a,hunter,b@a:1", "b,c"),
+            ("SSL://b, SSL://ann:a,hunter,b@a:1", "SSL://b"),
             ("ann:12345@a:1", ""),
             ("ann:a hunter b@a:1", ""),
             ("ann:a,hunter,b@a:1", ""),
