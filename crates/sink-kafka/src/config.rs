@@ -218,7 +218,8 @@ impl KafkaConfig {
         // A password can contain separators, so what lies between a colon and an `@` is an address only if it has a port.
         let mut follows_colon = false;
         let is_address = |entry: &&str| {
-            follows_colon |= entry.replacen("://", "", 1).contains(':');
+            let is_ipv6 = entry.starts_with('[') || entry.contains("://[");
+            follows_colon |= !is_ipv6 && entry.replacen("://", "", 1).contains(':');
             let has_port = entry.rsplit_once(':').is_some_and(|(_, port)| port.parse::<u16>().is_ok());
             !entry.contains('@') && (has_port || !follows_colon)
         };
@@ -317,6 +318,7 @@ mod tests {
             ("b,ann:hunter2@a:1", "b"),
             ("b c, ann:a,hunter,b@a:1", "b,c"),
             ("SSL://b, SSL://ann:a,hunter,b@a:1", "SSL://b"),
+            ("[::1],SSL://[::2],ann:a,[hunter],b@a:1", "[::1],SSL://[::2]"),
             ("ann:12345@a:1", ""),
             ("ann:a hunter b@a:1", ""),
             ("ann:a,hunter,b@a:1", ""),
