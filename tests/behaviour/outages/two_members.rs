@@ -119,7 +119,7 @@ async fn good_records_among_bad_ones_do_not_wait_for_searches_that_cannot_succee
 }
 
 #[tokio::test(start_paused = true)]
-async fn old_bad_records_do_not_take_all_probes() {
+async fn good_records_behind_old_bad_ones_are_found() {
     let wait = wait_of_good_mails(0, 50, 0).await;
     assert!(wait < Duration::from_secs(10), "{wait:?}");
 }
