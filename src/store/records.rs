@@ -184,6 +184,8 @@ pub struct Pick<'a> {
     /// The handlers among them whose due records are left out. If there are any, only retries are read, because a first
     /// attempt could overtake one of those records.
     pub not_due: &'a [Name],
+    /// The highest id of a due record that is taken. The read walks past all others.
+    pub due_up_to: Option<RecordId>,
     /// The most records.
     pub limit: usize,
     /// The most payload bytes. A read of several records that exceeds it fails.
@@ -193,7 +195,7 @@ pub struct Pick<'a> {
 impl<'a> Pick<'a> {
     /// The records of all handlers.
     pub fn new(skip: &'a [RecordId], limit: usize) -> Self {
-        Self { skip, handlers: &Handlers::Every, not_due: &[], limit, bytes: usize::MAX }
+        Self { skip, handlers: &Handlers::Every, not_due: &[], due_up_to: None, limit, bytes: usize::MAX }
     }
 
     /// What may be read in addition to these records: at least one more.

@@ -72,6 +72,7 @@ macro_rules! everywhere {
                 pages_list_what_is_pending_or_due
                 the_first_record_that_a_pick_would_pass_is_found_per_handler
                 a_due_record_waits_for_a_handler_whose_due_records_are_left_out
+                later_due_records_do_not_fill_a_sample_of_older_ones
             }
             probing {
                 a_sample_is_a_record_that_could_be_called

@@ -76,3 +76,21 @@ pub(crate) async fn a_due_record_waits_for_a_handler_whose_due_records_are_left_
     }
     assert_eq!(outbox.store.first_passed(&rows[2..], &[rows[0].0]).await.unwrap(), rows[1..2]);
 }
+
+pub(crate) async fn later_due_records_do_not_fill_a_sample_of_older_ones<T: Target>(outbox: &Outbox<T>) {
+    let due = |after| NewRecord { due: keylane::inner::Due::After(after), ..record("a") };
+    // The later ids are due first.
+    outbox.schedule(&[due(Duration::from_millis(500))]).await;
+    outbox.schedule(&[due(Duration::from_millis(1)), due(Duration::from_millis(1))]).await;
+    tokio::time::sleep(Duration::from_millis(500)).await;
+    a_moment().await;
+    let rows = outbox.store.list_ready(PartitionSet::ALL, &Handlers::Every, 0, 100).await.unwrap().rows;
+    let sample = async |last, limit| {
+        let pick = Pick { due_up_to: Some(last), ..Pick::new(&[], limit) };
+        let (found, _) = outbox.store.fetch_due(PartitionSet::ALL, pick).await.unwrap();
+        Vec::from_iter(found.iter().map(|record| record.delivery.id))
+    };
+    assert_eq!(sample(rows[0].0, 1).await, [rows[0].0]);
+    assert_eq!(sample(rows[1].0, 10).await.len(), 2);
+    assert!(sample(rows[0].0 - 1, 10).await.is_empty());
+}

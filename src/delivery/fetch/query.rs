@@ -86,7 +86,7 @@ async fn fill(
         return Ok(());
     }
     let (handlers, not_due) = (&selection.pending, &selection.not_due);
-    let mut pick = Pick { skip, handlers, not_due, limit: *limit, bytes: *bytes };
+    let mut pick = Pick { handlers, not_due, bytes: *bytes, ..Pick::new(skip, *limit) };
     if let Some(first) = request.first_due {
         // However many retries are due, new records get half of the fetch.
         read_due(store, *partitions, first, Pick { limit: limit.div_ceil(2), ..pick }, result).await?;
@@ -157,10 +157,11 @@ async fn list_pages(
         let listing = slot.insert(store.list_ready(partitions, pick.handlers, after, PAGE).await?);
         if page.after.is_none() && seeks_due {
             // Older due records are sampled. They only become rows of the listing, to be picked and checked like the others.
-            let (mut due, sample) = (FetchResult::default(), Pick { not_due: &[], ..pick });
+            // The sweep lists the later ones anyway, and a backlog of those would fill the sample.
+            let mut due = FetchResult::default();
+            let sample = Pick { not_due: &[], due_up_to: Some(after), ..pick };
             read_due(store, partitions, round.first_sampled, sample, &mut due).await?;
-            let older = due.records.iter().filter(|record| record.delivery.id <= after);
-            listing.rows.extend(older.map(|record| (record.delivery.id, record.lane())));
+            listing.rows.extend(due.records.iter().map(|record| (record.delivery.id, record.lane())));
             listing.rows.sort_unstable_by_key(|(id, _)| *id);
             found.next_sampled = due.next_due;
         }

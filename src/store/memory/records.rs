@@ -109,6 +109,7 @@ impl RecordStore for MemoryStore {
             let due = due.filter(|record| !pick.not_due.contains(&record.delivery.handler));
             let mut cancelling = Cancelling::default();
             let due = due
+                .filter(|record| pick.due_up_to.is_none_or(|last| record.delivery.id <= last))
                 .filter(is_wanted)
                 .filter(|due| cancelling.admits(due, outbox.cancelling.contains(&due.delivery.id)));
             (due.take(pick.limit).collect(), outbox.cluster_changes)

@@ -29,7 +29,7 @@ pub(super) fn fetch_lists(partitions: PartitionSet, pick: Pick<'_>) -> Lists {
         ("{partitions}", numbers(partitions)),
         ("{skip}", skipped(pick.skip.iter().copied())),
         ("{handlers}", of_handlers(pick.handlers)),
-        ("{matching}", of_due(pick)),
+        ("{matching}", of_due(pick, pick.due_up_to)),
         ("{limit}", pick.limit.to_string()),
     ]
 }

@@ -156,8 +156,9 @@ impl Driver for Postgres {
         let numbers: Vec<i16> = partitions.iter().map(|partition| i16::from(partition.number())).collect();
         let limit = i64::try_from(pick.limit).unwrap_or(i64::MAX);
         Box::pin(async move {
-            let query = sqlx::query(of(sql, pick)).bind(numbers).bind(pick.skip);
-            due_records(query.bind(limit).bind(limit).fetch(conn), pick.bytes).await
+            let query = sqlx::query(of(sql, pick)).bind(numbers).bind(pick.skip).bind(limit).bind(limit);
+            let query = pick.due_up_to.into_iter().fold(query, |query, last| query.bind(last));
+            due_records(query.fetch(conn), pick.bytes).await
         })
     }
 
@@ -349,7 +350,8 @@ async fn lock_keys(conn: &mut PgConnection, producer: &Producer, keys: &[&str]) 
 
 /// Fills the condition on the handlers into a fetch.
 fn of(sql: &Arc<str>, pick: Pick<'_>) -> AssertSqlSafe<Arc<str>> {
-    fill(sql, &[("{handlers}", of_handlers(pick.handlers)), ("{matching}", of_due(pick))])
+    let matching = of_due(pick, pick.due_up_to.map(|_| "$5"));
+    fill(sql, &[("{handlers}", of_handlers(pick.handlers)), ("{matching}", matching)])
 }
 
 /// The advisory locks of keys, in the order in which every producer takes them.

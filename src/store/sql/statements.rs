@@ -212,10 +212,12 @@ pub(crate) fn of_handlers(handlers: &Handlers) -> String {
     }
 }
 
-/// A condition on the handlers whose due records a fetch leaves out.
-pub(crate) fn of_due(pick: Pick<'_>) -> String {
+/// A condition on the due records that a fetch leaves out. `up_to` is the value or the parameter of `pick.due_up_to`.
+pub(crate) fn of_due(pick: Pick<'_>, up_to: Option<impl std::fmt::Display>) -> String {
     let only_retries = if pick.not_due.is_empty() { "" } else { " AND last_error IS NOT NULL" };
-    of_handlers(&Handlers::Except(pick.not_due.to_vec())) + only_retries
+    // The sum keeps the planner from walking the primary key.
+    let up_to = up_to.map_or(String::new(), |last| format!(" AND id + 0 <= {last}"));
+    of_handlers(&Handlers::Except(pick.not_due.to_vec())) + only_retries + &up_to
 }
 
 /// The statements without MariaDB's snapshot check, once the server is known to have it.

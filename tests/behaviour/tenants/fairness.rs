@@ -262,6 +262,16 @@ async fn a_delayed_event_from_before_a_backlog_passes_it_and_so_do_the_later_eve
 }
 
 #[tokio::test(start_paused = true)]
+async fn older_delayed_events_pass_a_backlog_of_delayed_events() {
+    let service = Service::new(config(), plain).await;
+    service.schedule_with(MAIL, &backlog("quiet/", 8, 1), ScheduleOptions::default().after(s(5))).await;
+    service.schedule_with(MAIL, &backlog("slow/", 5_000, 1), ScheduleOptions::default().after(s(1))).await;
+    let _running = service.start().await;
+    sleep(s(10)).await;
+    assert_eq!(service.mailer.calls_of("quiet/"), 8);
+}
+
+#[tokio::test(start_paused = true)]
 async fn new_events_and_retries_pass_a_backlog_of_delayed_events() {
     let service = Service::new(config(), plain).await;
     service.schedule_with(MAIL, &backlog("slow/", 5_000, 1), ScheduleOptions::default().after(s(1))).await;
