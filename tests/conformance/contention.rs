@@ -86,8 +86,10 @@ pub(crate) async fn a_settle_that_waits_too_long_gives_up_and_is_not_written<T: 
             other => panic!("{other:?}"),
         }
         drop(holder);
-        // Whatever the server still does with the lost statement, this resolution is final. As in a settler, the
-        // same store resolves: a connection with a part of the settle left open would answer for itself.
+        // On MySQL, the next settle would commit a part of the first that its connection had left open.
+        let (next, other) = (outbox.schedule_keys(&["order-2"]).await[0], outbox.join().await);
+        let _ = promptly(store.settle(other.fence(), &[settlement((next, 0, Change::Complete))])).await;
+        // Whatever the server still does with the lost statement, this resolution is final.
         let resolve = async {
             loop {
                 if let Ok(fate) = store.resolve(worker.fence()).await {
