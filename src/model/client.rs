@@ -49,8 +49,8 @@ pub enum Family {
 pub struct Query<'a> {
     /// The database that the text is written for.
     pub family: Family,
-    /// The text. Each parameter has exactly one placeholder, in order: `$1`, `$2`, … or `?`. Neither character occurs
-    /// elsewhere in a text with parameters.
+    /// The text, with a placeholder for each parameter, in order: `$1`, `$2`, … or `?`. A numbered one may recur after
+    /// the last. Neither character occurs elsewhere in a text with parameters.
     pub text: &'a str,
     /// The values of the placeholders.
     pub parameters: Vec<Cell>,
