@@ -105,6 +105,8 @@ pub(super) fn statements(syntax: &Syntax) -> Vec<String> {
     let instance = "'instance', 'instance', NEW.instance_id, 'state', NEW.state";
     // A statement that only sets `waiting_since` precedes the change of status that the checker is to judge.
     let is_change = "OLD.status <> 1 AND (NEW.status <> OLD.status OR NEW.attempts <> OLD.attempts \
+                     OR coalesce(NEW.lock_token, 0) <> coalesce(OLD.lock_token, 0) \
+                     OR NEW.next_attempt_at <> OLD.next_attempt_at \
                      OR NEW.waiting_since IS NULL OR (NEW.waiting_since = OLD.waiting_since) IS TRUE)";
     let triggers = [
         ("insert", "record", "TRUE", stored.as_str()),
