@@ -176,8 +176,10 @@ impl Drop for UnderWay<'_> {
             let process = self.process;
             // A timeout after a suspension counts no more than a cancellation.
             let cancelled = process.lapses.load(Relaxed) > self.lapses;
-            // In real time, the library's timer has started somewhat earlier.
-            let limit = if process.world.server.is_some() { self.timeout / 2 } else { self.timeout };
+            // In real time, the library's timer has started somewhat earlier. But a shutdown ends calls of any age.
+            let is_shut_down = || process.cancels_at.get().is_some_and(|at| Instant::now() >= *at);
+            let is_inexact = process.world.server.is_some() && !is_shut_down();
+            let limit = if is_inexact { self.timeout / 2 } else { self.timeout };
             let timed_out = !dead && !cancelled && self.began.elapsed() >= limit;
             let is_cut_short = self.timed_from.elapsed() < limit;
             if is_cut_short && process.world.server.is_none() {

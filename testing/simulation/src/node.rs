@@ -2,7 +2,7 @@
 
 use std::{
     sync::{
-        Arc, Mutex, MutexGuard, PoisonError,
+        Arc, Mutex, MutexGuard, OnceLock, PoisonError,
         atomic::{AtomicBool, AtomicU64, Ordering::Relaxed},
     },
     time::Duration,
@@ -61,6 +61,9 @@ pub(crate) struct Process {
     /// Whether the workers have started.
     started: AtomicBool,
     left: AtomicBool,
+    shutdown_timeout: Duration,
+    /// When its shutdown cancels the remaining calls, once it has begun.
+    pub(crate) cancels_at: OnceLock<Instant>,
     /// The calls under way of plain and of transactional handlers, with the most at once.
     pub(crate) calls: [Calls; 2],
     /// The last transaction that a handler has kept.
@@ -170,6 +173,7 @@ impl Node {
     pub(crate) fn start<DB: Backend>(world: &Arc<Shared>, plan: &Plan, start: Start) -> Self {
         let Start { node, count, .. } = start;
         let name = node.map_or_else(|| "producer".to_owned(), |node| format!("node-{node}.{count}"));
+        let own_plan = plan.of_process(start.node, start.second);
         let process = Arc::new(Process {
             world: Arc::clone(world),
             name,
@@ -182,13 +186,14 @@ impl Node {
             running: Mutex::default(),
             started: AtomicBool::new(false),
             left: AtomicBool::new(node.is_none()),
+            shutdown_timeout: own_plan.config.cluster.graceful_shutdown_timeout,
+            cancels_at: OnceLock::new(),
             calls: Default::default(),
             kept: Mutex::default(),
         });
         let runtime = runtime(world.seed_of(&process.name), world.server.is_none());
-        let plan = plan.of_process(start.node, start.second);
-        process.note(plan.limits());
-        runtime.spawn(run::<DB>(Arc::clone(&process), plan, start));
+        process.note(own_plan.limits());
+        runtime.spawn(run::<DB>(Arc::clone(&process), own_plan, start));
         Self {
             process,
             runtime,
@@ -247,6 +252,7 @@ impl Node {
                 let running = lock(&process.running).take();
                 if let Some(running) = running {
                     process.note(What::Stopping);
+                    process.cancels_at.get_or_init(|| Instant::now() + process.shutdown_timeout);
                     running.shutdown().await;
                     return process.left.store(true, Relaxed);
                 }
