@@ -97,6 +97,9 @@ impl ClientSettings {
 
     /// Adds the brokers, the client id, and those of the properties whose names `is_wanted` accepts.
     pub fn apply(&self, client: &mut ClientConfig, is_wanted: impl Fn(&str) -> bool) {
+        // If librdkafka initializes OpenSSL, an exit frees its state under clients that are still closing, and they crash.
+        #[cfg(feature = "ssl")]
+        openssl_sys::init();
         client.set("reconnect.backoff.ms", "50");
         client.set("reconnect.backoff.max.ms", "1000");
         for (name, value) in self.properties.iter().filter(|(name, _)| is_wanted(name)) {

@@ -15,6 +15,8 @@ mod credentials;
 mod databases;
 mod dead_letters;
 mod engines;
+#[cfg(feature = "kafka-ssl")]
+mod exits;
 mod failover;
 mod filters;
 mod forms;
