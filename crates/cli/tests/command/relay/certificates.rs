@@ -92,11 +92,14 @@ async fn renew(name: &'static str, port_base: u16, hosts: usize) {
         stream.flows(&server.url(), numbers).await;
         dashboard.responds("", "GET /records?state=held", "No records").await;
     }
+    // The connections so far may have begun before the last renewal, so that the relay has yet to notice it.
+    server.run("restart").await;
+    stream.flows(&server.url(), 9..12).await;
     // Files that have been read are no longer needed.
     await_watchers(&server, hosts).await;
     run_in_folder(&server, "rm app/*").await;
     server.run("restart").await;
-    stream.flows(&server.url(), 9..12).await;
+    stream.flows(&server.url(), 12..15).await;
     await_watchers(&server, hosts).await;
     relay.signal("TERM").await;
     assert_eq!(relay.ended().await, Some(0));

@@ -76,6 +76,8 @@ impl Settings {
         let (tell, log) = unbounded_channel();
         tokio::spawn(async move {
             while let Ok(Some(line)) = lines.next_line().await {
+                // Shown only if the test fails.
+                eprintln!("{line}");
                 let _ = tell.send(line);
             }
         });
