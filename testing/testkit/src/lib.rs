@@ -23,6 +23,15 @@ pub fn url(variable: &str) -> String {
         .unwrap_or_else(|_| panic!("{variable} is not set: run `eval \"$(dev/services env)\"` first"))
 }
 
+/// A loopback port that refuses connections until a server with `SO_REUSEADDR` listens on it. It stays bound, because the system
+/// can give a released port to another socket first.
+pub fn reserve_port() -> u16 {
+    let socket = tokio::net::TcpSocket::new_v4().unwrap();
+    socket.set_reuseaddr(true).unwrap();
+    socket.bind(([127, 0, 0, 1], 0).into()).unwrap();
+    Box::leak(Box::new(socket)).local_addr().unwrap().port()
+}
+
 /// A query that stalls for two seconds with a part of a row in the server's buffer. If it is dropped meanwhile, sqlx cannot
 /// parse any further reply of MySQL or MariaDB.
 pub fn stalling_read(is_postgres: bool) -> String {

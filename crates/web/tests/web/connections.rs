@@ -110,7 +110,7 @@ async fn tls_is_used_and_the_certificate_is_verified() {
     let [certificate, key] = ["certificate", "key"].map(|name| own.folder.join(name).display().to_string());
     fs::write(&certificate, issued.cert.pem()).unwrap();
     fs::write(&key, issued.signing_key.serialize_pem()).unwrap();
-    let port = TcpListener::bind("127.0.0.1:0").await.unwrap().local_addr().unwrap().port().to_string();
+    let port = keylane_testkit::reserve_port().to_string();
     let settings = [
         ("tls-cert-file", &*certificate),
         ("tls-key-file", &key),
@@ -165,7 +165,7 @@ async fn a_claim_that_is_sent_twice_does_not_block_itself() {
 async fn a_cluster_is_named_once_with_its_alternatives() {
     let mut nodes = Vec::new();
     for slots in [["0", "8191"], ["8192", "16383"]] {
-        let bus = TcpListener::bind("127.0.0.1:0").await.unwrap().local_addr().unwrap().port().to_string();
+        let bus = keylane_testkit::reserve_port().to_string();
         let node = OwnRedis::with(&format!("cluster-enabled yes\ncluster-port {bus}")).await;
         command(&node, &["CLUSTER", "ADDSLOTSRANGE", slots[0], slots[1]]).await;
         nodes.push((node, bus));
@@ -193,7 +193,7 @@ async fn a_cluster_is_named_once_with_its_alternatives() {
 #[tokio::test]
 #[cfg_attr(not(feature = "server-tests"), ignore = "needs a server")]
 async fn a_cluster_with_one_shard_takes_anonymous_keys_with_a_colon() {
-    let bus = TcpListener::bind("127.0.0.1:0").await.unwrap().local_addr().unwrap().port();
+    let bus = keylane_testkit::reserve_port();
     let node = OwnRedis::with(&format!("cluster-enabled yes\ncluster-port {bus}")).await;
     command(&node, &["CLUSTER", "ADDSLOTSRANGE", "0", "16383"]).await;
     let open = async || node.open().await.timeout(PATIENCE);

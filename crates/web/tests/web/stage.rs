@@ -2,7 +2,6 @@
 
 use std::{
     env, fs,
-    net::TcpListener,
     path::PathBuf,
     process::Stdio,
     sync::{
@@ -163,7 +162,7 @@ impl OwnRedis {
 
     /// With these lines in its configuration file. It is a sentinel if they say so.
     pub(crate) async fn with(settings: &str) -> Self {
-        let port = TcpListener::bind("127.0.0.1:0").unwrap().local_addr().unwrap().port();
+        let port = keylane_testkit::reserve_port();
         let folder = env::temp_dir().join(format!("keylane-web-{}", unique("redis")));
         fs::create_dir_all(&folder).unwrap();
         fs::write(folder.join("settings"), settings).unwrap();

@@ -6,7 +6,7 @@ use rustix::process::{Pid, Signal, kill_process};
 use sqlx::PgPool;
 use tokio::{
     io::{AsyncReadExt, AsyncWriteExt},
-    net::{TcpListener, TcpStream},
+    net::TcpStream,
     process::Command,
 };
 
@@ -42,7 +42,7 @@ async fn the_web_service_finishes_its_requests_through_a_drain_and_sigterm() {
     let (server, url) =
         (Postgres::connect(&server_url), format!("{}/{name}", server_url.rsplit_once('/').unwrap().0));
     Postgres::run(&server, format!("CREATE DATABASE {name}")).await;
-    let address = &TcpListener::bind("127.0.0.1:0").await.unwrap().local_addr().unwrap().to_string();
+    let address = &format!("127.0.0.1:{}", keylane_testkit::reserve_port());
     let mut command = Command::new(env!("CARGO_BIN_EXE_keylane-recipe"));
     let mut service =
         command.env("DATABASE_URL", &url).env("LISTEN", address).kill_on_drop(true).spawn().unwrap();

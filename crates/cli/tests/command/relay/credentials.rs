@@ -112,7 +112,7 @@ async fn a_rotated_password_is_read_from_its_source() {
 #[cfg(unix)]
 #[cfg_attr(not(feature = "server-tests"), ignore = "needs a server")]
 async fn a_password_that_pgbouncer_denies_is_read_again() {
-    use std::{net::TcpListener, os::unix::fs::MetadataExt, time::Duration};
+    use std::{os::unix::fs::MetadataExt, time::Duration};
 
     // The verifiers of "first" and "second", with one iteration. An unoptimized build needs so long for the usual 4,096 that
     // logins time out on a busy machine.
@@ -122,7 +122,7 @@ async fn a_password_that_pgbouncer_denies_is_read_again() {
     crate::keylane::on_postgres("relay_bouncer", async |url| {
         let (mut stream, folder) = (Stream::new().await, File::new("bouncer"));
         let (server, database) = url.rsplit(':').next().unwrap().split_once('/').unwrap();
-        let port = TcpListener::bind("127.0.0.1:0").unwrap().local_addr().unwrap().port();
+        let port = keylane_testkit::reserve_port();
         // It refuses to run as root.
         let user = if fs::metadata(&folder.0).unwrap().uid() == 0 { "user = nobody" } else { "" };
         let settings = format!(
