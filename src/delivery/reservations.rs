@@ -96,8 +96,9 @@ impl Reservations {
             let (rate, store, observers) =
                 (Arc::clone(rate), Arc::clone(&self.store), self.observers.clone());
             self.tasks.spawn(async move {
+                let sent = Instant::now();
                 match store.reserve_rate(&rate.name, time).await {
-                    Ok(ends_in) => rate.turns().reserved(ends_in, rate.origin.elapsed()),
+                    Ok(ends_in) => rate.turns().reserved(ends_in, rate.origin.elapsed(), sent.elapsed()),
                     Err(error) => {
                         observers.emit(Signal::StoreFailed { call: error.call, error: error.chain() });
                         sleep(ERROR_PAUSE).await;
@@ -133,8 +134,9 @@ pub(super) async fn wait_for_turn(
             sleep(turns.next().unwrap_or_default().saturating_sub(origin.elapsed()).min(RECHECK)).await;
             continue;
         };
+        let sent = Instant::now();
         match store.reserve_rate(name, time).await {
-            Ok(ends_in) => turns.reserved(ends_in, origin.elapsed()),
+            Ok(ends_in) => turns.reserved(ends_in, origin.elapsed(), sent.elapsed()),
             Err(error) => {
                 observers.emit(Signal::StoreFailed { call: error.call, error: error.chain() });
                 break;

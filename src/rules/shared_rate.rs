@@ -26,6 +26,8 @@ pub(crate) struct Turns {
     /// Until this time, the next reservation is twice as large. Zero once a turn has expired.
     grows_until: Duration,
     request: Request,
+    /// How long the database took to answer the current reservation.
+    latency: Duration,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -37,9 +39,9 @@ enum Request {
 
 impl Turns {
     pub(crate) fn new(rate: Rate) -> Self {
-        let (expires, grows_until) = Default::default();
+        let (expires, grows_until, latency) = Default::default();
         let interval = rate.interval().max(Duration::from_nanos(1));
-        Self { interval, left: 0, expires, used: 0, grows_until, request: Request::None }
+        Self { interval, left: 0, expires, used: 0, grows_until, request: Request::None, latency }
     }
 
     /// Whether a call that is otherwise ready may begin. Without a turn, it asks for more. `waiting` counts the records
@@ -82,15 +84,53 @@ impl Turns {
 
     /// The reservation ends in this many microseconds, which may be negative. They count from the answer, or a slow link
     /// would expire every turn.
-    pub(crate) fn reserved(&mut self, ends_in: i64, now: Duration) {
+    pub(crate) fn reserved(&mut self, ends_in: i64, now: Duration, latency: Duration) {
         let Request::InFlight(turns) = std::mem::replace(&mut self.request, Request::None) else { return };
+        // If the last answer was much slower, its calls began late, among the turns of others. Unused turns make up for them.
+        let lateness = std::mem::replace(&mut self.latency, latency).saturating_sub(latency + BACKDATED);
+        let forfeited = (lateness.as_nanos() / self.interval.as_nanos()).min(self.used.min(turns).into());
         let (valid_until, shift) = (now + VALID_FOR, Duration::from_micros(ends_in.unsigned_abs()));
         let ends = if ends_in < 0 { valid_until.saturating_sub(shift) } else { valid_until + shift };
         (self.left, self.used, self.grows_until) = (turns, 0, valid_until);
         self.expires = ends.saturating_sub(self.interval * turns);
+        (0..forfeited).for_each(|_| self.take());
     }
 
     pub(crate) fn failed(&mut self) {
         self.request = Request::None;
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// The calls that each one-turn reservation allows, if its answer takes this many milliseconds.
+    fn calls(rate: Rate, latencies: [u64; 4]) -> [u32; 4] {
+        let (mut turns, mut now) = (Turns::new(rate), Duration::ZERO);
+        latencies.map(Duration::from_millis).map(|latency| {
+            assert!(!turns.is_due(now, |_| 1));
+            let time = turns.request().unwrap();
+            now += latency;
+            turns.reserved(time.as_micros() as i64, now, latency);
+            let is_due = turns.is_due(now, |_| 1);
+            if is_due {
+                turns.take();
+            }
+            is_due.into()
+        })
+    }
+
+    #[test]
+    fn a_late_call_costs_one_turn_once_the_latency_falls() {
+        assert_eq!(calls(Rate::per_second(30), [200, 200, 1, 1]), [1, 1, 0, 1]);
+    }
+
+    #[test]
+    fn distance_and_jitter_cost_no_turn() {
+        for latencies in [[200; 4], [1, 200, 400, 400], [40, 1, 40, 1], [200, 160, 200, 160]] {
+            assert_eq!(calls(Rate::per_second(1_000), latencies), [1; 4], "{latencies:?}");
+        }
+        assert_eq!(calls(Rate::per_minute(1), [1, 4_000, 1, 1]), [1; 4]);
     }
 }
