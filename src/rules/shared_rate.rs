@@ -127,6 +127,19 @@ mod tests {
     }
 
     #[test]
+    fn no_more_turns_are_forfeited_than_were_used() {
+        let (mut turns, late) = (Turns::new(Rate::per_second(1_000)), Duration::from_millis(400));
+        turns.is_due(Duration::ZERO, |most| most);
+        turns.request();
+        turns.reserved(1_000, late, late);
+        turns.take();
+        turns.is_due(late, |most| most);
+        assert_eq!(turns.request(), Some(Duration::from_millis(2)));
+        turns.reserved(2_000, late, Duration::ZERO);
+        assert_eq!(turns.left, 1);
+    }
+
+    #[test]
     fn distance_and_jitter_cost_no_turn() {
         for latencies in [[200; 4], [1, 200, 400, 400], [40, 1, 40, 1], [200, 160, 200, 160]] {
             assert_eq!(calls(Rate::per_second(1_000), latencies), [1; 4], "{latencies:?}");
