@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use keylane::{
     Completed, Delivery, HandlerError, Mode, Outbox, Registration, RetryPolicy, Signal, TransactionalHandler,
-    admin::{Status, TroubleCause},
+    admin::{Repair, Repairable, Status, TroubleCause},
     database::Database,
     inner::Tables,
 };
@@ -477,4 +477,32 @@ pub(crate) async fn a_slow_completion_puts_off_no_other_key<T: User + SqlTarget>
     let put_off = stage.execute("SELECT DISTINCT id FROM {outbox}put_off").await;
     assert!(put_off < 5, "{put_off}");
     assert!(stage.signals.count(|signal| matches!(signal, Signal::StoreFailed { call: "complete", .. })) > 0);
+}
+
+/// InnoDB rolls back the transaction that has changed fewer rows, which is the repair.
+pub(crate) async fn a_deadlocked_repair_of_retrying_records_is_repeated<T: User + SqlTarget>(
+    stage: &mut Stage<T>,
+) {
+    let hour = Duration::from_secs(3_600);
+    let busy = Ledger::default().handler("books", |_, _| Err(HandlerError::new("busy")));
+    let (outbox, running) = stage.run([busy.retry(RetryPolicy::fixed(hour).max_delay(hour))]).await;
+    stage.schedule(&outbox, &[run_of("a", 1), run_of("b", 20)].concat()).await;
+    until_count(&outbox, Status::Delayed, 2).await;
+    running.shutdown().await;
+
+    let (admin, table) = (outbox.admin(), qualifier(&stage.tables) + "record");
+    let mut other = lock(stage, UPDATE, "record_key = 'b'").await;
+    let deadlock = async {
+        let mut conn = T::connection(&stage.pool).await;
+        let free = format!("SELECT id FROM {table} WHERE id = 1 FOR UPDATE SKIP LOCKED");
+        let is_locked = async || T::numbers(&mut conn, free.clone()).await.unwrap().is_empty().then_some(());
+        eventually("the repair's first lock", is_locked).await;
+        T::execute(&mut other, format!("UPDATE {table} SET last_error = 'edited' WHERE id = 1"))
+            .await
+            .unwrap();
+        T::commit(other).await;
+    };
+    let (retried, ()) =
+        tokio::join!(admin.repair(&[1, 2], &[Repairable::Retrying], &Repair::Retry), deadlock);
+    assert_eq!(retried.unwrap(), [(Repairable::Retrying, 2)].into());
 }

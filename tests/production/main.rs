@@ -217,6 +217,9 @@ cases! {
 
 cases! {
     [mariadb: MariaDbTarget, mysql: MySqlTarget]
+    locked_rows {
+        a_deadlocked_repair_of_retrying_records_is_repeated
+    }
     sql_producers {
         a_producer_keeps_its_grants_and_runs_through_migration_10
     }
