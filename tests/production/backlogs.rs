@@ -14,7 +14,7 @@ use tokio::{sync::Notify, time::sleep};
 use crate::{
     ledger::{Ledger, Step, dealt, placed, run_of, typed},
     recorder::eventually,
-    stage::{Stage, until_count, until_empty},
+    stage::{Stage, until_count, until_empty, until_reported},
     target::MemoryTarget,
     user::User,
 };
@@ -34,14 +34,6 @@ fn mailer(ledger: &Ledger) -> Registration {
 /// Pending, retrying, scheduled, claimed, held and failed records.
 async fn counts(admin: &Admin, handler: &str) -> Vec<u64> {
     admin.count_backlog(handler).await.unwrap().counts().iter().map(|(_, count)| count.value).collect()
-}
-
-async fn until_reported(admin: &Admin) {
-    let has_reported = async || {
-        let workers = admin.overview().await.unwrap().workers;
-        workers.iter().any(|worker| worker.live && !worker.handlers.is_empty()).then_some(())
-    };
-    eventually("the worker's report", has_reported).await;
 }
 
 async fn pause<T: User>(stage: &Stage<T>, admin: &Admin) {

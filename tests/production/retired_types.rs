@@ -13,7 +13,7 @@ use keylane::{
 use crate::{
     ledger::{Ledger, Step, dealt, placed},
     recorder::eventually,
-    stage::{Stage, until_count, until_empty},
+    stage::{Stage, until_count, until_empty, until_reported},
     target::MemoryTarget,
     user::User,
 };
@@ -61,6 +61,7 @@ async fn discard_each_state<T: User>(stage: &mut Stage<T>) {
         (admin.count_backlog("mail").await.unwrap().retrying.value == 1).then_some(())
     })
     .await;
+    until_reported(&admin).await;
     assert_eq!(admin.retire_type("mail", PAID).await.unwrap_err().class, ErrorClass::Refused);
     assert_eq!(admin.discard_type("mail", PAID, drop).await.unwrap_err().class, ErrorClass::Refused);
     running.shutdown().await;
@@ -71,7 +72,8 @@ async fn discard_each_state<T: User>(stage: &mut Stage<T>) {
         pay(stage, &old, &keys, ScheduleOptions::new()).await;
         stage.schedule(&old, &keys.map(|key| placed(key, number))).await;
     }
-    let published = admin.discard_type("mail", PAID, drop).await.unwrap();
+    // A shutdown waits only briefly for the report that tells of it.
+    let published = eventually("no worker", async || admin.discard_type("mail", PAID, drop).await.ok()).await;
     assert_eq!((published.retired, published.spared), (0, 12));
 
     let mail = Ledger::default();

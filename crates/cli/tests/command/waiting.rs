@@ -33,6 +33,11 @@ async fn execute(pool: &SqlitePool, sql: &str) {
     raw_sql(AssertSqlSafe(sql.to_owned())).execute(pool).await.unwrap();
 }
 
+async fn until_reported(url: &str) {
+    let has_reported = |row: &Value| row["handlers"].as_array().is_some_and(|ids| !ids.is_empty());
+    eventually("a report", async || json(url, "instances").await.pop().filter(has_reported)).await;
+}
+
 async fn until_held(url: &str, count: u64) {
     let is_held = |status: &Value| status["held"]["value"] == count && status["pending"]["value"] == 0;
     eventually("held records", async || json(url, "status").await.pop().filter(is_held)).await;
@@ -46,6 +51,8 @@ async fn explain_never_advises_discarding_a_record_of_a_rollout() {
         service_in(mode, pool.clone(), &["mail", "sms"]).await.publish_handlers().await.unwrap();
         schedule(pool, "a", 1).await;
         until_held(url, 1).await;
+        // The new row below copies the time of this report.
+        until_reported(url).await;
         let explained = async || json(url, "explain a").await.pop().unwrap();
         let found = eventually("a worker", async || {
             Some(explained().await).filter(|found| found["reason"] == "unroutable")
@@ -221,8 +228,7 @@ async fn a_rolled_back_canary_raises_an_alarm_whose_command_clears_it() {
         let output = command(url, "handlers retire audit --discard").output().await.unwrap();
         String::from_utf8_lossy(&output.stderr).contains("still has").then_some(())
     };
-    let has_reported = |row: &Value| row["handlers"].as_array().is_some_and(|ids| !ids.is_empty());
-    eventually("a report", async || json(url, "instances").await.pop().filter(has_reported)).await;
+    until_reported(url).await;
     let was_refused = refused().await;
     canary.shutdown().await;
     let running = old.start().await.unwrap();
@@ -230,7 +236,7 @@ async fn a_rolled_back_canary_raises_an_alarm_whose_command_clears_it() {
         schedule(pool, key, 5).await;
     }
     until_held(url, 20).await;
-    eventually("a report", async || json(url, "instances").await.pop().filter(has_reported)).await;
+    until_reported(url).await;
     execute(pool, "UPDATE outbox_lane SET since = since - 40000000").await;
     let (code, text) = run(url, "status --check").await;
     assert!(

@@ -4,7 +4,7 @@ use std::{sync::Arc, time::Duration};
 
 use keylane::{
     Config, Outbox, OutboxBuilder, Registration, RetryPolicy, Running,
-    admin::Status,
+    admin::{Admin, Status},
     database::Database,
     inner::{Store, StoreSettings, Tables},
 };
@@ -153,4 +153,13 @@ pub async fn until_count<DB: Database>(outbox: &Outbox<DB>, status: Status, coun
         let found = eventually(&what, closer).await;
         (distance, what) = (found.abs_diff(count), format!("{count} records that are {status}, not {found}"));
     }
+}
+
+/// Waits until a live worker has reported its handlers. It may deliver before that.
+pub async fn until_reported(admin: &Admin) {
+    let has_reported = async || {
+        let workers = admin.overview().await.unwrap().workers;
+        workers.iter().any(|worker| worker.live && !worker.handlers.is_empty()).then_some(())
+    };
+    eventually("the worker's report", has_reported).await;
 }
