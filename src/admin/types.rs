@@ -35,7 +35,8 @@ impl Admin {
     /// ```
     ///
     /// # Errors
-    /// The database's, or [`ErrorClass::Refused`] if a live worker takes the type or has not reported its handlers.
+    /// The database's, or [`ErrorClass::Refused`] if a live worker takes the type or has not reported its handlers. In claimed
+    /// mode, a starting worker counts as live only once its first report is stored.
     pub async fn retire_type(&self, handler: &str, record_type: &str) -> Result<bool, StoreError> {
         self.require_untaken(handler, record_type).await?;
         self.store.retire_type(handler, record_type).await

@@ -73,7 +73,9 @@ async fn discard_each_state<T: User>(stage: &mut Stage<T>) {
         stage.schedule(&old, &keys.map(|key| placed(key, number))).await;
     }
     // A shutdown waits only briefly for the report that tells of it.
-    let published = eventually("no worker", async || admin.discard_type("mail", PAID, drop).await.ok()).await;
+    let has_left = async || admin.overview().await.unwrap().workers.iter().all(|of| !of.live).then_some(());
+    eventually("no live worker", has_left).await;
+    let published = admin.discard_type("mail", PAID, drop).await.unwrap();
     assert_eq!((published.retired, published.spared), (0, 12));
 
     let mail = Ledger::default();
