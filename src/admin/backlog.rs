@@ -64,7 +64,7 @@ impl Admin {
     /// # Errors
     /// The database's, or [`ErrorClass::Refused`] if a live worker may call the handler. Earlier transactions stay committed,
     /// so call it again. If a worker has not confirmed within four of its poll intervals plus twice its stale timeout, the error
-    /// names it, and nothing is deleted.
+    /// names it, and nothing is deleted. In claimed mode, a starting worker counts as live only once its first report is stored.
     pub async fn discard_backlog(
         &self,
         handler: &str,
