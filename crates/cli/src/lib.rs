@@ -12,7 +12,6 @@ mod dashboard;
 mod database;
 mod doctor;
 mod handler_names;
-mod inherited;
 #[cfg(any(feature = "relay", feature = "bench"))]
 mod metrics;
 mod migrate;
@@ -91,35 +90,15 @@ struct Arguments {
     expect_outbox: Option<String>,
     #[command(subcommand)]
     command: Command,
-    /// Whether the URL comes from `DATABASE_URL` and not from the option.
-    #[arg(skip)]
-    inherits_url: bool,
 }
 
 impl Arguments {
     fn read() -> Self {
         let matches = Self::command().get_matches();
-        let arguments = Self::from_arg_matches(&matches).unwrap_or_else(|error| error.exit());
-        Self {
-            inherits_url: matches.value_source("database_url") == Some(ValueSource::EnvVariable),
-            ..arguments
-        }
-    }
-
-    /// An invalid file is left to the command, which may not need it.
-    fn check_inherited_url(&self) -> Result<(), &'static str> {
-        let conflicts = |settings| inherited::conflicts(&settings, &self.choice);
-        if !self.inherits_url || !Settings::read(self.config.as_deref()).is_ok_and(conflicts) {
-            return Ok(());
-        }
-        match &self.command {
-            Command::Migrate(options) if !options.print => return Err(inherited::CONFLICT),
-            // It refuses whenever it reads the file.
-            #[cfg(feature = "relay")]
-            Command::Relay(_) => {}
-            _ => eprintln!("keylane: warning: {}", inherited::CONFLICT),
-        }
-        Ok(())
+        let mut arguments = Self::from_arg_matches(&matches).unwrap_or_else(|error| error.exit());
+        arguments.choice.is_inherited =
+            matches.value_source("database_url") == Some(ValueSource::EnvVariable);
+        arguments
     }
 }
 
@@ -201,6 +180,18 @@ fn only(shards: Vec<Shard>) -> Result<Shard, String> {
     Ok(shard)
 }
 
+/// The database of a command that does not connect. It needs no address, but a pool has one, even if it is never used.
+fn offline_shard(settings: Settings, choice: &Choice, database: Option<String>) -> Result<Shard, String> {
+    match database {
+        Some(database) => Ok(Shard::unnamed(format!("{database}://localhost/x"), settings.config)),
+        // No database is reached, so the file's URL can win.
+        None if settings.conflicts_with(choice) => {
+            only(shards(&settings, &Choice { database_url: None, is_inherited: false, ..choice.clone() })?)
+        }
+        None => only(shards(&settings, choice)?),
+    }
+}
+
 /// Fails unless the command has reached the outbox with this fingerprint.
 async fn expect(fingerprint: &str, shard: &Shard) -> Result<(), Box<dyn Error + Send + Sync>> {
     match Opened::on_primary(shard).await?.outbox.admin().fingerprint().await? {
@@ -237,25 +228,20 @@ async fn on_outbox(
 }
 
 async fn dispatch(arguments: Arguments) -> Result<ExitCode, Box<dyn Error + Send + Sync>> {
-    arguments.check_inherited_url()?;
-    let Arguments { choice, config: file, expect_outbox, command, .. } = arguments;
+    let Arguments { choice, config: file, expect_outbox, command } = arguments;
     let (settings, origin) = (|| Settings::read(file.as_deref()), Origin::new(file.as_deref(), &choice));
     let one = || Ok::<_, Box<dyn Error + Send + Sync>>(only(shards(&settings()?, &choice)?)?);
     if let Some(fingerprint) = expect_outbox {
         expect(&fingerprint, &one()?).await?;
     }
-    // Printing needs no address, but a pool has one, even if it is never used.
     let offline = async |database: Option<String>| {
-        let shard = match database.map(|database| format!("{database}://localhost/x")) {
-            Some(url) => Shard::unnamed(url, settings()?.config),
-            None => one()?,
-        };
+        let shard = offline_shard(settings()?, &choice, database)?;
         Opened::new(&shard, Vec::new()).await
     };
     match command {
         #[cfg(feature = "relay")]
         Command::Relay(command) => {
-            return relay::run(&command, &choice, arguments.inherits_url, file.as_deref()).await;
+            return relay::run(&command, &choice, file.as_deref()).await;
         }
         Command::Completions { shell } => {
             let mut script = Vec::new();

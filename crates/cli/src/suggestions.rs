@@ -31,11 +31,13 @@ pub(crate) struct Suggestions {
 impl Origin {
     pub(crate) fn new(file: Option<&Path>, choice: &Choice) -> Self {
         let file = file.map(|file| path::absolute(file).unwrap_or_else(|_| file.to_owned()));
+        // Beside a file that names another URL, the variable alone would be refused.
+        let variable_suffices = choice.is_inherited
+            || (file.is_none() && choice.database_url == std::env::var("DATABASE_URL").ok());
         Self {
             file: file.map(|file| file.to_string_lossy().into_owned()),
             shard: choice.shard.clone(),
-            repeats_url: choice.database_url.is_some()
-                && choice.database_url != std::env::var("DATABASE_URL").ok(),
+            repeats_url: choice.database_url.is_some() && !variable_suffices,
         }
     }
 

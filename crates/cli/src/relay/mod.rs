@@ -50,11 +50,10 @@ pub(crate) struct Command {
 pub(crate) async fn run(
     command: &Command,
     choice: &Choice,
-    inherits_url: bool,
     file: Option<&Path>,
 ) -> Result<ExitCode, Box<dyn Error + Send + Sync>> {
     let file = file.ok_or("keylane relay needs --config FILE with a table [relay]: see docs/relay.md")?;
-    let source = Source { choice: choice.clone(), inherits_url, file: file.to_owned() };
+    let source = Source { choice: choice.clone(), file: file.to_owned() };
     if command.check {
         return Ok(check::run(&source, command.json).await);
     }
@@ -106,8 +105,8 @@ pub(crate) async fn run(
 /// # Errors
 /// A mistake in the settings, or an error of the database.
 pub(crate) async fn publish(settings: &Settings, shard: &Shard) -> Result<(), Box<dyn Error + Send + Sync>> {
-    let choice =
-        Choice { database_url: shard.name.is_none().then(|| shard.url.clone()), shard: shard.name.clone() };
+    let database_url = shard.name.is_none().then(|| shard.url.clone());
+    let choice = Choice { database_url, shard: shard.name.clone(), is_inherited: false };
     for opened in Plan::of(settings, &choice, "the file")?.open().await? {
         opened.outbox.follow().await?;
         opened.outbox.publish_handlers().await?;

@@ -6,17 +6,12 @@ use keylane::Config;
 use toml::Table;
 
 use super::{config::RelayConfig, database::Opened, kind::Kind};
-use crate::{
-    inherited,
-    settings::{Choice, Secrets, Settings, Shard},
-};
+use crate::settings::{Choice, Secrets, Settings, Shard};
 
 /// The address from the environment or the command line, and the file.
 #[derive(Clone, Debug)]
 pub(crate) struct Source {
     pub(crate) choice: Choice,
-    /// Whether the URL of `choice` comes from `DATABASE_URL`.
-    pub(crate) inherits_url: bool,
     pub(crate) file: PathBuf,
 }
 
@@ -42,9 +37,6 @@ impl Plan {
     /// The mistake, as a sentence.
     pub(crate) fn read(source: &Source) -> Result<Self, PlanError> {
         let settings = Settings::read(Some(&source.file)).map_err(|error| PlanError(error.to_string()))?;
-        if source.inherits_url && inherited::conflicts(&settings, &source.choice) {
-            return Err(PlanError(inherited::CONFLICT.to_owned()));
-        }
         Self::of(&settings, &source.choice, &source.file.display().to_string())
     }
 

@@ -19,7 +19,8 @@ const MAX_SHARDS: usize = 64;
 /// What the command line says about the database.
 #[derive(Clone, Debug, Default, clap::Args)]
 pub(crate) struct Choice {
-    /// postgres://…, mysql://… or sqlite://…; with several hosts, the primary is used.
+    /// postgres://…, mysql://… or sqlite://…; with several hosts, the primary is used. The option overrides
+    /// relay.database_url, whereas the variable must equal it.
     #[arg(
         long,
         global = true,
@@ -31,6 +32,9 @@ pub(crate) struct Choice {
     /// Works on one of the databases that relay.shards names in the settings.
     #[arg(long, global = true, help_heading = "Global options", value_name = "NAME")]
     pub(crate) shard: Option<String>,
+    /// Whether the URL comes from `DATABASE_URL` and not from the option.
+    #[arg(skip)]
+    pub(crate) is_inherited: bool,
 }
 
 /// One database with its outbox.
@@ -77,6 +81,13 @@ impl Shard {
 impl Settings {
     /// The chosen databases in the order of their names; none if no URL was given.
     pub(crate) fn shards(&self, choice: &Choice) -> Result<Vec<Shard>, String> {
+        if self.conflicts_with(choice) {
+            return Err(
+                "DATABASE_URL differs from the URL in the settings file, so nothing was done: unset \
+                        DATABASE_URL, or choose one with --database-url"
+                    .to_owned(),
+            );
+        }
         let single = choice.database_url.clone().or_else(|| self.database_url());
         let Some(listed) = self.relay.as_ref().and_then(|relay| relay.get("shards")) else {
             return match choice.shard {
@@ -104,12 +115,10 @@ impl Settings {
         urls.into_iter().map(shard).collect()
     }
 
-    /// Whether the shard's URL comes from `DATABASE_URL`, although the file names another.
-    pub(crate) fn is_url_overridden_by_environment(&self, shard: &Shard) -> bool {
-        let (Some(own), Ok(inherited)) = (self.database_url(), std::env::var("DATABASE_URL")) else {
-            return false;
-        };
-        own != inherited && check_url(&inherited).is_ok_and(|(url, _)| url == shard.url)
+    /// Whether `DATABASE_URL` and the file name different URLs. They are compared as text, because even a user or a
+    /// parameter can select other tables.
+    pub(crate) fn conflicts_with(&self, choice: &Choice) -> bool {
+        choice.is_inherited && self.database_url().is_some_and(|own| choice.database_url != Some(own))
     }
 
     fn shard(&self, name: Option<&str>, url: &str) -> Result<Shard, String> {

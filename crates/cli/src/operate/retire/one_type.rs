@@ -18,15 +18,8 @@ use crate::{
 pub(super) async fn check(
     Retire { id: handler, discard, .. }: &Retire,
     record_type: &str,
-    Context { admin, settings, shard, .. }: Context<'_>,
+    Context { admin, settings, .. }: Context<'_>,
 ) -> Outcome<Retirement> {
-    if settings.is_url_overridden_by_environment(shard) {
-        return Err(
-            "DATABASE_URL differs from relay.database_url and may lead to another outbox, so nothing was \
-                    done: unset DATABASE_URL, and pass --database-url if you need another URL"
-                .into(),
-        );
-    }
     let published = admin.published_types(handler).await?;
     let is_published = published.iter().any(|other| other == record_type);
     let is_skipped = check_routes(settings, handler, record_type, &published)?;

@@ -19,13 +19,30 @@ async fn inheriting(file: &Settings, url: &str, words: &[&str]) -> (Option<i32>,
 }
 
 #[tokio::test]
-async fn an_inherited_url_of_another_database_is_refused() {
+async fn an_inherited_url_that_differs_from_the_file_is_refused() {
     let (own, other, stream) = (File::new("own"), File::new("other"), Stream::new().await);
     let file = Settings::new("inherited", &stream.settings(&format!("database_url = '{}'", own.url())));
-    for words in [&["migrate"][..], &["relay", "--check"], &["relay"]] {
-        let (code, said) = inheriting(&file, &other.url(), words).await;
-        assert!(code == Some(1) && said.contains("unset DATABASE_URL"), "{words:?}: {code:?} {said}");
+    for line in [
+        "migrate",
+        "failed list",
+        "failed discard --key a --yes",
+        "erase a --yes",
+        "handlers discard mail --yes",
+        "status",
+        "doctor",
+        "certify",
+        "relay --check",
+        "relay",
+    ] {
+        // Even a parameter or a user can select other tables.
+        for url in [other.url(), format!("{}&cache=private", own.url())] {
+            let (code, said) = inheriting(&file, &url, &Vec::from_iter(line.split(' '))).await;
+            assert!(code == Some(1) && said.contains("unset DATABASE_URL"), "{line}: {code:?} {said}");
+        }
     }
+    let (code, said) = inheriting(&file, "mysql://127.0.0.1:1/other", &["migrate", "--print"]).await;
+    assert_eq!((code, said), inheriting(&file, &own.url(), &["migrate", "--print"]).await);
+    assert_eq!(code, Some(0));
     assert!(!other.0.join("bench.sqlite").exists());
 
     // The option wins, wherever it stands, and even if the variable has the same value.
@@ -34,10 +51,8 @@ async fn an_inherited_url_of_another_database_is_refused() {
         let (code, said) = inheriting(&file, &url, words).await;
         assert_eq!(code, Some(0), "{words:?}: {said}");
     }
-    let (code, said) = inheriting(&file, &url, &["failed", "list"]).await;
-    assert!(code == Some(0) && said.contains("warning: DATABASE_URL"), "{said}");
     assert!(!own.0.join("bench.sqlite").exists());
-    let (code, said) = inheriting(&file, &format!("{}&cache=private", own.url()), &["migrate"]).await;
+    let (code, said) = inheriting(&file, &own.url(), &["migrate"]).await;
     assert_eq!(code, Some(0), "{said}");
 }
 
