@@ -184,7 +184,10 @@ async fn app(
 
 fn keys(store: impl IdempotencyStore, scope: &str) -> Result<IdempotencyLayer> {
     // Redis deletes the keys a minute after the run.
-    Ok(IdempotencyLayer::builder(store, scope).keep(std::time::Duration::from_secs(60)).build()?)
+    Ok(IdempotencyLayer::builder(store, scope)
+        .single_caller()
+        .keep(std::time::Duration::from_secs(60))
+        .build()?)
 }
 
 /// Requests one after another on one connection, each with a key of its own unless they are repeats.

@@ -105,6 +105,19 @@ pub enum SettingError {
         /// The longest.
         most: Duration,
     },
+    /// An idempotency layer does not know its callers.
+    #[error(
+        "web: the idempotency layer must know who the caller is, or it could replay a response to another: call `by` with \
+         the verified user, `by_headers` with the headers that identify a caller, or `single_caller`"
+    )]
+    NoCaller,
+    /// A name in `by_headers`.
+    #[error("web: {name:?} is not the name of a header: write it like x-api-key")]
+    #[non_exhaustive]
+    Header {
+        /// What was given.
+        name: String,
+    },
     /// A name of tables.
     #[error("web: {problem}")]
     Tables {

@@ -46,11 +46,9 @@ pub struct Claim {
     /// A digest of the full path and, without a subject, of the credentials. It is stored with the response and not
     /// in the fingerprint, which must stay comparable with stored ones.
     binding: Arc<str>,
-    /// Without a subject, a digest of the host and of further credentials. It is stored apart from the binding, so that
+    /// Without a subject, a digest of the host and of the caller's headers. It is stored apart from the binding, so that
     /// a response without it is still replayed.
     caller: Option<Arc<str>>,
-    /// Whether the scope has subjects and this request has none.
-    anonymous: bool,
 }
 
 /// The state of a key when a request begins.

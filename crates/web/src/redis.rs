@@ -5,11 +5,7 @@ mod node;
 mod sentinel;
 mod sentinel_url;
 
-use std::{
-    fmt,
-    sync::{Arc, atomic::AtomicBool},
-    time::Duration,
-};
+use std::{fmt, sync::Arc, time::Duration};
 
 use redis::{
     Client, ConnectionAddr, FromRedisValue, IntoConnectionInfo, RedisResult, ScriptInvocation,
@@ -35,8 +31,6 @@ const NO_CLUSTER: &str = "Redis Cluster is not supported with several shards: us
 pub struct Redis {
     connection: Arc<Connection>,
     timeout: Duration,
-    /// Set once the server has refused a script for naming keys of two slots, as any server in cluster mode does.
-    pub(crate) has_slots: Arc<AtomicBool>,
 }
 
 enum Connection {
@@ -88,17 +82,13 @@ impl Redis {
         } else if asks_for_tls(url) {
             return Err(SettingError::Unencrypted);
         }
-        Ok(Self { connection: Arc::new(connection), timeout: CALL_TIMEOUT, has_slots: Arc::default() })
+        Ok(Self { connection: Arc::new(connection), timeout: CALL_TIMEOUT })
     }
 
     /// A connection of the service, with settings of its own. Its timeouts apply as well, and it is not replaced
     /// when its server becomes a replica.
     pub fn with(connection: ConnectionManager) -> Self {
-        Self {
-            connection: Arc::new(Connection::Given(connection)),
-            timeout: CALL_TIMEOUT,
-            has_slots: Arc::default(),
-        }
+        Self { connection: Arc::new(Connection::Given(connection)), timeout: CALL_TIMEOUT }
     }
 
     /// How long a guard waits for an answer; 500 ms by default.

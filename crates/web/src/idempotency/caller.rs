@@ -1,58 +1,58 @@
-//! Who has sent a request that has no subject, as far as its headers tell.
+//! Who has sent a request.
 
 use std::net::IpAddr;
 
 use http::{HeaderName, header, request::Parts, uri::Authority};
 use sha2::{Digest, Sha256};
 
-/// Parts of the names of headers that identify a caller.
-const IDENTIFYING: &[&str] = &[
-    "account",
-    "auth",
-    "cert",
-    "client-id",
-    "consumer",
-    "credential",
-    "customer",
-    "email",
-    "identity",
-    "jwt",
-    "key",
-    "org",
-    "passw",
-    "principal",
-    "secret",
-    "session",
-    "tenant",
-    "token",
-    "user",
-    "workspace",
-];
+use crate::error::SettingError;
 
-/// Parts of names that override those, because such a header can differ between the attempts of one caller.
-const VARYING: &[&str] = &[
-    "-date",
-    "-ip-",
-    "-sig-",
-    "-sign-",
-    "-time",
-    "captcha",
-    "correlation",
-    "csrf",
-    "forgery",
-    "idempotency",
-    "nonce",
-    "request-id",
-    "sec-fetch",
-    "signature",
-    "trace",
-    "user-agent",
-    "verification",
-    "xsrf",
-];
+type SubjectOf = Box<dyn Fn(&Parts) -> Option<String> + Send + Sync>;
 
-/// A digest of the host names and credentials, salted with the key.
-pub(super) fn digest(key: &str, parts: &Parts) -> String {
+/// How a layer tells its callers apart.
+pub(super) enum Callers {
+    Undeclared,
+    Subjects(SubjectOf),
+    /// The names are in lower case, sorted and distinct.
+    Headers(Vec<String>),
+    Single,
+}
+
+/// The caller of one request.
+pub(super) enum Caller {
+    /// It has keys of its own.
+    Subject(String),
+    /// It shares the keys of the scope, and is recognized by the values of these headers.
+    Headers(Vec<String>),
+}
+
+impl Callers {
+    pub(super) fn check(&self) -> Result<(), SettingError> {
+        match self {
+            Self::Undeclared => Err(SettingError::NoCaller),
+            Self::Headers(names) if names.is_empty() => Err(SettingError::NoCaller),
+            Self::Headers(names) => match names.iter().find(|name| HeaderName::try_from(*name).is_err()) {
+                Some(name) => Err(SettingError::Header { name: name.clone() }),
+                None => Ok(()),
+            },
+            Self::Subjects(_) | Self::Single => Ok(()),
+        }
+    }
+
+    /// `None` if the request names no caller.
+    pub(super) fn of(&self, parts: &Parts) -> Option<Caller> {
+        let is_sent = |name: &String| parts.headers.get_all(name).iter().any(|value| !value.is_empty());
+        match self {
+            Self::Undeclared => None,
+            Self::Subjects(subject_of) => subject_of(parts).map(Caller::Subject),
+            Self::Headers(names) => names.iter().any(is_sent).then(|| Caller::Headers(names.clone())),
+            Self::Single => Some(Caller::Headers(Vec::new())),
+        }
+    }
+}
+
+/// A digest of the host names and of the headers with these names, salted with the key.
+pub(super) fn digest(key: &str, parts: &Parts, names: &[String]) -> String {
     let mut digest = Sha256::new().chain_update(key);
     // None of the parts can contain a line feed.
     let mut add = |name: &str, value: &[u8]| {
@@ -67,11 +67,9 @@ pub(super) fn digest(key: &str, parts: &Parts) -> String {
     for name in host.into_iter().chain(forwarded).filter_map(host_name) {
         add("host", &name);
     }
-    let mut names = Vec::from_iter(parts.headers.keys().filter(|name| is_credential(name)));
-    names.sort_unstable_by_key(|name| name.as_str());
     for name in names {
         for value in parts.headers.get_all(name) {
-            add(name.as_str(), value.as_bytes());
+            add(name, value.as_bytes());
         }
     }
     hex::encode(digest.finalize())
@@ -85,11 +83,4 @@ fn host_name(host: &[u8]) -> Option<Vec<u8>> {
         return None;
     }
     Some(name.to_ascii_lowercase().into_bytes())
-}
-
-fn is_credential(name: &HeaderName) -> bool {
-    // The hyphens let a part match a whole word.
-    let name = format!("-{}-", name.as_str().replace('_', "-"));
-    let has_any = |parts: &[&str]| parts.iter().any(|part| name.contains(part));
-    has_any(IDENTIFYING) && !has_any(VARYING)
 }

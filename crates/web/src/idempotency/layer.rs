@@ -1,6 +1,7 @@
 //! The layer that executes a request once per key.
 
 use std::{
+    collections::BTreeSet,
     fmt,
     sync::Arc,
     task::{Context, Poll},
@@ -17,7 +18,8 @@ use tower_service::Service;
 use tracing::Instrument;
 
 use super::{
-    Claim, IdempotencyStore, caller,
+    Claim, IdempotencyStore,
+    caller::{self, Caller, Callers},
     execution::{Execution, failed},
     rules::{self, Key},
     unconfirmed::{SHUTDOWN_GRACE, UnconfirmedClaims},
@@ -39,8 +41,6 @@ const KEEPS: (Duration, Duration) = (Duration::from_secs(1), Duration::from_secs
 /// The most bytes of a body, either way.
 const BODY_LIMIT: usize = 1024 * 1024;
 
-type SubjectOf = Box<dyn Fn(&Parts) -> Option<String> + Send + Sync>;
-
 /// Executes a request with an `Idempotency-Key` (or `X-Idempotency-Key`) once, and answers its repeats from a store.
 ///
 /// Requests without the header, and those whose method is safe (`GET`, `HEAD`, `OPTIONS`, `TRACE`), pass unchanged.
@@ -58,7 +58,7 @@ pub struct IdempotencyLayer {
 pub struct IdempotencyBuilder {
     store: Arc<dyn IdempotencyStore>,
     scope: String,
-    subject: Option<SubjectOf>,
+    callers: Callers,
     required: bool,
     lease: Duration,
     keep: Duration,
@@ -70,12 +70,14 @@ pub struct IdempotencyBuilder {
 }
 
 impl IdempotencyLayer {
-    /// Keys of this scope, in a store such as [`Redis`](crate::Redis).
+    /// Keys of this scope, in a store such as [`Redis`](crate::Redis). Say who the caller is with
+    /// [`by`](IdempotencyBuilder::by), [`by_headers`](IdempotencyBuilder::by_headers) or
+    /// [`single_caller`](IdempotencyBuilder::single_caller); the last of these calls applies.
     pub fn builder(store: impl IdempotencyStore, scope: impl Into<String>) -> IdempotencyBuilder {
         IdempotencyBuilder {
             store: Arc::new(store),
             scope: scope.into(),
-            subject: None,
+            callers: Callers::Undeclared,
             required: false,
             lease: LEASE,
             keep: KEEP,
@@ -114,11 +116,24 @@ impl IdempotencyLayer {
 }
 
 impl IdempotencyBuilder {
-    /// A scope for each subject, such as the verified user of a request. Without a subject, a repeat is rejected
-    /// unless it has the first request's host name, cookies and headers that are named like credentials, such as
-    /// `Authorization` and `X-Auth-Token`.
+    /// Gives each caller its own keys. The function returns the verified user or tenant of a request. If it returns
+    /// `None`, a request with a key is refused with 400 and `A0400`.
     pub fn by(mut self, subject: impl Fn(&Parts) -> Option<String> + Send + Sync + 'static) -> Self {
-        self.subject = Some(Box::new(subject));
+        self.callers = Callers::Subjects(Box::new(subject));
+        self
+    }
+
+    /// Recognizes a caller by these headers, such as `["authorization"]`, and by the host name. All callers share the keys,
+    /// and one that uses another's key gets 422. A request with a key and none of the headers is refused with 400 and `A0400`.
+    pub fn by_headers(mut self, names: impl IntoIterator<Item = impl AsRef<str>>) -> Self {
+        let names = BTreeSet::from_iter(names.into_iter().map(|name| name.as_ref().to_ascii_lowercase()));
+        self.callers = Callers::Headers(names.into_iter().collect());
+        self
+    }
+
+    /// Declares that all requests come from one caller. Whoever repeats a request to the same host name gets its response.
+    pub fn single_caller(mut self) -> Self {
+        self.callers = Callers::Single;
         self
     }
 
@@ -156,7 +171,7 @@ impl IdempotencyBuilder {
     /// Checks the settings.
     ///
     /// # Errors
-    /// [`SettingError::Name`] and [`SettingError::Duration`].
+    /// [`SettingError::Name`], [`SettingError::Duration`], [`SettingError::NoCaller`] and [`SettingError::Header`].
     pub fn build(self) -> Result<IdempotencyLayer, SettingError> {
         check_name("scope", &self.scope)?;
         for (what, given, (least, most)) in
@@ -166,16 +181,20 @@ impl IdempotencyBuilder {
                 return Err(SettingError::Duration { what, given, least, most });
             }
         }
+        self.callers.check()?;
         Ok(IdempotencyLayer { settings: Arc::new(self) })
     }
 
     /// The claim of a request on its key.
-    fn claim(&self, subject: Option<&str>, key: String, parts: &Parts, body: &[u8]) -> Claim {
+    fn claim(&self, caller: &Caller, key: String, parts: &Parts, body: &[u8]) -> Claim {
+        let (subject, headers) = match caller {
+            Caller::Subject(subject) => (Some(subject.as_str()), &[][..]),
+            Caller::Headers(names) => (None, &names[..]),
+        };
         Claim {
             scope: keyed(&self.scope, subject).into(),
-            binding: rules::binding(&key, parts, subject.is_some()).into(),
-            caller: subject.is_none().then(|| caller::digest(&key, parts).into()),
-            anonymous: self.subject.is_some() && subject.is_none(),
+            binding: rules::binding(&key, parts, headers).into(),
+            caller: subject.is_none().then(|| caller::digest(&key, parts, headers).into()),
             key: key.into(),
             token: uuid::Uuid::now_v7().simple().to_string().into(),
             fingerprint: rules::fingerprint(&parts.method, &parts.uri, body).into(),
@@ -254,7 +273,7 @@ where
                 return Box::pin(async move { Ok(inner.call(request).await?.map(boxed)) });
             }
         };
-        let subject = settings.subject.as_ref().and_then(|of| of(&parts));
+        let Some(caller) = settings.callers.of(&parts) else { return refused(no_caller()) };
         Box::pin(async move {
             // A client that sends its body slowly has no more time than a handler that answers slowly.
             let read = tokio::time::timeout(settings.lease, read(boxed(body), settings.request_limit));
@@ -263,7 +282,7 @@ where
                 Ok(Ok(Read::TooLong)) => return Ok(settings.body_too_large().response()),
                 Ok(Err(_)) | Err(_) => return Ok(broken_body().response()),
             };
-            let mut claim = settings.claim(subject.as_deref(), key, &parts, &body);
+            let mut claim = settings.claim(&caller, key, &parts, &body);
             let verbatim = rules::multipart_fingerprint(&parts, &body)
                 .map(|fingerprint| std::mem::replace(&mut claim.fingerprint, fingerprint.into()));
             let (store, tasks) = (Arc::clone(&settings.store), settings.tasks.clone());
@@ -298,6 +317,12 @@ where
 
 fn no_key() -> Refusal {
     let message = "the header Idempotency-Key is missing: send a new key with each new request";
+    Refusal::new(StatusCode::BAD_REQUEST, code::BAD_REQUEST, message)
+}
+
+fn no_caller() -> Refusal {
+    let message =
+        "a request with an idempotency key must identify its caller: send your credentials, or no key";
     Refusal::new(StatusCode::BAD_REQUEST, code::BAD_REQUEST, message)
 }
 

@@ -1,11 +1,7 @@
 -- The record of an idempotency key. KEYS: the record. ARGV: what to do (begin, finish or free), the token of the
 -- claim, its fingerprint, the key as the client has sent it, the trace id, milliseconds to keep it, the result.
 local verb, token = ARGV[1], ARGV[2]
--- A second key replaces an ambiguous name, unless this very key is already stored under that name.
 local name = KEYS[1]
-if KEYS[2] and redis.call('HGET', name, 'key') ~= ARGV[4] then
-  name = KEYS[2]
-end
 local kept = redis.call('HMGET', name, 'status', 'token', 'fingerprint', 'result', 'key')
 local status = kept[1]
 if verb == 'begin' then

@@ -1,9 +1,6 @@
 //! Keys and answers in Redis: `idempotent:{scope}:{key}`, by one script.
 
-use std::{
-    sync::{LazyLock, atomic::Ordering::Relaxed},
-    time::Duration,
-};
+use std::{sync::LazyLock, time::Duration};
 
 use futures::{FutureExt, future::BoxFuture};
 use redis::Script;
@@ -23,35 +20,10 @@ impl Redis {
         result: &str,
     ) -> Result<(String, bool, String), StoreError> {
         let Claim { scope, key, token, fingerprint, trace_id, .. } = claim;
-        let script = |names: &[&str]| {
-            let mut script = RECORD.key(names);
-            script
-                .arg(verb)
-                .arg(&**token)
-                .arg(&**fingerprint)
-                .arg(&**key)
-                .arg(trace_id.as_deref().unwrap_or(""));
-            script.arg(kept_for.as_millis() as u64).arg(result);
-            script
-        };
-        let plain = format!("idempotent:{scope}:{key}");
-        if !claim.anonymous || !key.contains(':') {
-            return self.run(verb, &script(&[&plain])).await;
-        }
-        // `a:1` without a subject would share its name with `1` of the subject `a`. No scope contains `#`.
-        let marked = format!("idempotent:{scope}#:{key}");
-        let (plain, marked) = (&*plain, &*marked);
-        let invoke = |mut connection| async move {
-            // An entry may be stored under the plain name. A cluster cannot look at both in one script.
-            if !self.has_slots.load(Relaxed) {
-                match script(&[plain, marked]).invoke_async(&mut connection).await {
-                    Err(error) if error.code() == Some("CROSSSLOT") => self.has_slots.store(true, Relaxed),
-                    reply => return reply,
-                }
-            }
-            script(&[marked]).invoke_async(&mut connection).await
-        };
-        self.call(verb, invoke).await
+        let mut script = RECORD.key(format!("idempotent:{scope}:{key}"));
+        script.arg(verb).arg(&**token).arg(&**fingerprint).arg(&**key).arg(trace_id.as_deref().unwrap_or(""));
+        script.arg(kept_for.as_millis() as u64).arg(result);
+        self.run(verb, &script).await
     }
 }
 

@@ -11,7 +11,7 @@ use super::{Answer, Begun, IDEMPOTENCY_KEY_HEADER};
 /// The longest key, in bytes.
 pub(super) const LONGEST_KEY: usize = 128;
 
-/// The headers that identify a caller without a subject.
+/// Those of a caller's headers that the binding of a stored response covers, in its order.
 const CREDENTIALS: [&str; 4] = ["authorization", "cookie", "x-api-key", "api-key"];
 
 /// The status in a store of a key that is under way.
@@ -60,10 +60,10 @@ fn unquote(rest: &str) -> Option<String> {
 }
 
 /// What a repeat must share with the first request, in addition to the fingerprint. The key salts the digest.
-pub(super) fn binding(key: &str, parts: &Parts, has_subject: bool) -> String {
+pub(super) fn binding(key: &str, parts: &Parts, caller_headers: &[String]) -> String {
     let path = parts.extensions.get::<OriginalUri>().map_or(&parts.uri, |original| &original.0).path();
     let mut digest = Sha256::new().chain_update(key).chain_update("\n").chain_update(path);
-    for name in CREDENTIALS.into_iter().filter(|_| !has_subject) {
+    for name in CREDENTIALS.into_iter().filter(|name| caller_headers.iter().any(|named| named == name)) {
         for value in parts.headers.get_all(name) {
             // None of the parts can contain a line feed.
             digest = digest.chain_update("\n").chain_update(name).chain_update(":").chain_update(value);

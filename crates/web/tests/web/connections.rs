@@ -26,7 +26,8 @@ async fn command(own: &OwnRedis, words: &[&str]) {
 
 /// The status of a request with a new key.
 pub(crate) async fn status(redis: &Redis) -> u16 {
-    let layer = IdempotencyLayer::builder(redis.clone(), unique("connection")).build().unwrap();
+    let layer =
+        IdempotencyLayer::builder(redis.clone(), unique("connection")).single_caller().build().unwrap();
     send(&layer.layer(counting(&Calls::default())), post("key", "")).await.status().as_u16()
 }
 
@@ -175,7 +176,7 @@ async fn a_cluster_is_named_once_with_its_alternatives() {
     until(async || status(&redis).await == 200).await;
 
     let (log, _guard) = crate::log::Log::begin();
-    let keys = IdempotencyLayer::builder(redis.clone(), "shop").build().unwrap();
+    let keys = IdempotencyLayer::builder(redis.clone(), "shop").single_caller().build().unwrap();
     let limit =
         RateLimitLayer::builder("shop", Limit::per_minute(60)).store(redis).by(|_| Some(unique("user")));
     let service = limit.build().unwrap().layer(keys.layer(counting(&Calls::default())));
@@ -192,29 +193,15 @@ async fn a_cluster_is_named_once_with_its_alternatives() {
 
 #[tokio::test]
 #[cfg_attr(not(feature = "server-tests"), ignore = "needs a server")]
-async fn a_cluster_with_one_shard_takes_anonymous_keys_with_a_colon() {
+async fn a_cluster_with_one_shard_takes_keys() {
     let bus = keylane_testkit::reserve_port();
     let node = OwnRedis::with(&format!("cluster-enabled yes\ncluster-port {bus}")).await;
     command(&node, &["CLUSTER", "ADDSLOTSRANGE", "0", "16383"]).await;
-    let open = async || node.open().await.timeout(PATIENCE);
-    let (redis, calls) = (open().await, Calls::default());
+    let (redis, calls) = (node.open().await.timeout(PATIENCE), Calls::default());
     until(async || status(&redis).await == 200).await;
 
-    // A clone, and another process.
-    for redis in [redis.clone(), redis, open().await] {
-        let layer = IdempotencyLayer::builder(redis, "shop").by(user).build().unwrap();
-        let service = layer.layer(counting(&calls));
-        assert_eq!(send(&service, post("a:1", "order")).await.body(), "1");
-        assert_eq!(send(&service, with("1", "user", "a")).await.body(), "2");
+    let service = IdempotencyLayer::builder(redis, "shop").by(user).build().unwrap().layer(counting(&calls));
+    for _ in 0..2 {
+        assert_eq!(send(&service, with("a:1", "user", "a")).await.body(), "1");
     }
-
-    let client = redis_client::Client::open(node.address()).unwrap();
-    let mut raw = client.get_multiplexed_async_connection().await.unwrap();
-    raw.set_response_timeout(PATIENCE);
-    let mut names: Vec<String> =
-        redis_client::cmd("KEYS").arg("idempotent:shop*").query_async(&mut raw).await.unwrap();
-    names.sort();
-    assert_eq!(names, ["idempotent:shop#:a:1", "idempotent:shop:a:1"]);
-    let errors: String = redis_client::cmd("INFO").arg("errorstats").query_async(&mut raw).await.unwrap();
-    assert!(errors.lines().any(|line| line == "errorstat_CROSSSLOT:count=2"), "once per process: {errors}");
 }

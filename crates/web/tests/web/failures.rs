@@ -38,7 +38,9 @@ async fn a_failure_frees_the_key() {
         let calls = calls.clone();
         move |_: Request<GuardBody>| fail(calls.add())
     });
-    let builder = IdempotencyLayer::builder(redis().await, unique("fails")).lease(Duration::from_secs(5));
+    let builder = IdempotencyLayer::builder(redis().await, unique("fails"))
+        .single_caller()
+        .lease(Duration::from_secs(5));
     let service = builder.build().unwrap().layer(handler);
     let status = async || send(&service, post("key", "order")).await.status().as_u16();
     assert_eq!([status().await, status().await, status().await], [502, 422, 500]);
@@ -67,7 +69,7 @@ async fn a_body_that_fails_frees_the_key() {
             async move { Ok::<_, BoxError>(Response::new(body)) }
         }
     });
-    let layer = IdempotencyLayer::builder(redis().await, unique("body")).build().unwrap();
+    let layer = IdempotencyLayer::builder(redis().await, unique("body")).single_caller().build().unwrap();
     let service = layer.layer(handler);
     assert_eq!(send(&service, post("key", "order")).await.status(), StatusCode::INTERNAL_SERVER_ERROR);
     assert_eq!(&send(&service, post("key", "order")).await.body()[..], b"half");
@@ -84,7 +86,7 @@ async fn gated(calls: Calls, gate: Arc<Semaphore>) -> &'static str {
 #[cfg_attr(not(feature = "server-tests"), ignore = "needs a server")]
 async fn a_handler_whose_client_is_gone_ends_and_its_answer_waits() {
     let (calls, gate) = (Calls::default(), Arc::new(Semaphore::new(0)));
-    let layer = IdempotencyLayer::builder(redis().await, unique("gone")).build().unwrap();
+    let layer = IdempotencyLayer::builder(redis().await, unique("gone")).single_caller().build().unwrap();
     let handler = {
         let (calls, gate) = (calls.clone(), Arc::clone(&gate));
         move || gated(calls, gate)
@@ -126,7 +128,7 @@ pub(crate) async fn claim(store: impl IdempotencyStore, scope: &str) -> Claim {
         shown.send(request.extensions().get::<Claim>().unwrap().clone()).unwrap();
         async { Err::<Response<Full<Bytes>>, BoxError>("not now".into()) }
     });
-    let builder = IdempotencyLayer::builder(store, scope).lease(Duration::from_secs(1));
+    let builder = IdempotencyLayer::builder(store, scope).single_caller().lease(Duration::from_secs(1));
     assert!(builder.build().unwrap().layer(handler).oneshot(post("key", "order")).await.is_err());
     claims.recv().await.unwrap()
 }

@@ -21,8 +21,11 @@ fn form(boundary: &str, name: &str, value: &str) -> Request<Full<Bytes>> {
 #[cfg_attr(not(feature = "server-tests"), ignore = "needs a server")]
 async fn a_form_is_compared_without_its_boundary() {
     let calls = Calls::default();
-    let service =
-        IdempotencyLayer::builder(redis().await, unique("form")).build().unwrap().layer(counting(&calls));
+    let service = IdempotencyLayer::builder(redis().await, unique("form"))
+        .single_caller()
+        .build()
+        .unwrap()
+        .layer(counting(&calls));
     for boundary in ["tea", "------------------------d74496d66958873E", "\"a b:c\""] {
         assert_eq!(send(&service, form(boundary, "item", "hot--tea")).await.body(), "1");
     }
@@ -37,7 +40,7 @@ async fn a_form_is_compared_without_its_boundary() {
 #[tokio::test]
 #[cfg_attr(not(feature = "server-tests"), ignore = "needs a server")]
 async fn a_form_that_was_stored_with_its_boundary_is_replayed() {
-    let layer = IdempotencyLayer::builder(redis().await, unique("form")).build().unwrap();
+    let layer = IdempotencyLayer::builder(redis().await, unique("form")).single_caller().build().unwrap();
     let service = layer.layer(counting(&Calls::default()));
     // Without a media type, the fingerprint is the one that version 0.1.3 gives every request.
     let mut first = form("x", "item", "tea");

@@ -12,7 +12,7 @@ use crate::stage::{Calls, code, counting, header, post, redis, send, unique};
 #[cfg_attr(not(feature = "server-tests"), ignore = "needs a server")]
 async fn requests_without_a_key_and_safe_ones_pass() {
     let calls = Calls::default();
-    let layer = IdempotencyLayer::builder(redis().await, unique("pass")).build().unwrap();
+    let layer = IdempotencyLayer::builder(redis().await, unique("pass")).single_caller().build().unwrap();
     let service = layer.layer(counting(&calls));
     let safe = || {
         let mut request = post("key", "");
@@ -29,7 +29,11 @@ async fn requests_without_a_key_and_safe_ones_pass() {
 #[cfg_attr(not(feature = "server-tests"), ignore = "needs a server")]
 async fn a_key_may_be_required_and_must_be_one() {
     let calls = Calls::default();
-    let layer = IdempotencyLayer::builder(redis().await, unique("required")).required().build().unwrap();
+    let layer = IdempotencyLayer::builder(redis().await, unique("required"))
+        .single_caller()
+        .required()
+        .build()
+        .unwrap();
     let service = layer.layer(counting(&calls));
     let mut twice = post("key", "");
     twice.headers_mut().append("x-idempotency-key", "other".parse().unwrap());
@@ -51,8 +55,11 @@ async fn answer_of(request: Request<GuardBody>) -> Result<Response<Full<Bytes>>,
 #[tokio::test]
 #[cfg_attr(not(feature = "server-tests"), ignore = "needs a server")]
 async fn a_body_is_taken_up_to_its_limit() {
-    let layer =
-        IdempotencyLayer::builder(redis().await, unique("request")).request_limit(100).build().unwrap();
+    let layer = IdempotencyLayer::builder(redis().await, unique("request"))
+        .single_caller()
+        .request_limit(100)
+        .build()
+        .unwrap();
     let service = layer.layer(service_fn(answer_of));
     let fits = send(&service, post("fits", format!("{:100}", 7))).await;
     assert_eq!((fits.status(), fits.body().len()), (StatusCode::OK, 7));
@@ -74,7 +81,11 @@ async fn an_answer_beyond_its_limit_comes_whole_but_once() {
             answer_of(request)
         }
     });
-    let layer = IdempotencyLayer::builder(redis().await, unique("answer")).answer_limit(100).build().unwrap();
+    let layer = IdempotencyLayer::builder(redis().await, unique("answer"))
+        .single_caller()
+        .answer_limit(100)
+        .build()
+        .unwrap();
     let service = layer.layer(handler);
     assert_eq!(send(&service, post("fits", "100")).await.body().len(), 100);
     assert_eq!(send(&service, post("fits", "100")).await.body().len(), 100);

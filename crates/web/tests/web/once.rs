@@ -17,7 +17,8 @@ const REPEATS: usize = 1_000;
 #[cfg_attr(not(feature = "server-tests"), ignore = "needs a server")]
 async fn a_thousand_repeats_at_once_are_executed_once() {
     let (calls, gate) = (Calls::default(), Arc::new(Semaphore::new(0)));
-    let layer = IdempotencyLayer::builder(redis().await.timeout(PATIENCE), unique("thousand"));
+    let layer =
+        IdempotencyLayer::builder(redis().await.timeout(PATIENCE), unique("thousand")).single_caller();
     let service = layer.build().unwrap().layer(gated(&calls, &gate));
     let mut repeats = JoinSet::new();
     for _ in 0..REPEATS {
@@ -62,7 +63,7 @@ async fn a_repeat_has_the_status_the_headers_and_the_body() {
         response.headers_mut().append("set-cookie", HeaderValue::from_static("b=2"));
         Ok::<_, BoxError>(response)
     });
-    let layer = IdempotencyLayer::builder(redis().await, unique("repeat")).build().unwrap();
+    let layer = IdempotencyLayer::builder(redis().await, unique("repeat")).single_caller().build().unwrap();
     let service = layer.layer(handler);
     let first = send(&service, post("key", "order")).await;
     let mut repeat = send(&service, post("key", "order")).await;
@@ -79,7 +80,7 @@ async fn a_repeat_has_the_status_the_headers_and_the_body() {
 #[cfg_attr(not(feature = "server-tests"), ignore = "needs a server")]
 async fn another_request_under_the_same_key_is_refused() {
     let calls = Calls::default();
-    let layer = IdempotencyLayer::builder(redis().await, unique("other")).build().unwrap();
+    let layer = IdempotencyLayer::builder(redis().await, unique("other")).single_caller().build().unwrap();
     let service = layer.layer(counting(&calls));
     assert_eq!(send(&service, post("key", "order of 1")).await.status(), StatusCode::OK);
     let other = send(&service, post("key", "order of 2")).await;
@@ -118,8 +119,11 @@ async fn scopes_and_subjects_do_not_meet() {
 #[cfg_attr(not(feature = "server-tests"), ignore = "needs a server")]
 async fn the_record_is_as_documented() {
     let scope = unique("record");
-    let layer =
-        IdempotencyLayer::builder(redis().await, &scope).keep(Duration::from_secs(600)).build().unwrap();
+    let layer = IdempotencyLayer::builder(redis().await, &scope)
+        .single_caller()
+        .keep(Duration::from_secs(600))
+        .build()
+        .unwrap();
     let service = keylane_web::TraceIdLayer::new().layer(layer.layer(counting(&Calls::default())));
     let mut request = post("key-1", "order");
     request.headers_mut().insert("x-trace-id", "4bf92f35".parse().unwrap());

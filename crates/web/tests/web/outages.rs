@@ -76,7 +76,7 @@ async fn without_a_store_no_request_with_a_key_is_executed() {
     let calls = Calls::default();
     // Nothing has ever listened there.
     let nowhere = Redis::open("redis://127.0.0.1:9/").await.unwrap();
-    let layer = IdempotencyLayer::builder(nowhere, unique("nowhere")).build().unwrap();
+    let layer = IdempotencyLayer::builder(nowhere, unique("nowhere")).single_caller().build().unwrap();
     let service = layer.layer(counting(&calls));
     let answer = send(&service, post("key", "order")).await;
     assert_eq!((answer.status(), code(&answer).as_str()), (StatusCode::SERVICE_UNAVAILABLE, "C0001"));
@@ -92,7 +92,8 @@ async fn a_key_that_was_claimed_without_an_answer_is_free_again() {
     let redis = own.open().await;
     // Its lease is longer than the test has patience.
     let waiting = |timeout| {
-        let builder = IdempotencyLayer::builder(redis.clone().timeout(timeout), unique("frozen"));
+        let builder =
+            IdempotencyLayer::builder(redis.clone().timeout(timeout), unique("frozen")).single_caller();
         builder.build().unwrap().layer(counting(&calls))
     };
     assert_eq!(send(&waiting(UNHURRIED), post("first", "order")).await.status(), StatusCode::OK);
@@ -112,6 +113,7 @@ async fn an_answer_outlives_a_redis_that_is_killed_during_the_execution() {
     let mut own = OwnRedis::start().await;
     let (calls, gate) = (Calls::default(), Arc::new(Semaphore::new(0)));
     let service = IdempotencyLayer::builder(own.open().await.timeout(UNHURRIED), unique("killed"))
+        .single_caller()
         .build()
         .unwrap()
         .layer(gated(&calls, &gate));

@@ -34,7 +34,7 @@ async fn keys_work_through_a_pooler_that_keeps_no_sessions() {
     store().migrate().await.unwrap();
     let mut clients = JoinSet::new();
     for client in 0..CLIENTS {
-        let layer = IdempotencyLayer::builder(store(), "orders").build().unwrap();
+        let layer = IdempotencyLayer::builder(store(), "orders").single_caller().build().unwrap();
         let service = layer.layer(counting(&calls));
         clients.spawn(async move {
             for number in 0..KEYS {

@@ -56,7 +56,7 @@ async fn hang(scope: &str) {
         eprintln!("executing");
         std::future::pending().await
     });
-    let builder = IdempotencyLayer::builder(redis().await, scope).lease(LEASE);
+    let builder = IdempotencyLayer::builder(redis().await, scope).single_caller().lease(LEASE);
     send(&builder.build().unwrap().layer(handler), post("key", "order")).await;
 }
 
@@ -117,7 +117,7 @@ async fn the_key_of_a_killed_process_is_free_after_its_lease() {
     worker.says("executing").await;
     let begun = Instant::now();
     worker.child.kill().await.unwrap();
-    let builder = IdempotencyLayer::builder(redis().await, &scope).lease(LEASE);
+    let builder = IdempotencyLayer::builder(redis().await, &scope).single_caller().lease(LEASE);
     let service = builder.build().unwrap().layer(counting(&calls));
     until(async || {
         let answer = send(&service, post("key", "order")).await;

@@ -35,7 +35,8 @@ impl<S: IdempotencyStore> IdempotencyStore for CountsFrees<S> {
 /// The attempts to free keys in the ten seconds after 50 requests have failed, and in the shutdown that follows.
 async fn frees_after_failures(store: impl IdempotencyStore) -> usize {
     let ((log, _guard), frees) = (Log::begin(), Calls::default());
-    let layer = IdempotencyLayer::builder(CountsFrees(store, frees.clone()), "shop").build().unwrap();
+    let layer =
+        IdempotencyLayer::builder(CountsFrees(store, frees.clone()), "shop").single_caller().build().unwrap();
     let service = layer.layer(counting(&Calls::default()));
     let responses = join_all((0..50).map(|key| send(&service, post(&key.to_string(), "")))).await;
     assert!(responses.iter().all(|response| response.status() == 503));
@@ -73,7 +74,8 @@ async fn a_silent_store_gets_one_call_at_a_time() {
 async fn keys_are_still_freed_after_a_drain() {
     let (silent, frees) = (TcpListener::bind("127.0.0.1:0").await.unwrap(), Calls::default());
     let redis = Redis::open(&format!("redis://{}/", silent.local_addr().unwrap())).await.unwrap();
-    let layer = IdempotencyLayer::builder(CountsFrees(redis, frees.clone()), "shop").build().unwrap();
+    let layer =
+        IdempotencyLayer::builder(CountsFrees(redis, frees.clone()), "shop").single_caller().build().unwrap();
     layer.drain().await;
     assert_eq!(send(&layer.layer(counting(&Calls::default())), post("key", "")).await.status(), 503);
     tokio::time::pause();

@@ -36,7 +36,7 @@ struct Shop {
 impl Shop {
     async fn open() -> Self {
         let (calls, gate) = (Calls::default(), Arc::new(Semaphore::new(0)));
-        let once = IdempotencyLayer::builder(redis().await, unique("stack")).build().unwrap();
+        let once = IdempotencyLayer::builder(redis().await, unique("stack")).single_caller().build().unwrap();
         let outer = ServiceBuilder::new()
             .layer(CorsLayer::permissive())
             .layer(TraceIdLayer::new())

@@ -18,7 +18,10 @@ async fn streaming(lease: Duration) -> (Router, Chunks, Body) {
     let body = std::sync::Arc::new(std::sync::Mutex::new(Some(body)));
     let handler =
         move || async move { Body::from_stream(body.lock().unwrap().take().expect("a second effect")) };
-    let layer = IdempotencyLayer::builder(redis().await, unique("stream")).lease(lease).answer_limit(20);
+    let layer = IdempotencyLayer::builder(redis().await, unique("stream"))
+        .single_caller()
+        .lease(lease)
+        .answer_limit(20);
     let app = Router::new().route("/orders", axum::routing::post(handler)).layer(layer.build().unwrap());
     chunks.unbounded_send(Ok("first")).unwrap();
     let response = app.clone().oneshot(post("key", "")).await.unwrap();

@@ -71,7 +71,7 @@ impl<T: Target> Stage<T> {
     }
 
     fn layer_of(&self, lease: Duration) -> IdempotencyLayer {
-        IdempotencyLayer::builder(self.store.clone(), "orders").lease(lease).build().unwrap()
+        IdempotencyLayer::builder(self.store.clone(), "orders").single_caller().lease(lease).build().unwrap()
     }
 
     /// A handler that has an effect and stores its answer, in one transaction.
@@ -277,7 +277,8 @@ async fn tables_are_made_once_and_have_a_version<T: Target>() {
 
 async fn a_response_stored_by_the_handler_is_not_replayed_to_another_caller<T: Target>() {
     let Some(stage) = Stage::<T>::new().await else { return };
-    let service = stage.layer_of(PATIENCE).layer(stage.handler());
+    let layer = IdempotencyLayer::builder(stage.store.clone(), "orders").by_headers(["authorization"]);
+    let service = layer.lease(PATIENCE).build().unwrap().layer(stage.handler());
     let first = send(&service, with("key", "authorization", "ann")).await;
     assert_eq!(send(&service, with("key", "authorization", "bob")).await.status(), 422);
     let repeat = send(&service, with("key", "authorization", "ann")).await;
