@@ -198,7 +198,8 @@ impl WorkerParts {
             Err(error) => self.report(&error),
         }
         if let Some(companion) = &self.companion {
-            companion.purge().await.unwrap_or_else(|error| self.report(&error));
+            let ids = self.registry.entries().flat_map(|entry| entry.aliases.iter().chain([&entry.id]));
+            companion.purge(ids.cloned().collect()).await.unwrap_or_else(|error| self.report(&error));
         }
         began + retention.purge_interval
     }

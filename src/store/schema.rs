@@ -67,5 +67,6 @@ pub enum Rights {
 #[doc(hidden)]
 pub trait Companion: Send + Sync + 'static {
     fn migrate(&self) -> BoxFuture<'_, Result<(), StoreError>>;
-    fn purge(&self) -> BoxFuture<'_, Result<(), StoreError>>;
+    /// Purges the rows of the handlers with these ids.
+    fn purge(&self, handlers: Vec<String>) -> BoxFuture<'_, Result<(), StoreError>>;
 }

@@ -15,7 +15,8 @@ use crate::{Inbox, InboxDatabase, InboxError};
 /// Adds `with_inbox` to [`OutboxBuilder`].
 pub trait BuilderExt {
     /// Gives handlers a `State<Inbox<_>>` on the outbox's pool and in its schema. `Outbox::migrate` creates its table
-    /// `inbox_message`, and the workers purge all rows of that table after `retention.dedup_for`.
+    /// `inbox_message`, and the workers purge the rows of their handlers after `retention.dedup_for`. The rows of any
+    /// other group stay until you call [`Inbox::purge_groups`] or [`Inbox::purge`].
     #[must_use]
     fn with_inbox(self) -> Self;
 }
@@ -42,8 +43,10 @@ impl<DB: InboxDatabase> Companion for Maintained<DB> {
         Box::pin(async { self.inbox.migrate().await.map_err(failed("migrate")) })
     }
 
-    fn purge(&self) -> BoxFuture<'_, Result<(), StoreError>> {
-        Box::pin(async { self.inbox.purge(self.retention).await.map(drop).map_err(failed("purge")) })
+    fn purge(&self, handlers: Vec<String>) -> BoxFuture<'_, Result<(), StoreError>> {
+        Box::pin(async move {
+            self.inbox.purge_groups(handlers, self.retention).await.map(drop).map_err(failed("purge"))
+        })
     }
 }
 

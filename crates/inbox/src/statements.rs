@@ -88,6 +88,14 @@ const OLD_FINISHED: &str = "finished_at < {ago:$2} ORDER BY finished_at";
 const OLD_ABANDONED: &str = "finished_at IS NULL AND lease_until < {ago:$2} ORDER BY lease_until";
 const COUNTS: &str = "SELECT consumer_group, status, {int:count(*)} FROM {inbox}message \
     WHERE event_id NOT LIKE '{mark}%' GROUP BY consumer_group, status";
+// Rows of other groups can be much older, and come first in the index. One read finds where those of the given groups begin,
+// so that the steps of the purge neither scan nor lock the others.
+const OLDEST_OF_GROUPS: &str = "SELECT -{int:{left:finished_at}} FROM {inbox}message \
+    WHERE status = $1 AND consumer_group {in:$2} AND finished_at < {ago:$3} ORDER BY finished_at LIMIT 1";
+const OLD_OF_GROUPS: &str = "consumer_group {in:$2} AND finished_at < {ago:$3} AND finished_at > {ago:$4} \
+    ORDER BY finished_at";
+const ABANDONED_OF_GROUPS: &str =
+    "consumer_group {in:$2} AND finished_at IS NULL AND lease_until < {ago:$3} ORDER BY lease_until";
 /// Begins the id of a dead letter's mark.
 pub(crate) const MARK_PREFIX: &str = "!dead-letter:";
 const COUNT_MARKS: &str =
@@ -114,6 +122,9 @@ pub(crate) struct Statements {
     pub(crate) write_failure: String,
     pub(crate) purge_finished: String,
     pub(crate) purge_abandoned: String,
+    pub(crate) oldest_of_groups: String,
+    pub(crate) purge_finished_of_groups: String,
+    pub(crate) purge_abandoned_of_groups: String,
     pub(crate) count_marks: String,
     pub(crate) delete_marks: String,
     pub(crate) age: String,
@@ -133,6 +144,7 @@ impl Statements {
         let tagged = (templates.take)
             .replace("{each}", &format!("substr({each}, {})", TAG_BYTES + 1))
             .replace("$3", &format!("$3 || rtrim(substr({each}, 1, {TAG_BYTES}))"));
+        let purge = |old, limit| text(&templates.purge.replace("$3", limit).replace("{old}", old));
         Self {
             take: text(templates.take),
             take_tagged: text(&tagged),
@@ -144,8 +156,11 @@ impl Statements {
             fail: text(FAIL),
             renew: text(RENEW),
             write_failure: text(templates.write_failure),
-            purge_finished: text(&templates.purge.replace("{old}", OLD_FINISHED)),
-            purge_abandoned: text(&templates.purge.replace("{old}", OLD_ABANDONED)),
+            purge_finished: purge(OLD_FINISHED, "$3"),
+            purge_abandoned: purge(OLD_ABANDONED, "$3"),
+            oldest_of_groups: text(OLDEST_OF_GROUPS),
+            purge_finished_of_groups: purge(OLD_OF_GROUPS, "$5"),
+            purge_abandoned_of_groups: purge(ABANDONED_OF_GROUPS, "$4"),
             count_marks: text(&COUNT_MARKS.replace("{with_marks}", templates.limits.with_marks)),
             delete_marks: text(DELETE_MARKS),
             age: text(AGE),

@@ -6,6 +6,7 @@ mod clients;
 mod inbox;
 mod outbox;
 mod particular;
+mod purge;
 mod rig;
 
 use keylane_testkit::outbox::target::{MariaDbTarget, MySqlTarget, PostgresTarget, SqliteTarget};

@@ -12,6 +12,7 @@ use crate::{
 
 on_each! {
     a_purge_deletes_what_is_old_and_nothing_else,
+    a_purge_of_groups_leaves_the_others,
     no_statement_of_a_purge_deletes_more_than_a_step,
     an_overview_counts_group_by_group,
 }
@@ -38,6 +39,29 @@ async fn a_purge_deletes_what_is_old_and_nothing_else<T: Target>() {
     drop(inbox.claim("new-claim", "group").await.unwrap());
     assert_eq!(inbox.purge(HOUR).await.unwrap(), 2502);
     assert_eq!(stage.messages("1 = 1").await, 2);
+    stage.end().await;
+}
+
+async fn a_purge_of_groups_leaves_the_others<T: Target>() {
+    let Some(stage) = Stage::<T>::new().await else { return };
+    let (inbox, past) = (&stage.inbox, past::<T::Db>());
+    let ids = Vec::from_iter((0..600).map(|number| format!("old-{number}")));
+    let ids = Vec::from_iter(ids.iter().map(String::as_str));
+    for group in ["invoices", "mail", "Mail"] {
+        inbox.run_batch(&ids, group, async |_, _: &[usize]| Ok::<_, sqlx::Error>(())).await.unwrap();
+        inbox.write_failure("old-failed", group, "no", Duration::ZERO).await.unwrap();
+        drop(inbox.claim("old-claim", group).await.unwrap());
+    }
+    stage
+        .execute(&format!("UPDATE {{}}message SET finished_at = {past} WHERE finished_at IS NOT NULL"))
+        .await;
+    stage.execute(&format!("UPDATE {{}}message SET lease_until = {past} WHERE status = 'PROCESSING'")).await;
+    inbox.run("new", "mail", async |_| Ok::<_, sqlx::Error>(())).await.unwrap();
+    drop(inbox.claim("new-claim", "mail").await.unwrap());
+    assert_eq!(inbox.purge_groups([""; 0], HOUR).await.unwrap(), 0);
+    assert_eq!(inbox.purge_groups(["invoices", "mail"], HOUR).await.unwrap(), 2 * 602);
+    assert_eq!(stage.messages("consumer_group = 'Mail'").await, 602);
+    assert_eq!(stage.messages("1 = 1").await, 602 + 2);
     stage.end().await;
 }
 
