@@ -25,6 +25,7 @@ pub struct HandlerCall<'a, DB: Database> {
     records: &'a [&'a Record],
     states: &'a States,
     target: Target<'a, DB>,
+    is_sink: bool,
 }
 
 enum Target<'a, DB: Database> {
@@ -73,6 +74,12 @@ impl<'a, DB: Database> HandlerCall<'a, DB> {
         }
     }
 
+    /// Whether this is a call of a sink, such as that for Kafka, or of its fallback. A sink's batch mixes keys, and so
+    /// tenants.
+    pub fn is_sink(&self) -> bool {
+        self.is_sink
+    }
+
     /// The shared value of this type, as a handler would receive it.
     ///
     /// # Errors
@@ -83,7 +90,7 @@ impl<'a, DB: Database> HandlerCall<'a, DB> {
 
     /// Calls the handler. For a batch, it returns the first error, and the hook's result replaces that one.
     pub fn run(self) -> impl Future<Output = Result<(), HandlerError>> + Send + use<'a, DB> {
-        let Self { first, records, states, target } = self;
+        let Self { first, records, states, target, .. } = self;
         // The handler starts at the first poll, within whatever scope the hook puts around this future.
         let called: Called<'a> = Box::pin(async move {
             match target {
@@ -146,28 +153,39 @@ impl<DB: Database> Around<DB> {
             return;
         }
         let around = Arc::new(self);
-        for Registration { kind, fallback, .. } in registrations {
+        for Registration { kind, fallback, options, .. } in registrations {
+            let is_sink = options.is_sink;
             if let Some(call) = fallback {
-                *call = around.wrap(call);
+                *call = around.wrap(call, is_sink);
             }
             match kind {
-                Kind::Fallback { call, .. } => *call = around.wrap(call),
-                Kind::Handler { form: DeclaredForm::Single(call), .. } => *call = around.wrap(call),
-                Kind::Handler { form: DeclaredForm::Batch { call, .. }, .. } => *call = around.wrap(call),
+                Kind::Fallback { call, .. } => *call = around.wrap(call, is_sink),
+                Kind::Handler { form: DeclaredForm::Single(call), .. } => *call = around.wrap(call, is_sink),
+                Kind::Handler { form: DeclaredForm::Batch { call, .. }, .. } => {
+                    *call = around.wrap(call, is_sink)
+                }
                 Kind::Handler { form: DeclaredForm::Transactional { call, .. }, .. } => {
                     // The registry reports a handler for another database.
                     if let Some(call) = call.downcast_mut::<Arc<dyn TransactionalBatchCall<DB>>>() {
-                        *call = around.wrap(call);
+                        *call = around.wrap(call, is_sink);
                     }
                 }
             }
         }
     }
 
-    fn wrap<C: ?Sized>(self: &Arc<Self>, call: &Arc<C>) -> Arc<Wrapped<DB, C>> {
-        Arc::new(Wrapped { around: Arc::clone(self), call: Arc::clone(call) })
+    fn wrap<C: ?Sized>(self: &Arc<Self>, call: &Arc<C>, is_sink: bool) -> Arc<Wrapped<DB, C>> {
+        Arc::new(Wrapped { around: Arc::clone(self), call: Arc::clone(call), is_sink })
     }
+}
 
+struct Wrapped<DB: Database, C: ?Sized> {
+    around: Arc<Around<DB>>,
+    call: Arc<C>,
+    is_sink: bool,
+}
+
+impl<DB: Database, C: ?Sized> Wrapped<DB, C> {
     fn run<'a>(
         &'a self,
         records: &'a [&'a Record],
@@ -175,34 +193,27 @@ impl<DB: Database> Around<DB> {
         target: Target<'a, DB>,
     ) -> Called<'a> {
         let Some(first) = records.first() else { return Box::pin(async { Ok(()) }) };
-        let call = HandlerCall { first, records, states, target };
-        let hooked: Called<'a> = match &self.hook {
+        let call = HandlerCall { first, records, states, target, is_sink: self.is_sink };
+        let hooked: Called<'a> = match &self.around.hook {
             Some(hook) => hook.hook(call),
             None => Box::pin(call.run()),
         };
-        inheriting(&self.inherited, records, hooked)
+        inheriting(&self.around.inherited, records, hooked)
     }
-}
-
-struct Wrapped<DB: Database, C: ?Sized> {
-    around: Arc<Around<DB>>,
-    call: Arc<C>,
 }
 
 impl<DB: Database> Call for Wrapped<DB, dyn Call> {
     fn call<'a>(&'a self, context: Context<'a>) -> Called<'a> {
-        Box::pin(async move {
-            self.around.run(&[context.record()], context.states(), Target::Single(&*self.call)).await
-        })
+        Box::pin(
+            async move { self.run(&[context.record()], context.states(), Target::Single(&*self.call)).await },
+        )
     }
 }
 
 impl<DB: Database> FallbackCall for Wrapped<DB, dyn FallbackCall> {
     fn call<'a>(&'a self, context: Context<'a>, failure: &'a Failure) -> Called<'a> {
         Box::pin(async move {
-            self.around
-                .run(&[context.record()], context.states(), Target::Fallback(&*self.call, failure))
-                .await
+            self.run(&[context.record()], context.states(), Target::Fallback(&*self.call, failure)).await
         })
     }
 }
@@ -214,7 +225,7 @@ impl<DB: Database> TransactionalBatchCall<DB> for Wrapped<DB, dyn TransactionalB
         states: &'a States,
         tx: &'a mut DB::Connection,
     ) -> Called<'a> {
-        self.around.run(records, states, Target::Transactional(&*self.call, tx))
+        self.run(records, states, Target::Transactional(&*self.call, tx))
     }
 }
 
@@ -222,7 +233,7 @@ impl<DB: Database> BatchCall for Wrapped<DB, dyn BatchCall> {
     fn call<'a>(&'a self, records: &'a [&'a Record], states: &'a States) -> BoxFuture<'a, BatchResults> {
         Box::pin(async move {
             let mut detached = None;
-            let hooked = self.around.run(records, states, Target::Batch(&*self.call, &mut detached)).await;
+            let hooked = self.run(records, states, Target::Batch(&*self.call, &mut detached)).await;
             match (detached, hooked) {
                 (Some(Detached { mut results, first_error: Some(at) }), hooked) => {
                     results[at] = hooked;
