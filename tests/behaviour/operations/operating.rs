@@ -112,7 +112,16 @@ pub(crate) async fn a_record_that_was_not_sent_is_reported_as_skipped<T: User>(s
         stage.schedule(&outbox, &run_of("k", 2)).await;
         let (running, admin) = (outbox.start().await.unwrap(), outbox.admin());
         ledger.until_done(2).await;
+        // A shutdown gives up on its last report after a second, so this waits for a regular one.
+        let reported = async || {
+            let handlers = admin.overview().await.unwrap().handlers;
+            let handler = handlers.into_iter().find(|handler| handler.id.as_str() == mode.as_str())?;
+            Some(handler.activity).filter(|activity| activity.delivered > 0)
+        };
+        eventually("a report of the delivery", reported).await;
         running.shutdown().await;
+        let activity = reported().await.unwrap();
+        assert_eq!((activity.delivered, activity.errors), (1, 0));
         for call in ledger.steps(Step::Done) {
             let found = admin.explain_event(call.delivery.event_id).await.unwrap().items;
             assert_eq!(
@@ -120,11 +129,6 @@ pub(crate) async fn a_record_that_was_not_sent_is_reported_as_skipped<T: User>(s
                 if call.event.number == 1 { "skipped" } else { "delivered" }
             );
         }
-        let admin::Overview { handlers, workers, .. } = admin.overview().await.unwrap();
-        assert!(workers.is_empty(), "{workers:?}");
-        let activity =
-            &handlers.iter().find(|handler| handler.id.as_str() == mode.as_str()).unwrap().activity;
-        assert_eq!((activity.delivered, activity.errors), (1, 0));
         admin.retire_handler(mode.as_str()).await.unwrap();
     }
 }

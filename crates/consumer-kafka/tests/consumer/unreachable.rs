@@ -68,8 +68,11 @@ async fn send(cluster: &Cluster, topics: &[&str]) {
     }
 }
 
+/// The mock holds a member's second join until 1 s before its session ends. If it is then late, it expires the member and, unlike
+/// Kafka, never responds. The client joins again only after `max.poll.interval.ms`, so that must be shorter than a test's wait.
 fn impatient(brokers: String) -> ConsumerConfig {
     config_at(brokers, GROUP)
+        .property("max.poll.interval.ms", "50000")
         .property("socket.connection.setup.timeout.ms", "1000")
         .property("topic.metadata.refresh.interval.ms", "500")
 }
@@ -132,6 +135,7 @@ async fn lose(brokers: &[i32]) {
     };
     let cluster = cluster(&["unused", "orders"]).await;
     let config = impatient(cluster.bootstrap_servers()).property("session.timeout.ms", "6000");
+    let config = config.property("max.poll.interval.ms", "12000");
     let (running, _) = consume(config, &["orders"]);
     until(|| running.health().ready).await;
     skip_seconds(120).await;
@@ -143,7 +147,10 @@ async fn lose(brokers: &[i32]) {
     skip_seconds(15).await;
     assert_eq!(log.lines_with("[ALERT] the consumer has not joined").len(), 1);
     assert_eq!(is_exported(), cfg!(feature = "metrics"));
-    assert_eq!(reasons(&running), ["not_joined"]);
+    // If the leader is lost too, a report of the client during the skipped time makes that a stall as well.
+    let mut reasons = reasons(&running);
+    reasons.retain(|reason| reason != "leader_unreachable" || !brokers.contains(&2));
+    assert_eq!(reasons, ["not_joined"]);
 
     brokers.iter().for_each(|broker| cluster.broker_up(*broker).unwrap());
     until_logged(&log, r#"a stall has ended topic=orders reason="not_joined""#).await;
