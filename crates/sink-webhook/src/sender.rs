@@ -14,7 +14,7 @@ use crate::{
     lookup::Endpoint,
     pauses::{Pause, Pauses},
     request::{endpoint, request},
-    verdict::{SendError, Verdict, is_gone, verdict, verdict_on},
+    verdict::{SendError, Verdict, is_gone, verdict_on, verdict_on_letter},
 };
 
 /// The shortest pause that an endpoint can ask for.
@@ -108,7 +108,7 @@ impl Sender {
         route: Option<&Route>,
     ) -> Result<(), HandlerError> {
         let WebhookConfig { retry_after, max_retry_after, .. } = self.config;
-        let verdict = route.map_or(verdict(status), |route| verdict_on(route, status));
+        let verdict = route.map_or(verdict_on_letter(status), |route| verdict_on(route, status));
         if verdict == Verdict::Delivered {
             return Ok(());
         }

@@ -28,9 +28,20 @@ pub fn verdict(status: u16) -> Verdict {
         429 | 502..=504 => Verdict::Away,
         // The request came too early or too slowly. The same message can succeed later.
         408 | 425 => Verdict::Other,
+        _ if is_missing_or_forbidden(status) => Verdict::Other,
         300..=499 => Verdict::Rejected,
         _ => Verdict::Other,
     }
+}
+
+/// An ingress during a deploy, or an expired token, gives these statuses to every message.
+fn is_missing_or_forbidden(status: u16) -> bool {
+    matches!(status, 401 | 403 | 404)
+}
+
+/// Sorts the status of a dead letter. A fallback has no retries, so a missing target would fail the record at once.
+pub(crate) fn verdict_on_letter(status: u16) -> Verdict {
+    if is_missing_or_forbidden(status) { Verdict::Away } else { verdict(status) }
 }
 
 /// Sorts an HTTP status by the choices of a route.
@@ -208,8 +219,8 @@ mod tests {
         let table = [
             (Verdict::Delivered, &[200, 201, 202, 204, 299][..]),
             (Verdict::Away, &[429, 502, 503, 504]),
-            (Verdict::Rejected, &[300, 301, 302, 307, 400, 401, 403, 404, 409, 410, 413, 422]),
-            (Verdict::Other, &[408, 425, 500, 501, 505, 599, 600, 101]),
+            (Verdict::Rejected, &[300, 301, 302, 307, 400, 402, 405, 409, 410, 413, 422]),
+            (Verdict::Other, &[401, 403, 404, 408, 425, 500, 501, 505, 599, 600, 101]),
         ];
         for (expected, statuses) in table {
             for status in statuses {
@@ -221,7 +232,7 @@ mod tests {
     #[test]
     fn a_route_overrides_its_policy() {
         use Verdict::{Away, Other, Rejected};
-        let sorted = |route: Route| [301, 404, 410, 500, 503].map(|status| verdict_on(&route, status));
+        let sorted = |route: Route| [301, 409, 410, 500, 503].map(|status| verdict_on(&route, status));
         let plain = || Route::to("https://example.com");
         let standard = || plain().retry(RetryPolicy::standard_webhooks().jitter(0.2));
         assert_eq!(
@@ -229,7 +240,8 @@ mod tests {
             [Rejected, Rejected, Rejected, Other, Away]
         );
         assert_eq!(sorted(standard()), [Other, Other, Rejected, Other, Away]);
-        assert_eq!(sorted(plain().retry_statuses([404, 503])), [Rejected, Other, Rejected, Other, Away]);
+        assert_eq!(sorted(plain().retry_statuses([409, 503])), [Rejected, Other, Rejected, Other, Away]);
+        assert_eq!(verdict_on(&plain().reject_statuses([404]), 404), Rejected);
         let strict = standard().reject_statuses(400..600).retry_statuses([410]);
         assert_eq!(sorted(strict), [Other, Rejected, Other, Rejected, Rejected]);
         assert!(is_gone(&standard(), GONE) && !is_gone(&standard().reject_statuses([GONE]), GONE));
@@ -243,7 +255,8 @@ mod tests {
             (told.fault().permanent, told.fault().unavailable)
         };
         assert_eq!(told(503), (false, true));
-        assert_eq!(told(404), (true, false));
+        assert_eq!(told(404), (false, false));
+        assert_eq!(told(422), (true, false));
         assert_eq!(told(500), (false, false));
     }
 }

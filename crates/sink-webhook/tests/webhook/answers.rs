@@ -69,6 +69,44 @@ async fn what_the_endpoint_refuses_fails_with_its_status_and_little_of_its_words
 }
 
 #[tokio::test]
+async fn an_endpoint_that_is_missing_or_forbidden_for_a_while_loses_nothing() {
+    for status in [401, 403, 404] {
+        let calls = AtomicUsize::new(0);
+        // More failures than the retries of the two keys allow.
+        let server = Server::start(move |_| {
+            answer(if calls.fetch_add(1, Relaxed) < 6 { status } else { 200 }).body("".into()).ok()
+        })
+        .await;
+        let mut config = keylane::Config::default();
+        config.retry = keylane::RetryPolicy::fixed(Duration::from_millis(20)).max_retries(1);
+        let mut stage = Stage::with(sink(&server), config).await;
+        stage.schedule((0..4).map(|number| (format!("key-{}", number % 2), number.to_string()))).await;
+        stage.until_idle().await;
+        let counts = stage.outbox.admin().counts().await.unwrap();
+        assert!(counts.records.is_empty(), "{status}: {counts:?}");
+        assert_eq!(server.rest().await.len(), 6 + 4);
+        stage.end().await;
+    }
+}
+
+#[tokio::test]
+async fn a_dead_letter_waits_for_a_missing_endpoint() {
+    let server = Server::start(|_| answer(422).body("".into()).ok()).await;
+    let calls = AtomicUsize::new(0);
+    let letters = Server::start(move |_| {
+        answer(if calls.fetch_add(1, Relaxed) == 0 { 404 } else { 200 }).body("".into()).ok()
+    })
+    .await;
+    let route = Route::to(server.url("/")).dead_letters(letters.url("/"));
+    let mut stage = Stage::of(WebhookSink::new(config()).unwrap().route(route)).await;
+    stage.schedule_one("1").await;
+    stage.until_idle().await;
+    assert!(stage.outbox.admin().counts().await.unwrap().records.is_empty());
+    assert_eq!(letters.rest().await.len(), 2);
+    stage.end().await;
+}
+
+#[tokio::test]
 async fn a_redirect_is_not_followed() {
     let other = Server::start(|_| answer(200).body("".into()).ok()).await;
     let target = other.url("/");

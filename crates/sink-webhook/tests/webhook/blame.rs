@@ -38,10 +38,10 @@ async fn retried(stage: &mut Stage) -> (String, bool, String) {
 }
 
 #[tokio::test]
-async fn standard_webhooks_retries_a_404() {
+async fn standard_webhooks_retries_a_409() {
     let calls = AtomicUsize::new(0);
     let server =
-        Server::start(move |_| status(if calls.fetch_add(1, Relaxed) == 0 { 404 } else { 200 })).await;
+        Server::start(move |_| status(if calls.fetch_add(1, Relaxed) == 0 { 409 } else { 200 })).await;
     let mut stage = stage(Route::to(server.url("/")).retry(RetryPolicy::standard_webhooks())).await;
     stage.schedule(["1", "2"].map(|body| ("a".to_owned(), body.to_owned()))).await;
     assert!(retried(&mut stage).await.1, "the attempt counts");

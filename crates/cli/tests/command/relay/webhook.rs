@@ -50,7 +50,7 @@ async fn take(mut stream: BufReader<tokio::net::TcpStream>, tell: UnboundedSende
         let mut body = vec![0; length];
         stream.read_exact(&mut body).await.unwrap();
         let status = match &*path {
-            "/gone" => "404 Not Found\r\ncontent-length: 0",
+            "/gone" => "410 Gone\r\ncontent-length: 0",
             "/down" => "503 Service Unavailable\r\ncontent-length: 0",
             _ => {
                 let _ = tell.send((path, String::from_utf8(body).unwrap()));
