@@ -6,7 +6,7 @@ mod calls;
 
 pub use self::{
     breaker::{Admission, Attempts, Breaker},
-    calls::{causes, guarded, is_refutable, unhindered},
+    calls::{causes, guarded, is_refutable, undecodable, unhindered, with_text},
 };
 #[cfg(feature = "otel")]
 pub use crate::telemetry::otel::within as within_trace;

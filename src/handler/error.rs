@@ -329,6 +329,13 @@ impl HandlerError {
         self.0.meaning.is_pacing
     }
 
+    /// Replaces the error and its sources with a text, and keeps what it means for the record.
+    pub(crate) fn with_text(self, text: String) -> Self {
+        let mut error = Self::new(text);
+        error.0.meaning = self.0.meaning.clone();
+        error
+    }
+
     /// The facts of the failure for the retry rule.
     pub fn fault(&self) -> Fault<'_> {
         let Meaning { class, permanent, unavailable, retry_after, kind, .. } = &self.0.meaning;

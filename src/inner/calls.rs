@@ -3,7 +3,7 @@
 use std::{error::Error, time::Duration};
 
 use crate::{
-    handler::{self, BoxFuture, HandlerError},
+    handler::{self, BoxFuture, FailureKind, HandlerError},
     support::wake,
 };
 
@@ -31,4 +31,14 @@ pub fn causes(error: &HandlerError) -> impl Iterator<Item = &(dyn Error + 'stati
 /// Whether the error has [`HandlerError::unless_target_works`].
 pub fn is_refutable(error: &HandlerError) -> bool {
     error.is_refutable()
+}
+
+/// The error for a payload that another build may be able to decode.
+pub fn undecodable(problem: String) -> HandlerError {
+    HandlerError::of_kind(FailureKind::Decode, problem)
+}
+
+/// The error with another text, and the same meaning for its record.
+pub fn with_text(error: HandlerError, text: String) -> HandlerError {
+    error.with_text(text)
 }

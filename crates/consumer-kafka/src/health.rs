@@ -64,7 +64,8 @@ pub enum Degradation {
         #[serde(with = "humantime_serde")]
         waiting_for: Duration,
     },
-    /// Messages have used up their retries, and cannot be sent to a dead-letter topic.
+    /// Messages have used up their retries, and cannot be sent to a dead-letter topic; or they have a version of their
+    /// event that this build cannot read.
     #[non_exhaustive]
     KeysBlocked {
         /// The topic.

@@ -35,6 +35,8 @@
 
 #[doc(hidden)]
 pub mod convert;
+#[doc(hidden)]
+pub mod payload;
 pub mod testing;
 
 mod client_log;

@@ -19,6 +19,8 @@ use rdkafka::{
 };
 use xxhash_rust::xxh3::{xxh3_64, xxh3_64_with_seed};
 
+use crate::payload::tombstone_error;
+
 /// A message of a topic.
 pub struct Message {
     pub(crate) raw: OwnedMessage,
@@ -310,13 +312,17 @@ impl Message {
 
     /// The payload as JSON. A tombstone is read as `null`, so an `Option` becomes `None`.
     ///
+    /// This reads only the first version of an event, and never upcasts. For an event with versions, use
+    /// [`decode`](Self::decode).
+    ///
     /// # Errors
-    /// A permanent error, which names the place in the text and not its content.
+    /// A permanent error, which names the place in the text and not its content. If the payload has a later version, the
+    /// error instead blocks the message's key until the consumer is upgraded.
     pub fn json<T: serde::de::DeserializeOwned>(&self) -> Result<T, HandlerError> {
         if self.is_tombstone() {
-            let text = "the message is a tombstone: decode it into an Option, or check Message::is_tombstone";
-            return serde_json::from_str("null").map_err(|_| HandlerError::permanent(text).class("decode"));
+            return serde_json::from_str("null").map_err(|_| tombstone_error());
         }
+        self.check_first_version()?;
         serde_json::from_slice(self.payload()).map_err(|error| {
             let (line, column) = (error.line(), error.column());
             let text = format!("the payload is not the expected JSON at line {line}, column {column}");

@@ -159,7 +159,8 @@ pub fn outbox_fallback_handler(
 /// let running = Consumer::builder(config).transactional_handler(inbox, bill {}).start()?;
 /// ```
 ///
-/// The function takes a `&Message`, or a type that its payload is decoded into as JSON. Before it, a transactional
+/// The function takes a `&Message`, or a type that its payload is decoded into. An `OutboxEvent`, or an `Option` of one, is
+/// upcast; any other type is read as JSON, and only from the first version of an event. Before it, a transactional
 /// handler takes a `&mut` connection. The attribute adds a type of the same name, which is what the builder is given:
 /// `bill {}`. A handler with a state of its own is a struct that implements the trait.
 ///

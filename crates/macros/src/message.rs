@@ -67,7 +67,7 @@ fn text(place: &mut Option<LitStr>, option: &ParseNestedMeta<'_>) -> Result<()> 
 pub(crate) fn expand(attribute: TokenStream, item: TokenStream) -> Result<TokenStream> {
     let Arguments { consumer, topic, group, types } = Arguments::read(attribute)?;
     let Head { visibility, signature } = syn::parse2(item)?;
-    let (connection, argument) = arguments(&signature)?;
+    let (connection, argument) = arguments(&signature, &consumer)?;
     let name = &signature.ident;
     let group = match group {
         Some(group) => quote!(::core::option::Option::Some(#group)),
@@ -129,7 +129,7 @@ pub(crate) fn expand(attribute: TokenStream, item: TokenStream) -> Result<TokenS
 }
 
 /// The type of the connection, if the function takes one, and what it is given for the message.
-fn arguments(signature: &Signature) -> Result<(Option<Type>, TokenStream)> {
+fn arguments(signature: &Signature, consumer: &Path) -> Result<(Option<Type>, TokenStream)> {
     let advice = "a message handler is a safe `async fn` without type parameters; it takes a `&Message` or the \
                   payload, and before it a `&mut` connection if it is transactional";
     let refused = || Error::new_spanned(signature, advice);
@@ -159,6 +159,16 @@ fn arguments(signature: &Signature) -> Result<(Option<Type>, TokenStream)> {
             Ok((connection, quote_spanned!(hygienic=> message)))
         }
         Type::Reference(_) => Err(refused()),
-        _ => Ok((connection, quote_spanned!(hygienic=> message.json()?))),
+        payload => {
+            let decoded = quote_spanned! {hygienic=> {
+                use #consumer::payload::{NoEvent as _, ViaEvent as _, ViaOption as _};
+                let argument = #consumer::payload::Argument::<#payload>(::core::marker::PhantomData);
+                match (&&&argument).decode_event(message) {
+                    ::core::option::Option::Some(event) => event?,
+                    ::core::option::Option::None => message.json()?,
+                }
+            }};
+            Ok((connection, decoded))
+        }
     }
 }

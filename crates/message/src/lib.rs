@@ -38,6 +38,7 @@ mod statuses;
 mod template;
 mod topic;
 mod url;
+mod version;
 mod write;
 
 #[doc(hidden)]
@@ -61,6 +62,8 @@ pub use secret::secret_table;
 pub use sink::{Routed, Routing, Sink, route};
 pub use template::{Template, TemplateError};
 pub use topic::is_topic_name;
+#[doc(hidden)]
+pub use version::version_of;
 pub use write::MessageHeaders;
 #[doc(hidden)]
 pub use write::is_json;

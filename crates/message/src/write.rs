@@ -11,6 +11,7 @@ use crate::{
     escape,
     event::Event,
     form::{Binding, Form},
+    version::version_of,
 };
 
 /// The headers of a message, in their order.
@@ -46,6 +47,10 @@ impl<'a> Event<'a> {
             Form::CloudEventsJson => self.structured(),
             Form::BaseEvent => self.envelope(),
             Form::Debezium => (self.debezium(), payload),
+            // Without its version, a reader would take the payload for one of the first.
+            Form::Plain if version_of(self.content_type) > 1 => {
+                (vec![(CONTENT_TYPE.into(), Cow::Borrowed(self.content_type))], payload)
+            }
             Form::Plain => (Vec::new(), payload),
         };
         for (_, value) in &mut headers {

@@ -16,7 +16,7 @@ struct Notify;
 
 impl TransactionalMessageHandler<Postgres> for Notify {
     async fn handle(&self, tx: &mut PgConnection, message: &Message) -> Result<(), HandlerError> {
-        let order: OrderChanged = message.json()?;
+        let order: OrderChanged = message.decode()?;
         let insert =
             sqlx::query("INSERT INTO notifications (order_id, status, trace_id) VALUES ($1, $2, $3)");
         insert.bind(order.id).bind(order.status).bind(&message.trace().trace_id).execute(tx).await?;

@@ -35,6 +35,12 @@ impl Pump {
         }
         let policy = error.policy().unwrap_or(&self.config.retry);
         let (alarm, max_delay) = (policy.unavailable_alarm, policy.max_delay);
+        // Only another build can read it, and it says nothing about the handler's target.
+        if policy.leaves(error.fault()) {
+            self.stalls.wait(&lane.place, &message, Stall::Blocked, Duration::ZERO);
+            self.log_wait(&message, &text);
+            return self.release(lane, vec![message], Some(max_delay));
+        }
         let Some(attempts) = &message.attempts else {
             return self.release(lane, vec![message], Some(max_delay));
         };

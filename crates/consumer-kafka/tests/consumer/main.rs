@@ -43,6 +43,7 @@ mod subscribers;
 mod supervision;
 mod traced;
 mod unreachable;
+mod versions;
 mod waiting;
 mod without_broker;
 

@@ -70,7 +70,11 @@ proptest! {
         prop_assert_eq!(received.form, form);
         prop_assert_eq!(&*received.payload, &payload[..]);
         prop_assert_eq!(received.key.as_deref(), Some(&*key));
-        prop_assert_eq!(&received.headers, &headers);
+        let mut expected = headers.clone();
+        if form == Form::Plain && content_type.contains("version=") {
+            expected.insert("content-type".to_owned(), content_type.clone());
+        }
+        prop_assert_eq!(&received.headers, &expected);
         prop_assert_eq!(received.trace.traceparent.as_ref(), headers.get("traceparent"));
         prop_assert_eq!(received.trace.tracestate.as_ref(), headers.get("tracestate"));
         prop_assert_eq!(received.trace.trace_id.as_deref(), event.trace_id());
