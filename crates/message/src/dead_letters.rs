@@ -57,7 +57,8 @@ impl<S: RoutedSink> FallbackCall for DeadLetters<S> {
             let letter = routes.dead_letter(record, failure, source, S::BINDING);
             let letter =
                 letter.ok_or_else(|| HandlerError::permanent("the record's route has no dead letters"))?;
-            self.0.send_dead_letter(record, letter).await
+            let sent = self.0.send_dead_letter(record, letter).await;
+            sent.map_err(|error| routes.without_key(record, S::BINDING, error))
         })
     }
 }

@@ -4,6 +4,7 @@ mod check;
 mod content;
 mod destination;
 mod failures;
+mod secrecy;
 
 use std::{borrow::Cow, collections::BTreeMap, fmt, sync::Arc};
 

@@ -107,6 +107,14 @@ impl Routes {
         }
     }
 
+    /// Masks the target in a record's error if it contains the record's key, which must not be logged.
+    pub fn without_key(&self, record: &Record, binding: Binding, error: HandlerError) -> HandlerError {
+        match self.of(record) {
+            Some(route) => route.without_key(record, binding, error),
+            None => error,
+        }
+    }
+
     /// The record types for which to register a sink: the types of its routes, or all types if a route names
     /// none or unrouted records are skipped.
     pub fn record_types(&self) -> RecordTypes {

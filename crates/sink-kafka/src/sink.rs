@@ -66,7 +66,8 @@ impl KafkaSink {
         let sent = Call::new(&self.producers, &planned, Planned::fate, |one| one.message(source)).run().await;
         let sent = sent.into_iter().zip(&records);
         sent.map(|(sent, record)| {
-            sent.map_err(|error| self.routes.failure(record, self.failure(record, error)))
+            sent.map_err(|error| self.routes.without_key(record, Binding::Kafka, self.failure(record, error)))
+                .map_err(|error| self.routes.failure(record, error))
         })
         .collect()
     }

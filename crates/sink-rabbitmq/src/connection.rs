@@ -16,6 +16,7 @@ use crate::{
 };
 
 const DEFAULT_EXCHANGE: &str = "amq.default";
+const ACCESS_REFUSED: u16 = 403;
 const PRECONDITION_FAILED: u16 = 406;
 
 /// A connection of a [`RabbitMqSink`](crate::RabbitMqSink).
@@ -125,10 +126,19 @@ fn outcomes(
             return Ok(());
         }
         match returns.get(&record.delivery.event_id.to_string()) {
-            Some(reason) => Err(SendError::Failed(format!(
-                "{reason}: bind a queue to the exchange {:?} for the routing key {:?}",
-                message.target, message.key
-            ))),
+            Some(reason) => {
+                // A routing key can be personal data, such as the record's key. A type is logged anyway.
+                let is_type = message.key == record.delivery.record_type.as_str();
+                let key = if is_type {
+                    format!("the routing key {:?}", message.key)
+                } else {
+                    "the record's routing key".to_owned()
+                };
+                Err(SendError::Failed(format!(
+                    "{reason}: bind a queue to the exchange {:?} for {key}",
+                    message.target
+                )))
+            }
             None if all_confirmed => Ok(()),
             // Its return may be waiting for a confirm that never arrived.
             None => Err(SendError::Ambiguous),
@@ -141,6 +151,10 @@ fn classify(error: &lapin::Error) -> SendError {
     match error.kind() {
         ErrorKind::ProtocolError(cause) if error.is_amqp_soft_error() => match cause.get_id() {
             PRECONDITION_FAILED => SendError::Rejected(cause.get_message().to_string()),
+            // The broker's text quotes the routing key.
+            ACCESS_REFUSED if cause.get_message().as_str().contains("access to topic") => SendError::Failed(
+                "ACCESS_REFUSED: the user's topic permissions forbid the record's routing key".to_owned(),
+            ),
             _ => SendError::Failed(cause.get_message().to_string()),
         },
         _ => SendError::unavailable(error),
@@ -149,4 +163,25 @@ fn classify(error: &lapin::Error) -> SendError {
 
 fn blocked() -> SendError {
     SendError::unavailable("the connection is blocked by a memory or disk alarm")
+}
+
+#[cfg(test)]
+mod tests {
+    use lapin::protocol::{AMQPError, AMQPSoftError};
+
+    use super::*;
+
+    #[test]
+    fn a_refused_routing_key_is_not_quoted() {
+        let refused = |text: &str| {
+            let error = AMQPError::new(AMQPSoftError::ACCESSREFUSED.into(), text.into());
+            classify(&ErrorKind::ProtocolError(error).into()).to_string()
+        };
+        for start in ["access", "write access"] {
+            let said =
+                refused(&format!("ACCESS_REFUSED - {start} to topic 'ann@example.org' in exchange 'orders'"));
+            assert!(said.contains("topic permissions") && !said.contains("ann"), "{said}");
+        }
+        assert!(refused("ACCESS_REFUSED - access to exchange 'orders' refused").contains("'orders'"));
+    }
 }

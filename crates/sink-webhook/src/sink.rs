@@ -145,7 +145,10 @@ impl GenericHandler for WebhookSink {
     async fn handle(&self, record: &Record) -> Result<(), HandlerError> {
         match self.routes.select(record) {
             Ok(Some(selected)) => {
-                self.send(record, &selected).await.map_err(|error| selected.route.failure(error))
+                let sent = self.send(record, &selected).await;
+                sent.map_err(|error| {
+                    selected.route.failure(self.routes.without_key(record, Binding::Http, error))
+                })
             }
             Ok(None) => Ok(()),
             Err(error) => Err(SendError::from(error).told(Duration::ZERO)),

@@ -112,7 +112,8 @@ impl<B: Broker> BrokerSink<B> {
         // Which queue a message reaches is up to the bindings of its exchange, so no other message is evidence for it.
         let judged = |error| if B::BINDING == Binding::Amqp { self.without_evidence(error) } else { error };
         sent.map(|(sent, record)| {
-            sent.map_err(|error| self.routes.failure(record, self.failure(judged(error))))
+            sent.map_err(|error| self.routes.without_key(record, B::BINDING, self.failure(judged(error))))
+                .map_err(|error| self.routes.failure(record, error))
         })
         .collect()
     }

@@ -1,6 +1,6 @@
 //! An outbox in memory that delivers to one sink.
 
-use std::{ops::Range, time::Duration};
+use std::{collections::BTreeSet, ops::Range, time::Duration};
 
 use keylane::{
     Observer, Outbox, RawEvent, Registration, RetryPolicy, Running, ScheduleError, ScheduleOptions, Signal,
@@ -25,12 +25,16 @@ pub struct Worker {
 struct Tally {
     outages: usize,
     failures: Vec<String>,
+    errors: BTreeSet<String>,
 }
 
 struct Counter(watch::Sender<Tally>);
 
 impl Observer for Counter {
     fn on(&self, signal: &Signal) {
+        if let Signal::AttemptFailed { error, .. } | Signal::RecordFailed { error, .. } = signal {
+            self.0.send_modify(|tally| _ = tally.errors.insert(error.clone()));
+        }
         match signal {
             Signal::TargetUnavailable { .. } => self.0.send_modify(|tally| tally.outages += 1),
             Signal::RecordFailed { error, .. } => {
@@ -112,6 +116,13 @@ impl Worker {
             }
         };
         timeout(LIMIT, traffic).await.expect("too few records have failed");
+    }
+
+    /// Waits until a record has failed or waits for its target, and returns the errors so far.
+    pub async fn errors(&self) -> BTreeSet<String> {
+        let mut tally = self.tally.subscribe();
+        let has_ended = |tally: &Tally| tally.outages + tally.failures.len() > 0 && !tally.errors.is_empty();
+        timeout(LIMIT, tally.wait_for(has_ended)).await.expect("nothing has failed").unwrap().errors.clone()
     }
 
     pub fn failures(&self) -> Vec<String> {

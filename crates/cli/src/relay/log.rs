@@ -6,8 +6,9 @@ use tracing_subscriber::EnvFilter;
 
 use super::config::LogForm;
 
-/// The filter of the log if RUST_LOG is not set.
-const LEVELS: &str = "info,sqlx=warn";
+/// The filter of the log if RUST_LOG is not set. The clients of NATS and RabbitMQ log a broker's refusals, which can
+/// quote a record's key, and the sinks report those anyway.
+const LEVELS: &str = "info,sqlx=warn,async_nats=warn,lapin::channel=off,lapin::channels=error";
 
 /// Begins to log. Called once.
 pub(crate) fn begin(form: LogForm) {

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use keylane::{RawEvent, ScheduleOptions};
-use keylane_message::{Form, Route};
+use keylane_message::{Form, Route, Template};
 use keylane_sink_tests::{
     Destination, Gated, POISON, TIMEOUT, TRACE_ID, UNLUCKY, Worker, assert_complete, exclusive,
     first_occurrences, handler, numbered, shared,
@@ -53,6 +53,22 @@ pub(crate) async fn a_rejected_message_blocks_only_its_key<D: Destination>() {
     for key in 0..10 {
         let end = if matches!(key, 3 | 5) { 5 } else { 10 };
         assert_eq!(found[&format!("key-{key}")], Vec::from_iter(0..end), "key-{key}");
+    }
+}
+
+pub(crate) async fn an_error_does_not_quote_a_target_that_has_the_key<D: Destination>() {
+    let (_lock, to) = (shared(D::SERVER).await, D::create().await);
+    let (target, _) = to.bad_target();
+    // The key is the end of the target's name; of a URL, it is the host.
+    let key = if D::SERVER == "webhook" { "127.0.0.1" } else { &target[target.len() - 7..] };
+    let template = Template::parse(&target.replace(key, "{key}")).unwrap();
+    let route = || Route::to_template(template.clone()).without_circuit_breaker();
+    let computed = target.clone();
+    let by_function = Route::to_by(move |_| computed.clone()).without_circuit_breaker();
+    for route in [route(), route().dead_letters_template(template.clone()), by_function] {
+        let worker = worker::<D>([route]).await;
+        worker.schedule([RawEvent::new("order.placed", key, "0")]).await;
+        assert_eq!(worker.errors().await.iter().find(|error| error.contains(key)), None);
     }
 }
 

@@ -13,6 +13,7 @@ mod rabbitmq_cluster;
 mod rocketmq;
 mod routes;
 mod secure;
+mod tenants;
 
 macro_rules! tests {
     ($module:ident, $destination:ty, $($test:ident),+) => {
@@ -33,6 +34,7 @@ macro_rules! contract {
             $destination,
             every_format_keeps_event_id_and_trace,
             a_rejected_message_blocks_only_its_key,
+            an_error_does_not_quote_a_target_that_has_the_key,
             a_dead_letter_has_the_reason_and_frees_its_key,
             an_outage_completes_nothing_and_costs_no_attempt,
             a_destination_that_stops_working_behind_a_live_server_is_an_outage,

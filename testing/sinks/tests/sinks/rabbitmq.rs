@@ -41,7 +41,7 @@ async fn exactly_the_unroutable_messages_fail() {
     worker.until_failed_beside_traffic(1000).await;
     let failures = worker.finish(0).await;
     assert_eq!(failures.len(), 1000);
-    assert_eq!(failures.iter().find(|text| !text.contains("NO_ROUTE") || !text.contains("unbound.")), None);
+    assert_eq!(failures.iter().find(|text| !text.contains("NO_ROUTE") || text.contains("unbound")), None);
     let mut messages = to.read().await;
     messages.retain(|message| message.headers["routing_key"] != "steady");
     assert_complete(&messages, 1000, 1);
