@@ -22,7 +22,8 @@ impl<DB: Database> Outbox<DB> {
     /// Tables that a DBA has created from [`migration_script`](Self::migration_script) are accepted, whatever
     /// their version. Tables of a newer build stay unchanged. Missing partition rows are inserted.
     /// On MariaDB and MySQL, missing procedures are created, or a warning is logged if this user may not create them.
-    /// On PostgreSQL, new tables grant nothing to the roles of an HTTP API, such as Supabase's `anon`.
+    /// On PostgreSQL, new tables grant nothing to the roles of an HTTP API, such as Supabase's `anon`. Their blanket grants
+    /// on existing tables are revoked, except what a trigger needs to schedule. A user who may not revoke gets a warning.
     /// A user who may not upgrade tables of version 10 gets a warning, and they stay as they are.
     ///
     /// It waits up to a minute for a server that is starting or does not respond. A refused connection fails at once,

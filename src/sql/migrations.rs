@@ -6,7 +6,7 @@ use crate::{
     store::{SCHEMA_VERSION, Script, Tables},
 };
 
-/// Renders migrations without a connection. The SQL between two versions has the same effect in every release.
+/// Renders migrations without a connection. The SQL between two versions makes the same tables in every release.
 #[derive(Clone, Debug)]
 #[must_use = "call up or down"]
 pub struct Migrations {

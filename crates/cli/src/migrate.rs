@@ -6,11 +6,13 @@ use keylane::{
     database::ErrorClass,
     failover::FailoverError,
     inner::{StoreError, when_available},
+    sql::Migrations,
 };
 use tracing::Instrument;
 
 use crate::{
     database::{Family, Opened},
+    rights,
     settings::{Settings, Shard},
 };
 
@@ -33,8 +35,17 @@ pub(crate) async fn run(settings: &Settings, shards: &[Shard]) -> ExitCode {
 
 #[cfg_attr(not(feature = "relay"), expect(unused_variables, reason = "only the relay has routes"))]
 async fn migrate(settings: &Settings, shard: &Shard) -> Result<(), Box<dyn Error + Send + Sync>> {
-    when_available(|| connect(shard), |error| is_unavailable(&**error)).await?.outbox.migrate().await?;
-    println!("{}", shard.says("the outbox schema is up to date"));
+    let Opened { outbox, .. } = when_available(|| connect(shard), |error| is_unavailable(&**error)).await?;
+    outbox.migrate().await?;
+    // A user who may not upgrade the tables only gets a warning, if workers can run on them.
+    let meta = rights::name(&*outbox, &shard.config, "meta");
+    let latest = Migrations::LATEST;
+    let older = format!("SELECT CAST(schema_version AS CHAR(2)) FROM {meta} WHERE schema_version < {latest}");
+    match outbox.texts(older).await?.first() {
+        Some(version) => println!("{}", shard.says(format!("the outbox schema stays at version {version}"))),
+        None => println!("{}", shard.says("the outbox schema is up to date")),
+    }
+    drop(outbox);
     #[cfg(feature = "relay")]
     if settings.relay.is_some() {
         crate::relay::publish(settings, shard).await?;

@@ -7,11 +7,16 @@ use crate::{
     tables::Tables,
 };
 
+const API_ROLES: &str = "'anon', 'authenticated', 'web_anon', 'anonymous'";
+
+/// Whether the role `r` has a `GRANT ALL` on the table `c`. No use of the tables needs `TRUNCATE`.
+const IS_BLANKET: &str = "(r.oid, 'TRUNCATE') IN (SELECT grantee, privilege_type FROM aclexplode(c.relacl))";
+
 /// The step that follows the creation of the tables. It may be repeated, and succeeds for any user.
 #[derive(Clone, Debug)]
 pub(crate) struct Revocation {
     pub(crate) script: String,
-    /// A query that returns 1 if the step has been done.
+    /// A query that returns 1 if the step has nothing to do.
     pub(crate) is_done: String,
 }
 
@@ -23,16 +28,24 @@ impl Revocation {
         }
         let names = dialect.names(tables);
         let (meta, marker) = (format!("{}meta", names.qualifier()), names.name("{index}api_roles_revoked"));
-        let is_done = format!(
+        let is_revoked = format!(
             "SELECT count(*) FROM pg_index JOIN pg_class ON pg_class.oid = indexrelid \
              WHERE indrelid = '{meta}'::regclass AND relname = '{marker}'"
         );
         let created = Vec::from_iter(created_tables(script).map(|table| format!("'{table}'::regclass")));
+        let own_and_api = format!(
+            "c.oid IN ({}) AND r.oid <> c.relowner AND r.rolname IN ({API_ROLES})",
+            created.join(", ")
+        );
+        let is_done = format!(
+            "{is_revoked} AND NOT EXISTS (SELECT FROM pg_class c, pg_roles r WHERE {own_and_api} AND {IS_BLANKET})"
+        );
         let script = include_str!("api_roles.sql")
-            .replace("{is_revoked}", &is_done)
+            .replace("{is_revoked}", &is_revoked)
             .replace("{marker}", &marker)
             .replace("{meta}", &meta)
-            .replace("{tables}", &created.join(", "));
+            .replace("{own_and_api}", &own_and_api)
+            .replace("{is_blanket}", IS_BLANKET);
         Some(Self { script, is_done })
     }
 

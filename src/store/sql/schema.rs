@@ -100,6 +100,10 @@ impl<D: Driver> SchemaStore for SqlStore<D> {
             // An unsupported engine may lack the catalogs.
             return self.check_engine().await.and(Err(error));
         }
+        // This comes first, because the upgrade may wait or fail.
+        if let Err(error) = self.revoke_blanket_grants().await {
+            return self.check_engine().await.and(Err(error.into()));
+        }
         self.upgrade().await?;
         self.fill_partitions().await?;
         // This build does not know the routines of a newer schema.
@@ -220,7 +224,7 @@ pub(crate) fn script<D: Driver>(tables: &crate::store::Tables, wanted: Script) -
     let needs_comments = for_shell && wanted.iter().any(|(.., text)| text.contains("/*M!"));
     let check = if needs_comments { include_str!("scripts/mysql_comments.sql") } else { "" };
     for (number, name, text) in wanted {
-        let steps = format!("{check}{}", with_revocation(D::FAMILY, &lock_order::for_script(text)));
+        let steps = format!("{check}{}", with_revocation(D::FAMILY, number, &lock_order::for_script(text)));
         let guarded = guarded(D::FAMILY, number, &steps, enter.as_deref());
         let guarded = if for_shell { guarded } else { for_driver(number, &guarded) };
         script += &format!("-- {name}\n{}\n", named::<D>(&guarded, tables));
@@ -400,7 +404,10 @@ impl<D: Driver> SqlStore<D> {
             let name = name.get(5..).unwrap_or(name).replace('_', " ");
             // The checksum is that of the released text.
             let released = Migration::new(number, Cow::Owned(name), MigrationType::Simple, sql(text), false);
-            Migration { sql: sql(&with_revocation(D::FAMILY, &lock_order::for_migrator(text))), ..released }
+            Migration {
+                sql: sql(&with_revocation(D::FAMILY, number, &lock_order::for_migrator(text))),
+                ..released
+            }
         });
         let mut migrator = Migrator::with_migrations(migrations.collect());
         migrator.set_ignore_missing(true);

@@ -12,6 +12,8 @@ use crate::{
 };
 
 const VERSION: &str = "SELECT schema_version FROM outbox_meta";
+const PRODUCER: [&str; 4] =
+    ["INSERT outbox_dedup", "SELECT outbox_handler", "INSERT outbox_record", "USAGE outbox_record_id_seq"];
 const COMPANIONS: [&str; 3] = [
     include_str!("../../../inbox/migrations/0001_postgres.sql"),
     include_str!("../../../lock/migrations/0001_postgres.sql"),
@@ -100,22 +102,140 @@ async fn printed_scripts_grant_nothing() {
 
 #[tokio::test]
 #[cfg_attr(not(feature = "server-tests"), ignore = "needs a server")]
-async fn existing_tables_keep_only_what_a_producer_needs_and_later_grants() {
+async fn existing_tables_keep_only_later_grants() {
     on_postgres("api_roles_existing", async |url| {
         create_exposed_tables(url).await;
         migrate_all(url).await;
-        let producer =
-            ["INSERT outbox_dedup", "SELECT outbox_handler", "INSERT outbox_record", "USAGE outbox_record_id_seq"];
-        assert_eq!(privileges(url, "anon").await, producer);
-        let schedule = "INSERT INTO outbox_handler VALUES ('t', 'h'); SET ROLE anon; SELECT outbox_schedule('t', 'k', '1')";
-        sql(url, schedule).await;
-        assert_eq!(sql(url, "SELECT record_key FROM outbox_record").await, ["k"]);
+        assert_eq!(privileges(url, "anon").await, [""; 0]);
 
-        sql(url, "GRANT ALL ON ALL TABLES IN SCHEMA public TO authenticated").await;
+        let shell = Shell::new(url);
+        sql(url, &shell.run("keylane grants producer --to authenticated").await.out).await;
+        sql(url, "GRANT SELECT, INSERT, UPDATE, DELETE ON inbox_message TO authenticated").await;
         let granted = privileges(url, "authenticated").await;
         migrate_all(url).await;
-        sql(url, &Shell::new(url).run("keylane migrate --print --tables inbox").await.out).await;
+        shell.run("keylane migrate").await.has(0, "up to date").lacks("revoked");
+        sql(url, &shell.run("keylane migrate --print --tables inbox").await.out).await;
         assert_eq!(privileges(url, "authenticated").await, granted);
+    })
+    .await;
+}
+
+#[tokio::test]
+#[cfg_attr(not(feature = "server-tests"), ignore = "needs a server")]
+async fn a_restored_dump_is_closed_again() {
+    on_postgres("api_roles_restored", async |url| {
+        grant_by_default(url).await;
+        migrate_all(url).await;
+        let pg_dump = std::env::var("KEYLANE_TEST_PG_DUMP").unwrap_or("pg_dump".to_owned());
+        let shell = Shell::new(url);
+        shell.run(&format!("{pg_dump} --clean $DATABASE_URL > shop.sql")).await.has(0, "");
+        // Without its default privileges, which a new project already has.
+        let restore =
+            "grep -v 'ALTER DEFAULT PRIVILEGES' shop.sql | psql -q -v ON_ERROR_STOP=1 $DATABASE_URL";
+        shell.run(restore).await.has(0, "");
+        sql(url, "CREATE TABLE outbox_notes (id int)").await;
+        assert!(privileges(url, "anon").await.contains(&"SELECT outbox_record".to_owned()));
+
+        create_role(url, "api_roles_reader").await;
+        sql(url, "GRANT ALL ON ALL TABLES IN SCHEMA public TO api_roles_reader").await;
+        let (reader, exposed) =
+            (format!("{url}?options[role]=api_roles_reader"), privileges(url, "anon").await);
+        migrate_all(&reader).await;
+        Shell::new(&reader).run("keylane migrate").await.has(0, "as the owner").lacks("revoked");
+        assert_eq!(privileges(url, "anon").await, exposed);
+
+        shell.run("keylane migrate").await.has(0, "revoked").has(0, "outbox_record");
+        sql(url, "GRANT ALL ON outbox_archive TO anon").await;
+        tokio::join!(migrate_all(url), migrate_all(url), migrate_all(url));
+        let own = Vec::from_iter(exposed.into_iter().filter(|granted| granted.ends_with(" outbox_notes")));
+        for role in ["anon", "authenticated"] {
+            assert_eq!(privileges(url, role).await, own, "only the user's table is left alone");
+        }
+    })
+    .await;
+}
+
+/// Migrates to version 11 as 0.2.0 did.
+async fn run_released_migration_11(url: &str) {
+    let released = include_str!("../../../../migrations/postgres/0011_schedules_and_rates.sql");
+    sql(url, &released.replace("{outbox}", "outbox_").replace("{index}", "outbox_")).await;
+}
+
+/// Only `authenticated` may write the table. Its trigger schedules through another function, which has this security.
+async fn create_trigger(url: &str, security: &str) {
+    let create = format!(
+        "INSERT INTO outbox_handler VALUES ('t', 'h'); \
+         CREATE TABLE orders (id int); REVOKE ALL ON orders FROM anon; \
+         CREATE FUNCTION announce() RETURNS void LANGUAGE plpgsql SECURITY {security} \
+             AS $$ BEGIN PERFORM public.OUTBOX_SCHEDULE('t', 'k', '1'); END $$; \
+         CREATE FUNCTION placed() RETURNS trigger LANGUAGE plpgsql AS $$ BEGIN PERFORM announce(); RETURN NEW; END $$; \
+         CREATE TRIGGER placed AFTER INSERT ON orders FOR EACH ROW EXECUTE FUNCTION placed(); \
+         CREATE TABLE notes (id int); \
+         CREATE FUNCTION announced_at() RETURNS trigger LANGUAGE plpgsql AS $$ BEGIN RETURN NEW; END $$; \
+         CREATE TRIGGER unrelated BEFORE INSERT ON notes FOR EACH ROW EXECUTE FUNCTION announced_at()"
+    );
+    sql(url, &create).await;
+}
+
+#[tokio::test]
+#[cfg_attr(not(feature = "server-tests"), ignore = "needs a server")]
+async fn a_role_stays_a_producer_only_for_a_trigger_that_it_can_fire() {
+    for (security, kept) in [("INVOKER", &PRODUCER[..]), ("DEFINER", &[])] {
+        for way in ["migrate", "printed", "released"] {
+            on_postgres("api_roles_triggers", async |url| {
+                create_exposed_tables(url).await;
+                create_trigger(url, security).await;
+                if way == "printed" {
+                    sql(url, &Shell::new(url).run("keylane migrate --print --from 10").await.out).await;
+                } else {
+                    if way == "released" {
+                        run_released_migration_11(url).await;
+                    }
+                    migrate_all(url).await;
+                    migrate_all(url).await;
+                }
+                for (role, kept) in [("anon", &[][..]), ("authenticated", kept)] {
+                    let mut granted = privileges(url, role).await;
+                    granted.retain(|granted| granted.contains(" outbox_"));
+                    assert_eq!(granted, kept, "{role}, {security}, {way}");
+                }
+                sql(url, "SET ROLE authenticated; INSERT INTO orders VALUES (1)").await;
+                assert_eq!(sql(url, "SELECT record_key FROM outbox_record").await, ["k"]);
+            })
+            .await;
+        }
+    }
+}
+
+#[tokio::test]
+#[cfg_attr(not(feature = "server-tests"), ignore = "needs a server")]
+async fn a_trigger_behind_a_view_keeps_working() {
+    on_postgres("api_roles_view", async |url| {
+        create_exposed_tables(url).await;
+        create_trigger(url, "INVOKER").await;
+        sql(url, "CREATE VIEW api_orders AS SELECT * FROM orders").await;
+        migrate_all(url).await;
+        sql(url, "SET ROLE anon; INSERT INTO api_orders VALUES (1)").await;
+        assert_eq!(sql(url, "SELECT record_key FROM outbox_record").await, ["k"]);
+    })
+    .await;
+}
+
+#[tokio::test]
+#[cfg_attr(not(feature = "server-tests"), ignore = "needs a server")]
+async fn a_role_that_was_granted_more_since_version_11_keeps_it() {
+    on_postgres("api_roles_granted", async |url| {
+        create_exposed_tables(url).await;
+        run_released_migration_11(url).await;
+        sql(url, &Shell::new(url).run("keylane grants worker --to authenticated").await.out).await;
+        let of_outbox = async |role| {
+            Vec::from_iter(
+                privileges(url, role).await.into_iter().filter(|granted| granted.contains(" outbox_")),
+            )
+        };
+        let granted = of_outbox("authenticated").await;
+        migrate_all(url).await;
+        assert_eq!((of_outbox("anon").await, of_outbox("authenticated").await), (Vec::new(), granted));
     })
     .await;
 }
@@ -132,10 +252,15 @@ async fn a_user_who_owns_nothing_migrates_and_leaves_the_revocation_to_the_owner
             migrate_all(&worker).await;
             assert_eq!(sql(url, VERSION).await, ["10"]);
         }
-        Shell::new(&worker).run("keylane migrate").await.has(0, "as the owner");
+        Shell::new(&worker)
+            .run("keylane migrate")
+            .await
+            .has(0, "as the owner")
+            .has(0, "stays at version 10")
+            .lacks("up to date");
         migrate_all(url).await;
         assert_eq!(sql(url, VERSION).await, ["11"]);
-        assert_eq!(privileges(url, "anon").await.len(), 4);
+        assert_eq!(privileges(url, "anon").await, [""; 0]);
         migrate_all(&worker).await;
     })
     .await;
