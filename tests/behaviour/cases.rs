@@ -25,6 +25,12 @@ macro_rules! cases {
             mariadb MariaDbTarget, mysql MySqlTarget
         }
     };
+    // With sessions that commit each statement once their transaction has ended.
+    (on_mysql_family; $($list:tt)*) => {
+        cases! { @stores on_mysql_family { $($list)* }
+            mariadb MariaDbTarget, mysql MySqlTarget
+        }
+    };
     // With connections that can be cut or delayed.
     (on_servers; $($list:tt)*) => {
         cases! { @stores on_servers { $($list)* }

@@ -121,8 +121,11 @@ impl<DB: InboxDatabase> Inbox<DB> {
 
     /// Opens a transaction that writes.
     pub(crate) async fn begin(&self) -> Result<Session<DB>, InboxError> {
-        let begun = Lent::begin(&self.pool, Templates::of::<DB>().begin).await;
-        begun.map(Session::new).map_err(InboxError::of::<DB>("begin"))
+        let Templates { begin, after_end, .. } = Templates::of::<DB>();
+        let mut session =
+            Session::new(Lent::begin(&self.pool, begin).await.map_err(InboxError::of::<DB>("begin"))?);
+        session.reset = *after_end;
+        Ok(session)
     }
 
     /// A connection for statements that need no transaction.

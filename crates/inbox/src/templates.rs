@@ -20,6 +20,8 @@ pub(crate) struct Templates {
     pub(crate) marked: &'static str,
     /// Opens a transaction that writes, and marks it.
     pub(crate) begin: &'static str,
+    /// Resets what `begin` has changed in the session.
+    pub(crate) after_end: Option<&'static str>,
     /// Sets and takes a mark, where no condition tells.
     pub(crate) mark: Option<(&'static str, &'static str)>,
     pub(crate) take: &'static str,
@@ -40,7 +42,7 @@ pub(crate) struct Limits {
     pub(crate) with_marks: &'static str,
     /// Resets the lock timeout where a query cannot.
     pub(crate) before_work: Option<&'static str>,
-    /// Resets what outlasts the transaction.
+    /// Resets what outlasts the transaction, `after_end` included.
     pub(crate) reset: Option<&'static str>,
 }
 
@@ -55,6 +57,7 @@ const POSTGRES: Templates = Templates {
     latest: "",
     marked: " AND current_setting('keylane.inbox', true) = token",
     begin: "BEGIN",
+    after_end: None,
     mark: None,
     take: TAKE_POSTGRES,
     write_failure: WRITE_FAILURE_UPSERT,
@@ -78,7 +81,9 @@ const MYSQL: Templates = Templates {
     // A plain read of REPEATABLE READ would not see what was committed meanwhile.
     latest: " FOR UPDATE",
     marked: "",
-    begin: "START TRANSACTION; SAVEPOINT keylane_inbox",
+    // After a deadlock that the work ignores, the session would commit each further statement by itself.
+    begin: "START TRANSACTION; SAVEPOINT keylane_inbox; SET @keylane_autocommit = @@autocommit, autocommit = 0",
+    after_end: Some("SET autocommit = @keylane_autocommit"),
     mark: Some((SET_MARK, TAKE_MARK)),
     take: TAKE_MYSQL,
     write_failure: WRITE_FAILURE_MYSQL,
@@ -89,7 +94,10 @@ const MYSQL: Templates = Templates {
             SET innodb_lock_wait_timeout = 1, wait_timeout = {seconds}",
         with_marks: "",
         before_work: Some("SET innodb_lock_wait_timeout = @keylane_lock_wait"),
-        reset: Some("SET innodb_lock_wait_timeout = @keylane_lock_wait, wait_timeout = @keylane_wait"),
+        reset: Some(
+            "SET innodb_lock_wait_timeout = @keylane_lock_wait, wait_timeout = @keylane_wait, \
+             autocommit = @keylane_autocommit",
+        ),
     },
 };
 
@@ -100,6 +108,7 @@ const SQLITE: Templates = Templates {
     marked: "",
     // A transaction that reads first could not write once another has.
     begin: "BEGIN IMMEDIATE; SAVEPOINT keylane_inbox",
+    after_end: None,
     mark: Some((SET_MARK, TAKE_MARK)),
     take: TAKE_SQLITE,
     write_failure: WRITE_FAILURE_UPSERT,

@@ -290,7 +290,8 @@ macro_rules! sqlx_database {
                     work::check::<$database>(&mut tx).await?;
                     let committed = <$database as Driver>::commit_work(&mut tx).await;
                     match committed {
-                        Ok(()) => tx.keep(),
+                        Ok(()) if work::restore_autocommit::<$database>(&mut tx).await.is_ok() => tx.keep(),
+                        Ok(()) => drop(tx),
                         Err(_) => Self::roll_back(tx),
                     }
                     committed.map_err(|error| store_error::<$database>("commit", error))

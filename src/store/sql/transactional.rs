@@ -16,7 +16,7 @@ use super::{
         call::within,
         exhaustion::name_exhaustion,
         former_primary::FormerPrimary,
-        work::{Fence, begin, begin_marked, check_depth, has_ended, take_mark},
+        work::{Fence, begin, begin_marked, check_depth, has_ended, restore_autocommit, take_mark},
     },
     dialect::Family,
     driver::{Driver, Kind, Role, Session},
@@ -135,6 +135,7 @@ impl<D: Driver> SqlTransactional<D> {
             // connection is closed.
             if D::depth(&mut conn).await? == 1 {
                 D::roll_back_work(&mut conn).await?;
+                restore_autocommit::<D>(&mut conn).await?;
                 self.probe(&mut conn).await?;
                 D::return_connection(conn);
             }
@@ -375,7 +376,9 @@ impl<D: Driver> SqlTransactional<D> {
         }
         match within::<D, _>("commit", limit, D::commit_work(&mut conn)).await {
             Ok(()) => {
-                D::return_connection(conn);
+                if within::<D, _>("commit", limit, restore_autocommit::<D>(&mut conn)).await.is_ok() {
+                    D::return_connection(conn);
+                }
                 Transacted::Committed
             }
             Err(error) => Transacted::Unknown(error),

@@ -120,3 +120,9 @@ cases! { on_servers;
         a_deadlock_reported_as_text_is_an_ordinary_failure
     }
 }
+
+cases! { on_mysql_family;
+    transaction_ends {
+        nothing_is_stored_after_an_ignored_deadlock
+    }
+}

@@ -20,6 +20,8 @@ enum Act {
     Credit(u32),
     /// The same, but an error is reduced to its text.
     CreditOrText(u32),
+    /// The same, but an error is ignored.
+    CreditOrNot(u32),
     Commit,
     /// Waits until a second call has come this far.
     Meet,
@@ -51,6 +53,7 @@ impl<T: User + SqlTarget, F: Fn(u32) -> Vec<Act> + Send + Sync + 'static> Transa
                         .await
                         .map_err(|error| HandlerError::new(error.to_string()))?;
                 }
+                Act::CreditOrNot(id) => drop(T::execute(tx, credit(&self.table, id)).await),
                 Act::Commit => drop(T::execute(tx, "COMMIT".into()).await?),
                 Act::Meet => {
                     self.met.push(());
@@ -225,4 +228,22 @@ pub(crate) async fn a_timeout_in_a_nested_begin_fails_no_other<T: User + SqlTarg
     let (_, attempts, _) = stage.signals.failed().await;
     running.shutdown().await;
     assert_eq!((attempts, bank.balances().await), (2, vec![1, 0]));
+}
+
+/// The victim's session would commit each later statement by itself.
+pub(crate) async fn nothing_is_stored_after_an_ignored_deadlock<T: User + SqlTarget>(stage: &Stage<T>) {
+    let bank = Bank::open(stage, 3).await;
+    let teller = bank.teller(|id| vec![Act::Credit(id), Act::Meet, Act::CreditOrNot(3 - id), Act::Credit(3)]);
+    let (outbox, running) = stage.run([teller]).await;
+    stage.schedule(&outbox, &credits(2, 2)).await;
+    until_count(&outbox, Status::Pending, 0).await;
+    running.shutdown().await;
+    assert_eq!(bank.balances().await, [1, 1, 1]);
+    // The pool has the connection of the call that has committed.
+    let mut connections = Vec::new();
+    for _ in 0..4 {
+        let mut conn = T::connection(&stage.pool).await;
+        assert_eq!(T::number(&mut conn, "SELECT CAST(@@autocommit AS SIGNED)".into()).await, 1);
+        connections.push(conn);
+    }
 }

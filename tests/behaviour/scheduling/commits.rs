@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use keylane::{Outbox, TransactionError, admin::Status, database::Database};
-use sqlx::{AssertSqlSafe, Connection, postgres::PgPoolOptions, raw_sql};
+use sqlx::{AssertSqlSafe, Connection, mysql::MySqlPoolOptions, postgres::PgPoolOptions, raw_sql};
 
 use crate::{
     ledger::{Ledger, placed},
@@ -74,7 +74,7 @@ async fn postgres_a_failure_within_a_savepoint_commits_and_keeps_the_connection(
     stage.erase().await;
 }
 
-/// InnoDB rolls back the whole transaction of a deadlock's victim, and then accepts its `COMMIT`.
+/// InnoDB rolls back the whole transaction of a deadlock's victim, and then accepts its later statements and its `COMMIT`.
 #[tokio::test]
 #[cfg_attr(not(feature = "server-tests"), ignore = "needs a server")]
 async fn mariadb_an_ignored_deadlock_is_an_error() {
@@ -91,13 +91,52 @@ async fn mariadb_an_ignored_deadlock_is_an_error() {
             outbox.schedule(tx, &placed("a", first)).await?;
             credit(first).execute(&mut *tx).await?;
             tokio::time::timeout(Duration::from_secs(30), both.wait()).await?;
-            drop(credit(second).execute(tx).await);
-            Ok(())
+            drop(credit(second).execute(&mut *tx).await);
+            Ok(outbox.schedule(tx, &placed("b", first)).await?)
         });
         u64::from(work.await.is_ok())
     };
     let (one, other) = tokio::join!(transfer(1, 2), transfer(2, 1));
-    assert_eq!((one + other, pending(&outbox).await), (1, 1));
+    assert_eq!((one + other, pending(&outbox).await), (1, 2));
     stage.execute("DROP TABLE {outbox}account").await;
     stage.erase().await;
+}
+
+pub(crate) async fn a_session_keeps_its_autocommit<T: User + SqlTarget<Db = sqlx::MySql>>(stage: &Stage<T>) {
+    let options = (*stage.pool.connect_options()).clone();
+    let pool = MySqlPoolOptions::new().max_connections(1).connect_lazy_with(options);
+    let builder = Outbox::builder(pool.clone()).config(stage.config.clone());
+    let outbox = builder.handler(Ledger::default().keeper("books")).build().await.unwrap();
+    let session = async || -> (u64, i64) {
+        let query = "SELECT CONNECTION_ID(), CAST(@@autocommit AS SIGNED)";
+        sqlx::query_as(query).fetch_one(&pool).await.unwrap()
+    };
+    for autocommit in ["SET autocommit = 1", "SET autocommit = 0"] {
+        raw_sql(autocommit).execute(&pool).await.unwrap();
+        let before = session().await;
+        for last in ["DO 1", "SELECT * FROM no_such_table", "ROLLBACK"] {
+            let work = outbox.transact(async |tx| {
+                outbox.schedule(tx, &placed("a", 1)).await?;
+                Ok(raw_sql(last).execute(tx).await?)
+            });
+            assert_eq!(
+                (work.await.is_ok(), session().await),
+                (last == "DO 1", before),
+                "{autocommit}; {last}"
+            );
+        }
+    }
+    assert_eq!(pending(&outbox).await, 2);
+}
+
+/// `TRUNCATE` commits, like other DDL.
+pub(crate) async fn only_what_precedes_a_truncate_is_stored<T: User + SqlTarget>(stage: &Stage<T>) {
+    let outbox = stage.outbox([Ledger::default().keeper("books")]).await;
+    let work = outbox.transact(async |tx| {
+        outbox.schedule(tx, &placed("a", 1)).await?;
+        T::execute(tx, format!("TRUNCATE {}archive", qualifier(&stage.tables))).await?;
+        Ok(outbox.schedule_all(tx, &[placed("a", 2), placed("a", 3)]).await?)
+    });
+    assert!(matches!(work.await, Err(TransactionError::Commit(_))));
+    assert_eq!(pending(&outbox).await, 1);
 }

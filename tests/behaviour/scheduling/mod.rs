@@ -103,3 +103,10 @@ cases! { by_sql;
         a_transaction_that_was_begun_by_hand_is_recognised
     }
 }
+
+cases! { on_mysql_family;
+    commits {
+        a_session_keeps_its_autocommit
+        only_what_precedes_a_truncate_is_stored
+    }
+}

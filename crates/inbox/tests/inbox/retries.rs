@@ -6,7 +6,7 @@ use tokio::time::timeout;
 
 use crate::{
     stage::Stage,
-    target::{OnPostgres, PATIENCE},
+    target::{OnMariaDb, OnPostgres, PATIENCE},
 };
 
 /// Work that leaves its transaction idle until the server has ended the session.
@@ -136,5 +136,29 @@ async fn a_timeout_in_the_completion_of_a_claim_is_retryable() {
     let Err(ClaimError::Inbox(error)) = claim.complete().await else { panic!("no error of the database") };
     assert!(error.is_retryable() && error.to_string().contains("finish"), "{error}");
     stage.execute("DROP FUNCTION {}refuse CASCADE").await;
+    stage.end().await;
+}
+
+/// `ROLLBACK` leaves the session as a deadlock does.
+#[tokio::test]
+#[cfg_attr(not(feature = "server-tests"), ignore = "needs a server")]
+async fn work_that_ignores_the_end_of_its_transaction_leaves_no_effect() {
+    let stage = Stage::<OnMariaDb>::new().await.unwrap();
+    let ignoring = stage.inbox.run("event", "group", async |tx| {
+        sqlx::raw_sql("ROLLBACK").execute(&mut *tx).await?;
+        stage.affect(tx, "event").await
+    });
+    assert!(matches!(ignoring.await, Err(OnceError::Ended)));
+    assert_eq!(stage.effects_of("event").await, 0);
+
+    stage.inbox.run("other", "group", async |tx| stage.affect(tx, "other").await).await.unwrap();
+    let mut connections = Vec::new();
+    for _ in 0..stage.inbox.pool().size() {
+        let mut conn = stage.inbox.pool().acquire().await.unwrap();
+        let autocommit =
+            sqlx::query_scalar("SELECT CAST(@@autocommit AS SIGNED)").fetch_one(&mut *conn).await;
+        assert_eq!(autocommit.ok(), Some(1_i64));
+        connections.push(conn);
+    }
     stage.end().await;
 }

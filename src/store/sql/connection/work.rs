@@ -5,6 +5,9 @@
 //! commits. If a fence row is to move in a transaction, the transaction therefore has a mark that ends with
 //! it: a savepoint, or on PostgreSQL a setting of the transaction, because a savepoint there would cost a
 //! number. Without the mark the fence row does not move.
+//!
+//! InnoDB rolls back the whole transaction of a deadlock's victim, and its session then commits each statement by itself. Code
+//! that ignores the error would store an event without its order, so a marked transaction has autocommit off.
 
 use std::sync::Arc;
 
@@ -23,10 +26,16 @@ use crate::store::{
 /// The name of the mark in an error of the server.
 const MARK: &str = "keylane_work";
 
+/// The session is the user's, and may have autocommit off already.
+const SUSPEND_AUTOCOMMIT: &str = "SET @keylane_autocommit = @@autocommit, autocommit = 0";
+/// It commits whatever is open.
+const RESTORE_AUTOCOMMIT: &str = "SET autocommit = @keylane_autocommit";
+
 const ABORTED: &str = "a statement has failed and the work has ignored its error, so PostgreSQL has rolled everything back; \
                        return the error, or run that statement within a savepoint (`tx.begin()`)";
 const ENDED: &str = "the transaction had already ended, through a deadlock whose error the work has ignored, or a statement \
-                     such as ROLLBACK or (on MySQL and MariaDB) CREATE TABLE; return errors, and run such statements outside";
+                     such as ROLLBACK or (on MySQL and MariaDB) CREATE TABLE or TRUNCATE, which commit what precedes them; \
+                     return errors, and run such statements outside";
 
 /// The errors of the MySQL family that can roll back a whole transaction. 1305 follows them if a nested transaction then
 /// misses its savepoint.
@@ -50,13 +59,26 @@ pub(crate) async fn begin<D: Driver>(conn: &mut D::Connection) -> Result<(), sql
     D::begin_work(conn, AssertSqlSafe(Arc::from(D::DIALECT.begin))).await
 }
 
-/// Opens a transaction with the mark, and runs `also` in the same round trip.
+/// Opens a transaction with the mark, and runs `also` in the same round trip. After its end, the connection needs
+/// [`restore_autocommit`] before it returns to the pool.
 pub(crate) async fn begin_marked<D: Driver>(
     conn: &mut D::Connection,
     also: Option<&str>,
 ) -> Result<(), sqlx::Error> {
-    let sql = Vec::from_iter([D::DIALECT.begin, D::DIALECT.mark.set].into_iter().chain(also)).join("; ");
-    D::begin_work(conn, AssertSqlSafe(Arc::from(sql))).await
+    let mut statements = vec![D::DIALECT.begin, D::DIALECT.mark.set];
+    if D::FAMILY == Family::MySql {
+        statements.push(SUSPEND_AUTOCOMMIT);
+    }
+    statements.extend(also);
+    D::begin_work(conn, AssertSqlSafe(Arc::from(statements.join("; ")))).await
+}
+
+/// Undoes what [`begin_marked`] has done to the session.
+pub(crate) async fn restore_autocommit<D: Driver>(conn: &mut D::Connection) -> Result<(), sqlx::Error> {
+    if D::FAMILY != Family::MySql {
+        return Ok(());
+    }
+    D::script(conn, safe(&RESTORE_AUTOCOMMIT.into())).await
 }
 
 /// Refuses to commit while the work has an inner transaction open, because sqlx would end only that one.
@@ -85,8 +107,8 @@ pub(crate) async fn begin_checked<D: Driver>(conn: &mut D::Connection) -> Result
 /// would warn of one outside a transaction, so an empty transaction is left open for it.
 pub(crate) async fn commit_intact<D: Driver>(conn: &mut D::Connection) -> Result<(), StoreError> {
     let sql = match D::FAMILY {
-        Family::Postgres => "SAVEPOINT keylane_work; COMMIT; BEGIN",
-        _ => "RELEASE SAVEPOINT keylane_work; COMMIT",
+        Family::Postgres => "SAVEPOINT keylane_work; COMMIT; BEGIN".to_owned(),
+        _ => format!("RELEASE SAVEPOINT keylane_work; COMMIT; {RESTORE_AUTOCOMMIT}"),
     };
     let committed = D::script(conn, safe(&sql.into())).await;
     committed.map_err(|error| match error.as_database_error().map(D::code_of).as_deref() {
@@ -108,7 +130,10 @@ pub(crate) fn roll_back<D: Driver>(conn: &mut D::Connection) -> futures::future:
     };
     Box::pin(async move {
         let is_outermost = matches!(D::depth(conn).await, Ok(1));
-        if D::roll_back_work(conn).await.is_err() || !is_outermost {
+        if D::roll_back_work(conn).await.is_err()
+            || !is_outermost
+            || restore_autocommit::<D>(conn).await.is_err()
+        {
             return false;
         }
         let settings =
