@@ -19,7 +19,7 @@ use crate::{
         monitor::Monitor,
         parts::{Parts, WorkerParts},
         patience::Patience,
-        readiness::{StartError, pauses_of_session, prepare},
+        readiness::{StartError, pauses_of_session, prepare, reserve_label},
         running::{Finished, Running, ShutdownReport},
     },
     state::{notifications::listen, ownership::Ownership},
@@ -37,8 +37,13 @@ const POOL_CHECK_PAUSE: Duration = Duration::from_millis(200);
 /// Checks the schema, publishes the handlers, and returns with the workers running.
 pub(crate) async fn start<DB: Database>(inner: &Arc<Parts<DB>>) -> Result<Running, StartError> {
     prepare(inner).await?;
-    let (parts, controls) = inner.for_workers();
-    Ok(Running::spawn(Worker(parts).run(), controls, inner.observers.clone()))
+    let (mut parts, controls) = inner.for_workers();
+    let label = reserve_label(&mut parts);
+    let run = async move {
+        let _label = label;
+        Worker(parts).run().await
+    };
+    Ok(Running::spawn(run, controls, inner.observers.clone()))
 }
 
 struct Worker(WorkerParts);

@@ -21,21 +21,22 @@ use crate::{
         monitor::{Monitor, report_of_settings},
         parts::{Parts, WorkerParts},
         patience::Patience,
-        readiness::{StartError, pauses_of_session, prepare},
+        readiness::{StartError, pauses_of_session, prepare, reserve_label},
         running::{Finished, Running, ShutdownReport},
     },
     state::{ejection::Ejection, ownership::Ownership},
     store::{NewInstance, SPARE_ROWS, SchemaError, Store},
     support::wake::Wake,
-    telemetry::{Signal, TroubleCause},
+    telemetry::{Signal, TroubleCause, label::ReservedLabel},
 };
 
 /// Joins, and returns with the workers running.
 pub(crate) async fn start<DB: Database>(inner: &Arc<Parts<DB>>) -> Result<Running, StartError> {
     prepare(inner).await?;
     let (joined, first) = oneshot::channel();
-    let (parts, controls) = inner.for_workers();
-    let worker = Worker { parts, stop: controls.stop.clone(), drained: watch::Sender::new(false) };
+    let (mut parts, controls) = inner.for_workers();
+    let _label = reserve_label(&mut parts);
+    let worker = Worker { parts, stop: controls.stop.clone(), drained: watch::Sender::new(false), _label };
     // Spawned before the wait: a caller that stops waiting drops `running`, and with it the workers.
     let running = Running::spawn(worker.run(joined), controls, inner.observers.clone());
     match first.await {
@@ -57,6 +58,7 @@ struct Worker {
     /// Turns true when a person has told this instance to drain. Never reset, because a drained instance does
     /// not join again.
     drained: watch::Sender<bool>,
+    _label: Option<ReservedLabel>,
 }
 
 /// How a session ended.

@@ -6,9 +6,12 @@ use crate::{
     database::Database,
     model::name::Name,
     partition::PartitionSet,
-    runtime::{parts::Parts, patience::Patience},
+    runtime::{
+        parts::{Parts, WorkerParts},
+        patience::Patience,
+    },
     store::{ErrorClass, Mode, SchemaError, Store, StoreError},
-    telemetry::Signal,
+    telemetry::{Signal, label::ReservedLabel},
 };
 
 /// Why the workers did not start.
@@ -74,6 +77,17 @@ pub(crate) async fn prepare<DB: Database>(inner: &Arc<Parts<DB>>) -> Result<(), 
         let _ = tokio::time::timeout(patience.next(), inner.shutdown.cancelled()).await;
     }
     Ok(())
+}
+
+/// Gives workers without a `monitoring.name` a label of their own, which is theirs until the result is dropped.
+pub(super) fn reserve_label(parts: &mut WorkerParts) -> Option<ReservedLabel> {
+    if parts.config.monitoring.name.is_some() {
+        return None;
+    }
+    let label = ReservedLabel::new(&parts.config.label())?;
+    parts.config.monitoring.name = Some(label.as_str().to_owned());
+    parts.observers.relabel(label.as_str());
+    Some(label)
 }
 
 /// Returns the paused handlers. Refuses tables of the other mode, because both modes would deliver the same records.

@@ -2,7 +2,7 @@
 
 use std::{
     collections::BTreeSet,
-    sync::Arc,
+    sync::{Arc, Mutex, PoisonError},
     time::{Duration, UNIX_EPOCH},
 };
 
@@ -66,16 +66,20 @@ impl HandlerMetrics {
 
 /// The observer that counts the signals of the outbox with this label.
 pub(crate) fn observer(outbox: String) -> Option<Arc<dyn Observer>> {
-    Some(Arc::new(SignalCounter(outbox)))
+    Some(Arc::new(SignalCounter(Mutex::new(outbox))))
 }
 
-struct SignalCounter(String);
+struct SignalCounter(Mutex<String>);
 
 impl SignalCounter {
+    fn label(&self) -> String {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner).clone()
+    }
+
     /// This alarm outlasts the session and its samples.
     fn follow_ejection(&self, signal: &Signal) {
-        let (outbox, alarm) = (&self.0, AlarmKind::Ejected.as_str());
-        let active = || gauge!("keylane_alarm_active", "outbox" => outbox.clone(), "alarm" => alarm);
+        let alarm = AlarmKind::Ejected.as_str();
+        let active = || gauge!("keylane_alarm_active", "outbox" => self.label(), "alarm" => alarm);
         match signal {
             Signal::Joined { .. } => active().increment(0),
             Signal::Ejected { .. } => active().set(1),
@@ -97,7 +101,11 @@ impl Observer for SignalCounter {
             Signal::StoreFailed { .. } => errors,
             _ => return,
         };
-        counter!(name, "outbox" => self.0.clone()).increment(1);
+        counter!(name, "outbox" => self.label()).increment(1);
+    }
+
+    fn relabel(&self, label: &str) {
+        label.clone_into(&mut self.0.lock().unwrap_or_else(PoisonError::into_inner));
     }
 }
 

@@ -14,6 +14,7 @@ pub(crate) mod backlog;
 pub(crate) mod export;
 #[cfg(feature = "metrics")]
 mod help;
+pub(crate) mod label;
 mod log;
 pub(crate) mod meter;
 mod observers;
@@ -29,6 +30,8 @@ mod trouble;
 pub use alarms::{Alarm, AlarmKind, MonitoringConfig};
 #[cfg(feature = "metrics")]
 pub use export::BUCKETS;
+#[doc(hidden)]
+pub use label::share_default_label;
 pub use log::LogObserver;
 pub(crate) use observers::Observers;
 #[cfg(feature = "otel")]
@@ -413,4 +416,8 @@ pub enum Signal {
 pub trait Observer: Send + Sync + 'static {
     /// Called once per signal.
     fn on(&self, signal: &Signal);
+
+    /// Tells the label under which the workers that are starting export their metrics.
+    #[doc(hidden)]
+    fn relabel(&self, _label: &str) {}
 }

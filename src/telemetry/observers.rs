@@ -81,6 +81,10 @@ impl Observers {
         self.0.iter().for_each(|outlet| outlet.separate(LONGEST_QUEUE));
     }
 
+    pub(crate) fn relabel(&self, label: &str) {
+        self.0.iter().for_each(|outlet| outlet.observer.relabel(label));
+    }
+
     /// Tells all observers, without waiting for those that have a thread of their own.
     pub(crate) fn emit(&self, signal: Signal) {
         let signal = Arc::new(signal);

@@ -11,6 +11,7 @@ static HANDLE: OnceLock<PrometheusHandle> = OnceLock::new();
 
 /// Starts recording. Called once, before the workers start.
 pub(crate) fn install() -> Result<(), BuildError> {
+    keylane::telemetry::share_default_label();
     let handle = PrometheusBuilder::new().set_buckets(keylane::telemetry::BUCKETS)?.install_recorder()?;
     let handle = HANDLE.get_or_init(|| handle);
     tokio::spawn(async move {

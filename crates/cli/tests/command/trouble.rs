@@ -98,3 +98,37 @@ async fn an_ejected_worker_is_an_alarm_and_cannot_be_drained() {
     shell.run("keylane doctor").await.has(1, "handler mail has failed for every key");
     shell.run("keylane instances drain api-2").await.has(1, "stop its process instead");
 }
+
+#[outbox_handler(id = "mail")]
+async fn mail(_: Placed) -> Result<(), keylane::HandlerError> {
+    Err(keylane::HandlerError::permanent("no such address"))
+}
+
+#[tokio::test]
+async fn two_outboxes_without_names_have_gauges_of_their_own() {
+    let metrics = metrics_exporter_prometheus::PrometheusBuilder::new().install_recorder().unwrap();
+    let start = async |file: &File| {
+        let mut config = Config::default().table_prefix("twin_");
+        config.monitoring.sample_interval = Duration::from_secs(1);
+        let builder = Outbox::builder(SqlitePoolOptions::new().connect_lazy(&file.url()).unwrap());
+        let outbox = builder.config(config).handlers(handlers![mail]).build().await.unwrap();
+        outbox.migrate().await.unwrap();
+        (outbox.start().await.unwrap(), outbox)
+    };
+    let exports = async |label: &str, keys: u32| {
+        let line = format!("keylane_blocked_keys{{outbox=\"{label}\"}} {keys}\n");
+        eventually(&line, async || metrics.render().contains(&line).then_some(())).await;
+    };
+    let files = [File::new("twin-1"), File::new("twin-2")];
+    let ((first, failing), (second, _)) = (start(&files[0]).await, start(&files[1]).await);
+    failing.transaction(async |tx| failing.schedule(tx, &Placed {}).await).await.unwrap();
+    exports("twin", 1).await;
+    exports("twin-2", 0).await;
+    first.shutdown().await;
+    second.shutdown().await;
+
+    // An outbox that has stopped keeps no label.
+    let (alone, _) = start(&files[1]).await;
+    exports("twin", 0).await;
+    alone.shutdown().await;
+}
