@@ -30,6 +30,10 @@ pub struct Erased {
     pub dead_letters: u64,
     /// Dedup keys that are stored as belonging to this key alone.
     pub dedup_keys: u64,
+    /// How many of the records and dead letters each handler has not received.
+    pub undelivered: BTreeMap<String, u64>,
+    /// The highest id among the records, archived records and dead letters.
+    pub newest: Option<RecordId>,
     /// The longest time left of a claim on one of the records.
     pub(crate) claimed_for: Duration,
 }

@@ -102,11 +102,20 @@ impl OperatorStore for MemoryStore {
             let is_own = |row: &DedupRow| row.owner.as_deref() == Some(key);
             let claims =
                 rows.iter().filter(|row| row.lock_owner.is_some()).filter_map(|row| row.next_attempt);
+            let archived = outbox.archive.iter().filter(|(_, (row, _))| row.new.key == key);
+            let letters = outbox.dead_letters.iter().filter(|(_, letter)| letter.row.new.key == key);
+            let mut undelivered = std::collections::BTreeMap::new();
+            let open = rows.iter().copied().filter(|row| row.status != Status::Completed);
+            for row in open.chain(letters.clone().map(|(_, letter)| &letter.row)) {
+                *undelivered.entry(row.new.handler.to_string()).or_default() += 1;
+            }
+            let others = archived.clone().map(|(id, _)| id).chain(letters.clone().map(|(id, _)| id));
             let erased = Erased {
                 records: ids.len() as u64,
-                archived: outbox.archive.values().filter(|(row, _)| row.new.key == key).count() as u64,
-                dead_letters: outbox.dead_letters.values().filter(|letter| letter.row.new.key == key).count()
-                    as u64,
+                archived: archived.count() as u64,
+                dead_letters: letters.count() as u64,
+                undelivered,
+                newest: ids.iter().chain(others).max().copied(),
                 dedup_keys: outbox.dedup_keys.values().filter(|row| is_own(row)).count() as u64,
                 claimed_for: claims.max().unwrap_or(now).saturating_duration_since(now),
             };

@@ -18,12 +18,15 @@ pub(crate) struct Erase {
 
 impl Erase {
     pub(super) async fn run(self, admin: &Admin) -> Outcome {
-        let Erased { records, archived, dead_letters, dedup_keys, .. } =
+        let Erased { records, archived, dead_letters, dedup_keys, undelivered, .. } =
             admin.erase_key(&self.key, !self.yes).await?;
         let done = if self.yes { "erased" } else { "would erase" };
         println!(
             "{done} records: {records}, archived records: {archived}, dead letters: {dead_letters}, dedup keys: {dedup_keys}"
         );
+        for (handler, count) in undelivered {
+            println!("undelivered for {}: {count}", handler.escape_debug());
+        }
         if records + archived + dead_letters + dedup_keys == 0 {
             let hint =
                 if self.key.trim() == self.key { "" } else { ", which starts or ends with whitespace" };

@@ -6,6 +6,7 @@ use crate::scene::{RELAY, Shell, deliver, on_every_database, sql};
 
 on_every_database! {
     retire_discards_what_no_worker_has_fetched
+    an_erasure_names_the_handlers_that_lose_records
 }
 
 const LEFT: &str = "SELECT handler FROM outbox_record UNION ALL SELECT handler FROM outbox_lane";
@@ -52,4 +53,20 @@ async fn the_backlog_of_a_dead_webhook_is_discarded_as_the_runbook_says() {
         eventually("its end", async || (keylane("status --check").await.code == 0).then_some(())).await;
     })
     .await;
+}
+
+async fn an_erasure_names_the_handlers_that_lose_records(url: &str) {
+    let shell = Shell::new(url);
+    deliver(
+        url,
+        "outbox_",
+        &[("a", ""), ("a", "declined"), ("a", ""), ("a", ""), ("b", "declined"), ("c", "")],
+    )
+    .await;
+    sql(url, "UPDATE outbox_record SET handler = 'ledger' WHERE id = 4").await;
+    shell
+        .run("keylane erase a --dry-run")
+        .await
+        .has(0, "undelivered for ledger: 1\nundelivered for mail: 2\n");
+    shell.run("keylane erase c --dry-run").await.has(0, "archived records: 1").lacks("undelivered");
 }

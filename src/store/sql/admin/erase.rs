@@ -30,7 +30,7 @@ impl<D: Driver> SqlStore<D> {
     pub(super) async fn erase_rows(&self, key: &str, dry_run: bool) -> Result<Erased, StoreError> {
         let mut erased = Erased::default();
         // Records move on to the other tables, so in this order none escapes.
-        let records = self.ids_of("record", key).await?;
+        let records = self.find("record", "status <> 1", key, &mut erased).await?;
         for ids in records.chunks(DELETED_AT_ONCE) {
             let mut tries = 1;
             let claimed_for = loop {
@@ -42,12 +42,11 @@ impl<D: Driver> SqlStore<D> {
             erased.claimed_for = erased.claimed_for.max(claimed_for);
         }
         erased.records = records.len() as u64;
-        for (table, delete, count) in [
-            ("archive", &self.sql.delete_archived, &mut erased.archived),
-            ("dead_letter", &self.sql.delete_dead_letters, &mut erased.dead_letters),
-        ] {
-            let ids = self.ids_of(table, key).await?;
-            *count = ids.len() as u64;
+        let archived = self.find("archive", "1 = 0", key, &mut erased).await?;
+        let letters = self.find("dead_letter", "1 = 1", key, &mut erased).await?;
+        (erased.archived, erased.dead_letters) = (archived.len() as u64, letters.len() as u64);
+        for (ids, delete) in [(archived, &self.sql.delete_archived), (letters, &self.sql.delete_dead_letters)]
+        {
             for ids in ids.chunks(DELETED_AT_ONCE).filter(|_| !dry_run) {
                 self.write("erase", &fill(delete, &[("{ids}", list(ids.iter().copied()))]).0, Vec::new())
                     .await?;
@@ -86,8 +85,15 @@ impl<D: Driver> SqlStore<D> {
         Ok(())
     }
 
-    /// The newest first.
-    async fn ids_of(&self, table: &str, key: &str) -> Result<Vec<RecordId>, StoreError> {
+    /// The ids of the key's rows, the newest first. Notes the newest in `erased`, and the handlers of those that meet the
+    /// condition `is_undelivered`.
+    async fn find(
+        &self,
+        table: &str,
+        is_undelivered: &str,
+        key: &str,
+        erased: &mut Erased,
+    ) -> Result<Vec<RecordId>, StoreError> {
         let (mut ids, mut to) = (Vec::new(), RecordId::MAX);
         loop {
             let mut bounds = vec![
@@ -97,9 +103,14 @@ impl<D: Driver> SqlStore<D> {
             ];
             let window = self.by_index("erase", fill(&self.sql.event_window, &bounds), &[Int, Int]).await?;
             let Some(from) = window.first().and_then(|row| row.optional_int(1)) else { return Ok(ids) };
-            bounds.push(("{from}", from.to_string()));
-            let rows =
-                self.read("erase", fill(&self.sql.rows_of_key, &bounds), vec![key.into()], &[Int]).await?;
+            bounds.extend([("{from}", from.to_string()), ("{given}", is_undelivered.to_owned())]);
+            let rows = self
+                .read("erase", fill(&self.sql.rows_of_key, &bounds), vec![key.into()], &[Int, Text])
+                .await?;
+            for handler in rows.iter().filter_map(|row| row.optional_text(1)) {
+                *erased.undelivered.entry(handler).or_default() += 1;
+            }
+            erased.newest = erased.newest.max(rows.first().map(|row| row.int(0)));
             ids.extend(rows.iter().map(|row| row.int(0)));
             let Some(below) = from.checked_sub(1) else { return Ok(ids) };
             to = below;
