@@ -105,6 +105,26 @@ pub(crate) async fn a_settle_that_waits_too_long_gives_up_and_is_not_written<T: 
     }
 }
 
+/// MySQL takes back only the statement that has waited. The next settle on that connection would commit the rest, which says
+/// that the outcome is stored. The limit of the client is long, so that the server's comes first on a busy machine too.
+pub(crate) async fn a_settle_whose_lock_wait_ends_is_rolled_back<T: Server>(outbox: &Outbox<T>) {
+    for change in [Change::Complete, stop()] {
+        let ids = outbox.schedule_keys(&["order-1", "order-2"]).await;
+        let (worker, other) = (outbox.join().await, outbox.join().await);
+        let mut holder = outbox.begin().await;
+        let lock = outbox.sql(&format!("SELECT id FROM {{outbox}}record WHERE id = {} FOR UPDATE", ids[0]));
+        T::execute(&mut holder, lock).await.unwrap();
+        let waited = outbox.store.settle(worker.fence(), &[settlement((ids[0], 0, change))]).await;
+        assert!(
+            matches!(&waited, Err(SettleError::Store(error)) if error.class == ErrorClass::Retry),
+            "{waited:?}"
+        );
+        outbox.store.settle(other.fence(), &[settlement((ids[1], 0, Change::Complete))]).await.unwrap();
+        assert_eq!(outbox.store.resolve(worker.fence()).await.unwrap(), Resolution::NotApplied);
+        outbox.commit(holder).await;
+    }
+}
+
 pub(crate) async fn a_cancelled_call_does_not_poison_the_next<T: Server>(outbox: &Outbox<T>) {
     let new = outbox.schedule_keys(&["order-1", "order-1"]).await;
     let mut worker = outbox.join().await;

@@ -122,6 +122,7 @@ macro_rules! on_servers {
                 a_deadlock_of_strict_keys_is_told_to_try_again
                 a_lock_that_is_not_granted_is_told_to_try_again
                 a_settle_that_waits_too_long_gives_up_and_is_not_written
+                a_settle_whose_lock_wait_ends_is_rolled_back
                 a_cancelled_call_does_not_poison_the_next
                 open_user_transactions_do_not_hold_back_the_cluster
                 a_key_that_is_too_long_is_the_records_fault
@@ -189,6 +190,7 @@ macro_rules! by_numbers {
         stamp! { $target;
             plans {
                 claims_are_found_by_their_ids
+                a_repair_finds_its_stops_by_their_index
                 settles_find_their_records_by_id
                 partitions_are_read_by_their_index_beside_a_hot_key
             }

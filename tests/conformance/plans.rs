@@ -364,3 +364,27 @@ pub(crate) async fn heads_are_found_without_a_sort<T: Server<Db = sqlx::MySql>>(
         }
     }
 }
+
+/// Otherwise the time of a bulk repair grows with the square of the blocked keys.
+pub(crate) async fn a_repair_finds_its_stops_by_their_index(outbox: &Outbox<PostgresTarget>) {
+    let keys = Vec::from_iter((0..1_000).map(|number| format!("order-{number}")));
+    let ids = outbox.schedule_keys(&Vec::from_iter(keys.iter().map(String::as_str))).await;
+    let fail = Change::Fail { counted: true, error: "no".to_owned(), lane: OnFailure::Block };
+    let failures = ids.iter().map(|id| settlement((*id, 0, fail.clone()))).collect();
+    outbox.join().await.settle_all(failures).await;
+    outbox.execute(PostgresTarget::ANALYZE).await;
+    // Only the repair's own transaction sees its statistics at once, so a trigger on its last write checks them.
+    outbox
+        .execute(
+            "CREATE FUNCTION {outbox}no_scans() RETURNS trigger LANGUAGE plpgsql AS $$ BEGIN \
+                 ASSERT pg_stat_get_xact_numscans('{outbox}lane'::regclass) = 0, 'the stops were scanned'; \
+                 DELETE FROM {outbox}handler; RETURN NEW; END $$; \
+             CREATE TRIGGER no_scans BEFORE UPDATE ON {outbox}meta FOR EACH ROW EXECUTE FUNCTION {outbox}no_scans(); \
+             INSERT INTO {outbox}handler VALUES ('unchecked', 'unchecked')",
+        )
+        .await;
+    // A new session has no statistics of earlier transactions.
+    let store = outbox.store_that(Completed::Delete);
+    assert_eq!(store.repair_all(&ids[..100], &Repair::Retry).await.unwrap(), 100);
+    assert_eq!(store.routes().await.unwrap(), [], "the trigger has run");
+}

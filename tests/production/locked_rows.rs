@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use keylane::{
     Completed, Delivery, HandlerError, Mode, Outbox, Registration, RetryPolicy, Signal, TransactionalHandler,
-    admin::{Repair, Repairable, Status, TroubleCause},
+    admin::{Admin, Repair, Repairable, Status, TroubleCause},
     database::Database,
     inner::Tables,
 };
@@ -479,18 +479,22 @@ pub(crate) async fn a_slow_completion_puts_off_no_other_key<T: User + SqlTarget>
     assert!(stage.signals.count(|signal| matches!(signal, Signal::StoreFailed { call: "complete", .. })) > 0);
 }
 
-/// InnoDB rolls back the transaction that has changed fewer rows, which is the repair.
-pub(crate) async fn a_deadlocked_repair_of_retrying_records_is_repeated<T: User + SqlTarget>(
-    stage: &mut Stage<T>,
-) {
+/// Stops the keys `a` and `b` with this error, and runs a repair of their first records, 1 and 2, into a deadlock. InnoDB rolls
+/// back the transaction that has changed fewer rows, which is the repair.
+async fn deadlocked<T: User + SqlTarget, R>(
+    stage: &Stage<T>,
+    error: fn(&'static str) -> HandlerError,
+    repair: impl AsyncFnOnce(Admin) -> R,
+) -> R {
     let hour = Duration::from_secs(3_600);
-    let busy = Ledger::default().handler("books", |_, _| Err(HandlerError::new("busy")));
+    let busy = Ledger::default().handler("books", move |_, _| Err(error("busy")));
     let (outbox, running) = stage.run([busy.retry(RetryPolicy::fixed(hour).max_delay(hour))]).await;
     stage.schedule(&outbox, &[run_of("a", 1), run_of("b", 20)].concat()).await;
-    until_count(&outbox, Status::Delayed, 2).await;
+    until_count(&outbox, Status::Held, 19).await;
+    until_count(&outbox, Status::Pending, 0).await;
     running.shutdown().await;
 
-    let (admin, table) = (outbox.admin(), qualifier(&stage.tables) + "record");
+    let table = qualifier(&stage.tables) + "record";
     let mut other = lock(stage, UPDATE, "record_key = 'b'").await;
     let deadlock = async {
         let mut conn = T::connection(&stage.pool).await;
@@ -502,7 +506,32 @@ pub(crate) async fn a_deadlocked_repair_of_retrying_records_is_repeated<T: User 
             .unwrap();
         T::commit(other).await;
     };
-    let (retried, ()) =
-        tokio::join!(admin.repair(&[1, 2], &[Repairable::Retrying], &Repair::Retry), deadlock);
-    assert_eq!(retried.unwrap(), [(Repairable::Retrying, 2)].into());
+    tokio::join!(repair(outbox.admin()), deadlock).0
+}
+
+pub(crate) async fn a_deadlocked_repair_of_retrying_records_is_repeated<T: User + SqlTarget>(
+    stage: &mut Stage<T>,
+) {
+    let retry = async |admin: Admin| admin.repair(&[1, 2], &[Repairable::Retrying], &Repair::Retry).await;
+    assert_eq!(
+        deadlocked(stage, HandlerError::new, retry).await.unwrap(),
+        [(Repairable::Retrying, 2)].into()
+    );
+}
+
+pub(crate) async fn a_deadlocked_repair_of_failed_records_is_repeated<T: User + SqlTarget>(
+    stage: &mut Stage<T>,
+) {
+    let discard = async |admin: Admin| admin.repair(&[1, 2], &[Repairable::Failed], &Repair::Discard).await;
+    let discarded = deadlocked(stage, HandlerError::permanent, discard).await;
+    assert_eq!(discarded.unwrap(), [(Repairable::Failed, 2)].into());
+}
+
+pub(crate) async fn a_deadlocked_discard_of_a_backlog_is_repeated<T: User + SqlTarget>(stage: &mut Stage<T>) {
+    let discard = async |admin: Admin| {
+        admin.pause_handler("books").await.unwrap();
+        admin.discard_backlog("books", |_| {}).await.unwrap();
+        admin.counts().await.unwrap().records
+    };
+    assert_eq!(deadlocked(stage, HandlerError::new, discard).await, []);
 }

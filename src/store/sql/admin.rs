@@ -12,7 +12,6 @@ use super::{
     connection::link::Link,
     driver::{Driver, Kind, Row, Value},
     release::resume_repaired,
-    shrinking::in_parts,
     statements::{fill, list, safe},
     wire::{Native, Wire},
 };
@@ -101,9 +100,9 @@ impl<D: Driver> AdminStore for SqlStore<D> {
             Repair::Replace(payload) => (&self.sql.repair_replace, vec![payload.clone().into()]),
             Repair::Discard => (&self.sql.repair_discard, vec![]),
         };
-        let parts = in_parts(ids, |ids| {
+        self.beside_workers(ids, |ids| {
             let values = values.clone();
-            self.call("repair", async move {
+            async move {
                 let mut conn = self.control.borrow().await?;
                 begin::<D>(&mut conn).await?;
                 let named = [("{ids}", list(ids.iter().copied()))];
@@ -119,9 +118,9 @@ impl<D: Driver> AdminStore for SqlStore<D> {
                 commit::<D>(&mut conn).await?;
                 conn.keep();
                 Ok(failed.len())
-            })
-        });
-        Ok(parts.await?.into_iter().sum())
+            }
+        })
+        .await
     }
 
     async fn purge(&self, older_than: Duration, dedup_older_than: Duration) -> Result<u64, StoreError> {

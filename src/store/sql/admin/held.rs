@@ -14,7 +14,6 @@ use crate::{
             connection::call::{begin, commit},
             driver::{Driver, Kind},
             release::resume_repaired,
-            shrinking::in_parts,
             statements::{fill, list},
         },
     },
@@ -36,20 +35,18 @@ impl<D: Driver> HeldStore for SqlStore<D> {
     }
 
     async fn repair_held(&self, ids: &[RecordId], repair: &Repair) -> Result<usize, StoreError> {
-        let parts = in_parts(ids, |ids| {
-            self.call("repair", async move {
-                let mut conn = self.control.borrow().await?;
-                begin::<D>(&mut conn).await?;
-                let lock = fill(&self.sql.lock_held, &[("{ids}", list(ids.iter().copied()))]);
-                let locked = D::query_text(&mut conn, lock, &[Kind::Int]).await?;
-                let records = Vec::from_iter(locked.iter().map(|row| row.int(0)));
-                self.repair_locked(&mut conn, &records, repair).await?;
-                commit::<D>(&mut conn).await?;
-                conn.keep();
-                Ok(records.len())
-            })
-        });
-        Ok(parts.await?.into_iter().sum())
+        self.beside_workers(ids, |ids| async move {
+            let mut conn = self.control.borrow().await?;
+            begin::<D>(&mut conn).await?;
+            let lock = fill(&self.sql.lock_held, &[("{ids}", list(ids.iter().copied()))]);
+            let locked = D::query_text(&mut conn, lock, &[Kind::Int]).await?;
+            let records = Vec::from_iter(locked.iter().map(|row| row.int(0)));
+            self.repair_locked(&mut conn, &records, repair).await?;
+            commit::<D>(&mut conn).await?;
+            conn.keep();
+            Ok(records.len())
+        })
+        .await
     }
 }
 
