@@ -161,7 +161,7 @@ pub struct StoppedLane {
     pub last_error: Option<String>,
     /// The number of records held behind it.
     pub held: u64,
-    /// The time since the lane stopped.
+    /// The time since the lane stopped, or for how long an unroutable or undecodable record has been waiting.
     pub since: Duration,
 }
 

@@ -1,7 +1,9 @@
 //! Unroutable, undecodable and held records can be corrected and discarded.
 
+use std::time::Duration;
+
 use keylane::{
-    Mode, RawEvent, ScheduleOptions,
+    Mode, RawEvent, ScheduleOptions, Signal,
     admin::{Admin, FailedRecord, Filter},
 };
 
@@ -61,4 +63,31 @@ pub(crate) async fn an_undecodable_record_is_corrected_in_its_place<T: User>(sta
     until_empty(&outbox).await;
     assert_eq!(ledger.done_of("order-1"), [1, 2]);
     running.shutdown().await;
+}
+
+/// Each new owner tries the record, and stops its lane anew.
+pub(crate) async fn a_handover_does_not_restart_the_wait_of_an_undecodable_record<T: User>(
+    stage: &mut Stage<T>,
+) {
+    let outbox = stage.outbox([Ledger::default().keeper("mail")]).await;
+    let (admin, event) = (outbox.admin(), RawEvent::new("order.placed", "order-1", "null"));
+    outbox
+        .transaction(async |tx| outbox.schedule_raw(tx, event, ScheduleOptions::new()).await)
+        .await
+        .unwrap();
+    let mut waited = Duration::ZERO;
+    for owners in 1..=2 {
+        let running = outbox.start().await.unwrap();
+        let is_undecodable = |signal: &Signal| matches!(signal, Signal::Undecodable { .. });
+        eventually("its try", async || (stage.signals.count(is_undecodable) == owners).then_some(())).await;
+        let lanes = async || admin.stopped_lanes(&Filter::all(), 0, 1).await.unwrap();
+        let explained = eventually("its stop", async || {
+            admin.explain_record(1).await.unwrap().filter(|found| found.blocked_for.is_some())
+        })
+        .await;
+        running.shutdown().await;
+        assert!(lanes().await[0].since >= waited && explained.blocked_for >= Some(waited), "{explained:?}");
+        tokio::time::sleep(Duration::from_secs(1)).await;
+        waited = lanes().await[0].since;
+    }
 }

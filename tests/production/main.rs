@@ -219,6 +219,8 @@ cases! {
     [mariadb: MariaDbTarget, mysql: MySqlTarget]
     locked_rows {
         a_deadlocked_repair_of_retrying_records_is_repeated
+        a_deadlocked_repair_of_failed_records_is_repeated
+        a_deadlocked_discard_of_a_backlog_is_repeated
     }
     sql_producers {
         a_producer_keeps_its_grants_and_runs_through_migration_10
@@ -257,6 +259,7 @@ cases! {
     held {
         records_of_a_removed_handler_are_discarded
         an_undecodable_record_is_corrected_in_its_place
+        a_handover_does_not_restart_the_wait_of_an_undecodable_record
     }
     monitoring {
         an_alarm_shows_everywhere_and_leaves_readiness_alone

@@ -91,7 +91,7 @@ impl AdminStore for MemoryStore {
                     attempts: record.map_or(0, |row| row.attempts),
                     last_error: record.and_then(|row| row.last_error.clone()),
                     held: stopped.held,
-                    since: now.saturating_duration_since(stopped.since),
+                    since: now.saturating_duration_since(stopped.waits_since(record)),
                 }
             });
             lanes.collect()

@@ -92,6 +92,13 @@ pub(super) struct StoppedRow {
     pub(super) released_to: RecordId,
 }
 
+impl StoppedRow {
+    /// Each new owner stops an unroutable lane anew, so its wait is that of its record.
+    pub(super) fn waits_since(&self, record: Option<&super::rows::Row>) -> Instant {
+        record.filter(|_| self.reason == StopReason::Unroutable).map_or(self.since, |row| row.waiting_since)
+    }
+}
+
 /// One row of `outbox_start`.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct StartRow {

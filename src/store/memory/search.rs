@@ -41,7 +41,7 @@ impl SearchStore for MemoryStore {
                 Some(Holdup {
                     record: *record,
                     held: stop.held,
-                    since: now.saturating_duration_since(stop.since),
+                    since: now.saturating_duration_since(stop.waits_since(outbox.records.get(*record))),
                 })
             };
             records.iter().filter_map(of).collect()
