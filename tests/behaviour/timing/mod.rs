@@ -1,5 +1,7 @@
 //! Periodic events, shared rates, debouncing, and time in users' tests.
 
+#[cfg(feature = "cron")]
+mod cron;
 mod debouncing;
 mod periodic;
 mod shared_rates;
@@ -18,11 +20,14 @@ cases! { everywhere;
     shared_rates {
         reservations_follow_each_other
         two_replicas_keep_one_limit
+        an_unused_daily_limit_lets_a_few_calls_start_at_once
+        reservations_of_a_clock_that_was_ahead_are_dropped
     }
     under_test {
         the_first_reminder_comes_without_the_second
         a_target_is_down_and_then_up
         a_tick_is_scheduled_only_on_request
+        a_breaker_keeps_a_record_for_a_day
     }
 }
 
