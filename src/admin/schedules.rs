@@ -32,6 +32,9 @@ pub enum ScheduleState {
     Overdue,
     /// No live worker declares it. If one does again, one tick covers the gap.
     Inactive,
+    /// A live worker declares it, but the database's clock has gone back behind its last tick. No time ticks twice, so it waits
+    /// for the clock.
+    Ahead,
 }
 
 impl ScheduleState {
@@ -41,6 +44,7 @@ impl ScheduleState {
             Self::Active => "active",
             Self::Overdue => "overdue",
             Self::Inactive => "inactive",
+            Self::Ahead => "ahead",
         }
     }
 }
@@ -67,7 +71,8 @@ impl Admin {
             return Ok(0);
         }
         let all = self.schedules_beside(declared).await?;
-        Ok(all.iter().filter(|schedule| schedule.state == ScheduleState::Overdue).count() as u64)
+        let is_stopped = |state| matches!(state, ScheduleState::Overdue | ScheduleState::Ahead);
+        Ok(all.iter().filter(|schedule| is_stopped(schedule.state)).count() as u64)
     }
 
     async fn schedules_beside(&self, declared: BTreeSet<&String>) -> Result<Vec<ScheduleStatus>, StoreError> {
@@ -79,6 +84,7 @@ impl Admin {
             let progress = stored.get(name);
             let state = match declared.contains(name) {
                 true if progress.is_some_and(|progress| progress.is_overdue(now)) => ScheduleState::Overdue,
+                true if progress.is_some_and(|progress| progress.is_ahead(now)) => ScheduleState::Ahead,
                 true => ScheduleState::Active,
                 false => ScheduleState::Inactive,
             };

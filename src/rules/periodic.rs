@@ -72,6 +72,11 @@ impl Progress {
         self.next + OVERDUE_AFTER < now
     }
 
+    /// Whether it was written while the database's clock was ahead. The times until then have ticked, and do not repeat.
+    pub(crate) fn is_ahead(&self, now: SystemTime) -> bool {
+        now + OVERDUE_AFTER < self.last.unwrap_or(self.created)
+    }
+
     pub(crate) fn is_abandoned(&self, now: SystemTime) -> bool {
         self.next + KEPT_FOR < now
     }

@@ -1,6 +1,6 @@
 //! Schedules the events of periodic ticks. Every worker tries, and the database lets one succeed.
 
-use std::{sync::atomic::Ordering::Relaxed, time::Duration};
+use std::{collections::BTreeSet, sync::atomic::Ordering::Relaxed, time::Duration};
 
 use tokio::time::{Instant, sleep_until};
 
@@ -20,6 +20,8 @@ use crate::{
 
 /// The clocks of the process and the database can drift apart, or be set.
 const LONGEST_SLEEP: Duration = Duration::from_secs(60);
+const AHEAD: &str = "the database's clock has gone back, and no tick follows until it has caught up: to repeat the \
+                     times in between, delete the schedule's row from the table of periodic events";
 
 impl Ticker {
     /// Never ends.
@@ -56,14 +58,18 @@ impl Ticker {
         store: &dyn Store,
         read: &Schedules,
     ) -> Result<Instant, Instant> {
-        let (read_at, started) = (Instant::now(), *self.started.get_or_init(|| read.now));
-        let (mut pause, mut has_failed) = (LONGEST_SLEEP, false);
-        for (index, declared) in self.declared.iter().enumerate() {
+        let (read_at, mut pause, mut has_failed) = (Instant::now(), LONGEST_SLEEP, false);
+        let mut unstored_keys = BTreeSet::new();
+        for (index, stored, step) in self.steps(read) {
+            let declared = &self.declared[index];
             let name = declared.periodic.name();
-            let (stored, is_first) = (read.progress.get(name).copied(), !self.state().known.contains(&index));
-            let Some(step) = declared.periodic.step(stored, (started, is_first), read.now) else { continue };
+            let is_ahead = stored.is_some_and(|progress| progress.is_ahead(read.now));
             pause = pause.min(step.wake_at.duration_since(read.now).unwrap_or_default());
-            match self.store_step(parts, store, declared, (stored, step)).await {
+            let result = match is_ahead {
+                true => Err(Failure::Event(AHEAD.to_owned())),
+                false => self.store_step(parts, store, declared, (stored, step), &mut unstored_keys).await,
+            };
+            match result {
                 Ok(true) => {
                     let mut state = self.state();
                     state.known.insert(index);
@@ -74,13 +80,15 @@ impl Ticker {
                 Ok(false) => pause = Duration::ZERO,
                 Err(failure) => {
                     has_failed = true;
-                    self.state().failing.extend(step.tick.map(|_| index));
+                    if is_ahead || step.tick.is_some() {
+                        self.state().failing.insert(index);
+                    }
                     match failure {
                         Failure::Store(error) => parts.report(&error),
                         Failure::Event(error) if self.state().logged.insert(index) => {
                             parts.observers.emit(Signal::TickFailed { schedule: name.to_owned(), error });
                         }
-                        Failure::Event(_) => {}
+                        Failure::Event(_) | Failure::Behind => {}
                     }
                 }
             }
@@ -93,13 +101,30 @@ impl Ticker {
         if has_failed { Err(read_at + pause) } else { Ok(read_at + pause) }
     }
 
-    /// Returns false if the row has changed since it was read.
+    /// The step of each schedule with its index and its row, in the order of the ticks' times.
+    fn steps(&self, read: &Schedules) -> Vec<(usize, Option<Progress>, Step)> {
+        let started = *self.started.get_or_init(|| read.now);
+        let mut steps = Vec::new();
+        for (index, Declared { periodic, .. }) in self.declared.iter().enumerate() {
+            let stored = read.progress.get(periodic.name()).copied();
+            let is_first = !self.state().known.contains(&index);
+            if let Some(step) = periodic.step(stored, (started, is_first), read.now) {
+                steps.push((index, stored, step));
+            }
+        }
+        steps.sort_by_key(|(_, _, step)| step.tick.map(|tick| tick.due));
+        steps
+    }
+
+    /// Returns false if the row has changed since it was read. `unstored_keys` are those of the round's earlier ticks that may
+    /// not be stored.
     async fn store_step(
         &self,
         parts: &WorkerParts,
         store: &dyn Store,
         declared: &Declared,
         (from, step): (Option<Progress>, Step),
+        unstored_keys: &mut BTreeSet<String>,
     ) -> Result<bool, Failure> {
         if from == Some(step.progress) {
             return Ok(true);
@@ -114,9 +139,17 @@ impl Ticker {
             },
             None => Vec::new(),
         };
+        let key = records.first().map(|record| record.key.to_string());
+        if key.as_ref().is_some_and(|key| unstored_keys.contains(key)) {
+            return Err(Failure::Behind);
+        }
         let (name, is_strict) = (declared.periodic.name(), parts.config.schedule.order == OrderLevel::Strict);
         let advance = Advance { name, from, to: step.progress, records: &records, is_strict };
-        let is_stored = store.advance_schedule(advance).await.map_err(Failure::Store)?;
+        let advanced = store.advance_schedule(advance).await;
+        if !matches!(advanced, Ok(true)) {
+            unstored_keys.extend(key);
+        }
+        let is_stored = advanced.map_err(Failure::Store)?;
         if is_stored && !records.is_empty() {
             // The key's owner may run a version without this schedule.
             parts.owners.wake(records.iter().map(|record| record.partition).collect());
@@ -128,4 +161,6 @@ impl Ticker {
 enum Failure {
     Store(StoreError),
     Event(String),
+    /// It would overtake an earlier tick of its key.
+    Behind,
 }

@@ -12,7 +12,9 @@ use keylane::{
     Config, Mode, Outbox, OutboxBuilder, Periodic, Running, Signal, Tick,
     admin::{AlarmKind, ScheduleState},
     database::Database,
+    inner::Advance,
     memory::{Fault, Memory, MemoryPool},
+    rules::periodic::Progress,
 };
 use tokio::time::{Instant, sleep};
 
@@ -186,6 +188,55 @@ async fn a_removed_schedule_is_forgotten_after_a_month_unless_it_returns() {
     assert!(began.elapsed() < s(5) && spans(&ledger)[0] > 30 * 86_400);
     let stored = crate::stage::store_of::<Memory>(&stage.pool, &stage.config).schedules().await.unwrap();
     assert_eq!(Vec::from_iter(stored.progress.keys()), ["report"]);
+    running.shutdown().await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn overdue_ticks_of_one_key_run_in_the_order_of_their_times() {
+    const DAY: u64 = 86_400;
+    for failures in [0, 1] {
+        let pool = MemoryPool::started_at(Instant::now(), UNIX_EPOCH + s(299 * DAY + 1));
+        let (stage, ledger) = (Paused { pool, ..with_defaults(Mode::Partitioned) }, Ledger::default());
+        let of_day = |tick: Tick| placed("books", seconds(tick.due) / DAY as u32);
+        let builder = stage
+            .builder()
+            .periodic(Periodic::every("nightly", s(DAY)), of_day)
+            .periodic(Periodic::every("monthly", s(30 * DAY)), of_day);
+        let outbox = builder.handler(ledger.keeper("books")).build().await.unwrap();
+        let running = outbox.start().await.unwrap();
+        sleep(s(1)).await;
+        running.shutdown().await;
+        sleep(s(3 * DAY)).await;
+        stage.pool.fail_next("tick", failures, Fault::NotApplied);
+        let running = outbox.start().await.unwrap();
+        ledger.until_done(2).await;
+        assert_eq!(ledger.done_of("books"), [300, 302], "after {failures} failures");
+        running.shutdown().await;
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_tick_in_the_future_raises_an_alarm_and_is_not_repeated() {
+    let (stage, ledger) = (with_defaults(Mode::Partitioned), Ledger::default());
+    let store = crate::stage::store_of::<Memory>(&stage.pool, &stage.config);
+    let now = store.schedules().await.unwrap().now;
+    let ahead = Progress { created: now, last: Some(now + s(86_400)), next: now + s(86_460) };
+    let advance = Advance { name: "report", from: None, to: ahead, records: &[], is_strict: false };
+    store.advance_schedule(advance).await.unwrap();
+    let (outbox, running) = replica(stage.builder(), 60, &ledger).await;
+    sleep(s(300)).await;
+    assert!(ledger.all().is_empty());
+    assert_eq!(states(&outbox).await[0].1.as_str(), "ahead");
+    assert_eq!(outbox.admin().overview().await.unwrap().alarms[0].kind, AlarmKind::Periodic);
+    let is_raised = |signal: &Signal| matches!(signal, Signal::AlarmRaised { alarm } if alarm.kind == AlarmKind::Periodic);
+    assert_eq!(stage.signals.count(is_raised), 1);
+    assert_eq!(stage.signals.count(|signal| matches!(signal, Signal::TickFailed { .. })), 1);
+
+    let stored = store.schedules().await.unwrap().progress["report"];
+    store.forget_schedule("report", stored).await.unwrap();
+    sleep(s(180)).await;
+    assert!(!spans(&ledger).is_empty());
+    assert!(outbox.admin().overview().await.unwrap().alarms.is_empty());
     running.shutdown().await;
 }
 

@@ -22,6 +22,11 @@ fn finding(ScheduleStatus { name, state, next_tick, .. }: &ScheduleStatus) -> Fi
             format!("{name} is overdue: its tick of {next} has not been scheduled"),
             "fix the error that the workers log; the tick then follows by itself",
         ),
+        ScheduleState::Ahead => bad(
+            CHECK,
+            format!("{name} does not tick until {next}, because the database's clock has gone back"),
+            "wait, or delete its row from the table of periodic events; the times until then tick again",
+        ),
         ScheduleState::Inactive => {
             ok(CHECK, format!("{name} is inactive, because no live worker declares it"))
         }

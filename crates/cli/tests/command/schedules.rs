@@ -19,4 +19,8 @@ async fn a_schedule_is_overdue_only_while_a_worker_declares_it(url: &str) {
     let status = shell.run("keylane status --json").await.out;
     assert!(status.contains("overdue") && status.contains("periodic"), "{status}");
     shell.run("keylane doctor").await.has(1, "invoice-run is overdue");
+
+    let ahead = time + 2 * 86_400 * 1_000_000;
+    sql(url, &format!("UPDATE outbox_periodic SET last_tick = {ahead}, next_tick = {ahead}")).await;
+    shell.run("keylane doctor").await.has(1, "the database's clock has gone back");
 }
