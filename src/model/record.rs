@@ -216,8 +216,11 @@ impl Record {
 
     /// The bytes that count toward `max_in_flight_bytes`: those of the payload and the headers.
     pub(crate) fn size(&self) -> usize {
-        let headers: usize = self.delivery.headers.iter().map(|(name, value)| name.len() + value.len()).sum();
-        self.payload.len() + headers
+        /// What a header takes beside its text: two allocations, and a place in a map whose nodes are half full.
+        const HEADER_BYTES: usize = 160;
+        let headers =
+            self.delivery.headers.iter().map(|(name, value)| HEADER_BYTES + name.len() + value.len());
+        self.payload.len() + headers.sum::<usize>()
     }
 
     /// Whether no call of it has failed yet, counted or not.

@@ -154,6 +154,8 @@ pub async fn run_until_idle(outbox: &Outbox<impl Database>) -> Result<Counts, Te
 
 /// Like [`run_until_idle`], but calls each ready record only once. One that fails then waits for its backoff, which
 /// [`advance`](super::advance) can skip. A test can thus let a target be down, check the result, and bring it up again.
+///
+/// Unlike there, slow retries and circuit breakers keep a failing record for `retry.max_unavailable`, as in production.
 pub async fn run_once(outbox: &Outbox<impl Database>) -> Result<Counts, TestError> {
     let registry = &outbox.inner.registry;
     let _flags = [&registry.is_under_test, &registry.parks_retries].map(Raised::new);

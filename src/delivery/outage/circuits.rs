@@ -90,9 +90,11 @@ impl Circuits {
         ownership: &Ownership,
         concurrency: (usize, usize),
     ) -> Self {
+        // `run_once` shows a test what an outage does in production.
+        let runs_until_idle = registry.is_under_test.load(Relaxed) && !registry.parks_retries.load(Relaxed);
         let breaker = |entry: &Arc<Entry>| {
             let most = if entry.form.is_transactional() { concurrency.1 } else { concurrency.0 };
-            let target = Target::new(entry.circuit_breaker.clone(), registry.is_under_test.load(Relaxed));
+            let target = Target::new(entry.circuit_breaker.clone(), runs_until_idle);
             Arc::new(Breaker {
                 entry: Arc::clone(entry),
                 is_in_group: registry.entries().filter(|other| other.lane == entry.lane).count() > 1,

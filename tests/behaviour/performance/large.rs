@@ -60,13 +60,17 @@ pub(crate) async fn claims_are_bounded_by_bytes<T: User>(stage: &Stage<T>) {
 }
 
 pub(crate) async fn headers_count_toward_the_byte_limit<T: User>(stage: &Stage<T>) {
-    for mode in [Mode::Partitioned, Mode::Claimed] {
+    let one_large = ScheduleOptions::new().header("ballast", "x".repeat(8_000));
+    let many_tiny =
+        (0..50).fold(ScheduleOptions::new(), |options, name| options.header(format!("h{name}"), "x"));
+    let cases = [Mode::Partitioned, Mode::Claimed].map(|mode| [(mode, &one_large), (mode, &many_tiny)]);
+    for (mode, options) in cases.concat() {
         let mut config = stage.config.clone();
         config.mode = mode;
         config.delivery.max_in_flight_bytes = 64_000;
         let builder = stage.builder().await.config(config);
         let outbox = builder.handler(Ledger::default().keeper("h")).build().await.unwrap();
-        let (events, options) = (dealt(40, 1), ScheduleOptions::new().header("ballast", "x".repeat(8_000)));
+        let (events, options) = (dealt(40, 1), options.clone());
         outbox.transaction(async |tx| outbox.schedule_all_with(tx, &events, options).await).await.unwrap();
         let running = outbox.start().await.unwrap();
         until_empty(&outbox).await;

@@ -9,7 +9,7 @@ use std::{
 };
 
 use keylane::{
-    HandlerError, Periodic, RetryPolicy, ScheduleOptions,
+    CircuitBreaker, HandlerError, Periodic, RetryPolicy, ScheduleOptions,
     admin::Status,
     testing::{advance, run_once, run_until_idle, tick},
 };
@@ -85,4 +85,18 @@ pub(crate) async fn a_tick_is_scheduled_only_on_request<T: User>(stage: &Stage<T
     assert_eq!(ledger.done_of("540"), [600]);
     assert!(stage.store().schedules().await.unwrap().progress.is_empty());
     assert!(tick(&outbox, "raport", UNIX_EPOCH).await.unwrap_err().to_string().contains("\"raport\""));
+}
+
+pub(crate) async fn a_breaker_keeps_a_record_for_a_day<T: User>(stage: &Stage<T>) {
+    let handler = Ledger::default().handler("mail", |_, _| Err(HandlerError::new("down")));
+    let handler = handler.retry(RetryPolicy::default()).circuit_breaker(CircuitBreaker::default());
+    let outbox = stage.outbox([handler]).await;
+    stage.schedule(&outbox, &[placed("ann", 1)]).await;
+    for (step, failed) in [(s(60), 0), (DAY, 1)] {
+        for _ in 0..4 {
+            advance(&outbox, step).await.unwrap();
+            run_once(&outbox).await.unwrap();
+        }
+        assert_eq!(outbox.admin().counts().await.unwrap().of(Status::Failed), failed, "steps of {step:?}");
+    }
 }
