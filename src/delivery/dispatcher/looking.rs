@@ -50,9 +50,9 @@ impl Dispatcher {
         let quotas = lanes.quotas(blocked.free, &survey);
         let round = self.lookahead.begin(partitions, blocked.limit, &registry.groups, need, quotas, now)?;
         // Due records are read without regard to quotas, so one tenant's retries would fill the lookahead's memory.
-        let busy = registry
-            .entries()
-            .filter(|entry| survey.saturated.contains(&entry.number) || !paused.is_called(entry));
+        let is_at_a_limit =
+            |number| survey.saturated.contains(&number) || self.lookahead.is_refusing(number, now);
+        let busy = registry.entries().filter(|entry| is_at_a_limit(entry.number) || !paused.is_called(entry));
         let not_due = busy.flat_map(|entry| entry.stored_ids()).map(Name::from).collect();
         let budget = FetchBudget { partitions, handlers, limit: blocked.limit };
         Some((self.planner.begin_round(round, budget, self.lanes.begin_fetch(), ownership), not_due))

@@ -8,7 +8,7 @@
 //! tenants, a *refill* lists one page from where a tenant was refused, once half of its quota is free again.
 
 use std::{
-    collections::{HashMap, VecDeque},
+    collections::{BTreeMap, HashMap, VecDeque},
     time::Duration,
 };
 
@@ -131,6 +131,8 @@ pub(in crate::delivery) struct Lookahead {
     began: Instant,
     is_blocked: bool,
     contended_until: Instant,
+    /// Until when each handler, by its number, counts as having a tenant at its quota.
+    refusing_until: BTreeMap<usize, Instant>,
 }
 
 impl Lookahead {
@@ -149,6 +151,7 @@ impl Lookahead {
             began: now,
             is_blocked: false,
             contended_until: now,
+            refusing_until: BTreeMap::new(),
         }
     }
 
@@ -169,6 +172,11 @@ impl Lookahead {
     /// Whether the backlogs of several tenants compete for memory.
     pub(in crate::delivery) fn is_contended(&self, now: Instant) -> bool {
         now < self.contended_until
+    }
+
+    /// Whether a tenant of this handler has lately been refused a record.
+    pub(in crate::delivery) fn is_refusing(&self, handler: usize, now: Instant) -> bool {
+        self.refusing_until.get(&handler).is_some_and(|until| now < *until)
     }
 
     /// When to ask again, if fetches are blocked.
@@ -219,6 +227,7 @@ impl Lookahead {
                 self.pass_over(lane, id);
                 if let Need::ByQuota(of) = need {
                     self.refusals.note(of, id);
+                    self.refusing_until.insert(of.handler, now + CONTENDED_FOR);
                 }
             }
             match (pass.rows.is_empty(), pass.is_listed) {

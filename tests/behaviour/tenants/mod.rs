@@ -1,6 +1,7 @@
 //! One tenant's backlog does not delay the others: `docs/tenants.md`.
 
 mod defaults;
+mod delays;
 mod fairness;
 mod hook;
 mod order;
