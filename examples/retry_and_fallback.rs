@@ -63,7 +63,11 @@ async fn call_customer(
     failure: &Failure,
     State(lines): State<Lines>,
 ) -> Result<(), BankError> {
-    let Failure { attempts, error, .. } = failure;
+    let Failure { attempts, error, retries_exhausted, .. } = failure;
+    if *retries_exhausted {
+        // The payment is sound and the bank is down. `Ok` would drop it; an error keeps it for an operator.
+        return Err(BankError::Silent);
+    }
     let _ = lines
         .send(format!("payment {}, fallback after {attempts} attempt: call them, {error}", payment.number));
     Ok(())

@@ -224,14 +224,15 @@ pub trait TransactionalBatchHandler<DB: Database>: Send + Sync + 'static {
 ///
 /// ```
 #[doc = include_str!("../doc/outbox.txt")]
+/// # async fn open_ticket(_: u64, _: &str) -> std::io::Result<()> { Ok(()) }
 /// struct Apology;
 ///
 /// impl FallbackHandler for Apology {
 ///     type Event = OrderPlaced;
 ///
 ///     async fn handle(&self, order: OrderPlaced, failure: &Failure) -> Result<(), HandlerError> {
-///         println!("order {}: no mail after {} attempts: {}", order.id, failure.attempts, failure.error);
-///         Ok(())
+///         // Success ends the record, so store what someone must still do.
+///         Ok(open_ticket(order.id, &failure.error).await?)
 ///     }
 /// }
 ///
@@ -260,12 +261,14 @@ pub trait FallbackHandler: Send + Sync + 'static {
 #[doc = include_str!("../doc/outbox.txt")]
 /// use keylane::handler::GenericFallbackHandler;
 ///
+/// # async fn upload(_: String, _: &[u8], _: &str) -> std::io::Result<()> { Ok(()) }
 /// struct DeadLetters;
 ///
 /// impl GenericFallbackHandler for DeadLetters {
 ///     async fn handle(&self, record: &Record, failure: &Failure) -> Result<(), HandlerError> {
-///         println!("{} bytes for {}: {}", record.payload.len(), record.delivery.handler, failure.error);
-///         Ok(())
+///         // Success ends the record, even a sound one that has met an outage, so store it.
+///         let name = format!("{}/{}", record.delivery.handler, record.delivery.event_id);
+///         Ok(upload(name, &record.payload, &failure.error).await?)
 ///     }
 /// }
 ///

@@ -3,6 +3,7 @@
 mod blocked;
 mod dead_letters;
 pub(crate) mod fallbacks;
+mod manual_fallback;
 mod many_stopped_keys;
 mod quarantine;
 pub(crate) mod retrying;
