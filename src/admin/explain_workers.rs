@@ -14,7 +14,7 @@ use crate::{
     partition::{Partition, PartitionSet},
     rules::crashes::is_last_try,
     store::{Mode, StoreError, Suspicion},
-    telemetry::{Trouble, TroubleCause},
+    telemetry::{Trouble, TroubleCause, report::RateReport},
 };
 
 impl Admin {
@@ -30,12 +30,32 @@ impl Admin {
             false => Vec::new(),
         };
         for explanation in found {
+            name_rates(explanation, fleet);
             name_last_try(explanation, &suspicions, fleet);
             name_trouble(explanation, fleet);
             name_locked_rows(explanation, fleet);
             name_paused_member(explanation, fleet);
         }
         Ok(())
+    }
+}
+
+/// A worker does not report which records wait for a rate, so the reason stays as it is.
+fn name_rates(explanation: &mut Explanation, fleet: &Fleet) {
+    let is_queued = explanation.reason == Reason::Queued && explanation.blocked_by.is_none();
+    let Some(handler) = explanation.handler.as_ref().filter(|_| is_queued) else { return };
+    let mut workers = fleet.serving(Partition::of(&explanation.key));
+    let Some(report) = workers.find_map(|member| member.report.handler(handler)) else { return };
+    let text = |RateReport { name, calls, period_ms }: &RateReport| {
+        let limit = format!("{calls} per {}", format_duration(Duration::from_millis(*period_ms)));
+        match name {
+            Some(name) => format!("the shared rate {}, of {limit}", name.escape_debug()),
+            None => format!("its handler's rate, of {limit}"),
+        }
+    };
+    if !report.rates.is_empty() {
+        let rates = Vec::from_iter(report.rates.iter().map(text)).join(", and ");
+        explanation.message = format!("It is in flight, or waits for its turn under {rates}.");
     }
 }
 

@@ -32,6 +32,7 @@ pub(super) struct SharedRates(BTreeMap<usize, Arc<SharedRate>>);
 
 struct SharedRate {
     name: String,
+    limit: Rate,
     /// The zero of the times in `turns`.
     origin: Instant,
     turns: Mutex<Turns>,
@@ -52,6 +53,10 @@ impl SharedRates {
         waiting: impl FnOnce(usize) -> usize,
     ) -> bool {
         self.0.get(&handler).is_none_or(|rate| rate.turns().is_due(now - rate.origin, waiting))
+    }
+
+    pub(super) fn has_missed(&self, handler: usize) -> bool {
+        self.0.get(&handler).is_some_and(|rate| rate.turns().has_missed())
     }
 
     pub(super) fn next_turn(&self, handler: usize) -> Option<Instant> {
@@ -78,7 +83,8 @@ impl Reservations {
     pub(super) fn new(registry: &Registry, store: &Arc<dyn Store>, observers: &Observers) -> Self {
         let rates = registry.entries().filter_map(|entry| {
             let (name, limit) = entry.enforced_shared_rate()?.clone();
-            let rate = SharedRate { name, origin: Instant::now(), turns: Mutex::new(Turns::new(limit)) };
+            let rate =
+                SharedRate { name, limit, origin: Instant::now(), turns: Mutex::new(Turns::new(limit)) };
             Some((entry.number, Arc::new(rate)))
         });
         let (rates, tasks) = (SharedRates(rates.collect()), JoinSet::new());
@@ -92,12 +98,12 @@ impl Reservations {
     /// Sends the requests of handlers that have run out of turns.
     pub(super) fn start(&mut self) {
         for rate in self.rates.0.values() {
-            let Some(time) = rate.turns().request() else { continue };
+            let Some(count) = rate.turns().request() else { continue };
             let (rate, store, observers) =
                 (Arc::clone(rate), Arc::clone(&self.store), self.observers.clone());
             self.tasks.spawn(async move {
                 let sent = Instant::now();
-                match store.reserve_rate(&rate.name, time).await {
+                match store.reserve_rate(&rate.name, rate.limit, count).await {
                     Ok(ends_in) => rate.turns().reserved(ends_in, rate.origin.elapsed(), sent.elapsed()),
                     Err(error) => {
                         observers.emit(Signal::StoreFailed { call: error.call, error: error.chain() });
@@ -130,12 +136,12 @@ pub(super) async fn wait_for_turn(
         if turns.is_due(origin.elapsed(), |_| 1) {
             return true;
         }
-        let Some(time) = turns.request() else {
+        let Some(count) = turns.request() else {
             sleep(turns.next().unwrap_or_default().saturating_sub(origin.elapsed()).min(RECHECK)).await;
             continue;
         };
         let sent = Instant::now();
-        match store.reserve_rate(name, time).await {
+        match store.reserve_rate(name, *limit, count).await {
             Ok(ends_in) => turns.reserved(ends_in, origin.elapsed(), sent.elapsed()),
             Err(error) => {
                 observers.emit(Signal::StoreFailed { call: error.call, error: error.chain() });

@@ -98,6 +98,12 @@ impl Shares {
         ramp.map_or(left, |(_, most)| left.min(most.saturating_sub(runs)))
     }
 
+    /// Whether one free call is kept for this handler, if it has a ready record. Otherwise the call would be gone again by the
+    /// time of its next turn under a shared rate.
+    pub(super) fn keeps_a_call(&self, handler: usize) -> bool {
+        self.runs(handler) == 0 && self.rates.has_missed(handler)
+    }
+
     fn is_alone_in_kind(&self, vacancy: Vacancy) -> bool {
         if vacancy.transactional { self.transactional < 2 } else { self.plain < 2 }
     }

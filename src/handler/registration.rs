@@ -201,7 +201,8 @@ impl Registration {
 
     /// Like [`rate`](Self::rate), for all replicas together, and for all handlers that give the same name. Use it for a
     /// provider's limit on your account. The replicas reserve their calls in the database, so each shard has its own limit.
-    /// `build` refuses different limits under one name.
+    /// Any period, or any second if that is longer, exceeds the limit by at most a tenth plus one call. After a quiet time, 4 % of a
+    /// period's calls can start at once. `build` refuses different limits under one name, including `100/s` beside `6000/m`.
     pub fn shared_rate(mut self, name: impl Into<String>, limit: Rate) -> Self {
         self.options.shared_rate = Some((name.into(), limit));
         self

@@ -3,7 +3,7 @@
 use std::{collections::BTreeMap, time::Duration};
 
 use super::names::is_valid_name;
-use crate::rules::rate::Rate;
+use crate::rules::{rate::Rate, shared_rate::window};
 
 /// Each restart can lose a turn, so rarer calls are a job for a periodic event.
 const LONGEST_INTERVAL: Duration = Duration::from_secs(86_400);
@@ -24,9 +24,9 @@ pub(super) fn problems<'a>(
                 "its shared rate has a call every {:?}, but must have at least one a day",
                 limit.interval()
             )
-        } else if first_limit.interval() != limit.interval() {
+        } else if first_limit.interval() != limit.interval() || window(**first_limit) != window(*limit) {
             format!(
-                "its shared rate {name:?} has another limit in {first}: give both the same limit, or different names"
+                "its shared rate {name:?} has another limit in {first}: give both the same calls and period, or different names"
             )
         } else {
             return None;

@@ -301,20 +301,17 @@ impl<DB: Database> Outbox<DB> {
     /// Like [`cancel`](Self::cancel), for every event of type `E` under this key that is not due yet. Events of
     /// other types stay.
     ///
-    /// Cancel and schedule again to send one event after a series of changes. An event that a concurrent transaction
-    /// schedules may be missed, so the handler must tolerate more than one.
+    /// To send one event after a series of changes, use [`debounce`](Self::debounce) instead. Cancelling waits for row locks, so
+    /// transactions that cancel several keys in different orders can deadlock.
     ///
     /// ```
-    /// # use std::time::Duration;
     /// # use keylane::{Outbox, OutboxEvent, ScheduleError, memory::{Memory, MemoryConnection}};
     /// #[derive(serde::Serialize, serde::Deserialize, OutboxEvent)]
-    /// #[outbox(record_type = "digest.due", key = "user-{user}")]
-    /// struct DigestDue { user: i64 }
+    /// #[outbox(record_type = "payment.overdue", key = "order-{id}")]
+    /// struct PaymentOverdue { id: i64 }
     ///
-    /// # async fn comment(outbox: &Outbox<Memory>, tx: &mut MemoryConnection) -> Result<(), ScheduleError> {
-    /// let digest = DigestDue { user: 7 };
-    /// outbox.cancel_type::<DigestDue>(tx, &digest.key()).await?;
-    /// outbox.schedule_after(tx, &digest, Duration::from_secs(600)).await?;
+    /// # async fn pay(outbox: &Outbox<Memory>, tx: &mut MemoryConnection) -> Result<(), ScheduleError> {
+    /// outbox.cancel_type::<PaymentOverdue>(tx, "order-42").await?;
     /// # Ok(())
     /// # }
     /// ```

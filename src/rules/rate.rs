@@ -41,6 +41,14 @@ impl Rate {
         Self::new(calls, Duration::from_secs(60))
     }
 
+    pub(crate) fn calls(&self) -> u32 {
+        self.calls
+    }
+
+    pub(crate) fn period(&self) -> Duration {
+        self.period
+    }
+
     /// The average time between two calls.
     pub(crate) fn interval(&self) -> Duration {
         self.period / self.calls.max(1)

@@ -10,14 +10,58 @@ use super::rate::Rate;
 
 /// The time that one reservation covers at most, unless it is a single turn. It sets the number of statements.
 const SPAN: Duration = Duration::from_millis(50);
-/// How long a turn stays valid. Late turns add to those of the next second, which may exceed the limit by a tenth.
-const VALID_FOR: Duration = Duration::from_millis(80);
-/// How far in the past a reservation may begin, so that the round trip between two of them costs no turns.
-pub(crate) const BACKDATED: Duration = Duration::from_millis(40);
+/// More handlers than this, on all replicas together, never hold a reservation under one name.
+const MOST_RESERVATIONS: u32 = 1_000;
+const SECOND: Duration = Duration::from_secs(1);
+const YEAR: Duration = Duration::from_secs(366 * 86_400);
+
+/// The time in which the calls may exceed the limit by a tenth plus one. Timers are too coarse for less than a second.
+pub(crate) fn window(limit: Rate) -> Duration {
+    limit.period().clamp(SECOND, YEAR)
+}
+
+/// How long a turn stays valid. Late turns add to those of the next window, so this is less than its tenth.
+fn valid_for(limit: Rate) -> Duration {
+    window(limit) * 8 / 100
+}
+
+/// How far in the past a reservation may begin. An unused limit thus allows a burst, and the round trip between two
+/// reservations costs no turns.
+fn backdated(limit: Rate) -> Duration {
+    valid_for(limit) / 2
+}
+
+/// What the database does for a request.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Reservation {
+    /// The time that it adds.
+    pub(crate) time: Duration,
+    /// How far in the past it may begin.
+    pub(crate) backdated: Duration,
+    /// A stored time that is further ahead is dropped. It is left from a clock that has gone back, or from a much lower limit.
+    pub(crate) horizon: Duration,
+}
+
+impl Reservation {
+    pub(crate) fn new(limit: Rate, turns: u32) -> Self {
+        let interval = interval(limit);
+        Self {
+            time: interval.saturating_mul(turns),
+            backdated: backdated(limit),
+            horizon: interval.max(SPAN).saturating_mul(MOST_RESERVATIONS),
+        }
+    }
+}
+
+fn interval(limit: Rate) -> Duration {
+    limit.interval().max(Duration::from_nanos(1))
+}
 
 #[derive(Debug)]
 pub(crate) struct Turns {
     interval: Duration,
+    valid_for: Duration,
+    backdated: Duration,
     /// The turns of the current reservation that are neither used nor expired.
     left: u32,
     /// When the first of them expires.
@@ -28,6 +72,8 @@ pub(crate) struct Turns {
     request: Request,
     /// How long the database took to answer the current reservation.
     latency: Duration,
+    /// Whether a whole reservation has expired unused since the last call.
+    has_missed: bool,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -40,8 +86,18 @@ enum Request {
 impl Turns {
     pub(crate) fn new(rate: Rate) -> Self {
         let (expires, grows_until, latency) = Default::default();
-        let interval = rate.interval().max(Duration::from_nanos(1));
-        Self { interval, left: 0, expires, used: 0, grows_until, request: Request::None, latency }
+        Self {
+            interval: interval(rate),
+            valid_for: valid_for(rate),
+            backdated: backdated(rate),
+            left: 0,
+            expires,
+            used: 0,
+            grows_until,
+            request: Request::None,
+            latency,
+            has_missed: false,
+        }
     }
 
     /// Whether a call that is otherwise ready may begin. Without a turn, it asks for more. `waiting` counts the records
@@ -50,6 +106,7 @@ impl Turns {
         while self.left > 0 && self.expires < now {
             (self.left, self.expires, self.grows_until) =
                 (self.left - 1, self.expires + self.interval, Duration::ZERO);
+            self.has_missed |= self.left == 0 && self.used == 0;
         }
         if self.left == 0 && self.request == Request::None {
             // Slow calls use few turns however many records wait, and the rest would be lost to other replicas.
@@ -59,27 +116,33 @@ impl Turns {
         }
         let is_due = self.next().is_some_and(|at| at <= now);
         if is_due && !self.grows_until.is_zero() {
-            self.grows_until = now + VALID_FOR;
+            self.grows_until = now + self.valid_for;
         }
         is_due
     }
 
     /// When the next turn begins.
     pub(crate) fn next(&self) -> Option<Duration> {
-        (self.left > 0).then(|| self.expires.saturating_sub(VALID_FOR))
+        (self.left > 0).then(|| self.expires.saturating_sub(self.valid_for))
+    }
+
+    /// Whether its last turns have passed without a call, as they do while other handlers take every free one.
+    pub(crate) fn has_missed(&self) -> bool {
+        self.has_missed
     }
 
     /// A call begins.
     pub(crate) fn take(&mut self) {
         (self.left, self.expires) = (self.left.saturating_sub(1), self.expires + self.interval);
         self.used += 1;
+        self.has_missed = false;
     }
 
-    /// The time to reserve, if a request is to be sent.
-    pub(crate) fn request(&mut self) -> Option<Duration> {
+    /// The turns to reserve, if a request is to be sent.
+    pub(crate) fn request(&mut self) -> Option<u32> {
         let Request::Wanted(turns) = self.request else { return None };
         self.request = Request::InFlight(turns);
-        Some(self.interval * turns)
+        Some(turns)
     }
 
     /// The reservation ends in this many microseconds, which may be negative. They count from the answer, or a slow link
@@ -87,9 +150,9 @@ impl Turns {
     pub(crate) fn reserved(&mut self, ends_in: i64, now: Duration, latency: Duration) {
         let Request::InFlight(turns) = std::mem::replace(&mut self.request, Request::None) else { return };
         // If the last answer was much slower, its calls began late, among the turns of others. Unused turns make up for them.
-        let lateness = std::mem::replace(&mut self.latency, latency).saturating_sub(latency + BACKDATED);
+        let lateness = std::mem::replace(&mut self.latency, latency).saturating_sub(latency + self.backdated);
         let forfeited = (lateness.as_nanos() / self.interval.as_nanos()).min(self.used.min(turns).into());
-        let (valid_until, shift) = (now + VALID_FOR, Duration::from_micros(ends_in.unsigned_abs()));
+        let (valid_until, shift) = (now + self.valid_for, Duration::from_micros(ends_in.unsigned_abs()));
         let ends = if ends_in < 0 { valid_until.saturating_sub(shift) } else { valid_until + shift };
         (self.left, self.used, self.grows_until) = (turns, 0, valid_until);
         self.expires = ends.saturating_sub(self.interval * turns);
@@ -97,7 +160,7 @@ impl Turns {
     }
 
     pub(crate) fn failed(&mut self) {
-        self.request = Request::None;
+        (self.request, self.has_missed) = (Request::None, false);
     }
 }
 
@@ -110,7 +173,7 @@ mod tests {
         let (mut turns, mut now) = (Turns::new(rate), Duration::ZERO);
         latencies.map(Duration::from_millis).map(|latency| {
             assert!(!turns.is_due(now, |_| 1));
-            let time = turns.request().unwrap();
+            let time = rate.interval() * turns.request().unwrap();
             now += latency;
             turns.reserved(time.as_micros() as i64, now, latency);
             let is_due = turns.is_due(now, |_| 1);
@@ -134,7 +197,7 @@ mod tests {
         turns.reserved(1_000, late, late);
         turns.take();
         turns.is_due(late, |most| most);
-        assert_eq!(turns.request(), Some(Duration::from_millis(2)));
+        assert_eq!(turns.request(), Some(2));
         turns.reserved(2_000, late, Duration::ZERO);
         assert_eq!(turns.left, 1);
     }

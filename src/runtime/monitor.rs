@@ -26,7 +26,7 @@ use crate::{
         backlog::Census,
         export::Gauges,
         meter::Meter,
-        report::{HandlerReport, OutageReport, PauseReport, Report, TroubleReport, WINDOW},
+        report::{HandlerReport, OutageReport, PauseReport, RateReport, Report, TroubleReport, WINDOW},
     },
 };
 
@@ -115,7 +115,9 @@ impl<'a> Monitor<'a> {
             let group = entry.group().map(str::to_owned);
             let lane = if entry.group() == Some(DEFAULT_GROUP) { &entry.id } else { entry.lane.as_str() };
             let (lane, aliases) = (lane.to_owned(), entry.aliases.clone());
-            let handler = HandlerReport { lane, group, aliases, ..HandlerReport::default() };
+            let shared = entry.shared_rate.clone().map(|(name, limit)| RateReport::of(Some(name), limit));
+            let rates = shared.into_iter().chain(entry.rate.map(|rate| RateReport::of(None, rate))).collect();
+            let handler = HandlerReport { lane, group, aliases, rates, ..HandlerReport::default() };
             report.handlers.insert(entry.id.clone(), handler);
         }
         for route in registry.routes() {

@@ -1,14 +1,14 @@
 //! The tables of periodic events and shared rates. A service that uses neither needs neither.
 
-use std::{
-    collections::BTreeMap,
-    time::{Duration, SystemTime},
-};
+use std::{collections::BTreeMap, time::SystemTime};
 
 use async_trait::async_trait;
 
 use super::{SchemaError, StoreError};
-use crate::{model::record::NewRecord, rules::periodic::Progress};
+use crate::{
+    model::record::NewRecord,
+    rules::{periodic::Progress, rate::Rate},
+};
 
 /// A table that only its feature needs.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -58,7 +58,7 @@ pub trait TimingStore: Send + Sync + 'static {
     async fn advance_schedule(&self, advance: Advance<'_>) -> Result<bool, StoreError>;
     /// Deletes a schedule, unless it has changed since it was read.
     async fn forget_schedule(&self, name: &str, progress: Progress) -> Result<(), StoreError>;
-    /// Reserves this much time of a shared rate, after all earlier reservations. Returns the microseconds until it ends,
+    /// Reserves this many turns of a shared rate, after all earlier reservations. Returns the microseconds until they end,
     /// which may be negative.
-    async fn reserve_rate(&self, name: &str, time: Duration) -> Result<i64, StoreError>;
+    async fn reserve_rate(&self, name: &str, limit: Rate, turns: u32) -> Result<i64, StoreError>;
 }

@@ -8,6 +8,7 @@ use super::{
     stalls::{Stall, StallCause},
     trouble::{Trouble, TroubleCause},
 };
+use crate::rules::rate::Rate;
 
 /// The period that an [`Activity`] covers, to within one bucket.
 pub(crate) const WINDOW: Duration = Duration::from_secs(300);
@@ -156,6 +157,23 @@ pub(crate) struct HandlerReport {
     /// The oldest first, each with its age in milliseconds at the time of the report.
     pub(crate) buckets: Vec<(u64, Tally)>,
     pub(crate) deliveries: DeliveryReport,
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub(crate) rates: Vec<RateReport>,
+}
+
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+#[serde(default)]
+pub(crate) struct RateReport {
+    /// The name of a shared rate. `None` for that of the worker alone.
+    pub(crate) name: Option<String>,
+    pub(crate) calls: u32,
+    pub(crate) period_ms: u64,
+}
+
+impl RateReport {
+    pub(crate) fn of(name: Option<String>, rate: Rate) -> Self {
+        Self { name, calls: rate.calls(), period_ms: rate.period().as_millis() as u64 }
+    }
 }
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]

@@ -121,7 +121,8 @@ pub(crate) async fn data_of_schema_11_opens_whole<T: SqlTarget>(stage: &mut Stag
     let stored = stage.store().schedules().await.unwrap().progress;
     let times = Vec::from_iter(stored.values().map(|of| (of.created, of.last, of.next)));
     assert_eq!(times, [(hours(0), None, hours(1)), (hours(0), Some(hours(1)), hours(2))]);
-    let ends_in = stage.store().reserve_rate("payments", Duration::from_secs(1)).await.unwrap();
+    let yearly = keylane::handler::Rate::new(1, Duration::from_secs(365 * 86_400));
+    let ends_in = stage.store().reserve_rate("payments", yearly, 0).await.unwrap();
     assert!(ends_in > 86_400_000_000, "{ends_in}");
     assert_rows_of_schema_2(stage, &outbox, &ledger).await;
 }

@@ -87,16 +87,7 @@ impl Queues {
     /// The next run of a kind, of the handlers in turn.
     pub(super) fn next_run(&mut self, vacancy: Vacancy, now: Instant) -> Option<Run> {
         let since = now.saturating_duration_since(self.start);
-        let is_open = |queue: &Queue| {
-            let number = queue.entry.number;
-            queue.entry.form.is_transactional() == vacancy.transactional
-                && !queue.items.is_empty()
-                && queue.may_start(self.shares.runs(number)).is_some_and(|at| at <= since)
-                && self.shares.longest_run(number, vacancy) > 0
-                && self.shares.rates.has_turn(number, now, |_| queue.items.len())
-        };
-        let after = self.queues.range(self.turn + 1..).chain(self.queues.range(..=self.turn));
-        let number = after.filter(|(_, queue)| is_open(queue)).map(|(number, _)| *number).next()?;
+        let number = self.next_handler(vacancy, now)?;
         self.turn = number;
         let queue = self.queues.get_mut(&number)?;
         if let Some(Ok(paid_to)) = queue.entry.rate.map(|rate| rate.take(queue.paid_to, since)) {
@@ -107,6 +98,28 @@ impl Queues {
         queue.places -= items.map(|(item, _)| self.shares.places_of(item)).sum::<usize>();
         self.shares.begin(&run);
         Some(run)
+    }
+
+    fn next_handler(&self, vacancy: Vacancy, now: Instant) -> Option<usize> {
+        let since = now.saturating_duration_since(self.start);
+        let is_open = |(number, queue): &(&usize, &Queue)| {
+            queue.entry.form.is_transactional() == vacancy.transactional
+                && !queue.items.is_empty()
+                && queue.may_start(self.shares.runs(**number)).is_some_and(|at| at <= since)
+                && self.shares.longest_run(**number, vacancy) > 0
+        };
+        let after = self.queues.range(self.turn + 1..).chain(self.queues.range(..=self.turn));
+        let (mut next, mut kept) = (None, 0);
+        for (&number, queue) in after.filter(is_open) {
+            let has_turn = self.shares.rates.has_turn(number, now, |_| queue.items.len());
+            match (has_turn, self.shares.keeps_a_call(number)) {
+                (true, true) => return Some(number),
+                (true, false) => next = next.or(Some(number)),
+                (false, true) => kept += 1,
+                (false, false) => {}
+            }
+        }
+        next.filter(|_| kept < vacancy.free)
     }
 
     /// When the next record may run, if only the rate of its handler delays it.

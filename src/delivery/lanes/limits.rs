@@ -50,6 +50,8 @@ pub(super) struct Limits {
     pub(super) is_by_tenant: bool,
     /// The number of runs so far.
     begun: u64,
+    /// Whether the last `next` has kept every free call for handlers that wait for their turns.
+    pub(super) keeps_all_calls: bool,
 }
 
 impl Limits {
@@ -109,7 +111,7 @@ impl Limits {
         queued: impl Fn(LaneId) -> usize,
     ) -> Option<LaneId> {
         let elapsed = now - *self.start.get_or_insert(now);
-        let mut next = None;
+        let (mut next, mut kept) = (None, 0);
         for (number, limited) in &self.limited {
             if limited.waiting.is_empty() || limited.transactional != vacancy.transactional {
                 continue;
@@ -126,10 +128,17 @@ impl Limits {
             if self.is_blocked(*number) && head(lane).is_none_or(|id| !self.probes.contains(&id)) {
                 continue;
             }
-            if !shares
+            let has_turn = shares
                 .rates
-                .has_turn(*number, now, |most| limited.waiting.iter().take(most).map(&queued).sum())
-            {
+                .has_turn(*number, now, |most| limited.waiting.iter().take(most).map(&queued).sum());
+            if shares.keeps_a_call(*number) {
+                if has_turn {
+                    (next, kept) = (Some((Default::default(), *number, reserve)), 0);
+                    break;
+                }
+                kept += 1;
+            }
+            if !has_turn {
                 continue;
             }
             // Handlers go by the oldest record, so that records complete in ranges of ids, which are cheaper to settle. With
@@ -140,7 +149,8 @@ impl Limits {
                 next = Some((rank, *number, reserve));
             }
         }
-        let (_, number, reserve) = next?;
+        self.keeps_all_calls = kept >= vacancy.free;
+        let (_, number, reserve) = next.filter(|_| !self.keeps_all_calls)?;
         self.limited.get_mut(&number)?.waiting.pop(reserve)
     }
 

@@ -117,6 +117,7 @@ impl Ready {
             let lane =
                 match self.limits.next(&self.shares, vacancy, now, |lane| table.get(lane)?.head(), queued) {
                     Some(lane) => lane,
+                    None if self.limits.keeps_all_calls => return None,
                     None => self.next_unlimited(table, vacancy)?,
                 };
             // The head has changed since the lane became ready, so it has waited for the limits of the wrong handler.

@@ -1,12 +1,10 @@
 //! Periodic events and shared rates.
 
-use std::time::Duration;
-
 use async_trait::async_trait;
 
 use super::{rows::Row, store::MemoryStore};
 use crate::{
-    rules::{periodic::Progress, shared_rate::BACKDATED},
+    rules::{periodic::Progress, rate::Rate, shared_rate::Reservation},
     store::{Advance, OptionalTable, Schedules, SchemaError, StoreError, TimingStore},
 };
 
@@ -51,13 +49,17 @@ impl TimingStore for MemoryStore {
         .await
     }
 
-    async fn reserve_rate(&self, name: &str, time: Duration) -> Result<i64, StoreError> {
+    async fn reserve_rate(&self, name: &str, limit: Rate, turns: u32) -> Result<i64, StoreError> {
+        let Reservation { time, backdated, horizon } = Reservation::new(limit, turns);
         self.call("reserve rate", |outbox, now| {
-            let earliest = self.client.shared.wall_of(now) - BACKDATED;
+            let earliest = self.client.shared.wall_of(now) - backdated;
             let until = outbox.rates.entry(name.to_owned()).or_insert(earliest);
+            if *until > earliest + backdated + horizon {
+                *until = earliest;
+            }
             *until = earliest.max(*until) + time;
             until.duration_since(earliest).unwrap_or_default().as_micros() as i64
-                - BACKDATED.as_micros() as i64
+                - backdated.as_micros() as i64
         })
         .await
     }

@@ -1,6 +1,6 @@
 //! The tables of periodic events and shared rates.
 
-use std::time::{Duration, SystemTime};
+use std::time::SystemTime;
 
 use async_trait::async_trait;
 
@@ -17,7 +17,7 @@ use super::{
     statements::{fill, literal, safe},
 };
 use crate::{
-    rules::{periodic::Progress, shared_rate::BACKDATED},
+    rules::{periodic::Progress, rate::Rate, shared_rate::Reservation},
     store::{Advance, OptionalTable, Schedules, SchemaError, StoreError, TimingStore},
 };
 
@@ -109,10 +109,12 @@ impl<D: Driver> TimingStore for SqlStore<D> {
         self.write_on(&self.ticks, "forget schedule", &self.sql.delete_periodic, values).await.map(drop)
     }
 
-    async fn reserve_rate(&self, name: &str, time: Duration) -> Result<i64, StoreError> {
+    async fn reserve_rate(&self, name: &str, limit: Rate, turns: u32) -> Result<i64, StoreError> {
+        let Reservation { time, backdated, horizon } = Reservation::new(limit, turns);
         let values = [
             ("{given}", time.as_nanos().div_ceil(1_000).to_string()),
-            ("{from}", BACKDATED.as_micros().to_string()),
+            ("{from}", backdated.as_micros().to_string()),
+            ("{to}", horizon.as_micros().to_string()),
             ("{key}", literal(name)),
         ];
         let script = match D::FAMILY {

@@ -7,7 +7,7 @@ use fastrand::Rng;
 use keylane::{
     BatchHandler, BatchResults, Delivery, FallbackHandler, Handler, HandlerError, OutboxEvent, RecordTypes,
     Registration, TransactionalHandler,
-    handler::{Failure, Rate, TransactionalBatchHandler},
+    handler::{Failure, TransactionalBatchHandler},
 };
 use keylane_checker::{CallKind, End, What};
 
@@ -125,10 +125,7 @@ fn completed(plan: &HandlerPlan, (one, fallback): (Registration, Registration)) 
     };
     let one = plan.shared_transaction.into_iter().fold(one, Registration::shared_transaction);
     let one = plan.rate.into_iter().fold(one, Registration::rate);
-    let one = plan
-        .shared_rate
-        .into_iter()
-        .fold(one, |one, limit| one.shared_rate("target", Rate::per_second(limit)));
+    let one = plan.shared_rate.into_iter().fold(one, |one, limit| one.shared_rate("target", limit.rate()));
     let one = plan.breaker.clone().into_iter().fold(one, Registration::circuit_breaker);
     let one = match plan.group {
         Some(group) => one.group(group),

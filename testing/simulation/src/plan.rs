@@ -21,7 +21,7 @@ use crate::{
     incidents::{Incident, with_incident},
     settings::{config, ms},
     time::TRUE,
-    timing::with_timing,
+    timing::{SharedLimit, with_timing},
 };
 
 /// The names of samples: the calls of a process at once.
@@ -127,8 +127,8 @@ pub(crate) struct HandlerPlan {
     pub(crate) concurrency: Option<usize>,
     pub(crate) shared_transaction: Option<usize>,
     pub(crate) rate: Option<Rate>,
-    /// The calls per second of all handlers that have this, on all nodes together.
-    pub(crate) shared_rate: Option<u32>,
+    /// The calls of all handlers that have this, on all nodes together.
+    pub(crate) shared_rate: Option<SharedLimit>,
     pub(crate) breaker: Option<CircuitBreaker>,
     pub(crate) group: Option<&'static str>,
     /// The retry policy, if it is not that of the outbox.

@@ -7,7 +7,7 @@ use std::{
 };
 
 use fastrand::Rng;
-use keylane::{OutboxBuilder, Periodic, Tick};
+use keylane::{OutboxBuilder, Periodic, Tick, handler::Rate};
 use keylane_checker::{Invariant, Violation, What};
 
 use crate::{
@@ -29,6 +29,20 @@ pub(crate) fn origin() -> SystemTime {
     UNIX_EPOCH + Duration::from_secs(1_800_000_000)
 }
 
+/// The limit of a plan's shared rate.
+#[derive(Clone, Copy, Debug, Default)]
+pub(crate) struct SharedLimit {
+    per_second: u32,
+    /// Its period. A longer one allows bursts.
+    seconds: u32,
+}
+
+impl SharedLimit {
+    pub(crate) fn rate(self) -> Rate {
+        Rate::new(self.per_second * self.seconds, SECOND * self.seconds)
+    }
+}
+
 /// The same plan with a periodic event, a shared rate, both or neither. The seed decides which.
 pub(crate) fn with_timing(mut plan: Plan) -> Plan {
     // The bounds of these plans assume their own load and calls.
@@ -38,7 +52,8 @@ pub(crate) fn with_timing(mut plan: Plan) -> Plan {
     let dice = &mut Rng::with_seed(plan.seed.rotate_left(16));
     plan.features.period = matches!(plan.seed % 13, 1..=3).then(|| ms(dice, 1_000, 2_500));
     if matches!(plan.seed % 13, 3 | 5 | 6) {
-        let limit = dice.u32(20..80);
+        let limit =
+            SharedLimit { per_second: dice.u32(20..80), seconds: if plan.seed % 13 == 5 { 3 } else { 1 } };
         for handler in plan.handlers.iter_mut().filter(|handler| handler.shared_transaction.is_none()) {
             handler.shared_rate = Some(limit);
         }
@@ -128,23 +143,42 @@ pub(crate) fn judge_tick(world: &Shared, (previous, due): (u64, u64)) {
 #[derive(Debug)]
 pub(crate) struct RatedCalls {
     handlers: Vec<String>,
+    /// The calls of one period.
     limit: usize,
-    /// A second, less the turn by which the clocks of nodes can be apart.
+    period: Duration,
+    /// A period, less the turn by which the clocks of nodes can be apart.
     window: u64,
     began: VecDeque<u64>,
+    /// The turns that a lossy failover can grant twice: a burst, and the reservation of each handler on each node.
+    regranted: usize,
+    /// When the last of those turns expire, for each failover.
+    failovers: Vec<u64>,
 }
 
 impl RatedCalls {
     pub(crate) fn new(plan: &Plan) -> Self {
         // A real machine stalls without a trace in the history.
-        let rated =
+        let mut rated =
             plan.handlers.iter().filter(|handler| handler.shared_rate.is_some() && plan.server.is_none());
+        let handlers = Vec::from_iter(rated.clone().map(|handler| handler.id.clone()));
+        let SharedLimit { per_second, seconds } =
+            rated.find_map(|handler| handler.shared_rate).unwrap_or_default();
+        let (limit, period) = ((per_second * seconds) as usize, SECOND * seconds);
+        let reserved = plan.rates.len() * handlers.len() * (per_second as usize / 20).max(1);
         Self {
-            handlers: rated.clone().map(|handler| handler.id.clone()).collect(),
-            limit: rated.filter_map(|handler| handler.shared_rate).max().unwrap_or(0) as usize,
-            window: (SECOND - plan.turn).as_nanos() as u64,
+            handlers,
+            limit,
+            period,
+            window: period.saturating_sub(plan.turn).as_nanos() as u64,
             began: VecDeque::new(),
+            regranted: limit.div_ceil(25) + reserved,
+            failovers: Vec::new(),
         }
+    }
+
+    pub(crate) fn fail_over(&mut self, now: u64) {
+        let last_turn = self.period * self.regranted as u32 / self.limit.max(1) as u32;
+        self.failovers.push(now + (last_turn + self.period / 25).as_nanos() as u64);
     }
 }
 
@@ -156,11 +190,12 @@ pub(crate) fn judge_rate(world: &Shared, handler: &str) {
     }
     let since = now.saturating_sub(calls.window);
     calls.began.retain(|at| *at > since);
+    calls.failovers.retain(|until| *until > since);
     calls.began.push_back(now);
-    let (count, limit) = (calls.began.len(), calls.limit);
-    if count > limit + limit / 10 + 1 {
+    let (count, limit, period) = (calls.began.len(), calls.limit, calls.period);
+    if count > limit + limit / 10 + 1 + calls.failovers.len() * calls.regranted {
         let text =
-            format!("{count} calls have begun in the second up to {now}, under a shared rate of {limit}");
+            format!("{count} calls have begun in the {period:?} up to {now}, under a shared rate of {limit}");
         world.recorder.object(Violation { invariant: Invariant::Bounds, text, excerpt: Vec::new() });
     } else if count == limit * 9 / 10 {
         world.recorder.note("world", What::Saw { what: "shared rate in full use".to_owned() });

@@ -300,6 +300,7 @@ impl<'a, DB: Backend> World<'a, DB> {
             self.moments.retain(|_, (_, of)| *of < at);
             self.shared.pool.fail_over(moment, self.plan.ids_again);
             lock(&self.shared.ticks).fail_over(at);
+            lock(&self.shared.rated_calls).fail_over(self.shared.time.now());
             self.shared.recorder.note("database", What::FailedOver { back_to: at });
         }
     }

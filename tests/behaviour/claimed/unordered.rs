@@ -13,6 +13,7 @@ use std::{
 use keylane::{
     Config, Delivery, Mode, Outbox, Registration, RetryPolicy, Running, Signal,
     admin::{Filter, Status},
+    database::Database,
 };
 
 use crate::{
@@ -21,7 +22,7 @@ use crate::{
     ledger::{Ledger, Placed, Step, dealt, placed, run_of, typed},
     lifecycle::fallbacks::fallback,
     lifecycle::retrying::{failing, refused},
-    recorder::bounded,
+    recorder::{bounded, eventually},
     stage::{Stage, until_count, until_empty},
     user::User,
 };
@@ -206,7 +207,7 @@ async fn calls_within<T: User>(lease: Duration, stage: &Stage<T>) -> u32 {
         typed("bookkeeper", move |_, _| {
             calls.fetch_add(1, SeqCst);
             async move {
-                tokio::time::sleep(lease * 3).await;
+                tokio::time::sleep(lease * 2).await;
                 Ok(())
             }
         })
@@ -215,12 +216,19 @@ async fn calls_within<T: User>(lease: Duration, stage: &Stage<T>) -> u32 {
     };
     let (one, other) =
         (outbox_with(stage, short.clone(), [slow()]).await, outbox_with(stage, short, [slow()]).await);
-    let (first, second) = (one.start().await.unwrap(), other.start().await.unwrap());
-    stage.schedule(&one, &[placed("order-1", 1)]).await;
-    until_empty(&one).await;
+    let (first, second) = (start_despite_timeouts(&one).await, start_despite_timeouts(&other).await);
+    // The test's own statements must not have the short timeout.
+    let patient = outbox_with(stage, config(stage), [slow()]).await;
+    stage.schedule(&patient, &[placed("order-1", 1)]).await;
+    until_empty(&patient).await;
     first.shutdown().await;
     second.shutdown().await;
     calls.load(SeqCst)
+}
+
+/// A short lease needs a short `call_timeout`, which a busy machine can exceed.
+async fn start_despite_timeouts<DB: Database>(outbox: &Outbox<DB>) -> Running {
+    eventually("a start", async || outbox.start().await.ok()).await
 }
 
 /// A process that is dropped is one that crashes: nobody gives its claims back.
@@ -235,13 +243,14 @@ pub(crate) async fn claims_of_a_crashed_process_come_again_after_the_lease<T: Us
         std::future::pending()
     });
     let crashes = outbox_with(stage, short.clone(), [hangs]).await;
-    let running = crashes.start().await.unwrap();
-    stage.schedule(&crashes, &run_of("order-1", 3)).await;
+    let running = start_despite_timeouts(&crashes).await;
+    let patient = outbox_with(stage, config(stage), [ledger.keeper("bookkeeper")]).await;
+    stage.schedule(&patient, &run_of("order-1", 3)).await;
     ledger.until(Step::Began, None, 3).await;
     let claimed = tokio::time::Instant::now();
     drop(running);
     let outbox = outbox_with(stage, short, [ledger.keeper("bookkeeper")]).await;
-    let next = outbox.start().await.unwrap();
+    let next = start_despite_timeouts(&outbox).await;
     ledger.until_done(3).await;
     assert!(claimed.elapsed() > Duration::from_millis(500), "the claims were waited for");
     let again: Vec<(i64, u32)> = ledger
@@ -250,7 +259,7 @@ pub(crate) async fn claims_of_a_crashed_process_come_again_after_the_lease<T: Us
         .map(|entry| (entry.delivery.generation.0, entry.delivery.attempt))
         .collect();
     assert_eq!(again, [(2, 1); 3], "the token has grown, and no attempt is counted");
-    until_empty(&outbox).await;
+    until_empty(&patient).await;
     next.shutdown().await;
 }
 
@@ -264,7 +273,8 @@ pub(crate) async fn a_record_that_no_process_survives_is_set_aside<T: User>(stag
     short.cluster.handover_timeout = Duration::from_secs(2);
     short.delivery.poll_interval = Duration::from_millis(50);
     let ledger = Ledger::default();
-    let scheduled = outbox_with(stage, short.clone(), [ledger.keeper("bookkeeper")]).await;
+    let last = outbox_with(stage, short.clone(), [ledger.keeper("bookkeeper")]).await;
+    let patient = outbox_with(stage, config(stage), [ledger.keeper("bookkeeper")]).await;
     let failed = |signal: &Signal| match signal {
         Signal::RecordFailed { attempts, error, .. } => Some((*attempts, error.clone())),
         _ => None,
@@ -282,9 +292,9 @@ pub(crate) async fn a_record_that_no_process_survives_is_set_aside<T: User>(stag
             }
         });
         let outbox = outbox_with(stage, short.clone(), [deadly]).await;
-        let running = outbox.start().await.unwrap();
+        let running = start_despite_timeouts(&outbox).await;
         if process == 1 {
-            stage.schedule(&scheduled, &run_of("order-1", 4)).await;
+            stage.schedule(&patient, &run_of("order-1", 4)).await;
         }
         let calls = if process < 3 { 4 * process } else { 9 };
         bounded("calls", ledger.until(Step::Began, None, calls)).await;
@@ -294,15 +304,15 @@ pub(crate) async fn a_record_that_no_process_survives_is_set_aside<T: User>(stag
         }
         drop(running);
     }
-    let running = scheduled.start().await.unwrap();
+    let running = start_despite_timeouts(&last).await;
     let (attempts, error) = stage.signals.first("a record that is given up", failed).await;
     assert_eq!(attempts, 1);
     assert!(error.starts_with("crashed: the process ended 1 times"), "{error}");
     ledger.until_done(3).await;
-    until_count(&scheduled, Status::Failed, 1).await;
+    until_count(&patient, Status::Failed, 1).await;
     // The ledger has a call before its outcome is stored, and that call may have followed the failure.
-    until_count(&scheduled, Status::Delayed, 0).await;
-    assert_eq!(scheduled.admin().counts().await.unwrap().records.len(), 1, "the others are completed");
+    until_count(&patient, Status::Delayed, 0).await;
+    assert_eq!(patient.admin().counts().await.unwrap().records.len(), 1, "the others are completed");
     assert!(ledger.steps(Step::Done).iter().all(|entry| entry.event.number != 1));
     running.shutdown().await;
 }

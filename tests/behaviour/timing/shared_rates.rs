@@ -1,6 +1,6 @@
 //! One limit for all replicas. The figures are from the paused clock, with default settings.
 
-use std::time::Duration;
+use std::{sync::Arc, time::Duration};
 
 use keylane::{
     Config, HandlerError, Mode, Outbox, Periodic, Registration, Running, Signal,
@@ -13,6 +13,7 @@ use tokio::time::{Instant, sleep};
 use crate::{
     guarantees::leases::{Paused, s},
     ledger::{Ledger, Placed, Step, dealt, placed, run_of, typed},
+    performance::distance::LateAnswers,
     stage::Stage,
     target::SqlTarget,
     user::{User, qualifier},
@@ -32,10 +33,14 @@ fn calls_since(ledger: &Ledger, since: Instant) -> Vec<Instant> {
 }
 
 fn assert_within(limit: u32, calls: &[Instant]) {
-    let in_second =
-        |(first, began): (usize, &Instant)| calls[first..].partition_point(|at| *at < *began + s(1));
-    let busiest = calls.iter().enumerate().map(in_second).max().unwrap();
-    assert!(busiest as u32 <= limit + limit / 10 + 1, "{busiest} calls in a second of {limit}");
+    assert_within_period(limit, s(1), calls);
+}
+
+fn assert_within_period(limit: u32, period: Duration, calls: &[Instant]) {
+    let in_period =
+        |(first, began): (usize, &Instant)| calls[first..].partition_point(|at| *at < *began + period);
+    let busiest = calls.iter().enumerate().map(in_period).max().unwrap();
+    assert!(busiest as u32 <= limit + limit / 10 + 1, "{busiest} calls in {period:?} of {limit}");
 }
 
 struct Fleet {
@@ -65,15 +70,15 @@ impl Fleet {
 }
 
 pub(crate) async fn reservations_follow_each_other<T: User>(stage: &Stage<T>) {
-    let (store, hour) = (stage.store(), s(3_600));
+    let (store, hour) = (stage.store(), Rate::new(1, s(3_600)));
     let mut ends = Vec::new();
     for name in ["payments", "payments", "Payments", "payments"] {
-        ends.push((store.reserve_rate(name, hour).await.unwrap() as f64 / 3.6e9).round() as i64);
+        ends.push((store.reserve_rate(name, hour, 1).await.unwrap() as f64 / 3.6e9).round() as i64);
     }
     assert_eq!(ends, [1, 2, 1, 3]);
-    store.reserve_rate("idle", Duration::ZERO).await.unwrap();
+    store.reserve_rate("idle", Rate::per_second(1), 0).await.unwrap();
     sleep(s(1) / 5).await;
-    let ends_in = store.reserve_rate("idle", hour).await.unwrap();
+    let ends_in = store.reserve_rate("idle", Rate::per_second(1), 3_600).await.unwrap();
     assert!(ends_in <= 3_600_000_000 - 40_000 && ends_in > 3_500_000_000, "{ends_in}");
 }
 
@@ -106,6 +111,99 @@ pub(crate) async fn two_replicas_keep_one_limit<T: User>(stage: &Stage<T>) {
     assert!(began.elapsed() >= s(2), "{:?}", began.elapsed());
     one.shutdown().await;
     other.shutdown().await;
+}
+
+pub(crate) async fn an_unused_daily_limit_lets_a_few_calls_start_at_once<T: User>(stage: &Stage<T>) {
+    let ledger = Ledger::default();
+    let daily = ledger.keeper("charge").shared_rate("payments", Rate::new(1_000, s(86_400)));
+    let (outbox, running) = stage.run([daily]).await;
+    stage.schedule(&outbox, &dealt(5, 1)).await;
+    // Evenly spaced, they would take longer than this waits.
+    ledger.until_done(5).await;
+    running.shutdown().await;
+}
+
+pub(crate) async fn reservations_of_a_clock_that_was_ahead_are_dropped<T: User>(stage: &Stage<T>) {
+    let ledger = Ledger::default();
+    stage.store().reserve_rate("payments", Rate::per_second(1), 86_400).await.unwrap();
+    let (outbox, running) = stage.run([limited(&ledger, "charge", 20)]).await;
+    stage.schedule(&outbox, &dealt(3, 1)).await;
+    ledger.until_done(3).await;
+    running.shutdown().await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_longer_period_allows_a_burst_and_keeps_its_limit() {
+    for (mode, replicas) in [(Mode::Partitioned, 1), (Mode::Partitioned, 4), (Mode::Claimed, 4)] {
+        let ledger = Ledger::default();
+        let handlers = || vec![ledger.keeper("charge").shared_rate("payments", Rate::per_minute(200))];
+        let fleet = Fleet::start(Config::default().mode(mode), replicas, handlers).await;
+        let start = Instant::now();
+        for _ in 0..2 {
+            let began = Instant::now();
+            fleet.schedule(&dealt(300, 1)).await;
+            sleep(s(1) / 10).await;
+            assert!(calls_since(&ledger, began).len() >= 8, "{mode:?}");
+            sleep(s(90)).await;
+            assert_eq!(calls_since(&ledger, began).len(), 300, "{mode:?}");
+            sleep(s(20)).await;
+        }
+        assert_within_period(200, s(60), &calls_since(&ledger, start));
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_rate_gets_calls_beside_a_backlog_that_takes_every_free_one() {
+    for mode in MODES {
+        let (charge, export, mut config) =
+            (Ledger::default(), Ledger::default(), Config::default().mode(mode));
+        config.delivery.concurrency = 1;
+        let handlers = || {
+            let export = export.clone();
+            let slow = typed("export", move |event: Placed, delivery| {
+                export.push(Step::Done, &event, &delivery);
+                async {
+                    sleep(s(1) * 7 / 10).await;
+                    Ok(())
+                }
+            });
+            vec![limited(&charge, "charge", 20), slow]
+        };
+        let (fleet, began) = (Fleet::start(config, 1, handlers).await, Instant::now());
+        fleet.schedule(&dealt(200, 1)).await;
+        sleep(s(30)).await;
+        let [charged, exported] = [&charge, &export].map(|ledger| calls_since(ledger, began).len());
+        assert!(charged >= 30 && exported >= 30, "{mode:?}: {charged} and {exported}");
+
+        fleet.stage.pool.fail_next("reserve rate", 1_000, Fault::NotApplied);
+        let began = Instant::now();
+        sleep(s(30)).await;
+        assert!(calls_since(&export, began).len() >= 40, "{mode:?}: a failing rate keeps no call");
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn explain_names_the_rate_that_a_record_waits_for() {
+    let ledger = Ledger::default();
+    let handlers = || {
+        vec![
+            ledger.keeper("charge").shared_rate("payments", Rate::per_minute(1)),
+            ledger.keeper("mail").rate(Rate::new(2, s(3_600))),
+            typed("slow", |_: Placed, _| std::future::pending()),
+        ]
+    };
+    let fleet = Fleet::start(Config::default(), 1, handlers).await;
+    fleet.schedule(&run_of("order-1", 3)).await;
+    sleep(s(10)).await;
+    let found = fleet.replicas[0].0.admin().explain_key("order-1").await.unwrap();
+    for (handler, told) in [
+        ("charge", "the shared rate payments, of 1 per 1m"),
+        ("mail", "its handler's rate, of 2 per 1h"),
+        ("slow", "Nothing blocks it"),
+    ] {
+        let of_handler = found.iter().find(|found| found.handler.as_deref() == Some(handler)).unwrap();
+        assert!(of_handler.message.contains(told), "{}", of_handler.message);
+    }
 }
 
 #[tokio::test(start_paused = true)]
@@ -232,6 +330,10 @@ async fn build_refuses_limits_that_cannot_be_shared() {
     let mail = |name, limit| vec![Ledger::default().keeper("mail").shared_rate(name, limit)];
     for (handlers, cause) in [
         (Vec::from(keylane::handlers![charge, refund]), "\"charge\" has another limit in charge"),
+        (
+            mail("charge", Rate::per_minute(6_000)).into_iter().chain(keylane::handlers![charge]).collect(),
+            "\"charge\" has another limit",
+        ),
         (mail("it's", Rate::per_second(1)), "1 to 128 letters"),
         (mail("mail", Rate::per_second(0)), "its shared rate is 0 calls"),
         (mail("mail", Rate::new(1, s(1_000_000))), "at least one a day"),
@@ -240,4 +342,32 @@ async fn build_refuses_limits_that_cannot_be_shared() {
             Outbox::builder(MemoryPool::new()).handlers(handlers).build().await.err().unwrap().to_string();
         assert!(error.contains(cause), "{error}");
     }
+}
+
+/// After two crashes, the start of each call is written first. Those that wait for one write must not begin together.
+#[tokio::test(start_paused = true)]
+async fn the_limit_holds_while_calls_are_tracked_on_a_slow_database() {
+    let (mut config, ledger) = (Config::default(), Ledger::default());
+    config.cluster.early_takeover = false;
+    let hangs = || {
+        let ledger = ledger.clone();
+        vec![typed("charge", move |event: Placed, delivery| {
+            ledger.push(Step::Began, &event, &delivery);
+            std::future::pending()
+        })]
+    };
+    let mut fleet = Fleet::start(config, 1, hangs).await;
+    fleet.stage.pool.fail_next("leave", 1_000, Fault::NotApplied);
+    fleet.schedule(&dealt(200, 1)).await;
+    ledger.until(Step::Began, None, 200).await;
+    fleet.replicas.clear();
+    fleet.add(hangs()).await;
+    ledger.until(Step::Began, None, 400).await;
+    fleet.replicas.clear();
+    fleet.stage.pool = fleet.stage.pool.under(Arc::new(LateAnswers("track call", s(1) * 7 / 10)));
+    let began = Instant::now();
+    fleet.add(vec![limited(&ledger, "charge", 20)]).await;
+    ledger.until_done(200).await;
+    assert!(fleet.stage.signals.count(|signal| matches!(signal, Signal::CrashesSuspected { .. })) > 0);
+    assert_within(20, &calls_since(&ledger, began));
 }

@@ -37,7 +37,9 @@ pub(super) async fn ticks([one, other]: [Process; 2]) -> Checked {
 
 pub(super) async fn rates([one, other]: [Process; 2]) -> Checked {
     let name = Uuid::now_v7().to_string();
-    let ends = tokio::join!(one.store.reserve_rate(&name, HOUR), other.store.reserve_rate(&name, HOUR));
+    let hourly = keylane::handler::Rate::new(1, HOUR);
+    let ends =
+        tokio::join!(one.store.reserve_rate(&name, hourly, 1), other.store.reserve_rate(&name, hourly, 1));
     let is_apart = match ends {
         (Ok(one), Ok(other)) => Duration::from_micros(one.abs_diff(other)) > HOUR / 2,
         (Err(error), Err(_)) => return Err(error.into()),
