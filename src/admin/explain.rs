@@ -203,6 +203,12 @@ impl Admin {
         Ok(self.explain_dead_letters(&[id], &fleet).await?.pop().or(found))
     }
 
+    /// Explains several records in the statements of one. Dead letters are not searched.
+    #[doc(hidden)]
+    pub async fn explain_records(&self, ids: &[RecordId]) -> Result<Vec<Explanation>, StoreError> {
+        self.explain(ids, &self.fleet().await?).await
+    }
+
     pub(super) async fn explain_dead_letters(
         &self,
         ids: &[RecordId],

@@ -1,7 +1,25 @@
-// Refreshes the page in place. Everything else works without JavaScript.
+// Refreshes the page in place. Every page and action also works without JavaScript.
 
 const INTERVAL_MS = 2000;
 const TIMEOUT_MS = 15000;
+
+// What a refresh loads. Unlike the address in the browser's history, it has the result of the action that has led here.
+let search = location.search;
+
+/**
+ * Keeps the result of an action from being shown again when the operator returns to this page.
+ * @returns {void}
+ */
+function showResultOnce() {
+  const withoutResult = search.replace(/[?&]done=\w+&changed=\d+&of=\d+$/, "");
+  if (withoutResult === search) return;
+  history.replaceState(null, "", withoutResult || location.pathname);
+  // The browser may keep the page itself.
+  addEventListener("pagehide", () => {
+    search = withoutResult;
+    document.querySelector("main > [role=status]")?.remove();
+  });
+}
 
 /**
  * Updates `current` to match `next`. Nodes are reused, which preserves focus and text selection.
@@ -54,7 +72,7 @@ function keepingFocus(update) {
  */
 async function refresh() {
   // `fetch` rejects a URL that contains credentials, which `location.href` may.
-  const url = location.origin + location.pathname + location.search;
+  const url = location.origin + location.pathname + search;
   const response = await fetch(url, { signal: AbortSignal.timeout(TIMEOUT_MS) });
   const page = new DOMParser().parseFromString(await response.text(), "text/html");
   // After an outage, a page that is not live returns. A confirmation must never change while it is read.
@@ -90,6 +108,8 @@ async function poll(toggle, warning) {
     if (live && !document.hidden) warning.hidden = await refresh().catch(() => false);
   }
 }
+
+showResultOnce();
 
 const button = document.getElementById("live");
 const offline = document.getElementById("offline");

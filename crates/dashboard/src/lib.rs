@@ -16,6 +16,7 @@
 mod access;
 mod actions;
 mod chart;
+mod filters;
 mod format;
 mod monitor;
 mod mount;

@@ -26,6 +26,9 @@ pub(crate) type Rendered = Result<Html<String>, Problem>;
 /// The pages that link to confirmations.
 const ORIGINS: [&str; 5] = ["failures", "records", "record", "key", "event"];
 
+/// The lists to which a repair returns.
+const LISTS: [&str; 2] = ["failures?", "records?"];
+
 pub(crate) struct App {
     pub(crate) admin: Admin,
     pub(crate) shard: Option<String>,
@@ -48,6 +51,12 @@ struct Outcome {
     of: usize,
 }
 
+/// Carries the list through the pages between it and an action.
+#[derive(Deserialize)]
+struct Back {
+    back: String,
+}
+
 #[derive(Clone)]
 pub(crate) struct Page {
     pub(crate) app: Arc<App>,
@@ -57,13 +66,28 @@ pub(crate) struct Page {
     form_action: String,
     /// The page whose link has led here, if the browser names it.
     pub(crate) origin: Option<String>,
+    /// The list, with its filter and position, from which the operator has come.
+    pub(crate) list: Option<String>,
 }
 
 impl Page {
     pub(crate) fn new(app: Arc<App>, user: User, request: &Parts) -> Self {
         let outcome = Query::try_from_uri(&request.uri).ok().map(|Query(outcome)| outcome);
         let is_action = !request.method.is_safe();
-        Self { app, user, outcome, is_action, form_action: form_action(request), origin: origin(request) }
+        let (origin, mut form_action) = (origin(request), form_action(request));
+        let back = Query::try_from_uri(&request.uri).ok().map(|Query(Back { back })| back);
+        if let (None, Some(origin)) = (&back, &origin)
+            && is_list(origin)
+        {
+            form_action += &format!("&back={}", format::query_value(origin));
+        }
+        let list = back.or(origin.clone()).filter(|list| is_list(list));
+        Self { app, user, outcome, is_action, form_action, origin, list }
+    }
+
+    /// Whether an action has redirected here.
+    pub(crate) fn shows_outcome(&self) -> bool {
+        self.outcome.is_some()
     }
 
     pub(crate) fn admin(&self) -> &Admin {
@@ -133,9 +157,16 @@ impl Page {
             "outcome": self.outcome,
             "form_action": self.form_action,
             "origin": self.origin,
+            "list": self.list,
             "counts": counts,
         })
     }
+}
+
+/// Anybody can write a link, so this is all that keeps a redirect within the dashboard.
+fn is_list(address: &str) -> bool {
+    LISTS.iter().any(|list| address.starts_with(list))
+        && address.bytes().all(|byte| byte.is_ascii_graphic() && byte != b'#')
 }
 
 /// The referrer as a relative link, without the outcome of an earlier action.

@@ -29,8 +29,15 @@ pub(crate) struct Draft {
 }
 
 impl Draft {
+    pub(crate) fn for_editing(payload: &[u8], content_type: &str) -> Self {
+        match one_line_of_json(payload, content_type) {
+            Some(json) => Self { text: indent(json), ..Self::exact(payload) },
+            None => Self::exact(payload),
+        }
+    }
+
     /// Uses Base64 for anything that a browser would alter, such as a carriage return.
-    pub(crate) fn for_editing(payload: &[u8]) -> Self {
+    fn exact(payload: &[u8]) -> Self {
         let (text, base64) = match str::from_utf8(payload) {
             Ok(text) if format::visible(text) == text => (text.to_owned(), false),
             _ => (BASE64_STANDARD.encode(payload), true),
@@ -46,7 +53,7 @@ impl Draft {
             Ok(text) => {
                 Self { text: text[..text.floor_char_boundary(MAX_BYTES)].to_owned(), ..Self::default() }
             }
-            Err(_) => Self::for_editing(payload.get(..MAX_BYTES).unwrap_or(payload)),
+            Err(_) => Self::exact(payload.get(..MAX_BYTES).unwrap_or(payload)),
         }
     }
 
@@ -59,12 +66,18 @@ impl Draft {
         Self { text: self.text.replace("\r\n", "\n"), ..self }
     }
 
-    pub(crate) fn to_bytes(&self, content_type: &str) -> Result<Vec<u8>, String> {
+    /// The payload that replaces `stored`. JSON that the editor has indented returns to one line.
+    pub(crate) fn to_bytes(&self, stored: &[u8], content_type: &str) -> Result<Vec<u8>, String> {
+        let indented = one_line_of_json(stored, content_type).map(indent);
         let bytes = if self.base64 {
             let compact: String = self.text.split_whitespace().collect();
             BASE64_STANDARD
                 .decode(compact)
                 .map_err(|error| format!("The payload is not valid Base64: {error}"))?
+        } else if indented.as_ref() == Some(&self.text) {
+            stored.to_vec()
+        } else if indented.is_some() && serde_json::from_str::<IgnoredAny>(&self.text).is_ok() {
+            String::from_iter(significant(&self.text).map(|(character, _)| character)).into_bytes()
         } else {
             self.text.clone().into_bytes()
         };
@@ -90,17 +103,33 @@ pub(crate) fn check_size(payload: &[u8]) -> Result<(), String> {
     }
 }
 
-/// Indents valid JSON. Parsing and printing it would reorder fields and round large numbers.
-fn indent(json: &str) -> String {
-    let mut indented = String::new();
-    let (mut depth, mut in_string, mut escaped) = (0_usize, false, false);
-    for character in json.chars() {
+/// The text of a payload that the editor indents.
+fn one_line_of_json<'a>(payload: &'a [u8], content_type: &str) -> Option<&'a str> {
+    let text = str::from_utf8(payload).ok()?;
+    let is_json = content_type.contains("json") && serde_json::from_str::<IgnoredAny>(text).is_ok();
+    (is_json && !text.contains('\n') && format::visible(text) == text).then_some(text)
+}
+
+/// The characters of valid JSON without the whitespace between its tokens, each with whether it continues a string.
+fn significant(json: &str) -> impl Iterator<Item = (char, bool)> {
+    let (mut in_string, mut escaped) = (false, false);
+    json.chars().filter_map(move |character| {
+        let continues_string = in_string;
         if in_string {
             in_string = escaped || character != '"';
             escaped = !escaped && character == '\\';
-        } else if character.is_whitespace() {
-            continue;
         } else {
+            in_string = character == '"';
+        }
+        (continues_string || !character.is_whitespace()).then_some((character, continues_string))
+    })
+}
+
+/// Indents valid JSON. Parsing and printing it would reorder fields and round large numbers.
+fn indent(json: &str) -> String {
+    let (mut indented, mut depth) = (String::new(), 0_usize);
+    for (character, continues_string) in significant(json) {
+        if !continues_string {
             let (opened, closes) = (indented.ends_with(['{', '[']), matches!(character, '}' | ']'));
             depth = (depth + usize::from(opened)).saturating_sub(usize::from(closes));
             if opened != closes || indented.ends_with(',') {
@@ -109,7 +138,6 @@ fn indent(json: &str) -> String {
             } else if indented.ends_with(':') {
                 indented.push(' ');
             }
-            in_string = character == '"';
         }
         indented.push(character);
     }
@@ -129,11 +157,19 @@ mod tests {
 
     #[test]
     fn an_unedited_payload_survives_the_browser() {
-        for payload in [&b"\none\ntwo"[..], b"one\r\ntwo", b"\xff\x00", b"\x1b[0m", b""] {
-            let draft = Draft::for_editing(payload);
+        for payload in [
+            &b"\none\ntwo"[..],
+            b"one\r\ntwo",
+            b"\xff\x00",
+            b"\x1b[0m",
+            b"",
+            br#"{"a": [1.10, " "]}"#,
+            b"[1,\n2]",
+        ] {
+            let draft = Draft::for_editing(payload, "application/json");
             let submitted =
                 Draft { text: format::visible(&draft.text).replace('\n', "\r\n"), force: true, ..draft };
-            assert_eq!(submitted.with_line_feeds().to_bytes("text/plain").unwrap(), payload);
+            assert_eq!(submitted.with_line_feeds().to_bytes(payload, "application/json").unwrap(), payload);
         }
     }
 

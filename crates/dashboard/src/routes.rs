@@ -15,6 +15,7 @@ use axum::{
 
 use crate::{
     actions::{bulk, cluster, erase, repair, replace},
+    filters,
     page::{App, Page},
     pages::{failures, keys, record, records, status},
     problem::Problem,
@@ -36,18 +37,19 @@ const HEADERS: [(&str, &str); 5] = [
 ];
 
 pub(crate) fn router(app: Arc<App>) -> Router {
+    let trimmed = || middleware::from_fn(filters::trim);
     Router::new()
         .route("/", get(index))
         .route("/overview", get(status::overview))
         .route("/partitions", get(status::partitions))
         .route("/instances", get(status::instances))
         .route("/handlers", get(status::handlers))
-        .route("/keys", get(keys::blocked))
+        .route("/keys", get(keys::blocked).layer(trimmed()))
         .route("/key", get(keys::explain))
         .route("/event", get(keys::event))
-        .route("/records", get(records::list))
+        .route("/records", get(records::list).layer(trimmed()))
         .route("/search", get(keys::search))
-        .route("/failures", get(failures::list))
+        .route("/failures", get(failures::list).layer(trimmed()))
         .route("/record", get(record::show))
         .route("/repair", get(repair::confirm).post(repair::apply))
         .route("/replace", get(replace::edit).post(replace::apply))

@@ -74,6 +74,10 @@ impl Selection {
         !self.record_type.is_empty()
     }
 
+    pub(crate) fn is_by_group(&self) -> bool {
+        !self.group.is_empty()
+    }
+
     pub(crate) fn retain_type(&self, records: &mut Vec<FailureSummary>) {
         if self.is_by_type() {
             let types = RecordTypes::types([&self.record_type]);

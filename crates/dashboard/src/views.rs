@@ -1,7 +1,8 @@
 //! The template data of the types that several pages show.
 
 use keylane::admin::{
-    Activity, Backlog, DeadLetter, ErrorGroup, Explanation, FailureSummary, Reason, RecordDetail, Status,
+    Activity, Backlog, DeadLetter, ErrorGroup, Explanation, FailureSummary, Reason, RecordDetail, Repairable,
+    Status,
 };
 use serde_json::{Value, json};
 
@@ -112,6 +113,24 @@ pub(crate) fn record(detail @ RecordDetail { record, status, due_in, .. }: &Reco
         "age": format::duration(record.age),
         "created": format::time_ago(record.age),
     })
+}
+
+/// Like [`record`], but tells an undecodable record from an unroutable one.
+pub(crate) fn explained_record(detail: &RecordDetail, explanation: Option<&Explanation>) -> Value {
+    let mut view = record(detail);
+    if detail.repairable == Some(Repairable::Unroutable) {
+        view["status"] = set_aside_as(explanation).into();
+    }
+    view
+}
+
+/// Unroutable and undecodable records are stored alike. Only a worker that takes up their key tells them apart.
+pub(crate) fn set_aside_as(explanation: Option<&Explanation>) -> &'static str {
+    match explanation.map(|explanation| explanation.reason) {
+        Some(Reason::Undecodable) => "undecodable",
+        Some(Reason::Unroutable | Reason::Rollout) => "unroutable",
+        _ => "held",
+    }
 }
 
 /// Has the fields of [`record`], and the target.

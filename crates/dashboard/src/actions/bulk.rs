@@ -19,6 +19,7 @@ use super::{
     repair::Verb,
 };
 use crate::{
+    page::Page,
     problem::Problem,
     selection::{MAX_FAILURES, Selection},
     views,
@@ -101,8 +102,7 @@ pub(crate) async fn apply(
     let (requested, (matching, _)) =
         (ids.len(), selection.failures_after(operator.0.admin(), before(&ids)).await?);
     ids.retain(|id| matching.binary_search_by_key(id, |failure| failure.id).is_ok());
-    // If others of the group remain, the operator is still working through it.
-    let next = if matching.len() > ids.len() { selection.list_of_group() } else { selection.list() };
+    let next = next_list(&operator.0, &selection, &ids).await?;
     let action = Action {
         name: verb.as_str(),
         subject: format!("{} {ids:?}", if selection.dead { "dead letters" } else { "records" }),
@@ -114,6 +114,18 @@ pub(crate) async fn apply(
             Ok(admin.repair(&ids, &[selection.repairable()], &verb.repair()).await?.values().sum())
         })
         .await
+}
+
+/// The list that the operator has come from, unless it shows only an error group of which nothing will remain.
+async fn next_list(page: &Page, selection: &Selection, ids: &[RecordId]) -> Result<String, Problem> {
+    let list = page.list.clone().unwrap_or_else(|| selection.list_of_group());
+    if selection.is_by_group() && list.contains("group=") {
+        let (group, _) = selection.failures(page.admin()).await?;
+        if group.len() <= ids.len() {
+            return Ok(selection.list());
+        }
+    }
+    Ok(list)
 }
 
 fn before(ids: &[RecordId]) -> RecordId {

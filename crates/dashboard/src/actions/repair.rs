@@ -51,7 +51,8 @@ pub(crate) async fn confirm(
         (views::dead_letter(&letter), Some(Repairable::DeadLetter))
     } else {
         let detail = target.record(page.admin()).await?;
-        (views::record(&detail), detail.repairable)
+        let explanation = page.admin().explain_record(target.id).await?;
+        (views::explained_record(&detail, explanation.as_ref()), detail.repairable)
     };
     let held = if target.dead { 0 } else { page.admin().held_behind(&[target.id]).await? };
     let state = state.map_or("", Repairable::as_str);
@@ -72,6 +73,7 @@ pub(crate) async fn apply(
         let key = target.record(operator.0.admin()).await?.record.lane.key;
         (format!("record {id}"), format!("key?key={}", query_value(&key)))
     };
+    let next = operator.0.list.clone().unwrap_or(next);
     let action = Action { name: verb.as_str(), subject, requested: 1, next };
     let mut states =
         if dead { vec![Repairable::DeadLetter] } else { [Repairable::BY_ID, Repairable::HELD].concat() };

@@ -24,7 +24,8 @@ use crate::{
 pub(crate) async fn edit(Operator(page): Operator, Query(target): Query<Target>) -> Rendered {
     let detail = load(&page, target).await?;
     payload::check_size(&detail.record.payload).map_err(Problem::invalid)?;
-    editor(&page, &detail, Draft::for_editing(&detail.record.payload), None).await
+    let draft = Draft::for_editing(&detail.record.payload, &detail.record.content_type);
+    editor(&page, &detail, draft, None).await
 }
 
 pub(crate) async fn apply(
@@ -36,7 +37,7 @@ pub(crate) async fn apply(
     let _editing = app.editing.lock().await;
     let detail = load(&operator.0, target).await?;
     let draft = draft.with_line_feeds();
-    let payload = match draft.to_bytes(&detail.record.content_type) {
+    let payload = match draft.to_bytes(&detail.record.payload, &detail.record.content_type) {
         Ok(payload) => payload,
         Err(error) => {
             let editor = editor(&operator.0, &detail, draft, Some(error)).await?;

@@ -2,7 +2,7 @@
 
 use axum::{extract::Query, response::Redirect};
 use keylane::{
-    admin::{Admin, Explanation, Failures, Filter, LaneCursor, StoppedLane},
+    admin::{Admin, Explanation, Failures, Filter, LaneCursor, StopReason, StoppedLane},
     partition::Partition,
 };
 use serde::Deserialize;
@@ -60,8 +60,12 @@ pub(crate) async fn blocked(
         let found = page.admin().most_held(&filter, PAGE_SIZE + 1).await?;
         (found.items, None, found.limitation)
     };
+    let set_aside = lanes.iter().filter(|lane| lane.reason == StopReason::Unroutable);
+    let set_aside = Vec::from_iter(set_aside.map(|lane| lane.record));
+    let explanations =
+        if set_aside.is_empty() { Vec::new() } else { page.admin().explain_records(&set_aside).await? };
     let view = json!({
-        "lanes": lanes.iter().take(PAGE_SIZE).map(lane).collect::<Value>(),
+        "lanes": lanes.iter().take(PAGE_SIZE).map(|stopped| lane(stopped, &explanations)).collect::<Value>(),
         "by_age": after.is_some(),
         "more": lanes.len() > PAGE_SIZE,
         "limitation": limitation,
@@ -113,12 +117,10 @@ async fn explained(page: &Page, explanations: &[Explanation]) -> Result<Value, P
 /// A number may be a key or a record id, and a UUID a key or an event id. A key with records or dead letters takes precedence.
 pub(crate) async fn search(page: Page, Query(Key { key }): Query<Key>) -> Result<Redirect, Problem> {
     let (admin, trimmed) = (page.admin(), key.trim());
-    let as_key = Redirect::to(&format!("key?key={}", format::query_value(&key)));
+    let key = if trimmed == key || has_records(admin, &key).await? { &key } else { trimmed };
+    let as_key = Redirect::to(&format!("key?key={}", format::query_value(key)));
     let (record, event) = (trimmed.trim_start_matches('#').parse().ok(), trimmed.parse::<Uuid>().ok());
-    if (record.is_none() && event.is_none())
-        || has_records(admin, &key).await?
-        || (trimmed != key && has_records(admin, trimmed).await?)
-    {
+    if (record.is_none() && event.is_none()) || has_records(admin, key).await? {
         return Ok(as_key);
     }
     if let Some(id) = record
@@ -131,17 +133,23 @@ pub(crate) async fn search(page: Page, Query(Key { key }): Query<Key>) -> Result
     Ok(event.map_or(as_key, |id| Redirect::to(&format!("event?id={id}"))))
 }
 
-async fn has_records(admin: &Admin, key: &str) -> Result<bool, Problem> {
+pub(crate) async fn has_records(admin: &Admin, key: &str) -> Result<bool, Problem> {
     Ok(admin.explain_key(key).await?.iter().any(|explanation| explanation.record.is_some())
         || !admin.failures(Failures::DeadLetters, &Filter::all().key(key), 0, 1).await?.is_empty())
 }
 
-fn lane(stopped: &StoppedLane) -> Value {
+fn lane(stopped: &StoppedLane, explanations: &[Explanation]) -> Value {
+    let reason = match stopped.reason {
+        StopReason::Unroutable => {
+            views::set_aside_as(explanations.iter().find(|found| found.record == Some(stopped.record)))
+        }
+        other => other.as_str(),
+    };
     json!({
         "id": stopped.record,
         "key": &*stopped.lane.key,
         "handler": &*stopped.lane.handler,
-        "reason": stopped.reason.as_str(),
+        "reason": reason,
         "needs_operator": needs_operator(stopped),
         "error": stopped.last_error,
         "held": stopped.held,

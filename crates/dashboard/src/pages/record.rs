@@ -16,7 +16,12 @@ pub(crate) async fn show(page: Page, Query(target): Query<Target>) -> Rendered {
         && let Some(detail) = admin.record(target.id).await?
     {
         let explanation = admin.explain_record(target.id).await?;
-        (views::record(&detail), explanation, detail.record.payload, detail.record.headers)
+        (
+            views::explained_record(&detail, explanation.as_ref()),
+            explanation,
+            detail.record.payload,
+            detail.record.headers,
+        )
     } else {
         let letter = target.dead_letter(admin).await?.ok_or_else(|| target.missing())?;
         (views::dead_letter(&letter), None, letter.payload, letter.headers)

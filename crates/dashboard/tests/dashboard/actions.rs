@@ -137,6 +137,15 @@ async fn an_undecodable_record_is_repaired_from_its_page() {
             .await;
         let page = client.get("record?id=1").await;
         page.shows(200, "Replace payload");
+        let mut paths = vec!["record?id=1", "key?key=order-1", "repair?verb=discard&id=1"];
+        if mode == Mode::Partitioned {
+            paths.push("keys");
+        }
+        for path in paths {
+            let page = client.get(path).await;
+            page.shows(200, "Undecodable");
+            assert!(!page.body.contains("Unroutable"), "{path}");
+        }
         client.submit(&page.link("verb=discard"), "").await.shows(200, "Discarded 1 record.");
     }
 }
@@ -201,4 +210,18 @@ async fn a_key_is_erased_after_a_confirmation() {
     client.get("erase?key=order-1").await.shows(200, "Erase this key?");
     client.submit("erase?key=order-1", "").await.shows(200, "Key erased.");
     assert_eq!(shop.failed().await, [other]);
+}
+
+#[tokio::test]
+async fn json_is_edited_in_lines_and_stored_without_them() {
+    let shop = Shop::open().await;
+    let id = shop.fail("order-1", "teapot", "out of stock").await;
+    let (client, path) = (shop.operator().await, format!("replace?id={id}"));
+    let save = async |text: &str| {
+        client.confirm(&path, &format!("text={}", encode(text))).await.shows(200, "Payload replaced.");
+        until("the next failure", async || shop.failed().await == [id]).await;
+        String::from_utf8(shop.outbox.admin().record(id).await.unwrap().unwrap().record.payload).unwrap()
+    };
+    let lines = "{\r\n  \"key\": \"a\",\r\n  \"item\": \"tea pot\",\r\n  \"error\": \"no\"\r\n}";
+    assert_eq!(save(lines).await, r#"{"key":"a","item":"tea pot","error":"no"}"#);
 }

@@ -62,7 +62,7 @@ async fn an_operator_finds_a_blocked_key_repairs_it_and_sees_it_drain() {
     assert!(browser.console().await.to_string().contains("probe"), "the console is being recorded");
 }
 
-async fn operator_of(shop: &Shop) -> (Browser, String) {
+pub(crate) async fn operator_of(shop: &Shop) -> (Browser, String) {
     (Browser::start().await, format!("http://{}/ops/outbox", shop.operator().await.address))
 }
 
@@ -76,7 +76,7 @@ async fn a_double_click_discards_once_and_back_offers_no_other_records() {
     browser.open(&format!("{base}/failures")).await;
     browser.click("a", "Discard").await;
     browser.double_click("button", "Discard 1 failed record").await;
-    until("the result", async || browser.eval("location.search.includes('done=')").await == true).await;
+    browser.sees("Discarded").await;
     let notice = browser.eval("document.querySelector('[role=status]').innerText.trim()").await;
     assert_eq!(notice, "Discarded 1 record.");
     until("the next failure", async || shop.failed().await.len() == 1).await;

@@ -115,11 +115,50 @@ async fn a_search_without_a_match_says_what_it_looked_for() {
     shop.fail("order-1", "cup", "out of stock").await;
     let client = shop.operator().await;
     for (typed, is_offered) in [("order-1%20", true), ("%09order-1", true), ("Order-1", false)] {
-        let page = client.open(&format!("search?key={typed}")).await;
+        let page = client.open(&format!("key?key={typed}")).await;
         page.shows(200, "No record has exactly this key");
         assert_eq!(page.body.contains("href=\"key?key=order-1\""), is_offered, "{typed}");
     }
     client.open("search?key=%2399999999").await.shows(404, "Not found");
+}
+
+#[tokio::test]
+async fn spaces_around_a_filter_count_only_if_a_key_has_them() {
+    let shop = Shop::open().await;
+    let plain = shop.fail("order-1", "cup", "out of stock").await;
+    let spaced = shop.fail("order-1 ", "cup", "out of stock").await;
+    let client = shop.operator().await;
+    for list in ["failures?", "records?state=failed&"] {
+        for (filter, found) in [
+            ("key=+order-1", plain),
+            ("key=order-1&handler=shipping+&type=%09order.*", plain),
+            ("key=order-1+", spaced),
+        ] {
+            let page = client.open(&format!("{list}{filter}")).await;
+            assert_eq!(page.values("href=\"record?id="), [found.to_string()], "{list}{filter}");
+        }
+    }
+    client.open("keys?key=+order-1").await.shows(200, "key?key=order-1\"");
+    assert_eq!(client.visit("search?key=+order-1").await.0, "key?key=order%2D1");
+    client.open("bulk?verb=discard&key=+order-1").await.shows(404, "No record matches");
+
+    // Once its last record is gone, the list does not turn into that of the other key.
+    let result = client.confirm("bulk?verb=discard&key=order-1+", "").await;
+    result.shows(200, "No matches");
+    assert_eq!(shop.failed().await, [plain]);
+}
+
+#[tokio::test]
+async fn an_action_returns_only_to_a_list_of_the_dashboard() {
+    let shop = Shop::open().await;
+    let client = shop.operator().await;
+    for (back, next) in
+        [("records?state=failed", "records?state=failed&"), ("../x?", "key?"), ("failures?\n", "key?")]
+    {
+        let id = shop.fail("order-1", "cup", "out of stock").await;
+        let reply = client.post(&format!("repair?verb=discard&id={id}&back={}", encode(back)), "").await;
+        assert!(reply.headers["location"].to_str().unwrap().starts_with(next), "{reply:?}");
+    }
 }
 
 #[tokio::test]

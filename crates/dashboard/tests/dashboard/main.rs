@@ -9,7 +9,11 @@ mod browser;
 mod client;
 mod confirmations;
 mod finding;
+#[cfg(unix)]
+mod history;
 mod pages;
+#[cfg(unix)]
+mod setups;
 mod shop;
 #[cfg(unix)]
 mod webdriver;

@@ -37,6 +37,15 @@ pub(crate) struct Browser {
 
 impl Browser {
     pub(crate) async fn start() -> Self {
+        Self::with(&[]).await
+    }
+
+    /// Without its cache, the browser goes back by loading a page again and restoring the values of its fields.
+    pub(crate) async fn without_page_cache() -> Self {
+        Self::with(&["--disable-features=BackForwardCache"]).await
+    }
+
+    async fn with(more_flags: &[&str]) -> Self {
         let mut command = Command::new("chromedriver");
         command.arg("--port=0").stdout(Stdio::piped()).process_group(0);
         let mut driver = command.spawn().expect("chromedriver is not on PATH: run `dev/browser install`");
@@ -52,7 +61,7 @@ impl Browser {
         let mut browser = Self { driver, client, session: "/session".into(), profile: TempDir::new() };
 
         let profile = format!("--user-data-dir={}", browser.profile.0.display());
-        let mut flags = [&FLAGS[..], &[&profile]].concat();
+        let mut flags = [&FLAGS[..], more_flags, &[&profile]].concat();
         // Chromium refuses to use its sandbox as root.
         flags.extend(geteuid().is_root().then_some("--no-sandbox"));
         let capabilities = json!({
@@ -80,7 +89,11 @@ impl Browser {
 
     /// Clicks the first `tag` that contains `text`, once it appears.
     pub(crate) async fn click(&self, tag: &str, text: &str) {
-        let element = self.find(&format!("//{tag}[contains(., '{text}')]")).await;
+        self.click_at(&format!("//{tag}[contains(., '{text}')]")).await;
+    }
+
+    pub(crate) async fn click_at(&self, xpath: &str) {
+        let element = self.find(xpath).await;
         self.call(&format!("{element}/click"), json!({})).await;
     }
 
