@@ -11,7 +11,7 @@ use super::{
     connection::cause::lacks_right,
     dialect::Family,
     driver::{Driver, Kind},
-    schema::named,
+    script::named,
     statements::safe,
 };
 use crate::store::{ErrorClass, StoreError};

@@ -8,7 +8,8 @@ use super::{
     connection::connecting::connect,
     dialect::Family,
     driver::{Driver, Kind},
-    schema::{lock_timeout, migrations, named},
+    schema::{lock_timeout, migrations},
+    script::named,
 };
 use crate::store::StoreError;
 

@@ -20,7 +20,7 @@ use super::{
     dialect::Family,
     driver::{Driver, Kind},
     grants, index_build, interrupted, location, lock_order,
-    script::{for_driver, guarded, removal},
+    script::{for_driver, guarded, named, removal},
     statements::safe,
     wire::Native,
 };
@@ -102,7 +102,7 @@ impl<D: Driver> SchemaStore for SqlStore<D> {
         }
         // This comes first, because the upgrade may wait or fail.
         if let Err(error) = self.revoke_blanket_grants().await {
-            return self.check_engine().await.and(Err(error.into()));
+            return self.check_engine().await.and(Err(as_schema_error(error)));
         }
         self.upgrade().await?;
         self.fill_partitions().await?;
@@ -465,11 +465,6 @@ async fn has_schema<D: Driver>(conn: &mut D::Connection, schema: &str) -> Result
     let search = AssertSqlSafe(Arc::from("SELECT count(*) FROM pg_namespace WHERE nspname = $1"));
     let found = query::<D>(conn, search, vec![schema.into()], &[Kind::Int]).await?;
     Ok(found.first().is_some_and(|row| row.int(0) > 0))
-}
-
-pub(super) fn named<D: Driver>(text: &str, tables: &crate::store::Tables) -> String {
-    let text = text.replace("{channel}", &tables.channel());
-    text.replace("{outbox}", &tables.quoted(D::DIALECT.quote)).replace("{index}", tables.prefix())
 }
 
 #[cfg(test)]

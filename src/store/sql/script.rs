@@ -1,7 +1,8 @@
 //! A migration as a script for a DBA. Whatever the client does after an error, the version changes only if the tables
 //! had the previous one and every step has succeeded.
 
-use super::{dialect::Family, statements::filled};
+use super::{dialect::Family, driver::Driver, statements::filled};
+use crate::store::Tables;
 
 /// Wraps a migration. Like the migration, the result still has tokens for the names of the tables. `enter_schema` is that
 /// statement, if the names are unqualified.
@@ -123,4 +124,10 @@ fn effect_on_sqlite(line: &str) -> Option<String> {
         _ => return None,
     };
     Some(format!("\n    AND EXISTS (SELECT 1 FROM {catalog} WHERE name = '{name}')"))
+}
+
+/// A script with the names of these tables.
+pub(super) fn named<D: Driver>(text: &str, tables: &Tables) -> String {
+    let text = text.replace("{channel}", &tables.channel());
+    text.replace("{outbox}", &tables.quoted(D::DIALECT.quote)).replace("{index}", tables.prefix())
 }
