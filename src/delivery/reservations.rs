@@ -14,9 +14,14 @@ use tokio::{
     time::{Instant, sleep},
 };
 
+use super::outcome::Run;
 use crate::{
     handler::Registry,
-    rules::{rate::Rate, shared_rate::Turns},
+    rules::{
+        rate::Rate,
+        shared_rate::{Turns, slack},
+    },
+    state::ownership::Ticket,
     store::Store,
     telemetry::{Observers, Signal},
 };
@@ -120,6 +125,28 @@ impl Reservations {
         if self.tasks.join_next().await.is_none() {
             std::future::pending().await
         }
+    }
+}
+
+/// The turn that a run has taken before its call can begin.
+pub(super) struct Turn {
+    store: Arc<dyn Store>,
+    rate: (String, Rate),
+    taken: Instant,
+    ticket: Ticket,
+}
+
+impl Turn {
+    pub(super) fn of(run: &Run, store: &Arc<dyn Store>) -> Option<Self> {
+        let rate = run.entry.enforced_shared_rate()?.clone();
+        let ticket = run.lanes.first()?.items.first()?.0.permit.ticket();
+        Some(Self { store: Arc::clone(store), rate, taken: Instant::now(), ticket })
+    }
+
+    /// Returns whether the call may begin, after waiting for another turn if this one has passed.
+    pub(super) async fn renew_if_late(self, observers: &Observers) -> bool {
+        self.taken.elapsed() <= slack(self.rate.1)
+            || wait_for_turn(&*self.store, observers, &self.rate, || self.ticket.may_start()).await
     }
 }
 

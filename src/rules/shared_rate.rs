@@ -25,6 +25,11 @@ fn valid_for(limit: Rate) -> Duration {
     window(limit) * 8 / 100
 }
 
+/// How long a call may still wait once it has taken its turn: the rest of the tenth.
+pub(crate) fn slack(limit: Rate) -> Duration {
+    window(limit) / 10 - valid_for(limit)
+}
+
 /// How far in the past a reservation may begin. An unused limit thus allows a burst, and the round trip between two
 /// reservations costs no turns.
 fn backdated(limit: Rate) -> Duration {

@@ -23,6 +23,7 @@ use crate::{
         config::DeliveryConfig,
         lock_probe::LockProbe,
         outcome::{Report, Run},
+        reservations::Turn,
         shares::Vacancy,
     },
     model::{instance::InstanceId, record::RecordId},
@@ -142,10 +143,10 @@ impl Executor {
     /// gets a task of its own.
     fn collect(&mut self, runs: &mut Runs, run: Run, slot: Option<Slot>) {
         if let Some(record) = to_track(&run) {
-            let mut alone = self.no_runs();
+            let (mut alone, turn) = (self.no_runs(), Turn::of(&run, &self.store));
             alone.push(run, slot, 1);
             let tracker = self.tracker().clone();
-            self.tasks.spawn(unhindered(fly_tracked(Arc::new(alone), record, tracker)));
+            self.tasks.spawn(unhindered(fly_tracked(Arc::new(alone), record, tracker, turn)));
             return;
         }
         let share = pacing::runs_per_task(self.pace);

@@ -10,8 +10,12 @@ use super::{
     tracker::Tracker,
 };
 use crate::{
-    delivery::outcome::Run, model::record::RecordId, partition::Partition, rules::crashes::Care,
-    store::StoreError, telemetry::Signal,
+    delivery::{outcome::Run, reservations::Turn},
+    model::record::RecordId,
+    partition::Partition,
+    rules::crashes::Care,
+    store::StoreError,
+    telemetry::Signal,
 };
 
 /// The first record of the run with its partition, if its call is to be tracked. Such a record runs by
@@ -23,14 +27,19 @@ pub(super) fn to_track(run: &Run) -> Option<(RecordId, Partition)> {
 }
 
 /// Writes the beginning of the call, runs it, and deletes that entry. If the write fails, the run stays
-/// untried.
+/// untried. Calls that have waited for one slow write would begin together, so each needs a new `turn` of its shared rate.
 pub(super) async fn fly_tracked(
     runs: Arc<Runs>,
     (record, partition): (RecordId, Partition),
     tracker: Tracker,
+    turn: Option<Turn>,
 ) {
     if tracker.begin(record, partition).await {
-        let taken = one(Taken::new(runs, 0)).await;
+        let has_turn = match turn {
+            Some(turn) => turn.renew_if_late(&runs.context.observers).await,
+            None => true,
+        };
+        let taken = if has_turn { Some(one(Taken::new(runs, 0)).await) } else { None };
         // Before the report, so that the end is written no later than the start of the lane's next call.
         tracker.end(record);
         drop(taken);
@@ -78,7 +87,7 @@ mod tests {
                 Tracker::start(fixtures::store(&pool), InstanceId::generate(), Default::default()),
                 Instant::now(),
             );
-            fly_tracked(Arc::new(runs), of, writer).await;
+            fly_tracked(Arc::new(runs), of, writer, None).await;
             assert_eq!(calls.load(Ordering::Relaxed), called);
             let untried = matches!(reports.try_recv().unwrap().runs[0].lanes[0].items[0].1, Outcome::Untried);
             assert_eq!((untried, began.elapsed() >= ERROR_PAUSE), (called == 0, called == 0));
