@@ -16,7 +16,8 @@ pub use crate::{
         codec::{DecodeError, EncodeError, decode, encode},
         instance::{Claim, ClusterView, DeclaredLock, Member, seed_identities},
         record::{
-            BoxedError, Cancel, Change, Deadline, DedupKey, Due, Named, NewRecord, Settlement, Stop, Waiting,
+            Addressee, BoxedError, Cancel, Change, Deadline, DedupKey, Due, Named, NewRecord, Settlement,
+            Stop, Waiting,
         },
     },
     store::{memory::conditions, *},

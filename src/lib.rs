@@ -1,7 +1,7 @@
 //! A transactional outbox: write your business row and its event in one transaction; Keylane delivers
 //! the event to your handler, **at least once** and **in order per key**, from a cluster of replicas
-//! that share nothing but your database. The order of a key holds [across the handlers](handler::DEFAULT_GROUP) of its
-//! event types.
+//! that share nothing but your database. All handlers of a key
+//! [share one order](handler::DEFAULT_GROUP), unless they say otherwise.
 //!
 //! # Five minutes
 //!
@@ -14,7 +14,7 @@
 //! 5. [`shutdown`](Running::shutdown) hands the partitions over to the other replicas.
 //!
 //! ```
-//! use keylane::{Config, Delivery, Outbox, OutboxEvent, State, handlers, outbox_handler};
+//! use keylane::{Delivery, Outbox, OutboxEvent, State, handlers, outbox_handler};
 //! use serde::{Deserialize, Serialize};
 //! # use keylane::memory::MemoryPool;
 //!
@@ -24,7 +24,7 @@
 //!     id: u64,
 //! }
 //!
-//! #[outbox_handler(id = "mailer", retry(exponential, max_retries = 5), timeout = "10s")]
+//! #[outbox_handler(id = "mailer", timeout = "10s")]
 //! async fn send_mail(
 //!     event: OrderPlaced,
 //!     delivery: &Delivery,
@@ -39,7 +39,6 @@
 //! let pool = MemoryPool::new(); // or a PgPool, MySqlPool, SqlitePool
 //! let (sent, mut mails) = tokio::sync::mpsc::unbounded_channel::<String>();
 //! let outbox = Outbox::builder(pool)
-//!     .config(Config::default())
 //!     .state(sent)
 //!     .handlers(handlers![send_mail])
 //!     .build()

@@ -246,7 +246,7 @@ tests:
         exp_alerts:
           - exp_labels: { job: shop, outbox: outbox, handler: audit, severity: critical }
             exp_annotations:
-              summary: Records that no worker takes block keys.
+              summary: Records wait for a handler that no worker has.
               description: audit of outbox, since 1970-01-01 00:25:00 +0000 UTC. `keylane doctor` shows whether the handler or one of its types is missing.
               runbook_url: docs/runbook.md#keylanemissinghandler
   # The alert lasts until samples return, here after 27 hours.

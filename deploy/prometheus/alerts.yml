@@ -89,7 +89,7 @@ groups:
         for: 1m
         labels: { severity: critical }
         annotations:
-          summary: Records that no worker takes block keys.
+          summary: Records wait for a handler that no worker has.
           description: "{{ $labels.handler }} of {{ $labels.outbox }}, since {{ $value | humanizeTimestamp }}. `keylane doctor` shows whether the handler or one of its types is missing."
           runbook_url: '{{ or $externalLabels.outbox_docs "docs" }}/runbook.md#keylanemissinghandler'
       - alert: KeylaneFailed

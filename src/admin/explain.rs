@@ -204,6 +204,13 @@ impl Admin {
     }
 
     /// Explains several records in the statements of one. Dead letters are not searched.
+    ///
+    /// ```
+    #[doc = include_str!("../doc/failed.txt")]
+    /// assert!(admin.explain_records(&[]).await?.is_empty());
+    /// # Ok(())
+    /// # }
+    /// ```
     #[doc(hidden)]
     pub async fn explain_records(&self, ids: &[RecordId]) -> Result<Vec<Explanation>, StoreError> {
         self.explain(ids, &self.fleet().await?).await
@@ -350,6 +357,9 @@ fn wording(reason: Reason, cause: &FailureSummary, due_in: Duration, mode: Mode)
         Reason::NoOwner => no_owner(lane.partition, mode),
         Reason::InFlight => {
             format!("A worker has claimed it. Unless renewed, the claim expires in {due_in}.")
+        }
+        Reason::Queued if cause.error == DEFERRED => {
+            format!("Handler {handler} has postponed record {id}, and is called again in {due_in}.")
         }
         Reason::Queued | Reason::Unknown | Reason::WorkerInTrouble | Reason::Suspected => {
             "Nothing blocks it: it is queued or in flight.".to_owned()

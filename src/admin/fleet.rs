@@ -39,8 +39,7 @@ impl Member {
         if report.stopped {
             instance.state = InstanceState::Stopped;
         }
-        let stale =
-            if report.stale_after_ms == 0 { stale } else { Duration::from_millis(report.stale_after_ms) };
+        let stale = report.stale_after().unwrap_or(stale);
         let live = instance.state.is_live() && instance.last_beat <= stale;
         // A worker that delivers reports with each heartbeat, so an older rate is not its current one.
         if !live || report_age > stale {

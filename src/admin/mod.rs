@@ -74,7 +74,7 @@ use crate::{
     config::RetentionConfig,
     model::record::RecordId,
     state::notifications::Announcer,
-    store::{PURGED_AT_ONCE, Store, StoreError},
+    store::{PURGED_AT_ONCE, Sought, Store, StoreError},
     support::commit_wake::CommitWake,
     telemetry::MonitoringConfig,
 };
@@ -108,13 +108,13 @@ const RETRY_STEP: usize = 10 * STEP;
 /// | overview | `overview`, `counts`, `instances`, `partitions`, `stopped_lanes`, `waiting_lanes`, `most_held`, `schedules` |
 /// | any records, by id and state | `repair` |
 /// | one failed, retrying, scheduled, unroutable or undecodable record | `retry`, `discard`, `replace_payload` |
-/// | failed records | `failed`, `retry_records`, `discard_records`; `retry_all` changes 1,000 per call, `discard_all` and `replace_all` 100 |
+/// | failed records | `failed`, `retry_records`, `discard_records`; `retry_all` changes 1,000 per call, including those in slow retries, `discard_all` and `replace_all` 100 |
 /// | held records | `held`, `replace_held_payload`, `discard_held`, `discard_all_held`; `discard_all_held_with` reports progress |
 /// | all undelivered records of a handler | `count_backlog`, `discard_backlog` |
 /// | one record type of a handler | `retire_type`, `count_type`, `discard_type` |
 /// | the effect of a retirement | `preview_retirement`, `count_retirement` |
 /// | dead letters | `dead_letters`, `retry_dead_letter`, `retry_dead_letters`, `discard_dead_letter`, `discard_dead_letters` |
-/// | diagnosis | `explain_key`, `explain_record`, `explain_event`, `record`, `records`, `failures`, `held_behind`, `warnings`, `unpublished` |
+/// | diagnosis | `explain_key`, `explain_record`, `explain_event`, `record`, `records`, `slow_retries`, `failures`, `held_behind`, `warnings`, `unpublished` |
 /// | maintenance | `pause_handler`, `resume_handler`, `replay`, `drain`, `retire_handler`, `publish_handler`, `purge`, `erase_key` |
 ///
 /// Lists are ordered by record id: pass the last id, or a bulk call's `next`, as `after`. Only `waiting_lanes`
@@ -139,7 +139,7 @@ impl std::fmt::Debug for Admin {
     }
 }
 
-/// The result of one step over many failed records.
+/// The result of one step of a bulk repair.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 #[must_use = "a step changes only some records: continue after `next`"]
@@ -294,8 +294,8 @@ impl Admin {
         Ok(self.repair_some(&[record], Repairable::BY_ID, &Repair::Replace(payload)).await? == 1)
     }
 
-    /// [Retries](Self::retry) the next thousand failed records above `after`, a hundred per transaction. Call it again
-    /// with [`Step::next`] until there is none.
+    /// [Retries](Self::retry) the next thousand records above `after` that have failed or are in slow retries, a hundred
+    /// per transaction. Call it again with [`Step::next`] until there is none.
     ///
     /// ```
     #[doc = include_str!("../doc/failed.txt")]
@@ -308,7 +308,16 @@ impl Admin {
     /// # }
     /// ```
     pub async fn retry_all(&self, filter: &Filter, after: RecordId) -> Result<Step, StoreError> {
-        self.repair_step(filter, after, &Repair::Retry).await
+        let mut ids = self.store.failed_ids(filter, after, RETRY_STEP).await?;
+        let up_to = ids.get(RETRY_STEP - 1).copied().unwrap_or(RecordId::MAX);
+        let slow = self.store.in_stage(Sought::exhausted(up_to), filter, after, RETRY_STEP).await?;
+        // Failed records alone need no read of their states.
+        let states: &[_] = if slow.is_empty() { &[Repairable::Failed] } else { Repairable::OUT_OF_RETRIES };
+        ids.extend(slow);
+        ids.sort_unstable();
+        ids.truncate(RETRY_STEP);
+        let changed = self.repair_some(&ids, states, &Repair::Retry).await?;
+        Ok(Step { changed, next: ids.get(RETRY_STEP - 1).copied() })
     }
 
     /// [Discards](Self::discard) the next hundred failed records above `after`, in steps as
@@ -322,7 +331,9 @@ impl Admin {
     /// # }
     /// ```
     pub async fn discard_all(&self, filter: &Filter, after: RecordId) -> Result<Step, StoreError> {
-        self.repair_step(filter, after, &Repair::Discard).await
+        let ids = self.store.failed_ids(filter, after, STEP).await?;
+        let changed = self.repair_some(&ids, &[Repairable::Failed], &Repair::Discard).await?;
+        Ok(Step { changed, next: next_of(ids.into_iter()) })
     }
 
     /// [Replaces the payloads](Self::replace_payload) of the next hundred failed records above `after` by the
@@ -405,18 +416,6 @@ impl Admin {
                 return Ok(purged);
             }
         }
-    }
-
-    async fn repair_step(
-        &self,
-        filter: &Filter,
-        after: RecordId,
-        repair: &Repair,
-    ) -> Result<Step, StoreError> {
-        let limit = if *repair == Repair::Retry { RETRY_STEP } else { STEP };
-        let ids = self.store.failed_ids(filter, after, limit).await?;
-        let changed = self.repair_some(&ids, &[Repairable::Failed], repair).await?;
-        Ok(Step { changed, next: ids.last().copied().filter(|_| ids.len() == limit) })
     }
 
     fn tell_workers(&self) {

@@ -125,7 +125,7 @@ impl Admin {
         let paused = Vec::from_iter(fleet.paused.iter().cloned());
         let blocked =
             if census.oldest_unroutable.is_some() { self.store.unroutable().await? } else { Vec::new() };
-        let unhandled = unhandled::find(&fleet.members, &routes, &blocked);
+        let unhandled = unhandled::find(&fleet.members, &routes, &blocked, &census);
         let missing = unhandled::stalls(&unhandled);
         let assessment = self.monitoring.assess(&census, [fleet.outages(), missing].concat(), &paused);
         let mut alarms = assessment.alarms();

@@ -32,6 +32,8 @@ pub enum Repairable {
 impl Repairable {
     /// The states that [`Admin::retry`] and [`Admin::discard`] reach.
     pub const BY_ID: &[Self] = &[Self::Unroutable, Self::Failed, Self::Retrying, Self::Scheduled];
+    /// The states that [`Admin::retry_all`] reaches. Of the retrying records, it takes only [some](Admin::slow_retries).
+    pub const OUT_OF_RETRIES: &[Self] = &[Self::Failed, Self::Retrying];
     /// The states that [`Admin::held`] lists.
     pub const HELD: &[Self] = &[Self::Held, Self::Unroutable];
 

@@ -7,7 +7,7 @@ use uuid::Uuid;
 use super::{Admin, Explanation, FailureSummary, Filter, Reason, Stage, StoppedLane};
 use crate::{
     model::record::RecordId,
-    store::{EventTable, History, RANKED, SEARCHED_FOR_EVENT, StoreError},
+    store::{EventTable, History, RANKED, SEARCHED_FOR_EVENT, Sought, StoreError},
 };
 
 /// The most results of one search, and the most ids in one statement.
@@ -61,8 +61,8 @@ impl Admin {
         Ok(Found { items, limitation })
     }
 
-    /// Lists up to 10,000 records of a stage with an id above `after`, in id order and without payloads. It reads at most
-    /// 50,000 records per status. A filter by key or partition applies before that limit.
+    /// Lists up to 10,000 records of a stage with an id above `after`, in id order and without payloads. To fill the page, it
+    /// may read all records that share their status with the stage; a filter by key or partition narrows that.
     ///
     /// ```
     #[doc = include_str!("../doc/failed.txt")]
@@ -78,13 +78,38 @@ impl Admin {
         after: RecordId,
         limit: usize,
     ) -> Result<Found<FailureSummary>, StoreError> {
-        let (ids, is_complete) = self.store.in_stage(stage, filter, after, limit.min(LARGEST_PAGE)).await?;
+        Ok(Found { items: self.summaries(Sought::all(stage), filter, after, limit).await?, limitation: None })
+    }
+
+    /// Like [`records`](Self::records), for the retrying records that have used up their retries and are retried slowly.
+    ///
+    /// ```
+    #[doc = include_str!("../doc/failed.txt")]
+    /// assert!(admin.slow_retries(&Filter::all(), 0, 50).await?.is_empty());
+    /// # Ok(())
+    /// # }
+    /// ```
+    pub async fn slow_retries(
+        &self,
+        filter: &Filter,
+        after: RecordId,
+        limit: usize,
+    ) -> Result<Vec<FailureSummary>, StoreError> {
+        self.summaries(Sought::exhausted(RecordId::MAX), filter, after, limit).await
+    }
+
+    async fn summaries(
+        &self,
+        sought: Sought,
+        filter: &Filter,
+        after: RecordId,
+        limit: usize,
+    ) -> Result<Vec<FailureSummary>, StoreError> {
+        let ids = self.store.in_stage(sought, filter, after, limit.min(LARGEST_PAGE)).await?;
         let states = self.store.record_states(&ids).await?.into_iter();
-        let items = states
+        Ok(states
             .map(|state| FailureSummary { due_in: state.due_in.filter(|_| !state.claimed), ..state.summary })
-            .collect();
-        let limitation = format!("Only {RANKED} records were searched. Filter by key to reach others.");
-        Ok(Found { items, limitation: (!is_complete).then_some(limitation) })
+            .collect())
     }
 
     /// Lists up to 10,000 stopped lanes by the number of records that they hold: first those that need an operator, then

@@ -8,7 +8,7 @@ use super::{Admin, Explanation, Reason};
 use crate::{
     model::record::RecordId,
     state::waiters::Waiters,
-    store::{KeyState, StoreError},
+    store::{EXHAUSTED, KeyState, StoreError},
     support::report::debug_as_display,
 };
 
@@ -28,7 +28,8 @@ const LONGEST: Duration = Duration::from_secs(365 * 86_400);
 #[derive(thiserror::Error)]
 #[non_exhaustive]
 pub enum SettledError {
-    /// Waiting would not help: a record has failed, its handler is paused, or no worker can handle it.
+    /// Waiting would not help: a record has failed or is in slow retries, its handler is paused, or no worker can
+    /// handle it.
     #[error("the key is blocked: {}", advice(.0))]
     Blocked(Box<Explanation>),
     /// The timeout has passed.
@@ -154,6 +155,10 @@ fn is_awaited(found: &Explanation, state: KeyState) -> bool {
 fn blocks(found: &Explanation, up_to: Option<RecordId>) -> bool {
     match found.reason {
         Reason::Failed | Reason::BehindFailed | Reason::Unroutable | Reason::Undecodable => true,
+        // Once it is due, as after an operator's retry, its next call may succeed at any moment.
+        Reason::Retrying => {
+            found.due_in.is_some() && found.error.as_ref().is_some_and(|error| error.starts_with(EXHAUSTED))
+        }
         Reason::Paused => found.record <= up_to,
         _ => false,
     }

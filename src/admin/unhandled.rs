@@ -13,10 +13,10 @@ use crate::{
     },
 };
 
-/// How long such records may block keys without an alarm, as a new version starts.
+/// How long such records may wait without an alarm, as a new version starts.
 const GRACE: Duration = Duration::from_secs(30);
 
-/// A handler, or one of its types, that is published or blocks keys although no live worker takes it.
+/// A handler, or one of its types, that is published or has records although no live worker takes it.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Unhandled {
@@ -24,7 +24,7 @@ pub struct Unhandled {
     pub handler: Name,
     /// The type or pattern, as it was published. `None` if no live worker has the handler at all.
     pub record_type: Option<String>,
-    /// How long its records have blocked keys. Only 5,000 stopped lanes are searched for them.
+    /// How long its records have been unroutable. Only 5,000 stopped lanes are searched for them.
     pub blocked_for: Option<Duration>,
 }
 
@@ -45,7 +45,7 @@ pub(crate) async fn missing_handlers(
         return Ok(Vec::new());
     }
     let (routes, blocked) = (store.routes().await?, store.unroutable().await?);
-    Ok(stalls(&find(&members(store, stale).await?, &routes, &blocked)))
+    Ok(stalls(&find(&members(store, stale).await?, &routes, &blocked, census)))
 }
 
 /// For each handler, what has blocked its keys longest.
@@ -57,7 +57,12 @@ pub(super) fn stalls(unhandled: &[Unhandled]) -> Vec<Stall> {
     }))
 }
 
-pub(super) fn find(members: &[Member], routes: &[Route], blocked: &[UnroutableLanes]) -> Vec<Unhandled> {
+pub(super) fn find(
+    members: &[Member],
+    routes: &[Route],
+    blocked: &[UnroutableLanes],
+    census: &Census,
+) -> Vec<Unhandled> {
     let reports = Vec::from_iter(members.iter().filter(|member| member.live).map(|member| &member.report));
     // A worker that has not reported its handlers may have any.
     if reports.is_empty() || reports.iter().any(|report| report.handlers.is_empty()) {
@@ -89,6 +94,10 @@ pub(super) fn find(members: &[Member], routes: &[Route], blocked: &[UnroutableLa
                 .find(|of| of.handler == handler.as_str() && is_of_pattern(record_type, &of.record_type));
             add(handler.as_str(), route.map_or(record_type, |route| &route.record_type), Some(*waited));
         }
+    }
+    // A retired handler is no longer published, and its delayed records block nothing until they are due.
+    for handler in census.handlers.keys().filter(|id| reports.iter().all(|of| of.handler(id).is_none())) {
+        found.entry((handler.as_str(), None)).or_default();
     }
     let found = found.into_iter().map(|((id, record_type), blocked_for)| Unhandled {
         handler: id.into(),

@@ -23,7 +23,7 @@ use super::{
     work::{Batch, Write},
 };
 use crate::{
-    handler::{Groups, Registry},
+    handler::Registry,
     model::instance::InstanceId,
     rules::{pacing, tenants::TenantSeparator},
     state::{
@@ -94,8 +94,6 @@ pub(crate) struct Dispatcher {
 struct Outside {
     store: Arc<dyn Store>,
     registry: Arc<Registry>,
-    /// Those of the registry, for the tasks of fetches.
-    groups: Arc<Groups>,
     ownership: Ownership,
     wake: CommitWake,
     observers: Observers,
@@ -123,6 +121,7 @@ impl Dispatcher {
             call_timeout,
         } = setup;
         let instance = fence.instance;
+        registry.groups.forget_placements();
         let context = ExecContext::new(&registry, &observers, &ownership, (&config, longest_hold));
         let circuits = context.circuits.clone();
         let locks = LockProbe::new(&store, &ownership, call_timeout);
@@ -166,7 +165,6 @@ impl Dispatcher {
             ),
             outside: Outside {
                 store,
-                groups: Arc::new(registry.groups.clone()),
                 registry,
                 ownership,
                 wake,
@@ -517,7 +515,7 @@ mod tests {
                 lane: fixtures::record(1, "a").lane(),
                 reason: StopReason::Blocked,
                 record: 1,
-                record_exists: false,
+                addressee: None,
                 released_to: 0,
             }];
             dispatcher.outside.ownership.clear(gone);
@@ -535,7 +533,7 @@ mod tests {
             lane: fixtures::record(id, &format!("key-{id}")).lane(),
             reason: StopReason::Blocked,
             record: id,
-            record_exists: true,
+            addressee: fixtures::addressee("h"),
             released_to: 0,
         };
         first.stops = (1..=5_000).map(stop).collect();

@@ -60,6 +60,11 @@ pub(super) fn group(ids: [&str; 2]) -> Arc<Registry> {
     )
 }
 
+/// Of a record that exists.
+pub(super) fn addressee(handler: &str) -> Option<crate::model::record::Addressee> {
+    Some(crate::model::record::Addressee { handler: handler.into(), record_type: "t".into() })
+}
+
 fn build(handlers: Vec<Registration>) -> Arc<Registry> {
     let defaults = Defaults {
         retry: crate::RetryPolicy::default().max_retries(3),

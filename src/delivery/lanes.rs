@@ -8,6 +8,7 @@ mod lane;
 mod limits;
 mod lists;
 mod memory;
+mod missing;
 mod names;
 mod outcomes;
 mod parked;
@@ -15,6 +16,7 @@ mod queue;
 mod ready;
 mod releases;
 mod requeue;
+mod split;
 mod stop;
 mod survey;
 mod suspects;
@@ -32,6 +34,7 @@ use self::{
 };
 pub(super) use self::{parked::REVIEWED_AT_ONCE, survey::Survey, wishes::Wishes};
 use super::{
+    absences::Absences,
     outage::Review,
     outcome::Run,
     shares::{Shares, Vacancy},
@@ -52,6 +55,8 @@ pub(super) struct Lanes {
     table: LaneTable,
     /// Which stored lanes share a lane in memory. Written from the lists of stops.
     names: Names,
+    /// What this build lacks, and for how long no live worker has had it. Written from the reports that fetches read.
+    absences: Absences,
     /// The lanes that may run. Offered whenever a lane may have become ready, popped by `next_run`.
     ready: Ready,
     /// The records in memory. Added by `admit`, removed when their outcome is durable or they are requeued.
@@ -75,6 +80,7 @@ impl Lanes {
     pub(super) fn new(max_crashes: u32, shares: Shares, groups: Groups) -> Self {
         Self {
             names: Names::new(groups),
+            absences: Absences::default(),
             table: LaneTable::default(),
             memory: Memory::new(shares.limits()),
             ready: Ready::new(shares),

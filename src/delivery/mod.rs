@@ -56,6 +56,7 @@
 
 use std::time::Duration;
 
+mod absences;
 mod background;
 mod claimer;
 mod claims;

@@ -5,11 +5,12 @@
 
 use std::{
     collections::{BTreeMap, BTreeSet},
-    sync::{Arc, PoisonError, RwLock, RwLockReadGuard},
+    sync::{Arc, PoisonError, RwLock, RwLockReadGuard, RwLockWriteGuard},
 };
 
 use super::{
-    default_group::admits_missing,
+    default_group::{DEFAULT_GROUP, admits_missing},
+    names::is_valid_name,
     record_types::{RecordTypes, Route},
 };
 use crate::model::{name::Name, record::Lane};
@@ -17,30 +18,49 @@ use crate::model::{name::Name, record::Lane};
 /// Whether a handler shares its lanes.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum Grouping {
+    Default,
     Group(String),
     Independent,
 }
 
 /// The name of a handler's lanes. Shared names start with a character that no handler id has.
-pub(super) fn lane_name(id: &str, grouping: Option<&Grouping>, aliases: &[String]) -> Name {
+pub(super) fn lane_name(id: &str, grouping: &Grouping, aliases: &[String]) -> Name {
     match grouping {
-        Some(Grouping::Group(group)) => format!("#{group}").as_str().into(),
+        Grouping::Default => format!("#{DEFAULT_GROUP}").as_str().into(),
+        Grouping::Group(group) => format!("#{group}").as_str().into(),
         _ if aliases.is_empty() => id.into(),
         _ => format!("@{id}").as_str().into(),
     }
+}
+
+/// The group that takes the handlers that make no choice: the default one, or that of the builder. Ids that this build
+/// lacks can belong to it, so that a handler which the next version adds is not overtaken during the rollout.
+#[derive(Clone, Debug)]
+pub(super) struct OpenGroup {
+    pub(super) name: String,
+    pub(super) lane: Name,
+}
+
+/// Where the records of an id that this build lacks are ordered.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Placement {
+    /// In the open group.
+    Member,
+    /// By themselves, until a live worker has the handler as a member again.
+    Absent,
+    /// By themselves, because of the types for which the handler is published.
+    Apart,
 }
 
 /// The lane names of all stored handler ids.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Groups {
     pub(super) lanes: BTreeMap<String, Name>,
-    /// The lane name of unknown ids, if there is a default group or the builder put every handler in one. A handler that
-    /// the next version adds is then not overtaken during the rollout.
-    pub(super) unknown: Option<Name>,
+    pub(super) open: Option<OpenGroup>,
     /// The types of the members of the default group. Empty if there is none.
     pub(super) default_members: Vec<RecordTypes>,
-    /// Whether each unknown id that has been [placed](Self::place) stays in the default group. All clones share it.
-    placed: Arc<RwLock<BTreeMap<Name, bool>>>,
+    /// The unknown ids that have been [placed](Self::place). All clones share it.
+    placed: Arc<RwLock<BTreeMap<Name, Placement>>>,
     /// The current and the former ids of each handler that has aliases.
     pub(super) renamed: Vec<Vec<Name>>,
 }
@@ -52,38 +72,72 @@ impl Groups {
     }
 
     pub(crate) fn lane_name<'a>(&'a self, handler: &'a Name) -> &'a Name {
-        let of_unknown = || self.unknown.as_ref().filter(|_| self.placed().get(handler) != Some(&false));
+        let is_member = || self.placed().get(handler).is_none_or(|placed| *placed == Placement::Member);
+        let of_unknown = || self.open_lane().filter(|_| is_member());
         self.lanes.get(handler.as_str()).or_else(of_unknown).unwrap_or(handler)
     }
 
-    pub(crate) fn has_default(&self) -> bool {
+    /// Whether there is a handler with this id or former id.
+    pub(crate) fn knows(&self, handler: &str) -> bool {
+        self.lanes.contains_key(handler)
+    }
+
+    fn open_lane(&self) -> Option<&Name> {
+        self.open.as_ref().map(|group| &group.lane)
+    }
+
+    fn has_default(&self) -> bool {
         !self.default_members.is_empty()
     }
 
-    /// Whether the records of this stored id are ordered with those of the default group.
-    pub(crate) fn is_in_default(&self, handler: &Name) -> bool {
-        self.has_default() && Some(self.lane_name(handler)) == self.unknown.as_ref()
+    /// Whether other members of the default group run while this stored id is paused, and must not overtake its records.
+    pub(crate) fn is_beside_default_members(&self, handler: &Name) -> bool {
+        let others = self.default_members.len().saturating_sub(usize::from(self.knows(handler)));
+        others > 0 && Some(self.lane_name(handler)) == self.open_lane()
     }
 
     /// Whether this id must be [placed](Self::place) before a lane is named after it. Until then it is fetched with the
-    /// default group, so that no member overtakes it.
+    /// open group, so that no member overtakes it. So is a malformed id, always.
     pub(crate) fn is_unplaced(&self, handler: &Name) -> bool {
-        self.has_default()
-            && !self.lanes.contains_key(handler.as_str())
+        self.open.is_some()
+            && !self.knows(handler)
+            && is_valid_name(handler)
             && !self.placed().contains_key(handler)
     }
 
-    /// Decides whether an unknown id stays in the default group. The first decision is final, because lanes in memory
-    /// bear the name.
+    /// Decides whether an unknown id can be a member of the open group. The first decision is final.
     pub(crate) fn place(&self, handler: &Name, published: &[Route]) {
         let own = published.iter().filter(|route| route.handler == handler.as_str());
-        let joins =
-            admits_missing(&self.default_members, &Vec::from_iter(own.map(|route| &*route.record_type)));
-        self.placed.write().unwrap_or_else(PoisonError::into_inner).entry(handler.clone()).or_insert(joins);
+        let types = Vec::from_iter(own.map(|route| &*route.record_type));
+        let joins = !self.has_default() || admits_missing(&self.default_members, &types);
+        let placement = if joins { Placement::Member } else { Placement::Apart };
+        self.placed_mut().entry(handler.clone()).or_insert(placement);
     }
 
-    fn placed(&self) -> RwLockReadGuard<'_, BTreeMap<Name, bool>> {
+    /// The name of the group that an unknown id belongs to while a live worker has it there.
+    pub(crate) fn group_of_unknown(&self, handler: &Name) -> Option<&str> {
+        let can_be_member = self.placed().get(handler).is_some_and(|placed| *placed != Placement::Apart);
+        self.open.as_ref().filter(|_| can_be_member).map(|group| group.name.as_str())
+    }
+
+    /// Takes an unknown id out of the open group, or puts it back.
+    pub(crate) fn set_absent(&self, handler: &Name, is_absent: bool) {
+        if let Some(placed) = self.placed_mut().get_mut(handler).filter(|it| **it != Placement::Apart) {
+            *placed = if is_absent { Placement::Absent } else { Placement::Member };
+        }
+    }
+
+    /// Forgets all placements. An absence counts only for the session that has seen it.
+    pub(crate) fn forget_placements(&self) {
+        self.placed_mut().clear();
+    }
+
+    fn placed(&self) -> RwLockReadGuard<'_, BTreeMap<Name, Placement>> {
         self.placed.read().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    fn placed_mut(&self) -> RwLockWriteGuard<'_, BTreeMap<Name, Placement>> {
+        self.placed.write().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// The known ids that share lanes with one of these, all other known ids, and whether unknown ids belong to the
@@ -93,12 +147,12 @@ impl Groups {
         let mut ids = Vec::from_iter(self.lanes.keys().map(|id| Name::from(id.as_str())));
         ids.extend(self.placed().keys().cloned());
         let (members, others) = ids.into_iter().partition(|id| is_shared(self.lane_name(id)));
-        (members, others, self.unknown.as_ref().is_some_and(is_shared))
+        (members, others, self.open_lane().is_some_and(is_shared))
     }
 
-    /// Whether the records of all ids that this build lacks share the lanes of a named group.
+    /// Whether the records of ids that this build lacks can share the lanes of a named group.
     pub(crate) fn has_unknown(&self) -> bool {
-        self.unknown.is_some() && !self.has_default()
+        self.open.is_some() && !self.has_default()
     }
 
     /// The other ids under which the records of the same handler may be stored.

@@ -22,8 +22,6 @@ pub struct RecordTypes {
     pub(crate) record_types: Option<Vec<String>>,
     /// The Rust type that the handler decodes, or `None` if it takes raw records.
     pub(crate) event: Option<&'static str>,
-    /// The key template of that type, if it has one.
-    pub(crate) key_template: Option<&'static str>,
 }
 
 /// A record type and a handler that takes it, as stored in `outbox_handler`.
@@ -38,25 +36,17 @@ pub struct Route {
 impl RecordTypes {
     /// The record type of one event.
     pub fn event<E: OutboxEvent>() -> Self {
-        Self {
-            record_types: Some(vec![E::RECORD_TYPE.to_owned()]),
-            event: Some(type_name::<E>()),
-            key_template: E::KEY_TEMPLATE,
-        }
+        Self { record_types: Some(vec![E::RECORD_TYPE.to_owned()]), event: Some(type_name::<E>()) }
     }
 
     /// These record types; a `*` stands for any text.
     pub fn types<T: Into<String>>(record_types: impl IntoIterator<Item = T>) -> Self {
-        Self {
-            record_types: Some(record_types.into_iter().map(Into::into).collect()),
-            event: None,
-            key_template: None,
-        }
+        Self { record_types: Some(record_types.into_iter().map(Into::into).collect()), event: None }
     }
 
     /// Every record type.
     pub fn all() -> Self {
-        Self { record_types: None, event: None, key_template: None }
+        Self { record_types: None, event: None }
     }
 
     /// The types of both.
@@ -71,6 +61,10 @@ impl RecordTypes {
     /// The names and patterns; `None` for every record type.
     pub fn patterns(&self) -> Option<&[String]> {
         self.record_types.as_deref()
+    }
+
+    pub(crate) fn is_every(&self) -> bool {
+        self.patterns().is_none_or(|patterns| patterns.iter().any(|it| it.chars().all(|c| c == ANY_TEXT)))
     }
 
     /// Whether the handler takes this record type.

@@ -108,6 +108,8 @@ pub(crate) struct Options {
     pub(crate) on_failure: Option<OnFailure>,
     pub(crate) grouping: Option<Grouping>,
     pub(crate) is_sink: bool,
+    /// What its sink has found wrong with it.
+    pub(crate) problems: Vec<String>,
     pub(crate) aliases: Vec<String>,
     pub(crate) suspendable: Option<bool>,
     pub(crate) shared_transaction: Option<usize>,
@@ -117,9 +119,9 @@ pub(crate) struct Options {
 ///
 /// For a function with `#[outbox_handler]`, call these on the result of [`Declare::declare`].
 impl Registration {
-    /// Puts this handler in a group. The handlers of a group share one lane per key: their records are handled one
-    /// at a time in the order in which they were scheduled, and a failure blocks the key for all of them. Each keeps
-    /// its own retry policy, timeout, limits and fallback. `build` rejects groups in claimed mode.
+    /// Puts this handler in a named group instead of the [default one](super::DEFAULT_GROUP). The handlers of a group share one
+    /// lane per key: their records are handled one at a time in the order in which they were scheduled, and a failure blocks the key for
+    /// all of them. Each keeps its own retry policy, timeout, limits and fallback. `build` rejects groups in claimed mode.
     pub fn group(mut self, group: impl Into<String>) -> Self {
         self.options.grouping = Some(Grouping::Group(group.into()));
         self
@@ -133,10 +135,10 @@ impl Registration {
         self
     }
 
-    /// Marks a sink, which stays out of the default group but follows `group_handlers`.
+    /// Marks a sink, which stays out of the default group but follows `group_handlers`. `build` reports its `problems`.
     #[doc(hidden)]
-    pub fn sink(mut self) -> Self {
-        self.options.is_sink = true;
+    pub fn sink(mut self, problems: Vec<String>) -> Self {
+        (self.options.is_sink, self.options.problems) = (true, problems);
         self
     }
 

@@ -12,8 +12,8 @@ use std::{
 use super::{
     calls::{BatchCall, Call, FallbackCall},
     context::States,
-    default_group::{self, DEFAULT_GROUP},
-    groups::{Aliases, Grouping, Groups, lane_name},
+    default_group::DEFAULT_GROUP,
+    groups::{Aliases, Grouping, Groups, OpenGroup, lane_name},
     names::is_valid_name,
     record_types::{ANY_TEXT, RecordTypes, Route},
     registration::{DeclaredForm, Kind, Options, Registration},
@@ -79,8 +79,7 @@ pub(crate) struct Entry {
     pub(crate) group_number: usize,
     /// The name of its lanes.
     pub(crate) lane: Name,
-    /// `None` if the user has made no choice, and the handler needs no group.
-    grouping: Option<Grouping>,
+    grouping: Grouping,
     pub(crate) aliases: Vec<String>,
     pub(crate) takes: RecordTypes,
     pub(crate) form: Form,
@@ -122,8 +121,9 @@ impl Entry {
 
     /// The name of its group, which may be the default one.
     pub(crate) fn group(&self) -> Option<&str> {
-        match self.grouping.as_ref()? {
+        match &self.grouping {
             Grouping::Group(name) => Some(name),
+            Grouping::Default => Some(DEFAULT_GROUP),
             Grouping::Independent => None,
         }
     }
@@ -204,9 +204,6 @@ impl Registry {
         if !problems.is_empty() {
             return Err(problems);
         }
-        if defaults.ordered {
-            form_default_group(&mut entries);
-        }
         let groups = assign_numbers(&mut entries, defaults);
         let is_under_test = Arc::new(AtomicBool::new(false));
         let shared = |entry| Arc::new(Entry { is_under_test: Arc::clone(&is_under_test), ..entry });
@@ -235,10 +232,10 @@ impl Registry {
 
     /// Whether there is a handler with this id.
     pub(crate) fn knows(&self, handler: &str) -> bool {
-        self.groups.lanes.contains_key(handler)
+        self.groups.knows(handler)
     }
 
-    /// The ids of the members of each group.
+    /// The ids of the members of each group that has several.
     pub(crate) fn members_by_group(&self) -> BTreeMap<&str, Vec<&str>> {
         let mut groups = BTreeMap::<_, Vec<_>>::new();
         for entry in self.entries() {
@@ -246,6 +243,7 @@ impl Registry {
                 groups.entry(group).or_default().push(entry.id.as_str());
             }
         }
+        groups.retain(|_, members| members.len() > 1);
         groups
     }
 
@@ -277,14 +275,18 @@ fn entry(id: String, takes: RecordTypes, form: Form, options: Options, defaults:
     let stop_on_first_failure = options.stop_on_first_failure.unwrap_or(defaults.stop_on_first_failure);
     let by_stop = if stop_on_first_failure { OnFailure::Block } else { OnFailure::Continue };
     let on_failure = options.on_failure.or(defaults.on_failure).unwrap_or(by_stop);
-    // A sink sends all events of its keys in order, whichever handlers take them too.
-    let of_sink = options.is_sink.then_some(Grouping::Independent);
-    let grouping = options.grouping.or_else(|| defaults.grouping.clone()).or(of_sink);
+    let grouping = match options.grouping.or_else(|| defaults.grouping.clone()) {
+        Some(chosen) => chosen,
+        // These would make every key wait for their outages.
+        None if options.is_sink || takes.is_every() => Grouping::Independent,
+        None if defaults.ordered => Grouping::Default,
+        None => Grouping::Independent,
+    };
     // A breaker repeats calls, which this handler has asked not to do.
     let never_retries = options.retry.as_ref().is_some_and(|own| own.max_retries == 0);
     let inherited_breaker = defaults.circuit_breaker.clone().filter(|_| !never_retries);
     Entry {
-        lane: lane_name(&id, grouping.as_ref(), &options.aliases),
+        lane: lane_name(&id, &grouping, &options.aliases),
         grouping,
         aliases: options.aliases,
         group_number: 0,
@@ -343,7 +345,7 @@ fn check_groups(
     };
     let mut aliases = Aliases::default();
     for (id, entry) in entries {
-        if let Some(Grouping::Group(group)) = &entry.grouping {
+        if let Grouping::Group(group) = &entry.grouping {
             problems.extend(invalid("group", group).filter(|problem| !problems.contains(problem)));
             if !defaults.ordered {
                 let problem = format!(
@@ -363,15 +365,6 @@ fn check_groups(
     aliases
 }
 
-fn form_default_group(entries: &mut BTreeMap<String, Entry>) {
-    let undecided = Vec::from_iter(entries.values_mut().filter(|entry| entry.grouping.is_none()));
-    let members = default_group::members(&Vec::from_iter(undecided.iter().map(|entry| &entry.takes)));
-    for (entry, _) in undecided.into_iter().zip(members).filter(|(_, is_member)| *is_member) {
-        entry.grouping = Some(Grouping::Group(DEFAULT_GROUP.to_owned()));
-        entry.lane = lane_name(&entry.id, entry.grouping.as_ref(), &entry.aliases);
-    }
-}
-
 /// Numbers the handlers and their groups.
 fn assign_numbers(entries: &mut BTreeMap<String, Entry>, defaults: &Defaults) -> Groups {
     let (mut groups, mut firsts) = (Groups::default(), BTreeMap::new());
@@ -382,14 +375,14 @@ fn assign_numbers(entries: &mut BTreeMap<String, Entry>, defaults: &Defaults) ->
         groups
             .renamed
             .extend((!entry.aliases.is_empty()).then(|| entry.stored_ids().map(Name::from).collect()));
-        if entry.group() == Some(DEFAULT_GROUP) {
+        if entry.grouping == Grouping::Default {
             groups.default_members.push(entry.takes.clone());
-            groups.unknown = Some(entry.lane.clone());
         }
-    }
-    let all_in_default = entries.values().all(|entry| entry.grouping == defaults.grouping);
-    if all_in_default && matches!(defaults.grouping, Some(Grouping::Group(_))) {
-        groups.unknown = firsts.into_keys().next();
+        let is_open =
+            entry.grouping == Grouping::Default || Some(&entry.grouping) == defaults.grouping.as_ref();
+        if let Some(name) = entry.group().filter(|_| is_open) {
+            groups.open = Some(OpenGroup { name: name.to_owned(), lane: entry.lane.clone() });
+        }
     }
     groups
 }
@@ -419,6 +412,7 @@ fn check_options(
     if options.concurrency == Some(0) {
         problem("concurrency is 0: it would never be called; set it to at least 1".to_owned());
     }
+    options.problems.iter().cloned().for_each(&mut problem);
     shared_transaction::problem(form, options).into_iter().for_each(&mut problem);
     options.rate.iter().filter_map(Rate::problem).for_each(&mut problem);
     options

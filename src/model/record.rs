@@ -70,10 +70,6 @@ pub trait OutboxEvent: Serialize + DeserializeOwned + Send + Sync + 'static {
     /// yours.
     const CODEC: Codec<Self> = Codec::json();
 
-    /// The template of the key, such as `order-{id}`; set by the derive. Only used to warn of ungrouped handlers
-    /// whose events seem to share keys.
-    const KEY_TEMPLATE: Option<&'static str> = None;
-
     /// The key of this event, 1 to 255 bytes without NUL, such as `order-42`.
     fn key(&self) -> Cow<'_, str>;
 
@@ -301,12 +297,21 @@ pub struct Stop {
     pub lane: Lane,
     /// The reason of the stop.
     pub reason: StopReason,
-    /// The record that has stopped the lane.
+    /// The record that has stopped the lane. Negative during a release that follows a [`Change::Split`].
     pub record: RecordId,
-    /// Whether that record still exists. If not, the lane can go on.
-    pub record_exists: bool,
+    /// The handler and the type of that record. `None` if it no longer exists, so that the lane can resume.
+    pub addressee: Option<Addressee>,
     /// The id up to which the held records are pending again, while the lane is releasing.
     pub released_to: RecordId,
+}
+
+/// The handler for which a record is stored, and its type.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub struct Addressee {
+    /// The stored handler id.
+    pub handler: Name,
+    /// The record type.
+    pub record_type: Name,
 }
 
 impl Stop {
@@ -356,6 +361,12 @@ pub enum Change {
         /// The other record.
         by: RecordId,
     },
+    /// The lanes of these handlers leave the stop of this record, whose handler no longer shares their order. Their held
+    /// records return; if that takes steps, their rows bear the negated id meanwhile.
+    Split {
+        /// The stored ids.
+        handlers: Vec<Name>,
+    },
     /// An attempt has failed, and another follows after the delay. If `stop`, later records of the lane wait.
     Retry {
         /// The time from the write, by the database's clock.
@@ -400,7 +411,7 @@ pub enum Change {
 impl Change {
     /// Whether the change concerns only a lane: the record that names the lane is not changed.
     pub(crate) fn is_of_lane(&self) -> bool {
-        matches!(self, Self::Resume | Self::Release | Self::StopRelease { .. })
+        matches!(self, Self::Resume | Self::Release | Self::StopRelease { .. } | Self::Split { .. })
     }
 }
 

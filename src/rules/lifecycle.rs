@@ -126,7 +126,7 @@ pub fn change(step: Step, stopped_lane: bool, rules: LaneRules, error: &str) -> 
 pub fn lane_goes_on(change: &Change) -> bool {
     match change {
         Change::Complete | Change::CompleteAndResume | Change::Resume | Change::Release => true,
-        Change::CompleteUndelivered { .. } => true,
+        Change::CompleteUndelivered { .. } | Change::Split { .. } => true,
         Change::Retry { stop, .. } | Change::Wait { stop, .. } => !stop,
         Change::Fail { lane, .. } => *lane == OnFailure::Continue,
         Change::Unroutable | Change::Hold { .. } | Change::StopRelease { .. } => false,

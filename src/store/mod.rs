@@ -75,7 +75,7 @@ pub use overview::{Counts, FailedRecord, Filter, Instance, PartitionOwner, Stopp
 pub use records::{Handlers, IdScan, Pick, RecordStore, SettleError, Settled, Suspicion};
 pub use row_locks::WriteSet;
 pub use schema::{Companion, Rights, SchemaStore};
-pub use search::{EventRow, EventTable, Holdup, SearchStore};
+pub use search::{EventRow, EventTable, Holdup, SearchStore, Sought};
 pub use session_lock::{SessionLock, SessionLockStore};
 pub use settings::{Completed, DatabaseConfig, StoreSettings};
 pub use tables::{BadName, Tables};

@@ -14,6 +14,7 @@ use crate::{
     partition::Partition,
     telemetry::{
         backlog::{Census, Stage},
+        report::Report,
         stalls::{Stall, StallCause},
     },
 };
@@ -111,6 +112,15 @@ pub struct Reported {
     pub instance: Instance,
     /// JSON, and its age.
     pub report: Option<(String, Duration)>,
+}
+
+impl Reported {
+    /// The report of a worker that is alive by its own stale timeout. It is empty if it is unreadable or not written yet.
+    pub(crate) fn if_live(&self) -> Option<Report> {
+        let report = Report::parse(self.report.as_ref().map_or("", |(json, _)| json));
+        let is_silent = report.stale_after().is_some_and(|stale| self.instance.last_beat > stale);
+        (self.instance.state.is_live() && !report.stopped && !is_silent).then_some(report)
+    }
 }
 
 /// A table that can hold delivered records.

@@ -47,6 +47,7 @@ impl WriteSet {
                 | Change::CompleteUndelivered { resume: true, .. }
                 | Change::Fail { lane: OnFailure::Continue, .. }
                 | Change::Resume
+                | Change::Split { .. }
                 | Change::Release => {
                     set.stops.push(*id);
                     set.releases.push(*id);

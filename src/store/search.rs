@@ -1,4 +1,4 @@
-//! Searches that no index serves. Each reads a bounded number of rows, and reports whether that was all of them.
+//! Searches that no index serves. Those that read only a bounded number of rows report whether that was all of them.
 
 use std::time::Duration;
 
@@ -13,7 +13,7 @@ use crate::{
 
 /// How many of the newest rows of a table are searched for an event.
 pub(crate) const SEARCHED_FOR_EVENT: usize = 200_000;
-/// How many stopped lanes are ranked, and how many records of a status are listed.
+/// How many stopped lanes are ranked.
 pub(crate) const RANKED: usize = 50_000;
 
 /// A table that is searched for an event.
@@ -43,6 +43,27 @@ pub struct Holdup {
     pub since: Duration,
 }
 
+/// The records of a stage.
+#[derive(Clone, Copy, Debug)]
+#[doc(hidden)]
+pub struct Sought {
+    pub stage: Stage,
+    /// Whether only those in slow retries count.
+    pub is_exhausted: bool,
+    /// Higher ids are left out.
+    pub up_to: RecordId,
+}
+
+impl Sought {
+    pub(crate) fn all(stage: Stage) -> Self {
+        Self { stage, is_exhausted: false, up_to: RecordId::MAX }
+    }
+
+    pub(crate) fn exhausted(up_to: RecordId) -> Self {
+        Self { stage: Stage::Retrying, is_exhausted: true, up_to }
+    }
+}
+
 /// The searches of an operator. A `bool` in a result is whether every row was searched.
 #[async_trait]
 #[doc(hidden)]
@@ -53,12 +74,12 @@ pub trait SearchStore: Send + Sync + 'static {
     async fn holdups(&self, records: &[RecordId]) -> Result<Vec<Holdup>, StoreError>;
     /// The stopped lanes that need an operator and hold the most records, then the others likewise, in any order.
     async fn most_held(&self, filter: &Filter, limit: usize) -> Result<(Vec<StoppedLane>, bool), StoreError>;
-    /// The ids above `after` of the records in a stage, in order.
+    /// The ids above `after` of the records that are sought, in order.
     async fn in_stage(
         &self,
-        stage: Stage,
+        sought: Sought,
         filter: &Filter,
         after: RecordId,
         limit: usize,
-    ) -> Result<(Vec<RecordId>, bool), StoreError>;
+    ) -> Result<Vec<RecordId>, StoreError>;
 }

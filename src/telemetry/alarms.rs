@@ -81,7 +81,7 @@ pub enum AlarmKind {
     Undelivered,
     /// Handlers have an open circuit or an unavailable target. The value is their number. A [`Stall`] has the details.
     Outage,
-    /// Records block keys, and no live worker has their handlers or types. The value is the number of handlers. A [`Stall`] has
+    /// Records wait for handlers or types that no live worker has. The value is the number of handlers. A [`Stall`] has
     /// the details.
     MissingHandler,
     /// Workers have [ejected themselves](field@crate::ClusterConfig::auto_eject), and have not delivered since. The value

@@ -204,6 +204,11 @@ impl Report {
         serde_json::from_str(json).unwrap_or_default()
     }
 
+    /// The silence after which the worker counts as dead, if it has reported that.
+    pub(crate) fn stale_after(&self) -> Option<Duration> {
+        (self.stale_after_ms > 0).then(|| Duration::from_millis(self.stale_after_ms))
+    }
+
     /// Whether it must be written regularly even if the worker is idle, and once more when that has ended.
     pub(crate) fn has_problems(&self) -> bool {
         !self.outages.is_empty() || !self.troubles.is_empty() || self.ejection.is_some()

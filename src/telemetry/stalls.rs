@@ -20,7 +20,7 @@ pub enum StallCause {
     Blocked,
     /// A record keeps failing. Later records of its key may be held behind it.
     Retrying,
-    /// No live worker has the handler or takes one of its types, as after a rollback, and its records block their keys.
+    /// No live worker has the handler or takes one of its types, as after a rollback, and its records wait for one.
     Missing,
     /// The target has been unavailable for [`RetryPolicy::unavailable_alarm`](crate::RetryPolicy), or the circuit
     /// of one of several [destinations](crate::Delivery::sends_to) is open.
@@ -128,10 +128,10 @@ impl Stall {
             StallCause::Retrying => "records have been failing",
             StallCause::Missing => match &self.record_type {
                 Some(name) => &format!(
-                    "no live worker takes its type {}, whose records have blocked keys",
+                    "no live worker takes its type {}, whose records have waited",
                     name.escape_debug()
                 ),
-                None => "no live worker has it, and its records have blocked keys",
+                None => "no live worker has it, and its records have waited",
             },
             StallCause::TargetUnavailable => "its target has been unavailable",
             StallCause::CircuitOpen => "its circuit has been open",

@@ -43,7 +43,10 @@ pub(crate) async fn a_retry_that_stops_makes_a_lane_row<T: Target>(outbox: &Outb
             handler: "bookkeeper".into(),
         }
     );
-    assert_eq!((stops[0].reason, stops[0].record, stops[0].record_exists), (StopReason::Retrying, id, true));
+    assert_eq!(
+        (stops[0].reason, stops[0].record, stops[0].addressee.is_some()),
+        (StopReason::Retrying, id, true)
+    );
 }
 
 pub(crate) async fn a_retry_that_does_not_stop_makes_none<T: Target>(outbox: &Outbox<T>) {
@@ -167,7 +170,7 @@ pub(crate) async fn resume_alone_lets_the_lane_go_on<T: Target>(outbox: &Outbox<
     worker.settle([(head, 1, Change::Complete)]).await;
     // As after a completion in the handler's transaction: the record is deleted, the row of the lane is not.
     let stops = outbox.stops().await;
-    assert_eq!((stops[0].record, stops[0].record_exists), (head, false));
+    assert_eq!((stops[0].record, stops[0].addressee.is_some()), (head, false));
     assert!(outbox.pending().await.is_empty());
     assert_eq!(worker.settle([(head, 1, Change::Resume)]).await.applied, 0);
     assert_eq!(outbox.pending_ids("order-1").await, tail);
@@ -215,7 +218,7 @@ pub(crate) async fn a_failure_blocks_its_lane<T: Target>(outbox: &Outbox<T>) {
     assert_eq!(worker.settle([(ids[0], 0, fail(OnFailure::Block))]).await.applied, 1);
     let stops = outbox.stops().await;
     assert_eq!(
-        (stops[0].reason, stops[0].record, stops[0].record_exists),
+        (stops[0].reason, stops[0].record, stops[0].addressee.is_some()),
         (StopReason::Blocked, ids[0], true)
     );
     assert_eq!(worker.settle([(ids[1], 0, Change::Hold { behind: ids[0] })]).await.held, 1);

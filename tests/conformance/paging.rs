@@ -57,7 +57,7 @@ pub(crate) async fn stops_are_read_by_key<T: Target>(outbox: &Outbox<T>) {
         let wanted = [key.as_str(), "absent"].map(|key| (Partition::of(key), key.into()));
         let stops = outbox.store.stops_of(&wanted).await.unwrap();
         assert_eq!(stops.len(), 3, "{key}");
-        assert!(stops.iter().all(|stop| *stop.lane.key == **key && stop.record_exists), "{key}");
+        assert!(stops.iter().all(|stop| *stop.lane.key == **key && stop.addressee.is_some()), "{key}");
     }
 }
 

@@ -93,6 +93,8 @@ fn filled(name: &str, sql: &str, home: i64) -> String {
         .replace("{table}", "record")
         .replace("{key}", "id")
         .replace("{keys}", "1,2")
+        .replace("{members}", "'h'")
+        .replace("{any}", "1 = 0")
         .replace("{find}", "SELECT 1")
         .replace("{column}", "BIGINT")
         .replace("{given}", "x.k")

@@ -127,7 +127,7 @@ pub(crate) async fn repairing_before_a_large_backlog_returns_it_in_steps<T: Targ
     let fail = Change::Fail { counted: true, error: "spent".to_owned(), lane: OnFailure::Block };
     let (mut worker, failed, tail) = stopped(outbox, "order-1", fail).await;
     assert!(outbox.store.repair(failed, &Repair::Discard).await.unwrap());
-    assert!(!outbox.stops().await[0].record_exists, "and yet the lane is not free");
+    assert!(outbox.stops().await[0].addressee.is_none(), "and yet the lane is not free");
     assert_eq!(outbox.store.counts().await.unwrap().of(Status::Held), HELD as u64);
     for _ in 0..3 {
         step(outbox, &mut worker, failed).await;

@@ -18,7 +18,7 @@ pub(crate) async fn an_unroutable_record_stands_still_and_counts_no_attempt<T: T
     assert_eq!(outbox.store.counts().await.unwrap().of(Status::Held), 1);
     let stops = outbox.stops().await;
     assert_eq!(
-        (stops[0].reason, stops[0].record, stops[0].record_exists),
+        (stops[0].reason, stops[0].record, stops[0].addressee.is_some()),
         (StopReason::Unroutable, id, true)
     );
     let lane = outbox.store.stopped_lanes(&Filter::all(), 0, 10).await.unwrap().remove(0);

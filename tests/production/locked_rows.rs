@@ -446,7 +446,7 @@ pub(crate) async fn retries_pass_a_lock_that_blocks_no_completion<T: User + SqlT
     outbox.admin().pause_handler("books").await.unwrap();
 
     let handler = books(stage, &Ledger::default()).await.stop_on_first_failure(false);
-    let (outbox, running) = stage.run([handler, failing("mail")]).await;
+    let (outbox, running) = stage.run([handler, failing("mail").independent()]).await;
     let tx = lock_lanes(stage).await;
     stage.schedule(&outbox, &[placed("failing", 1)]).await;
     until_health(&running, "locked rows").await;

@@ -283,6 +283,7 @@ cases! {
     }
     searches {
         records_are_found_by_event_stage_and_held_count
+        retries_are_found_beside_many_delayed_records
     }
     replays {
         a_replay_leaves_out_what_a_fallback_has_completed

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use keylane::{
-    Completed, HandlerError, ScheduleOptions,
+    Completed, HandlerError, RetryPolicy, ScheduleOptions,
     admin::{Filter, Reason, Stage as State, Status},
 };
 
@@ -61,4 +61,33 @@ pub(crate) async fn records_are_found_by_event_stage_and_held_count<T: User>(sta
         let found = admin.explain_event(call.delivery.event_id).await.unwrap().items;
         assert_eq!(Vec::from_iter(found.iter().map(|found| (found.reason, found.held))), [(reason, held)]);
     }
+}
+
+/// There are more delayed records than one statement reads, and they are older and due sooner.
+pub(crate) async fn retries_are_found_beside_many_delayed_records<T: User>(stage: &mut Stage<T>) {
+    const HOUR: Duration = Duration::from_secs(3_600);
+    let handler = Ledger::default().handler("books", |event, _| match event.number {
+        1 => Err(HandlerError::new("retries exhausted: a bug")),
+        _ => Err(HandlerError::new("busy")),
+    });
+    let outbox = stage.outbox([handler.retry(RetryPolicy::fixed(2 * HOUR).max_delay(2 * HOUR))]).await;
+    for round in 0..12 {
+        let reminders = Vec::from_iter((0..5_000).map(|key| placed(&format!("reminder-{round}-{key}"), 1)));
+        let later = ScheduleOptions::new().after(HOUR);
+        outbox.transaction(async |tx| outbox.schedule_all_with(tx, &reminders, later).await).await.unwrap();
+    }
+    let running = outbox.start().await.unwrap();
+    stage.schedule(&outbox, &Vec::from_iter((0..400).map(|key| placed(&format!("k{key}"), key % 2)))).await;
+    until_count(&outbox, Status::Pending, 0).await;
+    running.shutdown().await;
+
+    let (admin, all) = (outbox.admin(), Filter::all());
+    let first = admin.records(State::Retrying, &all, 0, 300).await.unwrap();
+    let rest = admin.records(State::Retrying, &all, first.items.last().unwrap().id, 300).await.unwrap();
+    assert_eq!((first.items.len(), rest.items.len(), first.limitation), (300, 100, None));
+    let overview = admin.overview().await.unwrap();
+    assert_eq!(overview.backlog.retrying.value, 400);
+    let exhausted = overview.alarms.iter().find(|alarm| alarm.kind.as_str() == "retries_exhausted");
+    assert_eq!(exhausted.map(|alarm| alarm.value), Some(200), "{:?}", overview.alarms);
+    assert_eq!(admin.retry_all(&all, 0).await.unwrap().changed, 200);
 }

@@ -15,6 +15,8 @@ const TOKENS: &[&str] = &[
     "epoch",
     "joined",
     "exhausted",
+    "any",
+    "members",
     "take",
     "int",
     "exact",

@@ -22,15 +22,12 @@ pub(crate) fn expand(input: TokenStream) -> Result<TokenStream> {
     let record_type = name::check("the record type", record_type)?;
     let key = arguments.key(&input)?;
     let evolution = arguments.evolution()?;
-    let template = arguments.key.iter();
     let (keylane, event) = (&arguments.keylane, &input.ident);
     Ok(quote_spanned! {Span::call_site()=>
         #[automatically_derived]
         impl #keylane::OutboxEvent for #event {
             const RECORD_TYPE: &'static str = #record_type;
             #evolution
-
-            #(const KEY_TEMPLATE: ::core::option::Option<&'static str> = ::core::option::Option::Some(#template);)*
 
             fn key(&self) -> ::std::borrow::Cow<'_, str> {
                 #key

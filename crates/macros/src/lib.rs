@@ -84,7 +84,7 @@ pub fn derive_outbox_event(input: proc_macro::TokenStream) -> proc_macro::TokenS
 /// | option | meaning |
 /// | --- | --- |
 /// | `id = "…"` | Needed. Stored with every record for this handler: 1 to 128 ASCII letters, digits and `. _ - : /`. |
-/// | `group = "orders"` | Shares one lane per key with the other handlers of the group. |
+/// | `group = "orders"` | Shares one order per key with the other handlers of this group, instead of those of the default group. |
 /// | `independent` | Stays out of every group, including the default one and that of the builder. |
 /// | `aliases = ["…"]` | Former ids, whose records this handler takes too. |
 /// | `retry(kind, …)` | This handler's retry policy; see below. |

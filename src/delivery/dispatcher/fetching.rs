@@ -23,11 +23,13 @@ impl Dispatcher {
         let (request, not_due) = self
             .next_round(now)
             .or_else(|| Some((self.next_request(now).or_else(|| self.probe_request(now))?, Vec::new())))?;
-        let Outside { store, groups, circuits, ownership, .. } = &self.outside;
+        let Outside { store, registry, circuits, ownership, .. } = &self.outside;
+        let groups = &registry.groups;
         let selection = Selection {
             pending: self.paused.exclude_from(request.stored_handlers(groups)),
             not_due,
-            groups: Arc::clone(groups),
+            registry: Arc::clone(registry),
+            wants_reports: self.lanes.wants_reports(now),
             probe: circuits
                 .seek(groups, |id| self.paused.is_by_operator(id))
                 .map(|it| (it, ownership.owned())),
@@ -109,12 +111,14 @@ impl Dispatcher {
 
     pub(super) fn fetched(&mut self, request: &FetchRequest, mut result: FetchResult) {
         let now = Instant::now();
-        if result.has_placed {
+        let has_moved =
+            result.sighting.take().is_some_and(|sighting| self.lanes.take_sighting(sighting, now));
+        if result.has_placed || has_moved {
             self.paused.combine(&self.outside.registry);
             self.planner.leave_out(&self.paused.ids);
         }
         if let Kind::Lookahead(_) = request.kind {
-            self.lookahead.end(std::mem::take(&mut result.found), &self.outside.groups, now);
+            self.lookahead.end(std::mem::take(&mut result.found), &self.outside.registry.groups, now);
         }
         if let Some(changes) = result.cluster_changes {
             self.outside.ownership.publish_changes(changes);
@@ -131,7 +135,8 @@ impl Dispatcher {
         self.lanes.take_suspicions(&result.suspicions, result.scope.partitions, now);
         self.planner.answered(request, &result, self.lanes.releasing(), now);
         let registry = &self.outside.registry;
-        self.lanes.resume_unstopped(&result.stops, |handler| registry.knows(handler));
+        self.lanes
+            .resume_unstopped(&result.stops, |of| registry.entry(&of.handler, &of.record_type).is_some());
         let records = std::mem::take(&mut result.records);
         if !records.is_empty() {
             self.outside.observers.emit(Signal::Fetched { records: records.len() });

@@ -9,11 +9,12 @@ use super::{
     request::{FetchRequest, FetchResult, Kind, Selection},
 };
 use crate::{
+    delivery::absences::{Missing, Sighting},
     handler::Groups,
     model::record::{Record, RecordId},
     partition::PartitionSet,
     rules::reading::{Reading, Statement},
-    store::{IdScan, Listed, Listing, Pick, STOPS_PER_READ, Store, StoreError},
+    store::{IdScan, Listed, Listing, Pick, Reported, STOPS_PER_READ, Store, StoreError},
 };
 
 /// Reads from the database. The stops are read before the records: if the list does not name a lane, no other
@@ -33,27 +34,40 @@ pub(in crate::delivery) async fn fetch(
         {
             result.probe = Some((search.handler, store.first_of_key(id, &search.members).await?));
         }
-        place_unknown(store, &selection.groups, &mut result).await
+        place_unknown(store, &selection.registry.groups, &mut result).await?;
+        read_reports(store, selection, &mut result).await
     };
     result.error = filled.await.err();
     result
 }
 
-/// Decides whether the handlers that this build lacks stay in the default group. Their routes are read after their
+/// Decides whether the handlers that this build lacks can be members of a group. Their routes are read after their
 /// records, because a rollout may have just published them.
 async fn place_unknown(
     store: &dyn Store,
     groups: &Groups,
     result: &mut FetchResult,
 ) -> Result<(), StoreError> {
-    if !groups.has_default() {
-        return Ok(());
-    }
     let unplaced = BTreeSet::from_iter(result.handlers().filter(|id| groups.is_unplaced(id)).cloned());
     if !unplaced.is_empty() {
         let published = store.routes().await?;
         unplaced.iter().for_each(|id| groups.place(id, &published));
         result.has_placed = true;
+    }
+    Ok(())
+}
+
+/// Reads what the live workers have, if this build lacks the handler or the type of something that was read.
+async fn read_reports(
+    store: &dyn Store,
+    selection: &Selection,
+    result: &mut FetchResult,
+) -> Result<(), StoreError> {
+    let missing = result.addressees().filter_map(|(id, of)| Missing::of(&selection.registry, id, of));
+    let missing = BTreeSet::from_iter(missing);
+    if selection.wants_reports || !missing.is_empty() {
+        let reports = store.reports(Duration::ZERO).await?.iter().filter_map(Reported::if_live).collect();
+        result.sighting = Some(Sighting { missing, reports });
     }
     Ok(())
 }
@@ -98,7 +112,7 @@ async fn fill(
         if !round.picked.is_empty() {
             result.found.passed = store.first_passed(&round.picked, skip).await?;
         }
-        let free = in_order(&round.picked, &result.found.passed, &selection.groups);
+        let free = in_order(&round.picked, &result.found.passed, &selection.registry.groups);
         result.records.extend(read_picked(store, free, pick).await?);
         result.due = result.records.len();
         return list_pages(store, round, *partitions, selection, pick, &mut result.found).await;
@@ -305,8 +319,13 @@ mod tests {
     }
 
     async fn fetched(pool: &MemoryPool, request: FetchRequest) -> FetchResult {
-        let (pending, not_due, groups) = (Handlers::Every, Vec::new(), Arc::default());
-        fetch(&*fixtures::store(pool), &request, &Selection { pending, not_due, groups, probe: None }).await
+        let (pending, not_due, registry) = (Handlers::Every, Vec::new(), fixtures::group(["h", "i"]));
+        fetch(
+            &*fixtures::store(pool),
+            &request,
+            &Selection { pending, not_due, registry, wants_reports: false, probe: None },
+        )
+        .await
     }
 
     /// If its limit cuts a fetch short, the result says what is to be fetched again at once.

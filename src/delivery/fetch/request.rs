@@ -4,8 +4,9 @@ use std::{sync::Arc, time::Duration};
 
 use super::lookahead::{Found, Round};
 use crate::{
+    delivery::absences::Sighting,
     delivery::{outage::Search, scope::Scope},
-    handler::Groups,
+    handler::{Groups, Registry},
     model::{
         instance::Generation,
         name::Name,
@@ -60,8 +61,9 @@ pub(in crate::delivery) struct Selection {
     pub(in crate::delivery) pending: Handlers,
     /// Those of them whose due records are left out.
     pub(in crate::delivery) not_due: Vec<Name>,
-    /// Which ids share lanes.
-    pub(in crate::delivery) groups: Arc<Groups>,
+    pub(in crate::delivery) registry: Arc<Registry>,
+    /// Whether the workers' reports are read even if no record needs them.
+    pub(in crate::delivery) wants_reports: bool,
     /// A probe of a handler that is left out, and the partitions in which to look for it.
     pub(in crate::delivery) probe: Option<(Search, PartitionSet)>,
 }
@@ -95,16 +97,26 @@ pub(in crate::delivery) struct FetchResult {
     pub(in crate::delivery) found: Found,
     /// Whether it has met an unknown handler for the first time, which may have left the default group.
     pub(in crate::delivery) has_placed: bool,
+    /// `None` if it has not read the workers' reports.
+    pub(in crate::delivery) sighting: Option<Sighting>,
 }
 
 impl FetchResult {
     /// The stored handler ids of all that was read.
     pub(super) fn handlers(&self) -> impl Iterator<Item = &Name> {
-        let probe = self.probe.iter().filter_map(|(_, probe)| probe.as_ref());
-        let records = self.records.iter().chain(probe).map(|record| &record.delivery.handler);
+        let records = self.addressees().map(|(handler, _)| handler);
         let listed = self.found.listings.iter().flatten().flat_map(|listing| &listing.rows);
         let lanes = listed.chain(&self.found.passed).map(|(_, lane)| lane);
         records.chain(lanes.chain(self.stops.iter().map(|stop| &stop.lane)).map(|lane| &lane.handler))
+    }
+
+    /// The handler and the type of each record that was read, or that stops a lane.
+    pub(super) fn addressees(&self) -> impl Iterator<Item = (&Name, &str)> {
+        let probe = self.probe.iter().filter_map(|(_, probe)| probe.as_ref());
+        let records = self.records.iter().chain(probe).filter(|record| record.delivery.defect.is_none());
+        let stops = self.stops.iter().filter_map(|stop| stop.addressee.as_ref());
+        let of_records = records.map(|record| (&record.delivery.handler, &*record.delivery.record_type));
+        of_records.chain(stops.map(|of| (&of.handler, &*of.record_type)))
     }
 
     /// The records that may have failed before.

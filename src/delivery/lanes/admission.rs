@@ -31,7 +31,7 @@ pub(super) fn admission(
         return Admission::Wait;
     }
     let would_overtake = release.is_none() && state.is_some_and(LaneState::would_overtake);
-    if stale || would_overtake {
+    if stale || would_overtake || stop.is_some_and(|stop| stop.is_foreign) {
         return Admission::Miss;
     }
     if belongs != partition {

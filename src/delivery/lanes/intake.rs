@@ -5,6 +5,7 @@ use std::{sync::Arc, time::Duration};
 use super::{
     Lanes,
     admission::{Admission, admission},
+    missing::wait_apart,
     table::Name,
 };
 use crate::{
@@ -174,6 +175,14 @@ impl Lanes {
         }
     }
 
+    /// Lets a lane continue without the record that was taken from its head.
+    fn pass(&mut self, lane: LaneId) {
+        if let Some(state) = self.table.get_mut(lane) {
+            self.ready.offer(state, lane);
+        }
+        self.table.remove_if_idle(lane);
+    }
+
     fn stop_as_unroutable(&mut self, lane: LaneId, record: &Record, permit: Permit) {
         let id = record.delivery.id;
         if let Some(defect) = record.delivery.defect {
@@ -187,7 +196,17 @@ impl Lanes {
                 permit,
             );
         }
+        // Its handler has left the group since it was queued.
+        if self.table.get(lane).is_some_and(|state| state.name != self.names.of(&record.lane())) {
+            self.requeue(id);
+            (self.wishes.fetch, self.wishes.due) = (true, true);
+            return self.pass(lane);
+        }
         let record_type = record.delivery.record_type.to_string();
+        if self.is_of_absent_type(&record.delivery.handler, &record_type) {
+            self.write_outcome(lane, record, permit, wait_apart(record.delivery.age));
+            return self.pass(lane);
+        }
         self.wishes.signals.push(Signal::Unroutable { record: id, lane: record.lane(), record_type });
         self.stop(lane, id, StopReason::Unroutable);
         self.write(lane, record, Change::Unroutable, permit);

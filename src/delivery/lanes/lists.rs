@@ -1,11 +1,11 @@
 //! Lists of stops from the database, and what they change in memory.
 
-use std::collections::HashSet;
+use std::collections::{HashMap, HashSet};
 
 use super::{Lanes, stop::StopState};
 use crate::{
     delivery::scope::{Keys, Scope, key_of},
-    model::record::{Change, Lane, Record, Stop},
+    model::record::{Addressee, Change, Lane, Record, RecordId, Stop},
     partition::PartitionSet,
 };
 
@@ -20,23 +20,11 @@ impl Lanes {
                 || self.table.parked.get(lane).is_some()
                 || self.fetches.is_stale(lane)
         };
-        let stops = &self.names.take_list(stops, of, in_use);
-        let listed: HashSet<&Lane> =
-            stops.iter().filter(|stop| stop.stands_still()).map(|stop| &stop.lane).collect();
-        let at_work = self.table.iter().filter(|(_, state)| state.stop.is_some() && of.covers(&state.name));
-        let mut known = self.table.parked.within(of);
-        known.extend(at_work.map(|(_, state)| state.name.clone()));
-        let mut released = PartitionSet::EMPTY;
-        for name in known.iter().filter(|name| !listed.contains(name)) {
-            if self.table.stop_of(name).is_some_and(|stop| stop.is_refuted_by(seq)) {
-                released.insert(name.partition);
-                let lane = self.table.of_or_insert(name);
-                self.end_stop(lane);
-            }
-        }
+        let (stored, stops) = (stops, &self.names.take_list(stops, of, in_use));
+        let released = self.end_unlisted(stops, seq, of);
         for Stop { lane: name, reason, record, .. } in stops.iter().filter(|stop| stop.stands_still()) {
             let (durable_since, own) = (Some(seq.saturating_sub(1)), false);
-            let stop = StopState { record: *record, reason: *reason, durable_since, own };
+            let stop = StopState { record: *record, reason: *reason, durable_since, own, is_foreign: false };
             match self.table.of(name) {
                 _ if self.table.stop_of(name).is_some() => {}
                 None => self.table.parked.park(name.clone(), stop),
@@ -50,20 +38,55 @@ impl Lanes {
                 }
             }
         }
+        self.split_foreign(stored);
         let returned = self.releases.take_list(stops, of, |lane| self.table.stop_of(lane).is_some());
         // A fetch may have left out records of these lanes that are pending again.
         self.wishes.released = self.wishes.released.union(released).union(returned);
         self.wishes.fetch |= !released.union(returned).is_empty();
     }
 
-    /// Resumes each listed lane whose stopping record is gone, or whose handler this build has.
-    pub(in crate::delivery) fn resume_unstopped(&mut self, stops: &[Stop], knows: impl Fn(&str) -> bool) {
-        for Stop { lane: stored, record, record_exists, .. } in stops {
+    /// Ends the stops in memory that a list refutes. Returns their partitions.
+    fn end_unlisted(&mut self, stops: &[Stop], seq: u64, of: &Scope) -> PartitionSet {
+        let standing = stops.iter().filter(|stop| stop.stands_still());
+        let listed: HashMap<&Lane, RecordId> = standing.map(|stop| (&stop.lane, stop.record)).collect();
+        let records: HashSet<RecordId> = listed.values().copied().collect();
+        let at_work = self.table.iter().filter(|(_, state)| state.stop.is_some() && of.covers(&state.name));
+        let mut known = self.table.parked.within(of);
+        known.extend(at_work.map(|(_, state)| state.name.clone()));
+        let mut released = PartitionSet::EMPTY;
+        for name in &known {
+            let Some(stop) = self.table.stop_of(name).filter(|stop| stop.is_refuted_by(seq)) else {
+                continue;
+            };
+            match listed.get(name) {
+                Some(record) if *record == stop.record || (stop.own && !stop.is_foreign) => {}
+                // The record still stops another lane, so the database would accept a hold that is in flight.
+                None if records.contains(&stop.record) && self.is_changing(name) => self.mark_foreign(name),
+                _ => {
+                    released.insert(name.partition);
+                    let lane = self.table.of_or_insert(name);
+                    self.end_stop(lane);
+                }
+            }
+        }
+        released
+    }
+
+    /// Resumes each listed lane whose stopping record is gone, is of an absent type, or is one that this build `takes`.
+    pub(in crate::delivery) fn resume_unstopped(
+        &mut self,
+        stops: &[Stop],
+        takes: impl Fn(&Addressee) -> bool,
+    ) {
+        for listed @ Stop { lane: stored, record, addressee, .. } in stops {
             let name = self.names.of(stored);
             let Some(stop) = self.table.stop_of(&name).filter(|stop| stop.record == *record) else {
                 continue;
             };
-            if !record_exists || stop.may_be_adopted() && knows(&stored.handler) {
+            let has_ended = addressee.as_ref().is_none_or(|by| {
+                (stop.may_be_adopted() && takes(by)) || self.is_of_absent_type(&by.handler, &by.record_type)
+            });
+            if has_ended && !self.names.is_foreign(listed) {
                 let lane = self.table.of_or_insert(&name);
                 // Each list would add another write to those that wait.
                 if self.table.get(lane).is_some_and(|state| !state.is_deferred) {

@@ -3,7 +3,8 @@
 //! A lane has at most one stop. When a group is introduced, several members may already be stopped on one key, each
 //! by its own record. The oldest stop then becomes that of the group; the other members stay *detached*, in lanes of
 //! their own, until their stops have ended. The aliases of a member are detached with it, or its records under one id would
-//! overtake those under another.
+//! overtake those under another. The stop of a record that no handler has been given comes last, however old it is: the group
+//! may have passed it while its handler was absent.
 //!
 //! An operator can end a stop before this instance knows of it. Within one lane that is harmless: the database rejects the hold,
 //! and the record is fetched again. But another member would overtake it meanwhile. So on a key with a detached member, a record is
@@ -16,14 +17,13 @@ use crate::{
     handler::{Entry, Groups},
     model::{
         name::Name,
-        record::{Lane, Record, RecordId, Stop},
+        record::{Lane, Record, RecordId, Stop, StopReason},
     },
     partition::Partition,
 };
 
 #[derive(Default)]
 pub(super) struct Names {
-    /// Never changes.
     groups: Groups,
     /// The stored lanes that are detached, each with the stored id that names its lane in memory. Added by `take_list`,
     /// removed by it and by `rejoin`.
@@ -42,6 +42,30 @@ struct Newest {
 impl Names {
     pub(super) fn new(groups: Groups) -> Self {
         Self { groups, ..Self::default() }
+    }
+
+    /// Takes an absent handler out of its group.
+    pub(super) fn leave(&mut self, handler: &Name) {
+        self.groups.set_absent(handler, true);
+    }
+
+    /// Puts a handler that was absent back in its group. Its `stopped` lanes have lost their place, and stay detached.
+    pub(super) fn readmit(&mut self, handler: &Name, stopped: Vec<Lane>) {
+        self.groups.set_absent(handler, false);
+        self.detached.extend(stopped.into_iter().map(|lane| (lane, handler.clone())));
+    }
+
+    /// Whether a lane is stopped by a record of a handler with which it shares no order.
+    pub(super) fn is_foreign(&self, stop: &Stop) -> bool {
+        let of = |handler| self.groups.lane_name(handler);
+        stop.stands_still()
+            && stop.addressee.as_ref().is_some_and(|by| of(&by.handler) != of(&stop.lane.handler))
+    }
+
+    /// The stop with the lowest rank becomes that of its group.
+    fn rank(&self, stop: &Stop) -> (bool, RecordId) {
+        let is_missing = stop.addressee.as_ref().is_some_and(|by| !self.groups.knows(&by.handler));
+        (stop.reason == StopReason::Unroutable || is_missing || self.is_foreign(stop), stop.record)
     }
 
     pub(super) fn is_detached(&self, lane: &Lane) -> bool {
@@ -130,10 +154,10 @@ impl Names {
         let unlisted = single.filter_map(|lane| self.apart(lane)).filter(|lane| !listed.contains(lane));
         let ended = whole.filter_map(|lane| self.apart(lane)).chain(unlisted);
         Vec::from_iter(ended.filter(|lane| !in_use(lane))).iter().for_each(|lane| self.rejoin(lane));
-        let mut oldest_first: Vec<&Stop> = stops.iter().collect();
-        oldest_first.sort_by_key(|stop| stop.record);
+        let mut ranked: Vec<&Stop> = stops.iter().collect();
+        ranked.sort_by_cached_key(|stop| self.rank(stop));
         let (mut stopped_by, mut placed, mut named) = (HashMap::new(), HashSet::new(), Vec::new());
-        for stop in oldest_first {
+        for stop in ranked {
             let lane = self.of(&stop.lane);
             placed.insert(&stop.lane);
             match stopped_by.get(&lane) {

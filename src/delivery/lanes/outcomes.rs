@@ -210,6 +210,14 @@ impl Lanes {
                     self.resume(lane, id);
                 }
             }
+            Change::Split { .. } => {
+                // The whole stop may have begun a release in steps first, so only a list shows what is left of it.
+                if let Some(state) = self.table.get(lane) {
+                    self.wishes.read_stops_of(&state.name);
+                    self.fetches.mark_stale(&state.name);
+                }
+                self.resume(lane, id);
+            }
             Change::Release => {
                 if let Some(state) = self.table.get(lane) {
                     self.releases.step_ends(&state.name);

@@ -56,6 +56,10 @@ impl Parked {
         whole.chain(single).collect()
     }
 
+    pub(super) fn all(&self) -> impl Iterator<Item = Lane> {
+        self.stops.keys().flat_map(|partition| self.of(*partition, Bound::Unbounded))
+    }
+
     fn of(&self, partition: Partition, from: Bound<(Name, Name)>) -> impl Iterator<Item = Lane> {
         let stops = self.stops.get(&partition).map(|stops| stops.range((from, Bound::Unbounded)));
         let names = stops.into_iter().flatten().map(|(name, _)| name.clone());

@@ -172,7 +172,7 @@ mod tests {
 
     fn listed(released_to: RecordId) -> [Stop; 1] {
         let (reason, record) = (StopReason::Releasing, 7);
-        [Stop { lane: lane(), reason, record, record_exists: false, released_to }]
+        [Stop { lane: lane(), reason, record, addressee: None, released_to }]
     }
 
     fn due(releases: &mut Releases, few_left: impl Fn(&Lane, usize) -> bool) -> Vec<(Lane, RecordId)> {

@@ -14,12 +14,14 @@ pub(super) struct StopState {
     pub(super) durable_since: Option<u64>,
     /// Whether this instance has stopped the lane, so that the stop is not from a list. Never changes.
     pub(super) own: bool,
+    /// Whether the record belongs to another lane by now, so that the stop is to be [split](super::split).
+    pub(super) is_foreign: bool,
 }
 
 impl StopState {
     /// A stop whose write is not durable yet.
     pub(super) fn by_this_instance(record: RecordId, reason: StopReason) -> Self {
-        Self { record, reason, durable_since: None, own: true }
+        Self { record, reason, durable_since: None, own: true, is_foreign: false }
     }
 
     /// Whether the stop was released, given that the list of fetch `seq` lacks it.
@@ -32,9 +34,8 @@ impl StopState {
         matches!(self.reason, StopReason::Blocked | StopReason::Unroutable)
     }
 
-    /// Whether an instance that knows the handler resumes the lane: another instance has stopped it as
-    /// unroutable. If this instance has stopped it, the handler does not take the type of the record, and
-    /// each resume would lead to the same stop.
+    /// Whether an instance that has the handler and the type resumes the lane: another instance has stopped it as
+    /// unroutable. If this instance has stopped it, it cannot decode the record, and each resume would lead to the same stop.
     pub(super) fn may_be_adopted(&self) -> bool {
         self.reason == StopReason::Unroutable && !self.own
     }

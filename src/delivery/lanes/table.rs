@@ -94,6 +94,12 @@ impl LaneTable {
         self.places.iter().map(|(place, state)| (LaneId(place as u32), state))
     }
 
+    /// The lanes, parked or not, that bear this name of a handler.
+    pub(super) fn lanes_of(&self, handler: &str) -> Vec<Lane> {
+        let at_work = self.places.iter().map(|(_, state)| state.name.clone());
+        at_work.chain(self.parked.all()).filter(|lane| lane.handler == handler).collect()
+    }
+
     pub(super) fn states_mut(&mut self) -> impl Iterator<Item = &mut LaneState> {
         self.places.iter_mut().map(|(_, state)| state)
     }

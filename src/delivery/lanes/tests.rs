@@ -161,7 +161,7 @@ impl BatchCall for Unused {
 
 /// A stop of a lane whose stopping record, 1, is gone.
 fn stop(key: &str, reason: StopReason, released_to: RecordId) -> Stop {
-    Stop { lane: fixtures::record(1, key).lane(), reason, record: 1, record_exists: false, released_to }
+    Stop { lane: fixtures::record(1, key).lane(), reason, record: 1, addressee: None, released_to }
 }
 
 fn retried(_: RecordId) -> Outcome {
@@ -327,7 +327,7 @@ async fn what_was_on_its_way_to_be_held_when_its_lane_went_on_is_fetched_again()
 async fn a_resume_that_is_written_twice_leaves_the_stop_that_came_in_between() {
     let mut stage = Stage::new();
     let (lane, reason) = (fixtures::record(1, "a").lane(), StopReason::Unroutable);
-    let stops = [Stop { lane, reason, record: 1, record_exists: true, released_to: 0 }];
+    let stops = [Stop { lane, reason, record: 1, addressee: fixtures::addressee("h"), released_to: 0 }];
     for _ in 0..2 {
         stage.list(&stops);
         stage.lanes.resume_unstopped(&stops, |_| true);

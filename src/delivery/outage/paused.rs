@@ -16,7 +16,7 @@ use crate::{
 pub(in crate::delivery) struct Paused {
     /// The stored ids that an operator has paused, with the rest of their named groups.
     by_operator: Vec<Name>,
-    /// The numbers of the members of the default group among them.
+    /// The numbers of the members of the default group among them, if it has several.
     pub(in crate::delivery) members: Vec<usize>,
     /// What the circuits asked for at their last review.
     pub(in crate::delivery) circuits: Review,
@@ -54,7 +54,7 @@ impl Paused {
     /// Works out what is left out. That also changes when an unknown handler leaves the default group.
     pub(in crate::delivery) fn combine(&mut self, registry: &Registry) {
         let (members, alone): (Vec<_>, Vec<_>) =
-            self.by_operator.iter().cloned().partition(|id| registry.groups.is_in_default(id));
+            self.by_operator.iter().cloned().partition(|id| registry.groups.is_beside_default_members(id));
         self.members = members.iter().filter_map(|id| Some(registry.entry_of(id)?.number)).collect();
         let left = registry.entries().filter(|entry| self.circuits.left.contains(&entry.number));
         let left = left.flat_map(|entry| entry.stored_ids()).map(Name::from);

@@ -8,8 +8,10 @@ use uuid::Uuid;
 use super::{rows::Row, store::MemoryStore};
 use crate::{
     model::record::{RecordId, Status, StopReason},
-    store::{AdminStore, EventRow, EventTable, Filter, Holdup, SearchStore, StoppedLane, StoreError},
-    telemetry::backlog::Stage,
+    store::{
+        AdminStore, EXHAUSTED, EventRow, EventTable, Filter, Holdup, SearchStore, Sought, StoppedLane,
+        StoreError,
+    },
 };
 
 #[async_trait]
@@ -58,16 +60,21 @@ impl SearchStore for MemoryStore {
 
     async fn in_stage(
         &self,
-        wanted: Stage,
+        sought: Sought,
         filter: &Filter,
         after: RecordId,
         limit: usize,
-    ) -> Result<(Vec<RecordId>, bool), StoreError> {
+    ) -> Result<Vec<RecordId>, StoreError> {
         self.call("records", |outbox, now| {
             let open =
                 outbox.records.all().filter(|(id, row)| *id > after && row.status != Status::Completed);
-            let matching = open.filter(|(_, row)| row.stage(now) == Some(wanted) && filter.fits(&row.lane()));
-            (matching.take(limit).map(|(id, _)| id).collect(), true)
+            let matching = open.take_while(|(id, _)| *id <= sought.up_to).filter(|(_, row)| {
+                let is_exhausted = row.last_error.as_ref().is_some_and(|error| error.starts_with(EXHAUSTED));
+                let is_sought =
+                    row.stage(now) == Some(sought.stage) && (is_exhausted || !sought.is_exhausted);
+                is_sought && filter.fits(&row.lane())
+            });
+            matching.take(limit).map(|(id, _)| id).collect()
         })
         .await
     }

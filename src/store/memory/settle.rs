@@ -54,7 +54,9 @@ impl Outbox {
                     resumed.push(*id);
                     continue;
                 }
-                Change::Release | Change::StopRelease { .. } | Change::Hold { .. } => continue,
+                Change::Release | Change::StopRelease { .. } | Change::Split { .. } | Change::Hold { .. } => {
+                    continue;
+                }
             };
             settled.applied += usize::from(applied);
             resumed.extend((applied && goes_on).then_some(*id));
@@ -70,6 +72,11 @@ impl Outbox {
             }
         }
         settled.releasing = resumed.into_iter().filter(|id| self.resume_lane(*id)).count();
+        for Settlement { id, change, .. } in settlements {
+            if let Change::Split { handlers } = change {
+                settled.releasing += usize::from(self.split_stop(*id, handlers));
+            }
+        }
         let steps = settlements.iter().filter(|settlement| settlement.change == Change::Release);
         steps.for_each(|settlement| self.release_step(settlement.id));
         Some(settled)

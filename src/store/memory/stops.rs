@@ -1,5 +1,7 @@
 //! Stopped lanes and the return of their held records.
 
+use std::collections::BTreeSet;
+
 use tokio::time::Instant;
 
 use super::{
@@ -9,7 +11,7 @@ use super::{
 use crate::{
     model::{
         name::Name,
-        record::{Lane, RecordId, Stop, StopReason},
+        record::{Addressee, Lane, RecordId, Stop, StopReason},
     },
     partition::Partition,
     store::{RETURNED_AT_ONCE, RETURNED_BY_A_STEP},
@@ -22,8 +24,11 @@ impl Outbox {
         let stopped = self.stopped_by.range(first..).take_while(move |(lane, _)| lane.partition == partition);
         stopped.filter_map(|(lane, record)| {
             let StoppedRow { reason, released_to, .. } = *self.lanes.get(record)?;
-            let record_exists = self.records.get(*record).is_some();
-            Some(Stop { lane: lane.clone(), reason, record: *record, record_exists, released_to })
+            let addressee = self.records.get(*record).map(|row| Addressee {
+                handler: row.new.handler.clone(),
+                record_type: row.new.record_type.clone(),
+            });
+            Some(Stop { lane: lane.clone(), reason, record: *record, addressee, released_to })
         })
     }
 
@@ -64,6 +69,26 @@ impl Outbox {
         }
         self.remove_stop(id);
         false
+    }
+
+    /// Takes the lanes of these handlers out of a record's stop, and resumes them. Returns whether that takes steps.
+    pub(super) fn split_stop(&mut self, id: RecordId, handlers: &[Name]) -> bool {
+        let Some(stop) = self.lanes.get_mut(&id).filter(|stop| stop.reason != StopReason::Releasing) else {
+            return false;
+        };
+        let lanes = BTreeSet::from_iter(stop.lanes.extract_if(.., |lane| handlers.contains(&lane.handler)));
+        let Some(lane) = lanes.first().cloned() else { return false };
+        let held = lanes.iter().map(|lane| self.records.held_after(lane, 0).len() as u64).sum();
+        stop.held = stop.held.saturating_sub(held);
+        let own = StoppedRow { lane, lanes, reason: stop.reason, held, since: stop.since, released_to: 0 };
+        match stop.lanes.first() {
+            Some(first) if !stop.lanes.contains(&stop.lane) => stop.lane = first.clone(),
+            Some(_) => {}
+            None => drop(self.lanes.remove(&id)),
+        }
+        self.stopped_by.extend(own.lanes.iter().map(|lane| (lane.clone(), -id)));
+        self.lanes.insert(-id, own);
+        self.resume_lane(-id)
     }
 
     /// Returns the next held records of a releasing lane. With the last of them the row of the lane is

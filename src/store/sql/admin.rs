@@ -34,6 +34,7 @@ mod operator;
 mod overview;
 mod purge;
 mod search;
+mod stages;
 mod testing;
 
 /// The tries to lock the list of handlers, and the pause in which producers pass.

@@ -70,6 +70,7 @@ mod session_lock;
 mod settle;
 mod shrinking;
 mod snapshots;
+mod split;
 #[cfg(feature = "sqlite")]
 mod sqlite;
 pub(crate) mod statements;

@@ -27,9 +27,9 @@ const STATEMENTS_PER_ROUND_TRIP: usize = 16;
 
 /// A stop: the rows of `outbox_lane` that name one record, one row per handler of its group.
 pub(super) struct StoppedRow {
-    partition: i64,
+    pub(super) partition: i64,
     pub(super) record: RecordId,
-    held: u64,
+    pub(super) held: u64,
     pub(super) releasing: bool,
     pub(super) released_to: RecordId,
 }
@@ -74,14 +74,11 @@ pub(super) async fn resume_lanes<D: Driver>(
 ) -> Result<usize, sqlx::Error> {
     let (lanes, mut at_once) = lock_lanes::<D>(conn, sql, records).await?;
     if D::FAMILY != Family::MySql {
-        return end_stops::<D>(conn, sql, &lanes, &at_once, by_lane(sql, &at_once)).await;
+        return end_stops::<D>(conn, sql, &lanes, records_of(&at_once), by_lane(sql, &at_once)).await;
     }
     let found = held_scan::find::<D>(conn, sql, &at_once).await?;
     at_once.retain(|lane| found.contains_key(&lane.record));
-    let held = Vec::from_iter(found.into_values().flatten());
-    let returns = held.chunks(RETURNED_BY_A_STATEMENT);
-    let returns = returns.map(|ids| filled(&sql.return_some, &[("{ids}", list(ids.iter().copied()))]));
-    end_stops::<D>(conn, sql, &lanes, &at_once, returns.collect()).await
+    end_stops::<D>(conn, sql, &lanes, records_of(&at_once), by_id(sql, found.into_values().flatten())).await
 }
 
 /// As [`resume_lanes`], in the transaction of a handler. That may read from an old snapshot, so only a write is sure to
@@ -104,7 +101,7 @@ pub(super) async fn resume_lanes_of_work<D: Driver>(
             at_once.clear();
         }
     }
-    end_stops::<D>(conn, sql, &lanes, &at_once, by_lane(sql, &at_once)).await
+    end_stops::<D>(conn, sql, &lanes, records_of(&at_once), by_lane(sql, &at_once)).await
 }
 
 /// As [`resume_lanes`], after a repair. The count of changes tells the owner to read its stops again.
@@ -125,7 +122,7 @@ pub(super) async fn resume_repaired<D: Driver>(
 }
 
 /// Locks the stops of these records. Returns them all, and those with few enough held records to return at once.
-async fn lock_lanes<D: Driver>(
+pub(super) async fn lock_lanes<D: Driver>(
     conn: &mut D::Connection,
     sql: &Statements,
     records: &BTreeSet<RecordId>,
@@ -151,16 +148,35 @@ fn by_lane(sql: &Statements, lanes: &[Wanted]) -> Vec<String> {
     Vec::from_iter((!lanes.is_empty()).then(|| filled(&sql.return_held, &ids)))
 }
 
+/// The statements that return these held records.
+pub(super) fn by_id(sql: &Statements, held: impl Iterator<Item = RecordId>) -> Vec<String> {
+    let held = Vec::from_iter(held);
+    let returns = held.chunks(RETURNED_BY_A_STATEMENT);
+    returns.map(|ids| filled(&sql.return_some, &[("{ids}", list(ids.iter().copied()))])).collect()
+}
+
+fn records_of(lanes: &[Wanted]) -> BTreeSet<RecordId> {
+    lanes.iter().map(|lane| lane.record).collect()
+}
+
+/// The statement that lowers the count of each stop by a number of records that are no longer behind it.
+pub(super) fn fewer_held(sql: &Statements, gone: BTreeMap<RecordId, usize>) -> String {
+    // Only the first row of a group's stop counts all of its records.
+    let fewer =
+        |(stop, gone)| format!("WHEN {stop} THEN CASE WHEN held < {gone} THEN -held ELSE -{gone} END ");
+    let ids = list(gone.keys().copied());
+    filled(&sql.count_held, &[("{ids}", ids), ("{counts}", gone.into_iter().map(fewer).collect())])
+}
+
 /// Runs the statements that return the records of the lanes `at_once`, and removes their stops. The other lanes begin
 /// their release in steps; returns their number.
-async fn end_stops<D: Driver>(
+pub(super) async fn end_stops<D: Driver>(
     conn: &mut D::Connection,
     sql: &Statements,
     lanes: &[StoppedRow],
-    at_once: &[Wanted],
+    at_once: BTreeSet<RecordId>,
     mut statements: Vec<String>,
 ) -> Result<usize, sqlx::Error> {
-    let at_once: BTreeSet<RecordId> = at_once.iter().map(|lane| lane.record).collect();
     let in_steps =
         BTreeSet::from_iter(lanes.iter().map(|lane| lane.record).filter(|id| !at_once.contains(id)));
     for (sql, ids) in [(&sql.begin_release, &in_steps), (&sql.resume_lanes, &at_once)] {
@@ -203,7 +219,7 @@ fn read_by_a_step<D: Driver>() -> usize {
 
 /// Reads up to `limit` held records for each stop, in one round trip: the stopping record, the held one, and whether it
 /// is behind that stop. MySQL also returns the others of the partition.
-async fn read_held<D: Driver>(
+pub(super) async fn read_held<D: Driver>(
     conn: &mut D::Connection,
     sql: &Statements,
     lanes: &[StoppedRow],
@@ -270,6 +286,10 @@ fn release_step(sql: &Statements, lane: &StoppedRow, rows: &[Row], read: usize) 
         ("{to}", to.unwrap_or(lane.released_to).to_string()),
     ];
     let mut statements = vec![filled(if is_last { &sql.resume_lanes } else { &sql.release_step }, &values)];
+    // After a split, the stop that the lane has left still counts these records.
+    if lane.record < 0 {
+        statements.push(fewer_held(sql, [(-lane.record, ids.len())].into()));
+    }
     if !ids.is_empty() {
         statements.push(filled(&sql.return_some, &[("{ids}", list(ids))]));
     }

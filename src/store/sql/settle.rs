@@ -18,10 +18,14 @@ use super::{
     ranges::{among, ranges},
     release::{lanes_of, release_steps, resume_lanes, share_stops, takes_holds_of},
     reused_ids::{after_collision, of_events, release_orphans, renumber_archived},
+    split::split_stops,
     statements::{Statements, fill, filled, list, safe, together},
 };
 use crate::{
-    model::record::{Change, OnFailure, RecordId, Settlement, Status, StopReason, Undelivered},
+    model::{
+        name::Name,
+        record::{Change, OnFailure, RecordId, Settlement, Status, StopReason, Undelivered},
+    },
     store::{Completed, FenceRow, SettleError, Settled, StoreError, failing::is_failure},
 };
 
@@ -45,6 +49,8 @@ pub(super) struct Batch {
     /// Releasing lanes that are stopped again: the record that stopped each lane, and the record that stops
     /// it now.
     stopped_again: Vec<(RecordId, RecordId)>,
+    /// The handlers whose lanes leave the stop of each record.
+    splits: BTreeMap<RecordId, Vec<Name>>,
 }
 
 /// One element of the JSON that `write_failures` reads.
@@ -106,6 +112,7 @@ impl Batch {
                 self.resumed.extend(resume.then_some(*id));
             }
             Change::Resume => drop(self.resumed.insert(*id)),
+            Change::Split { handlers } => self.splits.entry(*id).or_default().extend_from_slice(handlers),
             Change::Release => drop(self.released.insert(*id)),
             Change::StopRelease { by } => self.stopped_again.push((*id, *by)),
             Change::Retry { delay, error, stop, counted } => {
@@ -239,6 +246,7 @@ impl<D: Driver> SqlStore<D> {
                 ignored::settlements::<D>(&mut conn, &self.sql, settlements, settled.applied).await?;
             ignored::refuse_if(!unchanged.is_empty())?;
             settled.releasing = resume_lanes::<D>(&mut conn, &self.sql, &batch.resumed).await?;
+            settled.releasing += split_stops::<D>(&mut conn, &self.sql, &batch.splits).await?;
             release_steps::<D>(&mut conn, &self.sql, &batch.released).await?;
             commit::<D>(&mut conn).await?;
             conn.keep();

@@ -89,11 +89,12 @@ statements! {
         "failing/" [start_failing backdate_failing restart_failing failing_for still_waiting release_failing]
         "lanes/" [reason_of_lanes stop_lanes set_aside count_held lock_lanes held_without_lane share_stops
             resume_lanes begin_release release_step stop_release return_some stops lanes_of lane_window
-            unlocked_lanes]
+            unlocked_lanes split_stops]
         "monitor/" [counts count_lanes stopped_lanes failed failed_ids instances partitions sample event_of
             orphaned_lanes unroutable_handlers held held_ids held_behind dead_letters dead_letter_ids
             record_states dead_letter_summaries any_record stalled_lanes many_failed event_window
-            event_records event_dead_letters stops_of_records most_held in_stage many_of_status]
+            event_records event_dead_letters stops_of_records most_held in_stage in_stage_window many_of_status row_window
+            retrying_stops]
         "repair/" [lock_failed repair_retry repair_replace repair_discard end_tracking_of lock_held
             discard_held replace_held retry_held lock_dead_letters schedule_dead_letters delete_dead_letters
             history_end replay skipped requests set_requests lock_waiting lock_not_due make_due rows_of_key

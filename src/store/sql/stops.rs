@@ -14,13 +14,14 @@ use super::{
 use crate::{
     model::{
         name::Name,
-        record::{Lane, Stop, StopReason},
+        record::{Addressee, Lane, Stop, StopReason},
     },
     partition::{Partition, PartitionSet},
     store::StoreError,
 };
 
-const KINDS: &[Kind] = &[Kind::Int, Kind::Text, Kind::Text, Kind::Text, Kind::Int, Kind::Int, Kind::Int];
+const KINDS: &[Kind] =
+    &[Kind::Int, Kind::Text, Kind::Text, Kind::Text, Kind::Int, Kind::Text, Kind::Int, Kind::Text];
 const KEYS_PER_STATEMENT: usize = 1_000;
 
 impl<D: Driver> SqlStore<D> {
@@ -107,7 +108,9 @@ fn stops(rows: &[Row]) -> Vec<Stop> {
             lane,
             reason,
             record: row.int(4),
-            record_exists: row.int(5) == 1,
+            addressee: row
+                .optional_text(5)
+                .map(|id| Addressee { handler: id.into(), record_type: row.text(7).into() }),
             released_to: row.int(6),
         })
     };

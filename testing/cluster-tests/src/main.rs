@@ -142,7 +142,7 @@ where
         config.mode = Mode::Claimed;
     }
     let mail = (mode == "default-mail")
-        .then(|| Registration::typed("mail", Mail).circuit_breaker(CircuitBreaker::default()));
+        .then(|| Registration::typed("mail", Mail).independent().circuit_breaker(CircuitBreaker::default()));
     let builder = Outbox::builder(pool.clone()).config(config).observer(identity);
     let outbox = builder.handler(handler).handlers(mail).build().await?;
     let running = outbox.start().await?;

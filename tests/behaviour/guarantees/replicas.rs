@@ -229,7 +229,7 @@ impl Cluster {
         config.cluster.instance_name = Some(format!("replica-{}", self.replicas.len()));
         let builder = Outbox::builder(self.pool.under(Arc::<Condition>::clone(&condition))).config(config);
         let builder = builder.circuit_breaker(CircuitBreaker::default()).observer(signals.clone());
-        let outbox = builder.handlers(handlers).build().await.unwrap();
+        let outbox = builder.handlers(handlers).independent_handlers().build().await.unwrap();
         let running = outbox.start().await.unwrap();
         self.replicas.push(Replica { outbox, running, signals, condition });
     }

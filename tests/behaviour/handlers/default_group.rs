@@ -1,124 +1,29 @@
 //! Handlers that make no choice share one order per key: with default settings, on the paused clock.
 
-use std::{
-    collections::BTreeSet,
-    marker::PhantomData,
-    sync::{Arc, Mutex},
-    time::Duration,
+use std::sync::{
+    Arc,
+    atomic::{AtomicUsize, Ordering::Relaxed},
 };
 
 use keylane::{
-    Config, Delivery, GenericHandler, Handler, HandlerError, Mode, Outbox, OutboxBuilder, OutboxEvent,
-    Record, RecordTypes, Registration, Running,
-    admin::Reason,
-    handler::Rate,
-    memory::{Memory, MemoryPool},
+    Config, Mode, Observer, OutboxBuilder, OutboxEvent, RecordTypes, Registration, ScheduleOptions, Signal,
+    admin::Reason, handler::Rate, memory::Memory,
 };
 use keylane_testkit::log::Log;
 use serde::{Deserialize, Serialize};
 use tokio::time::sleep;
 
+use super::shop::{Joined, Packed, Placed, Refunded, Shop, builder, place_and_pack, schedule, start};
 use crate::guarantees::leases::s;
-
-macro_rules! events {
-    ($($name:ident $record_type:literal $key:literal;)*) => {$(
-        #[derive(Serialize, Deserialize, OutboxEvent)]
-        #[outbox(record_type = $record_type, key = $key)]
-        struct $name {
-            id: u32,
-        }
-    )*};
-}
-
-events! {
-    Placed "order.placed" "order-{id}";
-    Packed "order.packed" "order-{id}";
-    Refunded "order.refunded" "order-{id}";
-    Joined "user.joined" "user-{id}";
-}
-
-/// The calls that have succeeded, as `charge order-1`. Charges take a second, and that of order 0 is refused.
-#[derive(Clone, Default)]
-struct Shop(Arc<Mutex<Vec<String>>>);
-
-struct Typed<E>(Shop, PhantomData<fn() -> E>);
-
-impl<E: OutboxEvent> Handler for Typed<E> {
-    type Event = E;
-
-    async fn handle(&self, _: E, delivery: &Delivery) -> Result<(), HandlerError> {
-        self.0.call(delivery).await
-    }
-}
-
-impl GenericHandler for Shop {
-    async fn handle(&self, record: &Record) -> Result<(), HandlerError> {
-        self.call(&record.delivery).await
-    }
-}
-
-impl Shop {
-    fn on<E: OutboxEvent>(&self, id: &str) -> Registration {
-        Registration::typed(id, Typed::<E>(self.clone(), PhantomData))
-    }
-
-    fn on_types(&self, id: &str, types: &[&str]) -> Registration {
-        Registration::generic(id, RecordTypes::types(types.iter().copied()), self.clone())
-    }
-
-    fn charge_and_ship(&self) -> Vec<Registration> {
-        vec![self.on::<Placed>("charge"), self.on::<Packed>("ship")]
-    }
-
-    async fn call(&self, delivery: &Delivery) -> Result<(), HandlerError> {
-        if delivery.handler == "charge" {
-            sleep(s(1)).await;
-            if delivery.key == "order-0" {
-                return Err(HandlerError::permanent("refused"));
-            }
-        }
-        self.0.lock().unwrap().push(format!("{} {}", delivery.handler, delivery.key));
-        Ok(())
-    }
-
-    fn handlers_of(&self, key: &str) -> Vec<String> {
-        let calls = self.0.lock().unwrap();
-        calls.iter().filter_map(|call| Some(call.strip_suffix(key)?.strip_suffix(' ')?.to_owned())).collect()
-    }
-
-    fn calls_of(&self, handler: &str) -> usize {
-        self.0.lock().unwrap().iter().filter(|call| call.split(' ').next() == Some(handler)).count()
-    }
-}
-
-async fn start(builder: OutboxBuilder<Memory>) -> (Outbox<Memory>, Running) {
-    let outbox = builder.build().await.unwrap();
-    let running = outbox.start().await.unwrap();
-    sleep(s(1)).await;
-    (outbox, running)
-}
-
-fn builder(handlers: Vec<Registration>) -> OutboxBuilder<Memory> {
-    Outbox::builder(MemoryPool::new()).handlers(handlers)
-}
-
-async fn schedule<E: OutboxEvent>(outbox: &Outbox<Memory>, events: impl IntoIterator<Item = E>) {
-    let events = Vec::from_iter(events);
-    outbox.transaction(async |tx| outbox.schedule_all(tx, &events).await).await.unwrap();
-}
-
-async fn place_and_pack(outbox: &Outbox<Memory>, orders: std::ops::Range<u32>) {
-    schedule(outbox, orders.clone().map(|id| Placed { id })).await;
-    schedule(outbox, orders.map(|id| Packed { id })).await;
-}
 
 #[tokio::test(start_paused = true)]
 async fn an_order_is_shipped_only_after_its_charge() {
     type Handlers = fn(&Shop) -> Vec<Registration>;
-    let cases: [Handlers; 3] = [
+    let cases: [Handlers; 4] = [
         Shop::charge_and_ship,
         |shop| vec![shop.on::<Placed>("charge"), shop.on_types("ship", &["order.packed"])],
         |shop| vec![shop.on_types("charge", &["order.placed"]), shop.on_types("ship", &["*.packed"])],
+        |shop| vec![shop.on::<Placed>("charge"), shop.on::<Packed>("ship"), shop.on::<Joined>("welcome")],
     ];
     for handlers in cases {
         let shop = Shop::default();
@@ -130,12 +35,107 @@ async fn an_order_is_shipped_only_after_its_charge() {
     }
 }
 
+#[derive(Serialize, Deserialize, OutboxEvent)]
+#[outbox(record_type = "parcel.packed", key = "{order}")]
+struct Parcel {
+    order: String,
+}
+
+#[derive(Serialize, Deserialize, OutboxEvent)]
+#[outbox(record_type = "payment", key = "cart-{id}")]
+enum Payment {
+    #[outbox(key = "order-{id}")]
+    Asked { id: u32 },
+}
+
+#[tokio::test(start_paused = true)]
+async fn neither_types_nor_templates_decide_who_shares_an_order() {
+    type Handlers = fn(&Shop) -> Vec<Registration>;
+    let cases: [(Handlers, &[&str]); 6] = [
+        (
+            |shop| vec![shop.on_types("charge", &["order.*"]), shop.on::<Packed>("ship")],
+            &["charge", "charge"],
+        ),
+        (
+            |shop| {
+                let ship = shop.on_types("ship", &["order.packed"]);
+                vec![shop.on::<Placed>("charge"), shop.on::<Placed>("mail"), ship]
+            },
+            &["charge", "mail"],
+        ),
+        (|shop| vec![shop.on::<Placed>("charge"), shop.on::<Parcel>("ship")], &["charge"]),
+        (|shop| vec![shop.on::<Payment>("charge"), shop.on::<Packed>("ship")], &["charge"]),
+        (|shop| vec![shop.on::<Placed>("charge"), shop.on::<Joined>("ship")], &["charge"]),
+        (|shop| vec![shop.on::<Placed>("charge"), shop.on::<Placed>("ship")], &["charge"]),
+    ];
+    for (number, (handlers, before)) in cases.into_iter().enumerate() {
+        let shop = Shop::default();
+        let (outbox, _running) = start(builder(handlers(&shop))).await;
+        match number {
+            2 => {
+                schedule(&outbox, [Placed { id: 42 }]).await;
+                schedule(&outbox, [Parcel { order: "order-42".to_owned() }]).await;
+            }
+            3 => {
+                schedule(&outbox, [Payment::Asked { id: 42 }]).await;
+                schedule(&outbox, [Packed { id: 42 }]).await;
+            }
+            4 => {
+                schedule(&outbox, [Placed { id: 42 }]).await;
+                let options = ScheduleOptions::default().key("order-42");
+                let joined = Joined { id: 7 };
+                outbox
+                    .transaction(async |tx| outbox.schedule_with(tx, &joined, options).await)
+                    .await
+                    .unwrap();
+            }
+            5 => schedule(&outbox, [Placed { id: 42 }]).await,
+            _ => place_and_pack(&outbox, 42..43).await,
+        }
+        sleep(s(5)).await;
+        assert_eq!(shop.handlers_of("order-42"), [before, &["ship"]].concat(), "case {number}");
+    }
+}
+
+struct Fetched(Arc<AtomicUsize>);
+
+impl Observer for Fetched {
+    fn on(&self, signal: &Signal) {
+        if let Signal::Fetched { records, .. } = signal {
+            self.0.fetch_add(*records, Relaxed);
+        }
+    }
+}
+
+/// Its records stay in the table, like those of an independent handler.
+#[tokio::test(start_paused = true)]
+async fn the_paused_backlog_of_the_only_member_is_not_fetched() {
+    let (shop, fetched) = (Shop::default(), Arc::<AtomicUsize>::default());
+    let handlers = vec![shop.on::<Placed>("mail"), shop.on::<Packed>("ship").independent()];
+    let (outbox, _running) = start(builder(handlers).observer(Fetched(Arc::clone(&fetched)))).await;
+    outbox.admin().pause_handler("mail").await.unwrap();
+    sleep(s(10)).await;
+    place_and_pack(&outbox, 1..101).await;
+    sleep(s(10)).await;
+    assert_eq!((shop.calls_of("ship"), fetched.load(Relaxed)), (100, 100));
+}
+
 #[tokio::test(start_paused = true)]
 async fn a_choice_or_claimed_mode_keeps_handlers_independent() {
     type Build = fn(&Shop) -> OutboxBuilder<Memory>;
-    let cases: [Build; 5] = [
+    let cases: [Build; 7] = [
+        |shop| builder(vec![shop.on::<Placed>("charge"), shop.on_types("ship", &["*"])]),
+        |shop| {
+            let every = Registration::generic("ship", RecordTypes::all(), shop.clone());
+            builder(vec![shop.on::<Placed>("charge"), every])
+        },
         |shop| builder(shop.charge_and_ship()).independent_handlers(),
-        |shop| builder(vec![shop.on::<Placed>("charge"), shop.on_types("ship", &["order.packed"]).sink()]),
+        |shop| {
+            builder(vec![
+                shop.on::<Placed>("charge"),
+                shop.on_types("ship", &["order.packed"]).sink(Vec::new()),
+            ])
+        },
         |shop| builder(vec![shop.on::<Placed>("charge"), shop.on::<Packed>("ship").independent()]),
         |shop| builder(vec![shop.on::<Placed>("charge"), shop.on::<Packed>("ship").group("depot")]),
         |shop| builder(shop.charge_and_ship()).config(Config::default().mode(Mode::Claimed)),
@@ -145,7 +145,7 @@ async fn a_choice_or_claimed_mode_keeps_handlers_independent() {
         let (outbox, _running) = start(build(&shop)).await;
         place_and_pack(&outbox, 0..1).await;
         sleep(s(5)).await;
-        assert_eq!(shop.handlers_of("order-0"), ["ship"]);
+        assert_eq!(shop.handlers_of("order-0").last().map(String::as_str), Some("ship"));
     }
 }
 
@@ -155,18 +155,24 @@ async fn the_log_and_the_overview_name_the_handlers_that_share_an_order() {
     let others = [
         Registration::generic("audit", RecordTypes::all(), shop.clone()),
         shop.on::<Joined>("welcome"),
-        shop.on::<Joined>("crm"),
+        shop.on::<Joined>("crm").independent(),
         shop.on::<Refunded>("refund").group("money"),
         shop.on::<Refunded>("ledger").group("money"),
     ];
     let (outbox, _running) = start(builder(shop.charge_and_ship()).handlers(others)).await;
     let lines = log.lines_with("share one order");
     assert!(lines.len() == 2 && lines.iter().all(|line| line.contains("INFO")), "{lines:?}");
-    assert_eq!(log.lines_with(r#"group="(default)" handlers="charge, ship""#).len(), 1);
+    assert_eq!(log.lines_with(r#"group="(default)" handlers="charge, ship, welcome""#).len(), 1);
     assert_eq!(log.lines_with(r#"group="money" handlers="ledger, refund""#).len(), 1);
     let handlers = outbox.admin().overview().await.unwrap().handlers;
     let groups = Vec::from_iter(handlers.iter().filter_map(|of| Some((&*of.id, of.group.as_deref()?))));
-    let expected = [("charge", "(default)"), ("ledger", "money"), ("refund", "money"), ("ship", "(default)")];
+    let expected = [
+        ("charge", "(default)"),
+        ("ledger", "money"),
+        ("refund", "money"),
+        ("ship", "(default)"),
+        ("welcome", "(default)"),
+    ];
     assert_eq!(groups, expected);
 }
 
@@ -237,51 +243,4 @@ async fn the_discarded_backlog_of_a_member_stays_discarded_and_frees_its_keys() 
         sleep(s(10)).await;
         assert_eq!((shop.calls_of("charge"), shop.calls_of("ship")), (charged, 500));
     }
-}
-
-/// Starts the shop after another version has published this handler.
-async fn start_without(shop: &Shop, other: Registration) -> (MemoryPool, Outbox<Memory>, Running) {
-    let pool = MemoryPool::new();
-    Outbox::builder(pool.clone()).handler(other).build().await.unwrap().publish_handlers().await.unwrap();
-    let (outbox, running) = start(Outbox::builder(pool.clone()).handlers(shop.charge_and_ship())).await;
-    (pool, outbox, running)
-}
-
-#[tokio::test(start_paused = true)]
-async fn a_removed_handler_blocks_no_member() {
-    type Removed = fn(&Shop) -> Registration;
-    let cases: [Removed; 3] = [
-        |shop| shop.on::<Placed>("removed"),
-        |shop| shop.on_types("removed", &["order.*"]),
-        |shop| Registration::generic("removed", RecordTypes::all(), shop.clone()),
-    ];
-    for (removed, is_paused) in cases.into_iter().flat_map(|case| [(case, false), (case, true)]) {
-        let shop = Shop::default();
-        let (_, outbox, _running) = start_without(&shop, removed(&shop)).await;
-        if is_paused {
-            assert!(outbox.admin().pause_handler("removed").await.unwrap());
-            sleep(s(10)).await;
-        }
-        place_and_pack(&outbox, 1..51).await;
-        sleep(s(5)).await;
-        (1..51).for_each(|id| assert_eq!(shop.handlers_of(&format!("order-{id}")), ["charge", "ship"]));
-        let overview = outbox.admin().overview().await.unwrap();
-        let paused = BTreeSet::from_iter(overview.handlers.iter().filter(|of| of.paused).map(|of| &*of.id));
-        assert_eq!(paused, BTreeSet::from_iter(is_paused.then_some("removed")));
-    }
-}
-
-#[tokio::test(start_paused = true)]
-async fn a_type_that_the_next_version_adds_is_not_overtaken() {
-    let shop = Shop::default();
-    let (pool, outbox, running) = start_without(&shop, shop.on::<Refunded>("refund")).await;
-    schedule(&outbox, [Refunded { id: 1 }]).await;
-    place_and_pack(&outbox, 1..3).await;
-    sleep(Duration::from_secs(5)).await;
-    assert_eq!((shop.handlers_of("order-1").len(), shop.handlers_of("order-2").len()), (0, 2));
-    running.shutdown().await;
-    let next = Outbox::builder(pool).handlers(shop.charge_and_ship()).handler(shop.on::<Refunded>("refund"));
-    let _next = start(next).await;
-    sleep(s(10)).await;
-    assert_eq!(shop.handlers_of("order-1"), ["refund", "charge", "ship"]);
 }

@@ -178,12 +178,12 @@ pub(crate) async fn an_empty_list_schedules_nothing<T: User>(stage: &Stage<T>) {
     assert!(outbox.admin().counts().await.unwrap().records.is_empty());
 }
 
-pub(crate) async fn two_handlers_of_a_type_have_a_lane_each<T: User>(stage: &Stage<T>) {
+pub(crate) async fn independent_handlers_of_a_type_have_a_lane_each<T: User>(stage: &Stage<T>) {
     let (mail, bank) = (Ledger::default(), Ledger::default());
     let failing = bank
         .handler("bank", |_, _| Err("no answer".into_handler_error()))
         .retry(RetryPolicy::fixed(Duration::from_secs(60)));
-    let (outbox, running) = stage.run([mail.keeper("mail"), failing]).await;
+    let (outbox, running) = stage.run([mail.keeper("mail").independent(), failing]).await;
     let mut work = T::begin(&stage.pool).await;
     let scheduled = outbox.schedule_all(&mut work, &run_of("order-1", 5)).await.unwrap();
     T::commit(work).await;

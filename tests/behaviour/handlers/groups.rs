@@ -227,7 +227,7 @@ pub(crate) async fn a_member_that_is_renamed_while_its_group_is_adopted_keeps_it
 ) {
     let (first, renamed) = (Ledger::default(), Ledger::default());
     let refusing = |id| Ledger::default().handler(id, |_, _| Err(HandlerError::permanent("refused")));
-    let (outbox, running) = stage.run([refusing("first"), refusing("old")]).await;
+    let (outbox, running) = stage.run(["first", "old"].map(|id| refusing(id).independent())).await;
     stage.schedule(&outbox, &[placed("k", 1)]).await;
     until_count(&outbox, Status::Failed, 2).await;
     running.shutdown().await;
@@ -260,6 +260,51 @@ pub(crate) async fn a_worker_without_the_group_returns_all_its_held_records<T: U
     for of in 0..3 {
         assert!(member.0.done_of("many").iter().filter(|number| *number % 3 == of).is_sorted());
     }
+    running.shutdown().await;
+}
+
+pub(crate) async fn leaving_a_group_frees_the_keys_that_are_already_blocked<T: User>(stage: &Stage<T>) {
+    let (member, repaired) = Member::failing(&[1]);
+    let (outbox, running) = stage.run(member.undecided()).await;
+    schedule(stage, &[run_of("few", 9), run_of("many", 1_800)].concat()).await;
+    until_count(&outbox, Status::Held, 1_807).await;
+    running.shutdown().await;
+    let [shipped, placed, paid] = member.undecided();
+    let (outbox, running) = stage.run([shipped, placed.independent(), paid]).await;
+    schedule(stage, &run_of("many", 1_830)[1_800..]).await;
+    member.0.until_done(6 + 1_220).await;
+    for (key, count) in [("few", 9), ("many", 1_830)] {
+        assert_eq!(member.0.done_of(key), Vec::from_iter((1..=count).filter(|number| number % 3 != 1)));
+    }
+    until_count(&outbox, Status::Held, 2 + 609).await;
+    let few = outbox.admin().stopped_lanes(&Filter::all().key("few"), 0, 10).await.unwrap();
+    assert_eq!(
+        Vec::from_iter(few.iter().map(|stop| (stop.lane.handler.as_str(), stop.held))),
+        [("placed", 2)]
+    );
+    repaired.store(true, SeqCst);
+    assert_eq!(outbox.admin().retry_all(&Filter::default(), 0).await.unwrap().changed, 2);
+    until_empty(&outbox).await;
+    assert_eq!(member.0.done_of("many")[1_220..], Vec::from_iter((1..=1_830).step_by(3)));
+    assert_eq!(outbox.admin().counts().await.unwrap().stopped_lanes, []);
+    running.shutdown().await;
+}
+
+pub(crate) async fn leaving_a_group_frees_the_keys_behind_a_postponed_record<T: User>(stage: &Stage<T>) {
+    let postpone = |event: &Placed, _: &Delivery| match event.number {
+        1 => Err(HandlerError::new("not yet").deferred(Duration::from_secs(60))),
+        _ => Ok(()),
+    };
+    let member = Member(Ledger::default(), Arc::new(postpone));
+    let (outbox, running) = stage.run(member.undecided()).await;
+    schedule(stage, &run_of("k", 6)).await;
+    until_count(&outbox, Status::Held, 5).await;
+    running.shutdown().await;
+    let (outbox, running) = stage.run(member.independent()).await;
+    member.0.until_done(4).await;
+    assert!(!member.0.done_of("k").contains(&4), "it still waits behind its own handler's record");
+    let found = outbox.admin().explain_key("k").await.unwrap();
+    assert!(found[0].message.contains("placed has postponed record"), "{found:?}");
     running.shutdown().await;
 }
 

@@ -6,11 +6,13 @@ mod default_group;
 pub(crate) mod delivering;
 mod groups;
 mod hooks;
+mod missing;
 mod nested;
 mod panics;
 mod pauses;
 mod rollouts;
 mod shared_transactions;
+mod shop;
 mod transaction_ends;
 mod transactional_batches;
 pub(crate) mod transactions;
@@ -38,7 +40,7 @@ cases! { everywhere;
         work_that_fails_is_rolled_back
         thousands_scheduled_at_once_are_delivered_in_order
         an_empty_list_schedules_nothing
-        two_handlers_of_a_type_have_a_lane_each
+        independent_handlers_of_a_type_have_a_lane_each
         a_generic_handler_takes_every_type
         a_generic_handler_takes_the_types_of_its_list
         a_raw_event_is_delivered_as_it_is
@@ -51,6 +53,8 @@ cases! { everywhere;
         a_separately_blocked_member_delays_no_other_and_rejoins_after_an_erasure
         a_member_that_is_renamed_while_its_group_is_adopted_keeps_its_order
         a_worker_without_the_group_returns_all_its_held_records
+        leaving_a_group_frees_the_keys_that_are_already_blocked
+        leaving_a_group_frees_the_keys_behind_a_postponed_record
         a_member_of_the_next_version_is_not_overtaken
         a_renamed_handler_gets_each_event_once_and_in_order
     }

@@ -23,7 +23,7 @@ async fn a_partition_that_returns_has_no_detached_members() {
         })
     };
     let events = |number| Vec::from_iter(dealt(KEYS, 1).iter().map(|event| placed(&event.key, number)));
-    let (outbox, ungrouped) = stage.run([refusing("first", 1), refusing("second", 1)]).await;
+    let (outbox, ungrouped) = stage.run(["first", "second"].map(|id| refusing(id, 1).independent())).await;
     stage.schedule(&outbox, &events(1)).await;
     until_count(&outbox, Status::Failed, (2 * KEYS).into()).await;
     ungrouped.shutdown().await;

@@ -191,8 +191,14 @@ pub(crate) async fn no_call_starts_after_an_erasure_during_a_drain<T: User>(stag
             let failing = ledger.handler("failing", |event, _| {
                 if event.key == "user-7" { Err(HandlerError::permanent("bad")) } else { Ok(()) }
             });
-            let outbox =
-                stage.builder().await.config(config.clone()).handlers([slow, failing]).build().await.unwrap();
+            let outbox = stage
+                .builder()
+                .await
+                .config(config.clone())
+                .handlers([slow, failing.independent()])
+                .build()
+                .await
+                .unwrap();
             cluster.push((outbox.start().await.unwrap(), outbox));
         }
         let (outbox, admin) = (&cluster[0].1, cluster[0].1.admin());

@@ -104,7 +104,7 @@ async fn start<T: User>(
 
 pub(crate) async fn an_outage_costs_few_calls_and_ends_by_itself<T: User>(stage: &Stage<T>) {
     let (target, others) = (Target::default(), Ledger::default());
-    let handlers = [target.single("mailer"), others.keeper("bookkeeper")];
+    let handlers = [target.single("mailer").independent(), others.keeper("bookkeeper")];
     let process = start(stage, Mode::Partitioned, handlers, &dealt(KEYS, 3)).await;
     let calls = target.until_probed(stage).await;
     assert!(calls < 50, "{calls} calls");
@@ -227,8 +227,13 @@ pub(crate) async fn errors_of_the_records_do_not_open_the_circuit<T: User>(stage
     let excluded = ledger.handler("excluded", |_, _| Err(HandlerError::new("invalid").class("input")));
     let excluded = excluded.retry(RetryPolicy::default().never_on(["input"]));
     let opted_out = Target::default().single("opted-out").without_circuit_breaker();
-    let (outbox, running) =
-        start(stage, Mode::Partitioned, [permanent, excluded, opted_out], &dealt(30, 1)).await;
+    let (outbox, running) = start(
+        stage,
+        Mode::Partitioned,
+        [permanent, excluded, opted_out].map(Registration::independent),
+        &dealt(30, 1),
+    )
+    .await;
     until_count(&outbox, Status::Failed, 90).await;
     running.shutdown().await;
     assert_eq!(stage.signals.count(|signal| matches!(signal, Signal::CircuitOpened { .. })), 0);
@@ -298,7 +303,8 @@ mod on_the_paused_clock {
     async fn the_option_of_the_macro_overrides_the_builder() {
         let stage = Paused::new();
         let builder = stage.builder().circuit_breaker(CircuitBreaker::default().keys(2));
-        let outbox = builder.handlers(handlers![tuned, plain, off]).build().await.unwrap();
+        let outbox =
+            builder.handlers(handlers![tuned, plain, off]).independent_handlers().build().await.unwrap();
         stage.schedule(&outbox, &dealt(5, 1)).await;
         let running = outbox.start().await.unwrap();
         until_count(&outbox, Status::Failed, 5).await;

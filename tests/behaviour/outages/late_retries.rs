@@ -283,3 +283,43 @@ async fn a_test_that_lets_time_pass_sees_the_late_retries() {
     advance(&outbox, s(86_400)).await.unwrap();
     assert_eq!(run_once(&outbox).await.unwrap().of(Status::Failed), 1);
 }
+
+/// A service whose bug has failed a hundred records for half an hour, and the switch that fixes it.
+async fn failing_slowly(config: Config, ledger: &Ledger) -> (Service, Arc<AtomicU32>) {
+    let fixed = Arc::new(AtomicU32::new(0));
+    let is_fixed = Arc::clone(&fixed);
+    let decide = move |_: &Placed, _: &Delivery| match is_fixed.load(Relaxed) {
+        0 => Err(HandlerError::new("a bug")),
+        _ => Ok(()),
+    };
+    let service = Service::start(config, [ledger.handler("h", decide)]).await;
+    service.schedule(&Vec::from_iter((0..100).map(|key| placed(&format!("key-{key}"), 1)))).await;
+    sleep(s(1_800)).await;
+    (service, fixed)
+}
+
+#[tokio::test(start_paused = true)]
+async fn retrying_all_includes_slow_retries_and_discarding_all_does_not() {
+    for config in [Config::default(), Config::default().mode(Mode::Claimed)] {
+        let ledger = Ledger::default();
+        let (service, fixed) = failing_slowly(config, &ledger).await;
+        service.schedule(&[placed("fresh", 1)]).await;
+        sleep(Duration::from_millis(500)).await;
+        let admin = service.outbox.admin();
+        assert_eq!(admin.discard_all(&Filter::all(), 0).await.unwrap().changed, 0);
+        fixed.store(1, Relaxed);
+        assert_eq!(admin.retry_all(&Filter::all(), 0).await.unwrap().changed, 100, "not the ordinary retry");
+        service.outbox.settled("key-7", s(5)).await.unwrap();
+        sleep(s(5)).await;
+        assert_eq!(ledger.steps(Step::Done).len(), 101);
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn settled_reports_a_key_behind_slow_retries_at_once() {
+    let (service, _) = failing_slowly(Config::default(), &Ledger::default()).await;
+    let began = Instant::now();
+    let error = service.outbox.settled("key-7", s(60)).await.unwrap_err().to_string();
+    assert!(error.starts_with("the key is blocked") && error.contains("keylane failed retry"), "{error}");
+    assert!(began.elapsed() < s(1));
+}

@@ -28,7 +28,7 @@ async fn a_policy_inherits_the_limit_unless_it_sets_one() {
         let (of_route, error) = (std::sync::Arc::new(policy.clone()), || HandlerError::unavailable(s(1)));
         let handler = ledger.handler("handler", move |_, _| Err(error())).retry(policy.clone());
         let route = ledger.handler("route", move |_, _| Err(error().with_policy(of_route.clone())));
-        let (outbox, _running) = stage.run([handler, route]).await;
+        let (outbox, _running) = stage.run([handler, route.independent()]).await;
         stage.schedule(&outbox, &dealt(1, 1)).await;
         sleep(s(30)).await;
         assert_eq!(outbox.admin().counts().await.unwrap().of(Status::Failed), 2 * failed, "{policy:?}");

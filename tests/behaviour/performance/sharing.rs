@@ -202,7 +202,8 @@ async fn a_handler_is_called_so_often() {
     let mut stage = Paused::new();
     stage.config.delivery.concurrency = 2;
     let (ledger, paced) = (Ledger::default(), Ledger::default());
-    let handlers = [paced.keeper("paced").rate(Rate::per_second(10)), ledger.keeper("bookkeeper")];
+    let handlers =
+        [paced.keeper("paced").rate(Rate::per_second(10)).independent(), ledger.keeper("bookkeeper")];
     let (outbox, running) = stage.run(handlers).await;
     let start = Instant::now();
     let mut events = many(20);

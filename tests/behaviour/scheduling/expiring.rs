@@ -154,7 +154,7 @@ pub(crate) async fn a_deadline_ends_a_pause_between_retries<T: User>(stage: &Sta
 
 /// Runs the five events through two handlers that go on after a failure and one that stops.
 async fn run_five_to_the_end<T: User>(stage: &Stage<T>, handlers: [Registration; 3]) {
-    let outbox = outbox_with_five(stage, handlers).await;
+    let outbox = outbox_with_five(stage, handlers.map(Registration::independent)).await;
     let running = outbox.start().await.unwrap();
     // Two records of each handler that goes on, and the first of the other handler.
     until_count(&outbox, Status::Failed, 5).await;

@@ -26,7 +26,12 @@ async fn only_named_handlers_run_without_a_tenant() {
         })
     };
     let outbox = builder(stage.pool.clone()).config(stage.config.clone());
-    let outbox = outbox.handler(handler("mailer")).handler(handler("usage-report")).build().await.unwrap();
+    let outbox = outbox
+        .handler(handler("mailer"))
+        .handler(handler("usage-report").independent())
+        .build()
+        .await
+        .unwrap();
     let work = outbox.transaction(async |tx| {
         outbox.schedule_with(tx, &placed("a", 1), ScheduleOptions::new().header("tenant", "acme")).await?;
         outbox.schedule(tx, &placed("b", 1)).await

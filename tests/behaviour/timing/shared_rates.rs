@@ -167,7 +167,7 @@ async fn a_rate_gets_calls_beside_a_backlog_that_takes_every_free_one() {
                     Ok(())
                 }
             });
-            vec![limited(&charge, "charge", 20), slow]
+            vec![limited(&charge, "charge", 20), slow.independent()]
         };
         let (fleet, began) = (Fleet::start(config, 1, handlers).await, Instant::now());
         fleet.schedule(&dealt(200, 1)).await;
@@ -256,8 +256,12 @@ async fn the_limit_holds_through_a_deploy_a_kill_and_an_outage_of_its_row() {
 async fn handlers_of_one_name_take_turns_and_leave_others_alone() {
     for mode in MODES {
         let [charge, refund, mail] = [(); 3].map(|()| Ledger::default());
-        let handlers =
-            || vec![limited(&charge, "charge", 100), limited(&refund, "refund", 100), mail.keeper("mail")];
+        let handlers = || {
+            Vec::from(
+                [limited(&charge, "charge", 100), limited(&refund, "refund", 100), mail.keeper("mail")]
+                    .map(Registration::independent),
+            )
+        };
         let fleet = Fleet::start(Config::default().mode(mode), 1, handlers).await;
         fleet.schedule(&dealt(1_000, 1)).await;
         sleep(s(5)).await;

@@ -58,7 +58,7 @@ pub(crate) async fn a_target_is_down_and_then_up<T: User>(stage: &Stage<T>) {
                 id,
                 move |_, _| if is_up.load(SeqCst) { Ok(()) } else { Err(HandlerError::new("down")) },
             );
-        handler.retry(RetryPolicy::fixed(delay).max_delay(delay).max_retries(9))
+        handler.retry(RetryPolicy::fixed(delay).max_delay(delay).max_retries(9)).independent()
     };
     let outbox = stage.outbox([handler("quick", Duration::from_millis(1)), handler("slow", s(240))]).await;
     stage.schedule(&outbox, &[placed("ann", 1)]).await;

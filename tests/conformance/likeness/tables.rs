@@ -53,11 +53,11 @@ impl<T: Likened> World<'_, T> {
             lines.push(format!("stopped by {by} {lane:?} {reason} {held} {attempts} {error:?} {event}"));
         }
         let mut stops: Vec<String> = Vec::new();
-        for Stop { lane, reason, record, record_exists, released_to } in
+        for Stop { lane, reason, record, addressee, released_to } in
             self.store.stops(PartitionSet::ALL).await.unwrap()
         {
             let by = self.name(record);
-            stops.push(format!("stop {by} {lane:?} {reason} {record_exists} {}", released_to > 0));
+            stops.push(format!("stop {by} {lane:?} {reason} {addressee:?} {}", released_to > 0));
         }
         let suspicions = self.store.suspicions(PartitionSet::ALL).await.unwrap();
         stops.extend(suspicions.iter().map(|suspicion| {

@@ -98,7 +98,7 @@ fn unhandled(found: &Unhandled, overview: &Overview) -> Finding {
     let is_published = overview.handlers.iter().any(|of| of.id == *id && !of.record_types.is_empty());
     let problem = match (&found.record_type, found.blocked_for) {
         (None, _) if is_published => format!("{id} is published, but no live worker has it"),
-        (None, _) => format!("{id} blocks keys, and no live worker has it"),
+        (None, _) => format!("{id} has undelivered records, and no live worker has it"),
         (Some(name), None) => format!("{id} is published for {name}, but no live worker takes that type"),
         (Some(name), Some(_)) => format!("{id} blocks keys with {name}, and no live worker takes that type"),
     };

@@ -96,7 +96,8 @@ impl Filters {
             after = last.id;
             found.extend(page.into_iter().filter(|failure| self.fits(failure)).take(wanted).map(&keep));
         }
-        self.explain_if(found.is_empty(), admin).await;
+        // Slow retries are sought after the failed records, which have warned already.
+        self.explain_if(found.is_empty() && target != Target::SlowRetries, admin).await;
         Ok(found)
     }
 

@@ -21,12 +21,12 @@ type Answer = Result<(), Box<dyn Error + Send + Sync>>;
 /// The subcommands for failed records.
 #[derive(Debug, Subcommand)]
 pub(crate) enum Failed {
-    /// Lists failed records, or whatever `retry` and `discard` would select with the same options.
+    /// Lists failed records, or whatever `discard` would select with the same options.
     List(Page),
     /// Groups failed records by handler and error, the largest group first.
     Groups(Groups),
-    /// Delivers failed records again, from attempt 1. A lane that such a record blocks resumes after it. Waiting and
-    /// delayed records, given by id or with --state, become due now.
+    /// Delivers failed records again, from attempt 1. A lane that such a record blocks resumes after it. Records in
+    /// slow retries become due now, and so do other waiting and delayed ones that are given by id or with --state.
     Retry(Selection),
     /// Gives one failed record another payload and delivers it again.
     Replace(Replace),

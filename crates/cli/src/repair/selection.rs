@@ -136,13 +136,23 @@ impl Selection {
         // The set is fixed first. Otherwise it would include what fails meanwhile, such as the retried records themselves.
         let mut ids =
             if is_by_id { self.ids.clone() } else { self.matching(admin, target, usize::MAX).await? };
+        let mut states = target.states(is_by_id);
+        if target == Target::Failed && !is_by_id && *repair == Repair::Retry {
+            let slow = self.matching(admin, Target::SlowRetries, usize::MAX).await?;
+            if !slow.is_empty() {
+                states = Repairable::OUT_OF_RETRIES;
+            }
+            ids.extend(slow);
+            ids.sort_unstable();
+            ids.truncate(self.limit.map_or(usize::MAX, |limit| limit as usize));
+        }
         if target == Target::Held {
             // Discarding the first record of a lane releases the others, so it goes last.
             ids.sort_unstable_by(|a, b| b.cmp(a));
         }
         for ids in ids.chunks(if is_by_id { 1 } else { AT_ONCE }) {
             let held = target.held_behind(admin, ids).await?;
-            let changed = admin.repair(ids, target.states(is_by_id), repair).await?;
+            let changed = admin.repair(ids, states, repair).await?;
             match changed.is_empty() {
                 true => done.missing.extend(ids.iter().filter(|_| is_by_id)),
                 false => done.released += held,

@@ -20,6 +20,8 @@ pub(super) enum Target {
     DeadLetters,
     /// Records that wait for a retry or their due time.
     Waiting(Stage),
+    /// Retrying records that have used up their retries.
+    SlowRetries,
 }
 
 impl Target {
@@ -37,7 +39,7 @@ impl Target {
                 let page = admin.failed(filter, after, limit).await?.into_iter();
                 page.map(|record| Listed::from(record).in_state(Stage::Failed.as_str(), None)).collect()
             }
-            Self::Waiting(_) => {
+            Self::Waiting(_) | Self::SlowRetries => {
                 let page = self.summaries(admin, filter, after, limit).await?;
                 self.by_id(admin, &Vec::from_iter(page.iter().map(|record| record.id))).await?
             }
@@ -71,7 +73,7 @@ impl Target {
             Self::Failed => &[Repairable::Failed],
             Self::Held => Repairable::HELD,
             Self::DeadLetters => &[Repairable::DeadLetter],
-            Self::Waiting(Stage::Retrying) => &[Repairable::Retrying],
+            Self::Waiting(Stage::Retrying) | Self::SlowRetries => &[Repairable::Retrying],
             Self::Waiting(_) => &[Repairable::Scheduled],
         }
     }
@@ -85,9 +87,10 @@ impl Target {
         limit: usize,
     ) -> Result<Vec<FailureSummary>, StoreError> {
         if let Self::Waiting(stage) = self {
-            let found = admin.records(stage, filter, after, limit).await?;
-            found.limitation.iter().filter(|_| after == 0).for_each(|limitation| eprintln!("{limitation}"));
-            return Ok(found.items);
+            return Ok(admin.records(stage, filter, after, limit).await?.items);
+        }
+        if self == Self::SlowRetries {
+            return admin.slow_retries(filter, after, limit).await;
         }
         match self.table() {
             Some(table) => admin.failures(table, filter, after, limit).await,
@@ -107,7 +110,7 @@ impl Target {
 
     fn table(self) -> Option<Failures> {
         match self {
-            Self::Failed | Self::Waiting(_) => Some(Failures::Records),
+            Self::Failed | Self::Waiting(_) | Self::SlowRetries => Some(Failures::Records),
             Self::DeadLetters => Some(Failures::DeadLetters),
             Self::Held => None,
         }

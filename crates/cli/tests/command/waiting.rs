@@ -298,3 +298,36 @@ async fn a_due_reminder_is_pending_everywhere_and_can_still_be_discarded() {
     assert_eq!(run(url, "failed discard 1").await.0, 0);
     assert_eq!(json(url, "status").await[0]["pending"]["value"], 0);
 }
+
+#[tokio::test]
+async fn a_bulk_retry_takes_slow_retries_and_a_bulk_discard_does_not() {
+    let (_file, url, pool) = &database("slow-retries");
+    service(pool.clone(), &["mail"]).await.publish_handlers().await.unwrap();
+    for key in ["slow", "early", "reminder"] {
+        schedule(pool, key, 1).await;
+    }
+    let wait = "UPDATE outbox_record SET status = 4, next_attempt_at = (unixepoch() + 3600) * 1000000;
+        UPDATE outbox_record SET attempts = 4, last_error = 'retries exhausted: down' WHERE id = 1;
+        UPDATE outbox_record SET attempts = 1, last_error = 'down' WHERE id = 2";
+    execute(pool, wait).await;
+    run(url, "failed discard --all --yes").await;
+    assert_eq!(json(url, "failed list --state retrying").await.len(), 2);
+    assert_eq!(run(url, "failed retry --all").await.0, 0);
+    let waits =
+        "SELECT id FROM outbox_record WHERE next_attempt_at > (unixepoch() + 60) * 1000000 ORDER BY id";
+    assert_eq!(sqlx::query_scalar::<_, i64>(waits).fetch_all(pool).await.unwrap(), [2, 3]);
+}
+
+#[tokio::test]
+async fn doctor_reports_the_delayed_records_of_a_retired_handler() {
+    let (_file, url, pool) = &database("retired-reminder");
+    let former = service(pool.clone(), &["gone"]).await;
+    former.publish_handlers().await.unwrap();
+    schedule(pool, "a", 1).await;
+    execute(pool, "UPDATE outbox_record SET status = 4, next_attempt_at = (unixepoch() + 3600) * 1000000")
+        .await;
+    assert!(former.admin().retire_handler("gone").await.unwrap());
+    let _running = service(pool.clone(), &["mail"]).await.start().await.unwrap();
+    until_reported(url).await;
+    assert!(run(url, "doctor").await.1.contains("gone has undelivered records, and no live worker has it"));
+}

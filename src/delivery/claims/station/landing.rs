@@ -66,7 +66,11 @@ impl Claims {
             Change::Complete | Change::CompleteAndResume => self.end(record, ClaimEnd::Complete),
             Change::CompleteUndelivered { how, .. } => self.end(record, ClaimEnd::CompleteUndelivered(how)),
             // Changes of lanes, of which claimed mode has none.
-            Change::Resume | Change::Release | Change::StopRelease { .. } | Change::Hold { .. } => {}
+            Change::Resume
+            | Change::Split { .. }
+            | Change::Release
+            | Change::StopRelease { .. }
+            | Change::Hold { .. } => {}
         }
     }
 

@@ -12,7 +12,7 @@ fn record(id: RecordId, key: &str, handler: &str) -> Record {
 
 fn blocked(id: RecordId, handler: &str) -> Stop {
     let lane = record(id, "a", handler).lane();
-    Stop { lane, record: id, record_exists: true, ..stop("a", StopReason::Blocked, 0) }
+    Stop { lane, record: id, addressee: fixtures::addressee(handler), ..stop("a", StopReason::Blocked, 0) }
 }
 
 impl Stage {

@@ -149,7 +149,7 @@ impl World {
             lane: fixtures::record(*record, key).lane(),
             reason: StopReason::Retrying,
             record: *record,
-            record_exists: self.rows.contains_key(record),
+            addressee: fixtures::addressee("h").filter(|_| self.rows.contains_key(record)),
             released_to: 0,
         };
         let stops = if with_stops { self.stops.iter().map(stop).collect() } else { Vec::new() };

@@ -35,7 +35,7 @@ async fn a_lane_knows_why_it_stands_still() {
         let waits = stage.lanes.next_review() == key("a");
         assert_eq!(waits, reason == StopReason::Unroutable);
         let mut stage = Stage::new();
-        let listed = [Stop { record_exists: true, ..stop("a", reason, 0) }];
+        let listed = [Stop { addressee: fixtures::addressee("h"), ..stop("a", reason, 0) }];
         stage.list(&listed);
         stage.lanes.resume_unstopped(&listed, |_| false);
         assert!(stage.waiting().is_empty());

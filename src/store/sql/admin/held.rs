@@ -13,8 +13,8 @@ use crate::{
             SqlStore,
             connection::call::{begin, commit},
             driver::{Driver, Kind},
-            release::resume_repaired,
-            statements::{fill, list},
+            release::{fewer_held, resume_repaired},
+            statements::{fill, list, together},
         },
     },
 };
@@ -78,15 +78,7 @@ impl<D: Driver> SqlStore<D> {
             Repair::Discard => D::execute(conn, fill(&self.sql.discard_held, &all), Vec::new()).await?,
         };
         if *repair == Repair::Discard && !waiting.is_empty() {
-            // Only the first row of a group's stop counts all of its records.
-            let fewer = |(stop, gone)| {
-                format!("WHEN {stop} THEN CASE WHEN held < {gone} THEN -held ELSE -{gone} END ")
-            };
-            let counts = [
-                ("{ids}", list(waiting.keys().copied())),
-                ("{counts}", waiting.into_iter().map(fewer).collect()),
-            ];
-            D::execute(conn, fill(&self.sql.count_held, &counts), Vec::new()).await?;
+            D::script(conn, together([fewer_held(&self.sql, waiting)])).await?;
         }
         if *repair != Repair::Discard && !stopping.is_empty() {
             let ids = [("{ids}", list(stopping.iter().copied()))];

@@ -110,6 +110,9 @@ impl<D: Driver> MonitorStore for SqlStore<D> {
         for (range, stages) in RANGES {
             stages.iter().for_each(|stage| census.total.of(*stage).capped |= read(range).capped);
         }
+        if ["due", "soon", "later"].iter().any(|range| read(range).capped) {
+            self.add_hidden_retries(&mut census, cap).await?;
+        }
         if read("pending").value > 0 {
             let heads = self.by_index("census", safe(&self.sql.heads), &[Int]).await?;
             let ids = Vec::from_iter(heads.iter().filter_map(|row| row.optional_int(0)));
@@ -239,6 +242,19 @@ impl<D: Driver> SqlStore<D> {
             })
         });
         Ok(states.collect())
+    }
+
+    /// Delayed events have filled a range of the census. The retries behind them are counted by the lanes that they stop.
+    async fn add_hidden_retries(&self, census: &mut Census, cap: u64) -> Result<(), StoreError> {
+        let sql = fill(&self.sql.retrying_stops, &[("{limit}", cap.to_string())]);
+        let rows = self.by_index("census", sql, &[Text, Int, Int]).await?;
+        for row in &rows {
+            let handler = Name::from(row.text(0));
+            let hidden = (row.int(1) as u64).saturating_sub(census.of_handler(&handler).retrying.value);
+            census.add(&handler, Stage::Retrying, hidden, None);
+        }
+        census.exhausted = census.exhausted.max(rows.iter().map(|row| row.int(2) as u64).sum());
+        Ok(())
     }
 
     /// Reads the few records per handler that have waited longest. `counted` are the rows of the census.

@@ -5,9 +5,9 @@ use uuid::Uuid;
 
 use super::overview::{Page, lane, micros, of_filter};
 use crate::{
-    model::record::{RecordId, Status},
+    model::record::RecordId,
     store::{
-        AdminStore, EventRow, EventTable, Filter, Holdup, RANKED, SEARCHED_FOR_EVENT, SearchStore,
+        AdminStore, EventRow, EventTable, Filter, Holdup, RANKED, SEARCHED_FOR_EVENT, SearchStore, Sought,
         StoppedLane, StoreError,
         sql::{
             SqlStore,
@@ -20,7 +20,6 @@ use crate::{
             statements::{fill, filled, list},
         },
     },
-    telemetry::backlog::Stage,
 };
 
 /// The rows that one statement searches for an event.
@@ -90,35 +89,12 @@ impl<D: Driver> SearchStore for SqlStore<D> {
 
     async fn in_stage(
         &self,
-        stage: Stage,
+        sought: Sought,
         filter: &Filter,
         after: RecordId,
         limit: usize,
-    ) -> Result<(Vec<RecordId>, bool), StoreError> {
-        let statuses: &[Status] = match stage {
-            Stage::Pending => &[Status::Pending, Status::Delayed],
-            Stage::Held => &[Status::Held, Status::Delayed],
-            Stage::Failed => &[Status::Failed],
-            Stage::Retrying | Stage::Scheduled | Stage::Claimed => &[Status::Delayed],
-        };
-        let (mut ids, mut is_complete) = (Vec::new(), true);
-        for status in statuses {
-            let tokens = [
-                ("{given}", status.code().to_string()),
-                ("{reason}", format!("'{}'", stage.as_str())),
-                ("{partitions}", numbers(filter.partitions())),
-                ("{candidates}", RANKED.to_string()),
-            ];
-            let page = Page { filter, after, limit };
-            ids.extend(self.list_ids("records", &filled(&self.sql.in_stage, &tokens), page).await?);
-            is_complete &= self
-                .read("records", fill(&self.sql.many_of_status, &tokens), Vec::new(), &[Int])
-                .await?
-                .is_empty();
-        }
-        ids.sort_unstable();
-        ids.truncate(limit);
-        Ok((ids, is_complete))
+    ) -> Result<Vec<RecordId>, StoreError> {
+        self.list_stage(sought, Page { filter, after, limit }).await
     }
 }
 

@@ -51,11 +51,12 @@ fn handlers<T: SqlTarget>(replica: &Replica, config: &Config) -> [Registration; 
         "writer" => {
             let (replica, prefix) = (replica.clone(), config.table_prefix.clone());
             Registration::transactional::<T::Db, _>(id, Writer::<T> { replica, prefix, target: PhantomData })
+                .independent()
         }
         "first" | "second" if config.mode != Mode::Claimed => {
             Registration::typed(id, replica.clone()).group("both")
         }
-        _ => Registration::typed(id, replica.clone()),
+        _ => Registration::typed(id, replica.clone()).independent(),
     })
 }
 

@@ -1,5 +1,8 @@
--- The records of a stage, among a bounded number with the status {given}. {matching} are conditions, the order and the limit.
+-- The records with the status {given} in the stage {reason}; unless {any} holds, only those in slow retries.
+-- {matching} are conditions, the order and the limit.
+-- The inner limit is never reached; it keeps the planner from walking the primary key for that order.
 SELECT id FROM (
-    SELECT id, partition_no, record_key, handler, {stage:next_attempt_at <= {now}} AS stage
-    FROM {outbox}record {by:{index}record_pending} WHERE status = {given} AND partition_no IN ({partitions}) LIMIT {candidates}
-) r WHERE stage = {reason} AND id > $1 AND {matching}
+    SELECT id, partition_no, record_key, handler FROM {outbox}record {by:{index}record_pending}
+    WHERE status = {given} AND partition_no IN ({partitions}) AND {stage:next_attempt_at <= {now}} = {reason}
+      AND ({any} OR {exhausted}) LIMIT 9223372036854775807
+) r WHERE id > $1 AND {matching}
