@@ -94,6 +94,20 @@ impl Routes {
         self.skip_unrouted || self.routes.iter().any(|route| route.takes(&record.delivery.record_type))
     }
 
+    /// The problem of each route that can never get a record.
+    pub(crate) fn shadowed(&self) -> Vec<String> {
+        let shadowed =
+            self.routes.iter().enumerate().filter(|(at, route)| route.is_shadowed_by(&self.routes[..*at]));
+        let problem = |(at, _)| {
+            format!(
+                "route {} is never used, because earlier routes take all of its types: move it up or remove it; to send a record to \
+                 both targets, use two sinks",
+                at + 1
+            )
+        };
+        shadowed.map(problem).collect()
+    }
+
     /// The route of a record. `None` if no route accepts it.
     pub fn of(&self, record: &Record) -> Option<&Route> {
         self.routes.iter().find(|route| route.accepts(record))

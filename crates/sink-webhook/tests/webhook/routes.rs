@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use keylane::{RetryPolicy, Signal};
+use keylane::{Outbox, RetryPolicy, Signal, memory::MemoryPool};
 use keylane_message::Event;
 use keylane_webhook::{Route, Template, WebhookConfig, WebhookSink};
 
@@ -146,4 +146,17 @@ async fn an_operators_retry_ends_the_pause_after_a_410() {
     assert_eq!(admin.retry_records(Failures::Records, &ids).await.unwrap(), 6);
     stage.until_idle().await;
     assert_eq!(server.rest().await.len(), 7);
+}
+
+#[tokio::test]
+async fn a_route_that_earlier_ones_shadow_is_refused() {
+    let server = Server::start(|_| answer(200).body("".into()).ok()).await;
+    let (orders, placed) = (["order.*"], ["order.placed"]);
+    for (first, second, is_refused) in [(orders, placed, true), (placed, orders, false)] {
+        let route = |events| Route::to(server.url("/")).events(events);
+        let sink = WebhookSink::new(config()).unwrap().route(route(first)).route(route(second));
+        let built = Outbox::builder(MemoryPool::new()).handlers([sink.registration("hooks")]).build().await;
+        let error = built.err().map(|error| error.to_string()).unwrap_or_default();
+        assert_eq!(error.contains("route 2 is never used"), is_refused, "{error}");
+    }
 }
