@@ -37,7 +37,7 @@ jobs:
           - names: unit cli relay consumer web
           - names: core released-worker versions
           - names: engines speed
-          - names: docs adapters days river rocketmq-consumer
+          - names: docs adapters days deploys river rocketmq-consumer
           - names: install planted semver without-servers
     runs-on: ubuntu-latest
     container:

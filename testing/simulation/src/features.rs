@@ -23,7 +23,7 @@ pub(crate) struct Features {
     pub(crate) adopts: bool,
     /// Whether the builder puts all handlers into the group, also those that a build lacks.
     pub(crate) one_group: bool,
-    /// Whether the members of the group make no choice, and join the default group because their types differ.
+    /// Whether the members of the group make no choice, and so are in the default group.
     pub(crate) default_group: bool,
     /// Whether no policy chooses a number of retries.
     pub(crate) late_retries: bool,

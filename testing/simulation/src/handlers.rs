@@ -15,7 +15,7 @@ use crate::{
     backend::{Backend, push_within},
     call::{SharedTimeout, UnderWay},
     fate::{Fate, fate},
-    features::{RENAMED, first_id},
+    features::RENAMED,
     node::{Process, Start},
     outage::destination_of,
     plan::{Form, Habits, HandlerPlan, Plan},
@@ -36,18 +36,25 @@ pub(crate) fn of<DB: Backend>(
     let all = plan.handlers.iter().filter(there);
     let all = all.flat_map(|handler| {
         let handler = &in_build(handler, plan, start);
-        let is_by_default = plan.features.default_group && handler.group.is_some();
         let mut both = match plan.habits.versions && start.is_latest() {
-            true => {
-                registrations(handler, is_by_default, act::<MovedAgain, DB>((process, pool), plan, handler))
-            }
-            false => registrations(handler, is_by_default, act::<Moved, DB>((process, pool), plan, handler)),
+            true => registrations(handler, act::<MovedAgain, DB>((process, pool), plan, handler)),
+            false => registrations(handler, act::<Moved, DB>((process, pool), plan, handler)),
         };
-        let one = both.remove(0).suspendable(!plan.features.cancels);
+        let one = grouped(both.remove(0), handler, plan).suspendable(!plan.features.cancels);
         both.insert(0, one.aliases(handler.id.strip_suffix(RENAMED)));
         both
     });
     all.collect()
+}
+
+/// Members of the default group make no choice, and neither does a handler that is alone.
+fn grouped(one: Registration, handler: &HandlerPlan, plan: &Plan) -> Registration {
+    match handler.group {
+        Some(_) if plan.features.default_group => one,
+        Some(group) => one.group(group),
+        None if plan.handlers.len() == 1 => one,
+        None => one.independent(),
+    }
 }
 
 /// A handler as the build of a process declares it.
@@ -84,18 +91,9 @@ fn act<E, DB: Backend>(
 
 fn registrations<E: OutboxEvent, DB: Backend>(
     plan: &HandlerPlan,
-    is_in_default_group: bool,
     act: impl Fn(CallKind) -> Act<E, DB>,
 ) -> Vec<Registration> {
     let id = plan.id.as_str();
-    if is_in_default_group {
-        // A type that the other members lack is all that it takes.
-        let takes = RecordTypes::types([E::RECORD_TYPE, &format!("only.{}", first_id(id))]);
-        return completed(
-            &HandlerPlan { group: None, ..plan.clone() },
-            readers::registrations(plan, takes, act),
-        );
-    }
     let single = act(CallKind::Single);
     if single.habits.unreadable || single.fails_undecodable {
         return completed(plan, readers::registrations(plan, RecordTypes::event::<E>(), act));
@@ -127,10 +125,6 @@ fn completed(plan: &HandlerPlan, (one, fallback): (Registration, Registration)) 
     let one = plan.rate.into_iter().fold(one, Registration::rate);
     let one = plan.shared_rate.into_iter().fold(one, |one, limit| one.shared_rate("target", limit.rate()));
     let one = plan.breaker.clone().into_iter().fold(one, Registration::circuit_breaker);
-    let one = match plan.group {
-        Some(group) => one.group(group),
-        None => one,
-    };
     let one = match &plan.retry {
         Some(policy) => one.retry(policy.clone()),
         None => one,
