@@ -152,7 +152,12 @@ impl RelayConfig {
         let register = |(kind, group): (Kind, Group)| {
             self.target(kind)?.register(self.handler_of(kind), group.routes, self.unrouted == Unrouted::Skip)
         };
-        routes::compile(&self.route, breaker)?.into_iter().map(register).collect()
+        // The relay reports shadowed routes by their numbers in its file, and `migrate` works despite them.
+        let unchecked = |sink: Registration| sink.sink(Vec::new());
+        routes::compile(&self.route, breaker)?
+            .into_iter()
+            .map(|routes| register(routes).map(unchecked))
+            .collect()
     }
 
     pub(super) fn handler_of(&self, kind: Kind) -> String {
