@@ -71,8 +71,11 @@ fn seeds() -> Range<u64> {
 fn orders_ship_after_every_deploy_and_never_before_their_charge() {
     let (mut reached, mut failures) = (BTreeSet::new(), Vec::new());
     for seed in seeds() {
-        let runtime = tokio::runtime::Builder::new_current_thread().enable_time().start_paused(true).build();
-        match runtime.unwrap().block_on(play(seed)) {
+        keylane::inner::seed_identities(seed);
+        let mut runtime = tokio::runtime::Builder::new_current_thread();
+        #[cfg(tokio_unstable)]
+        runtime.rng_seed(tokio::runtime::RngSeed::from_bytes(&seed.to_le_bytes()));
+        match runtime.enable_time().start_paused(true).build().unwrap().block_on(play(seed)) {
             Ok(situations) => reached.extend(situations),
             Err(failure) => failures.push(format!("seed {seed}: {failure}")),
         }
