@@ -160,5 +160,6 @@ async fn work_that_ignores_the_end_of_its_transaction_leaves_no_effect() {
         assert_eq!(autocommit.ok(), Some(1_i64));
         connections.push(conn);
     }
+    drop(connections);
     stage.end().await;
 }
