@@ -16,7 +16,7 @@ use tokio::time::Instant;
 
 use crate::{
     handler::{Registry, is_of_pattern, is_valid_name},
-    model::name::Name,
+    model::{name::Name, record::Addressee},
     telemetry::report::Report,
 };
 
@@ -80,6 +80,17 @@ pub(super) struct Absences {
 impl Absences {
     pub(super) fn is_absent(&self, missing: &Missing) -> bool {
         self.unreported.get(missing).is_some_and(|time| *time >= Some(ABSENT_AFTER))
+    }
+
+    /// For how long no live worker has had the handler or the type of a record. `None` if one has it.
+    pub(super) fn unreported_for(&self, of: &Addressee) -> Option<Duration> {
+        let is_meant = |missing: &Missing| match missing {
+            Missing::Member { handler, .. } => *handler == of.handler,
+            Missing::Type { handler, record_type } => {
+                *handler == of.handler && *record_type == of.record_type
+            }
+        };
+        *self.unreported.iter().find(|(missing, _)| is_meant(missing))?.1
     }
 
     /// Whether the next fetch reads the reports even if it meets nothing that is missing.

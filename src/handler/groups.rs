@@ -13,7 +13,10 @@ use super::{
     names::is_valid_name,
     record_types::{RecordTypes, Route},
 };
-use crate::model::{name::Name, record::Lane};
+use crate::model::{
+    name::Name,
+    record::{Addressee, Lane},
+};
 
 /// Whether a handler shares its lanes.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -56,6 +59,8 @@ enum Placement {
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Groups {
     pub(super) lanes: BTreeMap<String, Name>,
+    /// The types of the handler of each of those ids.
+    pub(super) types: BTreeMap<String, RecordTypes>,
     pub(super) open: Option<OpenGroup>,
     /// The types of the members of the default group. Empty if there is none.
     pub(super) default_members: Vec<RecordTypes>,
@@ -80,6 +85,11 @@ impl Groups {
     /// Whether there is a handler with this id or former id.
     pub(crate) fn knows(&self, handler: &str) -> bool {
         self.lanes.contains_key(handler)
+    }
+
+    /// Whether this build has the handler, and that takes the type.
+    pub(crate) fn takes(&self, of: &Addressee) -> bool {
+        self.types.get(of.handler.as_str()).is_some_and(|types| types.takes(&of.record_type))
     }
 
     fn open_lane(&self) -> Option<&Name> {

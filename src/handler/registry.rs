@@ -372,6 +372,7 @@ fn assign_numbers(entries: &mut BTreeMap<String, Entry>, defaults: &Defaults) ->
         entry.number = number;
         entry.group_number = *firsts.entry(entry.lane.clone()).or_insert(number);
         groups.lanes.extend(entry.stored_ids().map(|id| (id.to_owned(), entry.lane.clone())));
+        groups.types.extend(entry.stored_ids().map(|id| (id.to_owned(), entry.takes.clone())));
         groups
             .renamed
             .extend((!entry.aliases.is_empty()).then(|| entry.stored_ids().map(Name::from).collect()));

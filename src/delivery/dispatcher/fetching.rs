@@ -134,9 +134,7 @@ impl Dispatcher {
         self.lanes.take_stops(&result.stops, request.seq, &result.scope);
         self.lanes.take_suspicions(&result.suspicions, result.scope.partitions, now);
         self.planner.answered(request, &result, self.lanes.releasing(), now);
-        let registry = &self.outside.registry;
-        self.lanes
-            .resume_unstopped(&result.stops, |of| registry.entry(&of.handler, &of.record_type).is_some());
+        self.lanes.resume_unstopped(&result.stops, |of| self.outside.registry.groups.takes(of));
         let records = std::mem::take(&mut result.records);
         if !records.is_empty() {
             self.outside.observers.emit(Signal::Fetched { records: records.len() });

@@ -20,7 +20,7 @@ impl Lanes {
                 || self.table.parked.get(lane).is_some()
                 || self.fetches.is_stale(lane)
         };
-        let (stored, stops) = (stops, &self.names.take_list(stops, of, in_use));
+        let (stored, stops) = (stops, &self.names.take_list(stops, of, in_use, &self.absences));
         let released = self.end_unlisted(stops, seq, of);
         for Stop { lane: name, reason, record, .. } in stops.iter().filter(|stop| stop.stands_still()) {
             let (durable_since, own) = (Some(seq.saturating_sub(1)), false);

@@ -1,19 +1,24 @@
 //! The lane in memory of each stored lane: that of its handler's group, unless the stored lane is detached.
 //!
 //! A lane has at most one stop. When a group is introduced, several members may already be stopped on one key, each
-//! by its own record. The oldest stop then becomes that of the group; the other members stay *detached*, in lanes of
+//! by its own record. One of those stops then becomes that of the group; the other members stay *detached*, in lanes of
 //! their own, until their stops have ended. The aliases of a member are detached with it, or its records under one id would
-//! overtake those under another. The stop of a record that no handler has been given comes last, however old it is: the group
-//! may have passed it while its handler was absent.
+//! overtake those under another.
 //!
 //! An operator can end a stop before this instance knows of it. Within one lane that is harmless: the database rejects the hold,
 //! and the record is fetched again. But another member would overtake it meanwhile. So on a key with a detached member, a record is
 //! held only once the key's stops have been read after it.
 
-use std::collections::{BTreeMap, HashMap, HashSet};
+use std::{
+    collections::{BTreeMap, HashMap, HashSet},
+    time::Duration,
+};
 
 use crate::{
-    delivery::scope::{Scope, key_of},
+    delivery::{
+        absences::Absences,
+        scope::{Scope, key_of},
+    },
     handler::{Entry, Groups},
     model::{
         name::Name,
@@ -39,6 +44,18 @@ struct Newest {
     before_last_list: RecordId,
 }
 
+/// Which of several stops becomes that of the group. Within a rank, the oldest does.
+#[derive(PartialEq, Eq, PartialOrd, Ord)]
+enum Rank {
+    /// Other handlers already wait behind it. Detached, they would overtake each other.
+    Shared,
+    Failing,
+    /// This build lacks its handler or type, which no worker has had for this long. The one that will block longest comes first.
+    Missing(Option<Duration>),
+    /// Another build lacked its handler, which may not have been a member there.
+    Unroutable,
+}
+
 impl Names {
     pub(super) fn new(groups: Groups) -> Self {
         Self { groups, ..Self::default() }
@@ -62,10 +79,27 @@ impl Names {
             && stop.addressee.as_ref().is_some_and(|by| of(&by.handler) != of(&stop.lane.handler))
     }
 
-    /// The stop with the lowest rank becomes that of its group.
-    fn rank(&self, stop: &Stop) -> (bool, RecordId) {
-        let is_missing = stop.addressee.as_ref().is_some_and(|by| !self.groups.knows(&by.handler));
-        (stop.reason == StopReason::Unroutable || is_missing || self.is_foreign(stop), stop.record)
+    /// Sorts the stops so that the first of each group is the one that it has most likely been waiting for.
+    fn ranked<'a>(&self, stops: &'a [Stop], absences: &Absences) -> Vec<&'a Stop> {
+        let is_of_other = |stop: &&Stop| {
+            let is_alias = |by: &Name| self.groups.other_ids(by).any(|id| *id == stop.lane.handler);
+            stop.addressee
+                .as_ref()
+                .is_some_and(|by| by.handler != stop.lane.handler && !is_alias(&by.handler))
+        };
+        let shared: HashSet<RecordId> = stops.iter().filter(is_of_other).map(|stop| stop.record).collect();
+        let mut ranked = Vec::from_iter(stops);
+        ranked.sort_by_cached_key(|stop| {
+            let missing = stop.addressee.as_ref().filter(|by| !self.groups.takes(by));
+            let rank = match (missing, stop.reason) {
+                _ if shared.contains(&stop.record) => Rank::Shared,
+                (Some(by), _) => Rank::Missing(absences.unreported_for(by)),
+                (None, StopReason::Unroutable) => Rank::Unroutable,
+                (None, _) => Rank::Failing,
+            };
+            (rank, stop.record)
+        });
+        ranked
     }
 
     pub(super) fn is_detached(&self, lane: &Lane) -> bool {
@@ -140,6 +174,7 @@ impl Names {
         stops: &[Stop],
         of: &Scope,
         in_use: impl Fn(&Lane) -> bool,
+        absences: &Absences,
     ) -> Vec<Stop> {
         let listed: HashSet<Lane> = stops.iter().filter_map(|stop| self.apart(&stop.lane)).collect();
         for key in &of.keys {
@@ -154,10 +189,8 @@ impl Names {
         let unlisted = single.filter_map(|lane| self.apart(lane)).filter(|lane| !listed.contains(lane));
         let ended = whole.filter_map(|lane| self.apart(lane)).chain(unlisted);
         Vec::from_iter(ended.filter(|lane| !in_use(lane))).iter().for_each(|lane| self.rejoin(lane));
-        let mut ranked: Vec<&Stop> = stops.iter().collect();
-        ranked.sort_by_cached_key(|stop| self.rank(stop));
         let (mut stopped_by, mut placed, mut named) = (HashMap::new(), HashSet::new(), Vec::new());
-        for stop in ranked {
+        for stop in self.ranked(stops, absences) {
             let lane = self.of(&stop.lane);
             placed.insert(&stop.lane);
             match stopped_by.get(&lane) {

@@ -242,3 +242,23 @@ async fn the_delayed_records_of_a_retired_handler_are_reported() {
     let unhandled = outbox.admin().overview().await.unwrap().unhandled;
     assert_eq!(Vec::from_iter(unhandled.iter().map(|found| &*found.handler)), ["refund"]);
 }
+
+/// The receipt's record is older, but the shipment waits behind the refund.
+#[tokio::test(start_paused = true)]
+async fn a_handler_that_returns_does_not_split_the_members_that_wait_for_another() {
+    let (shop, pool) = (Shop::default(), MemoryPool::new());
+    let with_receipts = |builder: OutboxBuilder<Memory>| builder.handler(shop.on::<Placed>("receipt"));
+    with_receipts(with_refunds(&pool, &shop)).build().await.unwrap().publish_handlers().await.unwrap();
+    let (outbox, running) = start(version(&pool, shop.charge_and_ship())).await;
+    schedule(&outbox, [Placed { id: 1 }]).await;
+    schedule(&outbox, [Refunded { id: 1 }]).await;
+    schedule(&outbox, [Packed { id: 1 }]).await;
+    sleep(s(5)).await;
+    running.shutdown().await;
+    let (outbox, _running) = start(with_receipts(version(&pool, shop.charge_and_ship()))).await;
+    schedule(&outbox, [Placed { id: 1 }]).await;
+    sleep(s(60)).await;
+    let mut calls = shop.handlers_of("order-1");
+    calls.retain(|handler| handler != "receipt");
+    assert_eq!(calls, ["charge", "ship", "charge"]);
+}

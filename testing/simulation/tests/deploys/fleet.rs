@@ -21,7 +21,7 @@ use tokio::{
 
 use crate::{
     s,
-    shop::{Build, Shop, TYPES},
+    shop::{Build, Choice, Shop, TYPES},
 };
 
 const REPLICAS: usize = 3;
@@ -108,6 +108,8 @@ impl Fleet {
         for _ in 0..2 {
             self.pause(25).await;
             self.add(build).await;
+            // Its peers read the reports only as they poll.
+            sleep(s(5)).await;
             self.pause(90).await;
             self.stop(REPLICAS).await;
         }
@@ -123,9 +125,11 @@ impl Fleet {
         }
     }
 
-    /// A minute, and the stale timeout of a replica that has crashed since the last call.
-    pub(super) fn time_to_recover(&mut self) -> Duration {
-        s(if std::mem::take(&mut self.has_crashed) { 90 } else { 60 })
+    /// A minute, and the stale timeout of a replica that has crashed since the last call. A worker may notice a second absence
+    /// only when the first has freed a key.
+    pub(super) fn time_to_recover(&mut self, build: Build) -> Duration {
+        let missing = TYPES.iter().filter(|name| build.choice(name) == Choice::Missing).count() as u64;
+        s(60 + 30 * (missing.saturating_sub(1) + u64::from(std::mem::take(&mut self.has_crashed))))
     }
 
     /// Ends the traffic, and waits until nothing is left.

@@ -51,7 +51,7 @@ async fn play(seed: u64) -> Result<BTreeSet<&'static str>, String> {
         // Otherwise the next deploy meets the keys that this one has blocked.
         if dice.u8(..4) > 0 {
             let ended = Instant::now();
-            sleep(fleet.time_to_recover()).await;
+            sleep(fleet.time_to_recover(build)).await;
             fleet.shop.history().check_shipped(build, ended)?;
         }
     }
