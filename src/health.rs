@@ -7,7 +7,7 @@ use serde::{Serialize, Serializer};
 use crate::{
     model::name::Name,
     partition::PartitionSet,
-    state::{ejection::Ejection, ownership::Ownership},
+    state::{context::InstanceContext, ejection::Ejection},
     telemetry::{Alarm, Stall, Trouble, TroubleCause, stalls::one_per_handler},
 };
 
@@ -179,7 +179,7 @@ impl Health {
     /// The health of workers. `session` is `None` while they are not in the cluster.
     pub(crate) fn of(
         (live, stopping): (bool, bool),
-        session: Option<&Ownership>,
+        session: Option<&InstanceContext>,
         ejection: Option<&Ejection>,
         poll_interval: Duration,
     ) -> Self {
@@ -188,7 +188,7 @@ impl Health {
             reasons.push(Degradation::Stopping);
         }
         reasons.extend(ejection.map(|ejection| Degradation::Ejected(ejection.trouble())));
-        let holds = session.is_some_and(Ownership::is_beating);
+        let holds = session.is_some_and(|session| session.ownership().is_beating());
         match session {
             None if stopping || ejection.is_some() => {}
             None => reasons.push(Degradation::NotJoined),
@@ -203,17 +203,18 @@ impl Health {
 }
 
 /// The reasons in a session. Failures that have lasted no longer than the limit are left out.
-fn amiss(session: &Ownership, lease_holds: bool, limit: Duration) -> impl Iterator<Item = Degradation> {
+fn amiss(session: &InstanceContext, lease_holds: bool, limit: Duration) -> impl Iterator<Item = Degradation> {
     let vitals = session.vitals();
     let long = |lasted: &Duration| *lasted > limit;
-    let lapsed = (!lease_holds).then(|| Degradation::LeaseLapsed { lapsed_for: session.lapsed_for() });
+    let lapsed =
+        (!lease_holds).then(|| Degradation::LeaseLapsed { lapsed_for: session.ownership().lapsed_for() });
     let now = session.clock().now();
-    let troubles = Vec::from_iter(vitals.current_troubles(now).iter().map(|trouble| trouble.at(now)));
+    let troubles = Vec::from_iter(session.current_troubles(now).iter().map(|trouble| trouble.at(now)));
     let trouble = |cause| troubles.iter().find(|trouble| trouble.cause == cause && long(&trouble.lasted));
     let waiting = vitals.settles_for().filter(long);
     let unowned = Some(vitals.unowned()).filter(|partitions| !partitions.is_empty());
     let absent = vitals.listen_state().is_absent().then_some(Degradation::NotificationsAbsent);
-    let away = vitals.targets().away(now);
+    let away = session.outages().away(now);
     let away =
         away.into_iter().map(|(handler, waiting_for)| Degradation::TargetAway { handler, waiting_for });
     let reasons = [
@@ -224,7 +225,7 @@ fn amiss(session: &Ownership, lease_holds: bool, limit: Duration) -> impl Iterat
         waiting.map(|waiting_for| Degradation::SettleWaits { waiting_for }),
         unowned.map(|partitions| Degradation::PartitionsUnowned { partitions }),
         absent,
-        vitals.row_locks().trouble(now).map(Degradation::RowsLocked),
+        session.row_locks().trouble(now).map(Degradation::RowsLocked),
         vitals.refused_for().filter(long).map(|refused_for| Degradation::OutcomesRefused { refused_for }),
     ];
     let unroutable = vitals.unroutable().into_iter();
@@ -242,11 +243,12 @@ fn amiss(session: &Ownership, lease_holds: bool, limit: Duration) -> impl Iterat
 }
 
 /// The stalled and the paused handlers. An outage shows without waiting for the next sample.
-fn undelivering(session: &Ownership) -> impl Iterator<Item = Degradation> + use<> {
-    let (vitals, paused) = (session.vitals(), session.vitals().paused());
+fn undelivering(session: &InstanceContext) -> impl Iterator<Item = Degradation> + use<> {
+    let (vitals, paused) = (session.vitals(), session.pauses().paused());
     let sampled = vitals.stalls().into_iter().filter(|stall| !stall.cause.is_outage());
-    let stalls = sampled
-        .chain(vitals.outages(session.clock().now()).into_iter().filter(|of| !paused.contains(&of.handler)));
+    let stalls = sampled.chain(
+        session.outage_stalls(session.clock().now()).into_iter().filter(|of| !paused.contains(&of.handler)),
+    );
     let stalls = one_per_handler(stalls);
     let paused = paused.into_iter().map(|handler| Degradation::Paused { handler });
     stalls.into_iter().map(Degradation::Stalled).chain(paused)

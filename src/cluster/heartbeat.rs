@@ -18,7 +18,7 @@ use super::{
 use crate::{
     model::instance::{ClusterView, InstanceId},
     partition::{Partition, PartitionSet},
-    state::{ownership::Ownership, vitals::Vitals},
+    state::{context::InstanceContext, vitals::Vitals},
     store::Store,
     support::wake::{Wake, unhindered},
     telemetry::{Observers, Signal},
@@ -70,7 +70,7 @@ pub(crate) struct HeartbeatTask {
     store: Arc<dyn Store>,
     holder: Holder,
     config: ClusterConfig,
-    ownership: Ownership,
+    context: InstanceContext,
     observers: Observers,
     pulse: Pulse,
     evicted: Wake,
@@ -87,7 +87,7 @@ impl Heartbeat {
         store: &Arc<dyn Store>,
         holder: Holder,
         config: &ClusterConfig,
-        ownership: &Ownership,
+        context: &InstanceContext,
         observers: &Observers,
         pulse: &Pulse,
         evicted: &Wake,
@@ -99,7 +99,7 @@ impl Heartbeat {
             store: store.for_heartbeat(),
             holder,
             config: config.clone(),
-            ownership: ownership.clone(),
+            context: context.clone(),
             observers: observers.clone(),
             pulse: pulse.clone(),
             evicted: evicted.clone(),
@@ -154,7 +154,7 @@ impl HeartbeatTask {
             store: Arc::clone(&self.store),
             holder: self.holder.clone(),
             config: self.config.clone(),
-            ownership: self.ownership.clone(),
+            context: self.context.clone(),
             observers: self.observers.clone(),
             peers: self.peers.clone(),
         };
@@ -162,7 +162,7 @@ impl HeartbeatTask {
         tokio::select! {
             () = self.keep_beating(stopped) => {}
             Evicted = takeover.run(&mut session) => {
-                self.ownership.lose();
+                self.context.ownership().lose();
                 self.evicted.nudge();
             }
         }
@@ -196,19 +196,19 @@ impl HeartbeatTask {
 
     /// Sends one beat. Returns the pause until the next, or `None` if this instance has been evicted.
     async fn beat(&self) -> Option<Duration> {
-        let sent_at = self.ownership.clock().now();
+        let sent_at = self.context.clock().now();
         match self.store.beat(self.holder.me).await {
             Ok(Some(view)) => {
                 // The clock is read after the reply: a window of silence must not begin before the reading of
                 // the beat that opens it.
-                let at = self.ownership.clock().now();
+                let at = self.context.clock().now();
                 self.views.send_replace(Some(ViewSnapshot { at, view }));
-                self.ownership.renew(sent_at, self.config.stale_instance_timeout);
+                self.context.ownership().renew(sent_at, self.config.stale_instance_timeout);
                 self.observers.emit(Signal::BeatAnswered);
                 Some(self.config.heartbeat_interval)
             }
             Ok(None) => {
-                self.ownership.lose();
+                self.context.ownership().lose();
                 self.evicted.nudge();
                 None
             }
@@ -263,7 +263,7 @@ mod tests {
             store,
             holder: Holder { me, server: Default::default(), is_suspendable: true, wake: None },
             config: ClusterConfig::default(),
-            ownership: Ownership::new(Clock::pausable()),
+            context: InstanceContext::new(Clock::pausable()),
             observers: Observers::default(),
             pulse: Pulse::default(),
             evicted: Wake::default(),
@@ -278,9 +278,9 @@ mod tests {
     async fn trust_counts_from_when_the_beat_was_sent() {
         let (task, views) = late().await;
         assert_eq!(task.beat().await, Some(s(5)));
-        assert_eq!(task.ownership.lease_left(), s(27 - 8));
+        assert_eq!(task.context.ownership().lease_left(), s(27 - 8));
         let seen_at = views.borrow().as_ref().map(|snapshot| snapshot.at);
-        assert_eq!(seen_at, Some(task.ownership.clock().now()), "no silence begins before the view is here");
+        assert_eq!(seen_at, Some(task.context.clock().now()), "no silence begins before the view is here");
     }
 
     #[tokio::test(start_paused = true)]
@@ -288,9 +288,9 @@ mod tests {
         let (task, _views) = late().await;
         task.beat().await;
         task.store.evict(task.holder.me, None).await.unwrap();
-        assert!(task.ownership.lease_holds());
+        assert!(task.context.ownership().lease_holds());
         assert_eq!(task.beat().await, None);
-        assert!(!task.ownership.lease_holds());
+        assert!(!task.context.ownership().lease_holds());
         task.evicted.nudged().await;
     }
 

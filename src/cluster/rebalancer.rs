@@ -23,7 +23,7 @@ use crate::{
         assignment::{Moves, assign, moves},
         liveness::{Observations, Suspect},
     },
-    state::ownership::Ownership,
+    state::context::InstanceContext,
     store::{Store, StoreError},
     telemetry::{Observers, Signal},
 };
@@ -67,7 +67,7 @@ pub(crate) struct Rebalancer {
     pub(crate) config: ClusterConfig,
     /// The longest time between two views before the windows of silence start again.
     pub(crate) gap_limit: Duration,
-    pub(crate) ownership: Ownership,
+    pub(crate) context: InstanceContext,
     pub(crate) observers: Observers,
     /// Turns true when this instance is told to leave. Set by the runtime.
     pub(crate) draining: watch::Receiver<bool>,
@@ -82,7 +82,7 @@ impl Rebalancer {
     /// Claims and releases partitions until this instance is evicted or drained.
     pub(crate) async fn run(mut self) -> Departure {
         let mut seen = Seen::default();
-        let mut changes = self.ownership.changes();
+        let mut changes = self.context.changes();
         let interval = self.config.rebalance_interval;
         loop {
             let began_at = Instant::now();
@@ -127,11 +127,11 @@ impl Rebalancer {
             if *self.draining.borrow() {
                 return;
             }
-            let ownership = self.ownership.clone();
+            let context = self.context.clone();
             tokio::select! {
                 () = tokio::time::sleep_until(next) => return,
                 _ = self.draining.changed() => return,
-                () = ownership.permit_returned() => self.heeding(self.release_drained()).await,
+                () = context.ownership().permit_returned() => self.heeding(self.release_drained()).await,
                 Ok(()) = changes.changed() => changed = true,
                 Ok(()) = crashed.changed() => changed = true,
                 Ok(()) = self.views.changed() => match self.is_at_rest(seen) {
@@ -158,10 +158,10 @@ impl Rebalancer {
         let own = Partition::all().filter(|partition| view.claims[partition.index()].owner == Some(self.me));
         let own: PartitionSet = own.collect();
         let known = |partition: Partition| {
-            self.ownership.generation(partition) == Some(view.claims[partition.index()].generation)
+            self.context.ownership().generation(partition) == Some(view.claims[partition.index()].generation)
         };
         let Moves { claim, release, awaited } = self.moves(&view);
-        own == self.ownership.owned()
+        own == self.context.ownership().owned()
             && own.iter().all(known)
             && [claim, release, awaited].iter().all(PartitionSet::is_empty)
     }
@@ -213,7 +213,7 @@ impl Rebalancer {
             done = &mut calls => return done,
             _ = told.wait_for(|told| *told) => {}
         }
-        self.ownership.drain(self.ownership.held());
+        self.context.ownership().drain(self.context.ownership().held());
         calls.await
     }
 
@@ -234,7 +234,7 @@ impl Rebalancer {
         let claim = |partition: Partition| (partition, view.claims[partition.index()].generation);
         self.grant(&Partition::all().filter(own).map(claim).collect::<Vec<_>>());
         // A pause between two statements must not make the view younger than it is.
-        let at = self.ownership.clock().now();
+        let at = self.context.clock().now();
         self.evict_silent(&mut view, at, seen).await?;
         let moves = self.moves(&view);
         self.carry_out(&moves, &view).await?;
@@ -249,12 +249,14 @@ impl Rebalancer {
     fn has_lost_claims(&self, view: &ClusterView) -> bool {
         let is_other = |partition: &Partition| {
             let claim = view.claims[partition.index()];
-            claim.owner != Some(self.me) || self.ownership.generation(*partition) != Some(claim.generation)
+            claim.owner != Some(self.me)
+                || self.context.ownership().generation(*partition) != Some(claim.generation)
         };
-        let lost: PartitionSet = self.ownership.held().iter().filter(is_other).collect();
+        let lost: PartitionSet = self.context.ownership().held().iter().filter(is_other).collect();
         // The partition was released, and only the reply was lost: no work goes on there.
-        let released = PartitionSet::from_iter(lost.iter().filter(|p| self.ownership.drained().contains(*p)));
-        self.ownership.clear(released);
+        let released =
+            PartitionSet::from_iter(lost.iter().filter(|p| self.context.ownership().drained().contains(*p)));
+        self.context.ownership().clear(released);
         let partitions = lost.without(released);
         if !partitions.is_empty() {
             self.observers.emit(Signal::ClaimsLost { partitions });
@@ -292,7 +294,7 @@ impl Rebalancer {
         }
         if !moves.release.is_empty() {
             // The other instance has been waiting since before this one could notice.
-            self.ownership.hand_over(moves.release, self.config.handover_notice());
+            self.context.ownership().hand_over(moves.release, self.config.handover_notice());
         }
         self.release_drained().await;
         if moves.claim.is_empty() {
@@ -308,7 +310,7 @@ impl Rebalancer {
     }
 
     fn grant(&self, owned: &[(Partition, Generation)]) {
-        let partitions = self.ownership.grant(owned);
+        let partitions = self.context.ownership().grant(owned);
         if !partitions.is_empty() {
             self.observers.emit(Signal::PartitionsGranted { partitions });
         }
@@ -343,15 +345,15 @@ impl Rebalancer {
     }
 
     async fn release_drained(&self) {
-        let drained = self.ownership.drained();
+        let drained = self.context.ownership().drained();
         if drained.is_empty() {
             return;
         }
-        let claim = |partition| Some((partition, self.ownership.generation(partition)?));
+        let claim = |partition| Some((partition, self.context.ownership().generation(partition)?));
         let claims: Vec<(Partition, Generation)> = drained.iter().filter_map(claim).collect();
         match self.store.release(self.me, &claims).await {
             Ok(_) => {
-                self.ownership.clear(drained);
+                self.context.ownership().clear(drained);
                 self.observers.emit(Signal::PartitionsReleased { partitions: drained });
             }
             Err(error) => self.report(&error),
@@ -362,7 +364,7 @@ impl Rebalancer {
     /// database is away.
     async fn leave(&self) -> Departure {
         let pause = self.config.heartbeat_interval / 5;
-        self.ownership.drain(self.ownership.held());
+        self.context.ownership().drain(self.context.ownership().held());
         let mut marked = self.store.drain(self.me).await;
         // An operator was first, and that drain must not end in a rejoin. After a retry, the mark may be this instance's own.
         if matches!(marked, Ok(false)) && !*self.drained.borrow() {
@@ -378,11 +380,11 @@ impl Rebalancer {
         }
         loop {
             self.release_drained().await;
-            if self.ownership.held().is_empty() {
+            if self.context.ownership().held().is_empty() {
                 return Departure::Drained;
             }
             tokio::select! {
-                () = self.ownership.permit_returned() => {}
+                () = self.context.ownership().permit_returned() => {}
                 () = tokio::time::sleep(pause) => {}
             }
         }
@@ -439,7 +441,7 @@ mod tests {
                 me,
                 gap_limit: config.gap_limit(),
                 config,
-                ownership: Ownership::new(Clock::pausable()),
+                context: InstanceContext::new(Clock::pausable()),
                 observers: Observers::new(vec![Arc::new(NotesLost(Arc::clone(&lost)))]),
                 draining: watch::channel(false).1,
                 drained: watch::Sender::new(false),
@@ -448,7 +450,7 @@ mod tests {
             };
             let stage = Self { rebalancer, other, lost };
             assert!(matches!(stage.tick().await, Ticked::Settled));
-            assert_eq!(stage.rebalancer.ownership.held().len(), 128);
+            assert_eq!(stage.rebalancer.context.ownership().held().len(), 128);
             stage
         }
 
@@ -458,9 +460,9 @@ mod tests {
 
         /// The first owned partition and its generation.
         fn first(&self) -> (Partition, Generation) {
-            let ownership = &self.rebalancer.ownership;
-            let first = ownership.held().iter().next().unwrap();
-            (first, ownership.generation(first).unwrap())
+            let context = &self.rebalancer.context;
+            let first = context.ownership().held().iter().next().unwrap();
+            (first, context.ownership().generation(first).unwrap())
         }
 
         /// Deletes this claim from the database.
@@ -504,8 +506,8 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn a_view_from_before_a_pause_evicts_nobody() {
         let stage = Stage::new().await;
-        let Rebalancer { store, ownership, config, .. } = &stage.rebalancer;
-        let free = Partition::all().filter(|partition| !ownership.held().contains(*partition));
+        let Rebalancer { store, context, config, .. } = &stage.rebalancer;
+        let free = Partition::all().filter(|partition| !context.ownership().held().contains(*partition));
         let free: Vec<_> = free.map(|partition| (partition, Generation::default())).collect();
         store.claim(stage.other, &free).await.unwrap();
         let (claim, release) = (PartitionSet::EMPTY, PartitionSet::EMPTY);
@@ -516,12 +518,12 @@ mod tests {
             let members = store.view().await.unwrap().members;
             members.iter().any(|member| member.id == stage.other && member.state.is_live())
         };
-        assert!(lives(ownership.clock().now(), &mut seen).await);
+        assert!(lives(context.clock().now(), &mut seen).await);
         tokio::time::advance(config.handover_timeout / 2).await;
-        let at = ownership.clock().now();
+        let at = context.clock().now();
         tokio::time::advance(config.handover_timeout).await;
         assert!(lives(at, &mut seen).await, "at the time of the view it was not overdue");
-        assert!(!lives(ownership.clock().now(), &mut seen).await);
+        assert!(!lives(context.clock().now(), &mut seen).await);
     }
 
     /// The release was written, and only the reply was lost.
@@ -529,11 +531,15 @@ mod tests {
     async fn a_partition_that_was_drained_may_be_gone() {
         let stage = Stage::new().await;
         let claim = stage.first();
-        let ownership = &stage.rebalancer.ownership;
-        ownership.drain(PartitionSet::from_iter([claim.0]));
+        let context = &stage.rebalancer.context;
+        context.ownership().drain(PartitionSet::from_iter([claim.0]));
         stage.delete(claim).await;
         assert!(matches!(stage.tick().await, Ticked::Settled));
-        assert_eq!(ownership.generation(claim.0), Some(Generation(claim.1.0 + 1)), "it was free to claim");
-        assert!(ownership.is_open(claim.0));
+        assert_eq!(
+            context.ownership().generation(claim.0),
+            Some(Generation(claim.1.0 + 1)),
+            "it was free to claim"
+        );
+        assert!(context.ownership().is_open(claim.0));
     }
 }

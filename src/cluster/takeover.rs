@@ -21,7 +21,7 @@ use crate::{
         liveness::Suspect,
         takeover::{self, LockObservations, SLOW_CHECK, WINDOW},
     },
-    state::{notifications::listen, ownership::Ownership},
+    state::{context::InstanceContext, notifications::listen},
     store::{Notifier, SessionLock, Store},
     support::commit_wake::CommitWake,
     telemetry::{Observers, Signal},
@@ -55,7 +55,7 @@ pub(super) struct EarlyTakeover {
     pub(super) store: Arc<dyn Store>,
     pub(super) holder: Holder,
     pub(super) config: ClusterConfig,
-    pub(super) ownership: Ownership,
+    pub(super) context: InstanceContext,
     pub(super) observers: Observers,
     pub(super) peers: Peers,
 }
@@ -107,7 +107,7 @@ impl EarlyTakeover {
         tokio::select! {
             biased;
             done = work => done,
-            never = listen(notifier, wake, &self.ownership, &self.observers) => match never {},
+            never = listen(notifier, wake, &self.context, &self.observers) => match never {},
         }
     }
 
@@ -135,7 +135,7 @@ impl EarlyTakeover {
     ) -> Result<Duration, Evicted> {
         // No peer knows the key yet, so no window can have started before now.
         let since = self.now();
-        self.ownership.limit(Some(takeover::trusted_until(since)));
+        self.context.ownership().limit(Some(takeover::trusted_until(since)));
         let slow = Notify::new();
         let while_useful = async {
             self.declare(key).await?;
@@ -162,7 +162,7 @@ impl EarlyTakeover {
             let keeps_transactions = *self.peers.members.borrow() <= 1 && !lock.has_one_writer();
             let cancelling = async {
                 sleep(cancel_at.saturating_sub(self.now())).await;
-                cancelled = self.ownership.revoke(keeps_transactions);
+                cancelled = self.context.ownership().revoke(keeps_transactions);
                 pending().await
             };
             tokio::select! {
@@ -170,7 +170,7 @@ impl EarlyTakeover {
                 () = cancelling => {}
             }
         }
-        self.ownership.limit(None);
+        self.context.ownership().limit(None);
         // The longest call fits into the handover timeout, so frequent stalls cannot starve one that they cancel.
         Ok(if cancelled { self.config.handover_timeout } else { RELOCK_PAUSE })
     }
@@ -214,7 +214,7 @@ impl EarlyTakeover {
                 Err(_) => return (no_response(cancel_at.saturating_sub(sent_at)), cancel_at),
             };
             confirmed_at = sent_at;
-            self.ownership.limit(Some(takeover::trusted_until(confirmed_at)));
+            self.context.ownership().limit(Some(takeover::trusted_until(confirmed_at)));
 
             let now = self.now();
             let mut present = Vec::from_iter(locks.iter().map(|lock| lock.instance));
@@ -229,7 +229,7 @@ impl EarlyTakeover {
             });
 
             // A new member is about to declare its lock, which counts only once it has been seen.
-            let busy = self.ownership.permits_out() > 0 || now < changed_at + WINDOW;
+            let busy = self.context.ownership().permits_out() > 0 || now < changed_at + WINDOW;
             let next = sent_at + takeover::check_interval(busy);
             due = seen.next_expiry(now, WINDOW).map_or(next, |expiry| expiry.min(next)).max(now);
             if after_pause.is_some() {
@@ -241,7 +241,7 @@ impl EarlyTakeover {
     }
 
     fn now(&self) -> Duration {
-        self.ownership.clock().now()
+        self.context.clock().now()
     }
 }
 

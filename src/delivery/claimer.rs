@@ -24,7 +24,7 @@ use crate::{
     model::{instance::InstanceId, record::RecordId},
     partition::PartitionSet,
     rules::claim::renew_after,
-    state::{failing, ownership::Ownership, requests},
+    state::{context::InstanceContext, failing, requests},
     store::{ClaimOutcome, Claimed, Claiming, FenceRow, Handlers, Source, Store, StoreError, WriteSet},
     support::commit_wake::CommitWake,
     telemetry::{Observers, Signal, TroubleCause},
@@ -36,7 +36,7 @@ pub(crate) struct ClaimerSetup {
     pub(crate) registry: Arc<Registry>,
     pub(crate) config: DeliveryConfig,
     /// Owns all partitions. Its lease is that of the claims.
-    pub(crate) ownership: Ownership,
+    pub(crate) context: InstanceContext,
     pub(crate) wake: CommitWake,
     pub(crate) observers: Observers,
     /// The owner of the claims.
@@ -76,7 +76,7 @@ pub(crate) struct Claimer {
     cancelled: Option<usize>,
     store: Arc<dyn Store>,
     registry: Arc<Registry>,
-    ownership: Ownership,
+    context: InstanceContext,
     wake: CommitWake,
     observers: Observers,
     me: InstanceId,
@@ -96,7 +96,7 @@ impl Claimer {
             store,
             registry,
             config,
-            ownership,
+            context,
             wake,
             observers,
             me,
@@ -104,16 +104,16 @@ impl Claimer {
             last_try_after,
             call_timeout,
         } = setup;
-        let mut context = ExecContext::new(&registry, &observers, &ownership, (&config, Duration::MAX));
-        context.is_claimed = true;
-        let circuits = context.circuits.clone();
-        let locks = LockProbe::new(&store, &ownership, call_timeout);
+        let mut exec = ExecContext::new(&registry, &observers, &context, (&config, Duration::MAX));
+        exec.is_claimed = true;
+        let circuits = exec.circuits.clone();
+        let locks = LockProbe::new(&store, &context, call_timeout);
         let executor = ExecutorSetup {
             store: Arc::clone(&store),
             fence: me,
             claimed: true,
             config: &config,
-            context,
+            context: exec,
             locks: locks.clone(),
         };
         let reservations = Reservations::new(&registry, &store, &observers);
@@ -125,7 +125,7 @@ impl Claimer {
             writer: Writer::new(
                 Arc::clone(&store),
                 observers.clone(),
-                ownership.clone(),
+                context.clone(),
                 me.instance,
                 locks.clone(),
             ),
@@ -143,7 +143,7 @@ impl Claimer {
             cancelled: None,
             store,
             registry,
-            ownership,
+            context,
             wake,
             observers,
             me: me.instance,
@@ -221,7 +221,7 @@ impl Claimer {
                 }
                 () = tokio::time::sleep_until(timer) => {
                     self.claims.fire(Instant::now());
-                    self.ownership.vitals().set_refused(self.claims.has_refused());
+                    self.context.vitals().set_refused(self.claims.has_refused());
                     self.check_lease();
                 }
             }
@@ -251,7 +251,7 @@ impl Claimer {
     }
 
     fn woken(&mut self) {
-        self.paused.update(self.ownership.vitals(), &self.registry);
+        self.paused.update(self.context.pauses(), &self.registry);
         self.claims.want();
     }
 
@@ -262,7 +262,7 @@ impl Claimer {
             |_, id| self.claims.is_held(id) && !self.locked.contains(id),
         );
         // Claims that cannot start here are left to other instances, as behind an open circuit.
-        if self.ownership.vitals().troubles().cannot_begin() {
+        if self.context.troubles().cannot_begin() {
             let transactional = self.registry.entries().filter(|entry| entry.form.is_transactional());
             review.left.extend(transactional.map(|entry| entry.number));
         }
@@ -301,16 +301,16 @@ impl Claimer {
             limit: wanted.limit,
             bytes: wanted.bytes,
         };
-        let (store, sent) = (Arc::clone(&self.store), self.ownership.clock().now());
+        let (store, sent) = (Arc::clone(&self.store), self.context.clock().now());
         self.claim_sent = Some(sent);
-        let ownership = self.ownership.clone();
+        let context = self.context.clone();
         Some(Task::start(async move {
             let answer = claim_what_fits(&*store, claim, probe).await;
             if let Ok(Claimed { records, .. }) = &answer {
-                failing::stamp(&*store, &ownership, records.iter().collect()).await;
+                failing::stamp(&*store, &context, records.iter().collect()).await;
                 requests::stamp(
                     &*store,
-                    &ownership,
+                    &context,
                     records,
                     records.len() < wanted.limit && requests::may_be_retried(records),
                 )
@@ -332,18 +332,18 @@ impl Claimer {
         match answer {
             Ok(claimed) => {
                 self.answered();
-                self.ownership.vitals().troubles().database_succeeded(TroubleCause::Fetches);
+                self.context.troubles().database_succeeded(TroubleCause::Fetches);
                 if self.claims.held() == 0 {
                     // Nothing else is held, so the oldest lease is that of this claim.
-                    self.ownership.renew(sent, self.lease);
+                    self.context.ownership().renew(sent, self.lease);
                     self.leased = true;
                 }
-                let (now, began) = (Instant::now(), self.ownership.clock().now());
-                self.claims.admit(&wanted, claimed, (&self.registry, &self.ownership), (began, now));
+                let (now, began) = (Instant::now(), self.context.clock().now());
+                self.claims.admit(&wanted, claimed, (&self.registry, self.context.ownership()), (began, now));
             }
             Err(error) => {
                 self.failed(&error);
-                self.ownership.call_failed((TroubleCause::Fetches, None), sent, &error);
+                self.context.call_failed((TroubleCause::Fetches, None), sent, &error);
                 self.claims.claim_failed(&wanted, Instant::now());
             }
         }
@@ -351,7 +351,7 @@ impl Claimer {
 
     fn start_runs(&mut self) {
         // Without a lease, every run would end untried and would be ready again at once.
-        if self.ownership.lease_holds() {
+        if self.context.ownership().lease_holds() {
             let (claims, now) = (&mut self.claims, Instant::now());
             self.executor.start(|vacancy| claims.next_run(vacancy, now));
         }
@@ -360,7 +360,7 @@ impl Claimer {
     fn start_settle(&mut self) -> Option<Task<Settled>> {
         let locked = self.locked.take_due(Instant::now());
         let outcomes = locked.or_else(|| self.claims.next_outcomes(Instant::now()))?;
-        self.ownership.vitals().settle_begins();
+        self.context.vitals().settle_begins();
         let mut writer = self.writer.clone();
         Some(Task::start(async move {
             let written = writer.write(&outcomes).await;
@@ -372,7 +372,7 @@ impl Claimer {
         self.writer = writer;
         self.answered();
         self.claimed_last = false;
-        self.ownership.vitals().settle_ends();
+        self.context.settle_ends();
         let locked = Vec::from_iter(outcomes.extract_if(.., |outcome| locked.contains(&outcome.id)));
         if !outcomes.is_empty() {
             self.observers.emit(Signal::Settled { records });
@@ -390,7 +390,7 @@ impl Claimer {
         let claims = self.claims.next_renewal(Instant::now())?;
         let set = WriteSet::of_records(claims.iter().map(|(id, _)| *id));
         // The claim under way is older than this renewal, which does not cover it.
-        let sent = self.claim_sent.unwrap_or_else(|| self.ownership.clock().now());
+        let sent = self.claim_sent.unwrap_or_else(|| self.context.clock().now());
         let store = Arc::clone(&self.store);
         let (me, lease, locks) = (self.me, self.lease, self.locks.clone());
         Some(Task::start(async move { (sent, claims, renew(&*store, &locks, me, lease, set).await) }))
@@ -402,7 +402,7 @@ impl Claimer {
                 self.answered();
                 // The lease of the process stands for all claims, so it is extended only once the locked ones are
                 // renewed too, or given up.
-                let left = self.ownership.lease_left();
+                let left = self.context.ownership().lease_left();
                 let waits = !locked.is_empty() && left > renew_after(self.lease);
                 if waits {
                     self.claims.renew_again(Instant::now());
@@ -412,7 +412,7 @@ impl Claimer {
                 // Calls on other threads start as soon as the lease is extended, so lost claims are marked first.
                 let lost = self.claims.lost(claims.into_iter().filter(|(id, _)| lost.contains(id)));
                 if !waits {
-                    self.ownership.renew(sent, self.lease);
+                    self.context.ownership().renew(sent, self.lease);
                 }
                 if !waits && !locked.is_empty() {
                     self.executor.cancel_at(locked, Instant::now() + left);
@@ -431,7 +431,7 @@ impl Claimer {
     /// What was due when this turn of the loop began has had its chance, and waits for an event. A later time may have
     /// passed since its station was asked, so it still counts.
     fn next_timer(&self, turn_began: Instant) -> Instant {
-        let (left, now) = (self.ownership.lease_left(), Instant::now());
+        let (left, now) = (self.context.ownership().lease_left(), Instant::now());
         let lapse = (!left.is_zero() || self.leased).then(|| now + left);
         let review = self.paused.circuits.next.map(|pause| now + pause);
         // A probe whose time has come waits for the end of the write in flight.
@@ -440,7 +440,7 @@ impl Claimer {
     }
 
     fn check_lease(&mut self) {
-        let holds = self.ownership.lease_holds();
+        let holds = self.context.ownership().lease_holds();
         if self.leased && !holds && self.claims.held() > 0 {
             self.observers.emit(Signal::LeaseLapsed);
             self.executor.cancel_all();
@@ -487,13 +487,13 @@ mod tests {
 
     /// A claimer that has claimed one record just now.
     async fn claimer() -> Claimer {
-        let ownership = fixtures::owning_all();
-        ownership.lose();
+        let context = fixtures::instance(&fixtures::owning_all());
+        context.ownership().lose();
         let mut claimer = Claimer::new(ClaimerSetup {
             store: fixtures::store(&MemoryPool::new()),
             registry: fixtures::registry(|_| Ok(())),
             config: DeliveryConfig { claim_lease: LEASE, ..DeliveryConfig::default() },
-            ownership,
+            context,
             wake: CommitWake::default(),
             observers: Observers::default(),
             me: fixtures::fence(),
@@ -517,22 +517,22 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn a_lease_begins_when_its_call_is_sent() {
         let (mut claimer, second) = (claimer().await, Duration::from_secs(1));
-        assert_eq!(claimer.ownership.lease_left(), left_since(Duration::ZERO));
+        assert_eq!(claimer.context.ownership().lease_left(), left_since(Duration::ZERO));
         tokio::time::advance(4 * second).await;
         let mut renewing = claimer.start_renewal();
         tokio::time::advance(second).await;
         let renewed = result_of(&mut renewing).await.unwrap();
         claimer.renewed(renewed);
-        assert_eq!(claimer.ownership.lease_left(), left_since(second), "the answer took a second");
+        assert_eq!(claimer.context.ownership().lease_left(), left_since(second), "the answer took a second");
 
         let mut claimer = self::claimer().await;
-        claimer.ownership.lose();
+        claimer.context.ownership().lose();
         claimer.claims.lapse();
         let mut claiming = claimer.start_claim();
         tokio::time::advance(second).await;
         let answer = result_of(&mut claiming).await.unwrap();
         claimer.claimed(answer);
-        assert_eq!(claimer.ownership.lease_left(), left_since(second), "the first of all claims");
+        assert_eq!(claimer.context.ownership().lease_left(), left_since(second), "the first of all claims");
     }
 
     #[tokio::test(start_paused = true)]
@@ -546,7 +546,7 @@ mod tests {
         assert_eq!(claimer.next_timer(turn_began), Instant::now());
         assert!(claimer.next_timer(Instant::now()) > Instant::now(), "the next turn does not spin");
 
-        claimer.ownership.lose();
+        claimer.context.ownership().lose();
         assert_eq!(claimer.next_timer(Instant::now()), Instant::now(), "the lease has lapsed");
         claimer.check_lease();
         assert!(claimer.next_timer(Instant::now()) > Instant::now());
@@ -564,6 +564,6 @@ mod tests {
         let mut renewing = claimer.start_renewal();
         let renewed = result_of(&mut renewing).await.unwrap();
         claimer.renewed(renewed);
-        assert_eq!(claimer.ownership.lease_left(), left_since(2 * second));
+        assert_eq!(claimer.context.ownership().lease_left(), left_since(2 * second));
     }
 }

@@ -26,10 +26,7 @@ use crate::{
     handler::Registry,
     model::instance::InstanceId,
     rules::{pacing, tenants::TenantSeparator},
-    state::{
-        ownership::{Calls, Ownership},
-        vitals::ListenState,
-    },
+    state::{context::InstanceContext, ownership::Calls, vitals::ListenState},
     store::{FenceRow, Store},
     support::commit_wake::CommitWake,
     telemetry::{Observers, Signal},
@@ -40,7 +37,7 @@ pub(crate) struct Setup {
     pub(crate) store: Arc<dyn Store>,
     pub(crate) registry: Arc<Registry>,
     pub(crate) config: DeliveryConfig,
-    pub(crate) ownership: Ownership,
+    pub(crate) context: InstanceContext,
     pub(crate) wake: CommitWake,
     pub(crate) listen_state: ListenState,
     pub(crate) observers: Observers,
@@ -94,7 +91,7 @@ pub(crate) struct Dispatcher {
 struct Outside {
     store: Arc<dyn Store>,
     registry: Arc<Registry>,
-    ownership: Ownership,
+    context: InstanceContext,
     wake: CommitWake,
     observers: Observers,
     circuits: Circuits,
@@ -112,7 +109,7 @@ impl Dispatcher {
             store,
             registry,
             config,
-            ownership,
+            context,
             wake,
             listen_state,
             observers,
@@ -122,15 +119,15 @@ impl Dispatcher {
         } = setup;
         let instance = fence.instance;
         registry.groups.forget_placements();
-        let context = ExecContext::new(&registry, &observers, &ownership, (&config, longest_hold));
-        let circuits = context.circuits.clone();
-        let locks = LockProbe::new(&store, &ownership, call_timeout);
+        let exec = ExecContext::new(&registry, &observers, &context, (&config, longest_hold));
+        let circuits = exec.circuits.clone();
+        let locks = LockProbe::new(&store, &context, call_timeout);
         let executor = ExecutorSetup {
             store: Arc::clone(&store),
             fence,
             claimed: false,
             config: &config,
-            context,
+            context: exec,
             locks: locks.clone(),
         };
         let reservations = Reservations::new(&registry, &store, &observers);
@@ -149,7 +146,7 @@ impl Dispatcher {
             executor: Executor::new(executor),
             queue: SettleQueue::default(),
             settler: Some(
-                Settler::new(Arc::clone(&store), observers.clone(), ownership.clone(), fence, locks)
+                Settler::new(Arc::clone(&store), observers.clone(), context.clone(), fence, locks)
                     .with_spares_from(spares),
             ),
             reservations,
@@ -159,14 +156,14 @@ impl Dispatcher {
             handovers: handing_over::Handovers::default(),
             discards: Discards::start(
                 Arc::clone(&store),
-                ownership.clone(),
+                context.ownership().clone(),
                 observers.clone(),
                 config.poll_interval,
             ),
             outside: Outside {
                 store,
                 registry,
-                ownership,
+                context,
                 wake,
                 observers,
                 circuits,
@@ -193,7 +190,7 @@ impl Dispatcher {
             self.start_runs();
             settling = settling.or_else(|| self.start_settle());
             let timer = self.next_timer(turn_began);
-            let (wake, changed) = (&self.outside.wake, self.outside.ownership.changed());
+            let (wake, changed) = (&self.outside.wake, self.outside.context.ownership().changed());
             tokio::select! {
                 event = self.executor.next() => match event {
                     Event::Landed(reports) => {
@@ -236,7 +233,7 @@ impl Dispatcher {
 
     fn woken(&mut self) {
         let before = self.paused.members.clone();
-        if self.paused.update(self.outside.ownership.vitals(), &self.outside.registry) {
+        if self.paused.update(self.outside.context.pauses(), &self.outside.registry) {
             self.planner.leave_out(&self.paused.ids);
             self.refetch_members(&before);
         }
@@ -280,7 +277,7 @@ impl Dispatcher {
 
     fn start_runs(&mut self) {
         // Without a lease, every run would end untried and its lane would be ready again at once.
-        if self.outside.ownership.lease_holds() {
+        if self.outside.context.ownership().lease_holds() {
             let (lanes, now) = (&mut self.lanes, Instant::now());
             self.executor.start(|vacancy| lanes.next_run(vacancy, now));
             self.reservations.start();
@@ -297,7 +294,7 @@ impl Dispatcher {
             return None;
         };
         self.planner.settle_begins();
-        self.outside.ownership.vitals().settle_begins();
+        self.outside.context.vitals().settle_begins();
         Some(Task::start(async move {
             let result = settler.settle(&mut batch).await;
             (settler, batch, result)
@@ -307,7 +304,7 @@ impl Dispatcher {
     /// The pause between two steps of releases. It depends on how many records of other partitions are in
     /// memory.
     fn step_pause(&self) -> Duration {
-        let permits = |partition| self.outside.ownership.permits(partition);
+        let permits = |partition| self.outside.context.ownership().permits(partition);
         let of_releases: usize = self.lanes.releasing().iter().map(permits).sum();
         let of_others = self.lanes.in_memory().records.saturating_sub(of_releases);
         pacing::step_pause(of_others, self.outside.max_in_flight)
@@ -315,7 +312,7 @@ impl Dispatcher {
 
     fn settled(&mut self, batch: Batch, written: &Written) {
         let settled = written.settled.unwrap_or_default();
-        self.outside.ownership.vitals().settle_ends();
+        self.outside.context.settle_ends();
         self.planner.settle_ends(settled.number);
         let end = self.queue.end(batch, &written.unwritten, Instant::now());
         for lane in end.deferred {
@@ -325,7 +322,7 @@ impl Dispatcher {
             self.lanes.end_deferral(lane);
         }
         self.lanes.settled(&end.stored, &settled);
-        self.outside.ownership.vitals().set_refused(self.queue.has_refused());
+        self.outside.context.vitals().set_refused(self.queue.has_refused());
         self.follow_wishes();
     }
 
@@ -338,7 +335,7 @@ impl Dispatcher {
         for (lane, writes) in given_up {
             self.lanes.give_up_deferred(lane, writes);
         }
-        self.outside.ownership.vitals().set_refused(self.queue.has_refused());
+        self.outside.context.vitals().set_refused(self.queue.has_refused());
         self.follow_wishes();
     }
 
@@ -349,7 +346,7 @@ impl Dispatcher {
         // A batch can be split anywhere. A hold has no effect before its stop, and must not pass that of an older record.
         writes.sort_by_key(Write::held_record);
         for mut write in writes {
-            let of = |lane| self.outside.ownership.permit(self.lanes.partition_of(lane)?);
+            let of = |lane| self.outside.context.ownership().permit(self.lanes.partition_of(lane)?);
             write.origin.permit = write.origin.permit.or_else(|| of(write.origin.lane));
             // Without a permit, another instance may own the partition before this write is durable. The new
             // owner does the work.
@@ -381,9 +378,9 @@ impl Dispatcher {
     /// What was due when this turn of the loop began has had its chance, and waits for an event. A later time may have
     /// passed since its station was asked, so it still counts.
     fn next_timer(&self, turn_began: Instant) -> Instant {
-        let (ownership, now) = (&self.outside.ownership, Instant::now());
-        let left = ownership.lease_left();
-        let is_unnoticed = left.is_zero() && ownership.calls() != self.calls;
+        let (context, now) = (&self.outside.context, Instant::now());
+        let left = context.ownership().lease_left();
+        let is_unnoticed = left.is_zero() && context.ownership().calls() != self.calls;
         let lapse = (!left.is_zero() || is_unnoticed).then(|| now + left);
         // A step whose time has come waits for the end of the settle under way.
         let step = self.lanes.next_step().filter(|at| *at > turn_began);
@@ -401,7 +398,7 @@ impl Dispatcher {
         let now = Instant::now();
         if self.planner.fire(self.lanes.in_memory().records, now) {
             self.outside.circuits.expect_arrivals();
-            if !self.outside.ownership.vitals().take_released().is_empty() {
+            if !self.outside.context.vitals().take_released().is_empty() {
                 self.lanes.parked().hurry();
             }
             // Pages must not add up behind a slow fetch or full memory, or the next fetch is slower still.
@@ -421,18 +418,18 @@ impl Dispatcher {
 
     fn ownership_changed(&mut self) {
         self.review_handovers();
-        let ownership = &self.outside.ownership;
-        let calls = ownership.calls();
+        let context = &self.outside.context;
+        let calls = context.ownership().calls();
         if self.calls == Calls::Run && calls != Calls::Run {
             self.outside.observers.emit(Signal::LeaseLapsed);
         }
         if self.calls != Calls::Cancelled && calls == Calls::Cancelled {
             self.executor.cancel_all();
         }
-        self.executor.suspend(calls == Calls::Suspended, ownership.keeps_transactions());
+        self.executor.suspend(calls == Calls::Suspended, context.ownership().keeps_transactions());
         self.calls = calls;
-        self.planner.close(|partition| ownership.is_open(partition));
-        self.lanes.close(|partition| ownership.is_open(partition));
+        self.planner.close(|partition| context.ownership().is_open(partition));
+        self.lanes.close(|partition| context.ownership().is_open(partition));
         self.follow_wishes();
     }
 }
@@ -480,12 +477,12 @@ mod tests {
         let (mut dispatcher, pool) = (fixtures::dispatcher(), crate::memory::MemoryPool::new());
         dispatcher.outside.store = fixtures::store(&pool);
         fixtures::schedule(&pool, &[Due::Now]).await;
-        let ownership = dispatcher.outside.ownership.clone();
-        let (targets, now) = (ownership.vitals().targets(), || ownership.clock().now());
+        let context = dispatcher.outside.context.clone();
+        let (targets, now) = (context.outages(), || context.clock().now());
         targets.wait(1, (&"h".into(), "refused"), (now(), now()), None);
         tokio::time::advance(Duration::from_secs(10)).await;
         let (_, answer) = answer(&mut dispatcher).await;
-        assert_eq!(targets.failing_for("h", &answer.records[0].delivery, now()), Duration::ZERO);
+        assert_eq!(context.failing_for("h", &answer.records[0].delivery, now()), Duration::ZERO);
     }
 
     /// Another instance owned the partition between the two generations, and may have stopped lanes there.
@@ -494,7 +491,7 @@ mod tests {
         let mut dispatcher = fixtures::dispatcher();
         let (request, first) = answer(&mut dispatcher).await;
         dispatcher.fetched(&request, first);
-        dispatcher.outside.ownership.grant(&[(Partition::of("a"), Generation(9))]);
+        dispatcher.outside.context.ownership().grant(&[(Partition::of("a"), Generation(9))]);
         dispatcher.admit(Arc::new(fixtures::record(1, "a")), Duration::ZERO, false);
         assert_eq!(dispatcher.lanes.in_memory().records, 0);
         let (request, second) = answer(&mut dispatcher).await;
@@ -518,10 +515,10 @@ mod tests {
                 addressee: None,
                 released_to: 0,
             }];
-            dispatcher.outside.ownership.clear(gone);
+            dispatcher.outside.context.ownership().clear(gone);
             dispatcher.fetched(&request, answer);
             assert_eq!(dispatcher.queue.next_batch(Instant::now()).map_or(0, |batch| batch.len()), writes);
-            assert_eq!(dispatcher.outside.ownership.permits_out(), 0);
+            assert_eq!(dispatcher.outside.context.ownership().permits_out(), 0);
         }
     }
 
@@ -566,7 +563,7 @@ mod tests {
             dispatcher.settled(batch, &Written { settled: Some(settled), ..Written::default() });
         }
         assert_eq!(dispatcher.lanes.in_memory(), InMemory::default());
-        assert_eq!(dispatcher.outside.ownership.permits_out(), 0);
+        assert_eq!(dispatcher.outside.context.ownership().permits_out(), 0);
     }
 
     #[tokio::test(start_paused = true)]
@@ -596,7 +593,7 @@ mod tests {
         assert_eq!(dispatcher.next_timer(turn_began), Instant::now());
         assert!(dispatcher.next_timer(Instant::now()) > Instant::now(), "the next turn does not spin");
 
-        dispatcher.outside.ownership.lose();
+        dispatcher.outside.context.ownership().lose();
         assert_eq!(dispatcher.next_timer(Instant::now()), Instant::now(), "the lease has lapsed");
         dispatcher.timer_fired();
         assert!(dispatcher.next_timer(Instant::now()) > Instant::now());

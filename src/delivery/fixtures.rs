@@ -23,7 +23,7 @@ use crate::{
     },
     partition::Partition,
     rules::horizon::Server,
-    state::ownership::Ownership,
+    state::{context::InstanceContext, ownership::Ownership},
     store::{FenceRow, Store, StoreSettings, Tables},
     support::clock::Clock,
 };
@@ -164,7 +164,7 @@ pub(super) fn dispatcher() -> Dispatcher {
         store: store(&MemoryPool::new()),
         registry: registry(|_| Ok(())),
         config: DeliveryConfig::default(),
-        ownership: owning_all(),
+        context: instance(&owning_all()),
         wake: Default::default(),
         listen_state: Default::default(),
         observers: Default::default(),
@@ -200,11 +200,15 @@ pub(super) fn item(ownership: &Ownership, record: Record) -> Item {
 }
 
 /// A context without an observer.
+pub(super) fn instance(ownership: &Ownership) -> InstanceContext {
+    InstanceContext::of(ownership.clone(), ownership.clock())
+}
+
 pub(super) fn context(ownership: &Ownership) -> ExecContext {
     let limits = (&DeliveryConfig::default(), Duration::from_secs(55));
-    ExecContext::new(&registry(|_| Ok(())), &Default::default(), ownership, limits)
+    ExecContext::new(&registry(|_| Ok(())), &Default::default(), &instance(ownership), limits)
 }
 
 pub(super) fn lock_probe(store: &Arc<dyn Store>) -> super::lock_probe::LockProbe {
-    super::lock_probe::LockProbe::new(store, &owning_all(), Duration::from_secs(5))
+    super::lock_probe::LockProbe::new(store, &instance(&owning_all()), Duration::from_secs(5))
 }

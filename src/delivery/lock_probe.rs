@@ -4,7 +4,7 @@ use std::{collections::BTreeSet, sync::Arc, time::Duration};
 
 use crate::{
     model::record::RecordId,
-    state::{ownership::Ownership, row_locks::RowLocks},
+    state::{context::InstanceContext, row_locks::RowLocks},
     store::{Store, StoreError, WriteSet},
     support::unwind::caught,
 };
@@ -15,7 +15,7 @@ pub(super) const PROBE_INTERVAL: Duration = Duration::from_secs(1);
 #[derive(Clone)]
 pub(super) struct LockProbe {
     store: Arc<dyn Store>,
-    ownership: Ownership,
+    context: InstanceContext,
     /// Keylane's own transactions end within this time, so a shorter lock is not reported.
     call_timeout: Duration,
 }
@@ -29,8 +29,8 @@ pub(super) enum Blocker {
 }
 
 impl LockProbe {
-    pub(super) fn new(store: &Arc<dyn Store>, ownership: &Ownership, call_timeout: Duration) -> Self {
-        Self { store: Arc::clone(store), ownership: ownership.clone(), call_timeout }
+    pub(super) fn new(store: &Arc<dyn Store>, context: &InstanceContext, call_timeout: Duration) -> Self {
+        Self { store: Arc::clone(store), context: context.clone(), call_timeout }
     }
 
     /// The ids of the set that name a locked row. Empty if the probe fails: the write that follows reports the cause.
@@ -73,7 +73,7 @@ impl LockProbe {
 
     /// Changes the known locks, and logs the first that lasts.
     fn note(&self, change: impl FnOnce(&RowLocks, Duration)) {
-        let (locks, now) = (self.ownership.vitals().row_locks(), self.ownership.clock().now());
+        let (locks, now) = (self.context.row_locks(), self.context.clock().now());
         let is_logged = locks.trouble(now).is_some();
         change(locks, now);
         if !is_logged && let Some(trouble) = locks.trouble(now) {
@@ -86,11 +86,11 @@ impl LockProbe {
 
     /// Whether a recent probe has found a lock. Whoever has locked one row may have locked more.
     pub(super) fn expects_locks(&self) -> bool {
-        self.ownership.vitals().row_locks().is_any(self.ownership.clock().now())
+        self.context.row_locks().is_any(self.context.clock().now())
     }
 
     pub(super) fn lanes_block_completions(&self) -> bool {
-        self.ownership.vitals().row_locks().lanes_block_completions(self.ownership.clock().now())
+        self.context.row_locks().lanes_block_completions(self.context.clock().now())
     }
 
     /// Whether this failure only shows a lock for which the write has not yet `waited` long enough to report it.

@@ -5,7 +5,7 @@ use std::{collections::BTreeMap, time::Duration};
 use crate::{
     partition::Partition,
     runtime::parts::WorkerParts,
-    state::ownership::Ownership,
+    state::context::InstanceContext,
     store::{Store, StoreError, Warning, WarningKind},
     telemetry::Signal,
 };
@@ -18,7 +18,7 @@ const LONGEST: Duration = Duration::from_secs(60);
 const LISTED_HANDLERS: usize = 100;
 
 /// Audits until it is dropped. A problem is signalled when it appears, and stays in the health until it is gone.
-pub(crate) async fn keep_auditing(parts: &WorkerParts, store: &dyn Store, ownership: &Ownership) {
+pub(crate) async fn keep_auditing(parts: &WorkerParts, store: &dyn Store, context: &InstanceContext) {
     let interval = parts.config.delivery.poll_interval.saturating_mul(POLLS).clamp(SHORTEST, LONGEST);
     let mut reported = Vec::new();
     match store.warnings().await {
@@ -29,7 +29,7 @@ pub(crate) async fn keep_auditing(parts: &WorkerParts, store: &dyn Store, owners
                 .iter()
                 .filter(is_logged)
                 .for_each(|warning| tracing::warn!(target: "keylane", "{warning}"));
-            set_misconfigured(parts, ownership, hidden_rows(&warnings).collect());
+            set_misconfigured(parts, context, hidden_rows(&warnings).collect());
         }
         Err(error) => parts.report(&error),
     }
@@ -41,17 +41,17 @@ pub(crate) async fn keep_auditing(parts: &WorkerParts, store: &dyn Store, owners
         }
         reported = handlers;
         tokio::time::sleep(interval).await;
-        if let Err(error) = audit(parts, store, ownership).await {
+        if let Err(error) = audit(parts, store, context).await {
             parts.report(&error);
         }
     }
 }
 
-async fn audit(parts: &WorkerParts, store: &dyn Store, ownership: &Ownership) -> Result<(), StoreError> {
-    let vitals = ownership.vitals();
+async fn audit(parts: &WorkerParts, store: &dyn Store, context: &InstanceContext) -> Result<(), StoreError> {
+    let vitals = context.vitals();
     let mut problems: Vec<String> = store.findings().await?.iter().map(ToString::to_string).collect();
     problems.extend(hidden_rows(&store.warnings().await?));
-    set_misconfigured(parts, ownership, problems);
+    set_misconfigured(parts, context, problems);
 
     let mut unroutable = store.unroutable().await?;
     unroutable.retain(|lanes| lanes.waited >= parts.config.retry.unavailable_alarm);
@@ -60,7 +60,7 @@ async fn audit(parts: &WorkerParts, store: &dyn Store, ownership: &Ownership) ->
     let longest = BTreeMap::from_iter(unroutable.into_iter().map(|lanes| (lanes.handler, lanes.waited)));
     vitals.set_unroutable(longest.into_iter().take(LISTED_HANDLERS).collect());
 
-    let owned = Partition::all().filter(|partition| ownership.is_open(*partition)).collect();
+    let owned = Partition::all().filter(|partition| context.ownership().is_open(*partition)).collect();
     if store.release_orphans(owned).await? {
         vitals.set_released(owned);
     }
@@ -71,10 +71,10 @@ fn hidden_rows(warnings: &[Warning]) -> impl Iterator<Item = String> {
     warnings.iter().filter(|warning| warning.kind == WarningKind::Policies).map(ToString::to_string)
 }
 
-fn set_misconfigured(parts: &WorkerParts, ownership: &Ownership, problems: Vec<String>) {
-    let known = ownership.vitals().misconfigured();
+fn set_misconfigured(parts: &WorkerParts, context: &InstanceContext, problems: Vec<String>) {
+    let known = context.vitals().misconfigured();
     for problem in problems.iter().filter(|problem| !known.contains(problem)) {
         parts.observers.emit(Signal::Misconfigured { problem: problem.clone() });
     }
-    ownership.vitals().set_misconfigured(problems);
+    context.vitals().set_misconfigured(problems);
 }

@@ -22,7 +22,7 @@ use crate::{
         readiness::{StartError, pauses_of_session, prepare, reserve_label},
         running::{Finished, Running, ShutdownReport},
     },
-    state::{notifications::listen, ownership::Ownership},
+    state::{context::InstanceContext, notifications::listen},
     store::{FenceRow, Store},
     support::clock::Clock,
     telemetry::{Signal, TroubleCause, report::WINDOW},
@@ -70,16 +70,16 @@ impl Worker {
         };
         let (me, store) =
             (FenceRow::of_settler(*self.0.announce.borrow(), server), self.0.store.bound_to(server));
-        let ownership = Ownership::new(if store.own_thread() { Clock::Boot } else { Clock::pausable() });
+        let context = InstanceContext::new(if store.own_thread() { Clock::Boot } else { Clock::pausable() });
         let all: Vec<_> = Partition::all().map(|partition| (partition, GENERATION)).collect();
-        ownership.grant(&all);
-        let mut monitor = Monitor::new(&self.0, &*store, &ownership, me.instance, &paused);
+        context.ownership().grant(&all);
+        let mut monitor = Monitor::new(&self.0, &*store, &context, me.instance, &paused);
         self.0.registry.joined(server);
         let mut claimer = Claimer::new(ClaimerSetup {
             store: Arc::clone(&store),
             registry: Arc::clone(&self.0.registry),
             config: self.0.config.delivery.clone(),
-            ownership: ownership.clone(),
+            context: context.clone(),
             wake: self.0.wake.clone(),
             observers: self.0.observers.clone(),
             me,
@@ -87,7 +87,7 @@ impl Worker {
             call_timeout: self.0.config.database.call_timeout,
             last_try_after: self.0.longest_hold(),
         });
-        self.0.owned.send_replace(Some(ownership.clone()));
+        self.0.owned.send_replace(Some(context.clone()));
         let work = Box::pin(async {
             tokio::select! {
                 all_done = claimer.run(self.0.overtime()) => {
@@ -100,9 +100,9 @@ impl Worker {
                 () = self.out_of_time() => Some(ShutdownReport { graceful: false, cancelled: 0 }),
                 () = self.housekeeping(&*store) => None,
                 () = self.0.ticker.run(&self.0, &*store) => None,
-                () = self.keep_checking_pool(&ownership) => None,
-                () = keep_auditing(&self.0, &*store, &ownership) => None,
-                _ = listen(self.0.notifier_of(&*store), &self.0.wake, &ownership, &self.0.observers) => None,
+                () = self.keep_checking_pool(&context) => None,
+                () = keep_auditing(&self.0, &*store, &context) => None,
+                _ = listen(self.0.notifier_of(&*store), &self.0.wake, &context, &self.0.observers) => None,
             }
         });
         let is_graceful = |ended: &Option<ShutdownReport>| ended.is_some_and(|report| report.graceful);
@@ -111,7 +111,7 @@ impl Worker {
         let cancelled = claimer.held();
         // Dropping the claimer cancels its handlers. Records that it has not released come again after the lease.
         drop(claimer);
-        ownership.end_alarms(&self.0.observers);
+        context.end_alarms(&self.0.observers);
         if is_graceful(&ended) {
             monitor.finish(&*store).await;
         }
@@ -133,19 +133,19 @@ impl Worker {
     }
 
     /// While transactions cannot begin, the claimer takes no record that could show when they can again. Never ends.
-    async fn keep_checking_pool(&self, ownership: &Ownership) {
-        let (troubles, cause) = (ownership.vitals().troubles(), TroubleCause::Transactions);
+    async fn keep_checking_pool(&self, context: &InstanceContext) {
+        let (troubles, cause) = (context.troubles(), TroubleCause::Transactions);
         loop {
             troubles.until_begin_fails().await;
             tokio::time::sleep(POOL_CHECK_PAUSE).await;
-            let began = ownership.clock().now();
+            let began = context.clock().now();
             match (self.0.check_pool)().await {
                 Ok(()) => troubles.database_succeeded(cause),
                 Err(error) => {
                     self.0.report(&error);
-                    let troubles = ownership.vitals().current_troubles(began).into_iter();
+                    let troubles = context.current_troubles(began).into_iter();
                     for trouble in troubles.filter(|trouble| trouble.subject.0 == cause) {
-                        ownership.call_failed(trouble.subject, began, &error);
+                        context.call_failed(trouble.subject, began, &error);
                     }
                 }
             }

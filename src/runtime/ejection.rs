@@ -15,9 +15,9 @@ use crate::{
     model::instance::InstanceId,
     rules::ejection::{Comparison, RejoinBackoff, compare, rejoins_early},
     state::{
+        context::InstanceContext,
         ejection::{Ejection, end_alarm},
         troubles::OwnTrouble,
-        vitals::Vitals,
     },
     store::{Store, StoreError},
     telemetry::{Alarm, Signal, Trouble, TroubleCause},
@@ -32,23 +32,23 @@ pub(super) async fn until_due(
     member: &Membership,
     backoff: &mut RejoinBackoff,
 ) -> Trouble {
-    let (clock, vitals) = (member.ownership.clock(), member.ownership.vitals());
+    let (clock, context) = (member.context.clock(), &member.context);
     let mut comparisons = BTreeMap::new();
     loop {
         let previous_check = clock.now();
         sleep(CHECK_INTERVAL).await;
         let now = clock.now();
-        let troubles = vitals.current_troubles(now);
+        let troubles = context.current_troubles(now);
         backoff.checked(now.saturating_sub(previous_check), !troubles.is_empty());
         let mut earlier = std::mem::take(&mut comparisons);
-        end_alarm_if_recovered(parts, vitals, &troubles);
+        end_alarm_if_recovered(parts, context, &troubles);
         if troubles.is_empty() {
             continue;
         }
         let members = read_members(parts, &*member.store).await.unwrap_or_default();
         let me = members.iter().find(|of| of.instance.id == member.me && of.is_active());
         // Read again, because the trouble may have ended while the database was responding.
-        for trouble in vitals.current_troubles(now) {
+        for trouble in context.current_troubles(now) {
             let OwnTrouble { subject, failures, .. } = &trouble;
             let peer = |me, other: &Member| other.as_peer(me, subject.1.as_deref(), now);
             let peers = Vec::from_iter(members.iter().filter_map(|other| peer(me?, other)));
@@ -64,12 +64,12 @@ pub(super) async fn until_due(
 }
 
 /// The trouble of another handler does not keep up the alarm of an ejection.
-fn end_alarm_if_recovered(parts: &WorkerParts, vitals: &Vitals, troubles: &[OwnTrouble]) {
+fn end_alarm_if_recovered(parts: &WorkerParts, context: &InstanceContext, troubles: &[OwnTrouble]) {
     let Some(past) = parts.ejected.borrow().as_ref().map(Ejection::trouble) else { return };
     let is_unrelated = |OwnTrouble { subject: (cause, handler), .. }: &OwnTrouble| {
         *cause == TroubleCause::Handler && *handler != past.handler
     };
-    if troubles.iter().all(is_unrelated) && vitals.troubles().has_delivered(past.handler.as_ref()) {
+    if troubles.iter().all(is_unrelated) && context.troubles().has_delivered(past.handler.as_ref()) {
         end_alarm(&parts.ejected, &parts.observers);
     }
 }

@@ -7,7 +7,7 @@ use super::readiness::pauses_of_session;
 use crate::{
     model::{instance::InstanceId, name::Name},
     rules::horizon::Server,
-    state::ownership::Ownership,
+    state::context::InstanceContext,
     store::{ErrorClass, FenceRow, Mode, NewInstance, Store, StoreError},
     support::clock::Clock,
 };
@@ -17,7 +17,7 @@ pub(crate) struct Membership {
     pub(crate) me: InstanceId,
     /// The store, bound to the server on which the instance has joined.
     pub(crate) store: Arc<dyn Store>,
-    pub(crate) ownership: Ownership,
+    pub(crate) context: InstanceContext,
     pub(crate) server: Server,
     /// The handlers that were paused at the join.
     pub(crate) paused: BTreeSet<Name>,
@@ -55,7 +55,7 @@ impl Membership {
             paused => paused?,
         };
         let clock = if store.own_thread() { Clock::Boot } else { Clock::pausable() };
-        Ok(Self { me: instance.id, store, ownership: Ownership::new(clock), server, paused })
+        Ok(Self { me: instance.id, store, context: InstanceContext::new(clock), server, paused })
     }
 
     /// The fence row of the settler, with its counter as of the join.

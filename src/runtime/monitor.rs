@@ -18,7 +18,7 @@ use crate::{
         name::Name,
     },
     partition::Partition,
-    state::{ejection::Ejection, failing, ownership::Ownership, requests},
+    state::{context::InstanceContext, ejection::Ejection, failing, requests},
     store::{Mode, NewInstance, Store, StoreError},
     telemetry::{
         Signal, Trouble, TroubleCause,
@@ -90,15 +90,15 @@ pub(super) struct Monitor<'a> {
 struct Session<'a> {
     parts: &'a WorkerParts,
     store: &'a dyn Store,
-    ownership: &'a Ownership,
+    context: &'a InstanceContext,
 }
 
 impl<'a> Monitor<'a> {
-    /// Puts the meters and the pauses into the vitals, so it must precede delivery.
+    /// Puts the meters and the pauses into the context, so it must precede delivery.
     pub(super) fn new(
         parts: &'a WorkerParts,
         store: &'a dyn Store,
-        ownership: &'a Ownership,
+        context: &'a InstanceContext,
         id: InstanceId,
         paused: &BTreeSet<Name>,
     ) -> Self {
@@ -106,8 +106,8 @@ impl<'a> Monitor<'a> {
         let mut entries = Vec::from_iter(registry.entries());
         entries.sort_unstable_by_key(|entry| entry.number);
         let meters = entries.iter().map(|entry| Meter::new(&config.label(), &entry.id).into());
-        ownership.vitals().set_meters(meters.collect());
-        ownership.vitals().troubles().set_handlers(entries.iter().map(|entry| entry.id.as_str().into()));
+        context.vitals().set_meters(meters.collect());
+        context.troubles().set_handlers(entries.iter().map(|entry| entry.id.as_str().into()));
 
         let mut report =
             Report { groups_unknown: registry.groups.has_unknown(), ..report_of_settings(parts) };
@@ -125,7 +125,7 @@ impl<'a> Monitor<'a> {
         }
         let name = config.cluster.instance_name.clone().unwrap_or_else(default_name);
         let me = NewInstance { id, name, version: env!("CARGO_PKG_VERSION").to_owned(), fence_rows: 0 };
-        let session = Session { parts, store, ownership };
+        let session = Session { parts, store, context };
         session.apply_pauses(&report, paused);
         Self { session, me, report, counted_at: Instant::now() }
     }
@@ -190,10 +190,10 @@ impl<'a> Monitor<'a> {
 
     /// Moves the meters into the report. Returns whether it must be written.
     fn count(&mut self) -> bool {
-        let Session { parts, ownership, .. } = self.session;
+        let Session { parts, context, .. } = self.session;
         let elapsed = std::mem::replace(&mut self.counted_at, Instant::now()).elapsed();
-        let (meters, mut outdated) = (ownership.vitals().meters(), parts.config.mode == Mode::Claimed);
-        let (troubles, now) = (ownership.vitals().troubles(), ownership.clock().now());
+        let (meters, mut outdated) = (context.vitals().meters(), parts.config.mode == Mode::Claimed);
+        let (troubles, now) = (context.troubles(), context.clock().now());
         self.report.deliveries = troubles.deliveries(None, now);
         for entry in parts.registry.entries() {
             if let Some((report, meter)) =
@@ -204,7 +204,7 @@ impl<'a> Monitor<'a> {
             }
         }
         outdated |= self.report.has_problems();
-        self.report.outages = ownership.vitals().outages(now).into_iter().map(OutageReport::of).collect();
+        self.report.outages = context.outage_stalls(now).into_iter().map(OutageReport::of).collect();
         self.report.troubles = self.session.troubles(now).into_iter().map(TroubleReport::of).collect();
         self.report.ejection = parts.ejected.borrow().as_ref().map(Ejection::report);
         outdated || self.report.has_problems()
@@ -224,18 +224,18 @@ impl<'a> Monitor<'a> {
 impl Session<'_> {
     /// The troubles that are worth a report.
     fn troubles(self, now: Duration) -> Vec<Trouble> {
-        let own = self.ownership.vitals().current_troubles(now);
+        let own = self.context.current_troubles(now);
         let login = self.store.refused_login();
         let login = login.map(|(lasted, error)| Trouble::new(TroubleCause::Login, None, lasted, error));
-        let locks = self.ownership.vitals().row_locks().trouble(now);
+        let locks = self.context.row_locks().trouble(now);
         let all = own.iter().take(REPORTED_TROUBLES).map(|trouble| trouble.at(now)).chain(locks).chain(login);
         all.filter(|trouble| trouble.lasted >= SHORTEST_TROUBLE).collect()
     }
 
     /// Polls show when the pauses and requests may have changed. Without polls, as in claimed mode, they are read regularly.
     async fn follow_pauses(self, report: &Report, applied: &watch::Sender<PauseReport>) {
-        let Self { parts, ownership, .. } = self;
-        let mut changes = ownership.changes();
+        let Self { parts, context, .. } = self;
+        let mut changes = context.changes();
         let mut outdated = *changes.borrow_and_update() != 0;
         loop {
             if outdated {
@@ -247,18 +247,18 @@ impl Session<'_> {
                     Err(error) => parts.report(&error),
                 }
             }
-            let since = ownership.clock().now();
+            let since = context.clock().now();
             let changed = timeout(parts.config.delivery.poll_interval * 2, changes.changed()).await.is_ok();
-            outdated |= changed || !ownership.has_polled_since(since);
+            outdated |= changed || !context.has_polled_since(since);
         }
     }
 
     async fn read_pauses(self, report: &Report) -> Result<PauseReport, StoreError> {
-        let Self { store, ownership, .. } = self;
-        requests::follow(store, ownership).await?;
+        let Self { store, context, .. } = self;
+        requests::follow(store, context).await?;
         let (_, paused) = store.switches().await?;
         self.apply_pauses(report, &paused);
-        let ids = Vec::from_iter(ownership.vitals().paused().iter().map(Name::to_string));
+        let ids = Vec::from_iter(context.pauses().paused().iter().map(Name::to_string));
         // The count may be newer than the pauses. That is safe, because they hold until a read that is newer still.
         let changes = if ids.is_empty() { 0 } else { store.changes().await? };
         Ok(PauseReport { ids, changes })
@@ -266,12 +266,11 @@ impl Session<'_> {
 
     /// Decides by the report, as [`Admin`](crate::admin::Admin) does for this worker.
     fn apply_pauses(self, report: &Report, named: &BTreeSet<Name>) {
-        let Self { parts, ownership, .. } = self;
+        let Self { parts, context, .. } = self;
         let handlers = BTreeSet::from_iter(named.iter().flat_map(|id| report.paused_by(id)).map(Name::from));
         let handlers = Vec::from_iter(handlers);
-        if handlers != ownership.vitals().paused() {
-            ownership.vitals().targets().follow_pauses(&handlers, ownership.clock().now());
-            ownership.vitals().set_paused(handlers.clone());
+        if handlers != context.pauses().paused() {
+            context.pauses().set(handlers.clone(), context.clock().now());
             parts.wake.nudge();
         }
         if parts.paused.send_replace(handlers.clone()) != handlers {
@@ -286,7 +285,7 @@ impl Session<'_> {
             if self.store.refused_login().is_some() {
                 drop(self.store.check_login().await);
             }
-            match failing::review(self.store, self.ownership).await {
+            match failing::review(self.store, self.context).await {
                 Ok(signals) => signals.into_iter().for_each(|signal| self.parts.observers.emit(signal)),
                 Err(error) => self.parts.report(&error),
             }
@@ -314,20 +313,20 @@ impl Session<'_> {
     }
 
     async fn sample(self) -> Result<(Census, Assessment), StoreError> {
-        let Self { parts, store, ownership } = self;
-        let (config, vitals) = (&parts.config, ownership.vitals());
+        let Self { parts, store, context } = self;
+        let config = &parts.config;
         let census = Census {
             overdue_schedules: parts.ticker.failing(),
             ..store.census(config.monitoring.cap()).await?
         };
         let mut reported = missing_handlers(store, &census, config.cluster.stale_instance_timeout).await?;
-        reported.extend(vitals.outages(ownership.clock().now()));
-        let assessment = config.monitoring.assess(&census, reported, &vitals.paused());
+        reported.extend(context.outage_stalls(context.clock().now()));
+        let assessment = config.monitoring.assess(&census, reported, &context.pauses().paused());
         Ok((census, assessment))
     }
 
     fn report_stalls(self, Assessment { stalls, .. }: &Assessment) {
-        let before = self.ownership.vitals().replace_stalls(stalls.clone());
+        let before = self.context.vitals().replace_stalls(stalls.clone());
         for stall in stalls {
             if !before.iter().any(|known| stall.continues(known)) {
                 self.parts.observers.emit(Signal::HandlerStalled { stall: stall.clone() });
@@ -341,10 +340,10 @@ impl Session<'_> {
     }
 
     fn raise_alarms(self, assessment: &Assessment) {
-        let Self { parts, ownership, .. } = self;
+        let Self { parts, context, .. } = self;
         let now = assessment.alarms();
-        let before = ownership.vitals().alarms();
-        ownership.vitals().set_alarms(now.clone());
+        let before = context.vitals().alarms();
+        context.vitals().set_alarms(now.clone());
         for alarm in now.iter().filter(|alarm| before.iter().all(|known| known.kind != alarm.kind)) {
             parts.observers.emit(Signal::AlarmRaised { alarm: *alarm });
         }
@@ -354,15 +353,15 @@ impl Session<'_> {
     }
 
     fn export(self, census: &Census, assessment: &Assessment, gauges: &mut Gauges) {
-        let Self { parts, ownership, .. } = self;
+        let Self { parts, context, .. } = self;
         gauges.backlog(census, assessment);
-        let paused = ownership.vitals().paused();
+        let paused = context.pauses().paused();
         for id in parts.registry.entries().map(|entry| Name::from(entry.id.as_str())) {
             gauges.handler(&id, paused.contains(&id), census, assessment);
         }
         if parts.config.mode == Mode::Partitioned {
-            let owned = Partition::all().filter(|partition| ownership.is_open(*partition));
-            gauges.partitions(census, owned.collect(), ownership.vitals().unowned());
+            let owned = Partition::all().filter(|partition| context.ownership().is_open(*partition));
+            gauges.partitions(census, owned.collect(), context.vitals().unowned());
         }
     }
 }

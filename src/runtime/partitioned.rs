@@ -24,7 +24,7 @@ use crate::{
         readiness::{StartError, pauses_of_session, prepare, reserve_label},
         running::{Finished, Running, ShutdownReport},
     },
-    state::{ejection::Ejection, ownership::Ownership},
+    state::{context::InstanceContext, ejection::Ejection},
     store::{NewInstance, SPARE_ROWS, SchemaError, Store},
     support::wake::Wake,
     telemetry::{Signal, TroubleCause, label::ReservedLabel},
@@ -101,7 +101,7 @@ impl Worker {
         let Some(member) = self.join(joined).await else {
             return Session::Left(ShutdownReport { graceful: true, cancelled: 0 });
         };
-        let Membership { me, store, ownership, .. } = &member;
+        let Membership { me, store, context, .. } = &member;
         let me = *me;
         let _ = self.parts.announce.send(me);
         let (pulse, evicted) = (Pulse::default(), Wake::default());
@@ -115,7 +115,7 @@ impl Worker {
             store,
             holder,
             &self.parts.config.cluster,
-            ownership,
+            context,
             &self.parts.observers,
             &pulse,
             &evicted,
@@ -136,16 +136,16 @@ impl Worker {
         if let Some(joined) = joined.take() {
             let _ = joined.send(Ok(()));
         }
-        self.parts.owned.send_replace(Some(ownership.clone()));
-        let mut monitor = Monitor::new(&self.parts, &**store, ownership, me, &member.paused);
+        self.parts.owned.send_replace(Some(context.clone()));
+        let mut monitor = Monitor::new(&self.parts, &**store, context, me, &member.paused);
         let work = Box::pin(self.work(&member, &heartbeat, pulse, &evicted, backoff));
         // Any other end is urgent. While logins fail, a slow report could also close the connection that leaving needs.
         let may_wait = |session: &Session| session.is_graceful() && store.refused_login().is_none();
         let session = monitor.run_beside(work, may_wait).await;
         self.parts.owned.send_replace(None);
-        ownership.end_alarms(&self.parts.observers);
+        context.end_alarms(&self.parts.observers);
         if matches!(session, Session::Evicted | Session::ServerChanged) {
-            ownership.lose();
+            context.ownership().lose();
         }
         if matches!(session, Session::Evicted) {
             self.parts.observers.emit(Signal::Evicted { instance: me });
@@ -191,7 +191,7 @@ impl Worker {
         trouble.last_error = format!("the heartbeat thread could not be started: {error}");
         ejection::begin(&self.parts, member.me, trouble, backoff);
         self.leave(member, false).await;
-        let monitor = Monitor::new(&self.parts, &*member.store, &member.ownership, member.me, &member.paused);
+        let monitor = Monitor::new(&self.parts, &*member.store, &member.context, member.me, &member.paused);
         ejection::wait_to_rejoin(&self.parts, member, monitor).await;
         member.store.close_idle(Duration::ZERO).await;
         Session::Ejected
@@ -206,14 +206,14 @@ impl Worker {
         evicted: &Wake,
         backoff: &mut RejoinBackoff,
     ) -> Session {
-        let Membership { me, store, ownership, .. } = member;
-        let (vitals, _notifier) = (ownership.vitals(), self.parts.notifier_of(&**store));
+        let Membership { me, store, context, .. } = member;
+        let (vitals, _notifier) = (context.vitals(), self.parts.notifier_of(&**store));
         self.parts.registry.joined(member.fence().server);
         let dispatcher = Dispatcher::new(Setup {
             store: Arc::clone(store),
             registry: Arc::clone(&self.parts.registry),
             config: self.parts.config.delivery.clone(),
-            ownership: ownership.clone(),
+            context: context.clone(),
             wake: self.parts.wake.clone(),
             listen_state: vitals.listen_state().clone(),
             observers: self.parts.observers.clone(),
@@ -227,7 +227,7 @@ impl Worker {
             me: *me,
             config: self.parts.config.cluster.clone(),
             gap_limit: self.parts.config.cluster.gap_limit(),
-            ownership: ownership.clone(),
+            context: context.clone(),
             observers: self.parts.observers.clone(),
             draining: leaving.subscribe(),
             drained: self.drained.clone(),
@@ -237,7 +237,7 @@ impl Worker {
         // The permits are counted before the wings are dropped, which drops the permits.
         let in_flight = async {
             self.until_deadline(member, &leaving, backoff).await;
-            ownership.permits_out()
+            context.ownership().permits_out()
         };
         let departure = async {
             match rebalancer.run().await {
@@ -262,8 +262,8 @@ impl Worker {
                 Session::Left(ShutdownReport { graceful: false, cancelled })
             }
             () = pulse.keep(self.parts.config.cluster.heartbeat_interval) => Session::Evicted,
-            () = self.housekeeping(&**store, ownership) => Session::Evicted,
-            () = keep_auditing(&self.parts, &**store, ownership) => Session::Evicted,
+            () = self.housekeeping(&**store, context) => Session::Evicted,
+            () = keep_auditing(&self.parts, &**store, context) => Session::Evicted,
             () = self.parts.ticker.run(&self.parts, &**store) => Session::Evicted,
             () = heartbeat.report_unowned(vitals) => Session::Evicted,
             () = self.stop_when_drained() => Session::Evicted,
@@ -379,18 +379,18 @@ impl Worker {
     }
 
     /// Keeps the list of handlers fresh and purges old rows. Never ends.
-    async fn housekeeping(&self, store: &dyn Store, ownership: &Ownership) {
+    async fn housekeeping(&self, store: &dyn Store, context: &InstanceContext) {
         let (mut purge_at, mut is_first) = (Instant::now(), true);
-        let mut changes = ownership.changes();
+        let mut changes = context.changes();
         let mut changed = false;
         loop {
-            let (since, at) = (ownership.clock().now(), Instant::now());
+            let (since, at) = (context.clock().now(), Instant::now());
             tokio::select! {
                 () = tokio::time::sleep(self.parts.housekeeping_pause(is_first)) => is_first = false,
                 Ok(()) = changes.changed() => changed = true,
             };
             // Polls show whether the list has changed. If there were no polls, the list is read.
-            match !changed && ownership.has_polled_since(since) {
+            match !changed && context.has_polled_since(since) {
                 true => self.parts.routes.confirm(at),
                 false => match self.parts.routes.refresh(store).await {
                     Ok(()) => changed = false,
@@ -399,8 +399,8 @@ impl Worker {
             }
             self.parts.close_unused(store).await;
             // One instance purges for all: the owner of partition 0.
-            let mine = Partition::new(0).is_some_and(|first| ownership.is_open(first));
-            if Instant::now() < purge_at || !mine || !ownership.lease_holds() {
+            let mine = Partition::new(0).is_some_and(|first| context.ownership().is_open(first));
+            if Instant::now() < purge_at || !mine || !context.ownership().lease_holds() {
                 continue;
             }
             purge_at = self.parts.purge(store).await;

@@ -2,7 +2,7 @@
 
 use std::{collections::BTreeSet, sync::Arc};
 
-use super::ownership::Ownership;
+use super::context::InstanceContext;
 use crate::{
     model::record::Record,
     store::{Store, StoreError},
@@ -14,15 +14,15 @@ const PAGE: usize = 1_000;
 
 /// Tells fetched records since when they have been failing. Due and claimed records come with that time. Fetches of pending
 /// ones do not read it, because new records need none.
-pub(crate) async fn stamp(store: &dyn Store, ownership: &Ownership, mut records: Vec<&Arc<Record>>) {
-    let read_at = ownership.clock().now();
+pub(crate) async fn stamp(store: &dyn Store, context: &InstanceContext, mut records: Vec<&Arc<Record>>) {
+    let read_at = context.clock().now();
     records.iter().for_each(|record| record.delivery.failing_since.anchor(read_at));
     records.retain(|record| !record.delivery.failing_since.is_read());
     for records in records.chunks(PAGE) {
         let ids = Vec::from_iter(records.iter().map(|record| record.delivery.id));
         // If the read fails, the records wait once more.
         let times = store.failing_for(&ids).await.unwrap_or_default();
-        let now = ownership.clock().now();
+        let now = context.clock().now();
         for record in records {
             record.delivery.failing_since.set(times.get(&record.delivery.id).copied(), now);
         }
@@ -32,19 +32,19 @@ pub(crate) async fn stamp(store: &dyn Store, ownership: &Ownership, mut records:
 /// Those of the records that this instance remembers as waiting. One that is pending again has been with another owner since,
 /// and an operator may have retried it, so only the table knows whether its wait continues.
 pub(crate) fn remembered<'a>(
-    ownership: &Ownership,
+    context: &InstanceContext,
     records: &'a [Arc<Record>],
 ) -> impl Iterator<Item = &'a Arc<Record>> {
-    let targets = ownership.vitals().targets();
-    records.iter().filter(|record| !targets.waited(record.delivery.id, || ownership.clock().now()).is_zero())
+    let targets = context.outages();
+    records.iter().filter(|record| !targets.waited(record.delivery.id, || context.clock().now()).is_zero())
 }
 
 /// Forgets the waits of records that were discarded, or have ended elsewhere. Returns the changes of the alarms.
-pub(crate) async fn review(store: &dyn Store, ownership: &Ownership) -> Result<Vec<Signal>, StoreError> {
-    let (targets, mut ended) = (ownership.vitals().targets(), Vec::new());
+pub(crate) async fn review(store: &dyn Store, context: &InstanceContext) -> Result<Vec<Signal>, StoreError> {
+    let (targets, mut ended) = (context.outages(), Vec::new());
     for ids in targets.waiting().chunks(PAGE) {
         let waiting = BTreeSet::from_iter(store.still_waiting(ids).await?);
         ended.extend(ids.iter().filter(|id| !waiting.contains(id)));
     }
-    Ok(targets.review(&ended, ownership.clock().now()))
+    Ok(targets.review(&ended, context.clock().now()))
 }

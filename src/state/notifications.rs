@@ -13,7 +13,7 @@ use tokio::sync::watch;
 
 use crate::{
     partition::PartitionSet,
-    state::ownership::Ownership,
+    state::context::InstanceContext,
     store::{ErrorClass, Notifier, StoreError},
     support::{commit_wake::CommitWake, wake::unhindered},
     telemetry::{Observers, Signal},
@@ -29,7 +29,7 @@ const LONG_PAUSE: Duration = Duration::from_secs(60);
 const UNUSED_FOR: Duration = Duration::from_secs(10);
 
 /// The ownership of this process's workers. Set at each join, `None` while they are not in the cluster.
-pub(crate) type Owned = Arc<watch::Sender<Option<Ownership>>>;
+pub(crate) type Owned = Arc<watch::Sender<Option<InstanceContext>>>;
 
 /// Notifies other processes from a separate task. After the announcer is dropped, the task still sends the
 /// last notification.
@@ -105,11 +105,11 @@ impl Announcer {
 pub(crate) async fn listen(
     notifier: Option<Arc<dyn Notifier>>,
     wake: &CommitWake,
-    ownership: &Ownership,
+    context: &InstanceContext,
     observers: &Observers,
 ) -> Infallible {
     let Some(notifier) = notifier else { return std::future::pending().await };
-    let listen_state = ownership.vitals().listen_state();
+    let listen_state = context.vitals().listen_state();
     let mut absence = Absence::default();
     loop {
         let failed = async {
@@ -119,7 +119,8 @@ pub(crate) async fn listen(
             loop {
                 // The nudge also precedes the first notification: a commit may have been announced meanwhile.
                 wake.nudge();
-                while !listener.recv().await?.iter().any(|partition| ownership.is_open(partition)) {}
+                while !listener.recv().await?.iter().any(|partition| context.ownership().is_open(partition)) {
+                }
             }
         };
         let failed: Result<(), StoreError> = failed.await;
@@ -239,15 +240,17 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn who_cannot_listen_or_notify_says_so_once() {
-        let (told, refusing, ownership) =
-            (Arc::new(Told::default()), Arc::new(Refusing::default()), Ownership::new(Clock::pausable()));
+        let (told, refusing, context) = (
+            Arc::new(Told::default()),
+            Arc::new(Refusing::default()),
+            InstanceContext::new(Clock::pausable()),
+        );
         let observers = Observers::new(vec![told.clone()]);
         let wake = CommitWake::default();
-        let listening = listen(Some(refusing.clone()), &wake, &ownership, &observers);
+        let listening = listen(Some(refusing.clone()), &wake, &context, &observers);
         assert!(tokio::time::timeout(5 * LONG_PAUSE, listening).await.is_err(), "it tries again for ever");
         assert!(
-            ownership.vitals().listen_state().is_absent()
-                && (5..=6).contains(&refusing.tries.swap(0, Relaxed))
+            context.vitals().listen_state().is_absent() && (5..=6).contains(&refusing.tries.swap(0, Relaxed))
         );
         assert_eq!(told.0.lock().unwrap().len(), 1);
         let announcer = Announcer::start(refusing.clone(), observers).unwrap();

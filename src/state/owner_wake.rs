@@ -6,10 +6,7 @@ use std::{
     time::Duration,
 };
 
-use super::{
-    notifications::{Announcer, Owned},
-    ownership::Ownership,
-};
+use super::notifications::{Announcer, Owned};
 use crate::{partition::PartitionSet, store::Mode, support::commit_wake::CommitWake};
 
 /// With this many records in memory, a worker has a backlog. A fetch per commit would slow it down, so the follow-ups
@@ -38,8 +35,12 @@ pub(crate) struct OwnerWake {
 impl OwnerWake {
     pub(crate) fn wake(&self, written: PartitionSet) {
         // In claimed mode, any process may deliver any record.
-        let own =
-            self.owned.borrow().as_ref().filter(|_| self.mode == Mode::Partitioned).map(Ownership::owned);
+        let own = self
+            .owned
+            .borrow()
+            .as_ref()
+            .filter(|_| self.mode == Mode::Partitioned)
+            .map(|own| own.ownership().owned());
         let of_others = written.without(own.unwrap_or_default());
         // What is woken last runs first on this thread.
         if let Some(announcer) = &self.announcer {
@@ -51,7 +52,8 @@ impl OwnerWake {
     }
 
     fn wake_for_follow_ups(self: Arc<Self>, written: PartitionSet) {
-        let has_backlog = self.owned.borrow().as_ref().is_some_and(|own| own.permits_out() >= BACKLOG);
+        let has_backlog =
+            self.owned.borrow().as_ref().is_some_and(|own| own.ownership().permits_out() >= BACKLOG);
         let mut delayed = self.delayed();
         let has_timer = !delayed.is_empty();
         *delayed = delayed.union(written);

@@ -1,5 +1,5 @@
-//! Ownership: the seam between the wings. The cluster wing grants and drains partitions; the delivery wing
-//! takes permits.
+//! Which partitions this instance owns. The cluster subsystem grants and drains them, and delivery takes permits for their
+//! records.
 //!
 //! A permit goes with a record from the fetch until its outcome is durable: a partition is drained exactly
 //! when it has no permits. The lease is one deadline for all partitions. When it passes, every permit becomes
@@ -16,17 +16,14 @@ use std::{
 };
 
 use crossbeam_utils::CachePadded;
-use tokio::sync::{Notify, watch};
+use tokio::sync::Notify;
 
 pub(crate) use self::permit::{Permit, Ticket};
 use crate::{
     model::instance::Generation,
     partition::{PARTITION_COUNT, Partition, PartitionSet},
-    rules::{handover::Handlers, lease, trouble::FailedTry},
-    state::{troubles::Subject, vitals::Vitals},
-    store::StoreError,
+    rules::{handover::Handlers, lease},
     support::{clock::Clock, wake::Wake},
-    telemetry::Observers,
 };
 
 /// The largest lead of the wall clock over the monotonic clock since a heartbeat. With a larger lead, the
@@ -56,12 +53,6 @@ struct Shared {
     permits: CachePadded<[AtomicU32; PARTITION_COUNT]>,
     returned: Notify,
     changed: Wake,
-    /// The count of the cluster's changes at the last poll. Set by `publish_changes`.
-    changes: watch::Sender<i64>,
-    /// The time of the delivery wing's last poll, in microseconds on the clock. Set by `publish_changes`.
-    polled_at: AtomicU64,
-    retries: AtomicU64,
-    vitals: Vitals,
 }
 
 #[derive(Default)]
@@ -118,59 +109,18 @@ impl Ownership {
             permits: CachePadded::new(std::array::from_fn(|_| AtomicU32::new(0))),
             returned: Notify::new(),
             changed: Wake::default(),
-            changes: watch::Sender::new(0),
-            polled_at: AtomicU64::new(0),
-            retries: AtomicU64::new(0),
-            vitals: Vitals::default(),
         }))
     }
 
+    #[cfg(test)]
     pub(crate) fn clock(&self) -> Clock {
         self.0.clock
-    }
-
-    /// The health of both wings, written by them.
-    pub(crate) fn vitals(&self) -> &Vitals {
-        &self.0.vitals
-    }
-
-    /// Tells observers that the alarms of this session have ended with it. Whoever delivers next raises those that still apply.
-    pub(crate) fn end_alarms(&self, observers: &Observers) {
-        self.0.vitals.end_all(self.0.clock.now()).into_iter().for_each(|signal| observers.emit(signal));
-    }
-
-    /// Records that a database call has just failed, which `began` at this time on the clock.
-    pub(crate) fn call_failed(&self, subject: Subject, began: Duration, error: &StoreError) {
-        let failed = FailedTry { began, ended: self.0.clock.now() };
-        self.0.vitals.troubles().database_failed(subject, failed, error.chain());
     }
 
     /// Wakes when partitions were granted, drained or cleared, or the lease was renewed after a lapse or
     /// lost.
     pub(crate) fn changed(&self) -> &Wake {
         &self.0.changed
-    }
-
-    /// Publishes the count of the cluster's changes, which a poll of the delivery wing has read.
-    pub(crate) fn publish_changes(&self, changes: i64) {
-        self.0.polled_at.store(self.0.clock.now().as_micros() as u64, SeqCst);
-        self.0.changes.send_if_modified(|seen| std::mem::replace(seen, changes) != changes);
-    }
-
-    /// The count of the cluster's changes. The receiver wakes when it changes.
-    pub(crate) fn changes(&self) -> watch::Receiver<i64> {
-        self.0.changes.subscribe()
-    }
-
-    /// The count of retries by operators, as last read.
-    pub(crate) fn retries(&self) -> u64 {
-        self.0.retries.load(SeqCst)
-    }
-
-    /// Takes that count, and has these partitions released.
-    pub(crate) fn follow(&self, retries: u64, release: PartitionSet) {
-        self.0.retries.fetch_max(retries, SeqCst);
-        self.release(release);
     }
 
     /// Drains partitions, and tells the cluster, which releases those without permits.
@@ -208,11 +158,6 @@ impl Ownership {
     /// Keeps exactly these handlers from starting calls in a partition. Returns those that were barred before.
     pub(crate) fn bar(&self, partition: Partition, handlers: Handlers) -> Handlers {
         self.0.slots[partition.index()].barred.swap(handlers, SeqCst)
-    }
-
-    /// Whether the delivery wing has polled since this time of the clock.
-    pub(crate) fn has_polled_since(&self, time: Duration) -> bool {
-        Duration::from_micros(self.0.polled_at.load(SeqCst)) >= time
     }
 
     /// Renews the lease after a heartbeat that was sent at `sent_at`.

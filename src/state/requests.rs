@@ -2,21 +2,23 @@
 
 use std::{sync::Arc, time::Duration};
 
-use super::ownership::Ownership;
+use super::context::InstanceContext;
 use crate::{
     model::record::Record,
     partition::Partition,
     store::{Store, StoreError},
 };
 
-pub(crate) async fn follow(store: &dyn Store, ownership: &Ownership) -> Result<(), StoreError> {
+pub(crate) async fn follow(store: &dyn Store, context: &InstanceContext) -> Result<(), StoreError> {
     let requests = store.requests().await?;
     let is_asked = |partition: &Partition| {
-        ownership
+        context
+            .ownership()
             .generation(*partition)
             .is_some_and(|own| requests.releases.get(&partition.number()) == Some(&own.0))
     };
-    ownership.follow(requests.retries, Partition::all().filter(is_asked).collect());
+    context.set_operator_retries(requests.retries);
+    context.ownership().release(Partition::all().filter(is_asked).collect());
     Ok(())
 }
 
@@ -29,14 +31,14 @@ pub(crate) fn may_be_retried(records: &[Arc<Record>]) -> bool {
 /// the requests are read first if they may be outdated.
 pub(crate) async fn stamp(
     store: &dyn Store,
-    ownership: &Ownership,
+    context: &InstanceContext,
     records: &[Arc<Record>],
     is_outdated: bool,
 ) {
     if is_outdated && !records.is_empty() {
         // The monitor reads them too, and reports its failures.
-        drop(follow(store, ownership).await);
+        drop(follow(store, context).await);
     }
-    let retries = ownership.retries();
+    let retries = context.operator_retries();
     records.iter().for_each(|record| record.delivery.destination.set_retries(retries));
 }

@@ -7,13 +7,12 @@
 use std::{
     collections::{BTreeMap, BTreeSet, HashMap},
     sync::{
-        Arc, Mutex, MutexGuard, PoisonError,
-        atomic::{AtomicU64, AtomicUsize, Ordering::Relaxed},
+        Mutex, MutexGuard, PoisonError,
+        atomic::{AtomicUsize, Ordering::Relaxed},
     },
     time::Duration,
 };
 
-use super::pauses::Pauses;
 use crate::{
     model::{
         name::Name,
@@ -30,8 +29,12 @@ const OVERDUE: Duration = Duration::from_secs(60);
 const LEAST_REPEAT: Duration = Duration::from_secs(1);
 
 /// The records of this instance that wait for the targets of their handlers.
-#[derive(Clone, Default)]
-pub(crate) struct Targets(Arc<Shared>);
+#[derive(Default)]
+pub(crate) struct Targets {
+    /// The number of records in `waits`, so that a call that succeeds takes no lock.
+    waiting: AtomicUsize,
+    waits: Mutex<Waits>,
+}
 
 /// A handler whose circuit is open, or whose target has been unavailable for the time of its alarm.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -44,15 +47,6 @@ pub(crate) struct TargetOutage {
     /// Whether it has lasted for `retry.unavailable_alarm`.
     pub(crate) is_long: bool,
     pub(crate) last_error: String,
-}
-
-#[derive(Default)]
-struct Shared {
-    /// The number of waiting records, so that a call that succeeds takes no lock. Follows `waits`.
-    waiting: AtomicUsize,
-    /// When the pauses last changed, in microseconds on the clock, so that later calls take no lock.
-    pauses_changed_at: AtomicU64,
-    waits: Mutex<Waits>,
 }
 
 /// A record that waits. Times are on the clock.
@@ -75,7 +69,6 @@ struct Waits {
     handlers: BTreeMap<Name, Target>,
     /// The destinations for which records were waiting at the last review.
     destinations: BTreeSet<(Name, Destination)>,
-    pauses: Pauses,
     /// The alarms that have ended with an overdue record, and their starts, until observers are told.
     lapsed: BTreeMap<Name, Duration>,
 }
@@ -98,39 +91,15 @@ struct Alarm {
 }
 
 impl Targets {
-    /// For how long a record of this handler has been failing, less the handler's last pause.
-    pub(crate) fn failing_for(&self, handler: &str, delivery: &Delivery, now: Duration) -> Duration {
-        let elapsed = delivery.failing_since.elapsed(now).unwrap_or_else(|| self.waited(delivery.id, || now));
-        let (began, ended) = self.waits().pauses.last(handler, now).unwrap_or_default();
-        elapsed - began.min(elapsed).saturating_sub(ended)
-    }
-
-    /// The time since the handler was last paused.
-    pub(crate) fn resumed_for(&self, handler: &str, now: Duration) -> Duration {
-        self.waits().pauses.last(handler, now).map_or(Duration::MAX, |(_, ended)| ended)
-    }
-
-    /// Takes the handlers that are paused now.
-    pub(crate) fn follow_pauses(&self, paused: &[Name], now: Duration) {
-        self.waits().pauses.follow(paused, now);
-        self.0.pauses_changed_at.store(now.as_micros() as u64, Relaxed);
-    }
-
-    /// Whether a pause of the handler has begun or ended after this time.
-    pub(crate) fn was_paused_after(&self, handler: &str, time: Duration) -> bool {
-        let changed_at = Duration::from_micros(self.0.pauses_changed_at.load(Relaxed));
-        changed_at > time
-            && self
-                .waits()
-                .pauses
-                .last(handler, changed_at)
-                .is_some_and(|(_, ended)| changed_at - ended > time)
+    /// For how long a record has been failing, including pauses.
+    pub(super) fn failing_for(&self, delivery: &Delivery, now: Duration) -> Duration {
+        delivery.failing_since.elapsed(now).unwrap_or_else(|| self.waited(delivery.id, || now))
     }
 
     /// How long this record has waited for its target, or zero if it does not wait. The clock is read only if
     /// a record waits.
     pub(super) fn waited(&self, id: RecordId, now: impl FnOnce() -> Duration) -> Duration {
-        if self.0.waiting.load(Relaxed) == 0 {
+        if self.waiting.load(Relaxed) == 0 {
             return Duration::ZERO;
         }
         self.waits()
@@ -153,7 +122,7 @@ impl Targets {
         // Before this record is added, so that it does not keep up the alarm of an earlier outage.
         waits.clear_overdue(now);
         waits.add(id, handler, (now, due), alarm.is_some());
-        self.0.waiting.store(waits.records.len(), Relaxed);
+        self.waiting.store(waits.records.len(), Relaxed);
         waits.handlers.get_mut(handler)?.failed(handler, error, (now, alarm?))
     }
 
@@ -181,7 +150,7 @@ impl Targets {
         waits.clear_overdue(now);
         let mut over = waits.take_lapsed();
         over.extend(ended.iter().filter_map(|id| waits.remove(*id)));
-        self.0.waiting.store(waits.records.len(), Relaxed);
+        self.waiting.store(waits.records.len(), Relaxed);
         waits.destinations =
             waits.records.values().map(|wait| (wait.handler.clone(), wait.destination)).collect();
         let mut signals = Vec::new();
@@ -203,7 +172,7 @@ impl Targets {
 
     /// The record does not wait any more. Returns the end of the alarm of its handler, if it was the last one.
     pub(crate) fn end(&self, id: RecordId, now: impl FnOnce() -> Duration) -> Option<Signal> {
-        if self.0.waiting.load(Relaxed) == 0 {
+        if self.waiting.load(Relaxed) == 0 {
             return None;
         }
         let (mut waits, now) = (self.waits(), now());
@@ -213,7 +182,7 @@ impl Targets {
         let ended = waits.remove(id);
         let is_over = !waits.handlers.contains_key(&handler);
         let ended = ended.or_else(|| is_over.then(|| waits.lapsed.remove_entry(&handler)).flatten());
-        self.0.waiting.store(waits.records.len(), Relaxed);
+        self.waiting.store(waits.records.len(), Relaxed);
         ended.map(|(handler, since)| Signal::TargetBack { handler, lasted: now.saturating_sub(since) })
     }
 
@@ -283,7 +252,7 @@ impl Targets {
     }
 
     fn waits(&self) -> MutexGuard<'_, Waits> {
-        self.0.waits.lock().unwrap_or_else(PoisonError::into_inner)
+        self.waits.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 

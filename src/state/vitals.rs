@@ -14,28 +14,15 @@ use tokio::time::Instant;
 use crate::{
     model::name::Name,
     partition::PartitionSet,
-    state::{
-        row_locks::RowLocks,
-        targets::Targets,
-        troubles::{OwnTrouble, Troubles},
-    },
-    telemetry::{Alarm, Signal, Stall, TroubleCause, meter::Meters},
+    telemetry::{Alarm, Signal, Stall, meter::Meters},
 };
 
 /// The signs of health of one session. The wings write them, [`Running::health`](crate::Running::health)
 /// reads them.
-#[derive(Clone, Default)]
-pub(crate) struct Vitals(Arc<Shared>);
-
 #[derive(Default)]
-struct Shared {
+pub(crate) struct Vitals {
     listen_state: ListenState,
-    targets: Targets,
-    troubles: Troubles,
-    row_locks: RowLocks,
     signs: Mutex<Signs>,
-    /// Whether any handler is paused, so that calls take no lock otherwise.
-    any_paused: AtomicBool,
 }
 
 #[derive(Default)]
@@ -58,44 +45,21 @@ struct Signs {
     alarms: Vec<Alarm>,
     /// The stalled handlers, as of the last sample.
     stalls: Vec<Stall>,
-    /// The paused handlers with their groups. Delivery reads them when it is woken.
-    paused: Vec<Name>,
     meters: Meters,
 }
 
 impl Vitals {
     /// Whether this process listens to notifications of commits.
     pub(crate) fn listen_state(&self) -> &ListenState {
-        &self.0.listen_state
-    }
-
-    /// The targets of handlers that are away.
-    pub(crate) fn targets(&self) -> &Targets {
-        &self.0.targets
-    }
-
-    pub(crate) fn troubles(&self) -> &Troubles {
-        &self.0.troubles
-    }
-
-    pub(crate) fn row_locks(&self) -> &RowLocks {
-        &self.0.row_locks
-    }
-
-    /// The troubles of this session, except those of paused handlers.
-    pub(crate) fn current_troubles(&self, now: Duration) -> Vec<OwnTrouble> {
-        let mut troubles = self.0.troubles.list(now);
-        troubles.retain(|trouble| trouble.subject.1.as_ref().is_none_or(|id| !self.is_paused(id)));
-        troubles
+        &self.listen_state
     }
 
     pub(crate) fn settle_begins(&self) {
         self.signs().settles_since = Some(Instant::now());
     }
 
-    pub(crate) fn settle_ends(&self) {
+    pub(super) fn settle_ends(&self) {
         self.signs().settles_since = None;
-        self.0.troubles.database_succeeded(TroubleCause::Settles);
     }
 
     /// Sets the partitions without a live owner, from a new view.
@@ -167,34 +131,13 @@ impl Vitals {
         self.signs().stalls.clone()
     }
 
-    /// Forgets the outages, stalls and alarms, and returns their ends.
-    pub(super) fn end_all(&self, now: Duration) -> Vec<Signal> {
-        let mut signals = self.targets().end_all(now);
+    /// Forgets the stalls and alarms, and returns their ends.
+    pub(super) fn end_alarms(&self) -> Vec<Signal> {
         let mut signs = self.signs();
         let stalled = BTreeSet::from_iter(signs.stalls.drain(..).map(|stall| stall.handler));
-        signals.extend(stalled.into_iter().map(|handler| Signal::StallEnded { handler }));
+        let mut signals = Vec::from_iter(stalled.into_iter().map(|handler| Signal::StallEnded { handler }));
         signals.extend(signs.alarms.drain(..).map(|alarm| Signal::AlarmCleared { kind: alarm.kind }));
         signals
-    }
-
-    /// The open circuits and unavailable targets of this instance.
-    pub(crate) fn outages(&self, now: Duration) -> Vec<Stall> {
-        let outages = self.targets().outages(now).into_iter();
-        outages.map(|of| Stall::outage(of.handler, of.circuit_open, of.lasted, Some(of.last_error))).collect()
-    }
-
-    pub(crate) fn set_paused(&self, paused: Vec<Name>) {
-        let mut signs = self.signs();
-        self.0.any_paused.store(!paused.is_empty(), Relaxed);
-        signs.paused = paused;
-    }
-
-    pub(crate) fn is_paused(&self, handler: &str) -> bool {
-        self.0.any_paused.load(Relaxed) && self.signs().paused.iter().any(|id| id.as_str() == handler)
-    }
-
-    pub(crate) fn paused(&self) -> Vec<Name> {
-        self.signs().paused.clone()
     }
 
     pub(crate) fn set_meters(&self, meters: Meters) {
@@ -206,7 +149,7 @@ impl Vitals {
     }
 
     fn signs(&self) -> MutexGuard<'_, Signs> {
-        self.0.signs.lock().unwrap_or_else(PoisonError::into_inner)
+        self.signs.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 

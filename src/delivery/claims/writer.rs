@@ -12,7 +12,7 @@ use crate::{
     },
     model::{instance::InstanceId, record::RecordId},
     rules::batch_limit::BatchLimit,
-    state::ownership::Ownership,
+    state::context::InstanceContext,
     store::{ClaimEnd, ClaimOutcome, ErrorClass, Store, WriteSet},
     telemetry::{Observers, Signal, TroubleCause},
 };
@@ -25,7 +25,7 @@ pub(in crate::delivery) struct Writer {
     /// Receives the signals. Never changes.
     observers: Observers,
     /// Learns of failed writes.
-    ownership: Ownership,
+    context: InstanceContext,
     /// The owner of the claims. Never changes.
     owner: InstanceId,
     /// The most outcomes per transaction. Lowered when one times out.
@@ -64,11 +64,11 @@ impl Writer {
     pub(in crate::delivery) fn new(
         store: Arc<dyn Store>,
         observers: Observers,
-        ownership: Ownership,
+        context: InstanceContext,
         owner: InstanceId,
         locks: LockProbe,
     ) -> Self {
-        Self { store, observers, ownership, owner, limit: BatchLimit::default(), locks }
+        Self { store, observers, context, owner, limit: BatchLimit::default(), locks }
     }
 
     /// Writes the outcomes, and tries again while the database is unreachable. A repetition after a lost reply
@@ -107,7 +107,7 @@ impl Writer {
     async fn write_together(&mut self, outcomes: &[ClaimOutcome]) -> Result<usize, Obstacle> {
         let (mut pause, first_try) = (FIRST_PAUSE, Instant::now());
         loop {
-            let (began, on_the_clock) = (Instant::now(), self.ownership.clock().now());
+            let (began, on_the_clock) = (Instant::now(), self.context.clock().now());
             let error = match self.store.settle_claims(self.owner, outcomes).await {
                 Ok(records) => {
                     self.limit.written(outcomes.len(), began.elapsed());
@@ -117,7 +117,7 @@ impl Writer {
             };
             if !self.locks.is_brief(&error, first_try.elapsed()) {
                 self.observers.emit(Signal::StoreFailed { call: error.call, error: error.chain() });
-                self.ownership.call_failed((TroubleCause::Settles, None), on_the_clock, &error);
+                self.context.call_failed((TroubleCause::Settles, None), on_the_clock, &error);
             }
             if error.timed_out && self.limit.shrink(outcomes.len(), began.elapsed()) {
                 return Err(Obstacle::TooLarge);

@@ -23,7 +23,7 @@ impl Dispatcher {
         let (request, not_due) = self
             .next_round(now)
             .or_else(|| Some((self.next_request(now).or_else(|| self.probe_request(now))?, Vec::new())))?;
-        let Outside { store, registry, circuits, ownership, .. } = &self.outside;
+        let Outside { store, registry, circuits, context, .. } = &self.outside;
         let groups = &registry.groups;
         let selection = Selection {
             pending: self.paused.exclude_from(request.stored_handlers(groups)),
@@ -32,24 +32,22 @@ impl Dispatcher {
             wants_reports: self.lanes.wants_reports(now),
             probe: circuits
                 .seek(groups, |id| self.paused.is_by_operator(id))
-                .map(|it| (it, ownership.owned())),
+                .map(|it| (it, context.ownership().owned())),
         };
-        let (store, ownership, known) = (Arc::clone(store), ownership.clone(), self.changes);
+        let (store, context, known) = (Arc::clone(store), context.clone(), self.changes);
         Some(Task::start(async move {
             let result = fetch(&*store, &request, &selection).await;
             let is_outdated = match result.cluster_changes {
                 Some(changes) => known.is_some_and(|known| known != changes),
                 None => result.records.len() < request.limit && requests::may_be_retried(&result.records),
             };
-            requests::stamp(&*store, &ownership, &result.records, is_outdated).await;
+            requests::stamp(&*store, &context, &result.records, is_outdated).await;
             let mut retries = result.retries();
-            retries.extend(failing::remembered(
-                &ownership,
-                result.records.get(result.due..).unwrap_or_default(),
-            ));
-            failing::stamp(&*store, &ownership, retries).await;
+            retries
+                .extend(failing::remembered(&context, result.records.get(result.due..).unwrap_or_default()));
+            failing::stamp(&*store, &context, retries).await;
             if let Some((_, Some(probe))) = &result.probe {
-                probe.delivery.destination.set_retries(ownership.retries());
+                probe.delivery.destination.set_retries(context.operator_retries());
             }
             (request, result)
         }))
@@ -60,15 +58,15 @@ impl Dispatcher {
         loop {
             let (lanes, in_memory) = (&self.lanes, self.lanes.in_memory());
             let of_handler = |number| lanes.of_handler(number);
-            let Self { planner, outside: Outside { ownership, .. }, .. } = self;
-            match planner.next(in_memory, of_handler, ownership, now) {
+            let Self { planner, outside: Outside { context, .. }, .. } = self;
+            match planner.next(in_memory, of_handler, context.ownership(), now) {
                 Step::Wait => return None,
                 Step::CutQueues(share) => self.cut_queues(share),
                 Step::FetchAll(of) => {
-                    return Some(planner.begin_all(of, self.lanes.begin_fetch(), ownership));
+                    return Some(planner.begin_all(of, self.lanes.begin_fetch(), context));
                 }
                 Step::FetchPart(of) => {
-                    return Some(planner.begin_part(of, self.lanes.begin_fetch(), ownership));
+                    return Some(planner.begin_part(of, self.lanes.begin_fetch(), context));
                 }
             }
         }
@@ -90,7 +88,7 @@ impl Dispatcher {
             self.follow_wishes();
         }
         let nothing = FetchBudget { partitions: PartitionSet::EMPTY, handlers: Handlers::Every, limit: 0 };
-        Some(self.planner.begin_part(nothing, self.lanes.begin_fetch(), &self.outside.ownership))
+        Some(self.planner.begin_part(nothing, self.lanes.begin_fetch(), &self.outside.context))
     }
 
     /// Memory is full: cuts the long queues. If there are none, cuts the many short queues of one handler.
@@ -121,16 +119,16 @@ impl Dispatcher {
             self.lookahead.end(std::mem::take(&mut result.found), &self.outside.registry.groups, now);
         }
         if let Some(changes) = result.cluster_changes {
-            self.outside.ownership.publish_changes(changes);
+            self.outside.context.publish_changes(changes);
         }
         if let Some(error) = &result.error {
-            self.outside.ownership.call_failed((TroubleCause::Fetches, None), request.began, error);
+            self.outside.context.call_failed((TroubleCause::Fetches, None), request.began, error);
             self.outside.observers.emit(Signal::StoreFailed { call: error.call, error: error.chain() });
             self.planner.failed(request, now);
             result.probe.iter().for_each(|(handler, _)| self.outside.circuits.search_failed(*handler));
             return self.lanes.end_fetch();
         }
-        self.outside.ownership.vitals().troubles().database_succeeded(TroubleCause::Fetches);
+        self.outside.context.troubles().database_succeeded(TroubleCause::Fetches);
         self.lanes.take_stops(&result.stops, request.seq, &result.scope);
         self.lanes.take_suspicions(&result.suspicions, result.scope.partitions, now);
         self.planner.answered(request, &result, self.lanes.releasing(), now);
@@ -140,7 +138,7 @@ impl Dispatcher {
             self.outside.observers.emit(Signal::Fetched { records: records.len() });
         }
         let (brought, before) = (records.len(), self.lanes.in_memory().records);
-        match self.outside.ownership.lease_holds() {
+        match self.outside.context.ownership().lease_holds() {
             true => records
                 .into_iter()
                 .enumerate()
@@ -193,9 +191,9 @@ impl Dispatcher {
     /// Admits a record to its lane. If the stops of its partition are not known in this generation, the
     /// record gets no permit and is marked as missed.
     pub(super) fn admit(&mut self, record: Arc<Record>, began: Duration, may_be_due: bool) {
-        let Outside { ownership, registry, .. } = &self.outside;
+        let Outside { context, registry, .. } = &self.outside;
         let delivery = &record.delivery;
-        let permit = ownership.permit(delivery.partition);
+        let permit = context.ownership().permit(delivery.partition);
         let mut permit =
             permit.filter(|permit| self.planner.stops_are_read(delivery.partition, permit.generation()));
         let entry = registry.entry(&delivery.handler, &delivery.record_type);

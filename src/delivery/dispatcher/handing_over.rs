@@ -21,9 +21,11 @@ pub(super) struct Handovers {
 
 impl Dispatcher {
     pub(super) fn review_handovers(&mut self) {
-        let Outside { ownership, registry, longest_hold, call_timeout, max_in_flight, .. } = &self.outside;
-        let Some((wanted, since)) = ownership.wanted() else { return self.handovers = Handovers::default() };
-        let (running, now) = (self.lanes.running_handlers(), ownership.clock().now());
+        let Outside { context, registry, longest_hold, call_timeout, max_in_flight, .. } = &self.outside;
+        let Some((wanted, since)) = context.ownership().wanted() else {
+            return self.handovers = Handovers::default();
+        };
+        let (running, now) = (self.lanes.running_handlers(), context.clock().now());
         let left = longest_hold.saturating_sub(now.saturating_sub(since) + REVIEW_INTERVAL);
         let (mut all, mut late) = (0, 0);
         for entry in registry.entries() {
@@ -39,11 +41,11 @@ impl Dispatcher {
                 now,
             );
             // The records of barred handlers must not crowd out those of the partitions that stay.
-            match barred.filter(|_| kept + ownership.permits(partition) <= max_in_flight / 2) {
+            match barred.filter(|_| kept + context.ownership().permits(partition) <= max_in_flight / 2) {
                 None => drained.insert(partition),
                 Some(barred) => {
-                    kept += ownership.permits(partition);
-                    if ownership.bar(partition, barred) & !barred != 0 {
+                    kept += context.ownership().permits(partition);
+                    if context.ownership().bar(partition, barred) & !barred != 0 {
                         resumed.insert(partition);
                     }
                 }
@@ -51,7 +53,7 @@ impl Dispatcher {
         }
         self.handovers.of.retain(|partition, _| wanted.without(drained).contains(*partition));
         self.handovers.next_review = Some(Instant::now() + REVIEW_INTERVAL);
-        ownership.release(drained);
+        context.ownership().release(drained);
         self.lanes.offer_all(resumed);
     }
 }

@@ -31,9 +31,9 @@ impl Dispatcher {
         let blocked = blocked.filter(|blocked| blocked.limit > 0)?;
         // The lanes that are still ready afterwards are those whose handlers cannot start them.
         self.start_runs();
-        let survey = self.lanes.survey(self.outside.ownership.clock().now());
+        let survey = self.lanes.survey(self.outside.context.clock().now());
         let (partitions, handlers) = self.hidden(&blocked, &survey)?;
-        let Outside { registry, ownership, .. } = &self.outside;
+        let Outside { registry, context, .. } = &self.outside;
         let (lanes, paused) = (&self.lanes, &self.paused);
         let need = |(id, stored): &Listed| {
             if lanes.is_in_memory(*id) {
@@ -55,12 +55,12 @@ impl Dispatcher {
         let busy = registry.entries().filter(|entry| is_at_a_limit(entry.number) || !paused.is_called(entry));
         let not_due = busy.flat_map(|entry| entry.stored_ids()).map(Name::from).collect();
         let budget = FetchBudget { partitions, handlers, limit: blocked.limit };
-        Some((self.planner.begin_round(round, budget, self.lanes.begin_fetch(), ownership), not_due))
+        Some((self.planner.begin_round(round, budget, self.lanes.begin_fetch(), context), not_due))
     }
 
     /// The partitions and groups that other fetches do not get through, and in which some handler could take more.
     fn hidden(&self, blocked: &Blocked, survey: &Survey) -> Option<(PartitionSet, Handlers)> {
-        let Outside { registry, ownership, .. } = &self.outside;
+        let Outside { registry, context, .. } = &self.outside;
         let is_full = blocked.is_full && survey.slow * SLOW_PART >= self.lanes.in_memory().records;
         let is_hot = |entry: &Entry| {
             blocked.hot_handlers.iter().any(|first| *registry.groups.lane_name(first) == entry.lane)
@@ -70,7 +70,7 @@ impl Dispatcher {
             |entry: &Entry| self.lanes.tenants().is_set() || !survey.saturated.contains(&entry.number);
         let open = registry.entries().filter(|entry| takes_more(entry) && self.paused.is_called(entry));
         let open = Vec::from_iter(open.filter(|entry| is_full || !blocked.hot.is_empty() || is_hot(entry)));
-        let owned = ownership.owned();
+        let owned = context.ownership().owned();
         let everywhere = is_full || open.iter().any(|entry| is_hot(entry));
         let partitions = if everywhere { owned } else { owned.without(owned.without(blocked.hot)) };
         let handlers = Handlers::AnyOf(open.iter().map(|entry| entry.id.as_str().into()).collect());

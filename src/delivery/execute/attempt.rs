@@ -48,7 +48,7 @@ pub(super) async fn decide(
     let is_sent = record.delivery.destination.get().is_some();
     let attempt = if is_sent { Attempt::Delivered } else { Attempt::Skipped };
     context.ended(entry, record, attempt, (flight.started(), flight.queued_for(lane)));
-    let ended = context.targets.end(record.delivery.id, || context.clock.now());
+    let ended = context.instance.outages().end(record.delivery.id, || context.clock.now());
     ended.into_iter().for_each(|signal| context.observers.emit(signal));
     let change = lifecycle::change(Step::Complete, resume, entry.lane_rules, "").filter(|_| is_sent);
     Outcome::of(change.unwrap_or(Change::CompleteUndelivered { how: Undelivered::Skipped, resume }))
@@ -70,7 +70,7 @@ async fn decide_failure(
     let roll = roll(record.delivery.id, failures);
     let own_policy = cause.policy().map(|own| own.clone().inheriting(&entry.retry));
     let policy = own_policy.as_ref().unwrap_or(&entry.retry);
-    let failing_for = context.targets.failing_for(&entry.id, &record.delivery, context.clock.now());
+    let failing_for = context.instance.failing_for(&entry.id, &record.delivery, context.clock.now());
     let waited =
         if fault.unavailable || entry.circuit_breaker.is_some() { failing_for } else { Duration::ZERO };
     let mut error = cause.text(ERROR_LIMIT_BYTES);
@@ -149,7 +149,7 @@ fn defer(
     waited: Duration,
     (entry, context): (&Entry, &ExecContext),
 ) -> Outcome {
-    context.targets.postpone(record.delivery.id, context.clock.now() + delay);
+    context.instance.outages().postpone(record.delivery.id, context.clock.now() + delay);
     // A record that has failed before is still retrying.
     let error = if record.failures() == 0 && waited.is_zero() { DEFERRED.to_owned() } else { error };
     Outcome::of(Change::Retry { delay, error, stop: entry.lane_rules.stop_on_first_failure, counted: false })

@@ -36,7 +36,9 @@ pub(super) fn stop_if_open(
 ) -> bool {
     let Some(item) = flight.next(lane) else { return false };
     // Records may be discarded during a pause, so those that have met one are fetched again.
-    if context.vitals.is_paused(&entry.id) || context.targets.was_paused_after(&entry.id, item.fetched_at) {
+    if context.instance.pauses().is_paused(&entry.id)
+        || context.instance.pauses().was_paused_after(&entry.id, item.fetched_at)
+    {
         flight.end(lane, Outcome::Stale);
         return true;
     }
@@ -104,7 +106,7 @@ impl FailedAttempt<'_> {
         if !is_sent || cause.fault().expired {
             return;
         }
-        let (troubles, is_first) = (context.vitals.troubles(), record.is_first_attempt());
+        let (troubles, is_first) = (context.instance.troubles(), record.is_first_attempt());
         if is_first {
             troubles.first_attempt(entry.number, false);
         }
@@ -120,7 +122,7 @@ impl FailedAttempt<'_> {
     /// than it has `waited`.
     pub(super) fn track_wait(&self, step: Step, waiting: Waiting, error: &str) -> Option<Change> {
         let Self { record, policy, waited, entry, context, .. } = *self;
-        let (id, targets) = (record.delivery.id, &context.targets);
+        let (id, targets) = (record.delivery.id, context.instance.outages());
         let (
             Step::Wait { delay } | Step::Retry { delay },
             Waiting::Target(destination) | Waiting::Asked(destination),

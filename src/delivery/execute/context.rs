@@ -8,7 +8,7 @@ use crate::{
     handler::{Entry, Registry, States},
     model::record::Record,
     rules::trouble::FailedTry,
-    state::{ownership::Ownership, targets::Targets, vitals::Vitals},
+    state::context::InstanceContext,
     support::{clock::Clock, unwind::caught},
     telemetry::{
         Observers, POOL_CALL, TroubleCause,
@@ -22,15 +22,12 @@ pub(in crate::delivery) struct ExecContext {
     pub(in crate::delivery) states: States,
     pub(in crate::delivery) observers: Observers,
     pub(in crate::delivery) clock: Clock,
-    /// The targets that are away. Written by each attempt.
-    pub(in crate::delivery) targets: Targets,
     /// How long a call may hold a partition that is to be drained: the hand-over timeout less the write of
     /// the last outcome.
     pub(in crate::delivery) longest_hold: Duration,
     pub(in crate::delivery) meters: Meters,
     pub(in crate::delivery) circuits: Circuits,
-    /// For the operator's pauses, and the troubles of this instance.
-    pub(super) vitals: Vitals,
+    pub(super) instance: InstanceContext,
     pub(super) suspension: Suspension,
     pub(super) expiry: Expiry,
     pub(super) late_retries: LateRetries,
@@ -44,21 +41,20 @@ impl ExecContext {
     pub(in crate::delivery) fn new(
         registry: &Registry,
         observers: &Observers,
-        ownership: &Ownership,
+        context: &InstanceContext,
         (config, longest_hold): (&DeliveryConfig, Duration),
     ) -> Self {
         let concurrency = (config.concurrency, config.transactional_concurrency);
         Self {
-            circuits: Circuits::new(registry, observers, ownership, concurrency),
+            circuits: Circuits::new(registry, observers, context, concurrency),
             late_retries: LateRetries::new(registry, config),
             parks_retries: registry.parks_retries.load(std::sync::atomic::Ordering::Relaxed),
             states: registry.states.clone(),
             observers: observers.clone(),
-            clock: ownership.clock(),
-            targets: ownership.vitals().targets().clone(),
-            meters: ownership.vitals().meters(),
+            clock: context.clock(),
+            meters: context.vitals().meters(),
             longest_hold,
-            vitals: ownership.vitals().clone(),
+            instance: context.clone(),
             suspension: Suspension::default(),
             expiry: Expiry::default(),
             is_claimed: false,
@@ -83,7 +79,7 @@ impl ExecContext {
 
     /// Records whether the transaction that was wanted at `started` has begun.
     pub(super) fn transacted(&self, entry: &Entry, transacted: &Transacted, started: Duration) {
-        let (troubles, cause) = (self.vitals.troubles(), TroubleCause::Transactions);
+        let (troubles, cause) = (self.instance.troubles(), TroubleCause::Transactions);
         match transacted {
             Transacted::Aborted(error) if matches!(error.call, "begin" | POOL_CALL) => {
                 let failed = FailedTry { began: started, ended: self.clock.now() };
@@ -108,9 +104,9 @@ impl ExecContext {
         // A transactional call counts as delivered even if it has sent nothing.
         if attempt == Attempt::Delivered && record.delivery.destination.get().is_some() {
             let is_first = record.is_first_attempt();
-            self.vitals.troubles().delivered(entry.number, started, entry.form.batch().is_some(), is_first);
+            self.instance.troubles().delivered(entry.number, started, entry.form.batch().is_some(), is_first);
             if is_first {
-                self.vitals.troubles().first_attempt(entry.number, true);
+                self.instance.troubles().first_attempt(entry.number, true);
             }
         }
         if matches!(attempt, Attempt::Fallback | Attempt::Failed) {

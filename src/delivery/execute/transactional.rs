@@ -160,7 +160,7 @@ fn tickets(flight: &Flight<'_>, part: &[PartRecord], context: &ExecContext) -> V
 
 /// The last check before the call, which may have waited for a connection.
 fn may_start(entry: &Entry, part: &[PartRecord], tickets: &[Ticket], context: &ExecContext) -> bool {
-    !context.vitals.is_paused(&entry.id)
+    !context.instance.pauses().is_paused(&entry.id)
         && tickets.iter().all(Ticket::may_start)
         && !part.iter().any(|item| item.has_expired(context))
 }
@@ -294,7 +294,7 @@ fn fail_all(flight: &mut Flight<'_>, entry: &Entry, part: &[PartRecord], context
 
 /// Ends a record that was completed with its transaction, or has failed permanently.
 fn end(flight: &mut Flight<'_>, entry: &Entry, item: &PartRecord, outcome: Outcome, context: &ExecContext) {
-    let ended = context.targets.end(item.record.delivery.id, || context.clock.now());
+    let ended = context.instance.outages().end(item.record.delivery.id, || context.clock.now());
     ended.into_iter().for_each(|signal| context.observers.emit(signal));
     let attempt = if matches!(outcome, Outcome::Written) { Attempt::Delivered } else { Attempt::Failed };
     context.ended(entry, &item.record, attempt, (flight.started(), flight.queued_for(item.lane)));

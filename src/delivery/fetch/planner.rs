@@ -29,7 +29,7 @@ use crate::{
     },
     partition::{Partition, PartitionSet},
     rules::{horizon::Server, reading::Readings},
-    state::{ownership::Ownership, vitals::ListenState},
+    state::{context::InstanceContext, ownership::Ownership, vitals::ListenState},
     store::Handlers,
 };
 
@@ -226,9 +226,9 @@ impl Planner {
         &mut self,
         budget: FetchBudget,
         start: FetchStart,
-        ownership: &Ownership,
+        context: &InstanceContext,
     ) -> FetchRequest {
-        let mut request = self.begin_part(budget, start, ownership);
+        let mut request = self.begin_part(budget, start, context);
         // Records whose stops will not be known could not be admitted, and would crowd out the others.
         if self.stop_reads.is_behind() {
             request.partitions = request.partitions.without(request.stops.partitions);
@@ -249,10 +249,10 @@ impl Planner {
         round: Round,
         budget: FetchBudget,
         start: FetchStart,
-        ownership: &Ownership,
+        context: &InstanceContext,
     ) -> FetchRequest {
         let first_due = round.reads_due().then_some(self.due_turns[1]);
-        FetchRequest { kind: Kind::Lookahead(round), first_due, ..self.begin_part(budget, start, ownership) }
+        FetchRequest { kind: Kind::Lookahead(round), first_due, ..self.begin_part(budget, start, context) }
     }
 
     /// No other fetch covers a part, so this one brings its due records too. The other kinds build on it.
@@ -260,14 +260,15 @@ impl Planner {
         &mut self,
         budget: FetchBudget,
         start: FetchStart,
-        ownership: &Ownership,
+        context: &InstanceContext,
     ) -> FetchRequest {
+        let ownership = context.ownership();
         let stops = self.stop_reads.begin(budget.partitions, ownership);
         self.mark_missed(stops.partitions);
         FetchRequest {
             kind: Kind::Part,
             seq: start.seq,
-            began: ownership.clock().now(),
+            began: context.clock().now(),
             partitions: budget.partitions,
             first: self.turn,
             first_due: Some(self.due_turns[1]),

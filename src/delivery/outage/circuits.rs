@@ -24,7 +24,7 @@ use crate::{
         evidence::{Attempt, epoch},
         outage::{Failure, Postponed, Refusal, Target, Verdict, Waiting},
     },
-    state::{ownership::Ownership, targets::Targets},
+    state::context::InstanceContext,
     store::Handlers,
     support::clock::Clock,
     telemetry::{Observers, Signal},
@@ -61,9 +61,8 @@ struct Breaker {
     is_at_rest: AtomicBool,
     target: Mutex<Target>,
     observers: Observers,
-    alarms: Targets,
     clock: Clock,
-    ownership: Ownership,
+    context: InstanceContext,
 }
 
 /// Identifies a record even if its id is given out again.
@@ -87,7 +86,7 @@ impl Circuits {
     pub(in crate::delivery) fn new(
         registry: &Registry,
         observers: &Observers,
-        ownership: &Ownership,
+        context: &InstanceContext,
         concurrency: (usize, usize),
     ) -> Self {
         // `run_once` shows a test what an outage does in production.
@@ -103,9 +102,8 @@ impl Circuits {
                 is_at_rest: AtomicBool::new(true),
                 target: Mutex::new(target),
                 observers: observers.clone(),
-                alarms: ownership.vitals().targets().clone(),
-                clock: ownership.clock(),
-                ownership: ownership.clone(),
+                clock: context.clock(),
+                context: context.clone(),
             })
         };
         Self(registry.entries().map(breaker).collect())
@@ -151,7 +149,7 @@ impl Circuits {
     pub(in crate::delivery) fn held_for(&self, entry: &Entry, destination: Destination) -> Duration {
         let Some(breaker) = self.0.get(entry.number) else { return Duration::ZERO };
         breaker.change(false, |target, now| {
-            target.held_for(destination, now).min(breaker.alarms.resumed_for(&entry.id, now))
+            target.held_for(destination, now).min(breaker.context.pauses().resumed_for(&entry.id, now))
         })
     }
 
@@ -272,9 +270,9 @@ impl Breaker {
         };
         let (now, before) = (self.clock.now(), outage(target));
         target.purge(now, |destination| {
-            self.entry.stored_ids().any(|id| self.alarms.has_records(id, destination))
+            self.entry.stored_ids().any(|id| self.context.outages().has_records(id, destination))
         });
-        target.follow_retries(self.ownership.retries(), now);
+        target.follow_retries(self.context.operator_retries(), now);
         let result = change(target, now);
         self.is_clean.store(target.is_clean(), Relaxed);
         self.is_at_rest.store(target.is_at_rest(), Relaxed);
@@ -283,13 +281,13 @@ impl Breaker {
         let signals = match (before, outage(target)) {
             (Some((since, _)), None) => [
                 Some(Signal::CircuitClosed { handler: handler(), lasted: now.saturating_sub(since) }),
-                self.alarms.circuit_closed(&handler(), now),
+                self.context.outages().circuit_closed(&handler(), now),
             ],
             (_, Some(state)) if has_failed || before != Some(state) => [
                 before
                     .is_none()
                     .then(|| Signal::CircuitOpened { handler: handler(), error: error.to_owned() }),
-                self.alarms.circuit_failed(
+                self.context.outages().circuit_failed(
                     &handler(),
                     state,
                     error,
@@ -309,7 +307,7 @@ impl Admit for Breaker {
             return Ok(());
         }
         let admitted = self.change(false, |target, now| {
-            let waited = self.alarms.failing_for(&self.entry.id, delivery, now);
+            let waited = self.context.failing_for(&self.entry.id, delivery, now);
             target.admit((destination, delivery.id), (self.entry.timeout, waited), now)
         });
         admitted.map_err(|Refusal { delay, last_error }| {
@@ -331,7 +329,8 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn circuits_take_turns_if_a_search_outlasts_the_probe_interval() {
         let (registry, ownership) = (fixtures::group(["a", "b"]), fixtures::owning_all());
-        let circuits = Circuits::new(&registry, &Observers::default(), &ownership, (1, 1));
+        let circuits =
+            Circuits::new(&registry, &Observers::default(), &fixtures::instance(&ownership), (1, 1));
         let settings = CircuitBreaker { keys: 1, ..CircuitBreaker::default() };
         for breaker in circuits.0.iter() {
             breaker.change(false, |target, _| *target = Target::new(Some(settings.clone()), false));

@@ -8,7 +8,7 @@ use super::circuits::Review;
 use crate::{
     handler::{Entry, Registry},
     model::name::Name,
-    state::vitals::Vitals,
+    state::pauses::Pauses,
     store::Handlers,
 };
 
@@ -31,8 +31,8 @@ pub(in crate::delivery) struct Paused {
 
 impl Paused {
     /// Takes the operator's pauses. Returns whether they have changed.
-    pub(in crate::delivery) fn update(&mut self, vitals: &Vitals, registry: &Registry) -> bool {
-        let ids = vitals.paused();
+    pub(in crate::delivery) fn update(&mut self, pauses: &Pauses, registry: &Registry) -> bool {
+        let ids = pauses.paused();
         let changed = ids != self.by_operator;
         if changed {
             self.by_operator = ids;

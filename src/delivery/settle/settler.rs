@@ -17,7 +17,7 @@ use crate::{
     },
     model::record::{Change, RecordId, Settlement},
     rules::batch_limit::BatchLimit,
-    state::ownership::Ownership,
+    state::context::InstanceContext,
     store::{
         ErrorClass, FenceRow, Ignored, Resolution, SPARE_ROWS, SettleError, Settled, Store, StoreError,
         WriteSet,
@@ -37,7 +37,7 @@ pub(in crate::delivery) struct Settler {
     /// Receives the signals. Never changes.
     observers: Observers,
     /// Learns of failed writes.
-    ownership: Ownership,
+    context: InstanceContext,
     /// The fence row of the settler. Its counter moves on with each settle and each resolution.
     fence: FenceRow,
     /// The rows that wait for their turns. PostgreSQL looks through all versions of a row that an open snapshot
@@ -97,14 +97,14 @@ impl Settler {
     pub(in crate::delivery) fn new(
         store: Arc<dyn Store>,
         observers: Observers,
-        ownership: Ownership,
+        context: InstanceContext,
         fence: FenceRow,
         locks: LockProbe,
     ) -> Self {
         Self {
             store,
             observers,
-            ownership,
+            context,
             fence,
             spares: VecDeque::new(),
             left: TURN,
@@ -135,7 +135,7 @@ impl Settler {
     pub(in crate::delivery) async fn settle(&mut self, batch: &mut Batch) -> Result<Written, Evicted> {
         let mut written = Written::default();
         let (began, retries_locked) =
-            (self.ownership.clock().now(), batch.origins.iter().any(|origin| origin.is_locked));
+            (self.context.clock().now(), batch.origins.iter().any(|origin| origin.is_locked));
         if retries_locked || self.locks.expects_locks() {
             let set = WriteSet::of(&batch.settlements);
             written.defer_locked(batch, 0, &self.locks.find(&set).await);
@@ -178,7 +178,7 @@ impl Settler {
             }
         }
         if retries_locked {
-            self.ownership.vitals().row_locks().retried(began, self.ownership.clock().now());
+            self.context.row_locks().retried(began, self.context.clock().now());
         }
         Ok(written)
     }
@@ -197,7 +197,7 @@ impl Settler {
     async fn settle_together(&mut self, settlements: &[Settlement]) -> Result<Together, Evicted> {
         let (mut pause, first_try) = (FIRST_PAUSE, Instant::now());
         loop {
-            let (began, on_the_clock) = (Instant::now(), self.ownership.clock().now());
+            let (began, on_the_clock) = (Instant::now(), self.context.clock().now());
             let error = match self.store.settle(self.fence, settlements).await {
                 Ok(settled) => {
                     self.limit.written(settlements.len(), began.elapsed());
@@ -218,7 +218,7 @@ impl Settler {
                 error.as_ref().filter(|error| !self.locks.is_brief(error, first_try.elapsed()))
             {
                 self.observers.emit(Signal::StoreFailed { call: error.call, error: error.chain() });
-                self.ownership.call_failed((TroubleCause::Settles, None), on_the_clock, error);
+                self.context.call_failed((TroubleCause::Settles, None), on_the_clock, error);
                 has_shrunk = error.timed_out && self.limit.shrink(settlements.len(), began.elapsed());
             }
             match self.resolve().await {
@@ -274,10 +274,10 @@ impl Settler {
     }
 
     async fn resolve(&self) -> Resolution {
-        let mut began = self.ownership.clock().now();
+        let mut began = self.context.clock().now();
         let failed = |error: &StoreError| {
-            self.ownership.call_failed((TroubleCause::Settles, None), began, error);
-            began = self.ownership.clock().now();
+            self.context.call_failed((TroubleCause::Settles, None), began, error);
+            began = self.context.clock().now();
         };
         resolve(&*self.store, &self.observers, self.fence, failed).await
     }
@@ -346,7 +346,7 @@ mod tests {
             Settler::new(
                 store,
                 observers,
-                fixtures::owning_all(),
+                fixtures::instance(&fixtures::owning_all()),
                 FenceRow::of_settler(me, Server::default()),
                 locks,
             ),

@@ -46,8 +46,12 @@ impl Stage {
                 self.planner.queues_cut(PartitionSet::EMPTY);
                 None
             }
-            Step::FetchAll(budget) => Some(self.planner.begin_all(budget, start, &self.ownership)),
-            Step::FetchPart(budget) => Some(self.planner.begin_part(budget, start, &self.ownership)),
+            Step::FetchAll(budget) => {
+                Some(self.planner.begin_all(budget, start, &fixtures::instance(&self.ownership)))
+            }
+            Step::FetchPart(budget) => {
+                Some(self.planner.begin_part(budget, start, &fixtures::instance(&self.ownership)))
+            }
         }
     }
 
