@@ -213,7 +213,7 @@ impl HeartbeatTask {
                 None
             }
             Err(error) => {
-                self.observers.emit(Signal::StoreFailed { call: error.call, error: error.chain() });
+                self.observers.emit(error.signal());
                 Some(self.config.heartbeat_interval / RETRY_SHARE)
             }
         }

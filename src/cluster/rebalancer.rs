@@ -391,7 +391,7 @@ impl Rebalancer {
     }
 
     fn report(&self, error: &StoreError) {
-        self.observers.emit(Signal::StoreFailed { call: error.call, error: error.chain() });
+        self.observers.emit(error.signal());
     }
 }
 

@@ -9,7 +9,6 @@ use std::{pin::pin, sync::Arc, time::Duration};
 
 use tokio::{sync::watch, time::Instant};
 
-use super::reservations::Reservations;
 use super::{
     background::{Task, result_of},
     claims::{Claims, LockedOutcomes, Renewal, Wanted, Writer, Written, renew},
@@ -17,6 +16,7 @@ use super::{
     execute::{Event, ExecContext, Executor, ExecutorSetup},
     lock_probe::LockProbe,
     outage::{Circuits, Paused, Search},
+    reservations::Reservations,
     shares::Shares,
 };
 use crate::{
@@ -457,7 +457,7 @@ impl Claimer {
 
     fn failed(&mut self, error: &StoreError) {
         self.failing = true;
-        self.observers.emit(Signal::StoreFailed { call: error.call, error: error.chain() });
+        self.observers.emit(error.signal());
     }
 }
 

@@ -22,7 +22,7 @@ use crate::{
     model::record::RecordId,
     state::ownership::{Ownership, Permit},
     store::{Store, StoreError},
-    telemetry::{Observers, Signal},
+    telemetry::Observers,
 };
 
 /// A record is first checked in its second round, which leaves half of a poll interval for the statements.
@@ -81,7 +81,7 @@ async fn keep_checking(
         if !watched.is_empty()
             && let Err(error) = check(&*store, &ownership, &mut watched).await
         {
-            observers.emit(Signal::StoreFailed { call: error.call, error: error.chain() });
+            observers.emit(error.signal());
             began = Instant::now() + super::ERROR_PAUSE;
         }
     }

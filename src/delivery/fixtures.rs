@@ -186,6 +186,13 @@ pub(super) fn run(ownership: &Ownership, count: i64) -> Run {
 }
 
 /// A record with a permit.
+/// A run with a record of key `a`, and one of `b`.
+pub(super) fn beside_another_key(ownership: &Ownership) -> Run {
+    let mut run = run(ownership, 1);
+    run.lanes.push(LaneRun::new(LaneId(9), [item(ownership, record(2, "b"))]));
+    run
+}
+
 pub(super) fn item(ownership: &Ownership, record: Record) -> Item {
     let permit = ownership.permit(record.delivery.partition).unwrap();
     Item {

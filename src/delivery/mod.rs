@@ -81,6 +81,7 @@ mod shares;
 mod signals;
 mod timers;
 mod work;
+mod writes;
 
 pub(crate) use claimer::{Claimer, ClaimerSetup};
 pub use config::DeliveryConfig;

@@ -23,7 +23,7 @@ use crate::{
     },
     state::ownership::Ticket,
     store::Store,
-    telemetry::{Observers, Signal},
+    telemetry::Observers,
 };
 
 /// The pause after a reservation has failed.
@@ -111,7 +111,7 @@ impl Reservations {
                 match store.reserve_rate(&rate.name, rate.limit, count).await {
                     Ok(ends_in) => rate.turns().reserved(ends_in, rate.origin.elapsed(), sent.elapsed()),
                     Err(error) => {
-                        observers.emit(Signal::StoreFailed { call: error.call, error: error.chain() });
+                        observers.emit(error.signal());
                         sleep(ERROR_PAUSE).await;
                         rate.turns().failed();
                     }
@@ -171,7 +171,7 @@ pub(super) async fn wait_for_turn(
         match store.reserve_rate(name, *limit, count).await {
             Ok(ends_in) => turns.reserved(ends_in, origin.elapsed(), sent.elapsed()),
             Err(error) => {
-                observers.emit(Signal::StoreFailed { call: error.call, error: error.chain() });
+                observers.emit(error.signal());
                 break;
             }
         }

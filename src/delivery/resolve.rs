@@ -1,15 +1,10 @@
 //! Finds out what became of a write whose reply was lost.
 
-use std::time::Duration;
-
+use super::writes::AFTER_ERROR;
 use crate::{
     store::{FenceRow, Resolution, Store, StoreError},
     telemetry::{Observers, Signal},
 };
-
-/// Pauses between tries while the database is unreachable: the first pause, which doubles up to the last.
-pub(super) const FIRST_PAUSE: Duration = Duration::from_millis(10);
-pub(super) const LAST_PAUSE: Duration = Duration::from_secs(2);
 
 /// Asks the counter of the fence row whether a write with a lost reply was applied. Tries until the database
 /// answers, and passes each error to `failed`.
@@ -19,7 +14,7 @@ pub(super) async fn resolve(
     fence: FenceRow,
     mut failed: impl FnMut(&StoreError),
 ) -> Resolution {
-    let mut pause = FIRST_PAUSE;
+    let mut pause = AFTER_ERROR.first;
     loop {
         match store.resolve(fence).await {
             Ok(resolution) => {
@@ -28,11 +23,11 @@ pub(super) async fn resolve(
                 return resolution;
             }
             Err(error) => {
-                observers.emit(Signal::StoreFailed { call: error.call, error: error.chain() });
+                observers.emit(error.signal());
                 failed(&error);
             }
         }
         tokio::time::sleep(pause).await;
-        pause = (pause * 2).min(LAST_PAUSE);
+        pause = AFTER_ERROR.after(pause);
     }
 }

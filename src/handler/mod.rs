@@ -35,6 +35,7 @@ mod registry;
 mod registry_error;
 mod shared_rate;
 mod shared_transaction;
+mod test_mode;
 
 pub(crate) use around::Around;
 pub use around::{HandlerCall, Hook};
@@ -57,8 +58,9 @@ pub(crate) use names::is_valid_name;
 pub(crate) use record_types::{ANY_TEXT, is_of_pattern};
 pub use record_types::{RecordTypes, Route};
 pub use registration::{Declare, Registration};
-pub(crate) use registry::{Defaults, EVERY_TYPE, Entry, Form, PARKED_FOR, Registry};
+pub(crate) use registry::{Defaults, EVERY_TYPE, Entry, Form, Registry};
 pub use registry_error::RegistryError;
+pub(crate) use test_mode::{PARKED_FOR, TestMode};
 
 pub use serde_json::Value as JsonValue;
 

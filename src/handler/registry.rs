@@ -2,10 +2,7 @@
 
 use std::{
     collections::{BTreeMap, BTreeSet, HashMap},
-    sync::{
-        Arc,
-        atomic::{AtomicBool, Ordering::Relaxed},
-    },
+    sync::Arc,
     time::Duration,
 };
 
@@ -19,6 +16,7 @@ use super::{
     registration::{DeclaredForm, Kind, Options, Registration},
     registry_error::RegistryError,
     shared_rate, shared_transaction,
+    test_mode::{SharedTestMode, TestMode},
 };
 use crate::{
     model::{
@@ -91,8 +89,7 @@ pub(crate) struct Entry {
     pub(crate) rate: Option<Rate>,
     /// The name and the limit of a rate for all replicas.
     pub(crate) shared_rate: Option<(String, Rate)>,
-    /// The flag of its registry.
-    is_under_test: Arc<AtomicBool>,
+    test_mode: SharedTestMode,
     pub(crate) circuit_breaker: Option<CircuitBreaker>,
     /// Whether only its lack of retries keeps it from inheriting a breaker.
     pub(crate) forgoes_breaker: bool,
@@ -105,12 +102,12 @@ pub(crate) struct Entry {
 impl Entry {
     /// The rate that workers keep to. A test does not wait for it.
     pub(crate) fn enforced_rate(&self) -> Option<Rate> {
-        self.rate.filter(|_| !self.is_under_test.load(Relaxed))
+        self.rate.filter(|_| self.test_mode.get() == TestMode::Off)
     }
 
     /// The same for its shared rate.
     pub(crate) fn enforced_shared_rate(&self) -> Option<&(String, Rate)> {
-        self.shared_rate.as_ref().filter(|_| !self.is_under_test.load(Relaxed))
+        self.shared_rate.as_ref().filter(|_| self.test_mode.get() == TestMode::Off)
     }
 
     /// The stricter of its rates.
@@ -140,15 +137,8 @@ pub(crate) struct Registry {
     pub(crate) states: States,
     pub(crate) groups: Groups,
     pub(crate) aliases: Aliases,
-    /// Whether workers that start now ignore rates, make no late retries, and count failures without evidence that the
-    /// target works.
-    pub(crate) is_under_test: Arc<AtomicBool>,
-    /// Whether workers that start now add [`PARKED_FOR`] to each retry, so that a test's round calls each record once.
-    pub(crate) parks_retries: AtomicBool,
+    pub(crate) test_mode: SharedTestMode,
 }
-
-/// Longer than any real delay, so that the test can take it off again.
-pub(crate) const PARKED_FOR: Duration = Duration::from_secs(1_000 * 365 * 86_400);
 
 /// Converts a declared transactional handler to the form of the database, or returns the name of the
 /// handler's database.
@@ -205,10 +195,10 @@ impl Registry {
             return Err(problems);
         }
         let groups = assign_numbers(&mut entries, defaults);
-        let is_under_test = Arc::new(AtomicBool::new(false));
-        let shared = |entry| Arc::new(Entry { is_under_test: Arc::clone(&is_under_test), ..entry });
+        let test_mode = SharedTestMode::default();
+        let shared = |entry| Arc::new(Entry { test_mode: test_mode.clone(), ..entry });
         let entries = entries.into_iter().map(|(id, entry)| (id, shared(entry))).collect();
-        Ok(Self { entries, states, groups, aliases, is_under_test, parks_retries: AtomicBool::new(false) })
+        Ok(Self { entries, states, groups, aliases, test_mode })
     }
 
     /// The handler with this id, if it takes the record type.
@@ -301,7 +291,7 @@ fn entry(id: String, takes: RecordTypes, form: Form, options: Options, defaults:
         concurrency: options.concurrency,
         rate: options.rate,
         shared_rate: options.shared_rate,
-        is_under_test: Arc::default(),
+        test_mode: SharedTestMode::default(),
         forgoes_breaker: never_retries
             && options.circuit_breaker.is_none()
             && defaults.circuit_breaker.is_some(),

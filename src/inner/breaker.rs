@@ -16,7 +16,7 @@ use crate::{
         breaker::CircuitBreaker,
         circuit::{FailedCall, Place},
         evidence::Attempt,
-        lifecycle::{Step, after_failure},
+        lifecycle::{RetryState, Step, after_failure},
         outage::{Failure, Postponed, Refusal, Target, Verdict},
         retry::RetryPolicy,
     },
@@ -236,7 +236,8 @@ impl Attempts {
         };
         let (verdict, _) = state.target.judge(failure, now);
         history.failures = history.failures.saturating_add((!matches!(verdict, Verdict::Waits(_))).into());
-        (after_failure(fault, verdict, (history.failures, waited), policy, false, roll), history.failures)
+        let so_far = RetryState { failures: history.failures, waited };
+        (after_failure(fault, verdict, so_far, policy, false, roll), history.failures)
     }
 
     fn attempt(&self, history: &History) -> Option<Attempt> {

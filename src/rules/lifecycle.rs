@@ -2,10 +2,8 @@
 
 use std::time::Duration;
 
-use super::{
-    outage::Verdict,
-    retry::{Fault, RetryPolicy},
-};
+pub use super::outage::Verdict;
+use super::retry::{Fault, RetryPolicy};
 use crate::model::record::{Change, OnFailure};
 
 /// The next step after one attempt.
@@ -43,39 +41,20 @@ pub struct LaneRules {
     pub on_failure: OnFailure,
 }
 
-/// The next step after an attempt of the handler. `failures` includes this attempt if it failed. `waited`
-/// is how long the record has waited for an unreachable target.
-pub fn after_handler(
-    fault: Option<Fault<'_>>,
-    failures: u32,
-    waited: Duration,
-    policy: &RetryPolicy,
-    has_fallback: bool,
-    roll: f64,
-) -> Step {
-    let Some(fault) = fault else { return Step::Complete };
-    let ends = || if has_fallback { Step::Fallback } else { Step::Fail { counted: !fault.expired } };
-    if fault.expired {
-        return ends();
-    }
-    if policy.leaves(fault) {
-        return Step::Leave;
-    }
-    if let Some(delay) = policy.wait(fault, waited) {
-        return Step::Wait { delay };
-    }
-    match policy.delay(failures, fault, roll) {
-        Some(delay) => Step::Retry { delay },
-        None => ends(),
-    }
+/// How far a record has come through its retries.
+#[derive(Clone, Copy, Debug)]
+pub struct RetryState {
+    /// Its counted failures, including the one that is being decided.
+    pub failures: u32,
+    /// For how long it has been waiting for its target.
+    pub waited: Duration,
 }
 
-/// The next step after a failure that has been judged. `failures` includes it, and `waited` is for how long the record has
-/// been waiting for its target.
-pub(crate) fn after_failure(
+/// The next step after a failure of the handler. `verdict` says whether the failure counts against the record.
+pub fn after_failure(
     fault: Fault<'_>,
     verdict: Verdict,
-    (failures, waited): (u32, Duration),
+    state: RetryState,
     policy: &RetryPolicy,
     has_fallback: bool,
     roll: f64,
@@ -86,8 +65,15 @@ pub(crate) fn after_failure(
         Verdict::Counts if fault.unavailable => None,
         Verdict::Counts | Verdict::Overdue => fault.retry_after,
     };
-    let counted = Fault { unavailable: false, retry_after, ..fault };
-    after_handler(Some(counted), policy.attempts_used(failures, waited), waited, policy, has_fallback, roll)
+    let last = if has_fallback { Step::Fallback } else { Step::Fail { counted: !fault.expired } };
+    if fault.expired {
+        return last;
+    }
+    if policy.leaves(fault) {
+        return Step::Leave;
+    }
+    let attempts = policy.attempts_used(state.failures, state.waited);
+    policy.delay(attempts, Fault { retry_after, ..fault }, roll).map_or(last, |delay| Step::Retry { delay })
 }
 
 /// The next step after a call of the fallback handler, whose target can be unreachable, too. `counted` is
@@ -140,8 +126,9 @@ mod tests {
     const STOP: LaneRules = LaneRules { stop_on_first_failure: true, on_failure: OnFailure::Block };
     const GO_ON: LaneRules = LaneRules { stop_on_first_failure: false, on_failure: OnFailure::Continue };
 
-    fn step(fault: Option<Fault<'_>>, failures: u32, has_fallback: bool) -> Step {
-        after_handler(fault, failures, Duration::ZERO, &RetryPolicy::default(), has_fallback, 0.5)
+    fn step(fault: Fault<'_>, failures: u32, has_fallback: bool) -> Step {
+        let state = RetryState { failures, waited: Duration::ZERO };
+        after_failure(fault, Verdict::Counts, state, &RetryPolicy::default(), has_fallback, 0.5)
     }
 
     fn after_the_fallback(fault: Option<Fault<'_>>, counted: bool) -> Step {
@@ -150,20 +137,15 @@ mod tests {
 
     #[test]
     fn what_has_expired_is_not_retried_and_counts_no_attempt() {
-        let fault = Some(Fault { expired: true, retry_after: Some(Duration::ZERO), ..Fault::default() });
+        let fault = Fault { expired: true, retry_after: Some(Duration::ZERO), ..Fault::default() };
         assert_eq!(step(fault, 0, true), Step::Fallback);
         assert_eq!(step(fault, 0, false), Step::Fail { counted: false });
         assert_eq!(after_the_fallback(Some(Fault::default()), false), Step::Fail { counted: false });
     }
 
     #[test]
-    fn success_completes() {
-        assert_eq!(step(None, 0, true), Step::Complete);
-    }
-
-    #[test]
     fn failures_are_retried_until_spent_then_fall_back_or_fail() {
-        let fault = Some(Fault::default());
+        let fault = Fault::default();
         assert_eq!(step(fault, 1, true), Step::Retry { delay: Duration::from_secs(2) });
         assert_eq!(step(fault, 3, true), Step::Retry { delay: Duration::from_secs(8) });
         assert_eq!(step(fault, 4, true), Step::Fallback);
@@ -172,7 +154,7 @@ mod tests {
 
     #[test]
     fn a_permanent_error_skips_the_retries() {
-        let fault = Some(Fault { permanent: true, ..Fault::default() });
+        let fault = Fault { permanent: true, ..Fault::default() };
         assert_eq!(step(fault, 1, true), Step::Fallback);
         assert_eq!(step(fault, 1, false), Step::Fail { counted: true });
     }

@@ -49,7 +49,7 @@ pub(crate) struct Failure<'a> {
 
 /// What a failure means for its record.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Verdict {
+pub enum Verdict {
     /// The retry policy applies.
     Counts,
     /// The record is tried again after this delay, and no attempt counts.

@@ -28,7 +28,7 @@ use crate::{
         Companion, Notifier, OptionalTable, PURGED_AT_ONCE, SchemaError, Store, StoreError, location_check,
     },
     support::commit_wake::CommitWake,
-    telemetry::{Observers, Signal},
+    telemetry::Observers,
 };
 
 pub(crate) struct Parts<DB: Database> {
@@ -205,6 +205,6 @@ impl WorkerParts {
     }
 
     pub(crate) fn report(&self, error: &StoreError) {
-        self.observers.emit(Signal::StoreFailed { call: error.call, error: error.chain() });
+        self.observers.emit(error.signal());
     }
 }

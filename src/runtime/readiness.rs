@@ -11,7 +11,7 @@ use crate::{
         patience::Patience,
     },
     store::{ErrorClass, Mode, SchemaError, Store, StoreError},
-    telemetry::{Signal, label::ReservedLabel},
+    telemetry::label::ReservedLabel,
 };
 
 /// Why the workers did not start.
@@ -55,7 +55,7 @@ pub(crate) async fn prepare<DB: Database>(inner: &Arc<Parts<DB>>) -> Result<(), 
             // Releasing many lanes may take too long. The periodic audit repeats it.
             match inner.store.release_orphans(PartitionSet::ALL).await {
                 Err(error) if error.class.may_pass() => {
-                    inner.observers.emit(Signal::StoreFailed { call: error.call, error: error.chain() });
+                    inner.observers.emit(error.signal());
                 }
                 released => drop(released?),
             }
@@ -67,7 +67,7 @@ pub(crate) async fn prepare<DB: Database>(inner: &Arc<Parts<DB>>) -> Result<(), 
         match ready.await {
             Ok(()) => return Ok(()),
             Err(SchemaError::Store(error)) if error.class.may_pass() => {
-                inner.observers.emit(Signal::StoreFailed { call: error.call, error: error.chain() });
+                inner.observers.emit(error.signal());
             }
             Err(error) => {
                 inner.store.close_idle(Duration::ZERO).await;

@@ -1,6 +1,6 @@
 //! Schedules the events of periodic ticks. Every worker tries, and the database lets one succeed.
 
-use std::{collections::BTreeSet, sync::atomic::Ordering::Relaxed, time::Duration};
+use std::{collections::BTreeSet, time::Duration};
 
 use tokio::time::{Instant, sleep_until};
 
@@ -11,6 +11,7 @@ use super::{
 };
 use crate::{
     config::OrderLevel,
+    handler::TestMode,
     rules::periodic::{Progress, Step},
     schedule::ScheduleError,
     store::{Advance, Schedules, Store, StoreError},
@@ -26,7 +27,7 @@ const AHEAD: &str = "the database's clock has gone back, and no tick follows unt
 impl Ticker {
     /// Never ends.
     pub(super) async fn run(&self, parts: &WorkerParts, store: &dyn Store) {
-        if self.declared.is_empty() || parts.registry.is_under_test.load(Relaxed) {
+        if self.declared.is_empty() || parts.registry.test_mode.get() != TestMode::Off {
             return std::future::pending().await;
         }
         let mut patience = Patience::default();

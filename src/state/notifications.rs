@@ -146,7 +146,7 @@ impl Absence {
     /// Reports a failure, only once if only a person can fix it. Returns the pause until the next try.
     fn report(&mut self, observers: &Observers, error: &StoreError) -> Duration {
         if !matches!(error.class, ErrorClass::Setup | ErrorClass::WrongNode | ErrorClass::Record) {
-            observers.emit(Signal::StoreFailed { call: error.call, error: error.chain() });
+            observers.emit(error.signal());
             return PAUSE;
         }
         if !std::mem::replace(&mut self.told, true) {

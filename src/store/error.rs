@@ -2,6 +2,8 @@
 
 use std::{error::Error, fmt};
 
+use crate::telemetry::Signal;
+
 pub use keylane_sql::ErrorClass;
 
 /// A database call that failed, with its cause in one line. Neither `Display` nor `Debug` shows a text of the
@@ -45,6 +47,16 @@ impl StoreError {
         line: String,
     ) -> Self {
         Self { call, class, cause: cause.into(), line, timed_out: false, lock_timed_out: false }
+    }
+
+    /// The signal that reports it to observers.
+    pub(crate) fn signal(&self) -> Signal {
+        Signal::StoreFailed { call: self.call, error: self.chain() }
+    }
+
+    /// Whether the database has refused what was written, rather than lost the connection or a race. It would do so again.
+    pub(crate) fn is_refusal(&self) -> bool {
+        matches!(self.class, ErrorClass::Record | ErrorClass::Duplicate | ErrorClass::Refused)
     }
 
     /// Whether the call may have been waiting for a lock.
@@ -252,3 +264,17 @@ pub enum SchemaError {
 }
 
 crate::support::report::debug_as_display!(SchemaError);
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// All other errors are of the connection or the server, and the write is tried again as it is.
+    #[test]
+    fn only_errors_of_the_outcome_itself_are_refusals() {
+        use ErrorClass::{Duplicate, Reconnect, Record, Refused, Resource, Retry, Setup, WrongNode};
+        let refused = |class| StoreError::new("settle", class, "no").is_refusal();
+        assert!([Record, Duplicate, Refused].into_iter().all(refused));
+        assert!(![Retry, Reconnect, WrongNode, Resource, Setup].into_iter().any(refused));
+    }
+}

@@ -2,7 +2,6 @@
 
 use std::{
     collections::{HashMap, HashSet},
-    sync::atomic::{AtomicBool, Ordering::Relaxed},
     time::Duration,
 };
 
@@ -11,7 +10,7 @@ use uuid::Uuid;
 
 use crate::{
     database::Database,
-    handler::PARKED_FOR,
+    handler::{PARKED_FOR, TestMode},
     model::{
         codec::decode,
         record::{Headers, OutboxEvent, RecordId, StopReason},
@@ -140,7 +139,7 @@ pub async fn scheduled_events<E: OutboxEvent>(
 /// outbox then never becomes idle: give such a test [`keys(65_536)`](crate::CircuitBreaker::keys).
 pub async fn run_until_idle(outbox: &Outbox<impl Database>) -> Result<Counts, TestError> {
     let (store, deadline) = (&*outbox.inner.store, Instant::now() + TIME_LIMIT);
-    let _under_test = Raised::new(&outbox.inner.registry.is_under_test);
+    let _under_test = outbox.inner.registry.test_mode.enter(TestMode::UntilIdle);
     // Each round has new workers: they poll at once, and none is writing while due times change.
     for _ in 0..MAX_ROUNDS {
         round(outbox, deadline).await?;
@@ -157,8 +156,7 @@ pub async fn run_until_idle(outbox: &Outbox<impl Database>) -> Result<Counts, Te
 ///
 /// Unlike there, slow retries and circuit breakers keep a failing record for `retry.max_unavailable`, as in production.
 pub async fn run_once(outbox: &Outbox<impl Database>) -> Result<Counts, TestError> {
-    let registry = &outbox.inner.registry;
-    let _flags = [&registry.is_under_test, &registry.parks_retries].map(Raised::new);
+    let _under_test = outbox.inner.registry.test_mode.enter(TestMode::Once);
     let ran = round(outbox, Instant::now() + TIME_LIMIT).await;
     outbox.inner.store.shorten_waits(PARKED_FOR, PARKED_FOR / 2).await?;
     ran?;
@@ -170,22 +168,6 @@ async fn round(outbox: &Outbox<impl Database>, deadline: Instant) -> Result<(), 
     let drained = timeout_at(deadline, drain(outbox)).await;
     running.shutdown().await;
     Ok(drained.map_err(|_| TestError::NeverIdle)??)
-}
-
-/// Keeps a flag set until it is dropped.
-struct Raised<'a>(&'a AtomicBool);
-
-impl<'a> Raised<'a> {
-    fn new(flag: &'a AtomicBool) -> Self {
-        flag.store(true, Relaxed);
-        Self(flag)
-    }
-}
-
-impl Drop for Raised<'_> {
-    fn drop(&mut self) {
-        self.0.store(false, Relaxed);
-    }
 }
 
 async fn drain(outbox: &Outbox<impl Database>) -> Result<(), StoreError> {

@@ -7,13 +7,12 @@ use std::{collections::HashMap, time::Duration};
 
 use tokio::time::Instant;
 
-use crate::{model::record::RecordId, rules::claim::gather_time, store::ClaimOutcome};
-
-/// The most outcomes per write.
-const SETTLE_LIMIT: usize = 5_000;
-/// Pauses between two tries of a refused outcome: the first pause, which doubles up to the last.
-const FIRST_PAUSE: Duration = Duration::from_secs(1);
-const LAST_PAUSE: Duration = Duration::from_secs(60);
+use crate::{
+    delivery::writes::{AFTER_REFUSAL, SETTLE_LIMIT},
+    model::record::RecordId,
+    rules::claim::gather_time,
+    store::ClaimOutcome,
+};
 
 /// The outcomes that are not durable yet, without those of the write under way.
 #[derive(Default)]
@@ -59,7 +58,7 @@ impl Outcomes {
     /// The database refuses this outcome.
     pub(super) fn refuse(&mut self, outcome: ClaimOutcome, now: Instant) {
         let pause = self.pauses.entry(outcome.id).or_default();
-        *pause = (*pause * 2).clamp(FIRST_PAUSE, LAST_PAUSE);
+        *pause = AFTER_REFUSAL.after(*pause);
         self.refused.push((now + *pause, outcome));
     }
 
@@ -145,7 +144,7 @@ mod tests {
         outcomes.retry(now, |_| false);
         assert!(outcomes.is_empty(), "another owner has it");
         outcomes.refuse(outcome(1), now);
-        assert_eq!(outcomes.next_retry(), Some(now + FIRST_PAUSE));
+        assert_eq!(outcomes.next_retry(), Some(now + AFTER_REFUSAL.first));
     }
 
     #[tokio::test(start_paused = true)]

@@ -5,16 +5,12 @@ use std::{collections::BTreeSet, sync::Arc};
 use tokio::time::Instant;
 
 use crate::{
-    delivery::{
-        lock_probe::LockProbe,
-        resolve::{FIRST_PAUSE, LAST_PAUSE},
-        signals::NO_TEXT,
-    },
+    delivery::{lock_probe::LockProbe, signals::NO_TEXT, writes::AFTER_ERROR},
     model::{instance::InstanceId, record::RecordId},
     rules::batch_limit::BatchLimit,
     state::context::InstanceContext,
-    store::{ClaimEnd, ClaimOutcome, ErrorClass, Store, WriteSet},
-    telemetry::{Observers, Signal, TroubleCause},
+    store::{ClaimEnd, ClaimOutcome, Store, WriteSet},
+    telemetry::{Observers, TroubleCause},
 };
 
 /// Writes outcomes of one owner.
@@ -105,7 +101,7 @@ impl Writer {
 
     /// Writes the outcomes in one transaction.
     async fn write_together(&mut self, outcomes: &[ClaimOutcome]) -> Result<usize, Obstacle> {
-        let (mut pause, first_try) = (FIRST_PAUSE, Instant::now());
+        let (mut pause, first_try) = (AFTER_ERROR.first, Instant::now());
         loop {
             let (began, on_the_clock) = (Instant::now(), self.context.clock().now());
             let error = match self.store.settle_claims(self.owner, outcomes).await {
@@ -116,7 +112,7 @@ impl Writer {
                 Err(error) => error,
             };
             if !self.locks.is_brief(&error, first_try.elapsed()) {
-                self.observers.emit(Signal::StoreFailed { call: error.call, error: error.chain() });
+                self.observers.emit(error.signal());
                 self.context.call_failed((TroubleCause::Settles, None), on_the_clock, &error);
             }
             if error.timed_out && self.limit.shrink(outcomes.len(), began.elapsed()) {
@@ -128,12 +124,11 @@ impl Writer {
                 if !locked.is_empty() {
                     return Err(Obstacle::Locked(locked));
                 }
-            } else if matches!(error.class, ErrorClass::Record | ErrorClass::Duplicate | ErrorClass::Refused)
-            {
+            } else if error.is_refusal() {
                 return Err(Obstacle::Refused);
             }
             tokio::time::sleep(pause).await;
-            pause = (pause * 2).min(LAST_PAUSE);
+            pause = AFTER_ERROR.after(pause);
         }
     }
 

@@ -123,7 +123,7 @@ impl Dispatcher {
         }
         if let Some(error) = &result.error {
             self.outside.context.call_failed((TroubleCause::Fetches, None), request.began, error);
-            self.outside.observers.emit(Signal::StoreFailed { call: error.call, error: error.chain() });
+            self.outside.observers.emit(error.signal());
             self.planner.failed(request, now);
             result.probe.iter().for_each(|(handler, _)| self.outside.circuits.search_failed(*handler));
             return self.lanes.end_fetch();

@@ -1,27 +1,15 @@
-//! One attempt: the call, its limits, and the change that its end leads to.
+//! The end of one attempt, and the change that it leads to.
 
-use std::{pin::pin, sync::Arc, time::Duration};
+use std::sync::Arc;
 
-use super::{breaker::FailedAttempt, call::fall_back, context::ExecContext, flight::Flight};
+use super::{context::ExecContext, failure, flight::Flight};
 use crate::{
-    delivery::{
-        outcome::Outcome,
-        roll::roll,
-        signals::{ERROR_LIMIT_BYTES, failed},
-    },
-    handler::{Entry, Failure, Form, HandlerError, PARKED_FOR},
-    model::record::{Change, Destination, Record, Undelivered},
-    rules::{
-        lease,
-        lifecycle::{self, Step},
-        outage::Waiting,
-        retry::{LateFailure, RetryPolicy},
-    },
-    store::DEFERRED,
-    telemetry::{Signal, meter::Attempt, trace::trace_id},
+    delivery::outcome::Outcome,
+    handler::{Entry, HandlerError, PARKED_FOR, TestMode},
+    model::record::{Change, Record, Undelivered},
+    rules::lifecycle::{self, Step},
+    telemetry::meter::Attempt,
 };
-
-const LOCK_CHECK_POLL: Duration = Duration::from_millis(10);
 
 /// Decides what to write after an attempt. If the attempt leads to the fallback handler, calls the fallback
 /// first. The fallback is the user's code, so its call needs a valid lease.
@@ -35,8 +23,8 @@ pub(super) async fn decide(
 ) -> Outcome {
     if let Err(cause) = result {
         // Boxed, because a run has the place for this future, too, and most runs never need it.
-        let mut outcome = Box::pin(decide_failure(flight, lane, entry, record, cause, context)).await;
-        if context.parks_retries
+        let mut outcome = Box::pin(failure::decide(flight, lane, entry, record, cause, context)).await;
+        if context.test_mode == TestMode::Once
             && let Outcome::Changed(change) = &mut outcome
             && let Change::Retry { delay, .. } | Change::Wait { delay, .. } = &mut **change
         {
@@ -52,148 +40,6 @@ pub(super) async fn decide(
     ended.into_iter().for_each(|signal| context.observers.emit(signal));
     let change = lifecycle::change(Step::Complete, resume, entry.lane_rules, "").filter(|_| is_sent);
     Outcome::of(change.unwrap_or(Change::CompleteUndelivered { how: Undelivered::Skipped, resume }))
-}
-
-async fn decide_failure(
-    flight: &mut Flight<'_>,
-    lane: usize,
-    entry: &Entry,
-    record: &Record,
-    cause: HandlerError,
-    context: &ExecContext,
-) -> Outcome {
-    if is_excused(&cause, flight, context) {
-        return repeat(&cause, entry);
-    }
-    let (fault, fallback) = (cause.fault(), entry.fallback.as_deref());
-    let failures = record.failures() + u32::from(!fault.expired);
-    let roll = roll(record.delivery.id, failures);
-    let own_policy = cause.policy().map(|own| own.clone().inheriting(&entry.retry));
-    let policy = own_policy.as_ref().unwrap_or(&entry.retry);
-    let failing_for = context.instance.failing_for(&entry.id, &record.delivery, context.clock.now());
-    let waited =
-        if fault.unavailable || entry.circuit_breaker.is_some() { failing_for } else { Duration::ZERO };
-    let mut error = cause.text(ERROR_LIMIT_BYTES);
-    let failed_attempt = FailedAttempt { record, cause: &cause, policy, waited, entry, context };
-    failed_attempt.count_as_trouble(flight.started(), &error);
-    let (verdict, mut waiting) = failed_attempt.judge(flight, &error, roll);
-    let mut step =
-        lifecycle::after_failure(fault, verdict, (failures, waited), policy, fallback.is_some(), roll);
-    if let (Step::Wait { delay }, Waiting::Turn) = (step, waiting) {
-        return defer(record, (delay, error), waited, (entry, context));
-    }
-    if matches!(step, Step::Fail { .. }) {
-        let took = context.clock.now().saturating_sub(flight.started());
-        let keys = flight.answered;
-        step = failed_attempt
-            .retry_late(LateFailure { fault, failures, failing_for, took, keys, roll }, &mut error)
-            .unwrap_or(step);
-    }
-    if let (Step::Fallback, Some(fallback)) = (step, fallback) {
-        // After a pause of the process, giving up at once would repeat the handler's call needlessly.
-        while flight.next(lane).is_some_and(|item| item.permit.ticket().awaits_lock_check()) {
-            flight.wait(Box::pin(tokio::time::sleep(LOCK_CHECK_POLL))).await;
-        }
-        let may_start = may_fall_back(flight, lane, entry, context);
-        let Some(failure) = may_start.map(|took| failure(record, failures, &cause, took, (policy, waited)))
-        else {
-            return skip_fallback(flight, lane, entry, &cause);
-        };
-        let signal = Signal::FallbackTaken { record: record.delivery.id, lane: record.lane() };
-        context.observers.emit(signal);
-        let call = pin!(fall_back(fallback, record, failure, (entry, context)));
-        let Some(called) = flight.wait(context.while_claimed(&[record], call)).await else {
-            return Outcome::Lost;
-        };
-        if called.as_ref().is_err_and(|cause| is_excused(cause, flight, context)) {
-            return repeat(&cause, entry);
-        }
-        waiting = Waiting::Target(Destination::WHOLE);
-        // Long retries must leave the fallback its time to wait.
-        let waited = failing_for.saturating_sub(policy.delays_after(record.failures()));
-        step = lifecycle::after_fallback(
-            called.as_ref().err().map(HandlerError::fault),
-            waited,
-            policy,
-            !fault.expired,
-        );
-        if let Err(failed) = &called {
-            error = format!("{error}; fallback: {}", failed.text(ERROR_LIMIT_BYTES / 2));
-            error.truncate(error.floor_char_boundary(ERROR_LIMIT_BYTES));
-        }
-    }
-    let attempt = attempt_after_failure(step);
-    context.ended(entry, record, attempt, (flight.started(), flight.queued_for(lane)));
-    report(record, failures, step, &error, entry, context);
-    let backdated = failed_attempt.track_wait(step, waiting, &error);
-    let resume = flight.next(lane).is_some_and(|item| item.stops_lane);
-    let change = backdated.or_else(|| lifecycle::change(step, resume, entry.lane_rules, &error));
-    let change = change.filter(|_| attempt != Attempt::Fallback);
-    Outcome::of(change.unwrap_or(Change::CompleteUndelivered { how: Undelivered::Fallback, resume }))
-}
-
-fn attempt_after_failure(step: Step) -> Attempt {
-    match step {
-        Step::Complete | Step::Fallback => Attempt::Fallback,
-        Step::Retry { .. } => Attempt::Retry,
-        Step::Wait { .. } => Attempt::Unavailable,
-        Step::Leave => Attempt::Undecodable,
-        Step::Fail { .. } => Attempt::Failed,
-    }
-}
-
-/// Puts a record off until its turn. That is no attempt, so nothing is counted or reported.
-fn defer(
-    record: &Record,
-    (delay, error): (Duration, String),
-    waited: Duration,
-    (entry, context): (&Entry, &ExecContext),
-) -> Outcome {
-    context.instance.outages().postpone(record.delivery.id, context.clock.now() + delay);
-    // A record that has failed before is still retrying.
-    let error = if record.failures() == 0 && waited.is_zero() { DEFERRED.to_owned() } else { error };
-    Outcome::of(Change::Retry { delay, error, stop: entry.lane_rules.stop_on_first_failure, counted: false })
-}
-
-/// Whether a suspension may have caused this failure. Timeouts within the call kept running, and can surface as any error.
-fn is_excused(cause: &HandlerError, flight: &Flight<'_>, context: &ExecContext) -> bool {
-    !cause.fault().permanent && context.suspension.has_met(flight.started())
-}
-
-/// Repeats a failed call without counting it. Only a stored stop keeps the key waiting, because a fetch can return newer
-/// records before a delayed one.
-fn repeat(cause: &HandlerError, entry: &Entry) -> Outcome {
-    if !entry.lane_rules.stop_on_first_failure {
-        return Outcome::Lost;
-    }
-    let error = cause.text(ERROR_LIMIT_BYTES);
-    Outcome::of(Change::Retry { delay: Duration::ZERO, error, stop: true, counted: false })
-}
-
-/// Unless the record was discarded, the handler is called again, here or by the next owner, and then the fallback.
-fn skip_fallback(flight: &Flight<'_>, lane: usize, entry: &Entry, cause: &HandlerError) -> Outcome {
-    let Some(item) = flight.next(lane) else { return Outcome::Lost };
-    // A lost record would take the later results of its key with it.
-    let has_later_results = matches!(entry.form, Form::Batch { .. })
-        && !entry.lane_rules.stop_on_first_failure
-        && flight.rest(lane).nth(1).is_some();
-    if has_later_results && item.permit.ticket().lease_holds() {
-        let error = cause.text(ERROR_LIMIT_BYTES);
-        return Outcome::of(Change::Retry { delay: Duration::ZERO, error, stop: false, counted: false });
-    }
-    if item.permit.may_start() { repeat(cause, entry) } else { Outcome::Lost }
-}
-
-/// How long the handler took, if its fallback may start now: the lease holds, and others that want the
-/// partition do not wait too long.
-fn may_fall_back(flight: &Flight<'_>, lane: usize, entry: &Entry, context: &ExecContext) -> Option<Duration> {
-    let took = context.clock.now().saturating_sub(flight.started());
-    let permit = &flight.next(lane)?.permit;
-    // A call that began during a handover has only the rest of its time.
-    let held = took.max(permit.wanted_for());
-    let fits = lease::fallback_fits(held, entry.timeout, context.longest_hold);
-    let may_start = if fits { permit.may_go_on() } else { permit.may_start() && !flight.is_awaited() };
-    may_start.then_some(took)
 }
 
 /// If the next record of a lane has expired, ends it as failed. Returns whether it did.
@@ -216,79 +62,26 @@ pub(super) async fn end_expired(
     true
 }
 
-/// The argument of the fallback handler.
-fn failure(
-    record: &Record,
-    attempts: u32,
-    cause: &HandlerError,
-    took: Duration,
-    (policy, waited): (&RetryPolicy, Duration),
-) -> Failure {
-    Failure {
-        delivery: record.delivery.clone(),
-        attempts,
-        error: cause.to_string(),
-        chain: cause.chain(),
-        class: cause.fault().class.map(str::to_owned),
-        kind: cause.kind(),
-        retries_exhausted: policy.attempts_used(attempts, waited) > policy.max_retries
-            && !cause.fault().permanent,
-        since_scheduled: record.delivery.age + took,
-        last_attempt_took: took,
-    }
-}
-
-fn report(record: &Record, attempts: u32, step: Step, error: &str, entry: &Entry, context: &ExecContext) {
-    let id = record.delivery.id;
-    let lane = || record.lane();
-    if let Step::Retry { delay } | Step::Wait { delay } = step {
-        context.observers.emit(Signal::AttemptFailed {
-            record: id,
-            event_id: record.delivery.event_id,
-            trace_id: trace_id(record).map(str::to_owned),
-            lane: lane(),
-            attempts: matches!(step, Step::Retry { .. }).then_some(attempts),
-            delay,
-            error: error.to_owned(),
-        });
-    }
-    match step {
-        Step::Retry { delay } => {
-            context.observers.emit(Signal::RetryScheduled { record: id, lane: lane(), attempts, delay });
-        }
-        Step::Wait { delay } => {
-            context.observers.emit(Signal::TargetUnavailable { record: id, lane: lane(), delay });
-        }
-        Step::Leave => {
-            let (record_type, error) = (record.delivery.record_type.to_string(), error.to_owned());
-            context.observers.emit(Signal::Undecodable { record: id, lane: lane(), record_type, error });
-        }
-        Step::Fail { .. } => context.observers.emit(failed(record, attempts, error, entry.lane_rules)),
-        Step::Complete | Step::Fallback => {}
-    }
-}
-
 #[cfg(test)]
 mod tests {
-    use std::sync::{
-        Mutex,
-        atomic::{AtomicU32, Ordering::SeqCst},
+    use std::{
+        sync::{
+            Mutex,
+            atomic::{AtomicU32, Ordering::SeqCst},
+        },
+        time::Duration,
     };
 
     use tokio::sync::mpsc::unbounded_channel;
 
     use super::*;
     use crate::{
-        delivery::{
-            fixtures,
-            outcome::{LaneRun, Run},
-            work::LaneId,
-        },
-        handler::{BoxFuture, Context, FallbackCall},
+        delivery::fixtures,
+        handler::{BoxFuture, Context, Failure, FallbackCall},
         model::instance::Generation,
         partition::{Partition, PartitionSet},
         state::ownership::Ownership,
-        telemetry::{Observer, Observers},
+        telemetry::{Observer, Observers, Signal},
     };
 
     struct Counts(Arc<AtomicU32>);
@@ -302,13 +95,6 @@ mod tests {
         }
     }
 
-    /// A run with a record of key `a`, and one of `b`.
-    fn beside_another_key(ownership: &Ownership) -> Run {
-        let mut run = fixtures::run(ownership, 1);
-        run.lanes.push(LaneRun::new(LaneId(9), [fixtures::item(ownership, fixtures::record(2, "b"))]));
-        run
-    }
-
     /// The handler fails for good after `took` seconds, then `meanwhile` runs. Returns whether the fallback
     /// was called, and the outcome of the record.
     async fn fallback_after(took: u64, meanwhile: impl Fn(&Ownership)) -> (bool, Outcome) {
@@ -316,7 +102,7 @@ mod tests {
         let mut entry = fixtures::entry();
         Arc::get_mut(&mut entry).unwrap().fallback = Some(Arc::new(Counts(Arc::clone(&calls))));
         let (done, context) = (unbounded_channel().0, fixtures::context(&ownership));
-        let mut run = beside_another_key(&ownership);
+        let mut run = fixtures::beside_another_key(&ownership);
         let mut flight = Flight::new(&mut run, None, &done);
         flight.begin(0, 1, context.clock.now());
         tokio::time::advance(Duration::from_secs(took)).await;
@@ -360,22 +146,10 @@ mod tests {
         let (false, Outcome::Changed(change)) = fallback_after(55, drain).await else { panic!("no stop") };
         assert!(matches!(*change, Change::Retry { stop: true, counted: false, .. }), "{change:?}");
         let (ownership, done) = (fixtures::owning_all(), unbounded_channel().0);
-        let (context, mut run) = (fixtures::context(&ownership), beside_another_key(&ownership));
+        let (context, mut run) = (fixtures::context(&ownership), fixtures::beside_another_key(&ownership));
         run.lanes[0].items[0].0.expires = Some(context.clock.now());
         drain(&ownership);
         assert!(!end_expired(&mut Flight::new(&mut run, None, &done), &fixtures::entry(), 0, &context).await);
-    }
-
-    #[tokio::test(start_paused = true)]
-    async fn a_discarded_record_cancels_only_its_own_fallback() {
-        for (discarded, is_allowed) in [(0, false), (1, true)] {
-            let (ownership, done) = (fixtures::owning_all(), unbounded_channel().0);
-            let context = ExecContext { longest_hold: Duration::ZERO, ..fixtures::context(&ownership) };
-            let mut run = beside_another_key(&ownership);
-            run.lanes[discarded].items[0].0.permit.discard_flag().upgrade().unwrap().store(true, SeqCst);
-            let flight = Flight::new(&mut run, None, &done);
-            assert_eq!(may_fall_back(&flight, 0, &fixtures::entry(), &context).is_some(), is_allowed);
-        }
     }
 
     #[tokio::test(start_paused = true)]
@@ -396,20 +170,6 @@ mod tests {
                 outcome => assert!(!ends && matches!(outcome, Outcome::Untried), "{outcome:?}"),
             }
         }
-    }
-
-    #[test]
-    fn a_fallback_is_told_whether_the_retries_were_spent() {
-        let (record, entry) = (fixtures::record(1, "a"), fixtures::entry());
-        let most = entry.retry.max_retries;
-        let told = |attempts, cause| {
-            failure(&record, attempts, &cause, Duration::from_secs(3), (&entry.retry, Duration::ZERO))
-        };
-        let spent = |attempts| told(attempts, HandlerError::new("no")).retries_exhausted;
-        assert_eq!([most - 1, most, most + 1, most + 2].map(spent), [false, false, true, true]);
-        let failure = told(most + 1, HandlerError::permanent("no"));
-        assert!(!failure.retries_exhausted, "it was not tried again");
-        assert_eq!((failure.attempts, failure.since_scheduled), (most + 1, Duration::from_secs(3)));
     }
 
     /// The kinds of the signals.

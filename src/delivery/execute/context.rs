@@ -5,7 +5,7 @@ use std::{pin::Pin, time::Duration};
 use super::{expiry::Expiry, late_retries::LateRetries, slot::Transacted, suspension::Suspension};
 use crate::{
     delivery::{config::DeliveryConfig, outage::Circuits},
-    handler::{Entry, Registry, States},
+    handler::{Entry, Registry, States, TestMode},
     model::record::Record,
     rules::trouble::FailedTry,
     state::context::InstanceContext,
@@ -31,8 +31,7 @@ pub(in crate::delivery) struct ExecContext {
     pub(super) suspension: Suspension,
     pub(super) expiry: Expiry,
     pub(super) late_retries: LateRetries,
-    /// See [`Registry::parks_retries`].
-    pub(super) parks_retries: bool,
+    pub(super) test_mode: TestMode,
     /// Whether the generation of a record is the token of its claim.
     pub(in crate::delivery) is_claimed: bool,
 }
@@ -48,7 +47,7 @@ impl ExecContext {
         Self {
             circuits: Circuits::new(registry, observers, context, concurrency),
             late_retries: LateRetries::new(registry, config),
-            parks_retries: registry.parks_retries.load(std::sync::atomic::Ordering::Relaxed),
+            test_mode: registry.test_mode.get(),
             states: registry.states.clone(),
             observers: observers.clone(),
             clock: context.clock(),

@@ -1,13 +1,13 @@
 //! Decides whether a record that would fail is retried late instead, and when.
 
 use std::{
-    sync::{Mutex, PoisonError, atomic::Ordering::Relaxed},
+    sync::{Mutex, PoisonError},
     time::Duration,
 };
 
 use crate::{
     delivery::config::DeliveryConfig,
-    handler::{Entry, Registry},
+    handler::{Entry, Registry, TestMode},
     model::record::OnFailure,
     rules::retry::{Capacity, LateFailure, LatePace, RetryPolicy},
 };
@@ -23,7 +23,7 @@ pub(super) struct LateRetries {
 impl LateRetries {
     pub(super) fn new(registry: &Registry, config: &DeliveryConfig) -> Self {
         Self {
-            runs_until_idle: registry.is_under_test.load(Relaxed) && !registry.parks_retries.load(Relaxed),
+            runs_until_idle: registry.test_mode.get() == TestMode::UntilIdle,
             plain: (config.concurrency, Mutex::default()),
             transactional: (config.transactional_concurrency, Mutex::default()),
         }

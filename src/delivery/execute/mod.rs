@@ -1,12 +1,13 @@
 //! Execute: the runs in their tasks, the calls of the user's code, and the outcome of each record.
 
 mod attempt;
-mod breaker;
 mod call;
 mod context;
 mod executor;
 mod expiry;
+mod failure;
 mod flight;
+mod gate;
 mod late_retries;
 mod pilot;
 mod run;

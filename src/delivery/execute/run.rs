@@ -4,10 +4,10 @@ use std::{pin::pin, sync::Arc};
 
 use super::{
     attempt::{decide, end_expired},
-    breaker::stop_if_open,
     call::{handle, handle_batch},
     context::ExecContext,
     flight::Flight,
+    gate::stop_if_open,
     transactional::run_in_transactions,
 };
 use crate::{

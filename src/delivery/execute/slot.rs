@@ -20,7 +20,7 @@ use crate::{
         WriteSet,
     },
     support::wake::{Wake, unhindered},
-    telemetry::{Observers, Signal},
+    telemetry::Observers,
 };
 
 /// The most tries of a transaction that conflicts with others, and the pause before the second try. Each
@@ -170,7 +170,7 @@ impl Slot {
             Blocker::Rows(locked) => locked,
             // It may only have been slow. The settle that puts these records off finds out, and reports a lock.
             Blocker::Lanes => {
-                self.pool.observers.emit(Signal::StoreFailed { call: error.call, error: error.chain() });
+                self.pool.observers.emit(error.signal());
                 self.pool.locks.completion_timed_out();
                 BTreeSet::from_iter(set.stops)
             }
@@ -269,7 +269,7 @@ impl From<Resolution> for Transacted {
 /// a statement whose error the handler has ignored. If such a transaction did not count as an attempt, its
 /// retries would never end.
 fn is_by_handler(error: &StoreError) -> bool {
-    matches!(error.class, ErrorClass::Record | ErrorClass::Duplicate | ErrorClass::Refused)
+    error.is_refusal()
 }
 
 #[cfg(test)]

@@ -15,7 +15,6 @@ use crate::{
     partition::Partition,
     rules::crashes::Care,
     store::StoreError,
-    telemetry::Signal,
 };
 
 /// The first record of the run with its partition, if its call is to be tracked. Such a record runs by
@@ -50,7 +49,7 @@ pub(super) async fn fly_tracked(
 pub(super) async fn tell(call: impl Future<Output = Result<(), StoreError>>, context: &ExecContext) -> bool {
     let done = call.await;
     if let Err(error) = &done {
-        context.observers.emit(Signal::StoreFailed { call: error.call, error: error.chain() });
+        context.observers.emit(error.signal());
     }
     done.is_ok()
 }

@@ -10,7 +10,7 @@ use crate::{
     partition::Partition,
     store::Store,
     support::wake::unhindered,
-    telemetry::{Observers, Signal},
+    telemetry::Observers,
 };
 
 /// The most requests per write.
@@ -75,7 +75,7 @@ async fn write(
             // The ends are kept, or the next crash would count against calls that have returned. The runs go back
             // untried and are ready again at once, so they wait here first.
             Err(error) => {
-                observers.emit(Signal::StoreFailed { call: error.call, error: error.chain() });
+                observers.emit(error.signal());
                 tokio::time::sleep(ERROR_PAUSE).await;
             }
         }

@@ -4,9 +4,9 @@ use std::{collections::BTreeSet, pin::pin, sync::Arc, time::Duration};
 
 use super::{
     attempt::{decide, end_expired},
-    breaker::stop_if_open,
     context::ExecContext,
     flight::Flight,
+    gate::stop_if_open,
     slot::Transacted,
 };
 use crate::{
@@ -248,7 +248,7 @@ async fn end_part(
             }
         }
         Transacted::Unknown(error) => {
-            context.observers.emit(Signal::StoreFailed { call: error.call, error: error.chain() });
+            context.observers.emit(error.signal());
             part.iter().for_each(|item| flight.end(item.lane, Outcome::Lost));
         }
         Transacted::Lost | Transacted::Failed(_) | Transacted::Conflict(_) if !rest.is_empty() => {

@@ -12,7 +12,6 @@ use crate::{
     rules::lifecycle::lane_goes_on,
     state::ownership::Permit,
     store::Settled,
-    telemetry::Signal,
 };
 
 impl Lanes {
@@ -37,7 +36,7 @@ impl Lanes {
                         lost = true;
                     }
                     Outcome::Aborted(error) => {
-                        let signal = Signal::StoreFailed { call: error.call, error: error.chain() };
+                        let signal = error.signal();
                         self.wishes.signals.push(signal);
                         self.wishes.pause = true;
                         self.requeue(item.id());

@@ -14,7 +14,7 @@ use xxhash_rust::xxh3::xxh3_64_with_seed;
 use super::probe::Search;
 use crate::{
     delivery::roll::roll,
-    handler::{Admit, Entry, Groups, HandlerError, Registry},
+    handler::{Admit, Entry, Groups, HandlerError, Registry, TestMode},
     model::{
         name::Name,
         record::{Delivery, Destination, Record, RecordId},
@@ -90,7 +90,7 @@ impl Circuits {
         concurrency: (usize, usize),
     ) -> Self {
         // `run_once` shows a test what an outage does in production.
-        let runs_until_idle = registry.is_under_test.load(Relaxed) && !registry.parks_retries.load(Relaxed);
+        let runs_until_idle = registry.test_mode.get() == TestMode::UntilIdle;
         let breaker = |entry: &Arc<Entry>| {
             let most = if entry.form.is_transactional() { concurrency.1 } else { concurrency.0 };
             let target = Target::new(entry.circuit_breaker.clone(), runs_until_idle);

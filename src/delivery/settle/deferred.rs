@@ -5,13 +5,9 @@ use std::time::Duration;
 use tokio::time::Instant;
 
 use crate::{
-    delivery::{lock_probe::PROBE_INTERVAL, work::Write},
+    delivery::{lock_probe::PROBE_INTERVAL, work::Write, writes::AFTER_REFUSAL},
     state::ownership::Permit,
 };
-
-/// Pauses between two tries of a refused write: the first pause, which doubles up to the last.
-const FIRST_PAUSE: Duration = Duration::from_secs(1);
-const LAST_PAUSE: Duration = Duration::from_secs(60);
 
 pub(super) struct DeferredLane {
     /// In their order, without those in the settle in flight.
@@ -34,8 +30,7 @@ impl DeferredLane {
     /// Takes back the writes that the try which `began` then has not stored.
     pub(super) fn failed(&mut self, writes: Vec<Write>, began: Instant, now: Instant) {
         let is_locked = writes.iter().any(|write| write.origin.is_locked);
-        self.backoff =
-            if is_locked { Duration::ZERO } else { (self.backoff * 2).clamp(FIRST_PAUSE, LAST_PAUSE) };
+        self.backoff = if is_locked { Duration::ZERO } else { AFTER_REFUSAL.after(self.backoff) };
         self.retry_at = Some(now + if is_locked { PROBE_INTERVAL } else { self.backoff });
         self.tried_at = began;
         self.writes.splice(..0, writes);

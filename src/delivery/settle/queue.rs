@@ -7,8 +7,11 @@ use std::{collections::BTreeMap, time::Duration};
 
 use tokio::time::Instant;
 
-use super::{deferred::DeferredLane, settler::SETTLE_LIMIT};
-use crate::delivery::work::{Batch, LaneId, Write};
+use super::deferred::DeferredLane;
+use crate::delivery::{
+    work::{Batch, LaneId, Write},
+    writes::SETTLE_LIMIT,
+};
 
 /// The writes that are not durable yet, without the batch that the settler has.
 #[derive(Default)]

@@ -11,22 +11,18 @@ use tokio::time::Instant;
 use crate::{
     delivery::{
         lock_probe::{Blocker, LockProbe},
-        resolve::{FIRST_PAUSE, LAST_PAUSE, resolve},
+        resolve::resolve,
         signals::NO_TEXT,
         work::{Batch, LaneId},
+        writes::{AFTER_ERROR, SETTLE_LIMIT},
     },
     model::record::{Change, RecordId, Settlement},
     rules::batch_limit::BatchLimit,
     state::context::InstanceContext,
-    store::{
-        ErrorClass, FenceRow, Ignored, Resolution, SPARE_ROWS, SettleError, Settled, Store, StoreError,
-        WriteSet,
-    },
+    store::{FenceRow, Ignored, Resolution, SPARE_ROWS, SettleError, Settled, Store, StoreError, WriteSet},
     telemetry::{Observers, Signal, TroubleCause},
 };
 
-/// The most writes per transaction.
-pub(super) const SETTLE_LIMIT: usize = 5_000;
 /// The number of settles under one fence row before the next row takes its turn. Each turn fills pages of its own.
 const TURN: u32 = 512;
 
@@ -195,7 +191,7 @@ impl Settler {
 
     /// Writes these outcomes in one transaction.
     async fn settle_together(&mut self, settlements: &[Settlement]) -> Result<Together, Evicted> {
-        let (mut pause, first_try) = (FIRST_PAUSE, Instant::now());
+        let (mut pause, first_try) = (AFTER_ERROR.first, Instant::now());
         loop {
             let (began, on_the_clock) = (Instant::now(), self.context.clock().now());
             let error = match self.store.settle(self.fence, settlements).await {
@@ -217,7 +213,7 @@ impl Settler {
             if let Some(error) =
                 error.as_ref().filter(|error| !self.locks.is_brief(error, first_try.elapsed()))
             {
-                self.observers.emit(Signal::StoreFailed { call: error.call, error: error.chain() });
+                self.observers.emit(error.signal());
                 self.context.call_failed((TroubleCause::Settles, None), on_the_clock, error);
                 has_shrunk = error.timed_out && self.limit.shrink(settlements.len(), began.elapsed());
             }
@@ -241,11 +237,11 @@ impl Settler {
             if has_shrunk {
                 return Ok(Together::TooLarge);
             }
-            if error.as_ref().is_some_and(is_refusal) {
+            if error.as_ref().is_some_and(StoreError::is_refusal) {
                 return Ok(Together::Refused);
             }
             tokio::time::sleep(pause).await;
-            pause = (pause * 2).min(LAST_PAUSE);
+            pause = AFTER_ERROR.after(pause);
         }
     }
 
@@ -281,11 +277,6 @@ impl Settler {
         };
         resolve(&*self.store, &self.observers, self.fence, failed).await
     }
-}
-
-/// Whether a second try would be refused again: the outcome is the cause, not the connection.
-fn is_refusal(error: &StoreError) -> bool {
-    matches!(error.class, ErrorClass::Record | ErrorClass::Duplicate | ErrorClass::Refused)
 }
 
 fn without_text(settlement: &Settlement) -> Settlement {
@@ -419,15 +410,6 @@ mod tests {
         let sum = both(&settled(1, 20, 300), &settled(4, 50, 600));
         assert_eq!((sum.applied, sum.held, sum.releasing), (5, 70, 900));
         assert_eq!(sum.number, None);
-    }
-
-    /// All other errors are of the connection or the server, and the batch is tried again as it is.
-    #[test]
-    fn only_errors_of_the_outcome_itself_are_refusals() {
-        use ErrorClass::{Duplicate, Reconnect, Record, Refused, Resource, Retry, Setup, WrongNode};
-        let refused = |class| is_refusal(&StoreError::new("settle", class, "no"));
-        assert!([Record, Duplicate, Refused].into_iter().all(refused));
-        assert!(![Retry, Reconnect, WrongNode, Resource, Setup].into_iter().any(refused));
     }
 
     #[test]

@@ -12,7 +12,6 @@ use crate::{
     },
     model::record::{Change, Record},
     store::{ClaimEnd, NO_HANDLER},
-    telemetry::Signal,
 };
 
 /// The pause until a record without a handler in this build may be claimed again, by any instance.
@@ -42,7 +41,7 @@ impl Claims {
                 Outcome::Untried if !self.holds(id, token) => {}
                 Outcome::Untried => self.waiting.put_back(run.entry.number, item),
                 Outcome::Aborted(error) => {
-                    self.signals.push(Signal::StoreFailed { call: error.call, error: error.chain() });
+                    self.signals.push(error.signal());
                     let error = error.chain();
                     let (delay, counted) = (ERROR_PAUSE, false);
                     self.change(&item.record, Change::Retry { delay, error, stop: false, counted }, now);

@@ -1,9 +1,13 @@
 //! Each attempt has one next step, and a record that has failed for good is never retried.
 
+use std::time::Duration;
+
 use keylane::{
     OnFailure,
     inner::Change,
-    rules::lifecycle::{LaneRules, Step, after_fallback, after_handler, change, lane_goes_on},
+    rules::lifecycle::{
+        LaneRules, RetryState, Step, Verdict, after_failure, after_fallback, change, lane_goes_on,
+    },
 };
 use proptest::{option, prelude::*};
 
@@ -20,6 +24,14 @@ fn step() -> impl Strategy<Value = Step> {
     ]
 }
 
+fn verdict() -> impl Strategy<Value = Verdict> {
+    prop_oneof![
+        Just(Verdict::Counts),
+        Just(Verdict::Overdue),
+        super::millis(0..=100_000_000).prop_map(Verdict::Waits)
+    ]
+}
+
 fn lane_rules() -> impl Strategy<Value = LaneRules> {
     (any::<bool>(), any::<bool>()).prop_map(|(stop_on_first_failure, block)| LaneRules {
         stop_on_first_failure,
@@ -31,37 +43,30 @@ proptest! {
     #![proptest_config(super::config())]
 
     #[test]
-    fn each_attempt_has_its_step(
-        fault in option::of(fault()), failures in 1..30_u32, policy in policy(), has_fallback: bool, roll in 0.0..1.0_f64,
-        waited in super::millis(0..=100_000_000),
+    fn each_failure_has_its_step(
+        fault in fault(), verdict in verdict(), failures in 1..30_u32, policy in policy(), has_fallback: bool,
+        roll in 0.0..1.0_f64, waited in super::millis(0..=100_000_000),
     ) {
-        let step = after_handler(fault, failures, waited, &policy, has_fallback, roll);
-        if fault.is_some_and(|fault| fault.expired) {
-            let expected = if has_fallback { Step::Fallback } else { Step::Fail { counted: false } };
-            prop_assert_eq!(step, expected);
-            return Ok(());
-        }
-        if fault.is_some_and(|fault| policy.leaves(fault)) {
+        let step = after_failure(fault, verdict, RetryState { failures, waited }, &policy, has_fallback, roll);
+        let last = if has_fallback { Step::Fallback } else { Step::Fail { counted: !fault.expired } };
+        if let Verdict::Waits(wanted) = verdict {
+            let delay = wanted.min(policy.max_delay).max(Duration::from_millis(100));
+            prop_assert_eq!(step, Step::Wait { delay }, "never a hot loop");
+        } else if fault.expired {
+            prop_assert_eq!(step, last);
+        } else if policy.leaves(fault) {
             prop_assert_eq!(step, Step::Leave);
-            return Ok(());
-        }
-        if let Some(delay) = fault.and_then(|fault| policy.wait(fault, waited)) {
-            prop_assert!(fault.is_some_and(|fault| fault.unavailable) && waited < policy.max_unavailable);
-            prop_assert!(delay >= std::time::Duration::from_millis(100), "never a hot loop");
-            prop_assert_eq!(step, Step::Wait { delay });
-            return Ok(());
-        }
-        let delay = fault.and_then(|fault| policy.delay(failures, fault, roll));
-        let expected = match (fault, delay, has_fallback) {
-            (None, ..) => Step::Complete,
-            (Some(_), Some(delay), _) => Step::Retry { delay },
-            (Some(_), None, true) => Step::Fallback,
-            (Some(_), None, false) => Step::Fail { counted: true },
-        };
-        prop_assert_eq!(step, expected);
-        if fault.is_some_and(|fault| fault.permanent) || failures > policy.max_retries {
-            let retried = matches!(step, Step::Retry { .. });
-            prop_assert!(!retried);
+        } else if fault.permanent || failures > policy.max_retries {
+            prop_assert_eq!(step, last);
+        } else if waited < policy.max_unavailable {
+            let is_refuted = verdict == Verdict::Counts && fault.unavailable;
+            let mut counted = fault;
+            counted.retry_after = fault.retry_after.filter(|_| !is_refuted);
+            prop_assert_eq!(step, policy.delay(failures, counted, roll).map_or(last, |delay| Step::Retry { delay }));
+        } else {
+            // It may have skipped steps of a listed schedule, but it waits no longer.
+            let is_retried = matches!(step, Step::Retry { .. });
+            prop_assert!(is_retried || step == last);
         }
     }
 

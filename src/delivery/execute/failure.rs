@@ -1,0 +1,410 @@
+//! What becomes of a record whose call has returned an error. [`decide`] lists the steps, in order.
+//!
+//! Suppose that a mail server refuses a connection. The circuits find no evidence that the server works, so the failure does
+//! not count: the record waits, and keeps its retries. Had the server just accepted other mails, the failure would count, and the
+//! retry policy would choose the next step. After its last retry, a record goes to its fallback. Without one, it is retried slowly
+//! until `max_unavailable` has passed, and only then fails.
+//!
+//! The decisions themselves are pure functions in `rules`. This file gathers their inputs and applies their results.
+
+use std::{borrow::Cow, ops::ControlFlow, pin::pin, time::Duration};
+
+use xxhash_rust::xxh3::xxh3_64;
+
+use super::{call::fall_back, context::ExecContext, flight::Flight};
+use crate::{
+    delivery::{
+        outage::{attempt_of, identity},
+        outcome::Outcome,
+        roll::roll,
+        signals::{ERROR_LIMIT_BYTES, failed},
+    },
+    handler::{self, Entry, Form, HandlerError},
+    model::record::{Change, Destination, Record, Undelivered},
+    rules::{
+        circuit::FailedCall,
+        lease,
+        lifecycle::{self, RetryState, Step},
+        outage::{Failure, Verdict, Waiting},
+        retry::{LateFailure, RetryPolicy},
+        trouble::FailedTry,
+    },
+    store::{DEFERRED, EXHAUSTED},
+    telemetry::{Signal, meter::Attempt, trace::trace_id},
+};
+
+/// A record's wait is not backdated by less.
+const LEAST_BACKDATING: Duration = Duration::from_millis(100);
+const LOCK_CHECK_POLL: Duration = Duration::from_millis(10);
+
+/// Decides what to write for the next record of a lane, whose call has failed. That may include a call of its fallback.
+pub(super) async fn decide(
+    flight: &mut Flight<'_>,
+    lane: usize,
+    entry: &Entry,
+    record: &Record,
+    cause: HandlerError,
+    context: &ExecContext,
+) -> Outcome {
+    let mut attempt = FailedAttempt::new(lane, entry, record, cause, context);
+    if is_excused(&attempt.cause, flight, context) {
+        return attempt.repeat();
+    }
+    attempt.count_for_ejection(flight);
+    let verdict = attempt.judge(flight);
+    let step = attempt.choose_step(verdict);
+    if let (Step::Wait { delay }, Waiting::Turn) = (step, attempt.waiting) {
+        return attempt.postpone(delay);
+    }
+    let step = attempt.retry_slowly(step, flight);
+    let step = match attempt.fall_back(step, flight).await {
+        ControlFlow::Continue(step) => step,
+        ControlFlow::Break(outcome) => return outcome,
+    };
+    attempt.report(step, flight);
+    let backdated = attempt.track_wait(step);
+    Outcome::of(backdated.unwrap_or_else(|| attempt.change(step, flight)))
+}
+
+struct FailedAttempt<'a> {
+    /// The index of the record's lane in its run.
+    lane: usize,
+    entry: &'a Entry,
+    record: &'a Record,
+    cause: HandlerError,
+    context: &'a ExecContext,
+    /// The error's own policy, or else the handler's.
+    policy: Cow<'a, RetryPolicy>,
+    /// The counted failures of the record, including this one.
+    failures: u32,
+    /// The time since the record's first failure.
+    failing_for: Duration,
+    /// The same if this failure can be part of an outage, and otherwise zero.
+    waited: Duration,
+    /// A number in `0..1`, for jitter.
+    roll: f64,
+    /// The text to store.
+    error: String,
+    waiting: Waiting,
+}
+
+impl<'a> FailedAttempt<'a> {
+    fn new(
+        lane: usize,
+        entry: &'a Entry,
+        record: &'a Record,
+        cause: HandlerError,
+        context: &'a ExecContext,
+    ) -> Self {
+        let failures = record.failures() + u32::from(!cause.fault().expired);
+        let own_policy = cause.policy().map(|own| Cow::Owned(own.clone().inheriting(&entry.retry)));
+        let failing_for = context.instance.failing_for(&entry.id, &record.delivery, context.clock.now());
+        let may_be_outage = cause.fault().unavailable || entry.circuit_breaker.is_some();
+        Self {
+            lane,
+            entry,
+            record,
+            context,
+            policy: own_policy.unwrap_or(Cow::Borrowed(&entry.retry)),
+            failures,
+            failing_for,
+            waited: if may_be_outage { failing_for } else { Duration::ZERO },
+            roll: roll(record.delivery.id, failures),
+            error: cause.text(ERROR_LIMIT_BYTES),
+            waiting: Waiting::Retry,
+            cause,
+        }
+    }
+
+    /// Repeats the call without counting it. Only a stored stop keeps the key waiting, because a fetch can return newer
+    /// records before a delayed one.
+    fn repeat(&self) -> Outcome {
+        if self.entry.lane_rules.stop_on_first_failure { self.retry_at_once(true) } else { Outcome::Lost }
+    }
+
+    fn retry_at_once(&self, stop: bool) -> Outcome {
+        let error = self.cause.text(ERROR_LIMIT_BYTES);
+        Outcome::of(Change::Retry { delay: Duration::ZERO, error, stop, counted: false })
+    }
+
+    /// Counts the call against this instance, unless the record or the target's rate limit explains its failure.
+    fn count_for_ejection(&self, flight: &Flight<'_>) {
+        let Self { entry, record, cause, context, .. } = self;
+        let is_sent = record.delivery.destination.get().is_some() && cause.postponed().is_none();
+        if !is_sent || cause.fault().expired {
+            return;
+        }
+        let (troubles, is_first) = (context.instance.troubles(), record.is_first_attempt());
+        if is_first {
+            troubles.first_attempt(entry.number, false);
+        }
+        if self.policy.may_be_outage(cause.fault()) && !cause.is_pacing() {
+            let key = is_first.then(|| xxh3_64(record.delivery.key.as_bytes()));
+            let failed = FailedTry { began: flight.started(), ended: context.clock.now() };
+            troubles.call_failed(entry.number, failed, key, &self.error);
+        }
+    }
+
+    /// Asks the handler's circuits whether the record or its target is to blame. This failure may open one.
+    fn judge(&mut self, flight: &Flight<'_>) -> Verdict {
+        let Self { entry, record, context, waited, roll, .. } = *self;
+        let (id, key) = (record.delivery.id, xxh3_64(record.delivery.key.as_bytes()));
+        let (fault, is_pacing, policy) = (self.cause.fault(), self.cause.is_pacing(), &*self.policy);
+        let attempt = attempt_of(record, flight.started(), context.is_claimed);
+        let failure = Failure {
+            record: identity(record),
+            attempt,
+            postponed: self.cause.postponed(),
+            call: FailedCall { id, key, retry_after: fault.retry_after, is_pacing, policy, waited },
+            fault,
+            error: &self.error,
+            is_refutable: self.cause.is_refutable(),
+            has_company: attempt.is_some_and(|it| flight.has_served(it.destination)),
+            roll,
+        };
+        let verdict;
+        (verdict, self.waiting) = context.circuits.judge(entry, failure);
+        verdict
+    }
+
+    /// Applies the retry policy to the verdict.
+    fn choose_step(&self, verdict: Verdict) -> Step {
+        let state = RetryState { failures: self.failures, waited: self.waited };
+        let has_fallback = self.entry.fallback.is_some();
+        lifecycle::after_failure(self.cause.fault(), verdict, state, &self.policy, has_fallback, self.roll)
+    }
+
+    /// Delays a record whose handler has asked to be called later. That is no attempt, so nothing is counted or reported.
+    fn postpone(self, delay: Duration) -> Outcome {
+        let Self { entry, record, context, .. } = self;
+        context.instance.outages().postpone(record.delivery.id, context.clock.now() + delay);
+        // A record that has failed before is still retrying.
+        let error =
+            if record.failures() == 0 && self.waited.is_zero() { DEFERRED.to_owned() } else { self.error };
+        Outcome::of(Change::Retry {
+            delay,
+            error,
+            stop: entry.lane_rules.stop_on_first_failure,
+            counted: false,
+        })
+    }
+
+    /// Replaces a final failure with a slow retry, if the record has any. A prefix of its error marks it for the alarm.
+    fn retry_slowly(&mut self, step: Step, flight: &Flight<'_>) -> Step {
+        let Self { entry, record, context, failures, failing_for, roll, .. } = *self;
+        if !matches!(step, Step::Fail { .. }) {
+            return step;
+        }
+        let now = context.clock.now();
+        let (fault, took) = (self.cause.fault(), now.saturating_sub(flight.started()));
+        let failure = LateFailure { fault, failures, failing_for, took, keys: flight.answered, roll };
+        let Some(delay) = context.late_retries.delay(entry, &self.policy, failure, now) else { return step };
+        if failures == self.policy.max_retries + 1 {
+            context.observers.emit(Signal::RetriesExhausted {
+                record: record.delivery.id,
+                event_id: record.delivery.event_id,
+                trace_id: record.delivery.trace_id().map(str::to_owned),
+                lane: record.lane(),
+                attempts: failures,
+                error: self.error.clone(),
+            });
+        }
+        self.set_error(format!("{EXHAUSTED}{}", self.error));
+        Step::Retry { delay }
+    }
+
+    /// Calls the fallback if that is the step, and continues with the step that follows the call. Breaks if it could not finish.
+    async fn fall_back(&mut self, step: Step, flight: &mut Flight<'_>) -> ControlFlow<Outcome, Step> {
+        let Self { lane, entry, record, context, .. } = *self;
+        let (Step::Fallback, Some(fallback)) = (step, entry.fallback.as_deref()) else {
+            return ControlFlow::Continue(step);
+        };
+        // After the process was frozen, giving up at once would repeat the handler's call needlessly.
+        while flight.next(lane).is_some_and(|item| item.permit.ticket().awaits_lock_check()) {
+            flight.wait(Box::pin(tokio::time::sleep(LOCK_CHECK_POLL))).await;
+        }
+        let took = context.clock.now().saturating_sub(flight.started());
+        if !self.may_fall_back(took, flight) {
+            return ControlFlow::Break(self.skip_fallback(flight));
+        }
+        context.observers.emit(Signal::FallbackTaken { record: record.delivery.id, lane: record.lane() });
+        let call = pin!(fall_back(fallback, record, self.for_fallback(took), (entry, context)));
+        let Some(called) = flight.wait(context.while_claimed(&[record], call)).await else {
+            return ControlFlow::Break(Outcome::Lost);
+        };
+        if let Err(failed) = &called {
+            if is_excused(failed, flight, context) {
+                return ControlFlow::Break(self.repeat());
+            }
+            self.set_error(format!("{}; fallback: {}", self.error, failed.text(ERROR_LIMIT_BYTES / 2)));
+        }
+        self.waiting = Waiting::Target(Destination::WHOLE);
+        // Long retries must leave the fallback its time to wait.
+        let waited = self.failing_for.saturating_sub(self.policy.delays_after(record.failures()));
+        let fault = called.as_ref().err().map(HandlerError::fault);
+        ControlFlow::Continue(lifecycle::after_fallback(
+            fault,
+            waited,
+            &self.policy,
+            !self.cause.fault().expired,
+        ))
+    }
+
+    /// Whether the lease holds, and an instance that wants the partition would not wait too long. The handler `took` this long.
+    fn may_fall_back(&self, took: Duration, flight: &Flight<'_>) -> bool {
+        let Some(item) = flight.next(self.lane) else { return false };
+        // A call that began during a handover has only the rest of its time.
+        let held = took.max(item.permit.wanted_for());
+        match lease::fallback_fits(held, self.entry.timeout, self.context.longest_hold) {
+            true => item.permit.may_go_on(),
+            false => item.permit.may_start() && !flight.is_awaited(),
+        }
+    }
+
+    /// Unless the record was discarded, the handler is called again, here or by the next owner, and then the fallback.
+    fn skip_fallback(&self, flight: &Flight<'_>) -> Outcome {
+        let Some(item) = flight.next(self.lane) else { return Outcome::Lost };
+        // A lost record would take the later results of its key with it.
+        let has_later_results = matches!(self.entry.form, Form::Batch { .. })
+            && !self.entry.lane_rules.stop_on_first_failure
+            && flight.rest(self.lane).nth(1).is_some();
+        if has_later_results && item.permit.ticket().lease_holds() {
+            return self.retry_at_once(false);
+        }
+        if item.permit.may_start() { self.repeat() } else { Outcome::Lost }
+    }
+
+    /// The argument of the fallback handler.
+    fn for_fallback(&self, took: Duration) -> handler::Failure {
+        let Self { record, cause, policy, .. } = self;
+        handler::Failure {
+            delivery: record.delivery.clone(),
+            attempts: self.failures,
+            error: cause.to_string(),
+            chain: cause.chain(),
+            class: cause.fault().class.map(str::to_owned),
+            kind: cause.kind(),
+            retries_exhausted: policy.attempts_used(self.failures, self.waited) > policy.max_retries
+                && !cause.fault().permanent,
+            since_scheduled: record.delivery.age + took,
+            last_attempt_took: took,
+        }
+    }
+
+    /// Tells the meters and the observers how the attempt has ended.
+    fn report(&self, step: Step, flight: &Flight<'_>) {
+        let Self { entry, record, context, failures: attempts, .. } = *self;
+        let (id, lane, error) = (record.delivery.id, || record.lane(), &self.error);
+        let ended = match step {
+            Step::Complete | Step::Fallback => Attempt::Fallback,
+            Step::Retry { .. } => Attempt::Retry,
+            Step::Wait { .. } => Attempt::Unavailable,
+            Step::Leave => Attempt::Undecodable,
+            Step::Fail { .. } => Attempt::Failed,
+        };
+        context.ended(entry, record, ended, (flight.started(), flight.queued_for(self.lane)));
+        if let Step::Retry { delay } | Step::Wait { delay } = step {
+            context.observers.emit(Signal::AttemptFailed {
+                record: id,
+                event_id: record.delivery.event_id,
+                trace_id: trace_id(record).map(str::to_owned),
+                lane: lane(),
+                attempts: matches!(step, Step::Retry { .. }).then_some(attempts),
+                delay,
+                error: error.clone(),
+            });
+        }
+        context.observers.emit(match step {
+            Step::Retry { delay } => Signal::RetryScheduled { record: id, lane: lane(), attempts, delay },
+            Step::Wait { delay } => Signal::TargetUnavailable { record: id, lane: lane(), delay },
+            Step::Leave => {
+                let record_type = record.delivery.record_type.to_string();
+                Signal::Undecodable { record: id, lane: lane(), record_type, error: error.clone() }
+            }
+            Step::Fail { .. } => failed(record, attempts, error, entry.lane_rules),
+            Step::Complete | Step::Fallback => return,
+        });
+    }
+
+    /// Tracks whether the record waits for its target, for the alarm. If an open circuit has held it back for longer than it has
+    /// `waited`, returns the change that backdates its wait, so that this time counts toward `max_unavailable`.
+    fn track_wait(&self, step: Step) -> Option<Change> {
+        let Self { entry, record, context, .. } = *self;
+        let (id, outages, now) = (record.delivery.id, context.instance.outages(), context.clock.now());
+        let (
+            Step::Wait { delay } | Step::Retry { delay },
+            Waiting::Target(destination) | Waiting::Asked(destination),
+        ) = (step, self.waiting)
+        else {
+            outages.end(id, || now).into_iter().for_each(|signal| context.observers.emit(signal));
+            return None;
+        };
+        let alarm = matches!(self.waiting, Waiting::Target(_)).then_some(self.policy.unavailable_alarm);
+        let raised = outages.wait(id, (&record.delivery.handler, &self.error), (now, now + delay), alarm);
+        raised.into_iter().for_each(|signal| context.observers.emit(signal));
+        let held_for = context.circuits.held_for(entry, destination).min(record.delivery.age);
+        outages.locate(id, destination, held_for, now);
+        let stop = entry.lane_rules.stop_on_first_failure;
+        let is_backdated = matches!(step, Step::Wait { .. }) && held_for > self.waited + LEAST_BACKDATING;
+        is_backdated.then(|| Change::Wait { delay, error: self.error.clone(), stop, held_for })
+    }
+
+    fn change(&self, step: Step, flight: &Flight<'_>) -> Change {
+        let resume = flight.next(self.lane).is_some_and(|item| item.stops_lane);
+        // After a failure, only a fallback completes a record.
+        let change = lifecycle::change(step, resume, self.entry.lane_rules, &self.error)
+            .filter(|_| step != Step::Complete);
+        change.unwrap_or(Change::CompleteUndelivered { how: Undelivered::Fallback, resume })
+    }
+
+    fn set_error(&mut self, mut error: String) {
+        error.truncate(error.floor_char_boundary(ERROR_LIMIT_BYTES));
+        self.error = error;
+    }
+}
+
+/// Whether a suspension may have caused this failure. Timeouts within the call kept running, and can surface as any error.
+fn is_excused(cause: &HandlerError, flight: &Flight<'_>, context: &ExecContext) -> bool {
+    !cause.fault().permanent && context.suspension.has_met(flight.started())
+}
+
+#[cfg(test)]
+mod tests {
+    use std::sync::atomic::Ordering::SeqCst;
+
+    use tokio::sync::mpsc::unbounded_channel;
+
+    use super::*;
+    use crate::delivery::fixtures;
+
+    #[tokio::test(start_paused = true)]
+    async fn a_discarded_record_cancels_only_its_own_fallback() {
+        for (discarded, is_allowed) in [(0, false), (1, true)] {
+            let (ownership, done) = (fixtures::owning_all(), unbounded_channel().0);
+            let context = ExecContext { longest_hold: Duration::ZERO, ..fixtures::context(&ownership) };
+            let (mut run, record, entry) =
+                (fixtures::beside_another_key(&ownership), fixtures::record(1, "a"), fixtures::entry());
+            run.lanes[discarded].items[0].0.permit.discard_flag().upgrade().unwrap().store(true, SeqCst);
+            let attempt = FailedAttempt::new(0, &entry, &record, HandlerError::new("no"), &context);
+            assert_eq!(
+                attempt.may_fall_back(Duration::ZERO, &Flight::new(&mut run, None, &done)),
+                is_allowed
+            );
+        }
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_fallback_is_told_whether_the_retries_were_spent() {
+        let (record, entry) = (fixtures::record(1, "a"), fixtures::entry());
+        let (context, most) = (fixtures::context(&fixtures::owning_all()), entry.retry.max_retries);
+        let told = |failures, cause| {
+            FailedAttempt { failures, ..FailedAttempt::new(0, &entry, &record, cause, &context) }
+                .for_fallback(Duration::from_secs(3))
+        };
+        let spent = |attempts| told(attempts, HandlerError::new("no")).retries_exhausted;
+        assert_eq!([most - 1, most, most + 1, most + 2].map(spent), [false, false, true, true]);
+        let failure = told(most + 1, HandlerError::permanent("no"));
+        assert!(!failure.retries_exhausted, "it was not tried again");
+        assert_eq!((failure.attempts, failure.since_scheduled), (most + 1, Duration::from_secs(3)));
+    }
+}
