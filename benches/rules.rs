@@ -12,12 +12,14 @@ use keylane::{
     admin::{Generation, InstanceId},
     inner::Claim,
     partition::{PARTITION_COUNT, Partition, PartitionSet},
-    rules::assignment::assign,
-    rules::retry::Fault,
     rules::{
-        horizon::{Head, Horizon},
-        reading::{Readings, Statement},
-        witnesses::Snapshot,
+        cluster::assignment::assign,
+        fetch::{
+            horizon::{Head, Horizon},
+            scan_plan::{Readings, Statement},
+            witnesses::Snapshot,
+        },
+        retry::Fault,
     },
 };
 use uuid::Uuid;

@@ -9,7 +9,7 @@ use crate::{
     delivery::DeliveryConfig,
     model::record::{KEY_LIMIT_BYTES, OnFailure},
     rules::{
-        lease,
+        cluster::lease,
         retry::{LONGEST, RetryPolicy},
     },
     store::{Completed, DatabaseConfig, Mode, StoreSettings, Tables},
@@ -206,7 +206,7 @@ setters! { DeliveryConfig {
     handler_timeout: Duration,
     stop_on_first_failure: bool
     ; some on_failure: OnFailure
-    ; some circuit_breaker: crate::rules::breaker::CircuitBreaker
+    ; some circuit_breaker: crate::rules::outage::settings::CircuitBreaker
     ; some tenant_separator: String
 } }
 

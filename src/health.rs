@@ -7,7 +7,7 @@ use serde::{Serialize, Serializer};
 use crate::{
     model::name::Name,
     partition::PartitionSet,
-    state::{context::InstanceContext, ejection::Ejection},
+    state::{context::InstanceContext, ejection::last::Ejection},
     telemetry::{Alarm, Stall, Trouble, TroubleCause, stalls::one_per_handler},
 };
 

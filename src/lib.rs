@@ -137,9 +137,9 @@ pub use model::record::{Delivery, OnFailure, OutboxEvent, Record, RecordId};
 pub use outbox::builder::{BuildError, OutboxBuilder};
 pub use outbox::{Outbox, TransactionError};
 #[doc(inline)]
-pub use rules::breaker::CircuitBreaker;
-#[doc(inline)]
 pub use rules::debounce::Debounce;
+#[doc(inline)]
+pub use rules::outage::settings::CircuitBreaker;
 #[doc(inline)]
 pub use rules::periodic::{Periodic, Tick};
 #[doc(inline)]

@@ -73,7 +73,7 @@ pub use self::{
 use crate::{
     config::RetentionConfig,
     model::record::RecordId,
-    state::notifications::Announcer,
+    state::wake::notifications::Announcer,
     store::{PURGED_AT_ONCE, Sought, Store, StoreError},
     support::commit_wake::CommitWake,
     telemetry::MonitoringConfig,

@@ -5,7 +5,7 @@ use std::{fmt, time::Duration};
 use super::fleet::{Fleet, Member};
 use crate::{
     handler::is_of_pattern,
-    rules::ejection::{Condition, Peer},
+    rules::ejection::decision::{Condition, Peer},
     store::Instance,
     telemetry::{
         Trouble, TroubleCause,

@@ -18,7 +18,7 @@ use super::{
 use crate::{
     model::instance::{ClusterView, InstanceId},
     partition::{Partition, PartitionSet},
-    state::{context::InstanceContext, vitals::Vitals},
+    state::{context::InstanceContext, status::Vitals},
     store::Store,
     support::wake::{Wake, unhindered},
     telemetry::{Observers, Signal},

@@ -19,7 +19,7 @@ use super::{ClusterConfig, heartbeat::ViewSnapshot, takeover::Peers, timeouts::P
 use crate::{
     model::instance::{ClusterView, Generation, InstanceId, InstanceState},
     partition::{Partition, PartitionSet},
-    rules::{
+    rules::cluster::{
         assignment::{Moves, assign, moves},
         liveness::{Observations, Suspect},
     },

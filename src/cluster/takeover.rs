@@ -1,6 +1,6 @@
 //! Early takeover: holds this instance's session lock and watches those of its peers.
 //!
-//! While a lock is declared, the lease is [limited](crate::rules::takeover) by the last check of it. After any
+//! While a lock is declared, the lease is [limited](crate::rules::cluster::takeover) by the last check of it. After any
 //! failure the instance withdraws the lock, which returns it to the heartbeat lease, and later takes a new one.
 //!
 //! The task also listens for notifications, so that both need only one connection.
@@ -17,11 +17,13 @@ use super::ClusterConfig;
 use crate::{
     model::instance::InstanceId,
     rules::{
-        horizon::Server,
-        liveness::Suspect,
-        takeover::{self, LockObservations, SLOW_CHECK, WINDOW},
+        cluster::{
+            liveness::Suspect,
+            takeover::{self, LockObservations, SLOW_CHECK, WINDOW},
+        },
+        fetch::horizon::Server,
     },
-    state::{context::InstanceContext, notifications::listen},
+    state::{context::InstanceContext, wake::notifications::listen},
     store::{Notifier, SessionLock, Store},
     support::commit_wake::CommitWake,
     telemetry::{Observers, Signal},

@@ -14,17 +14,18 @@ use super::{
     claims::{Claims, LockedOutcomes, Renewal, Wanted, Writer, Written, renew},
     config::DeliveryConfig,
     execute::{Event, ExecContext, Executor, ExecutorSetup},
+    fairness::shares::Shares,
     lock_probe::LockProbe,
     outage::{Circuits, Paused, Search},
-    reservations::Reservations,
-    shares::Shares,
+    shared_rates::Reservations,
 };
 use crate::{
+    delivery::refresh::{failing, requests},
     handler::Registry,
     model::{instance::InstanceId, record::RecordId},
     partition::PartitionSet,
     rules::claim::renew_after,
-    state::{context::InstanceContext, failing, requests},
+    state::context::InstanceContext,
     store::{ClaimOutcome, Claimed, Claiming, FenceRow, Handlers, Source, Store, StoreError, WriteSet},
     support::commit_wake::CommitWake,
     telemetry::{Observers, Signal, TroubleCause},
@@ -481,7 +482,7 @@ async fn claim_what_fits(
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::{delivery::fixtures, memory::MemoryPool, rules::lease::trusted_until};
+    use crate::{delivery::fixtures, memory::MemoryPool, rules::cluster::lease::trusted_until};
 
     const LEASE: Duration = Duration::from_secs(10);
 

@@ -7,8 +7,8 @@ use serde::{Deserialize, Serialize};
 use crate::{
     model::record::OnFailure,
     rules::{
-        breaker::CircuitBreaker,
-        fetch_window::{FetchWindow, Sizes},
+        fetch::window::{FetchWindow, Sizes},
+        outage::settings::CircuitBreaker,
         pacing::FetchLimits,
     },
 };

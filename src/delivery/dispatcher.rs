@@ -1,32 +1,33 @@
 //! The dispatcher: the one task that knows all stations. Events in, commands out.
 
+mod discards;
 mod fetching;
-mod handing_over;
-mod looking;
+mod handover;
+mod lookahead;
 
 use std::{sync::Arc, time::Duration};
 
 use tokio::time::Instant;
 
-use super::reservations::Reservations;
 use super::{
     background::{Task, result_of},
     config::DeliveryConfig,
-    discards::Discards,
+    dispatcher::discards::Discards,
     execute::{Event, ExecContext, Executor, ExecutorSetup},
+    fairness::shares::Shares,
     fetch::{Lookahead, Planner},
     lanes::{Lanes, REVIEWED_AT_ONCE, Wishes},
     lock_probe::LockProbe,
     outage::{Circuits, Paused},
     settle::{Evicted, SettleQueue, Settler, Written},
-    shares::Shares,
+    shared_rates::Reservations,
     work::{Batch, Write},
 };
 use crate::{
     handler::Registry,
     model::instance::InstanceId,
-    rules::{pacing, tenants::TenantSeparator},
-    state::{context::InstanceContext, ownership::Calls, vitals::ListenState},
+    rules::{fairness::tenants::TenantSeparator, pacing},
+    state::{context::InstanceContext, ownership::Calls, status::ListenState},
     store::{FenceRow, Store},
     support::commit_wake::CommitWake,
     telemetry::{Observers, Signal},
@@ -82,7 +83,7 @@ pub(crate) struct Dispatcher {
     paused: Paused,
     discards: Discards,
     reservations: Reservations,
-    handovers: handing_over::Handovers,
+    handovers: handover::Handovers,
     /// What the runtime has given to this dispatcher. Never changes.
     outside: Outside,
 }
@@ -153,7 +154,7 @@ impl Dispatcher {
             calls: Calls::Cancelled,
             changes: None,
             paused: Paused::default(),
-            handovers: handing_over::Handovers::default(),
+            handovers: handover::Handovers::default(),
             discards: Discards::start(
                 Arc::clone(&store),
                 context.ownership().clone(),
@@ -449,7 +450,7 @@ mod tests {
             record::{Change, Due, Stop, StopReason},
         },
         partition::{Partition, PartitionSet},
-        rules::reading::Readings,
+        rules::fetch::scan_plan::Readings,
         store::{ErrorClass, StoreError},
     };
 

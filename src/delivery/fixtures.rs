@@ -7,8 +7,8 @@ use smallvec::{SmallVec, smallvec};
 use super::{
     DeliveryConfig, Dispatcher, Setup,
     execute::ExecContext,
+    fairness::shares::{Shares, Vacancy},
     outcome::{LaneRun, Run},
-    shares::{Shares, Vacancy},
     work::{Item, LaneId},
 };
 use crate::{
@@ -22,7 +22,7 @@ use crate::{
         record::{Delivery, Due, NewRecord, Record},
     },
     partition::Partition,
-    rules::horizon::Server,
+    rules::fetch::horizon::Server,
     state::{context::InstanceContext, ownership::Ownership},
     store::{FenceRow, Store, StoreSettings, Tables},
     support::clock::Clock,

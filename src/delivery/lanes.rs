@@ -2,11 +2,13 @@
 
 mod admission;
 mod deferral;
+mod effects;
 mod fetches;
 mod intake;
 mod lane;
 mod limits;
 mod lists;
+mod load;
 mod memory;
 mod missing;
 mod names;
@@ -18,33 +20,31 @@ mod releases;
 mod requeue;
 mod split;
 mod stop;
-mod survey;
 mod suspects;
 mod table;
 mod turns;
-mod wishes;
 
 use std::time::Duration;
 
 use tokio::time::Instant;
 
+pub(super) use self::{effects::Wishes, load::Survey, parked::REVIEWED_AT_ONCE};
 use self::{
     fetches::Fetches, memory::Memory, names::Names, parked::Parked, ready::Ready, releases::Releases,
     suspects::Suspects, table::LaneTable,
 };
-pub(super) use self::{parked::REVIEWED_AT_ONCE, survey::Survey, wishes::Wishes};
 use super::{
     absences::Absences,
+    fairness::shares::{Shares, Vacancy},
     outage::Review,
     outcome::Run,
-    shares::{Shares, Vacancy},
     work::{FetchStart, InMemory, LaneId},
 };
 use crate::{
     handler::Groups,
     model::record::{Change, Lane, Record, RecordId},
     partition::{PARTITION_COUNT, Partition, PartitionSet},
-    rules::{crashes::Care, handover::Handlers, tenants::TenantSeparator},
+    rules::{cluster::handover::Handlers, crashes::Care, fairness::tenants::TenantSeparator},
     store::Suspicion,
     telemetry::Signal,
 };

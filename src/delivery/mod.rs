@@ -61,23 +61,22 @@ mod background;
 mod claimer;
 mod claims;
 mod config;
-mod discards;
 mod dispatcher;
 mod execute;
+mod fairness;
 mod fetch;
 #[cfg(test)]
 mod fixtures;
+mod jitter;
 mod lanes;
 mod lock_probe;
 mod outage;
 mod outcome;
-mod quotas;
-mod reservations;
+pub(crate) mod refresh;
 mod resolve;
-mod roll;
 mod scope;
 mod settle;
-mod shares;
+mod shared_rates;
 mod signals;
 mod timers;
 mod work;
@@ -86,7 +85,7 @@ mod writes;
 pub(crate) use claimer::{Claimer, ClaimerSetup};
 pub use config::DeliveryConfig;
 pub(crate) use dispatcher::{Dispatcher, Ended, Setup};
-pub(crate) use roll::roll;
+pub(crate) use jitter::roll;
 
 /// The pause after a database call that failed.
 const ERROR_PAUSE: Duration = Duration::from_millis(200);

@@ -4,7 +4,7 @@ use std::{collections::BTreeSet, time::Duration};
 
 use tokio::time::Instant;
 
-use crate::{delivery::roll::roll, model::instance::InstanceId, rules::pacing};
+use crate::{delivery::jitter::roll, model::instance::InstanceId, rules::pacing};
 
 /// Added to the time of a retry, so that the database's clock has reached that time too.
 const DUE_SLACK: Duration = Duration::from_millis(5);
@@ -15,7 +15,7 @@ const EXACT_TIMES: usize = 32;
 const SHARED_WITHIN: Duration = Duration::from_millis(20);
 
 /// The times of polls and retries.
-pub(in crate::delivery) struct Timers {
+pub(crate) struct Timers {
     /// The seed of the jitter: spreads the polls of the instances. Never changes.
     seed: i64,
     /// Never changes.
@@ -32,21 +32,21 @@ pub(in crate::delivery) struct Timers {
 
 /// What has come due.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(in crate::delivery) struct Fired {
+pub(crate) struct Fired {
     /// Whether a record may be due.
-    pub(in crate::delivery) due: bool,
+    pub(crate) due: bool,
     /// The number of polls so far, if a poll has come due.
-    pub(in crate::delivery) poll: Option<u32>,
+    pub(crate) poll: Option<u32>,
 }
 
 impl Timers {
-    pub(in crate::delivery) fn new(instance: InstanceId, poll_interval: Duration, now: Instant) -> Self {
+    pub(crate) fn new(instance: InstanceId, poll_interval: Duration, now: Instant) -> Self {
         let seed = instance.as_uuid().as_u128() as i64;
         Self { seed, poll_interval, next_poll: now, polls: 0, due: BTreeSet::new(), not_before: now }
     }
 
     /// A record is due after this pause.
-    pub(in crate::delivery) fn due_in(&mut self, pause: Duration, now: Instant) {
+    pub(crate) fn due_in(&mut self, pause: Duration, now: Instant) {
         let due = now + pause + DUE_SLACK;
         let latest = if self.due.len() < EXACT_TIMES { due } else { due + SHARED_WITHIN };
         if self.due.range(due..=latest).next().is_none() {
@@ -58,22 +58,22 @@ impl Timers {
     }
 
     /// No fetch begins for this long.
-    pub(in crate::delivery) fn pause(&mut self, pause: Duration, now: Instant) {
+    pub(crate) fn pause(&mut self, pause: Duration, now: Instant) {
         self.not_before = now + pause;
     }
 
-    pub(in crate::delivery) fn may_fetch(&self, now: Instant) -> bool {
+    pub(crate) fn may_fetch(&self, now: Instant) -> bool {
         now >= self.not_before
     }
 
     /// When to call `fire`. `wanted`: a fetch waits for the end of a pause.
-    pub(in crate::delivery) fn next(&self, wanted: bool, now: Instant) -> Instant {
+    pub(crate) fn next(&self, wanted: bool, now: Instant) -> Instant {
         let pause = (wanted && self.not_before > now).then_some(self.not_before);
         [self.due.first().copied(), pause].into_iter().flatten().fold(self.next_poll, Instant::min)
     }
 
     /// Takes all times up to `now`.
-    pub(in crate::delivery) fn fire(&mut self, now: Instant) -> Fired {
+    pub(crate) fn fire(&mut self, now: Instant) -> Fired {
         let mut fired = Fired::default();
         while self.due.first().is_some_and(|due| *due <= now) {
             self.due.pop_first();

@@ -4,7 +4,7 @@ use std::{borrow::Cow, error::Error, fmt, sync::Arc, time::Duration};
 
 use crate::{
     rules::{
-        outage::Postponed,
+        outage::verdict::Postponed,
         retry::{Fault, RetryPolicy},
     },
     support::unwind::caught,

@@ -23,7 +23,10 @@ use crate::{
         name::Name,
         record::{NAME_LIMIT_BYTES, OnFailure},
     },
-    rules::{breaker::CircuitBreaker, horizon::Server, lifecycle::LaneRules, rate::Rate, retry::RetryPolicy},
+    rules::{
+        fetch::horizon::Server, lifecycle::LaneRules, outage::settings::CircuitBreaker, rate::Rate,
+        retry::RetryPolicy,
+    },
     store::TransactionalRun,
 };
 

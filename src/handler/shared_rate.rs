@@ -3,7 +3,7 @@
 use std::{collections::BTreeMap, time::Duration};
 
 use super::names::is_valid_name;
-use crate::rules::{rate::Rate, shared_rate::window};
+use crate::rules::rate::{Rate, shared::window};
 
 /// Each restart can lose a turn, so rarer calls are a job for a periodic event.
 const LONGEST_INTERVAL: Duration = Duration::from_secs(86_400);

@@ -13,11 +13,13 @@ use crate::{
     handler::HandlerError,
     model::record::{Destination, RecordId},
     rules::{
-        breaker::CircuitBreaker,
-        circuit::{FailedCall, Place},
-        evidence::Attempt,
         lifecycle::{RetryState, Step, after_failure},
-        outage::{Failure, Postponed, Refusal, Target, Verdict},
+        outage::{
+            circuit::{FailedCall, Place},
+            evidence::Attempt,
+            settings::CircuitBreaker,
+            verdict::{Failure, Postponed, Refusal, Target, Verdict},
+        },
         retry::RetryPolicy,
     },
 };

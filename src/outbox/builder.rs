@@ -17,13 +17,15 @@ use crate::{
     },
     model::record::Headers,
     outbox::{Outbox, this::This},
-    rules::breaker::CircuitBreaker,
+    rules::outage::settings::CircuitBreaker,
     runtime::{parts::Parts, schedules::Declared},
     schedule::{DefaultHeaders, Routes, Scheduler},
     state::{
-        notifications::{Announcer, Owned},
-        owner_wake::OwnerWake,
         waiters::Waiters,
+        wake::{
+            notifications::{Announcer, Owned},
+            owner::OwnerWake,
+        },
     },
     store::{OpenError, TransactionalRun},
     support::commit_wake::CommitWake,

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-pub use super::outage::Verdict;
+pub use super::outage::verdict::Verdict;
 use super::retry::{Fault, RetryPolicy};
 use crate::model::record::{Change, OnFailure};
 

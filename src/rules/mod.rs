@@ -28,33 +28,17 @@
 //! | [`witnesses`] | the same, while transactions stay open |
 //! | [`id_ranges`] | which ids are not read again when an open transaction ends |
 
-pub mod assignment;
-mod backoff;
 pub(crate) mod batch_limit;
-pub mod breaker;
-pub(crate) mod circuit;
 pub mod claim;
+pub mod cluster;
 pub mod crashes;
 pub(crate) mod debounce;
 pub(crate) mod ejection;
-pub(crate) mod evidence;
-pub(crate) mod fetch_window;
-pub(crate) mod handover;
-pub mod horizon;
-pub mod id_ranges;
-pub mod lease;
+pub mod fairness;
+pub mod fetch;
 pub mod lifecycle;
-pub mod liveness;
-pub(crate) mod outage;
+pub mod outage;
 pub mod pacing;
 pub mod periodic;
 pub mod rate;
-pub mod reading;
 pub mod retry;
-pub(crate) mod shared_rate;
-pub mod sharing;
-pub mod takeover;
-pub(crate) mod tenants;
-pub(crate) mod trouble;
-pub mod watermark;
-pub mod witnesses;

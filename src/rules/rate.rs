@@ -3,6 +3,8 @@
 //! The rule is the generic cell rate algorithm (ITU-T I.371): calls are one interval apart on average, and
 //! some may come early. Its state is one number, the time until which the calls so far are paid for.
 
+pub(crate) mod shared;
+
 use std::time::Duration;
 
 /// The divisor of a period's calls that gives the size of a burst.

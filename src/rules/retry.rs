@@ -1,14 +1,15 @@
 //! Whether and when a failed record is tried again.
 
+mod backoff;
 mod inherit;
-mod late;
+mod slow;
 
 use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
-pub(crate) use self::late::{Capacity, LateFailure, LatePace};
-pub use super::backoff::Backoff;
+pub(crate) use self::slow::{Capacity, LateFailure, LatePace};
+pub use super::retry::backoff::Backoff;
 
 /// The longest duration of any setting, ten years: longer than any useful wait, and it can be added to any
 /// clock.

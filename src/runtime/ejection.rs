@@ -13,11 +13,13 @@ use super::{
 use crate::{
     admin::fleet::{Member, members},
     model::instance::InstanceId,
-    rules::ejection::{Comparison, RejoinBackoff, compare, rejoins_early},
+    rules::ejection::decision::{Comparison, RejoinBackoff, compare, rejoins_early},
     state::{
         context::InstanceContext,
-        ejection::{Ejection, end_alarm},
-        troubles::OwnTrouble,
+        ejection::{
+            last::{Ejection, end_alarm},
+            troubles::OwnTrouble,
+        },
     },
     store::{Store, StoreError},
     telemetry::{Alarm, Signal, Trouble, TroubleCause},

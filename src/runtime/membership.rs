@@ -6,7 +6,7 @@ use std::{collections::BTreeSet, sync::Arc, time::Duration};
 use super::readiness::pauses_of_session;
 use crate::{
     model::{instance::InstanceId, name::Name},
-    rules::horizon::Server,
+    rules::fetch::horizon::Server,
     state::context::InstanceContext,
     store::{ErrorClass, FenceRow, Mode, NewInstance, Store, StoreError},
     support::clock::Clock,

@@ -8,17 +8,18 @@ use tokio::{
 };
 use tokio_util::sync::CancellationToken;
 
-use super::{parts::WorkerParts, patience::Patience};
+use super::{parts::WorkerParts, reconnect::Patience};
 use crate::{
     admin::unhandled::missing_handlers,
     config::Config,
+    delivery::refresh::{failing, requests},
     handler::DEFAULT_GROUP,
     model::{
         instance::{InstanceId, default_name},
         name::Name,
     },
     partition::Partition,
-    state::{context::InstanceContext, ejection::Ejection, failing, requests},
+    state::{context::InstanceContext, ejection::last::Ejection},
     store::{Mode, NewInstance, Store, StoreError},
     telemetry::{
         Signal, Trouble, TroubleCause,

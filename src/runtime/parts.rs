@@ -23,7 +23,11 @@ use crate::{
         schedules::{Declared, Ticker},
     },
     schedule::{Routes, ScheduleOptions, Scheduler},
-    state::{ejection::Ejected, notifications::Owned, owner_wake::OwnerWake, waiters::Waiters},
+    state::{
+        ejection::last::Ejected,
+        waiters::Waiters,
+        wake::{notifications::Owned, owner::OwnerWake},
+    },
     store::{
         Companion, Notifier, OptionalTable, PURGED_AT_ONCE, SchemaError, Store, StoreError, location_check,
     },

@@ -8,7 +8,7 @@ use crate::{
     partition::PartitionSet,
     runtime::{
         parts::{Parts, WorkerParts},
-        patience::Patience,
+        reconnect::Patience,
     },
     store::{ErrorClass, Mode, SchemaError, Store, StoreError},
     telemetry::label::ReservedLabel,

@@ -9,8 +9,8 @@ use crate::{
     health::{Health, HealthHandle},
     model::instance::InstanceId,
     state::{
-        ejection::{self, Ejected},
-        notifications::Owned,
+        ejection::last::{Ejected, end_alarm},
+        wake::notifications::Owned,
     },
     support::{commit_wake::CommitWake, ticker::Ticker, unwind::outlived, wake::unhindered},
     telemetry::{Observers, Signal},
@@ -126,7 +126,7 @@ impl Running {
                 end_session(&session, &told);
                 told.emit(Signal::WorkersDied { instance: *who.borrow(), error: error.clone() });
             }
-            ejection::end_alarm(&alarm, &told);
+            end_alarm(&alarm, &told);
             told.flush().await;
             tell.send_replace(Some(reason));
         });
@@ -256,7 +256,7 @@ impl Drop for Running {
         if !self.task.is_finished() && self.finished.borrow().is_none() {
             self.task.abort();
             end_session(&self.owned, &self.observers);
-            ejection::end_alarm(&self.ejected, &self.observers);
+            end_alarm(&self.ejected, &self.observers);
             self.observers.emit(Signal::WorkersDropped { instance: self.instance() });
             // The process may end next.
             self.observers.flush_blocking();

@@ -6,7 +6,7 @@ use tokio::time::{Instant, sleep_until};
 
 use super::{
     parts::WorkerParts,
-    patience::Patience,
+    reconnect::Patience,
     schedules::{Declared, Ticker},
 };
 use crate::{

@@ -26,7 +26,7 @@ use crate::{
     },
     partition::Partition,
     rules::debounce::Debounce,
-    state::{owner_wake::OwnerWake, written::Written},
+    state::wake::{owner::OwnerWake, written::Written},
     store::{ErrorClass, Store, StoreError},
     support::naming::with_names,
     telemetry::trace,

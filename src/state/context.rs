@@ -11,16 +11,16 @@ use std::{
 use tokio::sync::watch;
 
 use super::{
+    ejection::troubles::{OwnTrouble, Subject, Troubles},
+    outage::Targets,
     ownership::Ownership,
     pauses::Pauses,
     row_locks::RowLocks,
-    targets::Targets,
-    troubles::{OwnTrouble, Subject, Troubles},
-    vitals::Vitals,
+    status::Vitals,
 };
 use crate::{
     model::record::Delivery,
-    rules::trouble::FailedTry,
+    rules::ejection::streak::FailedTry,
     store::StoreError,
     support::clock::Clock,
     telemetry::{Observers, Stall, TroubleCause},

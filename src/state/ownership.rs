@@ -22,7 +22,7 @@ pub(crate) use self::permit::{Permit, Ticket};
 use crate::{
     model::instance::Generation,
     partition::{PARTITION_COUNT, Partition, PartitionSet},
-    rules::{handover::Handlers, lease},
+    rules::cluster::{handover::Handlers, lease},
     support::{clock::Clock, wake::Wake},
 };
 

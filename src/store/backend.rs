@@ -9,7 +9,7 @@ use super::{
     LookaheadStore, MonitorStore, Notifier, OperatorStore, RecordStore, SchemaStore, SearchStore,
     SessionLockStore, StoreError, TestingStore, TimingStore,
 };
-use crate::rules::horizon::Server;
+use crate::rules::fetch::horizon::Server;
 
 /// All traits of the store, and what concerns its connections.
 #[async_trait]

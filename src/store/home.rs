@@ -5,7 +5,7 @@
 //! same ids to other records. An instance therefore stays on one server. If another server answers, the
 //! instance drops its state and joins again.
 
-use crate::{rules::horizon::Server, support::wake::Wake};
+use crate::{rules::fetch::horizon::Server, support::wake::Wake};
 
 /// The server on which an instance has joined, and whether another one has answered since.
 #[derive(Clone, Debug)]

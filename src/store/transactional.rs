@@ -8,7 +8,7 @@ use super::{FenceRow, StoreError};
 use crate::{
     handler::{HandlerError, States},
     model::record::{Record, RecordId},
-    rules::horizon::Server,
+    rules::fetch::horizon::Server,
 };
 
 /// The error of a handler that has ended the transaction of its completion, or has begun another one instead.

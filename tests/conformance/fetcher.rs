@@ -6,9 +6,9 @@ use keylane::{
     Record, RecordId,
     inner::{Change, IdScan, Pick},
     partition::PartitionSet,
-    rules::{
+    rules::fetch::{
         horizon::Horizon,
-        reading::{Readings, Statement},
+        scan_plan::{Readings, Statement},
     },
 };
 

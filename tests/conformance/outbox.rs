@@ -11,7 +11,7 @@ use keylane::{
         Tables,
     },
     partition::{Partition, PartitionSet},
-    rules::horizon::Server,
+    rules::fetch::horizon::Server,
 };
 use uuid::Uuid;
 

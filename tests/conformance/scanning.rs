@@ -6,7 +6,7 @@ use keylane::{
     Completed, OnFailure, Record, RecordId,
     inner::{Change, Due, IdScan, NewRecord, Pick},
     partition::PartitionSet,
-    rules::horizon::{Head, Horizon},
+    rules::fetch::horizon::{Head, Horizon},
 };
 
 use crate::{

@@ -9,7 +9,7 @@ use keylane::{
     handler::{BoxFuture, FailureKind, States, TransactionalBatchCall},
     inner::{Change, Claiming, FenceRow, Handlers, Resolution, Source, Transacted, TransactionalRun, Work},
     partition::Partition,
-    rules::{claim::Reading, horizon::Server},
+    rules::{claim::Reading, fetch::horizon::Server},
 };
 
 use crate::{

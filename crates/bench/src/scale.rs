@@ -10,7 +10,7 @@ use keylane::{
     admin::{Generation, InstanceId},
     inner::Claim,
     partition::PARTITION_COUNT,
-    rules::assignment::{Moves, assign, moves},
+    rules::cluster::assignment::{Moves, assign, moves},
 };
 use tokio::time::Instant;
 

@@ -6,7 +6,7 @@ use std::{
     sync::Arc,
 };
 
-use keylane::rules::sharing;
+use keylane::rules::fairness::handlers;
 
 /// A topic may have so many bytes for each one that is free.
 const PER_FREE: usize = 3;
@@ -67,7 +67,7 @@ impl<L> Shares<L> {
     pub(crate) fn next(&mut self) -> Option<(Arc<str>, L)> {
         let calls: usize = self.topics.values().map(|topic| topic.calls).sum();
         let (free, alone) = (self.most_calls.saturating_sub(calls), self.topics.len() < 2);
-        let may_call = |topic: &Topic<L>| alone || sharing::may_call(topic.calls, free);
+        let may_call = |topic: &Topic<L>| alone || handlers::may_call(topic.calls, free);
         let is_after = |name: &Arc<str>| self.turn.as_ref().is_none_or(|turn| name > turn);
         let open = |(name, topic): (&Arc<str>, &Topic<L>)| {
             (free > 0 && !topic.ready.is_empty() && may_call(topic)).then(|| Arc::clone(name))

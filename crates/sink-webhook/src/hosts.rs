@@ -17,7 +17,7 @@ use std::{
     time::Duration,
 };
 
-use keylane::{Name, rules::sharing::may_call};
+use keylane::{Name, rules::fairness::handlers::may_call};
 use tokio::{
     sync::Notify,
     time::{Instant, timeout},

@@ -5,8 +5,10 @@ mod statements;
 use std::{fmt, sync::Arc, time::Duration};
 
 use futures::{FutureExt, future::BoxFuture};
-use keylane_sql::TransactionManager;
-use keylane_sql::{Executed, Kind, Lent, Migrations, Placement, Row, Schema, SqlDatabase, SqlError, Value};
+use keylane_sql::{
+    Executed, Kind, Lent, Migrations, Placement, Row, Schema, SqlDatabase, SqlError, TransactionManager,
+    Value,
+};
 use statements::{Statements, migration};
 
 use crate::{

@@ -8,7 +8,7 @@ use tokio::time::Instant;
 use crate::{delivery::lock_probe::PROBE_INTERVAL, model::record::RecordId, store::ClaimOutcome};
 
 #[derive(Default)]
-pub(in crate::delivery) struct LockedOutcomes {
+pub(crate) struct LockedOutcomes {
     outcomes: Vec<ClaimOutcome>,
     probe_at: Option<Instant>,
     /// Until when a shutdown waits for locks, so that a brief one repeats no call.
@@ -17,7 +17,7 @@ pub(in crate::delivery) struct LockedOutcomes {
 
 impl LockedOutcomes {
     /// Keeps outcomes for the next probe, or returns them if a shutdown has waited for `wait`.
-    pub(in crate::delivery) fn keep(
+    pub(crate) fn keep(
         &mut self,
         outcomes: Vec<ClaimOutcome>,
         wait: Option<Duration>,
@@ -32,16 +32,16 @@ impl LockedOutcomes {
     }
 
     /// Takes all outcomes if their probe is due.
-    pub(in crate::delivery) fn take_due(&mut self, now: Instant) -> Option<Vec<ClaimOutcome>> {
+    pub(crate) fn take_due(&mut self, now: Instant) -> Option<Vec<ClaimOutcome>> {
         self.probe_at.take_if(|at| *at <= now).map(|_| std::mem::take(&mut self.outcomes))
     }
 
     /// `None` if no outcome waits.
-    pub(in crate::delivery) fn next_probe(&self) -> Option<Instant> {
+    pub(crate) fn next_probe(&self) -> Option<Instant> {
         self.probe_at
     }
 
-    pub(in crate::delivery) fn contains(&self, id: RecordId) -> bool {
+    pub(crate) fn contains(&self, id: RecordId) -> bool {
         self.outcomes.iter().any(|outcome| outcome.id == id)
     }
 }

@@ -8,13 +8,13 @@ mod outcomes;
 mod pace;
 mod queues;
 mod renewal;
-mod station;
+mod stage;
 mod suspects;
 mod wants;
 mod writer;
 
 pub(super) use locked::LockedOutcomes;
 pub(super) use renewal::{Renewal, renew};
-pub(super) use station::Claims;
+pub(super) use stage::Claims;
 pub(super) use wants::Wanted;
 pub(super) use writer::{Writer, Written};

@@ -11,8 +11,8 @@ use tokio::time::Instant;
 
 use crate::{
     delivery::{
+        fairness::shares::{Shares, Vacancy},
         outcome::{LaneRun, Run},
-        shares::{Shares, Vacancy},
         work::{Item, LaneId},
     },
     handler::Entry,

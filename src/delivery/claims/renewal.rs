@@ -9,13 +9,13 @@ use crate::{
 };
 
 /// The records whose leases were not renewed.
-pub(in crate::delivery) struct Renewal {
+pub(crate) struct Renewal {
     /// Those that the owner no longer holds.
-    pub(in crate::delivery) lost: BTreeSet<RecordId>,
-    pub(in crate::delivery) locked: BTreeSet<RecordId>,
+    pub(crate) lost: BTreeSet<RecordId>,
+    pub(crate) locked: BTreeSet<RecordId>,
 }
 
-pub(in crate::delivery) async fn renew(
+pub(crate) async fn renew(
     store: &dyn Store,
     locks: &LockProbe,
     owner: InstanceId,

@@ -16,17 +16,17 @@ use crate::{
 const POLLS_PER_SEARCH: u32 = 5;
 
 /// What to claim next.
-pub(in crate::delivery) struct Wanted {
-    pub(in crate::delivery) source: Source,
-    pub(in crate::delivery) handlers: Handlers,
-    pub(in crate::delivery) limit: usize,
+pub(crate) struct Wanted {
+    pub(crate) source: Source,
+    pub(crate) handlers: Handlers,
+    pub(crate) limit: usize,
     /// The most payload bytes.
-    pub(in crate::delivery) bytes: usize,
+    pub(crate) bytes: usize,
 }
 
 impl Wanted {
     /// The claim of a probe, whose id a search has yet to find.
-    pub(in crate::delivery) const PROBE: Self =
+    pub(crate) const PROBE: Self =
         Self { source: Source::Record(0), handlers: Handlers::Every, limit: 1, bytes: usize::MAX };
 }
 

@@ -15,7 +15,7 @@ use crate::{
 
 /// Writes outcomes of one owner.
 #[derive(Clone)]
-pub(in crate::delivery) struct Writer {
+pub(crate) struct Writer {
     /// Where outcomes are written. Never changes.
     store: Arc<dyn Store>,
     /// Receives the signals. Never changes.
@@ -31,13 +31,13 @@ pub(in crate::delivery) struct Writer {
 
 /// The result of a write.
 #[derive(Debug, Default)]
-pub(in crate::delivery) struct Written {
+pub(crate) struct Written {
     /// How many records were still claimed.
-    pub(in crate::delivery) records: usize,
+    pub(crate) records: usize,
     /// Records whose outcome the database refuses. These outcomes were not written.
-    pub(in crate::delivery) refused: Vec<RecordId>,
+    pub(crate) refused: Vec<RecordId>,
     /// Records that another transaction has locked. Their outcomes were not written either.
-    pub(in crate::delivery) locked: BTreeSet<RecordId>,
+    pub(crate) locked: BTreeSet<RecordId>,
 }
 
 impl Written {
@@ -57,7 +57,7 @@ enum Obstacle {
 }
 
 impl Writer {
-    pub(in crate::delivery) fn new(
+    pub(crate) fn new(
         store: Arc<dyn Store>,
         observers: Observers,
         context: InstanceContext,
@@ -69,7 +69,7 @@ impl Writer {
 
     /// Writes the outcomes, and tries again while the database is unreachable. A repetition after a lost reply
     /// writes nothing twice. Beside known locks, the rows are probed first.
-    pub(in crate::delivery) async fn write(&mut self, outcomes: &[ClaimOutcome]) -> Written {
+    pub(crate) async fn write(&mut self, outcomes: &[ClaimOutcome]) -> Written {
         if !self.locks.expects_locks() {
             return self.write_all(outcomes).await;
         }

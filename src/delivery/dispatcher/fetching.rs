@@ -9,10 +9,10 @@ use crate::{
     delivery::{
         background::Task,
         fetch::{FetchBudget, FetchRequest, FetchResult, Kind, Selection, Step, fetch},
+        refresh::{failing, requests},
     },
     model::record::Record,
     partition::PartitionSet,
-    state::{failing, requests},
     store::Handlers,
     telemetry::{Signal, TroubleCause},
 };

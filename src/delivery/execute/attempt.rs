@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use super::{context::ExecContext, failure, flight::Flight};
+use super::{active_run::Flight, context::ExecContext, failure};
 use crate::{
     delivery::outcome::Outcome,
     handler::{Entry, HandlerError, PARKED_FOR, TestMode},

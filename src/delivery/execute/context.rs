@@ -2,12 +2,12 @@
 
 use std::{pin::Pin, time::Duration};
 
-use super::{expiry::Expiry, late_retries::LateRetries, slot::Transacted, suspension::Suspension};
+use super::{expiry::Expiry, slot::Transacted, slow_retries::LateRetries, suspension::Suspension};
 use crate::{
     delivery::{config::DeliveryConfig, outage::Circuits},
     handler::{Entry, Registry, States, TestMode},
     model::record::Record,
-    rules::trouble::FailedTry,
+    rules::ejection::streak::FailedTry,
     state::context::InstanceContext,
     support::{clock::Clock, unwind::caught},
     telemetry::{
@@ -18,26 +18,26 @@ use crate::{
 };
 
 /// The context of all attempts of one instance.
-pub(in crate::delivery) struct ExecContext {
-    pub(in crate::delivery) states: States,
-    pub(in crate::delivery) observers: Observers,
-    pub(in crate::delivery) clock: Clock,
+pub(crate) struct ExecContext {
+    pub(crate) states: States,
+    pub(crate) observers: Observers,
+    pub(crate) clock: Clock,
     /// How long a call may hold a partition that is to be drained: the hand-over timeout less the write of
     /// the last outcome.
-    pub(in crate::delivery) longest_hold: Duration,
-    pub(in crate::delivery) meters: Meters,
-    pub(in crate::delivery) circuits: Circuits,
+    pub(crate) longest_hold: Duration,
+    pub(crate) meters: Meters,
+    pub(crate) circuits: Circuits,
     pub(super) instance: InstanceContext,
     pub(super) suspension: Suspension,
     pub(super) expiry: Expiry,
     pub(super) late_retries: LateRetries,
     pub(super) test_mode: TestMode,
     /// Whether the generation of a record is the token of its claim.
-    pub(in crate::delivery) is_claimed: bool,
+    pub(crate) is_claimed: bool,
 }
 
 impl ExecContext {
-    pub(in crate::delivery) fn new(
+    pub(crate) fn new(
         registry: &Registry,
         observers: &Observers,
         context: &InstanceContext,

@@ -10,21 +10,21 @@ use tokio::{
 
 use super::{
     context::ExecContext,
-    pilot::Pilot,
+    driver::Pilot,
     runs::Runs,
     slot::{Slot, SlotPool},
     task::fly,
     tracked::{fly_tracked, tell, to_track},
     tracker::Tracker,
-    watch::Watch,
+    watchdog::Watch,
 };
 use crate::{
     delivery::{
         config::DeliveryConfig,
+        fairness::shares::Vacancy,
         lock_probe::LockProbe,
         outcome::{Report, Run},
-        reservations::Turn,
-        shares::Vacancy,
+        shared_rates::Turn,
     },
     model::{instance::InstanceId, record::RecordId},
     rules::pacing::{self, Pace},
@@ -36,19 +36,19 @@ use crate::{
 const REPORTS: usize = 1024;
 
 /// What the constructor of an executor takes.
-pub(in crate::delivery) struct ExecutorSetup<'a> {
-    pub(in crate::delivery) store: Arc<dyn Store>,
+pub(crate) struct ExecutorSetup<'a> {
+    pub(crate) store: Arc<dyn Store>,
     /// The fence row of the settler. The fence rows of the slots follow it.
-    pub(in crate::delivery) fence: FenceRow,
+    pub(crate) fence: FenceRow,
     /// Whether the records are claimed: their tokens take the place of fence rows.
-    pub(in crate::delivery) claimed: bool,
-    pub(in crate::delivery) config: &'a DeliveryConfig,
-    pub(in crate::delivery) context: ExecContext,
-    pub(in crate::delivery) locks: LockProbe,
+    pub(crate) claimed: bool,
+    pub(crate) config: &'a DeliveryConfig,
+    pub(crate) context: ExecContext,
+    pub(crate) locks: LockProbe,
 }
 
 /// An event in the tasks of the executor.
-pub(in crate::delivery) enum Event {
+pub(crate) enum Event {
     /// Runs have ended or have reported a part of their records.
     Landed(Vec<Report>),
     /// Tasks have ended. `panicked`: at least one of them panicked, by a fault of the library.
@@ -60,7 +60,7 @@ pub(in crate::delivery) enum Event {
 }
 
 /// Starts the runs of one instance and collects their reports. Dropping the executor cancels all runs.
-pub(in crate::delivery) struct Executor {
+pub(crate) struct Executor {
     /// Where tracked calls are written. Never changes.
     store: Arc<dyn Store>,
     /// This instance, the owner of tracked calls. Never changes.
@@ -92,7 +92,7 @@ pub(in crate::delivery) struct Executor {
 }
 
 impl Executor {
-    pub(in crate::delivery) fn new(setup: ExecutorSetup<'_>) -> Self {
+    pub(crate) fn new(setup: ExecutorSetup<'_>) -> Self {
         let ExecutorSetup { store, fence, claimed, config, context, locks } = setup;
         let (freed, evicted) = (Wake::default(), Wake::default());
         let (guarded, told) = (Arc::clone(&store), context.observers.clone());
@@ -119,7 +119,7 @@ impl Executor {
 
     /// Starts the runs that the limits allow. `next_run` returns the next run of a kind. Many short runs share a
     /// task and report together: a task and a report per run would cost more than a short handler.
-    pub(in crate::delivery) fn start(&mut self, mut next_run: impl FnMut(Vacancy) -> Option<Run>) {
+    pub(crate) fn start(&mut self, mut next_run: impl FnMut(Vacancy) -> Option<Run>) {
         let mut runs = self.no_runs();
         while self.plain_runs < self.concurrency {
             let free = self.concurrency - self.plain_runs;
@@ -163,7 +163,7 @@ impl Executor {
     }
 
     /// Forgets the crashes that count against a record.
-    pub(in crate::delivery) fn end_tracking(&mut self, record: RecordId) {
+    pub(crate) fn end_tracking(&mut self, record: RecordId) {
         self.tracker().end(record);
     }
 
@@ -176,7 +176,7 @@ impl Executor {
     }
 
     /// Calls the store in a task. The result is ignored; a failure becomes a signal.
-    pub(in crate::delivery) fn call<F>(&mut self, call: impl FnOnce(Arc<dyn Store>) -> F)
+    pub(crate) fn call<F>(&mut self, call: impl FnOnce(Arc<dyn Store>) -> F)
     where
         F: Future<Output = Result<(), StoreError>> + Send + 'static,
     {
@@ -187,18 +187,18 @@ impl Executor {
     }
 
     /// Suspends or resumes the runs. Those that are not suspendable are cancelled.
-    pub(in crate::delivery) fn suspend(&self, on: bool, keeps_transactions: bool) {
+    pub(crate) fn suspend(&self, on: bool, keeps_transactions: bool) {
         self.context.suspension.keep_transactions(keeps_transactions);
         self.context.suspension.set(on, self.context.clock.now());
     }
 
     /// Cancels the calls of these lost claims, unless they end by this time.
-    pub(in crate::delivery) fn cancel_at(&self, records: BTreeSet<RecordId>, at: Instant) {
+    pub(crate) fn cancel_at(&self, records: BTreeSet<RecordId>, at: Instant) {
         self.context.expiry.set(records, at);
     }
 
     /// Cancels all runs. One whose call blocks its thread ends when the call returns.
-    pub(in crate::delivery) fn cancel_all(&mut self) {
+    pub(crate) fn cancel_all(&mut self) {
         self.tasks.abort_all();
         for flight in self.watch.cancel_all() {
             // The drop of the user's future may block its thread.
@@ -207,7 +207,7 @@ impl Executor {
     }
 
     /// Waits for the next event. Cancel safe.
-    pub(in crate::delivery) async fn next(&mut self) -> Event {
+    pub(crate) async fn next(&mut self) -> Event {
         let mut reports = Vec::new();
         loop {
             tokio::select! {

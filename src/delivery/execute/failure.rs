@@ -11,23 +11,25 @@ use std::{borrow::Cow, ops::ControlFlow, pin::pin, time::Duration};
 
 use xxhash_rust::xxh3::xxh3_64;
 
-use super::{call::fall_back, context::ExecContext, flight::Flight};
+use super::{active_run::Flight, call::fall_back, context::ExecContext};
 use crate::{
     delivery::{
+        jitter::roll,
         outage::{attempt_of, identity},
         outcome::Outcome,
-        roll::roll,
         signals::{ERROR_LIMIT_BYTES, failed},
     },
     handler::{self, Entry, Form, HandlerError},
     model::record::{Change, Destination, Record, Undelivered},
     rules::{
-        circuit::FailedCall,
-        lease,
+        cluster::lease,
+        ejection::streak::FailedTry,
         lifecycle::{self, RetryState, Step},
-        outage::{Failure, Verdict, Waiting},
+        outage::{
+            circuit::FailedCall,
+            verdict::{Failure, Verdict, Waiting},
+        },
         retry::{LateFailure, RetryPolicy},
-        trouble::FailedTry,
     },
     store::{DEFERRED, EXHAUSTED},
     telemetry::{Signal, meter::Attempt, trace::trace_id},

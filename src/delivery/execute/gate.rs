@@ -1,6 +1,6 @@
 //! What keeps a call from starting: an operator's pause, or an open circuit.
 
-use super::{context::ExecContext, flight::Flight};
+use super::{active_run::Flight, context::ExecContext};
 use crate::{delivery::outcome::Outcome, handler::Entry};
 
 /// Stops a lane of the run if a pause or an open circuit forbids its next call. Returns whether it did.

@@ -1,24 +1,24 @@
 //! Execute: the runs in their tasks, the calls of the user's code, and the outcome of each record.
 
+mod active_run;
 mod attempt;
 mod call;
 mod context;
+mod driver;
 mod executor;
 mod expiry;
 mod failure;
-mod flight;
 mod gate;
-mod late_retries;
-mod pilot;
 mod run;
 mod runs;
 mod slot;
+mod slow_retries;
 mod suspension;
 mod task;
 mod tracked;
 mod tracker;
 mod transactional;
-mod watch;
+mod watchdog;
 
 pub(super) use context::ExecContext;
 pub(super) use executor::{Event, Executor, ExecutorSetup};

@@ -3,10 +3,10 @@
 use std::{pin::pin, sync::Arc};
 
 use super::{
+    active_run::Flight,
     attempt::{decide, end_expired},
     call::{handle, handle_batch},
     context::ExecContext,
-    flight::Flight,
     gate::stop_if_open,
     transactional::run_in_transactions,
 };

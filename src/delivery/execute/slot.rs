@@ -9,8 +9,8 @@ use std::{
 use crate::{
     delivery::{
         lock_probe::{Blocker, LockProbe},
-        reservations::wait_for_turn,
         resolve::resolve,
+        shared_rates::wait_for_turn,
     },
     handler::HandlerError,
     model::record::RecordId,
@@ -282,7 +282,7 @@ mod tests {
     use super::*;
     use crate::{
         delivery::fixtures, handler::States, memory::MemoryPool, model::instance::InstanceId,
-        rules::horizon::Server, store::NewInstance,
+        rules::fetch::horizon::Server, store::NewInstance,
     };
 
     /// A handler that never returns.

@@ -6,8 +6,8 @@ use futures::{StreamExt, future::OptionFuture, stream::FuturesUnordered};
 use tokio::time::Instant;
 
 use super::{
-    flight::Flight,
-    pilot::{Pilot, Share},
+    active_run::Flight,
+    driver::{Pilot, Share},
     run::run,
     runs::Taken,
 };

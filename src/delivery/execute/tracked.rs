@@ -10,7 +10,7 @@ use super::{
     tracker::Tracker,
 };
 use crate::{
-    delivery::{outcome::Run, reservations::Turn},
+    delivery::{outcome::Run, shared_rates::Turn},
     model::record::RecordId,
     partition::Partition,
     rules::crashes::Care,

@@ -3,9 +3,9 @@
 use std::{collections::BTreeSet, pin::pin, sync::Arc, time::Duration};
 
 use super::{
+    active_run::Flight,
     attempt::{decide, end_expired},
     context::ExecContext,
-    flight::Flight,
     gate::stop_if_open,
     slot::Transacted,
 };
@@ -13,7 +13,7 @@ use crate::{
     delivery::{lock_probe::PROBE_INTERVAL, outcome::Outcome, signals::failed},
     handler::{Entry, HandlerError},
     model::record::{Change, OnFailure, Record, RecordId},
-    state::{owner_wake::FollowUps, ownership::Ticket},
+    state::{ownership::Ticket, wake::owner::FollowUps},
     store::{DEFERRED, ENDED, TransactionalRun, Work, WriteSet},
     telemetry::{Signal, meter::Attempt},
 };
@@ -317,7 +317,7 @@ mod tests {
         },
         memory::MemoryPool,
         model::instance::InstanceId,
-        rules::horizon::Server,
+        rules::fetch::horizon::Server,
         state::ownership::Ownership,
         store::{ErrorClass, FenceRow, NewInstance, StoreError, Transacted as Ran},
         support::wake::Wake,

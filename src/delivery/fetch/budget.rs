@@ -28,15 +28,15 @@ const BETWEEN_STEPS: Duration = Duration::from_millis(100);
 
 /// What the next fetch may bring.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(in crate::delivery) struct FetchBudget {
-    pub(in crate::delivery) partitions: PartitionSet,
-    pub(in crate::delivery) handlers: Handlers,
-    pub(in crate::delivery) limit: usize,
+pub(crate) struct FetchBudget {
+    pub(crate) partitions: PartitionSet,
+    pub(crate) handlers: Handlers,
+    pub(crate) limit: usize,
 }
 
 /// What to do next, as the memory allows.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(in crate::delivery) enum Step {
+pub(crate) enum Step {
     FetchAll(FetchBudget),
     FetchPart(FetchBudget),
     /// Cut queues of at least this many records to half of it. If there are none, cut a handler. Then ask again.
@@ -46,16 +46,16 @@ pub(in crate::delivery) enum Step {
 }
 
 /// Where records wait in the table because of the records before them.
-pub(in crate::delivery) struct Blocked {
+pub(crate) struct Blocked {
     /// Whether memory is too full for a fetch of all partitions that is wanted.
-    pub(in crate::delivery) is_full: bool,
-    pub(in crate::delivery) hot: PartitionSet,
+    pub(crate) is_full: bool,
+    pub(crate) hot: PartitionSet,
     /// The first members of the hot groups.
-    pub(in crate::delivery) hot_handlers: Vec<Name>,
+    pub(crate) hot_handlers: Vec<Name>,
     /// The most records that a lookahead may bring.
-    pub(in crate::delivery) limit: usize,
+    pub(crate) limit: usize,
     /// The places of memory that are free.
-    pub(in crate::delivery) free: usize,
+    pub(crate) free: usize,
 }
 
 /// Decides how memory is shared.

@@ -17,7 +17,7 @@ use xxhash_rust::xxh3::{xxh3_64, xxh3_64_with_seed};
 
 use super::refusals::Refusals;
 use crate::{
-    delivery::quotas::{HandlerTenant, Quotas},
+    delivery::fairness::quotas::{HandlerTenant, Quotas},
     handler::Groups,
     model::record::{Lane, RecordId},
     partition::PartitionSet,
@@ -51,7 +51,7 @@ const CONTENDED_FOR: Duration = Duration::from_secs(15);
 
 /// What the lanes say about a listed record.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(in crate::delivery) enum Need {
+pub(crate) enum Need {
     InMemory,
     /// It would only wait in memory, because its handler or its lane has enough to do.
     Later,
@@ -62,7 +62,7 @@ pub(in crate::delivery) enum Need {
 
 /// The work of one fetch that looks ahead.
 #[derive(Debug, Default)]
-pub(in crate::delivery) struct Round {
+pub(crate) struct Round {
     /// The records to check and read, in id order.
     pub(super) picked: Vec<Listed>,
     /// The pages to list, one for each kind of pass.
@@ -73,7 +73,7 @@ pub(in crate::delivery) struct Round {
 
 /// What a round has learned.
 #[derive(Default)]
-pub(in crate::delivery) struct Found {
+pub(crate) struct Found {
     /// The records that picked ones would have overtaken.
     pub(super) passed: Vec<Listed>,
     pub(super) listings: [Option<Listing>; PASSES],
@@ -113,7 +113,7 @@ const SWEEP: usize = 2;
 pub(super) const PASSES: usize = 3;
 
 /// The lookahead of one instance.
-pub(in crate::delivery) struct Lookahead {
+pub(crate) struct Lookahead {
     passes: [Option<Pass>; PASSES],
     next_tail: Instant,
     next_sweep: Instant,
@@ -136,7 +136,7 @@ pub(in crate::delivery) struct Lookahead {
 }
 
 impl Lookahead {
-    pub(in crate::delivery) fn new(now: Instant) -> Self {
+    pub(crate) fn new(now: Instant) -> Self {
         let (passes, swept, ends, passed, refusals) = Default::default();
         Self {
             passes,
@@ -157,7 +157,7 @@ impl Lookahead {
 
     /// Takes note of whether fetches are blocked. Returns whether a round may begin; if none does, the next chance is a
     /// tick later.
-    pub(in crate::delivery) fn is_due(&mut self, is_blocked: bool, now: Instant) -> bool {
+    pub(crate) fn is_due(&mut self, is_blocked: bool, now: Instant) -> bool {
         if !is_blocked && !self.swept.is_empty() && now > self.next_round + KEPT_FOR {
             *self = Self::new(now);
         }
@@ -170,22 +170,22 @@ impl Lookahead {
     }
 
     /// Whether the backlogs of several tenants compete for memory.
-    pub(in crate::delivery) fn is_contended(&self, now: Instant) -> bool {
+    pub(crate) fn is_contended(&self, now: Instant) -> bool {
         now < self.contended_until
     }
 
     /// Whether a tenant of this handler has lately been refused a record.
-    pub(in crate::delivery) fn is_refusing(&self, handler: usize, now: Instant) -> bool {
+    pub(crate) fn is_refusing(&self, handler: usize, now: Instant) -> bool {
         self.refusing_until.get(&handler).is_some_and(|until| now < *until)
     }
 
     /// When to ask again, if fetches are blocked.
-    pub(in crate::delivery) fn next_round(&self) -> Option<Instant> {
+    pub(crate) fn next_round(&self) -> Option<Instant> {
         self.is_blocked.then_some(self.next_round)
     }
 
     /// The next round, which picks at most `limit` records. `None` if there is nothing to do.
-    pub(in crate::delivery) fn begin(
+    pub(crate) fn begin(
         &mut self,
         partitions: PartitionSet,
         limit: usize,
@@ -249,7 +249,7 @@ impl Lookahead {
     }
 
     /// The fetch of a round has ended, with or without an error.
-    pub(in crate::delivery) fn end(&mut self, found: Found, groups: &Groups, now: Instant) {
+    pub(crate) fn end(&mut self, found: Found, groups: &Groups, now: Instant) {
         let took = now - self.began;
         self.next_round = now + took.max(LEAST_PAUSE);
         self.next_sampled = found.next_sampled.unwrap_or(self.next_sampled);

@@ -3,9 +3,9 @@
 mod budget;
 mod head_search;
 mod hot_handlers;
-mod listening;
 mod lookahead;
 mod planner;
+mod poll_backoff;
 mod query;
 mod refusals;
 mod request;

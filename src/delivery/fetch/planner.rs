@@ -9,8 +9,8 @@ use tokio::time::Instant;
 use super::{
     budget::{Blocked, Budget, FetchBudget, Step},
     head_search::HeadSearch,
-    listening::Listening,
     lookahead::Round,
+    poll_backoff::Listening,
     request::{FetchRequest, Kind},
     stop_reads::StopReads,
     withheld::Withheld,
@@ -28,13 +28,13 @@ use crate::{
         name::Name,
     },
     partition::{Partition, PartitionSet},
-    rules::{horizon::Server, reading::Readings},
-    state::{context::InstanceContext, ownership::Ownership, vitals::ListenState},
+    rules::fetch::{horizon::Server, scan_plan::Readings},
+    state::{context::InstanceContext, ownership::Ownership, status::ListenState},
     store::Handlers,
 };
 
 /// Plans the fetches of one instance.
-pub(in crate::delivery) struct Planner {
+pub(crate) struct Planner {
     poll_interval: Duration,
     has_tenants: bool,
     /// How memory is shared. Changed by most calls.
@@ -69,7 +69,7 @@ pub(in crate::delivery) struct Planner {
 }
 
 impl Planner {
-    pub(in crate::delivery) fn new(
+    pub(crate) fn new(
         config: &DeliveryConfig,
         instance: InstanceId,
         listen_state: ListenState,
@@ -96,14 +96,14 @@ impl Planner {
     }
 
     /// There may be records that the last fetch has not seen.
-    pub(in crate::delivery) fn want(&mut self) {
+    pub(crate) fn want(&mut self) {
         self.wanted = true;
         self.listening.ask();
         self.budget.news();
     }
 
     /// These handlers are paused now. A resumed one has records below the watermark.
-    pub(in crate::delivery) fn leave_out(&mut self, paused: &[Name]) {
+    pub(crate) fn leave_out(&mut self, paused: &[Name]) {
         for id in paused {
             self.budget.cool_handler(&Handlers::Only(id.clone()));
         }
@@ -111,55 +111,55 @@ impl Planner {
     }
 
     /// A record may be due.
-    pub(in crate::delivery) fn want_due(&mut self) {
+    pub(crate) fn want_due(&mut self) {
         self.due_wanted = true;
     }
 
     /// A record is due after this pause.
-    pub(in crate::delivery) fn due_in(&mut self, pause: Duration, now: Instant) {
+    pub(crate) fn due_in(&mut self, pause: Duration, now: Instant) {
         self.timers.due_in(pause, now);
     }
 
     /// A record of these partitions below the watermark may be pending.
-    pub(in crate::delivery) fn mark_missed(&mut self, partitions: PartitionSet) {
+    pub(crate) fn mark_missed(&mut self, partitions: PartitionSet) {
         self.missed = self.missed.union(partitions);
     }
 
     /// The stops of these keys are to be read again: they may have changed.
-    pub(in crate::delivery) fn read_stops_again(&mut self, keys: Keys) {
+    pub(crate) fn read_stops_again(&mut self, keys: Keys) {
         self.budget.stops_change(partitions_of(&keys));
         self.stop_reads.again(keys);
     }
 
     /// The number of keys whose stops wait for the next fetch.
-    pub(in crate::delivery) fn stops_to_read(&self) -> usize {
+    pub(crate) fn stops_to_read(&self) -> usize {
         self.stop_reads.waiting()
     }
 
     /// Lanes were released in these partitions.
-    pub(in crate::delivery) fn released(&mut self, partitions: PartitionSet) {
+    pub(crate) fn released(&mut self, partitions: PartitionSet) {
         self.budget.released(partitions);
     }
 
     /// The database has failed: no fetch begins for a while.
-    pub(in crate::delivery) fn pause(&mut self, now: Instant) {
+    pub(crate) fn pause(&mut self, now: Instant) {
         self.timers.pause(ERROR_PAUSE, now);
     }
 
     /// Sets whether fetches in id order, which serve only the oldest backlog, leave half of memory to the lookahead.
-    pub(in crate::delivery) fn leave_room(&mut self, is_contended: bool) {
+    pub(crate) fn leave_room(&mut self, is_contended: bool) {
         self.budget.leave_room(is_contended);
     }
 
     /// Queues were cut in these partitions.
-    pub(in crate::delivery) fn queues_cut(&mut self, partitions: PartitionSet) {
+    pub(crate) fn queues_cut(&mut self, partitions: PartitionSet) {
         self.budget.cut(partitions);
     }
 
     /// Memory is full, and no queue is long. `handlers` has the number and the id of each handler,
     /// `in_memory` its places in memory by number. From now on those with the most records are fetched by themselves.
     /// Returns the numbers of the handlers that are to be cut, and to how many records each.
-    pub(in crate::delivery) fn cut_handlers<'a>(
+    pub(crate) fn cut_handlers<'a>(
         &mut self,
         handlers: impl Iterator<Item = (usize, &'a str)>,
         in_memory: impl Fn(usize) -> usize,
@@ -169,35 +169,35 @@ impl Planner {
     }
 
     /// Some partitions may not be owned any more.
-    pub(in crate::delivery) fn close(&mut self, is_open: impl Fn(Partition) -> bool) {
+    pub(crate) fn close(&mut self, is_open: impl Fn(Partition) -> bool) {
         self.budget.close(is_open);
     }
 
-    pub(in crate::delivery) fn settle_begins(&mut self) {
+    pub(crate) fn settle_begins(&mut self) {
         self.readings.settle_begins();
     }
 
     /// This many writes wait for the database, and the last settle took this long.
-    pub(in crate::delivery) fn settling(&mut self, (writes, took): (usize, Duration)) {
+    pub(crate) fn settling(&mut self, (writes, took): (usize, Duration)) {
         self.budget.sizing.settling(writes, took);
     }
 
     /// A settle has ended. `number`: the number of its transaction, and the server of that transaction.
-    pub(in crate::delivery) fn settle_ends(&mut self, number: Option<(i64, Server)>) {
+    pub(crate) fn settle_ends(&mut self, number: Option<(i64, Server)>) {
         self.readings.settle_ends(number);
     }
 
     /// Whether records of a partition may be admitted: its stops were read in this generation.
-    pub(in crate::delivery) fn stops_are_read(&self, partition: Partition, generation: Generation) -> bool {
+    pub(crate) fn stops_are_read(&self, partition: Partition, generation: Generation) -> bool {
         self.stop_reads.are_read(partition, generation)
     }
 
-    pub(in crate::delivery) fn may_fetch(&self, now: Instant) -> bool {
+    pub(crate) fn may_fetch(&self, now: Instant) -> bool {
         self.timers.may_fetch(now)
     }
 
     /// What to do next. `of_handler` gives the places in memory of a handler by its number.
-    pub(in crate::delivery) fn next(
+    pub(crate) fn next(
         &mut self,
         in_memory: InMemory,
         of_handler: impl Fn(usize) -> usize,
@@ -212,7 +212,7 @@ impl Planner {
     }
 
     /// Where records may be hidden by a backlog. `None` also while no fetch may begin.
-    pub(in crate::delivery) fn blocked(
+    pub(crate) fn blocked(
         &self,
         in_memory: InMemory,
         of_handler: impl Fn(usize) -> usize,
@@ -222,7 +222,7 @@ impl Planner {
         blocked.filter(|_| self.timers.may_fetch(now))
     }
 
-    pub(in crate::delivery) fn begin_all(
+    pub(crate) fn begin_all(
         &mut self,
         budget: FetchBudget,
         start: FetchStart,
@@ -244,7 +244,7 @@ impl Planner {
         request
     }
 
-    pub(in crate::delivery) fn begin_round(
+    pub(crate) fn begin_round(
         &mut self,
         round: Round,
         budget: FetchBudget,
@@ -256,7 +256,7 @@ impl Planner {
     }
 
     /// No other fetch covers a part, so this one brings its due records too. The other kinds build on it.
-    pub(in crate::delivery) fn begin_part(
+    pub(crate) fn begin_part(
         &mut self,
         budget: FetchBudget,
         start: FetchStart,
@@ -286,13 +286,13 @@ impl Planner {
     }
 
     /// When to call [`Planner::fire`].
-    pub(in crate::delivery) fn next_timer(&self, now: Instant) -> Instant {
+    pub(crate) fn next_timer(&self, now: Instant) -> Instant {
         let others = [self.listening.next(), self.budget.next_news()].into_iter().flatten();
         others.fold(self.timers.next(self.wanted, now), Instant::min)
     }
 
     /// Takes the timers whose time has come. Returns whether one of them is a poll.
-    pub(in crate::delivery) fn fire(&mut self, in_memory: usize, now: Instant) -> bool {
+    pub(crate) fn fire(&mut self, in_memory: usize, now: Instant) -> bool {
         self.wanted |= self.listening.fire(now);
         self.budget.fire(now);
         let fired = self.timers.fire(now);

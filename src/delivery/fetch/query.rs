@@ -13,17 +13,13 @@ use crate::{
     handler::Groups,
     model::record::{Record, RecordId},
     partition::PartitionSet,
-    rules::reading::{Reading, Statement},
+    rules::fetch::scan_plan::{Reading, Statement},
     store::{IdScan, Listed, Listing, Pick, Reported, STOPS_PER_READ, Store, StoreError},
 };
 
 /// Reads from the database. The stops are read before the records: if the list does not name a lane, no other
 /// instance has stopped that lane when the records are read. This instance knows its own stops.
-pub(in crate::delivery) async fn fetch(
-    store: &dyn Store,
-    request: &FetchRequest,
-    selection: &Selection,
-) -> FetchResult {
+pub(crate) async fn fetch(store: &dyn Store, request: &FetchRequest, selection: &Selection) -> FetchResult {
     let probe = selection.probe.as_ref().map(|(search, _)| (search.handler, None));
     let mut result = FetchResult { probe, scope: request.stops.clone(), ..FetchResult::default() };
     let filled = async {
@@ -292,7 +288,7 @@ mod tests {
         memory::MemoryPool,
         model::record::{Change, Due, OnFailure, Settlement},
         partition::Partition,
-        rules::reading::Readings,
+        rules::fetch::scan_plan::Readings,
         store::{Handlers, NewInstance},
     };
 

@@ -5,7 +5,7 @@ use std::{
     ops::Bound::{Excluded, Unbounded},
 };
 
-use crate::{delivery::quotas::HandlerTenant, model::record::RecordId};
+use crate::{delivery::fairness::quotas::HandlerTenant, model::record::RecordId};
 
 /// The most tenants that are remembered. Further ones wait for a sweep.
 const MOST_TENANTS: usize = 4_096;

@@ -4,8 +4,7 @@ use std::{sync::Arc, time::Duration};
 
 use super::lookahead::{Found, Round};
 use crate::{
-    delivery::absences::Sighting,
-    delivery::{outage::Search, scope::Scope},
+    delivery::{absences::Sighting, outage::Search, scope::Scope},
     handler::{Groups, Registry},
     model::{
         instance::Generation,
@@ -13,12 +12,12 @@ use crate::{
         record::{Record, RecordId, Stop},
     },
     partition::{Partition, PartitionSet},
-    rules::reading::Reading,
+    rules::fetch::scan_plan::Reading,
     store::{Handlers, StoreError, Suspicion},
 };
 
 /// How a fetch finds pending records. Stops and due records are read alike by all kinds.
-pub(in crate::delivery) enum Kind {
+pub(crate) enum Kind {
     /// Everything that is not hot, in id order from the low watermark.
     All {
         reading: Box<Reading>,
@@ -33,12 +32,12 @@ pub(in crate::delivery) enum Kind {
     Lookahead(Round),
 }
 
-pub(in crate::delivery) struct FetchRequest {
-    pub(in crate::delivery) kind: Kind,
-    pub(in crate::delivery) seq: u64,
+pub(crate) struct FetchRequest {
+    pub(crate) kind: Kind,
+    pub(crate) seq: u64,
     /// When the fetch began, on the clock. Deadlines count from here, so that none is taken as later than it is.
-    pub(in crate::delivery) began: Duration,
-    pub(in crate::delivery) partitions: PartitionSet,
+    pub(crate) began: Duration,
+    pub(crate) partitions: PartitionSet,
     /// The number of the partition whose turn is first, if pending records are read by partition.
     pub(super) first: u8,
     /// The same for due records. `None` if they are not read.
@@ -47,8 +46,8 @@ pub(in crate::delivery) struct FetchRequest {
     pub(super) stops: Scope,
     /// The generations of the partitions in `stops`.
     pub(super) generations: Vec<(Partition, Generation)>,
-    pub(in crate::delivery) skip: Vec<RecordId>,
-    pub(in crate::delivery) limit: usize,
+    pub(crate) skip: Vec<RecordId>,
+    pub(crate) limit: usize,
     /// The most payload bytes.
     pub(super) bytes: usize,
     /// A group goes by its first member.
@@ -56,49 +55,49 @@ pub(in crate::delivery) struct FetchRequest {
 }
 
 /// The stored handler ids whose records a fetch reads.
-pub(in crate::delivery) struct Selection {
+pub(crate) struct Selection {
     /// The handlers of pending records.
-    pub(in crate::delivery) pending: Handlers,
+    pub(crate) pending: Handlers,
     /// Those of them whose due records are left out.
-    pub(in crate::delivery) not_due: Vec<Name>,
-    pub(in crate::delivery) registry: Arc<Registry>,
+    pub(crate) not_due: Vec<Name>,
+    pub(crate) registry: Arc<Registry>,
     /// Whether the workers' reports are read even if no record needs them.
-    pub(in crate::delivery) wants_reports: bool,
+    pub(crate) wants_reports: bool,
     /// A probe of a handler that is left out, and the partitions in which to look for it.
-    pub(in crate::delivery) probe: Option<(Search, PartitionSet)>,
+    pub(crate) probe: Option<(Search, PartitionSet)>,
 }
 
 #[derive(Default)]
-pub(in crate::delivery) struct FetchResult {
-    pub(in crate::delivery) stops: Vec<Stop>,
+pub(crate) struct FetchResult {
+    pub(crate) stops: Vec<Stop>,
     /// What `stops` and `suspicions` cover. Partitions with many stops take several fetches.
-    pub(in crate::delivery) scope: Scope,
-    pub(in crate::delivery) suspicions: Vec<Suspicion>,
-    pub(in crate::delivery) records: Vec<Arc<Record>>,
+    pub(crate) scope: Scope,
+    pub(crate) suspicions: Vec<Suspicion>,
+    pub(crate) records: Vec<Arc<Record>>,
     /// How many of the first records may be due ones, which an operator can discard.
-    pub(in crate::delivery) due: usize,
+    pub(crate) due: usize,
     /// The number of the handler for which a probe was sought, and the probe.
-    pub(in crate::delivery) probe: Option<(usize, Option<Arc<Record>>)>,
+    pub(crate) probe: Option<(usize, Option<Arc<Record>>)>,
     /// Whether pending records are among the records.
     pub(super) new: bool,
     /// Whether the limit cut the fetch short: fetch again at once.
     pub(super) more: bool,
     /// If it cut the due records short, the partition whose turn is next.
     pub(super) next_due: Option<u8>,
-    pub(in crate::delivery) error: Option<StoreError>,
+    pub(crate) error: Option<StoreError>,
     /// The number of partitions whose heads were searched for, and the time that it took.
     pub(super) walked: Option<(usize, Duration)>,
     /// The number of changes of the cluster, if the fetch has read it.
-    pub(in crate::delivery) cluster_changes: Option<i64>,
+    pub(crate) cluster_changes: Option<i64>,
     /// Where a fetch of [`Kind::All`] has ended, and the version of the database before it.
     pub(super) reading: Option<Box<Reading>>,
     pub(super) version: Option<i64>,
     /// What a [`Kind::Lookahead`] has learned besides its records.
-    pub(in crate::delivery) found: Found,
+    pub(crate) found: Found,
     /// Whether it has met an unknown handler for the first time, which may have left the default group.
-    pub(in crate::delivery) has_placed: bool,
+    pub(crate) has_placed: bool,
     /// `None` if it has not read the workers' reports.
-    pub(in crate::delivery) sighting: Option<Sighting>,
+    pub(crate) sighting: Option<Sighting>,
 }
 
 impl FetchResult {
@@ -120,7 +119,7 @@ impl FetchResult {
     }
 
     /// The records that may have failed before.
-    pub(in crate::delivery) fn retries(&self) -> Vec<&Arc<Record>> {
+    pub(crate) fn retries(&self) -> Vec<&Arc<Record>> {
         let others = self.records.iter().skip(self.due).filter(|record| record.failures() > 0);
         let probe = self.probe.iter().filter_map(|(_, probe)| probe.as_ref());
         self.records.iter().take(self.due).chain(others).chain(probe).collect()
@@ -137,7 +136,7 @@ impl FetchRequest {
     }
 
     /// Whether the result has all that some hot partitions have.
-    pub(in crate::delivery) fn is_exhausted_by(&self, result: &FetchResult) -> bool {
+    pub(crate) fn is_exhausted_by(&self, result: &FetchResult) -> bool {
         matches!(self.kind, Kind::Part) && !result.more && self.handlers == Handlers::Every
     }
 
@@ -149,7 +148,7 @@ impl FetchRequest {
     }
 
     /// The stored ids to fetch. Ids that share lanes are always fetched together, or one would overtake another.
-    pub(in crate::delivery) fn stored_handlers(&self, groups: &Groups) -> Handlers {
+    pub(crate) fn stored_handlers(&self, groups: &Groups) -> Handlers {
         let (named, takes_named) = match &self.handlers {
             Handlers::Every => return Handlers::Every,
             Handlers::Only(one) => (std::slice::from_ref(one), true),

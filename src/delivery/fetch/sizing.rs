@@ -7,9 +7,9 @@ use tokio::time::Instant;
 use crate::{
     delivery::{config::DeliveryConfig, work::InMemory},
     rules::{
-        fetch_window::{FetchWindow, Sample},
+        fairness::handlers::bytes_per_place,
+        fetch::window::{FetchWindow, Sample},
         pacing::{self, FetchLimits},
-        sharing::bytes_per_place,
     },
 };
 

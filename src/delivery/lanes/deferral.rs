@@ -6,17 +6,17 @@ use crate::delivery::work::{LaneId, Write};
 
 impl Lanes {
     /// Lets this many deferred outcomes wait outside the memory limit, so that they do not crowd out other lanes.
-    pub(in crate::delivery) fn with_room_for_deferred(mut self, records: usize) -> Self {
+    pub(crate) fn with_room_for_deferred(mut self, records: usize) -> Self {
         self.memory.room_aside = records;
         self
     }
 
-    pub(in crate::delivery) fn is_running(&self, lane: LaneId) -> bool {
+    pub(crate) fn is_running(&self, lane: LaneId) -> bool {
         self.table.get(lane).is_some_and(|state| state.running)
     }
 
     /// These writes of the lane cannot be stored for now.
-    pub(in crate::delivery) fn defer(&mut self, lane: LaneId, writes: &[Write]) {
+    pub(crate) fn defer(&mut self, lane: LaneId, writes: &[Write]) {
         self.set_deferred(lane, true);
         writes.iter().for_each(|write| self.set_aside(write));
     }
@@ -29,12 +29,12 @@ impl Lanes {
         }
     }
 
-    pub(in crate::delivery) fn end_deferral(&mut self, lane: LaneId) {
+    pub(crate) fn end_deferral(&mut self, lane: LaneId) {
         self.set_deferred(lane, false);
     }
 
     /// All writes of a deferred lane are given up, and with them the stop that they would have stored.
-    pub(in crate::delivery) fn give_up_deferred(&mut self, lane: LaneId, writes: Vec<Write>) {
+    pub(crate) fn give_up_deferred(&mut self, lane: LaneId, writes: Vec<Write>) {
         self.end_deferral(lane);
         if self.stop_of(lane).is_some_and(|stop| stop.durable_since.is_none()) {
             self.end_stop(lane);

@@ -24,7 +24,7 @@ use crate::{
 impl Lanes {
     /// Admits a record to its lane: queues it, has it written as held or failed, or misses it. `began`: when
     /// its fetch began, on the clock. Without a permit, the record is missed.
-    pub(in crate::delivery) fn admit(
+    pub(crate) fn admit(
         &mut self,
         mut record: Arc<Record>,
         began: Duration,

@@ -8,9 +8,9 @@ use crate::{
     handler::Entry,
     model::record::{Lane, RecordId},
     rules::{
+        cluster::handover::{Handlers, bit},
         crashes::Care,
-        handover::{Handlers, bit},
-        tenants::Tenant,
+        fairness::tenants::Tenant,
     },
 };
 

@@ -9,13 +9,15 @@ use tokio::time::Instant;
 use super::queue::HandlerQueue;
 use crate::{
     delivery::{
-        quotas::{HandlerTenant, Holding},
-        shares::{Shares, Vacancy},
+        fairness::{
+            quotas::{HandlerTenant, Holding},
+            shares::{Shares, Vacancy},
+        },
         work::LaneId,
     },
     handler::Entry,
     model::record::RecordId,
-    rules::{rate::Rate, tenants::HandlerCalls},
+    rules::{fairness::tenants::HandlerCalls, rate::Rate},
 };
 
 /// A handler whose lanes wait by themselves.
@@ -194,7 +196,7 @@ mod tests {
             fixtures::{self, PLAIN, TRANSACTIONAL},
             outcome::Run,
         },
-        rules::tenants::Tenant,
+        rules::fairness::tenants::Tenant,
         state::ownership::Ownership,
     };
 

@@ -11,7 +11,7 @@ use crate::{
 
 impl Lanes {
     /// Takes over the stops in a scope, read by fetch `seq`.
-    pub(in crate::delivery) fn take_stops(&mut self, stops: &[Stop], seq: u64, of: &Scope) {
+    pub(crate) fn take_stops(&mut self, stops: &[Stop], seq: u64, of: &Scope) {
         if of.is_empty() {
             return;
         }
@@ -73,11 +73,7 @@ impl Lanes {
     }
 
     /// Resumes each listed lane whose stopping record is gone, is of an absent type, or is one that this build `takes`.
-    pub(in crate::delivery) fn resume_unstopped(
-        &mut self,
-        stops: &[Stop],
-        takes: impl Fn(&Addressee) -> bool,
-    ) {
+    pub(crate) fn resume_unstopped(&mut self, stops: &[Stop], takes: impl Fn(&Addressee) -> bool) {
         for listed @ Stop { lane: stored, record, addressee, .. } in stops {
             let name = self.names.of(stored);
             let Some(stop) = self.table.stop_of(&name).filter(|stop| stop.record == *record) else {
@@ -98,7 +94,7 @@ impl Lanes {
 
     /// The keys whose stops are read again next, because an operator may have ended them: those at work, and a page of the
     /// parked ones. This finds what was changed by hand or by an older version.
-    pub(in crate::delivery) fn next_review(&mut self) -> Keys {
+    pub(crate) fn next_review(&mut self) -> Keys {
         let mut keys = self.table.parked.next_page();
         let waiting =
             self.table.iter().filter(|(_, state)| state.stop.is_some_and(|stop| stop.waits_for_others()));

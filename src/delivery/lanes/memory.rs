@@ -6,8 +6,8 @@ use crate::{
     model::record::RecordId,
     partition::Partition,
     rules::{
+        fairness::handlers::{bytes_per_place, places},
         pacing::FetchLimits,
-        sharing::{bytes_per_place, places},
     },
 };
 

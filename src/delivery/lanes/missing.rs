@@ -19,12 +19,12 @@ const SHORTEST_DELAY: Duration = Duration::from_secs(30);
 const LONGEST_DELAY: Duration = Duration::from_secs(600);
 
 impl Lanes {
-    pub(in crate::delivery) fn wants_reports(&self, now: Instant) -> bool {
+    pub(crate) fn wants_reports(&self, now: Instant) -> bool {
         self.absences.wants_reports(now)
     }
 
     /// Takes the reports that a fetch has read, before its stops and records. Returns whether an absence has begun or ended.
-    pub(in crate::delivery) fn take_sighting(&mut self, sighting: Sighting, now: Instant) -> bool {
+    pub(crate) fn take_sighting(&mut self, sighting: Sighting, now: Instant) -> bool {
         let changed = self.absences.observe(sighting, now);
         for missing in &changed {
             let is_absent = self.absences.is_absent(missing);

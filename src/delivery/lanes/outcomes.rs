@@ -16,7 +16,7 @@ use crate::{
 
 impl Lanes {
     /// Takes over the outcomes of a run.
-    pub(in crate::delivery) fn land(&mut self, run: Run) {
+    pub(crate) fn land(&mut self, run: Run) {
         self.ready.land(&self.table, &run);
         for LaneRun { lane, items, over, .. } in run.lanes {
             let mut untried = Items::new();
@@ -159,7 +159,7 @@ impl Lanes {
     }
 
     /// Takes over the result of a settle.
-    pub(in crate::delivery) fn settled(&mut self, batch: &Batch, settled: &Settled) {
+    pub(crate) fn settled(&mut self, batch: &Batch, settled: &Settled) {
         let pairs = batch.settlements.iter().zip(&batch.origins);
         let holds = pairs.filter(|(settlement, _)| matches!(settlement.change, Change::Hold { .. }));
         if settled.held < holds.clone().count() {
@@ -247,7 +247,7 @@ impl Lanes {
     }
 
     /// A write is given up, because another instance may own its partition.
-    pub(in crate::delivery) fn write_given_up(&mut self, Write { settlement, origin }: Write) {
+    pub(crate) fn write_given_up(&mut self, Write { settlement, origin }: Write) {
         self.write_ends(origin.lane, &settlement.change);
         self.requeue(settlement.id);
         self.table.remove_if_idle(origin.lane);

@@ -11,10 +11,10 @@ use crate::{
 };
 
 /// The most stops that one poll reads again.
-pub(in crate::delivery) const REVIEWED_AT_ONCE: usize = 1_000;
+pub(crate) const REVIEWED_AT_ONCE: usize = 1_000;
 
 #[derive(Default)]
-pub(in crate::delivery) struct Parked {
+pub(crate) struct Parked {
     /// By partition, then by key and handler. Added by `park`, removed by `take` and `close`.
     stops: BTreeMap<Partition, BTreeMap<(Name, Name), StopState>>,
     /// The last lane of the last page, or `None` at the start of a round. Moved on by `next_page`.
@@ -67,7 +67,7 @@ impl Parked {
     }
 
     /// The keys whose turn it is to be read again.
-    pub(in crate::delivery) fn next_page(&mut self) -> Keys {
+    pub(crate) fn next_page(&mut self) -> Keys {
         let cursor = self.cursor.take();
         let after = |partition: Partition| match &cursor {
             Some(last) if last.partition == partition => {
@@ -85,13 +85,13 @@ impl Parked {
     }
 
     /// Some stop has changed in the database: one whole round is to follow page after page.
-    pub(in crate::delivery) fn hurry(&mut self) {
+    pub(crate) fn hurry(&mut self) {
         // New stops may take the turns of others meanwhile, so the round is a page longer.
         let stops: usize = self.stops.values().map(BTreeMap::len).sum();
         self.owed = if stops == 0 { 0 } else { stops + REVIEWED_AT_ONCE };
     }
 
-    pub(in crate::delivery) fn is_hurried(&self) -> bool {
+    pub(crate) fn is_hurried(&self) -> bool {
         self.owed > 0
     }
 

@@ -6,8 +6,8 @@
 use std::collections::{HashMap, VecDeque};
 
 use crate::{
-    delivery::{quotas::Holding, work::LaneId},
-    rules::tenants::{HandlerCalls, Tenant},
+    delivery::{fairness::quotas::Holding, work::LaneId},
+    rules::fairness::tenants::{HandlerCalls, Tenant},
 };
 
 pub(super) struct HandlerQueue {
@@ -160,7 +160,7 @@ impl HandlerQueue {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::rules::tenants::TenantSeparator;
+    use crate::rules::fairness::tenants::TenantSeparator;
 
     fn tenant(key: &str) -> Tenant {
         TenantSeparator::new(Some("/")).tenant_of(key)

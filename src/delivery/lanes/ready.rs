@@ -12,15 +12,17 @@ use tokio::time::Instant;
 use super::{lane::LaneState, limits::Limits, table::LaneTable, turns::Turns};
 use crate::{
     delivery::{
+        fairness::{
+            quotas::{HandlerTenant, Holding},
+            shares::{Shares, Vacancy},
+        },
         outage::Review,
         outcome::{LaneRun, Run},
-        quotas::{HandlerTenant, Holding},
-        shares::{Shares, Vacancy},
         work::{Item, Items, LaneId, NO_HANDLER},
     },
     handler::Entry,
     model::record::RecordId,
-    rules::{crashes::Care, tenants::Tenant},
+    rules::{crashes::Care, fairness::tenants::Tenant},
 };
 
 /// The most records per run of a lane, unless its handler takes batches.

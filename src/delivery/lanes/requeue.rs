@@ -34,7 +34,7 @@ impl Lanes {
     }
 
     /// Abandons the queues that contain a discarded record. Its stop, if it had one, has ended with it.
-    pub(in crate::delivery) fn drop_discarded(&mut self) {
+    pub(crate) fn drop_discarded(&mut self) {
         let stale =
             self.table.iter().filter(|(_, state)| state.queue.iter().any(|item| item.permit.is_discarded()));
         for (lane, name) in Vec::from_iter(stale.map(|(lane, state)| (lane, state.name.clone()))) {
@@ -45,7 +45,7 @@ impl Lanes {
     }
 
     /// Cuts queues of at least `share` records to half of that. Returns their partitions.
-    pub(in crate::delivery) fn cut_queues(&mut self, share: usize) -> PartitionSet {
+    pub(crate) fn cut_queues(&mut self, share: usize) -> PartitionSet {
         let long = self.table.iter().filter(|(_, state)| state.queue.len() >= share);
         let long: Vec<LaneId> = long.map(|(lane, _)| lane).collect();
         let mut cut = PartitionSet::EMPTY;
@@ -62,7 +62,7 @@ impl Lanes {
     /// Requeues queued records of a handler until its records take at most `share` places in memory. The lanes
     /// with the oldest heads keep their queues, and so do those that begin with one of the `probes`. The tenant with the most
     /// records is cut first, because the newest lanes are those of the quiet tenants.
-    pub(in crate::delivery) fn cut_handler(&mut self, number: usize, share: usize, probes: &[RecordId]) {
+    pub(crate) fn cut_handler(&mut self, number: usize, share: usize, probes: &[RecordId]) {
         let is_of =
             |state: &LaneState| state.entry.as_ref().is_some_and(|entry| entry.group_number == number);
         let lanes = self.table.iter().filter(|(_, state)| is_of(state));
@@ -86,7 +86,7 @@ impl Lanes {
     }
 
     /// Abandons the queues, stops and suspicions of partitions that are not open.
-    pub(in crate::delivery) fn close(&mut self, is_open: impl Fn(Partition) -> bool) {
+    pub(crate) fn close(&mut self, is_open: impl Fn(Partition) -> bool) {
         self.suspects.end_where(|partition| !is_open(partition));
         self.releases.end_where(|lane| !is_open(lane.partition));
         let closed = self.table.iter().filter(|(_, state)| !is_open(state.name.partition));

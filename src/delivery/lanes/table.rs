@@ -7,7 +7,8 @@ use slab::Slab;
 
 use super::{lane::LaneState, parked::Parked, stop::StopState};
 use crate::{
-    delivery::work::LaneId, model::record::Lane, partition::Partition, rules::tenants::TenantSeparator,
+    delivery::work::LaneId, model::record::Lane, partition::Partition,
+    rules::fairness::tenants::TenantSeparator,
 };
 
 /// All lanes in memory.

@@ -13,16 +13,16 @@ use xxhash_rust::xxh3::xxh3_64_with_seed;
 
 use super::probe::Search;
 use crate::{
-    delivery::roll::roll,
+    delivery::jitter::roll,
     handler::{Admit, Entry, Groups, HandlerError, Registry, TestMode},
     model::{
         name::Name,
         record::{Delivery, Destination, Record, RecordId},
     },
-    rules::{
+    rules::outage::{
         circuit::Circuit,
         evidence::{Attempt, epoch},
-        outage::{Failure, Postponed, Refusal, Target, Verdict, Waiting},
+        verdict::{Failure, Postponed, Refusal, Target, Verdict, Waiting},
     },
     state::context::InstanceContext,
     store::Handlers,
@@ -32,24 +32,24 @@ use crate::{
 
 /// What the circuits ask of the dispatcher now.
 #[derive(Default)]
-pub(in crate::delivery) struct Review {
+pub(crate) struct Review {
     /// The numbers of the handlers whose records are left in the table.
-    pub(in crate::delivery) left: Vec<usize>,
+    pub(crate) left: Vec<usize>,
     /// The numbers of the group members whose records are fetched but not called. If they were left out, the other members
     /// would overtake them.
-    pub(in crate::delivery) blocked: Vec<usize>,
+    pub(crate) blocked: Vec<usize>,
     /// The records that may be called nevertheless.
-    pub(in crate::delivery) probes: Vec<RecordId>,
+    pub(crate) probes: Vec<RecordId>,
     /// The most runs of the handlers that ramp up, by number.
-    pub(in crate::delivery) limits: Vec<(usize, usize)>,
-    pub(in crate::delivery) wants_probe: bool,
+    pub(crate) limits: Vec<(usize, usize)>,
+    pub(crate) wants_probe: bool,
     /// The time until the next review.
-    pub(in crate::delivery) next: Option<Duration>,
+    pub(crate) next: Option<Duration>,
 }
 
 /// The targets of all handlers, by their numbers.
 #[derive(Clone)]
-pub(in crate::delivery) struct Circuits(Arc<[Arc<Breaker>]>);
+pub(crate) struct Circuits(Arc<[Arc<Breaker>]>);
 
 struct Breaker {
     entry: Arc<Entry>,
@@ -66,12 +66,12 @@ struct Breaker {
 }
 
 /// Identifies a record even if its id is given out again.
-pub(in crate::delivery) fn identity(record: &Record) -> u64 {
+pub(crate) fn identity(record: &Record) -> u64 {
     xxh3_64_with_seed(record.delivery.event_id.as_bytes(), record.delivery.id.cast_unsigned())
 }
 
 /// The call of a record that began at this time, unless it has sent nothing.
-pub(in crate::delivery) fn attempt_of(record: &Record, began: Duration, is_claimed: bool) -> Option<Attempt> {
+pub(crate) fn attempt_of(record: &Record, began: Duration, is_claimed: bool) -> Option<Attempt> {
     Some(Attempt {
         destination: record.delivery.destination.get()?,
         record: identity(record),
@@ -83,7 +83,7 @@ pub(in crate::delivery) fn attempt_of(record: &Record, began: Duration, is_claim
 
 impl Circuits {
     /// `concurrency`: the most calls of plain handlers and of transactional ones.
-    pub(in crate::delivery) fn new(
+    pub(crate) fn new(
         registry: &Registry,
         observers: &Observers,
         context: &InstanceContext,
@@ -110,7 +110,7 @@ impl Circuits {
     }
 
     /// Whether the handler's circuit keeps it from being called with this record.
-    pub(in crate::delivery) fn stops(&self, entry: &Entry, id: RecordId) -> bool {
+    pub(crate) fn stops(&self, entry: &Entry, id: RecordId) -> bool {
         let breaker = self.0.get(entry.number).filter(|breaker| !breaker.is_at_rest.load(Relaxed));
         let stops =
             |circuit: &mut Circuit, _| circuit.stops_calls() && circuit.probes().all(|probe| probe != id);
@@ -118,19 +118,13 @@ impl Circuits {
     }
 
     /// The circuits of the handler's named destinations, if it has a breaker.
-    pub(in crate::delivery) fn of_destinations(&self, entry: &Entry) -> Option<Arc<dyn Admit>> {
+    pub(crate) fn of_destinations(&self, entry: &Entry) -> Option<Arc<dyn Admit>> {
         let breaker = self.0.get(entry.number).filter(|_| entry.circuit_breaker.is_some())?;
         Some(Arc::<Breaker>::clone(breaker))
     }
 
     /// The call that began at this time has succeeded.
-    pub(in crate::delivery) fn succeeded(
-        &self,
-        entry: &Entry,
-        record: &Record,
-        began: Duration,
-        is_claimed: bool,
-    ) {
+    pub(crate) fn succeeded(&self, entry: &Entry, record: &Record, began: Duration, is_claimed: bool) {
         let matters = |breaker: &&Arc<Breaker>| !breaker.is_clean.load(Relaxed) || record.failures() > 0;
         let Some(breaker) = self.0.get(entry.number).filter(matters) else { return };
         breaker.change(false, |target, now| {
@@ -140,13 +134,13 @@ impl Circuits {
         });
     }
 
-    pub(in crate::delivery) fn judge(&self, entry: &Entry, failure: Failure<'_>) -> (Verdict, Waiting) {
+    pub(crate) fn judge(&self, entry: &Entry, failure: Failure<'_>) -> (Verdict, Waiting) {
         let Some(breaker) = self.0.get(entry.number) else { return (Verdict::Counts, Waiting::Retry) };
         breaker.change(failure.postponed.is_none(), |target, now| target.judge(failure, now))
     }
 
     /// For how long an open circuit has held back the records of this destination, since the handler's last pause.
-    pub(in crate::delivery) fn held_for(&self, entry: &Entry, destination: Destination) -> Duration {
+    pub(crate) fn held_for(&self, entry: &Entry, destination: Destination) -> Duration {
         let Some(breaker) = self.0.get(entry.number) else { return Duration::ZERO };
         breaker.change(false, |target, now| {
             target.held_for(destination, now).min(breaker.context.pauses().resumed_for(&entry.id, now))
@@ -154,7 +148,7 @@ impl Circuits {
     }
 
     /// The record has ended without a success.
-    pub(in crate::delivery) fn forget(&self, entry: &Entry, record: &Record) {
+    pub(crate) fn forget(&self, entry: &Entry, record: &Record) {
         if let Some(breaker) = self.0.get(entry.number) {
             let call = (record.delivery.destination.get(), record.delivery.id);
             breaker.change(false, |target, now| target.forget(identity(record), call, now));
@@ -162,7 +156,7 @@ impl Circuits {
     }
 
     /// Records may have been committed, and a new record is a probe.
-    pub(in crate::delivery) fn expect_arrivals(&self) {
+    pub(crate) fn expect_arrivals(&self) {
         for breaker in self.restless() {
             breaker.change_whole(|circuit, _| circuit.expect_arrivals());
         }
@@ -170,7 +164,7 @@ impl Circuits {
 
     /// Brings the circuits up to date. `is_pending`: whether a probe of the handler with this number has yet to be called
     /// or to end. One that has ended without a verdict was inconclusive.
-    pub(in crate::delivery) fn review(
+    pub(crate) fn review(
         &self,
         is_paused: impl Fn(&str) -> bool,
         is_pending: impl Fn(usize, RecordId) -> bool,
@@ -200,11 +194,7 @@ impl Circuits {
     }
 
     /// The search for the most overdue probe. [`Circuits::found`] or [`Circuits::search_failed`] must follow.
-    pub(in crate::delivery) fn seek(
-        &self,
-        groups: &Groups,
-        is_paused: impl Fn(&str) -> bool,
-    ) -> Option<Search> {
+    pub(crate) fn seek(&self, groups: &Groups, is_paused: impl Fn(&str) -> bool) -> Option<Search> {
         let due = self.restless().filter(|breaker| !is_paused(&breaker.entry.id)).filter_map(|breaker| {
             Some((breaker.change_whole(|circuit, now| circuit.probe_due_since(now))??, breaker))
         });
@@ -224,25 +214,21 @@ impl Circuits {
     }
 
     /// One of these sorted records to probe, instead of the one that a search has found. `None` if it was for a new record.
-    pub(in crate::delivery) fn substitute(
-        &self,
-        handler: usize,
-        callable: Vec<RecordId>,
-    ) -> Option<RecordId> {
+    pub(crate) fn substitute(&self, handler: usize, callable: Vec<RecordId>) -> Option<RecordId> {
         let choose = |circuit: &mut Circuit, now: Duration| {
             circuit.substitute(callable, roll(now.as_micros() as i64, 0))
         };
         self.0.get(handler)?.change_whole(choose)?
     }
 
-    pub(in crate::delivery) fn found(&self, handler: usize, id: Option<RecordId>) {
+    pub(crate) fn found(&self, handler: usize, id: Option<RecordId>) {
         if let Some(breaker) = self.0.get(handler) {
             breaker.change_whole(|circuit, now| circuit.found(id, now));
         }
     }
 
     /// The search has failed, or its record cannot be called now.
-    pub(in crate::delivery) fn search_failed(&self, handler: usize) {
+    pub(crate) fn search_failed(&self, handler: usize) {
         if let Some(breaker) = self.0.get(handler) {
             breaker.change_whole(|circuit, now| circuit.inconclusive(None, now));
         }
@@ -322,7 +308,7 @@ mod tests {
     use super::*;
     use crate::{
         delivery::fixtures,
-        rules::{breaker::CircuitBreaker, circuit::FailedCall},
+        rules::outage::{circuit::FailedCall, settings::CircuitBreaker},
     };
 
     /// In a group, the searches of one member fail for as long as its records wait behind those of the other.

@@ -13,17 +13,17 @@ use crate::{
 };
 
 #[derive(Default)]
-pub(in crate::delivery) struct Paused {
+pub(crate) struct Paused {
     /// The stored ids that an operator has paused, with the rest of their named groups.
     by_operator: Vec<Name>,
     /// The numbers of the members of the default group among them, if it has several.
-    pub(in crate::delivery) members: Vec<usize>,
+    pub(crate) members: Vec<usize>,
     /// What the circuits asked for at their last review.
-    pub(in crate::delivery) circuits: Review,
+    pub(crate) circuits: Review,
     /// The stored ids whose records are left out, for either reason.
-    pub(in crate::delivery) ids: Vec<Name>,
+    pub(crate) ids: Vec<Name>,
     /// Those of them that this process has.
-    pub(in crate::delivery) entries: Vec<Arc<Entry>>,
+    pub(crate) entries: Vec<Arc<Entry>>,
     /// The only ids that are read, if the records of unknown handlers share lanes that are left out. One of those would
     /// stop its lane ahead of the older records.
     only: Option<Vec<Name>>,
@@ -31,7 +31,7 @@ pub(in crate::delivery) struct Paused {
 
 impl Paused {
     /// Takes the operator's pauses. Returns whether they have changed.
-    pub(in crate::delivery) fn update(&mut self, pauses: &Pauses, registry: &Registry) -> bool {
+    pub(crate) fn update(&mut self, pauses: &Pauses, registry: &Registry) -> bool {
         let ids = pauses.paused();
         let changed = ids != self.by_operator;
         if changed {
@@ -42,7 +42,7 @@ impl Paused {
     }
 
     /// Takes a review of the circuits. Returns whether one has opened or closed.
-    pub(in crate::delivery) fn follow(&mut self, review: Review, registry: &Registry) -> bool {
+    pub(crate) fn follow(&mut self, review: Review, registry: &Registry) -> bool {
         let changed = review.left != self.circuits.left || review.blocked != self.circuits.blocked;
         self.circuits = review;
         if changed {
@@ -52,7 +52,7 @@ impl Paused {
     }
 
     /// Works out what is left out. That also changes when an unknown handler leaves the default group.
-    pub(in crate::delivery) fn combine(&mut self, registry: &Registry) {
+    pub(crate) fn combine(&mut self, registry: &Registry) {
         let (members, alone): (Vec<_>, Vec<_>) =
             self.by_operator.iter().cloned().partition(|id| registry.groups.is_beside_default_members(id));
         self.members = members.iter().filter_map(|id| Some(registry.entry_of(id)?.number)).collect();
@@ -64,16 +64,16 @@ impl Paused {
         self.entries = registry.entries().filter(|entry| self.contains(&entry.id)).cloned().collect();
     }
 
-    pub(in crate::delivery) fn contains(&self, handler: &str) -> bool {
+    pub(crate) fn contains(&self, handler: &str) -> bool {
         self.ids.iter().any(|id| id.as_str() == handler)
     }
 
-    pub(in crate::delivery) fn is_by_operator(&self, handler: &str) -> bool {
+    pub(crate) fn is_by_operator(&self, handler: &str) -> bool {
         self.by_operator.iter().any(|id| id.as_str() == handler)
     }
 
     /// The handlers whose pending records are read.
-    pub(in crate::delivery) fn exclude_from(&self, handlers: Handlers) -> Handlers {
+    pub(crate) fn exclude_from(&self, handlers: Handlers) -> Handlers {
         match &self.only {
             Some(ids) => Handlers::AnyOf(ids.iter().filter(|id| handlers.include(id)).cloned().collect()),
             None => without(handlers, &self.ids),
@@ -81,7 +81,7 @@ impl Paused {
     }
 
     /// Whether the handler is neither paused nor behind an open circuit.
-    pub(in crate::delivery) fn is_called(&self, entry: &Entry) -> bool {
+    pub(crate) fn is_called(&self, entry: &Entry) -> bool {
         let is_blocked =
             self.members.contains(&entry.number) || self.circuits.blocked.contains(&entry.number);
         !self.contains(&entry.id) && !is_blocked

@@ -3,28 +3,28 @@
 use crate::{
     model::record::RecordId,
     partition::{PARTITION_COUNT, Partition, PartitionSet},
-    rules::circuit::Place,
+    rules::outage::circuit::Place,
     store::{Handlers, Pick, Store, StoreError},
 };
 
 /// Where to look for a probe.
-pub(in crate::delivery) struct Search {
+pub(crate) struct Search {
     /// The number of the handler.
-    pub(in crate::delivery) handler: usize,
+    pub(crate) handler: usize,
     /// The stored ids of the handler.
-    pub(in crate::delivery) own: Handlers,
+    pub(crate) own: Handlers,
     /// The stored ids that share its lanes.
-    pub(in crate::delivery) members: Handlers,
-    pub(in crate::delivery) place: Place,
+    pub(crate) members: Handlers,
+    pub(crate) place: Place,
     /// A number in `0..1`.
-    pub(in crate::delivery) roll: f64,
+    pub(crate) roll: f64,
     /// Recent probes.
-    pub(in crate::delivery) avoid: Vec<RecordId>,
+    pub(crate) avoid: Vec<RecordId>,
 }
 
 impl Search {
     /// A pending or due record of the handler. It need not be the first of its key.
-    pub(in crate::delivery) async fn run(
+    pub(crate) async fn run(
         &self,
         store: &dyn Store,
         partitions: PartitionSet,

@@ -15,7 +15,7 @@ use crate::delivery::{
 
 /// The writes that are not durable yet, without the batch that the settler has.
 #[derive(Default)]
-pub(in crate::delivery) struct SettleQueue {
+pub(crate) struct SettleQueue {
     /// The writes of the lanes that are not deferred.
     waiting: Batch,
     deferred: BTreeMap<LaneId, DeferredLane>,
@@ -27,15 +27,15 @@ pub(in crate::delivery) struct SettleQueue {
 
 /// What the end of a settle means for the lanes.
 #[derive(Default)]
-pub(in crate::delivery) struct SettleEnd {
-    pub(in crate::delivery) stored: Batch,
+pub(crate) struct SettleEnd {
+    pub(crate) stored: Batch,
     /// The lanes that are deferred from now on, and those that no longer are.
-    pub(in crate::delivery) deferred: Vec<LaneId>,
-    pub(in crate::delivery) resumed: Vec<LaneId>,
+    pub(crate) deferred: Vec<LaneId>,
+    pub(crate) resumed: Vec<LaneId>,
 }
 
 impl SettleQueue {
-    pub(in crate::delivery) fn push(&mut self, write: Write) {
+    pub(crate) fn push(&mut self, write: Write) {
         match self.deferred.get_mut(&write.origin.lane) {
             Some(lane) => lane.writes.push(write),
             None => self.waiting.push(write),
@@ -43,7 +43,7 @@ impl SettleQueue {
     }
 
     /// Begins a settle of the oldest writes and of the deferred ones that are due, if there are any.
-    pub(in crate::delivery) fn next_batch(&mut self, now: Instant) -> Option<Batch> {
+    pub(crate) fn next_batch(&mut self, now: Instant) -> Option<Batch> {
         let mut batch = if self.waiting.len() == 0 {
             Batch::default()
         } else if self.waiting.len() <= SETTLE_LIMIT {
@@ -71,7 +71,7 @@ impl SettleQueue {
     }
 
     /// Ends the settle. `unwritten` has the index from which on the writes of a lane were not stored.
-    pub(in crate::delivery) fn end(
+    pub(crate) fn end(
         &mut self,
         batch: Batch,
         unwritten: &BTreeMap<LaneId, usize>,
@@ -102,18 +102,18 @@ impl SettleQueue {
         end
     }
 
-    pub(in crate::delivery) fn deferred_writes(&self, lane: LaneId) -> &[Write] {
+    pub(crate) fn deferred_writes(&self, lane: LaneId) -> &[Write] {
         self.deferred.get(&lane).map_or(&[], |lane| &lane.writes)
     }
 
     /// The writes that wait only for the database, and the duration of the last settle without deferred lanes.
-    pub(in crate::delivery) fn load(&self) -> (usize, Duration) {
+    pub(crate) fn load(&self) -> (usize, Duration) {
         (self.waiting.len() + self.in_flight.map_or(0, |(writes, _)| writes), self.took)
     }
 
     /// Takes the deferred writes of partitions that are being handed over, after a `wait` for locks. A lane that
     /// `is_running` stays until the outcomes of its calls have joined them.
-    pub(in crate::delivery) fn give_up(
+    pub(crate) fn give_up(
         &mut self,
         wait: Duration,
         is_running: impl Fn(LaneId) -> bool,
@@ -126,12 +126,12 @@ impl SettleQueue {
     }
 
     /// Whether a refused write is still not durable.
-    pub(in crate::delivery) fn has_refused(&self) -> bool {
+    pub(crate) fn has_refused(&self) -> bool {
         self.deferred.values().any(DeferredLane::is_refused)
     }
 
     /// When the next try of a deferred lane is due. `None` during a settle, whose end comes first.
-    pub(in crate::delivery) fn next_retry(&self) -> Option<Instant> {
+    pub(crate) fn next_retry(&self) -> Option<Instant> {
         self.deferred.values().filter_map(DeferredLane::next_try).min().filter(|_| self.in_flight.is_none())
     }
 }

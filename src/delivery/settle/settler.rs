@@ -27,7 +27,7 @@ use crate::{
 const TURN: u32 = 512;
 
 /// Writes outcomes under one fence row at a time.
-pub(in crate::delivery) struct Settler {
+pub(crate) struct Settler {
     /// Where outcomes are written. Never changes.
     store: Arc<dyn Store>,
     /// Receives the signals. Never changes.
@@ -60,11 +60,11 @@ enum Together {
 
 /// The result of a batch.
 #[derive(Default)]
-pub(in crate::delivery) struct Written {
+pub(crate) struct Written {
     /// `None` if nothing was stored.
-    pub(in crate::delivery) settled: Option<Settled>,
+    pub(crate) settled: Option<Settled>,
     /// The deferred lanes, each with the index in the batch from which on its writes were not stored.
-    pub(in crate::delivery) unwritten: BTreeMap<LaneId, usize>,
+    pub(crate) unwritten: BTreeMap<LaneId, usize>,
 }
 
 impl Written {
@@ -87,10 +87,10 @@ impl Written {
 }
 
 /// This instance has been evicted: no write of it is applied any more.
-pub(in crate::delivery) struct Evicted;
+pub(crate) struct Evicted;
 
 impl Settler {
-    pub(in crate::delivery) fn new(
+    pub(crate) fn new(
         store: Arc<dyn Store>,
         observers: Observers,
         context: InstanceContext,
@@ -110,7 +110,7 @@ impl Settler {
     }
 
     /// Settles under these rows, too, by turns: those from this slot on.
-    pub(in crate::delivery) fn with_spares_from(mut self, slot: u32) -> Self {
+    pub(crate) fn with_spares_from(mut self, slot: u32) -> Self {
         self.spares = (slot..slot + SPARE_ROWS).map(|slot| FenceRow { slot, ..self.fence }).collect();
         self
     }
@@ -128,7 +128,7 @@ impl Settler {
 
     /// Writes the batch, and tries again while the database is unreachable. Returns once each outcome is
     /// durable or deferred. Errors: [`Evicted`], if the fence row is closed.
-    pub(in crate::delivery) async fn settle(&mut self, batch: &mut Batch) -> Result<Written, Evicted> {
+    pub(crate) async fn settle(&mut self, batch: &mut Batch) -> Result<Written, Evicted> {
         let mut written = Written::default();
         let (began, retries_locked) =
             (self.context.clock().now(), batch.origins.iter().any(|origin| origin.is_locked));
@@ -308,7 +308,7 @@ mod tests {
         delivery::{fixtures, work::Origin},
         memory::{Fault, MemoryPool},
         model::{instance::InstanceId, record::Due},
-        rules::horizon::Server,
+        rules::fetch::horizon::Server,
         store::NewInstance,
         telemetry::Observer,
     };

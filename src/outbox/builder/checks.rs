@@ -5,7 +5,7 @@ use std::sync::Arc;
 use crate::{
     config::{Config, ConfigError},
     handler::{Entry, Registry},
-    rules::lease,
+    rules::cluster::lease,
     store::OpenError,
 };
 

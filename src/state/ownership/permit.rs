@@ -9,7 +9,7 @@ use std::{
 };
 
 use super::{Ownership, Shared};
-use crate::{model::instance::Generation, partition::Partition, rules::handover::bit};
+use crate::{model::instance::Generation, partition::Partition, rules::cluster::handover::bit};
 
 /// The right to work on one record, as long as it lives.
 pub(crate) struct Permit(Ticket);

@@ -14,7 +14,7 @@ use crate::{
         record::{RecordId, Status, StopReason},
     },
     partition::{Partition, PartitionSet},
-    rules::evidence::TOKENS_PER_RETRY,
+    rules::outage::evidence::TOKENS_PER_RETRY,
     store::{
         AdminStore, AuditStore, Counts, FailedRecord, Filter, Finding, Instance, PartitionOwner, Repair,
         Rights, SchemaError, SchemaStore, StoppedLane, StoreError, UnroutableLanes,

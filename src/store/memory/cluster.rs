@@ -12,7 +12,7 @@ use super::{
 use crate::{
     model::instance::{Claim, ClusterView, Generation, InstanceId, InstanceState, Member},
     partition::Partition,
-    rules::horizon::Server,
+    rules::fetch::horizon::Server,
     store::{ClusterStore, ErrorClass, NewInstance, StoreError},
 };
 

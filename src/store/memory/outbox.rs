@@ -20,7 +20,7 @@ use crate::{
         record::{Lane, RecordId, StopReason},
     },
     partition::{PARTITION_COUNT, Partition},
-    rules::{
+    rules::fetch::{
         horizon::{Bystanders, Horizon, Server},
         witnesses::{Snapshot, Witness},
     },

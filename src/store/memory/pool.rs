@@ -135,7 +135,7 @@ mod tests {
             record::{Change, Due, NewRecord, Settlement},
         },
         partition::{Partition, PartitionSet},
-        rules::horizon::Server,
+        rules::fetch::horizon::Server,
         store::{ErrorClass, FenceRow, NewInstance, Pick, Resolution, Store, StoreSettings, Tables},
     };
 

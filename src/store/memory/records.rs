@@ -19,7 +19,7 @@ use crate::{
         record::{Lane, Record, RecordId, Settlement, Stop, StopReason},
     },
     partition::{Partition, PartitionSet},
-    rules::{
+    rules::fetch::{
         horizon::{Bystanders, Head, Horizon, Server},
         witnesses::Witness,
     },

@@ -7,7 +7,7 @@ use tokio::time::Instant;
 
 use super::{client::Client, outbox::Outbox};
 use crate::{
-    rules::horizon::Server,
+    rules::fetch::horizon::Server,
     store::{
         Completed, ErrorClass, HomeServer, OTHER_SERVER, Store, StoreError, StoreSettings, Tables,
         lock_timeout,

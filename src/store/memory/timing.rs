@@ -4,7 +4,10 @@ use async_trait::async_trait;
 
 use super::{rows::Row, store::MemoryStore};
 use crate::{
-    rules::{periodic::Progress, rate::Rate, shared_rate::Reservation},
+    rules::{
+        periodic::Progress,
+        rate::{Rate, shared::Reservation},
+    },
     store::{Advance, OptionalTable, Schedules, SchemaError, StoreError, TimingStore},
 };
 

@@ -16,7 +16,7 @@ use super::{
 use crate::{
     model::instance::{Claim, ClusterView, Generation, InstanceId, Member},
     partition::{PARTITION_COUNT, Partition},
-    rules::horizon::Server,
+    rules::fetch::horizon::Server,
     store::{ClusterStore, NewInstance, StoreError},
 };
 

@@ -17,7 +17,7 @@ use crate::{
     handler::BoxFuture,
     model::record::{Record, RecordId},
     partition::{Partition, PartitionSet},
-    rules::{
+    rules::fetch::{
         horizon::{Bystanders, Head, Horizon, Server},
         witnesses::Witness,
     },

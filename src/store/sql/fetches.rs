@@ -215,7 +215,7 @@ macro_rules! sqlx_fetches {
             sql: &'c crate::store::sql::statements::Statements,
             partitions: crate::partition::PartitionSet,
             skip: &'c [crate::model::record::RecordId],
-        ) -> crate::store::sql::driver::DriverResult<'c, crate::rules::horizon::Head> {
+        ) -> crate::store::sql::driver::DriverResult<'c, crate::rules::fetch::horizon::Head> {
             use crate::store::sql::{
                 fetches,
                 statements::{fill, safe},
@@ -225,7 +225,7 @@ macro_rules! sqlx_fetches {
                 let first = fill(&sql.find_head, &fetches::head_lists(partitions, skip));
                 let first = get::<i64>(&sqlx::raw_sql(first).fetch_one(conn).await?, 0)?;
                 let horizon = Horizon { last_id, ..Horizon::default() };
-                Ok(crate::rules::horizon::Head { first, horizon, number: None })
+                Ok(crate::rules::fetch::horizon::Head { first, horizon, number: None })
             })
         }
     };

@@ -16,7 +16,7 @@ use self::{
     statements::Statements,
 };
 use super::{HomeServer, Notifier, Store, StoreError, StoreSettings};
-use crate::rules::horizon::Server;
+use crate::rules::fetch::horizon::Server;
 
 mod admin;
 mod api_roles;

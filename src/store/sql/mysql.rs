@@ -21,7 +21,7 @@ use super::{
     wire::Native,
 };
 use crate::{
-    rules::horizon::Horizon,
+    rules::fetch::horizon::Horizon,
     store::{SchemaError, lock_timeout},
 };
 

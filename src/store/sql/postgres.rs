@@ -19,7 +19,7 @@ use super::{
 use crate::{
     model::record::{NewRecord, Record, RecordId},
     partition::{Partition, PartitionSet},
-    rules::{
+    rules::fetch::{
         horizon::{Bystanders, Head, Horizon, Server},
         witnesses::{Snapshot, Witness},
     },

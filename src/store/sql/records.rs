@@ -21,7 +21,7 @@ use crate::{
         record::{Record, RecordId, Settlement, Stop},
     },
     partition::{Partition, PartitionSet},
-    rules::{
+    rules::fetch::{
         horizon::{Bystanders, Head, Horizon, Server},
         witnesses::Witness,
     },

@@ -24,13 +24,13 @@ use super::{
     statements::safe,
     wire::Native,
 };
-use crate::store::{
-    SCHEMA_VERSION, Script,
-    location::{Elsewhere, Location},
-};
 use crate::{
     partition::{PARTITION_COUNT, PARTITION_HASH},
-    store::{AuditStore, ErrorClass, Rights, SCHEMA_VERSIONS, SchemaError, SchemaStore, StoreError},
+    store::{
+        AuditStore, ErrorClass, Rights, SCHEMA_VERSION, SCHEMA_VERSIONS, SchemaError, SchemaStore, Script,
+        StoreError,
+        location::{Elsewhere, Location},
+    },
 };
 
 /// The longest time of a migration, which may take long on a busy server.

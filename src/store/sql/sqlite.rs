@@ -17,7 +17,7 @@ use super::{
     rows::sqlx_insert,
     statements::fill,
 };
-use crate::{rules::horizon::Horizon, store::OpenError};
+use crate::{rules::fetch::horizon::Horizon, store::OpenError};
 
 sqlx_codec!(Sqlite, SqliteArguments);
 sqlx_cells!(SqliteRow);

@@ -17,7 +17,10 @@ use super::{
     statements::{fill, literal, safe},
 };
 use crate::{
-    rules::{periodic::Progress, rate::Rate, shared_rate::Reservation},
+    rules::{
+        periodic::Progress,
+        rate::{Rate, shared::Reservation},
+    },
     store::{Advance, OptionalTable, Schedules, SchemaError, StoreError, TimingStore},
 };
 

@@ -29,7 +29,7 @@ use super::{
 use crate::{
     handler::{FailureKind, HandlerError, TransactionalBatchCall, guarded},
     model::{instance::InstanceId, record::RecordId},
-    rules::horizon::Server,
+    rules::fetch::horizon::Server,
     store::{ErrorClass, FenceRow, NESTED, StoreError, StoreSettings, Transacted, TransactionalRun, Work},
     support::naming::with_names,
     telemetry::trace::traced,

@@ -7,7 +7,7 @@ use keylane::{
     admin::{Generation, InstanceId},
     inner::Claim,
     partition::{PARTITION_COUNT, Partition},
-    rules::assignment::{Assignment, assign, moves},
+    rules::cluster::assignment::{Assignment, assign, moves},
 };
 use uuid::Uuid;
 

@@ -4,7 +4,7 @@
 use std::time::Duration;
 
 use fastrand::Rng;
-use keylane::{Delivery, inner::conditions::RowFault, rules::lease};
+use keylane::{Delivery, inner::conditions::RowFault, rules::cluster::lease};
 use keylane_checker::End;
 
 use crate::{

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use fastrand::Rng;
-use keylane::{DeliveryConfig, rules::lease};
+use keylane::{DeliveryConfig, rules::cluster::lease};
 use keylane_checker::{End, Joins};
 
 use crate::{

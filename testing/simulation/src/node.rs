@@ -11,7 +11,8 @@ use std::{
 use fastrand::Rng;
 use futures::future::join_all;
 use keylane::{
-    HandlerError, Observer, Outbox, Running, Signal, admin::TroubleCause, handler::HandlerCall, rules::lease,
+    HandlerError, Observer, Outbox, Running, Signal, admin::TroubleCause, handler::HandlerCall,
+    rules::cluster::lease,
 };
 use keylane_checker::{Invariant, Violation, What};
 use tokio::{runtime::Runtime, time::Instant};

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use fastrand::Rng;
-use keylane::{Completed, Config, OrderLevel, RetryPolicy, rules::lease};
+use keylane::{Completed, Config, OrderLevel, RetryPolicy, rules::cluster::lease};
 
 pub(crate) fn ms(dice: &mut Rng, from: u64, to: u64) -> Duration {
     Duration::from_millis(dice.u64(from..to))

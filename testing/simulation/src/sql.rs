@@ -9,7 +9,7 @@ mod proxy;
 
 use std::time::{Duration, SystemTime};
 
-use keylane::{Outbox, rules::lease};
+use keylane::{Outbox, rules::cluster::lease};
 use keylane_checker::{Event, Judge, Report};
 use keylane_testkit::outbox::target::{MariaDbTarget, MySqlTarget, PostgresTarget, SqlTarget, SqliteTarget};
 use uuid::Uuid;

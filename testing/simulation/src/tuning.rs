@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use fastrand::Rng;
-use keylane::{Config, rules::lease};
+use keylane::{Config, rules::cluster::lease};
 
 use crate::{
     fault::{Fault, Kind},

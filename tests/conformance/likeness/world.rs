@@ -10,7 +10,7 @@ use keylane::{
     handler::Route,
     inner::{Cancel, Deadline, Due, Handlers, IdScan, Named, NewRecord, Pick, Store, StoreError},
     partition::{Partition, PartitionSet},
-    rules::horizon::Server,
+    rules::fetch::horizon::Server,
 };
 use uuid::Uuid;
 

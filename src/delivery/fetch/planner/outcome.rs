@@ -13,7 +13,7 @@ use crate::{
 
 impl Planner {
     /// The fetch has failed.
-    pub(in crate::delivery) fn failed(&mut self, request: &FetchRequest, now: Instant) {
+    pub(crate) fn failed(&mut self, request: &FetchRequest, now: Instant) {
         self.want();
         self.due_wanted |= request.first_due.is_some();
         self.stop_reads.again(request.stops.keys.clone());
@@ -28,7 +28,7 @@ impl Planner {
 
     /// The fetch was answered; its records are not admitted yet. `releasing`: partitions with lanes that are
     /// released in steps.
-    pub(in crate::delivery) fn answered(
+    pub(crate) fn answered(
         &mut self,
         request: &FetchRequest,
         result: &FetchResult,
@@ -100,7 +100,7 @@ impl Planner {
 
     /// The fetch has `brought` this many records. `grown` runs from the records in memory before their admission to
     /// those after.
-    pub(in crate::delivery) fn admitted(
+    pub(crate) fn admitted(
         &mut self,
         request: &FetchRequest,
         result: &FetchResult,

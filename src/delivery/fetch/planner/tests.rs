@@ -10,7 +10,7 @@ use super::*;
 use crate::{
     delivery::{fetch::FetchResult, fixtures},
     model::record::Record,
-    rules::reading::{Reading, Statement},
+    rules::fetch::scan_plan::{Reading, Statement},
 };
 
 const CONFIG: usize = 64;

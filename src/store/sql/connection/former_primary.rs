@@ -11,7 +11,7 @@ use std::{
 
 use tokio::time::Instant;
 
-use crate::rules::horizon::Server;
+use crate::rules::fetch::horizon::Server;
 
 /// The default `max_lifetime` of sqlx's pools.
 const CONNECTION_LIFETIME: Duration = Duration::from_secs(30 * 60);

@@ -21,7 +21,7 @@ use super::{
     proof::Proof,
 };
 use crate::{
-    rules::horizon::Server,
+    rules::fetch::horizon::Server,
     store::{
         ErrorClass, HomeServer, OTHER_SERVER, StoreError,
         sql::driver::{Driver, DriverResult, Kind, Outlet, Role, Session},

@@ -13,7 +13,7 @@ use tokio_util::task::AbortOnDropHandle;
 
 use super::{cause, handshakes::HandshakeLog};
 use crate::{
-    rules::horizon::Server,
+    rules::fetch::horizon::Server,
     store::sql::driver::{Driver, Role, Session},
 };
 

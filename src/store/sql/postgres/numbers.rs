@@ -3,7 +3,7 @@
 use sqlx::PgConnection;
 
 use crate::{
-    rules::{
+    rules::fetch::{
         horizon::{Bystanders, Server},
         witnesses::{Snapshot, Witness},
     },

@@ -6,7 +6,7 @@ use std::time::Duration;
 use keylane::{
     admin::InstanceState,
     inner::{DeclaredLock, Member},
-    rules::{lease, liveness::Observations, takeover},
+    rules::cluster::{lease, liveness::Observations, takeover},
 };
 use stateright::{Model, Property};
 

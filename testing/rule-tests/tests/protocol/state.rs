@@ -6,7 +6,7 @@ use keylane::{
     admin::InstanceId,
     inner::{Claim, DeclaredLock},
     partition::{PARTITION_COUNT, Partition},
-    rules::{
+    rules::cluster::{
         assignment::{Moves, assign, moves},
         takeover::LockObservations,
     },

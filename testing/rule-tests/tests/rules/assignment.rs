@@ -6,7 +6,7 @@ use keylane::{
     admin::{Generation, InstanceId},
     inner::Claim,
     partition::{PARTITION_COUNT, Partition, PartitionSet},
-    rules::assignment::{Assignment, Moves, assign, moves},
+    rules::cluster::assignment::{Assignment, Moves, assign, moves},
 };
 use proptest::{collection::vec, prelude::*};
 use uuid::Uuid;

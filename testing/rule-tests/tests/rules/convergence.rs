@@ -7,7 +7,7 @@ use keylane::{
     admin::{Generation, InstanceId},
     inner::Claim,
     partition::{PARTITION_COUNT, Partition},
-    rules::assignment::{Moves, assign, moves},
+    rules::cluster::assignment::{Moves, assign, moves},
 };
 use proptest::{collection::vec, prelude::*};
 

@@ -5,8 +5,10 @@ use std::time::Duration;
 use keylane::{
     admin::InstanceState,
     inner::Member,
-    rules::lease::{clocks_jumped, trusted_until},
-    rules::liveness::Observations,
+    rules::cluster::{
+        lease::{clocks_jumped, trusted_until},
+        liveness::Observations,
+    },
 };
 use proptest::{collection::vec, prelude::*};
 

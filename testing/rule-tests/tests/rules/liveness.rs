@@ -6,7 +6,7 @@ use keylane::{
     admin::{InstanceId, InstanceState},
     inner::Member,
     partition::PartitionSet,
-    rules::liveness::Observations,
+    rules::cluster::liveness::Observations,
 };
 use proptest::{collection::vec, prelude::*};
 

@@ -1,6 +1,6 @@
 //! How handlers share the calls and the memory of an instance.
 
-use keylane::rules::sharing::{may_call, run_records};
+use keylane::rules::fairness::handlers::{may_call, run_records};
 use proptest::prelude::*;
 
 /// What each of the handlers has after each has taken all that it may, one after another.

@@ -7,7 +7,7 @@ use std::collections::BTreeMap;
 use keylane::{
     RecordId,
     partition::{Partition, PartitionSet},
-    rules::{horizon::Horizon, witnesses::Snapshot},
+    rules::fetch::{horizon::Horizon, witnesses::Snapshot},
 };
 
 pub(crate) const PARTITIONS: usize = 3;

@@ -7,7 +7,7 @@ use std::collections::BTreeSet;
 
 use keylane::{
     RecordId,
-    rules::witnesses::{Snapshot, Witness, Witnesses},
+    rules::fetch::witnesses::{Snapshot, Witness, Witnesses},
 };
 use proptest::{
     collection::vec,

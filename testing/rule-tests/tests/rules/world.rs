@@ -11,9 +11,9 @@ use std::{
 use keylane::{
     RecordId,
     partition::PartitionSet,
-    rules::{
+    rules::fetch::{
         horizon::{Head, Horizon, Server},
-        reading::{Reading, Readings, Statement},
+        scan_plan::{Reading, Readings, Statement},
         witnesses::Witness,
     },
 };

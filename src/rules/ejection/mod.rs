@@ -1,0 +1,4 @@
+//! Ejection.
+
+pub(crate) mod decision;
+pub(crate) mod streak;
