@@ -204,16 +204,16 @@ impl Health {
 
 /// The reasons in a session. Failures that have lasted no longer than the limit are left out.
 fn amiss(session: &InstanceContext, lease_holds: bool, limit: Duration) -> impl Iterator<Item = Degradation> {
-    let vitals = session.vitals();
+    let status = session.status();
     let long = |lasted: &Duration| *lasted > limit;
     let lapsed =
         (!lease_holds).then(|| Degradation::LeaseLapsed { lapsed_for: session.ownership().lapsed_for() });
     let now = session.clock().now();
     let troubles = Vec::from_iter(session.current_troubles(now).iter().map(|trouble| trouble.at(now)));
     let trouble = |cause| troubles.iter().find(|trouble| trouble.cause == cause && long(&trouble.lasted));
-    let waiting = vitals.settles_for().filter(long);
-    let unowned = Some(vitals.unowned()).filter(|partitions| !partitions.is_empty());
-    let absent = vitals.listen_state().is_absent().then_some(Degradation::NotificationsAbsent);
+    let waiting = status.settles_for().filter(long);
+    let unowned = Some(status.unowned()).filter(|partitions| !partitions.is_empty());
+    let absent = status.listen_state().is_absent().then_some(Degradation::NotificationsAbsent);
     let away = session.outages().away(now);
     let away =
         away.into_iter().map(|(handler, waiting_for)| Degradation::TargetAway { handler, waiting_for });
@@ -226,26 +226,26 @@ fn amiss(session: &InstanceContext, lease_holds: bool, limit: Duration) -> impl 
         unowned.map(|partitions| Degradation::PartitionsUnowned { partitions }),
         absent,
         session.row_locks().trouble(now).map(Degradation::RowsLocked),
-        vitals.refused_for().filter(long).map(|refused_for| Degradation::OutcomesRefused { refused_for }),
+        status.refused_for().filter(long).map(|refused_for| Degradation::OutcomesRefused { refused_for }),
     ];
-    let unroutable = vitals.unroutable().into_iter();
+    let unroutable = status.unroutable().into_iter();
     let unroutable =
         unroutable.map(|(handler, waiting_for)| Degradation::Unroutable { handler, waiting_for });
-    let settings = vitals.misconfigured().into_iter().map(|problem| Degradation::Misconfigured { problem });
+    let settings = status.misconfigured().into_iter().map(|problem| Degradation::Misconfigured { problem });
     reasons
         .into_iter()
         .flatten()
         .chain(away)
         .chain(unroutable)
         .chain(settings)
-        .chain(vitals.alarms().into_iter().map(Degradation::Alarm))
+        .chain(status.alarms().into_iter().map(Degradation::Alarm))
         .chain(undelivering(session))
 }
 
 /// The stalled and the paused handlers. An outage shows without waiting for the next sample.
 fn undelivering(session: &InstanceContext) -> impl Iterator<Item = Degradation> + use<> {
-    let (vitals, paused) = (session.vitals(), session.pauses().paused());
-    let sampled = vitals.stalls().into_iter().filter(|stall| !stall.cause.is_outage());
+    let (status, paused) = (session.status(), session.pauses().paused());
+    let sampled = status.stalls().into_iter().filter(|stall| !stall.cause.is_outage());
     let stalls = sampled.chain(
         session.outage_stalls(session.clock().now()).into_iter().filter(|of| !paused.contains(&of.handler)),
     );

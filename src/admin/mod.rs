@@ -419,7 +419,7 @@ impl Admin {
     }
 
     fn tell_workers(&self) {
-        self.wake.nudge();
+        self.wake.notify();
         if let Some(announcer) = &self.announcer {
             announcer.announce(crate::partition::PartitionSet::ALL);
         }

@@ -18,7 +18,7 @@ use super::{
 use crate::{
     model::instance::{ClusterView, InstanceId},
     partition::{Partition, PartitionSet},
-    state::{context::InstanceContext, status::Vitals},
+    state::{context::InstanceContext, status::InstanceStatus},
     store::Store,
     support::wake::{Wake, unhindered},
     telemetry::{Observers, Signal},
@@ -79,7 +79,7 @@ pub(crate) struct HeartbeatTask {
 }
 
 impl Heartbeat {
-    /// Starts the beats. `evicted` is nudged when a beat finds that this instance has been evicted.
+    /// Starts the beats. `evicted` is notified when a beat finds that this instance has been evicted.
     ///
     /// # Errors
     /// The system cannot start a runtime or a thread.
@@ -127,12 +127,12 @@ impl Heartbeat {
 }
 
 impl Heartbeat {
-    /// Writes the unowned partitions of each view into `vitals`. Never ends.
-    pub(crate) async fn report_unowned(&self, vitals: &Vitals) {
+    /// Writes the unowned partitions of each view into `status`. Never ends.
+    pub(crate) async fn report_unowned(&self, status: &InstanceStatus) {
         let mut views = self.views();
         while views.changed().await.is_ok() {
             let unowned = views.borrow_and_update().as_ref().map(ViewSnapshot::unowned);
-            vitals.set_unowned(unowned.unwrap_or_default());
+            status.set_unowned(unowned.unwrap_or_default());
         }
         std::future::pending().await
     }
@@ -163,7 +163,7 @@ impl HeartbeatTask {
             () = self.keep_beating(stopped) => {}
             Evicted = takeover.run(&mut session) => {
                 self.context.ownership().lose();
-                self.evicted.nudge();
+                self.evicted.notify();
             }
         }
         takeover.close(&mut session).await;
@@ -209,7 +209,7 @@ impl HeartbeatTask {
             }
             Ok(None) => {
                 self.context.ownership().lose();
-                self.evicted.nudge();
+                self.evicted.notify();
                 None
             }
             Err(error) => {
@@ -291,7 +291,7 @@ mod tests {
         assert!(task.context.ownership().lease_holds());
         assert_eq!(task.beat().await, None);
         assert!(!task.context.ownership().lease_holds());
-        task.evicted.nudged().await;
+        task.evicted.notified().await;
     }
 
     /// A runtime that hangs delivers nothing, so the other instances are to take over.

@@ -1,4 +1,4 @@
-//! The cluster wing: heartbeat, view, assignment, claim, drain, release.
+//! The cluster subsystem: heartbeat, view, assignment, claim, drain, release.
 //!
 //! ```text
 //!   own thread:   beat ──▶ outbox_instance ──▶ answer renews the lease (from the time it was sent)

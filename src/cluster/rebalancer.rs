@@ -3,7 +3,7 @@
 //! Each heartbeat brings a view of the cluster in the same statement. That view suffices to see that there is
 //! nothing to do. Before a change, a fresh view is read. (The heartbeat's view may be older than a release of
 //! this instance: the instance would take a released partition for its own.) A fresh view is read when a
-//! beat's view shows work, when the polls of the delivery wing say that the cluster has changed, repeatedly
+//! beat's view shows work, when the polls of the delivery subsystem say that the cluster has changed, repeatedly
 //! while others hold partitions assigned to this instance, and when no beat has come for an interval.
 
 use std::{

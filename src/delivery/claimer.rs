@@ -11,7 +11,7 @@ use tokio::{sync::watch, time::Instant};
 
 use super::{
     background::{Task, result_of},
-    claims::{Claims, LockedOutcomes, Renewal, Wanted, Writer, Written, renew},
+    claims::{Claims, LockedOutcomes, Renewal, Wanted, WriteResult, Writer, renew},
     config::DeliveryConfig,
     execute::{Event, ExecContext, Executor, ExecutorSetup},
     fairness::shares::Shares,
@@ -87,7 +87,7 @@ pub(crate) struct Claimer {
 
 /// A claim that was answered: what was wanted, when it was sent on the clock, and the answer.
 type Answer = (Wanted, Duration, Result<Claimed, StoreError>);
-type Settled = (Writer, Vec<ClaimOutcome>, Written);
+type Settled = (Writer, Vec<ClaimOutcome>, WriteResult);
 /// A renewal that was answered: when it was sent, its claims with their tokens, and the answer.
 type Renewed = (Duration, Vec<(RecordId, i64)>, Result<Renewal, StoreError>);
 
@@ -190,10 +190,10 @@ impl Claimer {
             let timer = self.next_timer(turn_began);
             tokio::select! {
                 event = self.executor.next() => match event {
-                    Event::Landed(reports) => {
+                    Event::Reported(reports) => {
                         let now = Instant::now();
                         let runs = reports.into_iter().flat_map(|report| report.runs);
-                        runs.for_each(|run| self.claims.land(run, now));
+                        runs.for_each(|run| self.claims.complete_run(run, now));
                     }
                     Event::TasksEnded { panicked: true } => return false,
                     Event::TasksEnded { panicked: false } | Event::SlotFreed | Event::Evicted => {}
@@ -214,7 +214,7 @@ impl Claimer {
                     self.renewed(renewed);
                 }
                 () = self.reservations.ended() => {}
-                () = self.wake.nudged() => self.woken(),
+                () = self.wake.notified() => self.woken(),
                 Ok(()) = self.stopped.changed() => {}
                 () = &mut overtime, if self.cancelled.is_none() => {
                     self.cancelled = Some(self.claims.held());
@@ -222,7 +222,7 @@ impl Claimer {
                 }
                 () = tokio::time::sleep_until(timer) => {
                     self.claims.fire(Instant::now());
-                    self.context.vitals().set_refused(self.claims.has_refused());
+                    self.context.status().set_refused(self.claims.has_refused());
                     self.check_lease();
                 }
             }
@@ -354,14 +354,14 @@ impl Claimer {
         // Without a lease, every run would end untried and would be ready again at once.
         if self.context.ownership().lease_holds() {
             let (claims, now) = (&mut self.claims, Instant::now());
-            self.executor.start(|vacancy| claims.next_run(vacancy, now));
+            self.executor.start(|calls| claims.next_run(calls, now));
         }
     }
 
     fn start_settle(&mut self) -> Option<Task<Settled>> {
         let locked = self.locked.take_due(Instant::now());
         let outcomes = locked.or_else(|| self.claims.next_outcomes(Instant::now()))?;
-        self.context.vitals().settle_begins();
+        self.context.status().settle_begins();
         let mut writer = self.writer.clone();
         Some(Task::start(async move {
             let written = writer.write(&outcomes).await;
@@ -369,7 +369,7 @@ impl Claimer {
         }))
     }
 
-    fn settled(&mut self, (writer, mut outcomes, Written { records, refused, locked }): Settled) {
+    fn settled(&mut self, (writer, mut outcomes, WriteResult { records, refused, locked }): Settled) {
         self.writer = writer;
         self.answered();
         self.claimed_last = false;
@@ -430,7 +430,7 @@ impl Claimer {
     }
 
     /// What was due when this turn of the loop began has had its chance, and waits for an event. A later time may have
-    /// passed since its station was asked, so it still counts.
+    /// passed since its stage was asked, so it still counts.
     fn next_timer(&self, turn_began: Instant) -> Instant {
         let (left, now) = (self.context.ownership().lease_left(), Instant::now());
         let lapse = (!left.is_zero() || self.leased).then(|| now + left);

@@ -1,4 +1,4 @@
-//! The dispatcher: the one task that knows all stations. Events in, commands out.
+//! The dispatcher: the one task that knows all stages. Events in, commands out.
 
 mod discards;
 mod fetching;
@@ -16,10 +16,10 @@ use super::{
     execute::{Event, ExecContext, Executor, ExecutorSetup},
     fairness::shares::Shares,
     fetch::{Lookahead, Planner},
-    lanes::{Lanes, REVIEWED_AT_ONCE, Wishes},
+    lanes::{Effects, Lanes, REVIEWED_AT_ONCE},
     lock_probe::LockProbe,
     outage::{Circuits, Paused},
-    settle::{Evicted, SettleQueue, Settler, Written},
+    settle::{Evicted, SettleQueue, SettleResult, Settler},
     shared_rates::Reservations,
     work::{Batch, Write},
 };
@@ -63,17 +63,17 @@ pub(crate) enum Ended {
 
 /// Delivers the records of one instance. Dropping it cancels the handlers that run.
 pub(crate) struct Dispatcher {
-    /// Station 1: decides when to fetch, from which partitions, and how many records.
+    /// Stage 1: decides when to fetch, from which partitions, and how many records.
     planner: Planner,
-    /// Also of station 1: finds the records behind a backlog that does not fit into memory.
+    /// Also of stage 1: finds the records behind a backlog that does not fit into memory.
     lookahead: Lookahead,
-    /// Station 2: the records in memory, lane by lane.
+    /// Stage 2: the records in memory, lane by lane.
     lanes: Lanes,
-    /// Station 3: the tasks that run.
+    /// Stage 3: the tasks that run.
     executor: Executor,
-    /// Station 4: the outcomes that wait for a settle.
+    /// Stage 4: the outcomes that wait for a settle.
     queue: SettleQueue,
-    /// Writes the outcomes of station 4. `None` while a settle is under way: its task has the settler.
+    /// Writes the outcomes of stage 4. `None` while a settle is under way: its task has the settler.
     settler: Option<Settler>,
     /// What the lease allowed at the last check. Written by `ownership_changed`.
     calls: Calls,
@@ -102,7 +102,7 @@ struct Outside {
     max_in_flight: usize,
 }
 
-type Settled = (Settler, Batch, Result<Written, Evicted>);
+type Settled = (Settler, Batch, Result<SettleResult, Evicted>);
 
 impl Dispatcher {
     pub(crate) fn new(setup: Setup) -> Self {
@@ -194,13 +194,13 @@ impl Dispatcher {
             let (wake, changed) = (&self.outside.wake, self.outside.context.ownership().changed());
             tokio::select! {
                 event = self.executor.next() => match event {
-                    Event::Landed(reports) => {
+                    Event::Reported(reports) => {
                         let runs = reports.into_iter().flat_map(|report| report.runs);
-                        runs.for_each(|run| self.lanes.land(run));
-                        self.follow_wishes();
+                        runs.for_each(|run| self.lanes.complete_run(run));
+                        self.apply_effects();
                     }
                     // The library catches panics of the user's code, so this panic is a fault of the library.
-                    // The pause keeps the fault out of a hot loop. The flights of the task have reported
+                    // The pause keeps the fault out of a hot loop. The runs of the task have reported
                     // their records.
                     Event::TasksEnded { panicked: true } => self.planner.pause(Instant::now()),
                     Event::TasksEnded { panicked: false } | Event::SlotFreed => {}
@@ -221,8 +221,8 @@ impl Dispatcher {
                     }
                 }
                 () = self.reservations.ended() => {}
-                () = wake.nudged() => self.woken(),
-                () = changed.nudged() => {
+                () = wake.notified() => self.woken(),
+                () = changed.notified() => {
                     self.lanes.drop_discarded();
                     self.ownership_changed();
                     self.planner.want();
@@ -249,7 +249,7 @@ impl Dispatcher {
         let changed = self.outside.registry.entries().find(|entry| has_changed(&entry.number));
         if let Some(group) = changed.map(|entry| entry.group_number) {
             self.lanes.cut_handler(group, 0, &self.paused.circuits.probes);
-            self.follow_wishes();
+            self.apply_effects();
         }
     }
 
@@ -272,7 +272,7 @@ impl Dispatcher {
         let groups = self.paused.entries.iter().map(|entry| entry.group_number);
         for number in Vec::from_iter(groups.filter(|number| self.lanes.of_handler(*number) > 0)) {
             self.lanes.cut_handler(number, 0, &self.paused.circuits.probes);
-            self.follow_wishes();
+            self.apply_effects();
         }
     }
 
@@ -280,7 +280,7 @@ impl Dispatcher {
         // Without a lease, every run would end untried and its lane would be ready again at once.
         if self.outside.context.ownership().lease_holds() {
             let (lanes, now) = (&mut self.lanes, Instant::now());
-            self.executor.start(|vacancy| lanes.next_run(vacancy, now));
+            self.executor.start(|calls| lanes.next_run(calls, now));
             self.reservations.start();
         }
     }
@@ -288,14 +288,14 @@ impl Dispatcher {
     fn start_settle(&mut self) -> Option<Task<Settled>> {
         let mut settler = self.settler.take()?;
         if self.lanes.ask_for_steps(self.step_pause(), Instant::now()) {
-            self.follow_wishes();
+            self.apply_effects();
         }
         let Some(mut batch) = self.queue.next_batch(Instant::now()) else {
             self.settler = Some(settler);
             return None;
         };
         self.planner.settle_begins();
-        self.outside.context.vitals().settle_begins();
+        self.outside.context.status().settle_begins();
         Some(Task::start(async move {
             let result = settler.settle(&mut batch).await;
             (settler, batch, result)
@@ -311,7 +311,7 @@ impl Dispatcher {
         pacing::step_pause(of_others, self.outside.max_in_flight)
     }
 
-    fn settled(&mut self, batch: Batch, written: &Written) {
+    fn settled(&mut self, batch: Batch, written: &SettleResult) {
         let settled = written.settled.unwrap_or_default();
         self.outside.context.settle_ends();
         self.planner.settle_ends(settled.number);
@@ -323,8 +323,8 @@ impl Dispatcher {
             self.lanes.end_deferral(lane);
         }
         self.lanes.settled(&end.stored, &settled);
-        self.outside.context.vitals().set_refused(self.queue.has_refused());
-        self.follow_wishes();
+        self.outside.context.status().set_refused(self.queue.has_refused());
+        self.apply_effects();
     }
 
     /// Leaves deferred writes to the next owners of their partitions.
@@ -336,14 +336,14 @@ impl Dispatcher {
         for (lane, writes) in given_up {
             self.lanes.give_up_deferred(lane, writes);
         }
-        self.outside.context.vitals().set_refused(self.queue.has_refused());
-        self.follow_wishes();
+        self.outside.context.status().set_refused(self.queue.has_refused());
+        self.apply_effects();
     }
 
-    /// Passes the wishes of the lanes on to the other stations.
-    fn follow_wishes(&mut self) {
-        let Wishes { mut writes, signals, tracks_ended, due_in, due, fetch, pause, missed, stops, released } =
-            self.lanes.take_wishes();
+    /// Passes the effects of the lanes on to the other stages.
+    fn apply_effects(&mut self) {
+        let Effects { mut writes, signals, tracks_ended, due_in, due, fetch, pause, missed, stops, released } =
+            self.lanes.take_effects();
         // A batch can be split anywhere. A hold has no effect before its stop, and must not pass that of an older record.
         writes.sort_by_key(Write::held_record);
         for mut write in writes {
@@ -377,7 +377,7 @@ impl Dispatcher {
     }
 
     /// What was due when this turn of the loop began has had its chance, and waits for an event. A later time may have
-    /// passed since its station was asked, so it still counts.
+    /// passed since its stage was asked, so it still counts.
     fn next_timer(&self, turn_began: Instant) -> Instant {
         let (context, now) = (&self.outside.context, Instant::now());
         let left = context.ownership().lease_left();
@@ -399,7 +399,7 @@ impl Dispatcher {
         let now = Instant::now();
         if self.planner.fire(self.lanes.in_memory().records, now) {
             self.outside.circuits.expect_arrivals();
-            if !self.outside.context.vitals().take_released().is_empty() {
+            if !self.outside.context.status().take_released().is_empty() {
                 self.lanes.parked().hurry();
             }
             // Pages must not add up behind a slow fetch or full memory, or the next fetch is slower still.
@@ -408,10 +408,10 @@ impl Dispatcher {
             }
             // If a partition was owned for as long as a call may take, without a crash, it is no longer
             // suspected.
-            let calm = self.lanes.calm(self.outside.longest_hold, now);
-            if !calm.is_empty() {
+            let cleared = self.lanes.clear_suspicion(self.outside.longest_hold, now);
+            if !cleared.is_empty() {
                 let me = self.outside.instance;
-                self.executor.call(|store| async move { store.calm(me, calm).await });
+                self.executor.call(|store| async move { store.calm(me, cleared).await });
             }
         }
         self.ownership_changed();
@@ -431,7 +431,7 @@ impl Dispatcher {
         self.calls = calls;
         self.planner.close(|partition| context.ownership().is_open(partition));
         self.lanes.close(|partition| context.ownership().is_open(partition));
-        self.follow_wishes();
+        self.apply_effects();
     }
 }
 
@@ -479,8 +479,8 @@ mod tests {
         dispatcher.outside.store = fixtures::store(&pool);
         fixtures::schedule(&pool, &[Due::Now]).await;
         let context = dispatcher.outside.context.clone();
-        let (targets, now) = (context.outages(), || context.clock().now());
-        targets.wait(1, (&"h".into(), "refused"), (now(), now()), None);
+        let (outages, now) = (context.outages(), || context.clock().now());
+        outages.wait(1, (&"h".into(), "refused"), (now(), now()), None);
         tokio::time::advance(Duration::from_secs(10)).await;
         let (_, answer) = answer(&mut dispatcher).await;
         assert_eq!(context.failing_for("h", &answer.records[0].delivery, now()), Duration::ZERO);
@@ -554,14 +554,14 @@ mod tests {
         let mut written = 0;
         while written < 100 {
             dispatcher.start_runs();
-            let Event::Landed(reports) = dispatcher.executor.next().await else { continue };
+            let Event::Reported(reports) = dispatcher.executor.next().await else { continue };
             let runs = reports.into_iter().flat_map(|report| report.runs);
-            runs.for_each(|run| dispatcher.lanes.land(run));
-            dispatcher.follow_wishes();
+            runs.for_each(|run| dispatcher.lanes.complete_run(run));
+            dispatcher.apply_effects();
             let Some(batch) = dispatcher.queue.next_batch(Instant::now()) else { continue };
             written += batch.len();
             let settled = crate::store::Settled { applied: batch.len(), ..Default::default() };
-            dispatcher.settled(batch, &Written { settled: Some(settled), ..Written::default() });
+            dispatcher.settled(batch, &SettleResult { settled: Some(settled), ..SettleResult::default() });
         }
         assert_eq!(dispatcher.lanes.in_memory(), InMemory::default());
         assert_eq!(dispatcher.outside.context.ownership().permits_out(), 0);
@@ -577,8 +577,8 @@ mod tests {
         dispatcher.admit(Arc::new(fixtures::record(3, "a")), Duration::ZERO, false);
         run.lanes[0].items[0].1 = Outcome::of(Change::Unroutable);
         run.end();
-        dispatcher.lanes.land(run);
-        dispatcher.follow_wishes();
+        dispatcher.lanes.complete_run(run);
+        dispatcher.apply_effects();
         let batch = dispatcher.queue.next_batch(Instant::now()).unwrap();
         assert_eq!(Vec::from_iter(batch.settlements.iter().map(|write| write.id)), [1, 2, 3]);
     }

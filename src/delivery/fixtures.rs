@@ -1,4 +1,4 @@
-//! Parts for the unit tests of this wing.
+//! Parts for the unit tests of this subsystem.
 
 use std::{sync::Arc, time::Duration};
 
@@ -7,7 +7,7 @@ use smallvec::{SmallVec, smallvec};
 use super::{
     DeliveryConfig, Dispatcher, Setup,
     execute::ExecContext,
-    fairness::shares::{Shares, Vacancy},
+    fairness::shares::{FreeCalls, Shares},
     outcome::{LaneRun, Run},
     work::{Item, LaneId},
 };
@@ -79,9 +79,9 @@ fn build(handlers: Vec<Registration>) -> Arc<Registry> {
 }
 
 /// The executor has places for any number of runs.
-pub(super) const PLAIN: Vacancy = Vacancy { transactional: false, free: usize::MAX };
+pub(super) const PLAIN: FreeCalls = FreeCalls { transactional: false, free: usize::MAX };
 /// The same for runs of transactional handlers.
-pub(super) const TRANSACTIONAL: Vacancy = Vacancy { transactional: true, free: usize::MAX };
+pub(super) const TRANSACTIONAL: FreeCalls = FreeCalls { transactional: true, free: usize::MAX };
 
 /// The shares of an instance with one handler.
 pub(super) fn shares() -> Shares {
@@ -200,7 +200,7 @@ pub(super) fn item(ownership: &Ownership, record: Record) -> Item {
         handler: 0,
         permit,
         stops_lane: false,
-        care: Default::default(),
+        tracking: Default::default(),
         expires: None,
         fetched_at: Duration::ZERO,
     }

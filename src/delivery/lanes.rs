@@ -28,14 +28,14 @@ use std::time::Duration;
 
 use tokio::time::Instant;
 
-pub(super) use self::{effects::Wishes, load::Survey, parked::REVIEWED_AT_ONCE};
+pub(super) use self::{effects::Effects, load::LaneLoad, parked::REVIEWED_AT_ONCE};
 use self::{
     fetches::Fetches, memory::Memory, names::Names, parked::Parked, ready::Ready, releases::Releases,
     suspects::Suspects, table::LaneTable,
 };
 use super::{
     absences::Absences,
-    fairness::shares::{Shares, Vacancy},
+    fairness::shares::{FreeCalls, Shares},
     outage::Review,
     outcome::Run,
     work::{FetchStart, InMemory, LaneId},
@@ -44,12 +44,12 @@ use crate::{
     handler::Groups,
     model::record::{Change, Lane, Record, RecordId},
     partition::{PARTITION_COUNT, Partition, PartitionSet},
-    rules::{cluster::handover::Handlers, crashes::Care, fairness::tenants::TenantSeparator},
+    rules::{cluster::handover::Handlers, crashes::CrashTracking, fairness::tenants::TenantSeparator},
     store::Suspicion,
     telemetry::Signal,
 };
 
-/// The lanes of one instance. No async, no IO, no clock: what they want of other stations becomes a wish.
+/// The lanes of one instance. No async, no IO, no clock: what they want of other stages becomes an effect.
 pub(super) struct Lanes {
     /// The lanes in memory. Added by `admit` and the lists of stops, removed once idle.
     table: LaneTable,
@@ -69,8 +69,8 @@ pub(super) struct Lanes {
     releases: Releases,
     /// Records and partitions that may have crashed earlier owners. Written from the lists of suspicions.
     suspects: Suspects,
-    /// What the lanes want of other stations. Taken by the dispatcher after each event.
-    wishes: Wishes,
+    /// What the lanes want of other stages. Taken by the dispatcher after each event.
+    effects: Effects,
     /// Whether a record was missed because its detached lane has yet to drain. Set by `admit`, cleared by `begin_fetch`.
     is_rejoining: bool,
 }
@@ -87,7 +87,7 @@ impl Lanes {
             fetches: Fetches::default(),
             releases: Releases::default(),
             suspects: Suspects::new(max_crashes),
-            wishes: Wishes::default(),
+            effects: Effects::default(),
             is_rejoining: false,
         }
     }
@@ -103,12 +103,12 @@ impl Lanes {
         &self.table.separator
     }
 
-    /// The wishes since the last call.
-    pub(super) fn take_wishes(&mut self) -> Wishes {
+    /// The effects since the last call.
+    pub(super) fn take_effects(&mut self) -> Effects {
         self.stop_unroutable_lanes();
         // The next event is likely to bring about as many writes.
-        let next = Wishes { writes: Vec::with_capacity(self.wishes.writes.len()), ..Wishes::default() };
-        std::mem::replace(&mut self.wishes, next)
+        let next = Effects { writes: Vec::with_capacity(self.effects.writes.len()), ..Effects::default() };
+        std::mem::replace(&mut self.effects, next)
     }
 
     pub(super) fn in_memory(&self) -> InMemory {
@@ -143,19 +143,19 @@ impl Lanes {
     pub(super) fn take_suspicions(&mut self, list: &[Suspicion], of: PartitionSet, now: Instant) {
         let partitions = self.suspects.take_list(of, list, now);
         if !partitions.is_empty() {
-            self.wishes.signals.push(Signal::CrashesSuspected { partitions });
+            self.effects.signals.push(Signal::CrashesSuspected { partitions });
         }
     }
 
     /// Some fetched records of these partitions were not admitted.
     pub(super) fn mark_missed(&mut self, partitions: PartitionSet) {
-        self.wishes.missed = self.wishes.missed.union(partitions);
+        self.effects.missed = self.effects.missed.union(partitions);
     }
 
     /// The next run of a ready lane.
-    pub(super) fn next_run(&mut self, vacancy: Vacancy, now: Instant) -> Option<Run> {
+    pub(super) fn next_run(&mut self, calls: FreeCalls, now: Instant) -> Option<Run> {
         self.ready.pass_turns_on(&mut self.table, |record| self.suspects.company(record));
-        self.ready.next_run(&mut self.table, vacancy, now)
+        self.ready.next_run(&mut self.table, calls, now)
     }
 
     /// The handlers with runs in flight, by partition.
@@ -245,12 +245,12 @@ impl Lanes {
     }
 
     /// Partitions that were owned for `after` without a crash. They are no longer suspected.
-    pub(super) fn calm(&mut self, after: Duration, now: Instant) -> PartitionSet {
-        let calm = self.suspects.calm(after, now);
-        if !calm.is_empty() {
+    pub(super) fn clear_suspicion(&mut self, after: Duration, now: Instant) -> PartitionSet {
+        let cleared = self.suspects.clear_suspicion(after, now);
+        if !cleared.is_empty() {
             self.review_tracking();
         }
-        calm
+        cleared
     }
 
     /// The stops that are not at work. Another process may have changed any of them.
@@ -261,12 +261,12 @@ impl Lanes {
     /// Stops tracking the queued records of partitions that are no longer tracked.
     fn review_tracking(&mut self) {
         for state in self.table.states_mut() {
-            let care = self.suspects.care(state.name.partition, None);
+            let tracking = self.suspects.tracking(state.name.partition, None);
             state
                 .queue
                 .iter_mut()
-                .filter(|item| item.care == Care::Tracked)
-                .for_each(|item| item.care = care);
+                .filter(|item| item.tracking == CrashTracking::Tracked)
+                .for_each(|item| item.tracking = tracking);
         }
     }
 }

@@ -1,4 +1,4 @@
-//! The delivery wing: records come from the database, go through four stations, and their outcomes go back.
+//! The delivery subsystem: records come from the database, go through four stages, and their outcomes go back.
 //!
 //! ```text
 //!             ┌─────────────── dispatcher: events in, commands out ───────────────┐
@@ -6,19 +6,19 @@
 //!   database ─┴▶ fetch ──records──▶ lanes ──runs──▶ execute ──outcomes──▶ lanes ──┴─writes──▶ settle ─▶ database
 //! ```
 //!
-//! Each station owns its state, its fields are private, and no station knows another. Only the [`dispatcher`]
+//! Each stage owns its state, its fields are private, and no stage knows another. Only the [`dispatcher`]
 //! knows all four: it runs their tasks and passes on what they hand over ([`work`], [`outcome`]).
 //!
 //! * **fetch** decides when to read from the database, which partitions and how many records (`planner`),
 //!   reads (`query`), and shares memory (`budget`). A fetch reads the pending records from the low watermark
 //!   on, in id order, without those in memory.
 //! * **lanes** keep each key of each handler in order. A record is admitted to its lane, waits for its run, and
-//!   stays in memory until its outcome is durable. If the lanes need another station, they add a *wish* (`wishes`).
+//!   stays in memory until its outcome is durable. If the lanes need another stage, they add an *effect* (`effects`).
 //! * **execute** runs the runs in tasks and calls the user's code, in one place (`call`). Each run ends with a
 //!   report of the outcome of each of its records.
 //! * **settle** writes outcomes in batches, each under the instance's fence row, and leaves no reply in doubt.
 //!
-//! In claimed mode the [`claimer`] takes the place of the dispatcher. It knows **execute** and one other station:
+//! In claimed mode the [`claimer`] takes the place of the dispatcher. It knows **execute** and one other stage:
 //!
 //! * **claims** decides what to claim and when to renew, keeps the claimed records by handler, and collects their
 //!   outcomes. Its `writer` writes them.
@@ -85,7 +85,7 @@ mod writes;
 pub(crate) use claimer::{Claimer, ClaimerSetup};
 pub use config::DeliveryConfig;
 pub(crate) use dispatcher::{Dispatcher, Ended, Setup};
-pub(crate) use jitter::roll;
+pub(crate) use jitter::jitter_sample;
 
 /// The pause after a database call that failed.
 const ERROR_PAUSE: Duration = Duration::from_millis(200);

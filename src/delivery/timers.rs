@@ -4,7 +4,7 @@ use std::{collections::BTreeSet, time::Duration};
 
 use tokio::time::Instant;
 
-use crate::{delivery::jitter::roll, model::instance::InstanceId, rules::pacing};
+use crate::{delivery::jitter::jitter_sample, model::instance::InstanceId, rules::pacing};
 
 /// Added to the time of a retry, so that the database's clock has reached that time too.
 const DUE_SLACK: Duration = Duration::from_millis(5);
@@ -81,7 +81,7 @@ impl Timers {
         }
         if self.next_poll <= now {
             self.polls += 1;
-            self.next_poll = now + pacing::pause(self.poll_interval, roll(self.seed, self.polls));
+            self.next_poll = now + pacing::pause(self.poll_interval, jitter_sample(self.seed, self.polls));
             fired.due = true;
             fired.poll = Some(self.polls);
         }

@@ -1,4 +1,4 @@
-//! What the stations hand to one another: records with their permits, and writes.
+//! What the stages hand to one another: records with their permits, and writes.
 
 use std::{sync::Arc, time::Duration};
 
@@ -6,7 +6,7 @@ use smallvec::SmallVec;
 
 use crate::{
     model::record::{Change, Record, RecordId, Settlement},
-    rules::crashes::Care,
+    rules::crashes::CrashTracking,
     state::ownership::Permit,
 };
 
@@ -46,7 +46,7 @@ pub(super) struct Item {
     /// Whether this record has stopped its lane, and its next attempt has come.
     pub(super) stops_lane: bool,
     /// How careful to run it.
-    pub(super) care: Care,
+    pub(super) tracking: CrashTracking,
     /// The deadline of the record, on the clock.
     pub(super) expires: Option<Duration>,
     /// When the record's age was read, on the clock.

@@ -18,7 +18,7 @@ use crate::{
             circuit::{FailedCall, Place},
             evidence::Attempt,
             settings::CircuitBreaker,
-            verdict::{Failure, Postponed, Refusal, Target, Verdict},
+            verdict::{Failure, Postponed, Refusal, TargetHealth, Verdict},
         },
         retry::RetryPolicy,
     },
@@ -32,7 +32,7 @@ pub struct Breaker {
 }
 
 struct State {
-    target: Target,
+    target: TargetHealth,
     /// The number of failing messages of each destination.
     waiting: HashMap<Destination, usize>,
 }
@@ -74,14 +74,14 @@ fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
 }
 
 /// A number in `0..1`.
-fn roll() -> f64 {
+fn jitter_sample() -> f64 {
     (RandomState::new().hash_one(()) >> 11) as f64 / (1_u64 << 53) as f64
 }
 
 impl Breaker {
     /// `timeout` is the longest time of a call.
     pub fn new(settings: Option<CircuitBreaker>, timeout: Duration) -> Arc<Self> {
-        let state = State { target: Target::new(settings, false), waiting: HashMap::new() };
+        let state = State { target: TargetHealth::new(settings, false), waiting: HashMap::new() };
         Arc::new(Self { state: Mutex::new(state), origin: Instant::now(), timeout })
     }
 
@@ -122,7 +122,7 @@ impl Breaker {
                 Place::Front => ids.next(),
                 Place::Newest => ids.next_back(),
                 Place::After(backlog) => ids.next_back().filter(|id| *id > backlog),
-                Place::Random => ids.nth((ids.clone().count() as f64 * roll()) as usize),
+                Place::Random => ids.nth((ids.clone().count() as f64 * jitter_sample()) as usize),
             };
             circuit.found(probe, now);
             probe
@@ -223,7 +223,7 @@ impl Attempts {
         let held_for = state.target.held_for(destination, now).min(now.saturating_sub(self.arrived));
         let since = now.saturating_sub(held_for.saturating_sub(history.earlier));
         let waited = history.earlier + now.saturating_sub(*history.failing_since.get_or_insert(since));
-        let (fault, roll) = (cause.fault(), roll());
+        let (fault, jitter_sample) = (cause.fault(), jitter_sample());
         let (retry_after, is_pacing) = (fault.retry_after, cause.is_pacing());
         let failure = Failure {
             record: self.id.cast_unsigned(),
@@ -234,12 +234,12 @@ impl Attempts {
             error,
             is_refutable: cause.is_refutable(),
             has_company: false,
-            roll,
+            jitter_sample,
         };
         let (verdict, _) = state.target.judge(failure, now);
         history.failures = history.failures.saturating_add((!matches!(verdict, Verdict::Waits(_))).into());
         let so_far = RetryState { failures: history.failures, waited };
-        (after_failure(fault, verdict, so_far, policy, false, roll), history.failures)
+        (after_failure(fault, verdict, so_far, policy, false, jitter_sample), history.failures)
     }
 
     fn attempt(&self, history: &History) -> Option<Attempt> {

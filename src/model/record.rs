@@ -379,7 +379,7 @@ pub enum Change {
         counted: bool,
     },
     /// An uncounted [`Change::Retry`] of a record that an open circuit has held back.
-    Wait {
+    BackdatedRetry {
         /// The time from the write, by the database's clock.
         delay: Duration,
         /// The error of the attempt, cut to a limit.

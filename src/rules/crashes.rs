@@ -10,7 +10,7 @@ const TRACKED_FROM: u32 = 2;
 
 /// How careful a record is run.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub enum Care {
+pub enum CrashTracking {
     /// Like any other record.
     #[default]
     Usual,
@@ -22,12 +22,12 @@ pub enum Care {
 
 /// How to run a record that `crashes` crashes count against, in a partition with `partition_crashes` crashes.
 /// If `limit` is 0, no call is tracked.
-pub fn care(partition_crashes: u32, crashes: u32, limit: u32) -> Care {
+pub fn tracking(partition_crashes: u32, crashes: u32, limit: u32) -> CrashTracking {
     match (partition_crashes, crashes) {
-        _ if limit == 0 => Care::Usual,
-        (_, 1..) => Care::Alone,
-        (TRACKED_FROM.., 0) => Care::Tracked,
-        _ => Care::Usual,
+        _ if limit == 0 => CrashTracking::Usual,
+        (_, 1..) => CrashTracking::Alone,
+        (TRACKED_FROM.., 0) => CrashTracking::Tracked,
+        _ => CrashTracking::Usual,
     }
 }
 
@@ -68,15 +68,15 @@ mod tests {
     #[test]
     fn calls_are_tracked_from_the_second_crash_on() {
         assert_eq!(
-            [0, 1, 2, 3].map(|crashes| care(crashes, 0, 3)),
-            [Care::Usual, Care::Usual, Care::Tracked, Care::Tracked]
+            [0, 1, 2, 3].map(|crashes| tracking(crashes, 0, 3)),
+            [CrashTracking::Usual, CrashTracking::Usual, CrashTracking::Tracked, CrashTracking::Tracked]
         );
     }
 
     #[test]
     fn what_a_crash_has_met_runs_alone_even_when_its_partition_is_calm() {
-        assert_eq!(care(0, 1, 3), Care::Alone);
-        assert_eq!(care(9, 2, 3), Care::Alone);
+        assert_eq!(tracking(0, 1, 3), CrashTracking::Alone);
+        assert_eq!(tracking(9, 2, 3), CrashTracking::Alone);
     }
 
     #[test]
@@ -93,7 +93,7 @@ mod tests {
 
     #[test]
     fn without_a_limit_nothing_is_tracked_and_nothing_given_up() {
-        assert_eq!(care(9, 9, 0), Care::Usual);
+        assert_eq!(tracking(9, 9, 0), CrashTracking::Usual);
         assert!(!is_spent(9, 0));
     }
 }

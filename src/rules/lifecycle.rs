@@ -57,7 +57,7 @@ pub fn after_failure(
     state: RetryState,
     policy: &RetryPolicy,
     has_fallback: bool,
-    roll: f64,
+    jitter_sample: f64,
 ) -> Step {
     let retry_after = match verdict {
         Verdict::Waits(delay) => return Step::Wait { delay: policy.pause(Some(delay)) },
@@ -73,7 +73,9 @@ pub fn after_failure(
         return Step::Leave;
     }
     let attempts = policy.attempts_used(state.failures, state.waited);
-    policy.delay(attempts, Fault { retry_after, ..fault }, roll).map_or(last, |delay| Step::Retry { delay })
+    policy
+        .delay(attempts, Fault { retry_after, ..fault }, jitter_sample)
+        .map_or(last, |delay| Step::Retry { delay })
 }
 
 /// The next step after a call of the fallback handler, whose target can be unreachable, too. `counted` is
@@ -113,7 +115,7 @@ pub fn lane_goes_on(change: &Change) -> bool {
     match change {
         Change::Complete | Change::CompleteAndResume | Change::Resume | Change::Release => true,
         Change::CompleteUndelivered { .. } | Change::Split { .. } => true,
-        Change::Retry { stop, .. } | Change::Wait { stop, .. } => !stop,
+        Change::Retry { stop, .. } | Change::BackdatedRetry { stop, .. } => !stop,
         Change::Fail { lane, .. } => *lane == OnFailure::Continue,
         Change::Unroutable | Change::Hold { .. } | Change::StopRelease { .. } => false,
     }

@@ -67,9 +67,9 @@ pub fn runs_per_task(pace: Pace) -> usize {
 }
 
 /// The pause before the next fetch if nothing wakes the poller: the interval, changed by up to a tenth by
-/// `roll` (0 to 1), so that replicas do not poll in step.
-pub fn pause(poll_interval: Duration, roll: f64) -> Duration {
-    poll_interval.mul_f64(0.9 + 0.2 * roll.clamp(0.0, 1.0))
+/// `jitter_sample` (0 to 1), so that replicas do not poll in step.
+pub fn pause(poll_interval: Duration, jitter_sample: f64) -> Duration {
+    poll_interval.mul_f64(0.9 + 0.2 * jitter_sample.clamp(0.0, 1.0))
 }
 
 /// The shortest pause between fetches for records of other processes, and the divisor of their silence.
@@ -104,11 +104,11 @@ pub fn step_pause(in_flight: usize, max_in_flight: usize) -> Duration {
 const FIRST_TRY: Duration = Duration::from_millis(100);
 const LAST_TRY: Duration = Duration::from_secs(5);
 
-/// The pause after `tries` failed tries to reach the database. It doubles up to a limit, and `roll` (0 to 1)
+/// The pause after `tries` failed tries to reach the database. It doubles up to a limit, and `jitter_sample` (0 to 1)
 /// removes up to half of it, so that replicas do not return in step.
-pub fn pause_after(tries: u32, roll: f64) -> Duration {
+pub fn pause_after(tries: u32, jitter_sample: f64) -> Duration {
     let doubled = FIRST_TRY.saturating_mul(1 << tries.saturating_sub(1).min(16));
-    doubled.min(LAST_TRY).mul_f64(1.0 - 0.5 * roll.clamp(0.0, 1.0))
+    doubled.min(LAST_TRY).mul_f64(1.0 - 0.5 * jitter_sample.clamp(0.0, 1.0))
 }
 
 /// The longest time of a search for the head.
@@ -124,15 +124,15 @@ pub fn partitions_per_search(partitions: usize, took: Duration) -> usize {
 }
 
 /// The largest multiple of its limit that a read is given.
-const MOST_PATIENCE: u32 = 16;
+const MOST_TIMEOUT_FACTOR: u32 = 16;
 
 /// The next multiple of the limit of a call that a read is given, after it was given `times`: doubled if the
 /// read got no reply in that time, one if it got a reply within the limit, else unchanged.
-pub fn patience(times: u32, limit: Duration, took: Duration, answered: bool) -> u32 {
+pub fn timeout_factor(times: u32, limit: Duration, took: Duration, answered: bool) -> u32 {
     // The limit of the server may end the read shortly before the limit of this process.
     let in_vain = !answered && took >= (limit * times).mul_f64(0.9);
     match (in_vain, answered && took <= limit) {
-        (true, _) => (times * 2).min(MOST_PATIENCE),
+        (true, _) => (times * 2).min(MOST_TIMEOUT_FACTOR),
         (_, true) => 1,
         _ => times,
     }
@@ -169,11 +169,11 @@ mod tests {
     #[test]
     fn a_read_is_given_more_time_until_it_is_answered_and_then_as_long_as_it_takes_more() {
         let limit = Duration::from_secs(5);
-        let in_vain = |times: u32| patience(times, limit, limit * times, false);
+        let in_vain = |times: u32| timeout_factor(times, limit, limit * times, false);
         assert_eq!([1, 2, 4, 8, 16].map(in_vain), [2, 4, 8, 16, 16]);
-        assert_eq!(patience(4, limit, limit * 3, true), 4, "the next one takes as long");
-        assert_eq!(patience(4, limit, limit / 5, true), 1);
-        assert_eq!(patience(4, limit, limit, false), 4, "something else was wrong");
+        assert_eq!(timeout_factor(4, limit, limit * 3, true), 4, "the next one takes as long");
+        assert_eq!(timeout_factor(4, limit, limit / 5, true), 1);
+        assert_eq!(timeout_factor(4, limit, limit, false), 4, "something else was wrong");
     }
 
     #[test]

@@ -84,7 +84,7 @@ impl Progress {
 
 /// What a worker does about a schedule now.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct Step {
+pub(crate) struct TickStep {
     pub(crate) tick: Option<Tick>,
     /// To be stored with the tick's event, if it differs.
     pub(crate) progress: Progress,
@@ -156,7 +156,7 @@ impl Periodic {
         stored: Option<Progress>,
         (started, is_first): (SystemTime, bool),
         now: SystemTime,
-    ) -> Option<Step> {
+    ) -> Option<TickStep> {
         let progress = stored.unwrap_or(Progress { created: now, last: None, next: now });
         let previous = progress.last.unwrap_or(progress.created);
         // A time before the start counts only if it was missed. Otherwise it belongs to a schedule that has just changed.
@@ -165,7 +165,7 @@ impl Periodic {
         // Workers with different schedules must not keep overwriting each other's next tick.
         let is_outdated = is_first || due.is_some() || progress.next <= now;
         let next = if is_outdated { own_next } else { progress.next };
-        Some(Step {
+        Some(TickStep {
             tick: due.map(|due| Tick { due, previous }),
             progress: Progress { last: due.or(progress.last), next, ..progress },
             wake_at: next.min(own_next),

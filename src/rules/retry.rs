@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
-pub(crate) use self::slow::{Capacity, LateFailure, LatePace};
+pub(crate) use self::slow::{Capacity, ExhaustedFailure, SlowRetryPace};
 pub use super::retry::backoff::Backoff;
 
 /// The longest duration of any setting, ten years: longer than any useful wait, and it can be added to any
@@ -280,16 +280,21 @@ impl RetryPolicy {
 
     /// The delay before the next attempt, or `None` if the record is not retried.
     ///
-    /// `failures` includes this one, so it is at least 1. `roll` is a number in `0..1`.
-    pub fn delay(&self, failures: u32, fault: Fault<'_>, roll: f64) -> Option<Duration> {
+    /// `failures` includes this one, so it is at least 1. `jitter_sample` is a number in `0..1`.
+    pub fn delay(&self, failures: u32, fault: Fault<'_>, jitter_sample: f64) -> Option<Duration> {
         if fault.permanent || failures > self.max_retries || !self.retries_class(fault.class) {
             return None;
         }
-        self.backoff_after(failures, fault, roll)
+        self.backoff_after(failures, fault, jitter_sample)
     }
 
     /// The delay after this many failures, whether or not a retry is left.
-    pub(crate) fn backoff_after(&self, failures: u32, fault: Fault<'_>, roll: f64) -> Option<Duration> {
+    pub(crate) fn backoff_after(
+        &self,
+        failures: u32,
+        fault: Fault<'_>,
+        jitter_sample: f64,
+    ) -> Option<Duration> {
         let listed = self.delays.get(failures.saturating_sub(1) as usize).or(self.delays.last());
         if let Some(wanted) = fault.retry_after.filter(|wanted| Some(wanted) > listed) {
             return Some(wanted.min(self.max_delay));
@@ -303,7 +308,7 @@ impl RetryPolicy {
             Backoff::Exponential { initial, multiplier } => initial.as_secs_f64() * multiplier.powf(steps),
         };
         let capped = listed.map_or(seconds, Duration::as_secs_f64).min(self.max_delay.as_secs_f64());
-        let spread = 1.0 + self.jitter.clamp(0.0, 1.0) * (2.0 * roll - 1.0);
+        let spread = 1.0 + self.jitter.clamp(0.0, 1.0) * (2.0 * jitter_sample - 1.0);
         Duration::try_from_secs_f64(capped * spread).ok()
     }
 

@@ -48,7 +48,7 @@ pub(crate) async fn keep_auditing(parts: &WorkerParts, store: &dyn Store, contex
 }
 
 async fn audit(parts: &WorkerParts, store: &dyn Store, context: &InstanceContext) -> Result<(), StoreError> {
-    let vitals = context.vitals();
+    let status = context.status();
     let mut problems: Vec<String> = store.findings().await?.iter().map(ToString::to_string).collect();
     problems.extend(hidden_rows(&store.warnings().await?));
     set_misconfigured(parts, context, problems);
@@ -58,11 +58,11 @@ async fn audit(parts: &WorkerParts, store: &dyn Store, context: &InstanceContext
     // The map keeps the last entry of each handler.
     unroutable.sort_by_key(|lanes| lanes.waited);
     let longest = BTreeMap::from_iter(unroutable.into_iter().map(|lanes| (lanes.handler, lanes.waited)));
-    vitals.set_unroutable(longest.into_iter().take(LISTED_HANDLERS).collect());
+    status.set_unroutable(longest.into_iter().take(LISTED_HANDLERS).collect());
 
     let owned = Partition::all().filter(|partition| context.ownership().is_open(*partition)).collect();
     if store.release_orphans(owned).await? {
-        vitals.set_released(owned);
+        status.set_released(owned);
     }
     Ok(())
 }
@@ -72,9 +72,9 @@ fn hidden_rows(warnings: &[Warning]) -> impl Iterator<Item = String> {
 }
 
 fn set_misconfigured(parts: &WorkerParts, context: &InstanceContext, problems: Vec<String>) {
-    let known = context.vitals().misconfigured();
+    let known = context.status().misconfigured();
     for problem in problems.iter().filter(|problem| !known.contains(problem)) {
         parts.observers.emit(Signal::Misconfigured { problem: problem.clone() });
     }
-    context.vitals().set_misconfigured(problems);
+    context.status().set_misconfigured(problems);
 }

@@ -19,7 +19,7 @@ use crate::{
         monitor::Monitor,
         parts::{Parts, WorkerParts},
         readiness::{StartError, pauses_of_session, prepare, reserve_label},
-        reconnect::Patience,
+        reconnect::ReconnectBackoff,
         running::{Finished, Running, ShutdownReport},
     },
     state::{context::InstanceContext, wake::notifications::listen},
@@ -149,13 +149,13 @@ impl Worker {
                     }
                 }
             }
-            self.0.wake.nudge();
+            self.0.wake.notify();
         }
     }
 
     /// Asks which server answers and which handlers are paused, and tries until that succeeds. `None` after a stop.
     async fn find_server(&mut self) -> Option<(Server, BTreeSet<Name>)> {
-        let mut patience = Patience::default();
+        let mut reconnect = ReconnectBackoff::default();
         while !*self.0.stopped.borrow() {
             let store = &*self.0.store;
             let found =
@@ -168,7 +168,7 @@ impl Worker {
                 Err(error) => self.0.report(&error),
             }
             // A shutdown does not wait for the next try.
-            let _ = tokio::time::timeout(patience.next(), self.0.stopped.wait_for(|stop| *stop)).await;
+            let _ = tokio::time::timeout(reconnect.next(), self.0.stopped.wait_for(|stop| *stop)).await;
         }
         None
     }

@@ -8,7 +8,7 @@ use tokio::{
 };
 use tokio_util::sync::CancellationToken;
 
-use super::{parts::WorkerParts, reconnect::Patience};
+use super::{parts::WorkerParts, reconnect::ReconnectBackoff};
 use crate::{
     admin::unhandled::missing_handlers,
     config::Config,
@@ -107,7 +107,7 @@ impl<'a> Monitor<'a> {
         let mut entries = Vec::from_iter(registry.entries());
         entries.sort_unstable_by_key(|entry| entry.number);
         let meters = entries.iter().map(|entry| Meter::new(&config.label(), &entry.id).into());
-        context.vitals().set_meters(meters.collect());
+        context.status().set_meters(meters.collect());
         context.troubles().set_handlers(entries.iter().map(|entry| entry.id.as_str().into()));
 
         let mut report =
@@ -175,7 +175,7 @@ impl<'a> Monitor<'a> {
 
     async fn keep_reporting(&mut self, applied: watch::Receiver<PauseReport>, ended: &CancellationToken) {
         let interval = report_interval(&self.session.parts.config);
-        let (mut outdated, mut backoff) = (true, Patience::default());
+        let (mut outdated, mut backoff) = (true, ReconnectBackoff::default());
         loop {
             outdated = outdated && !self.write(self.session.store).await;
             // In claimed mode, a worker without a current report is taken for dead.
@@ -193,7 +193,7 @@ impl<'a> Monitor<'a> {
     fn count(&mut self) -> bool {
         let Session { parts, context, .. } = self.session;
         let elapsed = std::mem::replace(&mut self.counted_at, Instant::now()).elapsed();
-        let (meters, mut outdated) = (context.vitals().meters(), parts.config.mode == Mode::Claimed);
+        let (meters, mut outdated) = (context.status().meters(), parts.config.mode == Mode::Claimed);
         let (troubles, now) = (context.troubles(), context.clock().now());
         self.report.deliveries = troubles.deliveries(None, now);
         for entry in parts.registry.entries() {
@@ -272,7 +272,7 @@ impl Session<'_> {
         let handlers = Vec::from_iter(handlers);
         if handlers != context.pauses().paused() {
             context.pauses().set(handlers.clone(), context.clock().now());
-            parts.wake.nudge();
+            parts.wake.notify();
         }
         if parts.paused.send_replace(handlers.clone()) != handlers {
             parts.observers.emit(Signal::PausesChanged { handlers });
@@ -327,7 +327,7 @@ impl Session<'_> {
     }
 
     fn report_stalls(self, Assessment { stalls, .. }: &Assessment) {
-        let before = self.context.vitals().replace_stalls(stalls.clone());
+        let before = self.context.status().replace_stalls(stalls.clone());
         for stall in stalls {
             if !before.iter().any(|known| stall.continues(known)) {
                 self.parts.observers.emit(Signal::HandlerStalled { stall: stall.clone() });
@@ -343,8 +343,8 @@ impl Session<'_> {
     fn raise_alarms(self, assessment: &Assessment) {
         let Self { parts, context, .. } = self;
         let now = assessment.alarms();
-        let before = context.vitals().alarms();
-        context.vitals().set_alarms(now.clone());
+        let before = context.status().alarms();
+        context.status().set_alarms(now.clone());
         for alarm in now.iter().filter(|alarm| before.iter().all(|known| known.kind != alarm.kind)) {
             parts.observers.emit(Signal::AlarmRaised { alarm: *alarm });
         }
@@ -362,7 +362,7 @@ impl Session<'_> {
         }
         if parts.config.mode == Mode::Partitioned {
             let owned = Partition::all().filter(|partition| context.ownership().is_open(*partition));
-            gauges.partitions(census, owned.collect(), context.vitals().unowned());
+            gauges.partitions(census, owned.collect(), context.status().unowned());
         }
     }
 }

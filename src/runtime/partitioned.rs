@@ -1,4 +1,4 @@
-//! The runtime: starts both wings, connects them, and stops them in order.
+//! The runtime: starts both subsystems, connects them, and stops them in order.
 
 use std::{sync::Arc, time::Duration};
 
@@ -21,7 +21,7 @@ use crate::{
         monitor::{Monitor, report_of_settings},
         parts::{Parts, WorkerParts},
         readiness::{StartError, pauses_of_session, prepare, reserve_label},
-        reconnect::Patience,
+        reconnect::ReconnectBackoff,
         running::{Finished, Running, ShutdownReport},
     },
     state::{context::InstanceContext, ejection::last::Ejection},
@@ -197,7 +197,7 @@ impl Worker {
         Session::Ejected
     }
 
-    /// Runs both wings until one of them ends. Dropping the dispatcher cancels its handlers.
+    /// Runs both subsystems until one of them ends. Dropping the dispatcher cancels its handlers.
     async fn work(
         &self,
         member: &Membership,
@@ -207,7 +207,7 @@ impl Worker {
         backoff: &mut RejoinBackoff,
     ) -> Session {
         let Membership { me, store, context, .. } = member;
-        let (vitals, _notifier) = (context.vitals(), self.parts.notifier_of(&**store));
+        let (status, _notifier) = (context.status(), self.parts.notifier_of(&**store));
         self.parts.registry.joined(member.fence().server);
         let dispatcher = Dispatcher::new(Setup {
             store: Arc::clone(store),
@@ -215,7 +215,7 @@ impl Worker {
             config: self.parts.config.delivery.clone(),
             context: context.clone(),
             wake: self.parts.wake.clone(),
-            listen_state: vitals.listen_state().clone(),
+            listen_state: status.listen_state().clone(),
             observers: self.parts.observers.clone(),
             fence: member.fence(),
             call_timeout: self.parts.config.database.call_timeout,
@@ -234,7 +234,7 @@ impl Worker {
             views: heartbeat.views(),
             peers: heartbeat.peers(),
         };
-        // The permits are counted before the wings are dropped, which drops the permits.
+        // The permits are counted before the subsystems are dropped, which drops the permits.
         let in_flight = async {
             self.until_deadline(member, &leaving, backoff).await;
             context.ownership().permits_out()
@@ -252,7 +252,7 @@ impl Worker {
         tokio::select! {
             ended = dispatcher.run() => match ended { Ended::Evicted | Ended::Broken => Session::Evicted },
             (session, _reserved) = departure => session,
-            () = evicted.nudged() => Session::Evicted,
+            () = evicted.notified() => Session::Evicted,
             () = store.server_changed() => {
                 self.parts.observers.emit(Signal::ServerChanged { instance: *me });
                 Session::ServerChanged
@@ -265,7 +265,7 @@ impl Worker {
             () = self.housekeeping(&**store, context) => Session::Evicted,
             () = keep_auditing(&self.parts, &**store, context) => Session::Evicted,
             () = self.parts.ticker.run(&self.parts, &**store) => Session::Evicted,
-            () = heartbeat.report_unowned(vitals) => Session::Evicted,
+            () = heartbeat.report_unowned(status) => Session::Evicted,
             () = self.stop_when_drained() => Session::Evicted,
         }
     }
@@ -318,7 +318,7 @@ impl Worker {
         if *self.parts.stopped.borrow() {
             return None;
         }
-        let (mut patience, mut tried) = (Patience::default(), None);
+        let (mut reconnect, mut tried) = (ReconnectBackoff::default(), None);
         loop {
             let attempt = async {
                 // Otherwise each try on tables of the other mode would leave a row.
@@ -342,7 +342,7 @@ impl Worker {
                 return None;
             }
             // A shutdown does not wait for the next try.
-            if tokio::time::timeout(patience.next(), self.parts.stopped.wait_for(|stop| *stop)).await.is_ok()
+            if tokio::time::timeout(reconnect.next(), self.parts.stopped.wait_for(|stop| *stop)).await.is_ok()
             {
                 return None;
             }
@@ -362,11 +362,11 @@ impl Worker {
         // A process that cannot open a connection may still have that of its session, so the two take turns.
         let mut stores = [&self.parts.store, if failed_over { &self.parts.store } else { &member.store }];
         let until = Instant::now() + self.parts.config.database.call_timeout;
-        let mut patience = Patience::default();
+        let mut reconnect = ReconnectBackoff::default();
         while let Err(error) = stores[0].leave(me).await {
             self.parts.report(&error);
             stores.reverse();
-            let pause = patience.next();
+            let pause = reconnect.next();
             if Instant::now() + pause <= until {
                 tokio::time::sleep(pause).await;
             } else if !(failed_over && error.class.may_pass())

@@ -8,7 +8,7 @@ use crate::{
     partition::PartitionSet,
     runtime::{
         parts::{Parts, WorkerParts},
-        reconnect::Patience,
+        reconnect::ReconnectBackoff,
     },
     store::{ErrorClass, Mode, SchemaError, Store, StoreError},
     telemetry::label::ReservedLabel,
@@ -41,7 +41,7 @@ pub(crate) async fn prepare<DB: Database>(inner: &Arc<Parts<DB>>) -> Result<(), 
         let (outbox, handlers) = (inner.config.monitoring.name.as_deref(), members.join(", "));
         tracing::info!(target: "keylane", outbox, group, handlers, "these handlers share one order per key");
     }
-    let mut patience = Patience::default();
+    let mut reconnect = ReconnectBackoff::default();
     // After a request to shut down, the workers start and end at once: their service sees one kind of end.
     while !inner.shutdown.is_cancelled() {
         let ready = async {
@@ -74,7 +74,7 @@ pub(crate) async fn prepare<DB: Database>(inner: &Arc<Parts<DB>>) -> Result<(), 
                 return Err(error.into());
             }
         }
-        let _ = tokio::time::timeout(patience.next(), inner.shutdown.cancelled()).await;
+        let _ = tokio::time::timeout(reconnect.next(), inner.shutdown.cancelled()).await;
     }
     Ok(())
 }

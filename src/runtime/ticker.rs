@@ -6,13 +6,13 @@ use tokio::time::{Instant, sleep_until};
 
 use super::{
     parts::WorkerParts,
-    reconnect::Patience,
+    reconnect::ReconnectBackoff,
     schedules::{Declared, Ticker},
 };
 use crate::{
     config::OrderLevel,
     handler::TestMode,
-    rules::periodic::{Progress, Step},
+    rules::periodic::{Progress, TickStep},
     schedule::ScheduleError,
     store::{Advance, Schedules, Store, StoreError},
     support::unwind::outlived,
@@ -30,7 +30,7 @@ impl Ticker {
         if self.declared.is_empty() || parts.registry.test_mode.get() != TestMode::Off {
             return std::future::pending().await;
         }
-        let mut patience = Patience::default();
+        let mut reconnect = ReconnectBackoff::default();
         loop {
             let round = match store.schedules().await {
                 Ok(schedules) => self.round(parts, store, &schedules).await,
@@ -40,13 +40,13 @@ impl Ticker {
                 }
             };
             // Whoever has scheduled a tick, it is committed by now, and this worker may own its key. MySQL cannot notify.
-            parts.wake.nudge();
+            parts.wake.notify();
             let wake_at = match round {
                 Ok(wake_at) => {
-                    patience = Patience::default();
+                    reconnect = ReconnectBackoff::default();
                     wake_at
                 }
-                Err(wake_at) => wake_at.min(Instant::now() + patience.next()),
+                Err(wake_at) => wake_at.min(Instant::now() + reconnect.next()),
             };
             sleep_until(wake_at).await;
         }
@@ -67,7 +67,7 @@ impl Ticker {
             let is_ahead = stored.is_some_and(|progress| progress.is_ahead(read.now));
             pause = pause.min(step.wake_at.duration_since(read.now).unwrap_or_default());
             let result = match is_ahead {
-                true => Err(Failure::Event(AHEAD.to_owned())),
+                true => Err(TickError::Event(AHEAD.to_owned())),
                 false => self.store_step(parts, store, declared, (stored, step), &mut unstored_keys).await,
             };
             match result {
@@ -85,11 +85,11 @@ impl Ticker {
                         self.state().failing.insert(index);
                     }
                     match failure {
-                        Failure::Store(error) => parts.report(&error),
-                        Failure::Event(error) if self.state().logged.insert(index) => {
+                        TickError::Store(error) => parts.report(&error),
+                        TickError::Event(error) if self.state().logged.insert(index) => {
                             parts.observers.emit(Signal::TickFailed { schedule: name.to_owned(), error });
                         }
-                        Failure::Event(_) | Failure::Behind => {}
+                        TickError::Event(_) | TickError::Behind => {}
                     }
                 }
             }
@@ -103,7 +103,7 @@ impl Ticker {
     }
 
     /// The step of each schedule with its index and its row, in the order of the ticks' times.
-    fn steps(&self, read: &Schedules) -> Vec<(usize, Option<Progress>, Step)> {
+    fn steps(&self, read: &Schedules) -> Vec<(usize, Option<Progress>, TickStep)> {
         let started = *self.started.get_or_init(|| read.now);
         let mut steps = Vec::new();
         for (index, Declared { periodic, .. }) in self.declared.iter().enumerate() {
@@ -124,9 +124,9 @@ impl Ticker {
         parts: &WorkerParts,
         store: &dyn Store,
         declared: &Declared,
-        (from, step): (Option<Progress>, Step),
+        (from, step): (Option<Progress>, TickStep),
         unstored_keys: &mut BTreeSet<String>,
-    ) -> Result<bool, Failure> {
+    ) -> Result<bool, TickError> {
         if from == Some(step.progress) {
             return Ok(true);
         }
@@ -134,15 +134,15 @@ impl Ticker {
             // The hook for default headers is the user's code too.
             Some(tick) => match outlived(async { (self.records_of)((declared.event)(tick)?).await }).await {
                 Ok(Ok(records)) => records,
-                Ok(Err(ScheduleError::Store(error))) => return Err(Failure::Store(error)),
-                Ok(Err(error)) => return Err(Failure::Event(error.to_string())),
-                Err(panic) => return Err(Failure::Event(panic)),
+                Ok(Err(ScheduleError::Store(error))) => return Err(TickError::Store(error)),
+                Ok(Err(error)) => return Err(TickError::Event(error.to_string())),
+                Err(panic) => return Err(TickError::Event(panic)),
             },
             None => Vec::new(),
         };
         let key = records.first().map(|record| record.key.to_string());
         if key.as_ref().is_some_and(|key| unstored_keys.contains(key)) {
-            return Err(Failure::Behind);
+            return Err(TickError::Behind);
         }
         let (name, is_strict) = (declared.periodic.name(), parts.config.schedule.order == OrderLevel::Strict);
         let advance = Advance { name, from, to: step.progress, records: &records, is_strict };
@@ -150,7 +150,7 @@ impl Ticker {
         if !matches!(advanced, Ok(true)) {
             unstored_keys.extend(key);
         }
-        let is_stored = advanced.map_err(Failure::Store)?;
+        let is_stored = advanced.map_err(TickError::Store)?;
         if is_stored && !records.is_empty() {
             // The key's owner may run a version without this schedule.
             parts.owners.wake(records.iter().map(|record| record.partition).collect());
@@ -159,7 +159,7 @@ impl Ticker {
     }
 }
 
-enum Failure {
+enum TickError {
     Store(StoreError),
     Event(String),
     /// It would overtake an earlier tick of its key.

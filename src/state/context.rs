@@ -12,11 +12,11 @@ use tokio::sync::watch;
 
 use super::{
     ejection::troubles::{OwnTrouble, Subject, Troubles},
-    outage::Targets,
+    outage::OutageTracker,
     ownership::Ownership,
     pauses::Pauses,
     row_locks::RowLocks,
-    status::Vitals,
+    status::InstanceStatus,
 };
 use crate::{
     model::record::Delivery,
@@ -33,8 +33,8 @@ pub(crate) struct InstanceContext(Arc<Shared>);
 struct Shared {
     clock: Clock,
     ownership: Ownership,
-    vitals: Vitals,
-    outages: Targets,
+    status: InstanceStatus,
+    outages: OutageTracker,
     pauses: Pauses,
     troubles: Troubles,
     row_locks: RowLocks,
@@ -56,8 +56,8 @@ impl InstanceContext {
         Self(Arc::new(Shared {
             clock,
             ownership,
-            vitals: Vitals::default(),
-            outages: Targets::default(),
+            status: InstanceStatus::default(),
+            outages: OutageTracker::default(),
             pauses: Pauses::default(),
             troubles: Troubles::default(),
             row_locks: RowLocks::default(),
@@ -75,11 +75,11 @@ impl InstanceContext {
         &self.0.ownership
     }
 
-    pub(crate) fn vitals(&self) -> &Vitals {
-        &self.0.vitals
+    pub(crate) fn status(&self) -> &InstanceStatus {
+        &self.0.status
     }
 
-    pub(crate) fn outages(&self) -> &Targets {
+    pub(crate) fn outages(&self) -> &OutageTracker {
         &self.0.outages
     }
 
@@ -116,7 +116,7 @@ impl InstanceContext {
     /// Tells observers that the alarms of this instance have ended with it. Whoever delivers next raises those that still apply.
     pub(crate) fn end_alarms(&self, observers: &Observers) {
         let outages = self.0.outages.end_all(self.0.clock.now());
-        outages.into_iter().chain(self.0.vitals.end_alarms()).for_each(|signal| observers.emit(signal));
+        outages.into_iter().chain(self.0.status.end_alarms()).for_each(|signal| observers.emit(signal));
     }
 
     /// Records that a database call has just failed, which `began` at this time on the clock.
@@ -127,7 +127,7 @@ impl InstanceContext {
 
     /// Records that outcomes have been written.
     pub(crate) fn settle_ends(&self) {
-        self.0.vitals.settle_ends();
+        self.0.status.settle_ends();
         self.0.troubles.database_succeeded(TroubleCause::Settles);
     }
 

@@ -30,7 +30,7 @@ const LEAST_REPEAT: Duration = Duration::from_secs(1);
 
 /// The records of this instance that wait for the targets of their handlers.
 #[derive(Default)]
-pub(crate) struct Targets {
+pub(crate) struct OutageTracker {
     /// The number of records in `waits`, so that a call that succeeds takes no lock.
     waiting: AtomicUsize,
     waits: Mutex<Waits>,
@@ -66,7 +66,7 @@ struct Waits {
     records: HashMap<RecordId, Wait>,
     by_due: BTreeSet<(Duration, RecordId)>,
     /// The handlers with a waiting record or a circuit that is not closed.
-    handlers: BTreeMap<Name, Target>,
+    handlers: BTreeMap<Name, HandlerOutage>,
     /// The destinations for which records were waiting at the last review.
     destinations: BTreeSet<(Name, Destination)>,
     /// The alarms that have ended with an overdue record, and their starts, until observers are told.
@@ -74,7 +74,7 @@ struct Waits {
 }
 
 #[derive(Default)]
-struct Target {
+struct HandlerOutage {
     by_start: BTreeSet<(Duration, RecordId)>,
     /// When the circuit opened, and whether it still stops the calls.
     circuit: Option<(Duration, bool)>,
@@ -90,7 +90,7 @@ struct Alarm {
     told: Duration,
 }
 
-impl Targets {
+impl OutageTracker {
     /// For how long a record has been failing, including pauses.
     pub(super) fn failing_for(&self, delivery: &Delivery, now: Duration) -> Duration {
         delivery.failing_since.elapsed(now).unwrap_or_else(|| self.waited(delivery.id, || now))
@@ -187,7 +187,7 @@ impl Targets {
     }
 
     /// A call has failed while the handler's circuit is not closed: `circuit` is when it opened, and whether it still
-    /// stops the calls. Returns the alarm to raise, as [`Targets::wait`] does.
+    /// stops the calls. Returns the alarm to raise, as [`OutageTracker::wait`] does.
     pub(crate) fn circuit_failed(
         &self,
         handler: &Name,
@@ -310,7 +310,7 @@ impl Waits {
     }
 }
 
-impl Target {
+impl HandlerOutage {
     fn failed(&mut self, handler: &Name, error: &str, (now, alarm): (Duration, Duration)) -> Option<Signal> {
         error.clone_into(&mut self.last_error);
         // Routes can differ in this, and an alarm must not end because of a more patient one.
@@ -343,9 +343,9 @@ mod tests {
     const ALARM: Duration = Duration::from_secs(10);
 
     /// A record of a handler fails at this second and is due one second later.
-    fn waits_at(targets: &Targets, id: RecordId, handler: &str, at: u64) -> Option<(u64, usize)> {
+    fn waits_at(outages: &OutageTracker, id: RecordId, handler: &str, at: u64) -> Option<(u64, usize)> {
         let at = Duration::from_secs(at);
-        match targets.wait(
+        match outages.wait(
             id,
             (&handler.into(), "refused"),
             (at, at + Duration::from_secs(1)),
@@ -356,113 +356,113 @@ mod tests {
         }
     }
 
-    fn ends_at(targets: &Targets, id: RecordId, at: u64) -> Option<u64> {
-        match targets.end(id, || Duration::from_secs(at))? {
+    fn ends_at(outages: &OutageTracker, id: RecordId, at: u64) -> Option<u64> {
+        match outages.end(id, || Duration::from_secs(at))? {
             Signal::TargetBack { lasted, .. } => Some(lasted.as_secs()),
             other => panic!("{other:?}"),
         }
     }
 
-    fn away_at(targets: &Targets, at: u64) -> Vec<(String, u64)> {
-        let away = targets.away(Duration::from_secs(at));
+    fn away_at(outages: &OutageTracker, at: u64) -> Vec<(String, u64)> {
+        let away = outages.away(Duration::from_secs(at));
         away.into_iter().map(|(handler, lasted)| (handler.to_string(), lasted.as_secs())).collect()
     }
 
     #[test]
     fn an_alarm_is_raised_when_a_record_has_waited_for_long_and_ends_with_the_last_one() {
-        let targets = Targets::default();
+        let outages = OutageTracker::default();
         for at in 0..10 {
-            assert_eq!(waits_at(&targets, 1, "relay", at), None, "{at}");
-            assert_eq!(waits_at(&targets, 2, "relay", at), None, "{at}");
+            assert_eq!(waits_at(&outages, 1, "relay", at), None, "{at}");
+            assert_eq!(waits_at(&outages, 2, "relay", at), None, "{at}");
         }
-        assert_eq!(away_at(&targets, 9), []);
-        assert_eq!(waits_at(&targets, 1, "relay", 10), Some((10, 2)));
-        assert_eq!(away_at(&targets, 12), [("relay".to_owned(), 12)]);
+        assert_eq!(away_at(&outages, 9), []);
+        assert_eq!(waits_at(&outages, 1, "relay", 10), Some((10, 2)));
+        assert_eq!(away_at(&outages, 12), [("relay".to_owned(), 12)]);
         for at in 11..20 {
-            assert_eq!(waits_at(&targets, 1, "relay", at), None, "{at}");
+            assert_eq!(waits_at(&outages, 1, "relay", at), None, "{at}");
         }
-        assert_eq!(waits_at(&targets, 1, "relay", 20), Some((20, 2)), "a line each time that long");
-        assert_eq!(ends_at(&targets, 1, 21), None, "the other one waits still");
-        assert_eq!(ends_at(&targets, 2, 22), Some(22));
-        assert_eq!(ends_at(&targets, 2, 22), None);
-        assert_eq!((away_at(&targets, 22), waits_at(&targets, 1, "relay", 23)), (vec![], None));
+        assert_eq!(waits_at(&outages, 1, "relay", 20), Some((20, 2)), "a line each time that long");
+        assert_eq!(ends_at(&outages, 1, 21), None, "the other one waits still");
+        assert_eq!(ends_at(&outages, 2, 22), Some(22));
+        assert_eq!(ends_at(&outages, 2, 22), None);
+        assert_eq!((away_at(&outages, 22), waits_at(&outages, 1, "relay", 23)), (vec![], None));
     }
 
     /// One endpoint of a handler is away, and the calls of the others succeed.
     #[test]
     fn what_succeeds_meanwhile_ends_no_wait() {
-        let targets = Targets::default();
+        let outages = OutageTracker::default();
         for at in 0..10 {
-            assert_eq!(waits_at(&targets, 1, "hooks", at), None);
-            assert_eq!(ends_at(&targets, 2, at), None);
+            assert_eq!(waits_at(&outages, 1, "hooks", at), None);
+            assert_eq!(ends_at(&outages, 2, at), None);
         }
-        assert_eq!(targets.waited(1, || Duration::from_secs(10)), ALARM);
-        assert_eq!(targets.waited(2, || Duration::from_secs(10)), Duration::ZERO);
-        assert_eq!(waits_at(&targets, 1, "hooks", 10), Some((10, 1)));
+        assert_eq!(outages.waited(1, || Duration::from_secs(10)), ALARM);
+        assert_eq!(outages.waited(2, || Duration::from_secs(10)), Duration::ZERO);
+        assert_eq!(waits_at(&outages, 1, "hooks", 10), Some((10, 1)));
     }
 
     /// The records of one handler come back just before those of the other, each time.
     #[test]
     fn each_handler_has_its_alarm() {
-        let targets = Targets::default();
+        let outages = OutageTracker::default();
         for at in 0..10 {
             assert_eq!(
-                (waits_at(&targets, 1, "relay", at), waits_at(&targets, 2, "hooks", at)),
+                (waits_at(&outages, 1, "relay", at), waits_at(&outages, 2, "hooks", at)),
                 (None, None)
             );
         }
-        assert_eq!(waits_at(&targets, 1, "relay", 10), Some((10, 1)));
-        assert_eq!(waits_at(&targets, 2, "hooks", 10), Some((10, 1)));
+        assert_eq!(waits_at(&outages, 1, "relay", 10), Some((10, 1)));
+        assert_eq!(waits_at(&outages, 2, "hooks", 10), Some((10, 1)));
     }
 
     #[test]
     fn an_alarm_whose_records_have_gone_ends_once_and_is_not_repeated() {
-        let targets = Targets::default();
+        let outages = OutageTracker::default();
         for at in 0..=10 {
-            waits_at(&targets, 1, "relay", at);
+            waits_at(&outages, 1, "relay", at);
         }
-        assert_eq!(waits_at(&targets, 2, "relay", 100), None);
-        assert_eq!(ends_at(&targets, 2, 101), Some(101), "observers have yet to hear of its end");
-        assert_eq!(waits_at(&targets, 3, "relay", 102), None);
-        assert_eq!(ends_at(&targets, 3, 103), None, "no alarm was raised for it");
+        assert_eq!(waits_at(&outages, 2, "relay", 100), None);
+        assert_eq!(ends_at(&outages, 2, 101), Some(101), "observers have yet to hear of its end");
+        assert_eq!(waits_at(&outages, 3, "relay", 102), None);
+        assert_eq!(ends_at(&outages, 3, 103), None, "no alarm was raised for it");
     }
 
     #[test]
     fn a_record_that_does_not_come_back_waits_no_more() {
-        let targets = Targets::default();
+        let outages = OutageTracker::default();
         for at in 0..=10 {
-            waits_at(&targets, 1, "relay", at);
+            waits_at(&outages, 1, "relay", at);
         }
-        assert_eq!(away_at(&targets, 71), [("relay".to_owned(), 71)], "it was due at second 11");
-        assert_eq!(away_at(&targets, 72), []);
-        assert_eq!(targets.waited(1, || Duration::from_secs(72)), Duration::ZERO);
+        assert_eq!(away_at(&outages, 71), [("relay".to_owned(), 71)], "it was due at second 11");
+        assert_eq!(away_at(&outages, 72), []);
+        assert_eq!(outages.waited(1, || Duration::from_secs(72)), Duration::ZERO);
     }
 
     #[test]
     fn an_open_circuit_is_an_outage_at_once_and_an_alarm_later() {
-        let (targets, handler, at) = (Targets::default(), Name::from("relay"), Duration::from_secs);
-        assert!(targets.circuit_failed(&handler, (at(1), true), "refused", (at(1), ALARM)).is_none());
-        let outage = targets.outages(at(3)).pop().unwrap();
+        let (outages, handler, at) = (OutageTracker::default(), Name::from("relay"), Duration::from_secs);
+        assert!(outages.circuit_failed(&handler, (at(1), true), "refused", (at(1), ALARM)).is_none());
+        let outage = outages.outages(at(3)).pop().unwrap();
         assert_eq!((outage.lasted, outage.circuit_open, &*outage.last_error), (at(2), true, "refused"));
-        assert_eq!(away_at(&targets, 3), []);
-        let raised = targets.circuit_failed(&handler, (at(1), true), "timed out", (at(11), ALARM));
+        assert_eq!(away_at(&outages, 3), []);
+        let raised = outages.circuit_failed(&handler, (at(1), true), "timed out", (at(11), ALARM));
         assert!(matches!(raised, Some(Signal::TargetAway { .. })), "{raised:?}");
-        assert_eq!(targets.outages(at(12))[0].last_error, "timed out");
-        assert!(matches!(targets.circuit_closed(&handler, at(13)), Some(Signal::TargetBack { .. })));
-        assert_eq!(targets.outages(at(13)), []);
+        assert_eq!(outages.outages(at(12))[0].last_error, "timed out");
+        assert!(matches!(outages.circuit_closed(&handler, at(13)), Some(Signal::TargetBack { .. })));
+        assert_eq!(outages.outages(at(13)), []);
     }
 
     #[test]
     fn as_many_waits_are_known_as_memory_is_meant_for() {
-        let targets = Targets::default();
+        let outages = OutageTracker::default();
         let most = LIMIT as RecordId;
         // Each failure beyond the limit would take a pass over all waits, if they were not indexed.
         for id in 0..2 * most {
-            waits_at(&targets, id, "relay", 0);
+            waits_at(&outages, id, "relay", 0);
         }
-        let waited = |id| targets.waited(id, || Duration::from_secs(5)).as_secs();
+        let waited = |id| outages.waited(id, || Duration::from_secs(5)).as_secs();
         assert_eq!((waited(most - 1), waited(most)), (5, 0));
-        waits_at(&targets, most, "relay", 100);
-        assert_eq!(targets.waited(most, || Duration::from_secs(105)).as_secs(), 5, "the others were overdue");
+        waits_at(&outages, most, "relay", 100);
+        assert_eq!(outages.waited(most, || Duration::from_secs(105)).as_secs(), 5, "the others were overdue");
     }
 }

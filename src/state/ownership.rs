@@ -169,14 +169,14 @@ impl Ownership {
         self.0.lease.clock_at.store(self.0.clock.now().as_micros() as u64, SeqCst);
         self.0.lease.trusted_until.fetch_max(until, SeqCst);
         if !held {
-            self.0.changed.nudge();
+            self.0.changed.notify();
         }
     }
 
     /// Ends the lease, because this instance was evicted or stops.
     pub(crate) fn lose(&self) {
         self.0.lease.trusted_until.store(0, SeqCst);
-        self.0.changed.nudge();
+        self.0.changed.notify();
     }
 
     /// Lets calls start only until this time, whatever the heartbeats allow. `None` lifts the limit.
@@ -184,7 +184,7 @@ impl Ownership {
         self.0.lease.revoked.store(false, SeqCst);
         let before = self.0.lease.limit.swap(until.map_or(u64::MAX, |at| at.as_micros() as u64), SeqCst);
         if Duration::from_micros(before) <= self.0.clock.now() {
-            self.0.changed.nudge();
+            self.0.changed.notify();
         }
     }
 
@@ -195,7 +195,7 @@ impl Ownership {
         self.0.lease.limit.store(0, SeqCst);
         let busy = self.permits_out() > 0;
         self.0.lease.revoked.store(busy, SeqCst);
-        self.0.changed.nudge();
+        self.0.changed.notify();
         busy
     }
 
@@ -244,7 +244,7 @@ impl Ownership {
             }
         }
         if !granted.is_empty() {
-            self.0.changed.nudge();
+            self.0.changed.notify();
         }
         granted
     }
@@ -254,7 +254,7 @@ impl Ownership {
         for partition in partitions.iter() {
             self.0.slots[partition.index()].draining.store(true, SeqCst);
         }
-        self.0.changed.nudge();
+        self.0.changed.notify();
     }
 
     /// The draining partitions without permits.
@@ -276,7 +276,7 @@ impl Ownership {
         }
         // A view of the cluster that changes nothing is no reason to fetch.
         if !partitions.is_empty() {
-            self.0.changed.nudge();
+            self.0.changed.notify();
         }
     }
 

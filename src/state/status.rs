@@ -1,4 +1,4 @@
-//! Signs of health, written by the wings and read by the health of the workers.
+//! Signs of health, written by the subsystems and read by the health of the workers.
 
 use std::{
     collections::BTreeSet,
@@ -17,10 +17,10 @@ use crate::{
     telemetry::{Alarm, Signal, Stall, meter::Meters},
 };
 
-/// The signs of health of one session. The wings write them, [`Running::health`](crate::Running::health)
+/// The signs of health of one session. The subsystems write them, [`Running::health`](crate::Running::health)
 /// reads them.
 #[derive(Default)]
-pub(crate) struct Vitals {
+pub(crate) struct InstanceStatus {
     listen_state: ListenState,
     signs: Mutex<Signs>,
 }
@@ -48,7 +48,7 @@ struct Signs {
     meters: Meters,
 }
 
-impl Vitals {
+impl InstanceStatus {
     /// Whether this process listens to notifications of commits.
     pub(crate) fn listen_state(&self) -> &ListenState {
         &self.listen_state

@@ -155,7 +155,7 @@ pub enum ClaimEnd {
         counted: bool,
     },
     /// An uncounted [`ClaimEnd::Retry`] of a record that an open circuit has held back.
-    Wait {
+    BackdatedRetry {
         /// The time from the write, by the database's clock.
         delay: Duration,
         /// The error of the attempt, cut to a limit.

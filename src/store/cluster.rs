@@ -1,4 +1,4 @@
-//! The calls of the cluster wing: members and claims.
+//! The calls of the cluster subsystem: members and claims.
 
 use std::time::Duration;
 
@@ -11,7 +11,7 @@ use crate::{
     rules::fetch::horizon::Server,
 };
 
-/// The calls of the cluster wing. Each call after which others may claim or release a partition (all but
+/// The calls of the cluster subsystem. Each call after which others may claim or release a partition (all but
 /// beats, views and claims) moves the count of the cluster's changes on.
 #[async_trait]
 #[doc(hidden)]

@@ -31,12 +31,12 @@ impl HomeServer {
 
     /// What the instance knows of this server no longer holds: [`changed`](Self::changed) returns.
     pub(crate) fn invalidate(&self) {
-        self.changed.nudge();
+        self.changed.notify();
     }
 
     /// Returns when another server has answered. Cancel safe.
     pub(crate) async fn changed(&self) {
-        self.changed.nudged().await;
+        self.changed.notified().await;
     }
 }
 

@@ -1,10 +1,10 @@
 //! The store: all that Keylane needs of a database, as traits over plain values, one file per trait.
 //!
-//! * [`RecordStore`]: the delivery wing reads records and writes outcomes.
+//! * [`RecordStore`]: the delivery subsystem reads records and writes outcomes.
 //! * [`LookaheadStore`]: delivery finds records behind a backlog.
 //! * [`FailingStore`]: delivery reads for how long records have been failing.
-//! * [`ClusterStore`]: the cluster wing reads and writes members and claims.
-//! * [`SessionLockStore`]: the cluster wing detects crashed instances early.
+//! * [`ClusterStore`]: the cluster subsystem reads and writes members and claims.
+//! * [`SessionLockStore`]: the cluster subsystem detects crashed instances early.
 //! * [`ClaimStore`]: claimed mode takes records and writes their outcomes.
 //! * [`AdminStore`]: what people read and do, and the list of handlers.
 //! * [`DeadLetterStore`]: records that have failed for good are moved away, if their route says so.

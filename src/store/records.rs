@@ -1,4 +1,4 @@
-//! The calls of the delivery wing: read records, write outcomes.
+//! The calls of the delivery subsystem: read records, write outcomes.
 
 use std::{collections::BTreeSet, sync::Arc};
 
@@ -18,7 +18,7 @@ use crate::{
     },
 };
 
-/// The calls of the delivery wing.
+/// The calls of the delivery subsystem.
 #[async_trait]
 #[doc(hidden)]
 pub trait RecordStore: Send + Sync + 'static {

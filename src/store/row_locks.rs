@@ -36,10 +36,10 @@ impl WriteSet {
                 Change::Complete
                 | Change::CompleteUndelivered { resume: false, .. }
                 | Change::Retry { stop: false, .. }
-                | Change::Wait { stop: false, .. } => {}
+                | Change::BackdatedRetry { stop: false, .. } => {}
                 Change::Hold { behind } => set.stops.push(*behind),
                 Change::Retry { .. }
-                | Change::Wait { .. }
+                | Change::BackdatedRetry { .. }
                 | Change::Unroutable
                 | Change::StopRelease { .. }
                 | Change::Fail { lane: OnFailure::Block, .. } => set.stops.push(*id),

@@ -7,11 +7,11 @@ use std::sync::{
 
 use tokio::sync::Notify;
 
-/// A nudge that says that there may be work. Many nudges before a wait count as one.
+/// A notification that says that there may be work. Many notifications before a wait count as one.
 ///
-/// The thread that nudges may block next, and tokio keeps the task that it woke (see
+/// The thread that notifies may block next, and tokio keeps the task that it woke (see
 /// [`offer_woken_task`](crate::support::wake::offer_woken_task)). To offer that task to another thread would take 0.04 ms
-/// of the delivery of a record (two cores, `bench latency --rates 100`). Therefore a nudge wakes a small task, the
+/// of the delivery of a record (two cores, `bench latency --rates 100`). Therefore a notification wakes a small task, the
 /// *relay*, which then wakes the workers. If the thread blocks before the relay has run, the workers still sleep,
 /// and the ticker wakes them from outside.
 #[derive(Clone, Debug, Default)]
@@ -19,19 +19,19 @@ pub(crate) struct CommitWake(Arc<Inner>);
 
 #[derive(Debug, Default)]
 struct Inner {
-    /// Whether a nudge has not reached the workers yet. Set by `nudge`, cleared by `pass_on`.
+    /// Whether a notification has not reached the workers yet. Set by `notify`, cleared by `pass_on`.
     waits: AtomicBool,
     relay: Notify,
     workers: Notify,
 }
 
 impl CommitWake {
-    pub(crate) fn nudge(&self) {
+    pub(crate) fn notify(&self) {
         self.0.waits.store(true, SeqCst);
         self.0.relay.notify_one();
     }
 
-    /// Wakes the workers if there was a nudge since the last call.
+    /// Wakes the workers if there was a notification since the last call.
     pub(crate) fn pass_on(&self) {
         if self.0.waits.swap(false, SeqCst) {
             self.0.workers.notify_one();
@@ -46,8 +46,8 @@ impl CommitWake {
         }
     }
 
-    /// Returns at once if a nudge was passed on since the last return. Cancel safe.
-    pub(crate) async fn nudged(&self) {
+    /// Returns at once if a notification was passed on since the last return. Cancel safe.
+    pub(crate) async fn notified(&self) {
         self.0.workers.notified().await;
     }
 }

@@ -72,7 +72,7 @@ mod tests {
     use tokio::time::sleep;
 
     use super::*;
-    use crate::support::wake::tests::runs_although_the_thread_of_the_nudge_blocks;
+    use crate::support::wake::tests::runs_although_the_notifying_thread_blocks;
 
     const LIMIT: Duration = Duration::from_secs(120);
 
@@ -106,10 +106,10 @@ mod tests {
         drop(inside);
         runtime.spawn(wake.clone().relay());
         let waits = wake.clone();
-        runs_although_the_thread_of_the_nudge_blocks(
+        runs_although_the_notifying_thread_blocks(
             &runtime,
-            async move { waits.nudged().await },
-            move || wake.nudge(),
+            async move { waits.notified().await },
+            move || wake.notify(),
         );
     }
 

@@ -13,19 +13,19 @@ use tokio::{
     task::coop::has_budget_remaining,
 };
 
-/// A nudge that says that there may be work. Many nudges before a wait count as one.
+/// A notification that says that there may be work. Many notifications before a wait count as one.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Wake(Arc<Notify>);
 
 impl Wake {
     /// Code of the user may run next on this thread, and block it.
-    pub(crate) fn nudge(&self) {
+    pub(crate) fn notify(&self) {
         self.0.notify_one();
         offer_woken_task();
     }
 
-    /// Returns at once if there was a nudge since the last return. Cancel safe.
-    pub(crate) async fn nudged(&self) {
+    /// Returns at once if there was a notification since the last return. Cancel safe.
+    pub(crate) async fn notified(&self) {
         self.0.notified().await;
     }
 }
@@ -112,11 +112,11 @@ pub(crate) mod tests {
         });
     }
 
-    /// The task that nudges blocks its thread until the task that waits has run.
-    pub(crate) fn runs_although_the_thread_of_the_nudge_blocks(
+    /// The task that notifies blocks its thread until the task that waits has run.
+    pub(crate) fn runs_although_the_notifying_thread_blocks(
         runtime: &tokio::runtime::Runtime,
         waits: impl Future<Output = ()> + Send + 'static,
-        nudge: impl FnOnce() + Send + 'static,
+        notify: impl FnOnce() + Send + 'static,
     ) {
         let ((tells, told), (begins, begun)) = (channel(), channel());
         runtime.spawn(async move {
@@ -125,22 +125,22 @@ pub(crate) mod tests {
             tells.send(())
         });
         begun.recv_timeout(LIMIT).unwrap();
-        let nudges = runtime.spawn(async move {
-            nudge();
+        let notifies = runtime.spawn(async move {
+            notify();
             told.recv_timeout(LIMIT)
         });
-        runtime.block_on(nudges).unwrap().unwrap();
+        runtime.block_on(notifies).unwrap().unwrap();
     }
 
     #[test]
-    fn the_task_that_a_nudge_wakes_runs_although_the_thread_of_the_nudge_blocks() {
+    fn the_task_that_a_nudge_wakes_runs_although_the_notifying_thread_blocks() {
         let runtime = tokio::runtime::Builder::new_multi_thread().worker_threads(2).build().unwrap();
         let wake = Wake::default();
         let waits = wake.clone();
-        runs_although_the_thread_of_the_nudge_blocks(
+        runs_although_the_notifying_thread_blocks(
             &runtime,
-            async move { waits.nudged().await },
-            move || wake.nudge(),
+            async move { waits.notified().await },
+            move || wake.notify(),
         );
     }
 }

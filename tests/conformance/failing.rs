@@ -17,7 +17,7 @@ const HOUR: Duration = Duration::from_secs(3_600);
 const RESOLUTION: Duration = Duration::from_millis(2);
 
 fn held_for(held_for: Duration) -> Change {
-    Change::Wait { delay: Duration::ZERO, error: "down".to_owned(), stop: true, held_for }
+    Change::BackdatedRetry { delay: Duration::ZERO, error: "down".to_owned(), stop: true, held_for }
 }
 
 async fn failing_for<T: Target>(outbox: &Outbox<T>, id: i64) -> Option<Duration> {

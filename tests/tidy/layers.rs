@@ -126,7 +126,7 @@ fn the_scanner_sees_what_it_should() {
 fn the_wings_see_neither_backends_nor_the_front() {
     let mut problems = Vec::new();
     for wing in ["cluster", "delivery"] {
-        // The fixtures of the unit tests are no part of a wing.
+        // The fixtures of the unit tests are no part of a subsystem.
         let of_wing = files(&format!("src/{wing}"), "rs").into_iter();
         for (file, text) in of_wing.filter(|(file, _)| !file.ends_with("/fixtures.rs")) {
             let bad = ["store::sql", "store::memory", "memory"];

@@ -14,7 +14,7 @@ mod package;
 mod pages;
 mod shape;
 mod sql;
-mod stations;
+mod stages;
 
 use std::{fs, path::Path};
 

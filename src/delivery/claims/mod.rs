@@ -17,4 +17,4 @@ pub(super) use locked::LockedOutcomes;
 pub(super) use renewal::{Renewal, renew};
 pub(super) use stage::Claims;
 pub(super) use wants::Wanted;
-pub(super) use writer::{Writer, Written};
+pub(super) use writer::{WriteResult, Writer};

@@ -11,7 +11,7 @@ use tokio::time::Instant;
 
 use crate::{
     delivery::{
-        fairness::shares::{Shares, Vacancy},
+        fairness::shares::{FreeCalls, Shares},
         outcome::{LaneRun, Run},
         work::{Item, LaneId},
     },
@@ -41,7 +41,7 @@ struct Queue {
 pub(super) struct Queues {
     /// The zero of the rates. Never changes.
     start: Instant,
-    /// What the runs of the handlers take. Raised by `next_run`, lowered by `land`.
+    /// What the runs of the handlers take. Raised by `next_run`, lowered by `complete_run`.
     shares: Shares,
     /// By the number of the handler. Added by `push`.
     queues: BTreeMap<usize, Queue>,
@@ -71,8 +71,8 @@ impl Queues {
     }
 
     /// A run was reported, or a part of it.
-    pub(super) fn land(&mut self, run: &Run) {
-        self.shares.land(run);
+    pub(super) fn complete_run(&mut self, run: &Run) {
+        self.shares.complete_run(run);
     }
 
     pub(super) fn ramp(&mut self, limits: &[(usize, usize)]) {
@@ -85,9 +85,9 @@ impl Queues {
     }
 
     /// The next run of a kind, of the handlers in turn.
-    pub(super) fn next_run(&mut self, vacancy: Vacancy, now: Instant) -> Option<Run> {
+    pub(super) fn next_run(&mut self, calls: FreeCalls, now: Instant) -> Option<Run> {
         let since = now.saturating_duration_since(self.start);
-        let number = self.next_handler(vacancy, now)?;
+        let number = self.next_handler(calls, now)?;
         self.turn = number;
         let queue = self.queues.get_mut(&number)?;
         if let Some(Ok(paid_to)) = queue.entry.rate.map(|rate| rate.take(queue.paid_to, since)) {
@@ -100,13 +100,13 @@ impl Queues {
         Some(run)
     }
 
-    fn next_handler(&self, vacancy: Vacancy, now: Instant) -> Option<usize> {
+    fn next_handler(&self, calls: FreeCalls, now: Instant) -> Option<usize> {
         let since = now.saturating_duration_since(self.start);
         let is_open = |(number, queue): &(&usize, &Queue)| {
-            queue.entry.form.is_transactional() == vacancy.transactional
+            queue.entry.form.is_transactional() == calls.transactional
                 && !queue.items.is_empty()
                 && queue.may_start(self.shares.runs(**number)).is_some_and(|at| at <= since)
-                && self.shares.longest_run(**number, vacancy) > 0
+                && self.shares.longest_run(**number, calls) > 0
         };
         let after = self.queues.range(self.turn + 1..).chain(self.queues.range(..=self.turn));
         let (mut next, mut kept) = (None, 0);
@@ -119,7 +119,7 @@ impl Queues {
                 (false, false) => {}
             }
         }
-        next.filter(|_| kept < vacancy.free)
+        next.filter(|_| kept < calls.free)
     }
 
     /// When the next record may run, if only the rate of its handler delays it.
@@ -266,7 +266,7 @@ mod tests {
                 && waiting.next_run(fixtures::PLAIN, now).is_some()
         );
         assert!(waiting.next_run(fixtures::PLAIN, now).is_none() && waiting.next_start(now).is_none());
-        waiting.land(&Run { goes_on: false, ..fixtures::run(&fixtures::owning_all(), 1) });
+        waiting.complete_run(&Run { goes_on: false, ..fixtures::run(&fixtures::owning_all(), 1) });
         assert!(waiting.next_run(fixtures::PLAIN, now).is_some());
     }
 

@@ -1,4 +1,4 @@
-//! The station of claims: the records that this instance has claimed, and what to claim next.
+//! The stage of claims: the records that this instance has claimed, and what to claim next.
 
 mod completion;
 mod intake;
@@ -19,7 +19,7 @@ use crate::{
     delivery::{
         ERROR_PAUSE,
         config::DeliveryConfig,
-        fairness::shares::{Shares, Vacancy},
+        fairness::shares::{FreeCalls, Shares},
         outcome::Run,
         work::Item,
     },
@@ -60,14 +60,14 @@ pub(crate) struct Claims {
     most_records: usize,
     /// The claimed records that wait for their calls.
     waiting: Queues,
-    /// Outcomes that wait for a write. Pushed by `land`, `admit` and `stop`, taken by `next_outcomes`.
+    /// Outcomes that wait for a write. Pushed by `complete_run`, `admit` and `stop`, taken by `next_outcomes`.
     outcomes: Outcomes,
     /// What to claim next.
     wants: Wants,
     /// Added by `admit`, removed when their claims end.
     suspects: Suspects,
     last_tries_from: Instant,
-    /// Signals that wait to be emitted. Pushed by `admit` and `land`, taken by `take_signals`.
+    /// Signals that wait to be emitted. Pushed by `admit` and `complete_run`, taken by `take_signals`.
     signals: Vec<Signal>,
     /// How claims and writes of outcomes alternate. Updated by `admit`.
     pace: Pace,
@@ -217,11 +217,11 @@ impl Claims {
     }
 
     /// The next run of a kind.
-    pub(crate) fn next_run(&mut self, vacancy: Vacancy, now: Instant) -> Option<Run> {
+    pub(crate) fn next_run(&mut self, calls: FreeCalls, now: Instant) -> Option<Run> {
         if self.stopping {
             return None;
         }
-        self.waiting.next_run(vacancy, now)
+        self.waiting.next_run(calls, now)
     }
 
     fn end(&mut self, record: &Record, end: ClaimEnd) {
@@ -445,7 +445,7 @@ mod tests {
                         run.lanes.iter_mut().for_each(|lane| {
                             lane.end(Outcome::Completed);
                         });
-                        claims.land(Run { goes_on: false, ..run }, now);
+                        claims.complete_run(Run { goes_on: false, ..run }, now);
                     }
                     let outcomes = claims.next_outcomes(now);
                     let wrote = outcomes.is_some();
@@ -519,17 +519,17 @@ mod tests {
         assert!(claims.are_in_turn(false), "others have claimed what is between");
         let (one, two) =
             (claims.next_run(fixtures::PLAIN, now).unwrap(), claims.next_run(fixtures::PLAIN, now).unwrap());
-        let land = |claims: &mut Claims, mut run: Run| {
+        let complete_run = |claims: &mut Claims, mut run: Run| {
             run.lanes.iter_mut().for_each(|lane| {
                 lane.end(Outcome::Completed);
             });
-            claims.land(Run { goes_on: false, ..run }, now);
+            claims.complete_run(Run { goes_on: false, ..run }, now);
         };
-        land(&mut claims, one);
+        complete_run(&mut claims, one);
         assert!(claims.settles_soon(now) && claims.next_outcomes(now).is_none(), "the other one still runs");
         let later = now + Duration::from_millis(2);
         assert!(claims.next_timer(now) <= later && !claims.settles_soon(later));
-        land(&mut claims, two);
+        complete_run(&mut claims, two);
         assert!(!claims.settles_soon(now));
         assert_eq!(claims.next_outcomes(now).map(|outcomes| outcomes.len()), Some(2));
     }
@@ -630,7 +630,7 @@ mod tests {
         assert_eq!((claims.held(), claims.next_run(fixtures::PLAIN, now).is_none()), (0, true));
         for (mut run, outcome) in [(done, Outcome::Completed), (untried, Outcome::Untried)] {
             run.lanes[0].items[0].1 = outcome;
-            claims.land(Run { goes_on: false, ..run }, now);
+            claims.complete_run(Run { goes_on: false, ..run }, now);
         }
         assert_eq!(claims.next_outcomes(now).map(|outcomes| outcomes.len()), Some(1));
         assert!(

@@ -31,7 +31,7 @@ pub(crate) struct Writer {
 
 /// The result of a write.
 #[derive(Debug, Default)]
-pub(crate) struct Written {
+pub(crate) struct WriteResult {
     /// How many records were still claimed.
     pub(crate) records: usize,
     /// Records whose outcome the database refuses. These outcomes were not written.
@@ -40,7 +40,7 @@ pub(crate) struct Written {
     pub(crate) locked: BTreeSet<RecordId>,
 }
 
-impl Written {
+impl WriteResult {
     fn add(&mut self, part: Self) {
         self.records += part.records;
         self.refused.extend(part.refused);
@@ -69,7 +69,7 @@ impl Writer {
 
     /// Writes the outcomes, and tries again while the database is unreachable. A repetition after a lost reply
     /// writes nothing twice. Beside known locks, the rows are probed first.
-    pub(crate) async fn write(&mut self, outcomes: &[ClaimOutcome]) -> Written {
+    pub(crate) async fn write(&mut self, outcomes: &[ClaimOutcome]) -> WriteResult {
         if !self.locks.expects_locks() {
             return self.write_all(outcomes).await;
         }
@@ -77,15 +77,15 @@ impl Writer {
         self.write_without(outcomes, locked).await
     }
 
-    async fn write_without(&mut self, outcomes: &[ClaimOutcome], locked: BTreeSet<RecordId>) -> Written {
+    async fn write_without(&mut self, outcomes: &[ClaimOutcome], locked: BTreeSet<RecordId>) -> WriteResult {
         let free = Vec::from_iter(outcomes.iter().filter(|outcome| !locked.contains(&outcome.id)).cloned());
         let mut written = Box::pin(self.write_all(&free)).await;
         written.locked.extend(locked);
         written
     }
 
-    async fn write_all(&mut self, mut outcomes: &[ClaimOutcome]) -> Written {
-        let mut all = Written::default();
+    async fn write_all(&mut self, mut outcomes: &[ClaimOutcome]) -> WriteResult {
+        let mut all = WriteResult::default();
         while !outcomes.is_empty() {
             let (part, rest) = outcomes.split_at(self.limit.of(outcomes.len()));
             match self.write_together(part).await {
@@ -134,7 +134,7 @@ impl Writer {
 
     /// The database refuses an outcome: finds it by halves. Then its error text, the only content of a user, is
     /// replaced. If the database refuses that too, a trigger of the user is the cause.
-    async fn write_apart(&mut self, outcomes: &[ClaimOutcome]) -> Written {
+    async fn write_apart(&mut self, outcomes: &[ClaimOutcome]) -> WriteResult {
         if let [one] = outcomes {
             let bare = without_text(one);
             let records = match bare == *one {
@@ -142,7 +142,7 @@ impl Writer {
                 false => self.write_together(&[bare]).await.ok(),
             };
             let refused = if records.is_some() { Vec::new() } else { vec![one.id] };
-            return Written { records: records.unwrap_or_default(), refused, ..Written::default() };
+            return WriteResult { records: records.unwrap_or_default(), refused, ..WriteResult::default() };
         }
         let (first, second) = outcomes.split_at(outcomes.len() / 2);
         let mut written = self.write_all(first).await;
@@ -154,8 +154,9 @@ impl Writer {
 
 fn without_text(outcome: &ClaimOutcome) -> ClaimOutcome {
     let mut outcome = outcome.clone();
-    if let ClaimEnd::Retry { error, .. } | ClaimEnd::Wait { error, .. } | ClaimEnd::Fail { error, .. } =
-        &mut outcome.end
+    if let ClaimEnd::Retry { error, .. }
+    | ClaimEnd::BackdatedRetry { error, .. }
+    | ClaimEnd::Fail { error, .. } = &mut outcome.end
     {
         NO_TEXT.clone_into(error);
     }

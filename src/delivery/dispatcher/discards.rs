@@ -97,7 +97,7 @@ async fn check(store: &dyn Store, ownership: &Ownership, watched: &mut [Watched]
             record.seen_at = changes;
             if let Some(flag) = record.is_discarded.upgrade().filter(|_| !existing.contains(&record.id)) {
                 flag.store(true, SeqCst);
-                ownership.changed().nudge();
+                ownership.changed().notify();
             }
         }
     }

@@ -8,7 +8,7 @@ use super::{Dispatcher, Outside};
 use crate::{
     delivery::{
         background::Task,
-        fetch::{FetchBudget, FetchRequest, FetchResult, Kind, Selection, Step, fetch},
+        fetch::{FetchBudget, FetchRequest, FetchResult, FetchStep, Kind, Selection, fetch},
         refresh::{failing, requests},
     },
     model::record::Record,
@@ -60,12 +60,12 @@ impl Dispatcher {
             let of_handler = |number| lanes.of_handler(number);
             let Self { planner, outside: Outside { context, .. }, .. } = self;
             match planner.next(in_memory, of_handler, context.ownership(), now) {
-                Step::Wait => return None,
-                Step::CutQueues(share) => self.cut_queues(share),
-                Step::FetchAll(of) => {
+                FetchStep::Wait => return None,
+                FetchStep::CutQueues(share) => self.cut_queues(share),
+                FetchStep::FetchAll(of) => {
                     return Some(planner.begin_all(of, self.lanes.begin_fetch(), context));
                 }
-                Step::FetchPart(of) => {
+                FetchStep::FetchPart(of) => {
                     return Some(planner.begin_part(of, self.lanes.begin_fetch(), context));
                 }
             }
@@ -85,7 +85,7 @@ impl Dispatcher {
                 let kept = self.lanes.of_handler(entry.group_number).saturating_sub(1);
                 self.lanes.cut_handler(entry.group_number, kept, &review.probes);
             }
-            self.follow_wishes();
+            self.apply_effects();
         }
         let nothing = FetchBudget { partitions: PartitionSet::EMPTY, handlers: Handlers::Every, limit: 0 };
         Some(self.planner.begin_part(nothing, self.lanes.begin_fetch(), &self.outside.context))
@@ -104,7 +104,7 @@ impl Dispatcher {
             over.into_iter().for_each(|number| self.lanes.cut_handler(number, share, &[]));
         }
         self.planner.queues_cut(cut);
-        self.follow_wishes();
+        self.apply_effects();
     }
 
     pub(super) fn fetched(&mut self, request: &FetchRequest, mut result: FetchResult) {
@@ -154,7 +154,7 @@ impl Dispatcher {
         }
         self.lanes.end_fetch();
         self.review_stops(result.cluster_changes);
-        self.follow_wishes();
+        self.apply_effects();
     }
 
     fn admit_probe(&mut self, handler: usize, probe: Option<Arc<Record>>, request: &FetchRequest) {

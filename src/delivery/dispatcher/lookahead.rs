@@ -7,7 +7,7 @@ use crate::{
     delivery::{
         fairness::quotas::HandlerTenant,
         fetch::{Blocked, FetchBudget, FetchRequest, Need},
-        lanes::{Lanes, Survey},
+        lanes::{LaneLoad, Lanes},
     },
     handler::Entry,
     model::{name::Name, record::Lane},
@@ -31,8 +31,8 @@ impl Dispatcher {
         let blocked = blocked.filter(|blocked| blocked.limit > 0)?;
         // The lanes that are still ready afterwards are those whose handlers cannot start them.
         self.start_runs();
-        let survey = self.lanes.survey(self.outside.context.clock().now());
-        let (partitions, handlers) = self.hidden(&blocked, &survey)?;
+        let load = self.lanes.load(self.outside.context.clock().now());
+        let (partitions, handlers) = self.hidden(&blocked, &load)?;
         let Outside { registry, context, .. } = &self.outside;
         let (lanes, paused) = (&self.lanes, &self.paused);
         let need = |(id, stored): &Listed| {
@@ -41,17 +41,15 @@ impl Dispatcher {
             }
             let entry = registry.entry_of(&stored.handler).filter(|entry| paused.is_called(entry));
             match entry {
-                Some(entry) if partitions.contains(stored.partition) => {
-                    need_of(stored, entry, lanes, &survey)
-                }
+                Some(entry) if partitions.contains(stored.partition) => need_of(stored, entry, lanes, &load),
                 _ => Need::Later,
             }
         };
-        let quotas = lanes.quotas(blocked.free, &survey);
+        let quotas = lanes.quotas(blocked.free, &load);
         let round = self.lookahead.begin(partitions, blocked.limit, &registry.groups, need, quotas, now)?;
         // Due records are read without regard to quotas, so one tenant's retries would fill the lookahead's memory.
         let is_at_a_limit =
-            |number| survey.saturated.contains(&number) || self.lookahead.is_refusing(number, now);
+            |number| load.saturated.contains(&number) || self.lookahead.is_refusing(number, now);
         let busy = registry.entries().filter(|entry| is_at_a_limit(entry.number) || !paused.is_called(entry));
         let not_due = busy.flat_map(|entry| entry.stored_ids()).map(Name::from).collect();
         let budget = FetchBudget { partitions, handlers, limit: blocked.limit };
@@ -59,30 +57,30 @@ impl Dispatcher {
     }
 
     /// The partitions and groups that other fetches do not get through, and in which some handler could take more.
-    fn hidden(&self, blocked: &Blocked, survey: &Survey) -> Option<(PartitionSet, Handlers)> {
+    fn hidden(&self, blocked: &Blocked, load: &LaneLoad) -> Option<(PartitionSet, Handlers)> {
         let Outside { registry, context, .. } = &self.outside;
-        let is_full = blocked.is_full && survey.slow * SLOW_PART >= self.lanes.in_memory().records;
+        let is_full = blocked.is_full && load.slow * SLOW_PART >= self.lanes.in_memory().records;
         let is_hot = |entry: &Entry| {
             blocked.hot_handlers.iter().any(|first| *registry.groups.lane_name(first) == entry.lane)
         };
         // A handler that one tenant has saturated still takes the records of the others.
         let takes_more =
-            |entry: &Entry| self.lanes.tenants().is_set() || !survey.saturated.contains(&entry.number);
+            |entry: &Entry| self.lanes.tenants().is_set() || !load.saturated.contains(&entry.number);
         let open = registry.entries().filter(|entry| takes_more(entry) && self.paused.is_called(entry));
         let open = Vec::from_iter(open.filter(|entry| is_full || !blocked.hot.is_empty() || is_hot(entry)));
         let owned = context.ownership().owned();
         let everywhere = is_full || open.iter().any(|entry| is_hot(entry));
         let partitions = if everywhere { owned } else { owned.without(owned.without(blocked.hot)) };
         let handlers = Handlers::AnyOf(open.iter().map(|entry| entry.id.as_str().into()).collect());
-        (survey.slow > 0 && !open.is_empty() && !partitions.is_empty()).then_some((partitions, handlers))
+        (load.slow > 0 && !open.is_empty() && !partitions.is_empty()).then_some((partitions, handlers))
     }
 }
 
 /// Whether a handler that is being called has use for a record of this lane.
-fn need_of(stored: &Lane, entry: &Entry, lanes: &Lanes, survey: &Survey) -> Need {
-    let would_wait = match survey.saturated.contains(&entry.number) {
+fn need_of(stored: &Lane, entry: &Entry, lanes: &Lanes, load: &LaneLoad) -> Need {
+    let would_wait = match load.saturated.contains(&entry.number) {
         true => !lanes.tenants().is_set() || lanes.is_deferred(stored),
-        false => lanes.has_enough(stored, survey),
+        false => lanes.has_enough(stored, load),
     };
     if would_wait {
         return Need::Later;

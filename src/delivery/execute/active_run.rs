@@ -1,4 +1,4 @@
-//! A flight: a run under way. The run stays in its place in memory; the flight writes the outcomes there.
+//! A run: a run under way. The run stays in its place in memory; the run writes the outcomes there.
 
 use std::{future::Future, pin::pin, sync::Arc, task::Poll, time::Duration};
 
@@ -21,7 +21,7 @@ use crate::{
 const REPORTED_WITHIN: Duration = Duration::from_millis(50);
 
 /// A run under way.
-pub(super) struct Flight<'a> {
+pub(super) struct ActiveRun<'a> {
     /// The records that are not reported. Changed by the begin and end of each call.
     lanes: &'a mut SmallVec<[LaneRun; 1]>,
     /// The entry of the handler, for the reports of parts. Never changes.
@@ -44,7 +44,7 @@ pub(super) struct Flight<'a> {
     pub(super) answered: u32,
 }
 
-impl<'a> Flight<'a> {
+impl<'a> ActiveRun<'a> {
     pub(super) fn new(run: &'a mut Run, slot: Option<Slot>, done: &'a UnboundedSender<Report>) -> Self {
         let Run { entry, lanes, .. } = run;
         let (unreported, unreported_since, started) = (false, None, Duration::ZERO);
@@ -221,50 +221,50 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn a_flight_that_is_cut_off_leaves_what_has_ended() {
+    async fn a_run_that_is_cut_off_leaves_what_has_ended() {
         let (done, mut run) = (unbounded_channel().0, run(3));
-        let mut flight = Flight::new(&mut run, None, &done);
-        flight.begin(0, 1, Duration::ZERO);
-        flight.end(0, Outcome::Completed);
-        flight.begin(0, 1, Duration::from_millis(1));
-        assert_eq!(flight.started(), Duration::from_millis(1));
+        let mut active = ActiveRun::new(&mut run, None, &done);
+        active.begin(0, 1, Duration::ZERO);
+        active.end(0, Outcome::Completed);
+        active.begin(0, 1, Duration::from_millis(1));
+        assert_eq!(active.started(), Duration::from_millis(1));
         assert_eq!(left(run), ["write", "lost", "untried"]);
     }
 
     #[tokio::test(start_paused = true)]
     async fn what_was_rolled_back_is_not_lost() {
         let (done, mut run) = (unbounded_channel().0, run(3));
-        let mut flight = Flight::new(&mut run, None, &done);
-        flight.begin(0, 3, Duration::ZERO);
-        flight.take_back(0);
-        flight.begin(0, 1, Duration::ZERO);
+        let mut active = ActiveRun::new(&mut run, None, &done);
+        active.begin(0, 3, Duration::ZERO);
+        active.take_back(0);
+        active.begin(0, 1, Duration::ZERO);
         assert_eq!(left(run), ["lost", "untried", "untried"]);
     }
 
     #[tokio::test(start_paused = true)]
     async fn what_has_ended_is_reported_while_a_call_waits() {
         let ((done, mut reports), mut run) = (unbounded_channel(), run(3));
-        let mut flight = Flight::new(&mut run, None, &done);
+        let mut active = ActiveRun::new(&mut run, None, &done);
         for at in [0, 1] {
-            flight.begin(0, 1, Duration::from_millis(at));
-            flight.end(0, Outcome::Completed);
+            active.begin(0, 1, Duration::from_millis(at));
+            active.end(0, Outcome::Completed);
         }
-        flight.begin(0, 1, Duration::from_millis(2));
-        let waited = tokio::time::timeout(REPORTED_WITHIN, flight.wait(std::future::pending::<()>()));
+        active.begin(0, 1, Duration::from_millis(2));
+        let waited = tokio::time::timeout(REPORTED_WITHIN, active.wait(std::future::pending::<()>()));
         assert!(waited.await.is_err());
         assert_eq!(reported(&mut reports), ["write", "write"]);
-        flight.end(0, Outcome::Completed);
+        active.end(0, Outcome::Completed);
         assert_eq!(left(run), ["write"]);
     }
 
     #[tokio::test(start_paused = true)]
     async fn a_lane_that_may_not_go_on_is_reported_as_a_whole() {
         let ((done, mut reports), mut run) = (unbounded_channel(), run(3));
-        let mut flight = Flight::new(&mut run, None, &done);
-        flight.begin(0, 3, Duration::ZERO);
-        flight.end(0, Outcome::Lost);
-        flight.stop(0);
-        flight.report();
+        let mut active = ActiveRun::new(&mut run, None, &done);
+        active.begin(0, 3, Duration::ZERO);
+        active.end(0, Outcome::Lost);
+        active.stop(0);
+        active.report();
         assert_eq!(reported(&mut reports), ["lost", "untried", "untried"]);
         run.end();
         assert!(run.lanes.is_empty(), "nothing is told twice");
@@ -273,10 +273,10 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn what_has_ended_is_reported_between_calls_that_are_slow_together() {
         let ((done, mut reports), mut run) = (unbounded_channel(), run(4));
-        let mut flight = Flight::new(&mut run, None, &done);
+        let mut active = ActiveRun::new(&mut run, None, &done);
         for at in [0, 30, 60, 90] {
-            flight.begin(0, 1, Duration::from_millis(at));
-            flight.end(0, Outcome::Completed);
+            active.begin(0, 1, Duration::from_millis(at));
+            active.end(0, Outcome::Completed);
         }
         // The outcomes are known at 30 ms. The first call after 80 ms reports them.
         assert_eq!(reported(&mut reports), ["write", "write", "write"]);

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use super::{active_run::Flight, context::ExecContext, failure};
+use super::{active_run::ActiveRun, context::ExecContext, failure};
 use crate::{
     delivery::outcome::Outcome,
     handler::{Entry, HandlerError, PARKED_FOR, TestMode},
@@ -14,7 +14,7 @@ use crate::{
 /// Decides what to write after an attempt. If the attempt leads to the fallback handler, calls the fallback
 /// first. The fallback is the user's code, so its call needs a valid lease.
 pub(super) async fn decide(
-    flight: &mut Flight<'_>,
+    active: &mut ActiveRun<'_>,
     lane: usize,
     entry: &Entry,
     record: &Record,
@@ -23,19 +23,19 @@ pub(super) async fn decide(
 ) -> Outcome {
     if let Err(cause) = result {
         // Boxed, because a run has the place for this future, too, and most runs never need it.
-        let mut outcome = Box::pin(failure::decide(flight, lane, entry, record, cause, context)).await;
+        let mut outcome = Box::pin(failure::decide(active, lane, entry, record, cause, context)).await;
         if context.test_mode == TestMode::Once
             && let Outcome::Changed(change) = &mut outcome
-            && let Change::Retry { delay, .. } | Change::Wait { delay, .. } = &mut **change
+            && let Change::Retry { delay, .. } | Change::BackdatedRetry { delay, .. } = &mut **change
         {
             *delay += PARKED_FOR;
         }
         return outcome;
     }
-    let resume = flight.next(lane).is_some_and(|item| item.stops_lane);
+    let resume = active.next(lane).is_some_and(|item| item.stops_lane);
     let is_sent = record.delivery.destination.get().is_some();
     let attempt = if is_sent { Attempt::Delivered } else { Attempt::Skipped };
-    context.ended(entry, record, attempt, (flight.started(), flight.queued_for(lane)));
+    context.ended(entry, record, attempt, (active.started(), active.queued_for(lane)));
     let ended = context.instance.outages().end(record.delivery.id, || context.clock.now());
     ended.into_iter().for_each(|signal| context.observers.emit(signal));
     let change = lifecycle::change(Step::Complete, resume, entry.lane_rules, "").filter(|_| is_sent);
@@ -44,21 +44,21 @@ pub(super) async fn decide(
 
 /// If the next record of a lane has expired, ends it as failed. Returns whether it did.
 pub(super) async fn end_expired(
-    flight: &mut Flight<'_>,
+    active: &mut ActiveRun<'_>,
     entry: &Entry,
     lane: usize,
     context: &ExecContext,
 ) -> bool {
     let started = context.clock.now();
-    let Some(item) = flight.next(lane).filter(|item| item.has_expired(started)) else { return false };
-    if !flight.may_start() {
-        flight.stop(lane);
+    let Some(item) = active.next(lane).filter(|item| item.has_expired(started)) else { return false };
+    if !active.may_start() {
+        active.stop(lane);
         return false;
     }
     let record = Arc::clone(&item.record);
-    flight.begin(lane, 1, started);
-    let outcome = decide(flight, lane, entry, &record, Err(HandlerError::expired()), context).await;
-    flight.end(lane, outcome);
+    active.begin(lane, 1, started);
+    let outcome = decide(active, lane, entry, &record, Err(HandlerError::expired()), context).await;
+    active.end(lane, outcome);
     true
 }
 
@@ -103,14 +103,14 @@ mod tests {
         Arc::get_mut(&mut entry).unwrap().fallback = Some(Arc::new(Counts(Arc::clone(&calls))));
         let (done, context) = (unbounded_channel().0, fixtures::context(&ownership));
         let mut run = fixtures::beside_another_key(&ownership);
-        let mut flight = Flight::new(&mut run, None, &done);
-        flight.begin(0, 1, context.clock.now());
+        let mut active = ActiveRun::new(&mut run, None, &done);
+        active.begin(0, 1, context.clock.now());
         tokio::time::advance(Duration::from_secs(took)).await;
         ownership.renew(ownership.clock().now(), Duration::from_secs(30));
         meanwhile(&ownership);
         let failed = Err(HandlerError::permanent("no"));
         let record = fixtures::record(1, "a");
-        let outcome = decide(&mut flight, 0, &entry, &record, failed, &context).await;
+        let outcome = decide(&mut active, 0, &entry, &record, failed, &context).await;
         (calls.load(SeqCst) == 1, outcome)
     }
 
@@ -149,7 +149,9 @@ mod tests {
         let (context, mut run) = (fixtures::context(&ownership), fixtures::beside_another_key(&ownership));
         run.lanes[0].items[0].0.expires = Some(context.clock.now());
         drain(&ownership);
-        assert!(!end_expired(&mut Flight::new(&mut run, None, &done), &fixtures::entry(), 0, &context).await);
+        assert!(
+            !end_expired(&mut ActiveRun::new(&mut run, None, &done), &fixtures::entry(), 0, &context).await
+        );
     }
 
     #[tokio::test(start_paused = true)]
@@ -161,8 +163,8 @@ mod tests {
         {
             let mut run = fixtures::run(&ownership, 2);
             run.lanes[0].items[0].0.expires = expires;
-            let mut flight = Flight::new(&mut run, None, &done);
-            assert_eq!(end_expired(&mut flight, &entry, 0, &context).await, ends, "{expires:?}");
+            let mut active = ActiveRun::new(&mut run, None, &done);
+            assert_eq!(end_expired(&mut active, &entry, 0, &context).await, ends, "{expires:?}");
             match &run.lanes[0].items[0].1 {
                 Outcome::Changed(change) if ends => {
                     assert!(matches!(&**change, Change::Fail { counted: false, .. }), "{change:?}");
@@ -198,11 +200,11 @@ mod tests {
         let context = ExecContext { observers, ..fixtures::context(&ownership) };
         let entry = fixtures::entry();
         let mut run = fixtures::run(&ownership, 1);
-        let mut flight = Flight::new(&mut run, None, &done);
-        flight.begin(0, 1, context.clock.now());
+        let mut active = ActiveRun::new(&mut run, None, &done);
+        active.begin(0, 1, context.clock.now());
         let mut record = fixtures::record(1, "a");
         record.delivery.attempt = failures + 1;
-        let outcome = decide(&mut flight, 0, &entry, &record, end, &context).await;
+        let outcome = decide(&mut active, 0, &entry, &record, end, &context).await;
         let told = std::mem::take(&mut *log.0.lock().unwrap());
         (outcome, told)
     }
@@ -240,13 +242,13 @@ mod tests {
         for (call, at) in calls.iter().enumerate() {
             tokio::time::advance(began + Duration::from_secs(*at) - context.clock.now()).await;
             let mut run = fixtures::run(&ownership, 1);
-            let mut flight = Flight::new(&mut run, None, &done);
-            flight.begin(0, 1, context.clock.now());
+            let mut active = ActiveRun::new(&mut run, None, &done);
+            active.begin(0, 1, context.clock.now());
             let mut record = fixtures::record(1, "a");
             record.delivery.age = age;
             let is_back = call + 1 == calls.len();
             let end = if is_back { Ok(()) } else { Err(HandlerError::unavailable(Duration::from_secs(1))) };
-            let outcome = decide(&mut flight, 0, &entry, &record, end, &context).await;
+            let outcome = decide(&mut active, 0, &entry, &record, end, &context).await;
             let outcome = match outcome {
                 Outcome::Completed => "completed",
                 Outcome::Changed(change) => match *change {

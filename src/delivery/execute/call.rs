@@ -1,4 +1,4 @@
-//! The only place of this wing that calls the user's code. Each call goes through `handler::guarded`. The
+//! The only place of this subsystem that calls the user's code. Each call goes through `handler::guarded`. The
 //! store calls transactional handlers, inside the transaction and through the same function.
 
 use super::context::ExecContext;

@@ -2,7 +2,7 @@
 
 use std::{pin::Pin, time::Duration};
 
-use super::{expiry::Expiry, slot::Transacted, slow_retries::LateRetries, suspension::Suspension};
+use super::{expiry::Expiry, slot::Transacted, slow_retries::SlowRetries, suspension::Suspension};
 use crate::{
     delivery::{config::DeliveryConfig, outage::Circuits},
     handler::{Entry, Registry, States, TestMode},
@@ -30,7 +30,7 @@ pub(crate) struct ExecContext {
     pub(super) instance: InstanceContext,
     pub(super) suspension: Suspension,
     pub(super) expiry: Expiry,
-    pub(super) late_retries: LateRetries,
+    pub(super) slow_retries: SlowRetries,
     pub(super) test_mode: TestMode,
     /// Whether the generation of a record is the token of its claim.
     pub(crate) is_claimed: bool,
@@ -46,12 +46,12 @@ impl ExecContext {
         let concurrency = (config.concurrency, config.transactional_concurrency);
         Self {
             circuits: Circuits::new(registry, observers, context, concurrency),
-            late_retries: LateRetries::new(registry, config),
+            slow_retries: SlowRetries::new(registry, config),
             test_mode: registry.test_mode.get(),
             states: registry.states.clone(),
             observers: observers.clone(),
             clock: context.clock(),
-            meters: context.vitals().meters(),
+            meters: context.status().meters(),
             longest_hold,
             instance: context.clone(),
             suspension: Suspension::default(),

@@ -1,4 +1,4 @@
-//! A pilot: the part of one task in its runs. If a call blocks the thread, another pilot takes over what waits.
+//! A driver: the part of one task in its runs. If a call blocks the thread, another driver takes over what waits.
 
 use std::{
     future::Future,
@@ -12,20 +12,20 @@ use tokio::time::Instant;
 
 use super::runs::{Runs, Taken, locked};
 
-/// A flight that waits. Dropping it reports its run.
-pub(super) type Waiting = BoxFuture<'static, Option<Taken>>;
+/// A pending run. Dropping it reports its run.
+pub(super) type PendingRun = BoxFuture<'static, Option<Taken>>;
 
-/// A task and what it flies.
-pub(super) struct Pilot {
-    /// The runs, of which it takes those that no other pilot has taken. Never changes.
+/// A task and what it drives.
+pub(super) struct TaskDriver {
+    /// The runs, of which it takes those that no other driver has taken. Never changes.
     pub(super) runs: Arc<Runs>,
     /// Since when the task has a thread. Written by `busy` and `idle`.
     busy_since: Mutex<Option<Instant>>,
-    /// The flights that wait. Pushed by `share`, emptied by `give_up`.
+    /// The pending runs. Pushed by `share`, emptied by `give_up`.
     waiting: Mutex<Vec<Arc<Waits>>>,
 }
 
-impl Pilot {
+impl TaskDriver {
     pub(super) fn new(runs: Arc<Runs>) -> Self {
         Self { runs, busy_since: Mutex::default(), waiting: Mutex::default() }
     }
@@ -42,59 +42,59 @@ impl Pilot {
         *locked(&self.busy_since) = None;
     }
 
-    /// A flight waits. It is flown by this pilot, until another one takes over.
-    pub(super) fn share(&self, flight: Waiting) -> Share {
-        let waits = Arc::new(Waits(Mutex::new((Some(flight), None))));
+    /// A run waits. It is driven by this driver, until another one takes over.
+    pub(super) fn share(&self, active: PendingRun) -> Share {
+        let waits = Arc::new(Waits(Mutex::new((Some(active), None))));
         locked(&self.waiting).push(Arc::clone(&waits));
         Share(waits)
     }
 
-    /// The flights of a pilot that was relieved by this one.
+    /// The runs of a driver that was relieved by this one.
     pub(super) fn shares(&self) -> Vec<Share> {
         locked(&self.waiting).iter().map(|waits| Share(Arc::clone(waits))).collect()
     }
 
-    /// Whether another pilot would have something to do.
+    /// Whether another driver would have something to do.
     pub(super) fn has_more(&self) -> bool {
         self.runs.has_next() || !locked(&self.waiting).is_empty()
     }
 
-    /// A pilot in the place of this one, which a call holds up.
+    /// A driver in the place of this one, which a call holds up.
     pub(super) fn relieved(&self) -> Self {
-        let waiting = self.give_up().map(|flight| Arc::new(Waits(Mutex::new((Some(flight), None)))));
+        let waiting = self.give_up().map(|active| Arc::new(Waits(Mutex::new((Some(active), None)))));
         Self { waiting: Mutex::new(waiting.collect()), ..Self::new(Arc::clone(&self.runs)) }
     }
 
-    /// No further run begins. Returns the flights that wait: dropping them reports all but the call that holds up this
-    /// pilot.
-    pub(super) fn cancel(&self) -> Vec<Waiting> {
+    /// No further run begins. Returns the pending runs: dropping them reports all but the call that holds up this
+    /// driver.
+    pub(super) fn cancel(&self) -> Vec<PendingRun> {
         self.runs.close();
         self.give_up().collect()
     }
 
-    /// The flights that wait, without the one under way.
-    fn give_up(&self) -> impl Iterator<Item = Waiting> {
+    /// The pending runs, without the one under way.
+    fn give_up(&self) -> impl Iterator<Item = PendingRun> {
         std::mem::take(&mut *locked(&self.waiting)).into_iter().filter_map(|waits| waits.take())
     }
 }
 
-/// A flight that waits, with the waker of the pilot that flies it.
-struct Waits(Mutex<(Option<Waiting>, Option<Waker>)>);
+/// A pending run, with the waker of the driver that drives it.
+struct Waits(Mutex<(Option<PendingRun>, Option<Waker>)>);
 
 impl Waits {
-    /// Takes the flight, unless it is under way or has ended. Its pilot finds that it is gone.
-    fn take(&self) -> Option<Waiting> {
-        let (flight, waker) = match self.0.try_lock() {
+    /// Takes the run, unless it is under way or has ended. Its driver finds that it is gone.
+    fn take(&self) -> Option<PendingRun> {
+        let (active, waker) = match self.0.try_lock() {
             Ok(mut waits) => std::mem::take(&mut *waits),
             Err(TryLockError::Poisoned(waits)) => std::mem::take(&mut *waits.into_inner()),
             Err(TryLockError::WouldBlock) => return None,
         };
         waker.into_iter().for_each(Waker::wake);
-        flight
+        active
     }
 }
 
-/// A pilot's share in a flight that waits. `None` if another pilot has the flight.
+/// A driver's share in a pending run. `None` if another driver has the run.
 pub(super) struct Share(Arc<Waits>);
 
 impl Future for Share {
@@ -102,10 +102,10 @@ impl Future for Share {
 
     fn poll(self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Option<Taken>> {
         let mut waits = locked(&self.0.0);
-        let (flight, waker) = &mut *waits;
-        let polled = flight.as_mut().map_or(Poll::Ready(None), |flight| flight.as_mut().poll(context));
+        let (active, waker) = &mut *waits;
+        let polled = active.as_mut().map_or(Poll::Ready(None), |active| active.as_mut().poll(context));
         match polled {
-            Poll::Ready(_) => *flight = None,
+            Poll::Ready(_) => *active = None,
             Poll::Pending if waker.as_ref().is_some_and(|waker| waker.will_wake(context.waker())) => {}
             Poll::Pending => *waker = Some(context.waker().clone()),
         }

@@ -10,18 +10,18 @@ use tokio::{
 
 use super::{
     context::ExecContext,
-    driver::Pilot,
+    driver::TaskDriver,
     runs::Runs,
     slot::{Slot, SlotPool},
-    task::fly,
-    tracked::{fly_tracked, tell, to_track},
+    task::drive,
+    tracked::{drive_tracked, tell, to_track},
     tracker::Tracker,
-    watchdog::Watch,
+    watchdog::Watchdog,
 };
 use crate::{
     delivery::{
         config::DeliveryConfig,
-        fairness::shares::Vacancy,
+        fairness::shares::FreeCalls,
         lock_probe::LockProbe,
         outcome::{Report, Run},
         shared_rates::Turn,
@@ -50,7 +50,7 @@ pub(crate) struct ExecutorSetup<'a> {
 /// An event in the tasks of the executor.
 pub(crate) enum Event {
     /// Runs have ended or have reported a part of their records.
-    Landed(Vec<Report>),
+    Reported(Vec<Report>),
     /// Tasks have ended. `panicked`: at least one of them panicked, by a fault of the library.
     TasksEnded { panicked: bool },
     /// A fence row is free: a transactional run may start.
@@ -78,16 +78,16 @@ pub(crate) struct Executor {
     /// The tasks under way. Spawned by `start`, `call` and `next`, joined by `next`.
     tasks: JoinSet<()>,
     /// Finds the tasks that a call holds up. Written by `spawn`, asked by `next`.
-    watch: Watch,
+    watchdog: Watchdog,
     /// The sender that tasks report to. Each task has a clone. Never changes.
     done: mpsc::UnboundedSender<Report>,
     /// The receiver of the reports. Emptied by `next`.
     reports: mpsc::UnboundedReceiver<Report>,
     /// The fence rows of transactional runs. Taken by `start`, returned by the drop of a slot.
     slots: Arc<SlotPool>,
-    /// Nudged by the slot pool when a fence row is free again.
+    /// Notified by the slot pool when a fence row is free again.
     freed: Wake,
-    /// Nudged by the slot pool when a fence row was found closed.
+    /// Notified by the slot pool when a fence row was found closed.
     evicted: Wake,
 }
 
@@ -108,7 +108,7 @@ impl Executor {
             plain_runs: 0,
             pace: Pace { mean: Duration::from_millis(1), waits: true },
             tasks: JoinSet::new(),
-            watch: Watch::default(),
+            watchdog: Watchdog::default(),
             done,
             reports,
             slots: Arc::new(slots),
@@ -119,17 +119,17 @@ impl Executor {
 
     /// Starts the runs that the limits allow. `next_run` returns the next run of a kind. Many short runs share a
     /// task and report together: a task and a report per run would cost more than a short handler.
-    pub(crate) fn start(&mut self, mut next_run: impl FnMut(Vacancy) -> Option<Run>) {
+    pub(crate) fn start(&mut self, mut next_run: impl FnMut(FreeCalls) -> Option<Run>) {
         let mut runs = self.no_runs();
         while self.plain_runs < self.concurrency {
             let free = self.concurrency - self.plain_runs;
-            let Some(run) = next_run(Vacancy { transactional: false, free }) else { break };
+            let Some(run) = next_run(FreeCalls { transactional: false, free }) else { break };
             self.plain_runs += 1;
             self.collect(&mut runs, run, None);
         }
         while let Some(slot) = self.slots.slot() {
             let free = self.slots.idle() + 1;
-            let Some(run) = next_run(Vacancy { transactional: true, free }) else { break };
+            let Some(run) = next_run(FreeCalls { transactional: true, free }) else { break };
             self.collect(&mut runs, run, Some(slot));
         }
         self.spawn(runs);
@@ -146,7 +146,7 @@ impl Executor {
             let (mut alone, turn) = (self.no_runs(), Turn::of(&run, &self.store));
             alone.push(run, slot, 1);
             let tracker = self.tracker().clone();
-            self.tasks.spawn(unhindered(fly_tracked(Arc::new(alone), record, tracker, turn)));
+            self.tasks.spawn(unhindered(drive_tracked(Arc::new(alone), record, tracker, turn)));
             return;
         }
         let share = pacing::runs_per_task(self.pace);
@@ -169,9 +169,9 @@ impl Executor {
 
     fn spawn(&mut self, runs: Runs) {
         if runs.len() > 0 {
-            let pilot = Arc::new(Pilot::new(Arc::new(runs)));
-            self.watch.add(&pilot);
-            self.tasks.spawn(fly(pilot));
+            let driver = Arc::new(TaskDriver::new(Arc::new(runs)));
+            self.watchdog.add(&driver);
+            self.tasks.spawn(drive(driver));
         }
     }
 
@@ -200,9 +200,9 @@ impl Executor {
     /// Cancels all runs. One whose call blocks its thread ends when the call returns.
     pub(crate) fn cancel_all(&mut self) {
         self.tasks.abort_all();
-        for flight in self.watch.cancel_all() {
+        for active in self.watchdog.cancel_all() {
             // The drop of the user's future may block its thread.
-            self.tasks.spawn(async move { drop(flight) });
+            self.tasks.spawn(async move { drop(active) });
         }
     }
 
@@ -214,7 +214,7 @@ impl Executor {
                 count = self.reports.recv_many(&mut reports, REPORTS) => {
                     debug_assert!(count > 0, "the sender is kept beside the receiver");
                     self.reported(&reports);
-                    return Event::Landed(reports);
+                    return Event::Reported(reports);
                 }
                 Some(ended) = self.tasks.join_next() => {
                     let is_panic = |ended: Result<(), JoinError>| ended.is_err_and(|error| error.is_panic());
@@ -224,10 +224,10 @@ impl Executor {
                     }
                     return Event::TasksEnded { panicked };
                 }
-                () = self.freed.nudged() => return Event::SlotFreed,
-                () = self.evicted.nudged() => return Event::Evicted,
-                relieved = self.watch.relieved() => {
-                    relieved.into_iter().for_each(|pilot| drop(self.tasks.spawn(fly(pilot))));
+                () = self.freed.notified() => return Event::SlotFreed,
+                () = self.evicted.notified() => return Event::Evicted,
+                relieved = self.watchdog.relieved() => {
+                    relieved.into_iter().for_each(|driver| drop(self.tasks.spawn(drive(driver))));
                 }
             }
         }
@@ -308,15 +308,15 @@ mod tests {
                 let mut reported: BTreeMap<i64, u32> = BTreeMap::new();
                 let (mut over, mut events) = (0, 0);
                 while over < runs.len() {
-                    executor.start(|vacancy| if vacancy.transactional { None } else { waiting.pop_front() });
+                    executor.start(|calls| if calls.transactional { None } else { waiting.pop_front() });
                     let started = runs.len() - waiting.len();
                     assert!(started - over <= 7, "no more runs than calls are allowed");
                     if events == cancelled_after {
                         executor.cancel_all();
                     }
                     events += 1;
-                    let Event::Landed(landed) = executor.next().await else { continue };
-                    for lane in landed.into_iter().flat_map(|report| report.runs).flat_map(|run| run.lanes) {
+                    let Event::Reported(ended) = executor.next().await else { continue };
+                    for lane in ended.into_iter().flat_map(|report| report.runs).flat_map(|run| run.lanes) {
                         over += usize::from(lane.over);
                         for (item, outcome) in lane.items {
                             assert!(!matches!(outcome, Outcome::Aborted(_) | Outcome::Written));
@@ -357,18 +357,18 @@ mod tests {
         let registry = fixtures::registry_of(Registration::single("h", RecordTypes::all(), Hangs));
         let entry = Arc::clone(registry.entry("h", "t").unwrap());
         let mut run = Some(Run::new(entry, fixtures::lanes(&ownership, 2)));
-        executor.start(|vacancy| if vacancy.transactional { None } else { run.take() });
+        executor.start(|calls| if calls.transactional { None } else { run.take() });
         tokio::task::yield_now().await;
         let began = tokio::time::Instant::now();
         executor.cancel_all();
-        let landed = loop {
-            let Event::Landed(reports) = executor.next().await else { continue };
+        let ended = loop {
+            let Event::Reported(reports) = executor.next().await else { continue };
             let mut runs = reports.into_iter().flat_map(|report| report.runs);
             if let Some(run) = runs.find(|run| !run.lanes.is_empty()) {
                 break run;
             }
         };
-        let items = &landed.lanes[0].items;
+        let items = &ended.lanes[0].items;
         assert!(matches!((&items[0].1, &items[1].1), (Outcome::Lost, Outcome::Untried)));
         assert_eq!(began.elapsed(), Duration::ZERO, "no timeout was waited for");
     }

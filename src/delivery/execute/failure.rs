@@ -11,10 +11,10 @@ use std::{borrow::Cow, ops::ControlFlow, pin::pin, time::Duration};
 
 use xxhash_rust::xxh3::xxh3_64;
 
-use super::{active_run::Flight, call::fall_back, context::ExecContext};
+use super::{active_run::ActiveRun, call::fall_back, context::ExecContext};
 use crate::{
     delivery::{
-        jitter::roll,
+        jitter::jitter_sample,
         outage::{attempt_of, identity},
         outcome::Outcome,
         signals::{ERROR_LIMIT_BYTES, failed},
@@ -29,7 +29,7 @@ use crate::{
             circuit::FailedCall,
             verdict::{Failure, Verdict, Waiting},
         },
-        retry::{LateFailure, RetryPolicy},
+        retry::{ExhaustedFailure, RetryPolicy},
     },
     store::{DEFERRED, EXHAUSTED},
     telemetry::{Signal, meter::Attempt, trace::trace_id},
@@ -41,7 +41,7 @@ const LOCK_CHECK_POLL: Duration = Duration::from_millis(10);
 
 /// Decides what to write for the next record of a lane, whose call has failed. That may include a call of its fallback.
 pub(super) async fn decide(
-    flight: &mut Flight<'_>,
+    active: &mut ActiveRun<'_>,
     lane: usize,
     entry: &Entry,
     record: &Record,
@@ -49,23 +49,23 @@ pub(super) async fn decide(
     context: &ExecContext,
 ) -> Outcome {
     let mut attempt = FailedAttempt::new(lane, entry, record, cause, context);
-    if is_excused(&attempt.cause, flight, context) {
+    if is_excused(&attempt.cause, active, context) {
         return attempt.repeat();
     }
-    attempt.count_for_ejection(flight);
-    let verdict = attempt.judge(flight);
+    attempt.count_for_ejection(active);
+    let verdict = attempt.judge(active);
     let step = attempt.choose_step(verdict);
     if let (Step::Wait { delay }, Waiting::Turn) = (step, attempt.waiting) {
         return attempt.postpone(delay);
     }
-    let step = attempt.retry_slowly(step, flight);
-    let step = match attempt.fall_back(step, flight).await {
+    let step = attempt.retry_slowly(step, active);
+    let step = match attempt.fall_back(step, active).await {
         ControlFlow::Continue(step) => step,
         ControlFlow::Break(outcome) => return outcome,
     };
-    attempt.report(step, flight);
+    attempt.report(step, active);
     let backdated = attempt.track_wait(step);
-    Outcome::of(backdated.unwrap_or_else(|| attempt.change(step, flight)))
+    Outcome::of(backdated.unwrap_or_else(|| attempt.change(step, active)))
 }
 
 struct FailedAttempt<'a> {
@@ -84,7 +84,7 @@ struct FailedAttempt<'a> {
     /// The same if this failure can be part of an outage, and otherwise zero.
     waited: Duration,
     /// A number in `0..1`, for jitter.
-    roll: f64,
+    jitter_sample: f64,
     /// The text to store.
     error: String,
     waiting: Waiting,
@@ -111,7 +111,7 @@ impl<'a> FailedAttempt<'a> {
             failures,
             failing_for,
             waited: if may_be_outage { failing_for } else { Duration::ZERO },
-            roll: roll(record.delivery.id, failures),
+            jitter_sample: jitter_sample(record.delivery.id, failures),
             error: cause.text(ERROR_LIMIT_BYTES),
             waiting: Waiting::Retry,
             cause,
@@ -130,7 +130,7 @@ impl<'a> FailedAttempt<'a> {
     }
 
     /// Counts the call against this instance, unless the record or the target's rate limit explains its failure.
-    fn count_for_ejection(&self, flight: &Flight<'_>) {
+    fn count_for_ejection(&self, active: &ActiveRun<'_>) {
         let Self { entry, record, cause, context, .. } = self;
         let is_sent = record.delivery.destination.get().is_some() && cause.postponed().is_none();
         if !is_sent || cause.fault().expired {
@@ -142,17 +142,17 @@ impl<'a> FailedAttempt<'a> {
         }
         if self.policy.may_be_outage(cause.fault()) && !cause.is_pacing() {
             let key = is_first.then(|| xxh3_64(record.delivery.key.as_bytes()));
-            let failed = FailedTry { began: flight.started(), ended: context.clock.now() };
+            let failed = FailedTry { began: active.started(), ended: context.clock.now() };
             troubles.call_failed(entry.number, failed, key, &self.error);
         }
     }
 
     /// Asks the handler's circuits whether the record or its target is to blame. This failure may open one.
-    fn judge(&mut self, flight: &Flight<'_>) -> Verdict {
-        let Self { entry, record, context, waited, roll, .. } = *self;
+    fn judge(&mut self, active: &ActiveRun<'_>) -> Verdict {
+        let Self { entry, record, context, waited, jitter_sample, .. } = *self;
         let (id, key) = (record.delivery.id, xxh3_64(record.delivery.key.as_bytes()));
         let (fault, is_pacing, policy) = (self.cause.fault(), self.cause.is_pacing(), &*self.policy);
-        let attempt = attempt_of(record, flight.started(), context.is_claimed);
+        let attempt = attempt_of(record, active.started(), context.is_claimed);
         let failure = Failure {
             record: identity(record),
             attempt,
@@ -161,8 +161,8 @@ impl<'a> FailedAttempt<'a> {
             fault,
             error: &self.error,
             is_refutable: self.cause.is_refutable(),
-            has_company: attempt.is_some_and(|it| flight.has_served(it.destination)),
-            roll,
+            has_company: attempt.is_some_and(|it| active.has_served(it.destination)),
+            jitter_sample,
         };
         let verdict;
         (verdict, self.waiting) = context.circuits.judge(entry, failure);
@@ -173,7 +173,14 @@ impl<'a> FailedAttempt<'a> {
     fn choose_step(&self, verdict: Verdict) -> Step {
         let state = RetryState { failures: self.failures, waited: self.waited };
         let has_fallback = self.entry.fallback.is_some();
-        lifecycle::after_failure(self.cause.fault(), verdict, state, &self.policy, has_fallback, self.roll)
+        lifecycle::after_failure(
+            self.cause.fault(),
+            verdict,
+            state,
+            &self.policy,
+            has_fallback,
+            self.jitter_sample,
+        )
     }
 
     /// Delays a record whose handler has asked to be called later. That is no attempt, so nothing is counted or reported.
@@ -192,15 +199,16 @@ impl<'a> FailedAttempt<'a> {
     }
 
     /// Replaces a final failure with a slow retry, if the record has any. A prefix of its error marks it for the alarm.
-    fn retry_slowly(&mut self, step: Step, flight: &Flight<'_>) -> Step {
-        let Self { entry, record, context, failures, failing_for, roll, .. } = *self;
+    fn retry_slowly(&mut self, step: Step, active: &ActiveRun<'_>) -> Step {
+        let Self { entry, record, context, failures, failing_for, jitter_sample, .. } = *self;
         if !matches!(step, Step::Fail { .. }) {
             return step;
         }
         let now = context.clock.now();
-        let (fault, took) = (self.cause.fault(), now.saturating_sub(flight.started()));
-        let failure = LateFailure { fault, failures, failing_for, took, keys: flight.answered, roll };
-        let Some(delay) = context.late_retries.delay(entry, &self.policy, failure, now) else { return step };
+        let (fault, took) = (self.cause.fault(), now.saturating_sub(active.started()));
+        let failure =
+            ExhaustedFailure { fault, failures, failing_for, took, keys: active.answered, jitter_sample };
+        let Some(delay) = context.slow_retries.delay(entry, &self.policy, failure, now) else { return step };
         if failures == self.policy.max_retries + 1 {
             context.observers.emit(Signal::RetriesExhausted {
                 record: record.delivery.id,
@@ -216,26 +224,26 @@ impl<'a> FailedAttempt<'a> {
     }
 
     /// Calls the fallback if that is the step, and continues with the step that follows the call. Breaks if it could not finish.
-    async fn fall_back(&mut self, step: Step, flight: &mut Flight<'_>) -> ControlFlow<Outcome, Step> {
+    async fn fall_back(&mut self, step: Step, active: &mut ActiveRun<'_>) -> ControlFlow<Outcome, Step> {
         let Self { lane, entry, record, context, .. } = *self;
         let (Step::Fallback, Some(fallback)) = (step, entry.fallback.as_deref()) else {
             return ControlFlow::Continue(step);
         };
         // After the process was frozen, giving up at once would repeat the handler's call needlessly.
-        while flight.next(lane).is_some_and(|item| item.permit.ticket().awaits_lock_check()) {
-            flight.wait(Box::pin(tokio::time::sleep(LOCK_CHECK_POLL))).await;
+        while active.next(lane).is_some_and(|item| item.permit.ticket().awaits_lock_check()) {
+            active.wait(Box::pin(tokio::time::sleep(LOCK_CHECK_POLL))).await;
         }
-        let took = context.clock.now().saturating_sub(flight.started());
-        if !self.may_fall_back(took, flight) {
-            return ControlFlow::Break(self.skip_fallback(flight));
+        let took = context.clock.now().saturating_sub(active.started());
+        if !self.may_fall_back(took, active) {
+            return ControlFlow::Break(self.skip_fallback(active));
         }
         context.observers.emit(Signal::FallbackTaken { record: record.delivery.id, lane: record.lane() });
         let call = pin!(fall_back(fallback, record, self.for_fallback(took), (entry, context)));
-        let Some(called) = flight.wait(context.while_claimed(&[record], call)).await else {
+        let Some(called) = active.wait(context.while_claimed(&[record], call)).await else {
             return ControlFlow::Break(Outcome::Lost);
         };
         if let Err(failed) = &called {
-            if is_excused(failed, flight, context) {
+            if is_excused(failed, active, context) {
                 return ControlFlow::Break(self.repeat());
             }
             self.set_error(format!("{}; fallback: {}", self.error, failed.text(ERROR_LIMIT_BYTES / 2)));
@@ -253,23 +261,23 @@ impl<'a> FailedAttempt<'a> {
     }
 
     /// Whether the lease holds, and an instance that wants the partition would not wait too long. The handler `took` this long.
-    fn may_fall_back(&self, took: Duration, flight: &Flight<'_>) -> bool {
-        let Some(item) = flight.next(self.lane) else { return false };
+    fn may_fall_back(&self, took: Duration, active: &ActiveRun<'_>) -> bool {
+        let Some(item) = active.next(self.lane) else { return false };
         // A call that began during a handover has only the rest of its time.
         let held = took.max(item.permit.wanted_for());
         match lease::fallback_fits(held, self.entry.timeout, self.context.longest_hold) {
             true => item.permit.may_go_on(),
-            false => item.permit.may_start() && !flight.is_awaited(),
+            false => item.permit.may_start() && !active.is_awaited(),
         }
     }
 
     /// Unless the record was discarded, the handler is called again, here or by the next owner, and then the fallback.
-    fn skip_fallback(&self, flight: &Flight<'_>) -> Outcome {
-        let Some(item) = flight.next(self.lane) else { return Outcome::Lost };
+    fn skip_fallback(&self, active: &ActiveRun<'_>) -> Outcome {
+        let Some(item) = active.next(self.lane) else { return Outcome::Lost };
         // A lost record would take the later results of its key with it.
         let has_later_results = matches!(self.entry.form, Form::Batch { .. })
             && !self.entry.lane_rules.stop_on_first_failure
-            && flight.rest(self.lane).nth(1).is_some();
+            && active.rest(self.lane).nth(1).is_some();
         if has_later_results && item.permit.ticket().lease_holds() {
             return self.retry_at_once(false);
         }
@@ -294,7 +302,7 @@ impl<'a> FailedAttempt<'a> {
     }
 
     /// Tells the meters and the observers how the attempt has ended.
-    fn report(&self, step: Step, flight: &Flight<'_>) {
+    fn report(&self, step: Step, active: &ActiveRun<'_>) {
         let Self { entry, record, context, failures: attempts, .. } = *self;
         let (id, lane, error) = (record.delivery.id, || record.lane(), &self.error);
         let ended = match step {
@@ -304,7 +312,7 @@ impl<'a> FailedAttempt<'a> {
             Step::Leave => Attempt::Undecodable,
             Step::Fail { .. } => Attempt::Failed,
         };
-        context.ended(entry, record, ended, (flight.started(), flight.queued_for(self.lane)));
+        context.ended(entry, record, ended, (active.started(), active.queued_for(self.lane)));
         if let Step::Retry { delay } | Step::Wait { delay } = step {
             context.observers.emit(Signal::AttemptFailed {
                 record: id,
@@ -348,11 +356,11 @@ impl<'a> FailedAttempt<'a> {
         outages.locate(id, destination, held_for, now);
         let stop = entry.lane_rules.stop_on_first_failure;
         let is_backdated = matches!(step, Step::Wait { .. }) && held_for > self.waited + LEAST_BACKDATING;
-        is_backdated.then(|| Change::Wait { delay, error: self.error.clone(), stop, held_for })
+        is_backdated.then(|| Change::BackdatedRetry { delay, error: self.error.clone(), stop, held_for })
     }
 
-    fn change(&self, step: Step, flight: &Flight<'_>) -> Change {
-        let resume = flight.next(self.lane).is_some_and(|item| item.stops_lane);
+    fn change(&self, step: Step, active: &ActiveRun<'_>) -> Change {
+        let resume = active.next(self.lane).is_some_and(|item| item.stops_lane);
         // After a failure, only a fallback completes a record.
         let change = lifecycle::change(step, resume, self.entry.lane_rules, &self.error)
             .filter(|_| step != Step::Complete);
@@ -366,8 +374,8 @@ impl<'a> FailedAttempt<'a> {
 }
 
 /// Whether a suspension may have caused this failure. Timeouts within the call kept running, and can surface as any error.
-fn is_excused(cause: &HandlerError, flight: &Flight<'_>, context: &ExecContext) -> bool {
-    !cause.fault().permanent && context.suspension.has_met(flight.started())
+fn is_excused(cause: &HandlerError, active: &ActiveRun<'_>, context: &ExecContext) -> bool {
+    !cause.fault().permanent && context.suspension.has_met(active.started())
 }
 
 #[cfg(test)]
@@ -389,7 +397,7 @@ mod tests {
             run.lanes[discarded].items[0].0.permit.discard_flag().upgrade().unwrap().store(true, SeqCst);
             let attempt = FailedAttempt::new(0, &entry, &record, HandlerError::new("no"), &context);
             assert_eq!(
-                attempt.may_fall_back(Duration::ZERO, &Flight::new(&mut run, None, &done)),
+                attempt.may_fall_back(Duration::ZERO, &ActiveRun::new(&mut run, None, &done)),
                 is_allowed
             );
         }

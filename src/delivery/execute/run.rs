@@ -3,7 +3,7 @@
 use std::{pin::pin, sync::Arc};
 
 use super::{
-    active_run::Flight,
+    active_run::ActiveRun,
     attempt::{decide, end_expired},
     call::{handle, handle_batch},
     context::ExecContext,
@@ -18,69 +18,69 @@ use crate::{
 };
 
 /// Runs until the last record, or until the lane may not go on.
-pub(super) async fn run(flight: &mut Flight<'_>, entry: &Entry, context: &ExecContext) {
-    let (lanes, own) = (0..flight.lanes(), |item: &Item| (Arc::clone(&item.record), item.permit.ticket()));
+pub(super) async fn run(active: &mut ActiveRun<'_>, entry: &Entry, context: &ExecContext) {
+    let (lanes, own) = (0..active.lanes(), |item: &Item| (Arc::clone(&item.record), item.permit.ticket()));
     let own: Delivering = match context.is_claimed {
-        true => lanes.flat_map(|lane| flight.rest(lane)).map(own).collect(),
-        false => lanes.filter_map(|lane| flight.rest(lane).last()).map(own).collect(),
+        true => lanes.flat_map(|lane| active.rest(lane)).map(own).collect(),
+        false => lanes.filter_map(|lane| active.rest(lane).last()).map(own).collect(),
     };
-    let run = pin!(run_form(flight, entry, context));
+    let run = pin!(run_form(active, entry, context));
     match context.circuits.of_destinations(entry) {
         Some(circuits) => Box::pin(behind(circuits, DELIVERING.scope(own, run))).await,
         None => DELIVERING.scope(own, run).await,
     }
 }
 
-async fn run_form(flight: &mut Flight<'_>, entry: &Entry, context: &ExecContext) {
+async fn run_form(active: &mut ActiveRun<'_>, entry: &Entry, context: &ExecContext) {
     match &entry.form {
         Form::Single(call) => {
-            for lane in 0..flight.lanes() {
-                run_lane(flight, entry, lane, &**call, context).await;
+            for lane in 0..active.lanes() {
+                run_lane(active, entry, lane, &**call, context).await;
             }
         }
-        Form::Batch { call, .. } => Box::pin(run_batch(flight, entry, &**call, context)).await,
-        Form::Transactional { call, .. } => Box::pin(run_in_transactions(flight, entry, call, context)).await,
+        Form::Batch { call, .. } => Box::pin(run_batch(active, entry, &**call, context)).await,
+        Form::Transactional { call, .. } => Box::pin(run_in_transactions(active, entry, call, context)).await,
     }
 }
 
 async fn run_lane(
-    flight: &mut Flight<'_>,
+    active: &mut ActiveRun<'_>,
     entry: &Entry,
     lane: usize,
     call: &dyn Call,
     context: &ExecContext,
 ) {
-    while !stop_if_open(flight, entry, lane, context)
-        && let Some(item) = flight.next(lane)
+    while !stop_if_open(active, entry, lane, context)
+        && let Some(item) = active.next(lane)
     {
         // The last check of the lease, directly before the call.
-        let Some(started) = item.permit.starts_at() else { return flight.stop(lane) };
+        let Some(started) = item.permit.starts_at() else { return active.stop(lane) };
         let (record, has_expired) = (Arc::clone(&item.record), item.has_expired(started));
-        flight.begin(lane, 1, started);
+        active.begin(lane, 1, started);
         let result = match has_expired {
             true => Err(HandlerError::expired()),
             false => {
                 let call = pin!(handle(call, &record, entry, context));
-                let Some(result) = flight.wait(context.while_claimed(&[&record], call)).await else { return };
+                let Some(result) = active.wait(context.while_claimed(&[&record], call)).await else { return };
                 result.flatten()
             }
         };
         if !has_expired {
             context.called(entry, started);
         }
-        let outcome = decide(flight, lane, entry, &record, result, context).await;
-        flight.end(lane, outcome);
+        let outcome = decide(active, lane, entry, &record, result, context).await;
+        active.end(lane, outcome);
     }
 }
 
-async fn run_batch(flight: &mut Flight<'_>, entry: &Entry, call: &dyn BatchCall, context: &ExecContext) {
-    let lanes = 0..flight.lanes();
+async fn run_batch(active: &mut ActiveRun<'_>, entry: &Entry, call: &dyn BatchCall, context: &ExecContext) {
+    let lanes = 0..active.lanes();
     for lane in lanes.clone() {
-        while !stop_if_open(flight, entry, lane, context) && end_expired(flight, entry, lane, context).await {
+        while !stop_if_open(active, entry, lane, context) && end_expired(active, entry, lane, context).await {
         }
     }
-    if !flight.may_start() {
-        return lanes.for_each(|lane| flight.stop(lane));
+    if !active.may_start() {
+        return lanes.for_each(|lane| active.stop(lane));
     }
     let started = context.clock.now();
     let mut records: Vec<Arc<Record>> = Vec::new();
@@ -88,21 +88,21 @@ async fn run_batch(flight: &mut Flight<'_>, entry: &Entry, call: &dyn BatchCall,
     for lane in lanes.clone() {
         let before = records.len();
         // The fallback of a later lane's expired record may have outlasted the check above.
-        let is_stopped = stop_if_open(flight, entry, lane, context);
-        if !is_stopped && flight.next(lane).is_some() {
+        let is_stopped = stop_if_open(active, entry, lane, context);
+        if !is_stopped && active.next(lane).is_some() {
             // Records behind an expired one wait until it has ended: they belong to the next run.
-            let fresh = flight.rest(lane).take_while(|item| !item.has_expired(started));
+            let fresh = active.rest(lane).take_while(|item| !item.has_expired(started));
             records.extend(fresh.map(|item| Arc::clone(&item.record)));
         }
         counts.push(records.len() - before);
-        flight.begin(lane, records.len() - before, started);
+        active.begin(lane, records.len() - before, started);
     }
     if records.is_empty() {
-        return lanes.for_each(|lane| flight.stop(lane));
+        return lanes.for_each(|lane| active.stop(lane));
     }
     let given: Vec<&Record> = records.iter().map(|record| &**record).collect();
     let results =
-        flight.wait(context.while_claimed(&given, pin!(handle_batch(call, &given, entry, context)))).await;
+        active.wait(context.while_claimed(&given, pin!(handle_batch(call, &given, entry, context)))).await;
     let Some(results) = results else { return };
     context.called(entry, started);
     if results.iter().any(Result::is_err) {
@@ -110,9 +110,9 @@ async fn run_batch(flight: &mut Flight<'_>, entry: &Entry, call: &dyn BatchCall,
         let firsts =
             counts.iter().scan(0, |next, count| Some((std::mem::replace(next, *next + count), count)));
         let answered = firsts.filter(|(first, count)| **count > 0 && *first < results.len());
-        flight.answered = answered.clone().count() as u32;
+        active.answered = answered.clone().count() as u32;
         let served = answered.filter(|(first, _)| results[*first].is_ok());
-        flight.note_served(served.filter_map(|(first, _)| records[first].delivery.destination.get()));
+        active.note_served(served.filter_map(|(first, _)| records[first].delivery.destination.get()));
     }
     let (mut records, mut results) = (records.iter(), results.into_iter());
     for (lane, count) in lanes.zip(counts) {
@@ -120,17 +120,17 @@ async fn run_batch(flight: &mut Flight<'_>, entry: &Entry, call: &dyn BatchCall,
         for record in records.by_ref().take(count) {
             // The prefix rule: once a lane may not go on, its later results do not count. The same holds
             // after a failure that lets the lane go on, because a handler must stop there.
-            let result = results.next().filter(|_| !failed && flight.next(lane).is_some());
+            let result = results.next().filter(|_| !failed && active.next(lane).is_some());
             let Some(result) = result else {
-                flight.stop(lane);
+                active.stop(lane);
                 continue;
             };
             failed = result.is_err() && entry.lane_rules.stop_on_first_failure;
-            let outcome = decide(flight, lane, entry, record, result, context).await;
-            flight.end(lane, outcome);
+            let outcome = decide(active, lane, entry, record, result, context).await;
+            active.end(lane, outcome);
         }
-        if flight.rest(lane).next().is_some() {
-            flight.stop(lane);
+        if active.rest(lane).next().is_some() {
+            active.stop(lane);
         }
     }
 }
@@ -166,8 +166,8 @@ mod tests {
         });
         let done = unbounded_channel().0;
         let mut three = fixtures::run(&ownership, 3);
-        let mut flight = Flight::new(&mut three, None, &done);
-        run(&mut flight, registry.entry("h", "t").unwrap(), &fixtures::context(&ownership)).await;
+        let mut active = ActiveRun::new(&mut three, None, &done);
+        run(&mut active, registry.entry("h", "t").unwrap(), &fixtures::context(&ownership)).await;
         let untried = three.lanes[0].items.iter().filter(|item| matches!(item.1, Outcome::Untried)).count();
         (*called.lock().unwrap(), untried)
     }
@@ -199,8 +199,8 @@ mod tests {
             four.lanes[0].items[at].0.expires =
                 Some(context.clock.now() + std::time::Duration::from_secs(left));
         }
-        let mut flight = Flight::new(&mut four, None, &done);
-        run(&mut flight, registry.entry("h", "t").unwrap(), &context).await;
+        let mut active = ActiveRun::new(&mut four, None, &done);
+        run(&mut active, registry.entry("h", "t").unwrap(), &context).await;
         let [(_, one), (_, two), (_, three), (_, four)] = &four.lanes[0].items[..] else { panic!() };
         assert!(matches!((one, two, four), (Outcome::Completed, Outcome::Completed, Outcome::Untried)));
         let Outcome::Changed(change) = three else { panic!("{three:?}") };
@@ -253,8 +253,8 @@ mod tests {
             LaneRun::new(LaneId(lane), items)
         });
         let mut batch = Run::new(fixtures::entry(), lanes.into_iter().collect());
-        let mut flight = Flight::new(&mut batch, None, &done);
-        run(&mut flight, registry.entry("h", "t").unwrap(), &context).await;
+        let mut active = ActiveRun::new(&mut batch, None, &done);
+        run(&mut active, registry.entry("h", "t").unwrap(), &context).await;
         let words = batch.lanes.iter().flat_map(|lane| &lane.items).map(|(_, outcome)| match outcome {
             Outcome::Completed => "completed",
             Outcome::Changed(change) if matches!(**change, Change::Retry { .. }) => "retry",

@@ -1,9 +1,9 @@
 //! The runs of one task, each until it is reported.
 //!
 //! A task takes its runs one after another. A call that blocks its thread holds this task up; then another task goes on
-//! with the same runs. So each run has a lock, which its flight holds to its end: a run that is not locked either has
+//! with the same runs. So each run has a lock, which its run holds to its end: a run that is not locked either has
 //! ended or was not taken. Every way out leads to a report of each run: its end, a lapsed lease, a panic around a
-//! flight, a cancellation before the first poll. No outcome is lost, and no lane stays marked as running.
+//! run, a cancellation before the first poll. No outcome is lost, and no lane stays marked as running.
 
 use std::{
     mem::take,
@@ -69,7 +69,7 @@ impl Runs {
         (at < self.places.len()).then_some(at)
     }
 
-    /// The run at this place for its flight, with a fence row if it is transactional. `None` if the run was reported.
+    /// The run at this place for its run, with a fence row if it is transactional. `None` if the run was reported.
     pub(super) fn lock(&self, at: usize) -> Option<(MutexGuard<'_, Run>, Option<Slot>)> {
         let run = self.places[at].try_lock().ok().filter(|run| run.goes_on)?;
         if !run.entry.form.is_transactional() {
@@ -94,13 +94,13 @@ impl Runs {
         }
     }
 
-    /// No further run begins. What nobody flies is reported.
+    /// No further run begins. What nobody drives is reported.
     pub(super) fn close(&self) {
         self.next.store(self.len(), Relaxed);
         self.report_all(None);
     }
 
-    /// Reports the runs that nobody flies.
+    /// Reports the runs that nobody drives.
     fn report_all(&self, pace: Option<Pace>) {
         // The fence rows are free before the report, because the report lets the next transactional runs start.
         locked(&self.slots).clear();
@@ -112,7 +112,7 @@ impl Runs {
         let _ = self.done.send(Report { runs, pace });
     }
 
-    /// Takes a run out, if nobody flies it and it was not reported.
+    /// Takes a run out, if nobody drives it and it was not reported.
     fn take_back(&self, at: usize) -> Option<Run> {
         let mut run = self.places[at].try_lock().ok().filter(|run| run.goes_on)?;
         Some(run.take())
@@ -154,7 +154,7 @@ impl Taken {
     }
 
     /// The run for a report, if nobody has reported it.
-    pub(super) fn land(self) -> Option<Run> {
+    pub(super) fn complete_run(self) -> Option<Run> {
         let at = self.at;
         self.leave()?.take_back(at)
     }

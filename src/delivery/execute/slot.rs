@@ -56,9 +56,9 @@ pub(super) struct SlotPool {
     claimed: bool,
     /// Free fence rows, by turns. Taken by `slot`, returned by the drop of a slot.
     idle: Mutex<VecDeque<FenceRow>>,
-    /// Nudged when a fence row in doubt is resolved and free, because no report says so.
+    /// Notified when a fence row in doubt is resolved and free, because no report says so.
     freed: Wake,
-    /// Nudged by `resolve` when a fence row was found closed: this instance has been evicted.
+    /// Notified by `resolve` when a fence row was found closed: this instance has been evicted.
     evicted: Wake,
     locks: LockProbe,
 }
@@ -230,7 +230,7 @@ impl Slot {
         match resolution {
             Resolution::Applied => self.fence = self.fence.moved(),
             Resolution::NotApplied => self.fence = self.fence.invalidated(),
-            Resolution::Closed => self.pool.evicted.nudge(),
+            Resolution::Closed => self.pool.evicted.notify(),
         }
         resolution
     }
@@ -250,7 +250,7 @@ impl Drop for Slot {
                 slot.resolve().await;
                 let pool = Arc::clone(&slot.pool);
                 drop(slot);
-                pool.freed.nudge();
+                pool.freed.notify();
             }));
         }
     }
@@ -352,7 +352,7 @@ mod tests {
         assert!(cut_off.is_err());
         drop(slot);
         assert!(fences.slot().is_none(), "it is in doubt");
-        fences.freed.nudged().await;
+        fences.freed.notified().await;
         assert_eq!(fences.slot().unwrap().fence.counter, 2, "invalidated");
     }
 
@@ -417,7 +417,7 @@ mod tests {
         assert!(matches!(run(&mut slot, &Ends(|_| Ran::Untried)).await, Transacted::Untried));
         store.evict(fence.instance, None).await.unwrap();
         assert!(matches!(run(&mut slot, &Ends(|_| Ran::Fenced)).await, Transacted::Lost));
-        fences.evicted.nudged().await;
+        fences.evicted.notified().await;
         drop(slot);
         assert!(fences.slot().is_some(), "what is in no doubt is free at once");
     }

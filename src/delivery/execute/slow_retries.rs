@@ -1,4 +1,4 @@
-//! Decides whether a record that would fail is retried late instead, and when.
+//! Decides whether a record that would fail is retried slowly instead, and when.
 
 use std::{
     sync::{Mutex, PoisonError},
@@ -9,18 +9,18 @@ use crate::{
     delivery::config::DeliveryConfig,
     handler::{Entry, Registry, TestMode},
     model::record::OnFailure,
-    rules::retry::{Capacity, LateFailure, LatePace, RetryPolicy},
+    rules::retry::{Capacity, ExhaustedFailure, RetryPolicy, SlowRetryPace},
 };
 
-pub(super) struct LateRetries {
+pub(super) struct SlowRetries {
     /// `run_until_idle` lets a record fail without the retries of a day.
     runs_until_idle: bool,
     /// The most calls of plain handlers and their pace, and the same for transactional ones.
-    plain: (usize, Mutex<LatePace>),
-    transactional: (usize, Mutex<LatePace>),
+    plain: (usize, Mutex<SlowRetryPace>),
+    transactional: (usize, Mutex<SlowRetryPace>),
 }
 
-impl LateRetries {
+impl SlowRetries {
     pub(super) fn new(registry: &Registry, config: &DeliveryConfig) -> Self {
         Self {
             runs_until_idle: registry.test_mode.get() == TestMode::UntilIdle,
@@ -29,12 +29,12 @@ impl LateRetries {
         }
     }
 
-    /// The delay before the late retry of a record without a fallback, or `None` if it fails.
+    /// The delay before the slow retry of a record without a fallback, or `None` if it fails.
     pub(super) fn delay(
         &self,
         entry: &Entry,
         policy: &RetryPolicy,
-        failure: LateFailure<'_>,
+        failure: ExhaustedFailure<'_>,
         now: Duration,
     ) -> Option<Duration> {
         let rules = entry.lane_rules;
@@ -43,7 +43,7 @@ impl LateRetries {
         if frees_key || entry.circuit_breaker.is_some() || self.runs_until_idle {
             return None;
         }
-        let delay = policy.late_delay(failure)?;
+        let delay = policy.slow_delay(failure)?;
         let (shared, pace) = if entry.form.is_transactional() { &self.transactional } else { &self.plain };
         let capacity = Capacity {
             shared: *shared,

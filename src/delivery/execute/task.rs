@@ -1,4 +1,4 @@
-//! A task: takes runs one after another, and flies those that wait until they end.
+//! A task: takes runs one after another, and drives those that wait until they end.
 
 use std::{future::poll_fn, mem::replace, pin::pin, sync::Arc, task::Poll};
 
@@ -6,8 +6,8 @@ use futures::{StreamExt, future::OptionFuture, stream::FuturesUnordered};
 use tokio::time::Instant;
 
 use super::{
-    active_run::Flight,
-    driver::{Pilot, Share},
+    active_run::ActiveRun,
+    driver::{Share, TaskDriver},
     run::run,
     runs::Taken,
 };
@@ -19,48 +19,48 @@ use crate::{
 /// The most runs in one report, of those that have waited.
 const REPORTED_TOGETHER: usize = 32;
 
-/// Flies the runs that no other pilot has taken, concurrently. Each is polled until it waits, before the next one
+/// Drives the runs that no other driver has taken, concurrently. Each is polled until it waits, before the next one
 /// begins. Those that end together are reported together.
-pub(super) async fn fly(pilot: Arc<Pilot>) {
-    unhindered(fly_all(&pilot)).await;
+pub(super) async fn drive(driver: Arc<TaskDriver>) {
+    unhindered(drive_all(&driver)).await;
 }
 
-async fn fly_all(pilot: &Pilot) {
-    let waiting = pass(pilot).await;
+async fn drive_all(driver: &TaskDriver) {
+    let waiting = pass(driver).await;
     let mut waiting = waiting.ready_chunks(REPORTED_TOGETHER);
     while !waiting.get_ref().is_empty() {
-        // Flights that are ready again go on at once, and their calls may block this thread.
+        // Runs that are ready again go on at once, and their calls may block this thread.
         offer_woken_task();
-        let landed = poll_fn(|context| {
-            pilot.busy(Instant::now());
-            let landed = waiting.poll_next_unpin(context);
-            pilot.idle();
-            landed
+        let ended = poll_fn(|context| {
+            driver.busy(Instant::now());
+            let ended = waiting.poll_next_unpin(context);
+            driver.idle();
+            ended
         });
-        let landed = landed.await.unwrap_or_default().into_iter().flatten();
-        let runs: Vec<_> = landed.filter_map(Taken::land).collect();
+        let ended = ended.await.unwrap_or_default().into_iter().flatten();
+        let runs: Vec<_> = ended.filter_map(Taken::complete_run).collect();
         if !runs.is_empty() {
-            pilot.runs.report(runs, None);
+            driver.runs.report(runs, None);
         }
     }
 }
 
 /// Takes one run after another. Returns those that wait.
-async fn pass(pilot: &Pilot) -> FuturesUnordered<Share> {
-    let mut pass = Pass::begin(pilot);
-    let waiting = FuturesUnordered::from_iter(pilot.shares());
-    // Given from flight to flight: a clone per run would be counted up and down.
+async fn pass(driver: &TaskDriver) -> FuturesUnordered<Share> {
+    let mut pass = Pass::begin(driver);
+    let waiting = FuturesUnordered::from_iter(driver.shares());
+    // Given from run to run: a clone per run would be counted up and down.
     let mut spare = None;
-    // A flight that ends at its first poll leaves its place on the heap to the next one.
+    // A run that ends at its first poll leaves its place on the heap to the next one.
     let mut place = Box::pin(OptionFuture::from(None));
     while let Some(at) = pass.take_next() {
-        let runs = spare.take().unwrap_or_else(|| Arc::clone(&pilot.runs));
+        let runs = spare.take().unwrap_or_else(|| Arc::clone(&driver.runs));
         place.as_mut().set(Some(one(Taken::new(runs, at))).into());
         match futures::poll!(place.as_mut()) {
             Poll::Ready(taken) => spare = taken.and_then(Taken::leave),
             Poll::Pending => {
                 let waits = replace(&mut place, Box::pin(None.into()));
-                waiting.push(pilot.share(waits));
+                waiting.push(driver.share(waits));
                 pass.waits = true;
             }
         }
@@ -68,41 +68,41 @@ async fn pass(pilot: &Pilot) -> FuturesUnordered<Share> {
     waiting
 }
 
-/// Flies a run that was taken, to its end.
+/// Drives a run that was taken, to its end.
 pub(super) async fn one(taken: Taken) -> Taken {
     if let Some((runs, at)) = taken.place()
         && let Some((mut of, slot)) = runs.lock(at)
     {
-        let mut flight = Flight::new(&mut of, slot, &runs.done);
-        let entry = flight.entry();
-        // A flight that waits beside others is woken by itself.
-        let flown = pin!(unhindered(run(&mut flight, entry, &runs.context)));
-        runs.context.suspension.attend(flown, entry.suspendable, entry.form.is_transactional()).await;
+        let mut active = ActiveRun::new(&mut of, slot, &runs.done);
+        let entry = active.entry();
+        // A pending run beside others is woken by itself.
+        let driven = pin!(unhindered(run(&mut active, entry, &runs.context)));
+        runs.context.suspension.attend(driven, entry.suspendable, entry.form.is_transactional()).await;
     }
     taken
 }
 
-/// The way of a pilot through the runs. It is over when it is dropped, also by a panic.
+/// The way of a driver through the runs. It is over when it is dropped, also by a panic.
 struct Pass<'a> {
     /// Never changes.
-    pilot: &'a Pilot,
+    driver: &'a TaskDriver,
     /// Never changes.
     began: Instant,
-    /// The number of runs that the pilot has taken. Raised by `take_next`.
+    /// The number of runs that the driver has taken. Raised by `take_next`.
     taken: u32,
     /// Whether one of them waits. Set by `pass`.
     waits: bool,
 }
 
 impl<'a> Pass<'a> {
-    fn begin(pilot: &'a Pilot) -> Self {
+    fn begin(driver: &'a TaskDriver) -> Self {
         let began = Instant::now();
-        pilot.busy(began);
-        Self { pilot, began, taken: 0, waits: false }
+        driver.busy(began);
+        Self { driver, began, taken: 0, waits: false }
     }
 
     fn take_next(&mut self) -> Option<usize> {
-        let at = self.pilot.runs.take_next()?;
+        let at = self.driver.runs.take_next()?;
         self.taken += 1;
         Some(at)
     }
@@ -111,8 +111,8 @@ impl<'a> Pass<'a> {
 impl Drop for Pass<'_> {
     fn drop(&mut self) {
         let mean = self.began.elapsed().checked_div(self.taken);
-        self.pilot.runs.end(mean.map(|mean| Pace { mean, waits: self.waits }));
-        self.pilot.idle();
+        self.driver.runs.end(mean.map(|mean| Pace { mean, waits: self.waits }));
+        self.driver.idle();
     }
 }
 
@@ -140,15 +140,15 @@ mod tests {
 
     const LIMIT: Duration = Duration::from_secs(120);
 
-    /// The pilot of these runs. It reports to `done`.
-    fn pilot(
+    /// The driver of these runs. It reports to `done`.
+    fn driver(
         done: &UnboundedSender<Report>,
         ownership: &Ownership,
         of: impl IntoIterator<Item = Run>,
-    ) -> Arc<Pilot> {
+    ) -> Arc<TaskDriver> {
         let mut runs = Runs::new(Arc::new(fixtures::context(ownership)), done.clone());
         of.into_iter().for_each(|run| runs.push(run, None, 1));
-        Arc::new(Pilot::new(Arc::new(runs)))
+        Arc::new(TaskDriver::new(Arc::new(runs)))
     }
 
     /// A run of one record, whose handler makes this call.
@@ -170,7 +170,7 @@ mod tests {
     async fn a_task_that_was_never_polled_gives_its_runs_back() {
         let (done, mut reports) = unbounded_channel();
         let ownership = fixtures::owning_all();
-        drop(fly(pilot(&done, &ownership, [fixtures::run(&ownership, 1)])));
+        drop(drive(driver(&done, &ownership, [fixtures::run(&ownership, 1)])));
         let runs = reported(&mut reports);
         assert!(matches!(runs[0].lanes[0].items[0].1, Outcome::Untried));
         assert!(runs[0].lanes[0].over && !runs[0].goes_on);
@@ -184,24 +184,24 @@ mod tests {
         let [fresh, mut ended, mut told] = [3, 2, 1].map(|count| fixtures::run(&ownership, count));
         ended.lanes[0].end(Outcome::Completed);
         told.take();
-        drop(pilot(&done, &ownership, [fresh, told, ended]));
+        drop(driver(&done, &ownership, [fresh, told, ended]));
         let runs = reported(&mut reports);
         assert!(runs.iter().all(|run| !run.goes_on));
         let counts: Vec<usize> = runs.iter().map(|run| run.lanes[0].items.len()).collect();
         assert_eq!(counts, [3, 2]);
         assert!(matches!(runs[1].lanes[0].items[0].1, Outcome::Completed));
-        drop(pilot(&done, &ownership, []));
+        drop(driver(&done, &ownership, []));
         assert!(reports.try_recv().is_err(), "there is nothing to report");
     }
 
-    /// The report has the mean time of a flight.
+    /// The report has the mean time of a run.
     #[tokio::test]
-    async fn flights_that_end_at_once_are_reported_together() {
+    async fn runs_that_end_at_once_are_reported_together() {
         let (done, mut reports) = unbounded_channel();
         let ownership = fixtures::owning_all();
         let runs = [(); 3].map(|()| fixtures::run(&ownership, 1));
         let began = Instant::now();
-        fly(pilot(&done, &ownership, runs)).await;
+        drive(driver(&done, &ownership, runs)).await;
         let took = began.elapsed();
         let report = reports.try_recv().unwrap();
         assert!(report.runs.len() == 3 && report.runs.iter().all(is_completed));
@@ -232,7 +232,7 @@ mod tests {
             let (done, mut reports) = unbounded_channel();
             let (ownership, permits) = (fixtures::owning_all(), Arc::new(Semaphore::new(0)));
             let runs = [run_of(Waits(Arc::clone(&permits)), &ownership), fixtures::run(&ownership, 1)];
-            let task = tokio::spawn(fly(pilot(&done, &ownership, runs)));
+            let task = tokio::spawn(drive(driver(&done, &ownership, runs)));
             let first = reports.recv().await.unwrap();
             assert!(first.runs.len() == 1 && first.runs.iter().all(is_completed));
             assert!(first.pace.is_some_and(|pace| pace.waits) && reports.try_recv().is_err());
@@ -259,7 +259,7 @@ mod tests {
         fn call<'a>(&'a self, _: Context<'a>) -> BoxFuture<'a, Result<(), HandlerError>> {
             Box::pin(async {
                 if self.waits {
-                    // A flight polls its call twice before it waits.
+                    // A run polls its call twice before it waits.
                     tokio::task::yield_now().await;
                     tokio::task::yield_now().await;
                 }
@@ -273,7 +273,7 @@ mod tests {
     /// are reported before it may go on, and those after. `meanwhile` happens while it blocks.
     async fn held_up(
         waits: bool,
-        meanwhile: impl AsyncFnOnce(Arc<Pilot>, Arc<Semaphore>),
+        meanwhile: impl AsyncFnOnce(Arc<TaskDriver>, Arc<Semaphore>),
     ) -> (Vec<Run>, Vec<Run>) {
         let ((done, mut reports), (tells, told), (begins, begun)) =
             (unbounded_channel(), mpsc::channel(), mpsc::channel());
@@ -282,10 +282,10 @@ mod tests {
         let [a, d] = [(); 2].map(|()| fixtures::run(&ownership, 1));
         let permits = Arc::new(Semaphore::new(0));
         let [b, e] = [(); 2].map(|()| run_of(Waits(Arc::clone(&permits)), &ownership));
-        let pilot = pilot(&done, &ownership, [a, b, blocks, d, e]);
-        let task = tokio::spawn(fly(Arc::clone(&pilot)));
+        let driver = driver(&done, &ownership, [a, b, blocks, d, e]);
+        let task = tokio::spawn(drive(Arc::clone(&driver)));
         begun.recv_timeout(LIMIT).unwrap();
-        meanwhile(pilot, permits).await;
+        meanwhile(driver, permits).await;
         let before = reported(&mut reports);
         tells.send(()).unwrap();
         task.await.unwrap();
@@ -295,11 +295,11 @@ mod tests {
     }
 
     #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-    async fn another_pilot_takes_over_all_but_the_call_that_blocks() {
+    async fn another_driver_takes_over_all_but_the_call_that_blocks() {
         for waits in [false, true] {
-            let relieve = async |pilot: Arc<Pilot>, permits: Arc<Semaphore>| {
+            let relieve = async |driver: Arc<TaskDriver>, permits: Arc<Semaphore>| {
                 permits.add_permits(2);
-                fly(Arc::new(pilot.relieved())).await;
+                drive(Arc::new(driver.relieved())).await;
             };
             let (before, after) = held_up(waits, relieve).await;
             assert!(before.len() == 4 && before.iter().all(is_completed), "waits: {waits}");
@@ -313,7 +313,8 @@ mod tests {
             (false, ["completed", "lost", "untried", "untried"]),
             (true, ["completed", "completed", "lost", "lost"]),
         ] {
-            let (before, after) = held_up(waits, async |pilot: Arc<Pilot>, _| drop(pilot.cancel())).await;
+            let (before, after) =
+                held_up(waits, async |driver: Arc<TaskDriver>, _| drop(driver.cancel())).await;
             let mut words: Vec<_> = before
                 .iter()
                 .map(|run| match run.lanes[0].items[0].1 {

@@ -13,7 +13,7 @@ use crate::{
     delivery::{outcome::Run, shared_rates::Turn},
     model::record::RecordId,
     partition::Partition,
-    rules::crashes::Care,
+    rules::crashes::CrashTracking,
     store::StoreError,
 };
 
@@ -22,12 +22,12 @@ use crate::{
 pub(super) fn to_track(run: &Run) -> Option<(RecordId, Partition)> {
     let (item, _) = run.lanes.first()?.items.first()?;
     let delivery = &item.record.delivery;
-    (item.care != Care::Usual).then_some((delivery.id, delivery.partition))
+    (item.tracking != CrashTracking::Usual).then_some((delivery.id, delivery.partition))
 }
 
 /// Writes the beginning of the call, runs it, and deletes that entry. If the write fails, the run stays
 /// untried. Calls that have waited for one slow write would begin together, so each needs a new `turn` of its shared rate.
-pub(super) async fn fly_tracked(
+pub(super) async fn drive_tracked(
     runs: Arc<Runs>,
     (record, partition): (RecordId, Partition),
     tracker: Tracker,
@@ -86,7 +86,7 @@ mod tests {
                 Tracker::start(fixtures::store(&pool), InstanceId::generate(), Default::default()),
                 Instant::now(),
             );
-            fly_tracked(Arc::new(runs), of, writer, None).await;
+            drive_tracked(Arc::new(runs), of, writer, None).await;
             assert_eq!(calls.load(Ordering::Relaxed), called);
             let untried = matches!(reports.try_recv().unwrap().runs[0].lanes[0].items[0].1, Outcome::Untried);
             assert_eq!((untried, began.elapsed() >= ERROR_PAUSE), (called == 0, called == 0));
@@ -96,13 +96,13 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn only_the_call_of_a_suspect_is_tracked() {
         let ownership = fixtures::owning_all();
-        let tracked = |care| {
+        let tracked = |tracking| {
             let mut run = fixtures::run(&ownership, 1);
-            run.lanes[0].items[0].0.care = care;
+            run.lanes[0].items[0].0.tracking = tracking;
             to_track(&run)
         };
-        assert_eq!(tracked(Care::Usual), None);
+        assert_eq!(tracked(CrashTracking::Usual), None);
         let found = Some((1, Partition::of("a")));
-        assert_eq!((tracked(Care::Tracked), tracked(Care::Alone)), (found, found));
+        assert_eq!((tracked(CrashTracking::Tracked), tracked(CrashTracking::Alone)), (found, found));
     }
 }

@@ -3,7 +3,7 @@
 use std::{collections::BTreeSet, pin::pin, sync::Arc, time::Duration};
 
 use super::{
-    active_run::Flight,
+    active_run::ActiveRun,
     attempt::{decide, end_expired},
     context::ExecContext,
     gate::stop_if_open,
@@ -21,7 +21,7 @@ use crate::{
 /// A record of a part. A part is the records that one transaction tries together.
 #[derive(Clone)]
 struct PartRecord {
-    /// The index of its lane in the flight.
+    /// The index of its lane in the run.
     lane: usize,
     record: Arc<Record>,
     /// Whether the record was tried before, so that its lane may have a stop. An uncounted attempt leaves no
@@ -40,26 +40,26 @@ impl PartRecord {
 /// Runs the records in as few transactions as possible. A failure rolls back the whole transaction. Then each
 /// half is tried by itself, down to the record that fails.
 pub(super) async fn run_in_transactions(
-    flight: &mut Flight<'_>,
+    active: &mut ActiveRun<'_>,
     entry: &Entry,
     call: &Arc<dyn TransactionalRun>,
     context: &ExecContext,
 ) {
-    let mut parts = parts(flight);
-    let mut locked = known_locks(flight, &parts).await;
+    let mut parts = parts(active);
+    let mut locked = known_locks(active, &parts).await;
     while let Some(mut part) = parts.pop() {
-        if !flight.may_start() {
-            return (0..flight.lanes()).for_each(|lane| flight.stop(lane));
+        if !active.may_start() {
+            return (0..active.lanes()).for_each(|lane| active.stop(lane));
         }
         part.retain(|item| {
-            !stop_if_open(flight, entry, item.lane, context) && flight.next(item.lane).is_some()
+            !stop_if_open(active, entry, item.lane, context) && active.next(item.lane).is_some()
         });
         if let Some(at) = part.iter().position(|item| locked.contains(&item.record.delivery.id)) {
             // The earlier records of its lane run first.
             if part[..at].iter().any(|item| item.lane == part[at].lane) {
                 parts.push(part.split_off(at));
             } else {
-                wait_for_lock(flight, &part[at]);
+                wait_for_lock(active, &part[at]);
                 parts.push(part);
                 continue;
             }
@@ -69,12 +69,12 @@ pub(super) async fn run_in_transactions(
             let rest = part.split_off(expired + usize::from(expired == 0));
             parts.push(rest);
             if expired == 0 {
-                end_expired(flight, entry, part[0].lane, context).await;
-                flight.stop(part[0].lane);
+                end_expired(active, entry, part[0].lane, context).await;
+                active.stop(part[0].lane);
                 continue;
             }
         }
-        match run_part(flight, entry, call, &part, context).await {
+        match run_part(active, entry, call, &part, context).await {
             None => {}
             Some(Rerun::InHalves) => {
                 let second = part.split_off(part.len() / 2);
@@ -83,7 +83,7 @@ pub(super) async fn run_in_transactions(
             Some(Rerun::Without(records)) => {
                 parts.push(part);
                 locked.extend(records);
-                locked.extend(known_locks(flight, &parts).await);
+                locked.extend(known_locks(active, &parts).await);
             }
         }
     }
@@ -97,8 +97,8 @@ enum Rerun {
 }
 
 /// The locked records of the run, if any lock is known. A completion would wait for each of them until its timeout.
-async fn known_locks(flight: &mut Flight<'_>, parts: &[Vec<PartRecord>]) -> BTreeSet<RecordId> {
-    let Some(slot) = flight.lend_slot() else { return BTreeSet::new() };
+async fn known_locks(active: &mut ActiveRun<'_>, parts: &[Vec<PartRecord>]) -> BTreeSet<RecordId> {
+    let Some(slot) = active.lend_slot() else { return BTreeSet::new() };
     let mut locked = BTreeSet::new();
     if slot.locks().expects_locks() {
         let all = parts.concat();
@@ -108,26 +108,26 @@ async fn known_locks(flight: &mut Flight<'_>, parts: &[Vec<PartRecord>]) -> BTre
     if slot.locks().lanes_block_completions() {
         locked.extend(parts.iter().flat_map(|part| stopping(part)));
     }
-    flight.take_slot_back(slot);
+    active.take_slot_back(slot);
     locked
 }
 
 /// Puts a locked record off, at the cost of no attempt. That write meets the lock too, and so waits for its end.
-fn wait_for_lock(flight: &mut Flight<'_>, item: &PartRecord) {
+fn wait_for_lock(active: &mut ActiveRun<'_>, item: &PartRecord) {
     let has_failed = item.record.failures() > 0 || item.record.delivery.failing_since.is_failing();
     let error =
         if has_failed { "another transaction had locked a row of its key" } else { DEFERRED }.to_owned();
     // If the lock is on a record that is held behind this one, the write succeeds at once.
     let delay = if item.stops_lane { PROBE_INTERVAL } else { Duration::ZERO };
-    flight.end(item.lane, Outcome::of(Change::Retry { delay, error, stop: true, counted: false }));
+    active.end(item.lane, Outcome::of(Change::Retry { delay, error, stop: true, counted: false }));
 }
 
-/// The parts of the flight, the first one last. A record that has failed before is likely to
+/// The parts of the run, the first one last. A record that has failed before is likely to
 /// fail again: it is tried by itself, so that its failure rolls back nothing else.
-fn parts(flight: &Flight<'_>) -> Vec<Vec<PartRecord>> {
+fn parts(active: &ActiveRun<'_>) -> Vec<Vec<PartRecord>> {
     let mut records = Vec::new();
-    for lane in 0..flight.lanes() {
-        records.extend(flight.rest(lane).map(|item| PartRecord {
+    for lane in 0..active.lanes() {
+        records.extend(active.rest(lane).map(|item| PartRecord {
             lane,
             record: Arc::clone(&item.record),
             stops_lane: item.stops_lane
@@ -148,13 +148,13 @@ fn stopping(part: &[PartRecord]) -> Vec<RecordId> {
 }
 
 /// The tickets on which a part depends. A handover waits for the whole run, whereas each claim ends alone.
-fn tickets(flight: &Flight<'_>, part: &[PartRecord], context: &ExecContext) -> Vec<Ticket> {
-    let rest = |lane| flight.rest(lane).map(|item| item.permit.ticket());
+fn tickets(active: &ActiveRun<'_>, part: &[PartRecord], context: &ExecContext) -> Vec<Ticket> {
+    let rest = |lane| active.rest(lane).map(|item| item.permit.ticket());
     if context.is_claimed {
         let lanes = part.chunk_by(|one, next| one.lane == next.lane);
         lanes.flat_map(|of_lane| rest(of_lane[0].lane).take(of_lane.len())).collect()
     } else {
-        (0..flight.lanes()).flat_map(rest).collect()
+        (0..active.lanes()).flat_map(rest).collect()
     }
 }
 
@@ -167,7 +167,7 @@ fn may_start(entry: &Entry, part: &[PartRecord], tickets: &[Ticket], context: &E
 
 /// Tries some records in one transaction.
 async fn run_part(
-    flight: &mut Flight<'_>,
+    active: &mut ActiveRun<'_>,
     entry: &Entry,
     call: &Arc<dyn TransactionalRun>,
     part: &[PartRecord],
@@ -175,14 +175,14 @@ async fn run_part(
 ) -> Option<Rerun> {
     let (_, rest) = part.split_first()?;
     let started = context.clock.now();
-    let Some(mut slot) = flight.lend_slot() else {
-        part.iter().for_each(|item| flight.stop(item.lane));
+    let Some(mut slot) = active.lend_slot() else {
+        part.iter().for_each(|item| active.stop(item.lane));
         return None;
     };
     for of_lane in part.chunk_by(|one, next| one.lane == next.lane) {
-        flight.begin(of_lane[0].lane, of_lane.len(), started);
+        active.begin(of_lane[0].lane, of_lane.len(), started);
     }
-    let tickets = tickets(flight, part, context);
+    let tickets = tickets(active, part, context);
     let work = Work {
         records: &Vec::from_iter(part.iter().map(|item| &*item.record)),
         stopping: &stopping(part),
@@ -194,11 +194,11 @@ async fn run_part(
         },
     };
     let rate = entry.enforced_shared_rate();
-    let (transacted, follow_ups) = flight
+    let (transacted, follow_ups) = active
         .wait(FollowUps::of(context.while_claimed(work.records, pin!(slot.run(&**call, &work, rate)))))
         .await;
     let Some(transacted) = transacted else {
-        part.iter().for_each(|item| flight.end(item.lane, Outcome::Lost));
+        part.iter().for_each(|item| active.end(item.lane, Outcome::Lost));
         return None;
     };
     if matches!(transacted, Transacted::Committed) {
@@ -209,17 +209,17 @@ async fn run_part(
         transacted => transacted,
     };
     let claimed = slot.is_of_claims();
-    flight.take_slot_back(slot);
+    active.take_slot_back(slot);
     context.transacted(entry, &transacted, started);
     if matches!(transacted, Transacted::Committed | Transacted::Failed(_) | Transacted::Ended) {
         context.called(entry, started);
     }
-    end_part(flight, entry, part, transacted, claimed, context).await
+    end_part(active, entry, part, transacted, claimed, context).await
 }
 
 /// Gives the records of a part the outcomes that follow from their transaction.
 async fn end_part(
-    flight: &mut Flight<'_>,
+    active: &mut ActiveRun<'_>,
     entry: &Entry,
     part: &[PartRecord],
     transacted: Transacted,
@@ -227,45 +227,45 @@ async fn end_part(
     context: &ExecContext,
 ) -> Option<Rerun> {
     let (first, rest) = part.split_first()?;
-    let stop = |flight: &mut Flight<'_>| part.iter().for_each(|item| flight.stop(item.lane));
+    let stop = |active: &mut ActiveRun<'_>| part.iter().for_each(|item| active.stop(item.lane));
     match transacted {
         Transacted::Locked(records) => {
-            part.iter().for_each(|item| flight.take_back(item.lane));
+            part.iter().for_each(|item| active.take_back(item.lane));
             return Some(Rerun::Without(records));
         }
         Transacted::Committed => {
-            part.iter().for_each(|item| end(flight, entry, item, Outcome::Written, context))
+            part.iter().for_each(|item| end(active, entry, item, Outcome::Written, context))
         }
-        Transacted::Ended => fail_all(flight, entry, part, context),
-        Transacted::Untried => stop(flight),
+        Transacted::Ended => fail_all(active, entry, part, context),
+        Transacted::Untried => stop(active),
         Transacted::Aborted(error) => {
-            stop(flight);
-            flight.end(first.lane, Outcome::Aborted(Box::new(error)));
+            stop(active);
+            active.end(first.lane, Outcome::Aborted(Box::new(error)));
             // The others are fetched again behind the first. Claimed records have no order, and would only come
             // again once their leases have ended: they are tried without the first.
             if !claimed {
-                rest.iter().for_each(|item| flight.end(item.lane, Outcome::Lost));
+                rest.iter().for_each(|item| active.end(item.lane, Outcome::Lost));
             }
         }
         Transacted::Unknown(error) => {
             context.observers.emit(error.signal());
-            part.iter().for_each(|item| flight.end(item.lane, Outcome::Lost));
+            part.iter().for_each(|item| active.end(item.lane, Outcome::Lost));
         }
         Transacted::Lost | Transacted::Failed(_) | Transacted::Conflict(_) if !rest.is_empty() => {
-            part.iter().for_each(|item| flight.take_back(item.lane));
+            part.iter().for_each(|item| active.take_back(item.lane));
             return Some(Rerun::InHalves);
         }
         Transacted::Lost => {
             if claimed {
                 context.observers.emit(Signal::ClaimsOutlived { records: 1 });
             }
-            flight.end(first.lane, Outcome::Lost);
+            active.end(first.lane, Outcome::Lost);
         }
         Transacted::Failed(error) | Transacted::Conflict(error) => {
-            let outcome = decide(flight, first.lane, entry, &first.record, Err(error), context).await;
-            flight.end(first.lane, outcome);
+            let outcome = decide(active, first.lane, entry, &first.record, Err(error), context).await;
+            active.end(first.lane, outcome);
             // The next transaction of the lane must not be durable before this outcome.
-            flight.stop(first.lane);
+            active.stop(first.lane);
         }
     }
     None
@@ -274,7 +274,7 @@ async fn end_part(
 /// Fails the records of a transaction that one of their calls has ended. The effects of each may have committed, so none is
 /// called again, and no fallback runs. Those behind the first of a key fail too: if they were held, they would run once it
 /// is repaired.
-fn fail_all(flight: &mut Flight<'_>, entry: &Entry, part: &[PartRecord], context: &ExecContext) {
+fn fail_all(active: &mut ActiveRun<'_>, entry: &Entry, part: &[PartRecord], context: &ExecContext) {
     let error = format!(
         "check whether its effects have committed: it shared a transaction of {} records, and {ENDED}",
         part.len()
@@ -284,21 +284,27 @@ fn fail_all(flight: &mut Flight<'_>, entry: &Entry, part: &[PartRecord], context
         for item in of_lane {
             context.observers.emit(failed(&item.record, item.record.failures() + 1, &error, rules));
             let change = Change::Fail { error: error.clone(), lane: rules.on_failure, counted: true };
-            end(flight, entry, item, Outcome::of(change), context);
+            end(active, entry, item, Outcome::of(change), context);
             // A lane has only one stop.
             rules.on_failure = OnFailure::Continue;
         }
-        flight.stop(of_lane[0].lane);
+        active.stop(of_lane[0].lane);
     }
 }
 
 /// Ends a record that was completed with its transaction, or has failed permanently.
-fn end(flight: &mut Flight<'_>, entry: &Entry, item: &PartRecord, outcome: Outcome, context: &ExecContext) {
+fn end(
+    active: &mut ActiveRun<'_>,
+    entry: &Entry,
+    item: &PartRecord,
+    outcome: Outcome,
+    context: &ExecContext,
+) {
     let ended = context.instance.outages().end(item.record.delivery.id, || context.clock.now());
     ended.into_iter().for_each(|signal| context.observers.emit(signal));
     let attempt = if matches!(outcome, Outcome::Written) { Attempt::Delivered } else { Attempt::Failed };
-    context.ended(entry, &item.record, attempt, (flight.started(), flight.queued_for(item.lane)));
-    flight.end(item.lane, outcome);
+    context.ended(entry, &item.record, attempt, (active.started(), active.queued_for(item.lane)));
+    active.end(item.lane, outcome);
 }
 
 #[cfg(test)]
@@ -413,10 +419,10 @@ mod tests {
         let done = unbounded_channel().0;
         let lanes = (0..).zip(lanes).map(|(number, items)| LaneRun::new(LaneId(number), items));
         let mut run = Run::new(fixtures::entry(), lanes.collect());
-        let mut flight = Flight::new(&mut run, Arc::new(slots).slot(), &done);
+        let mut active = ActiveRun::new(&mut run, Arc::new(slots).slot(), &done);
         let trials = Arc::new(Trials { tried: Mutex::default(), end });
         let call: Arc<dyn TransactionalRun> = Arc::<Trials<_>>::clone(&trials);
-        run_in_transactions(&mut flight, &fixtures::entry(), &call, context).await;
+        run_in_transactions(&mut active, &fixtures::entry(), &call, context).await;
         let items = run.lanes.iter().flat_map(|lane| &lane.items);
         let ended = items.map(|(item, outcome)| (item.id(), word(outcome))).collect();
         let tried = std::mem::take(&mut *trials.tried.lock().unwrap());

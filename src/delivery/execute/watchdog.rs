@@ -1,4 +1,4 @@
-//! The watch over the pilots: finds those that a call holds up, because it blocks its thread.
+//! The watch over the drivers: finds those that a call holds up, because it blocks its thread.
 
 use std::{
     sync::{Arc, Weak},
@@ -10,30 +10,30 @@ use tokio::{
     time::{Instant, Interval, MissedTickBehavior, interval},
 };
 
-use super::driver::{Pilot, Waiting};
+use super::driver::{PendingRun, TaskDriver};
 
 /// The longest time that a call may hold up the other runs of its task.
 const HELD_UP: Duration = Duration::from_millis(100);
 
-/// The pilots of several runs.
+/// The drivers of several runs.
 #[derive(Default)]
-pub(super) struct Watch {
-    /// The pilots, and when each was last relieved. Pushed by `add`, cleaned by each look.
-    watched: Vec<(Weak<Pilot>, Option<Instant>)>,
+pub(super) struct Watchdog {
+    /// The drivers, and when each was last relieved. Pushed by `add`, cleaned by each look.
+    watched: Vec<(Weak<TaskDriver>, Option<Instant>)>,
     /// Made by the first wait.
     timer: Option<Interval>,
 }
 
-impl Watch {
-    /// Watches a pilot. On a runtime of one thread, a call that blocks holds up everything, so there is nothing to watch.
-    pub(super) fn add(&mut self, pilot: &Arc<Pilot>) {
-        if pilot.runs.len() > 1 && Handle::current().runtime_flavor() == RuntimeFlavor::MultiThread {
-            self.watched.push((Arc::downgrade(pilot), None));
+impl Watchdog {
+    /// Watches a driver. On a runtime of one thread, a call that blocks holds up everything, so there is nothing to watch.
+    pub(super) fn add(&mut self, driver: &Arc<TaskDriver>) {
+        if driver.runs.len() > 1 && Handle::current().runtime_flavor() == RuntimeFlavor::MultiThread {
+            self.watched.push((Arc::downgrade(driver), None));
         }
     }
 
-    /// Waits until calls hold pilots up, and returns others in their places. Cancel safe.
-    pub(super) async fn relieved(&mut self) -> Vec<Arc<Pilot>> {
+    /// Waits until calls hold drivers up, and returns others in their places. Cancel safe.
+    pub(super) async fn relieved(&mut self) -> Vec<Arc<TaskDriver>> {
         loop {
             if self.watched.is_empty() {
                 return std::future::pending().await;
@@ -51,20 +51,20 @@ impl Watch {
         }
     }
 
-    fn look(&mut self, now: Instant) -> Vec<Arc<Pilot>> {
+    fn look(&mut self, now: Instant) -> Vec<Arc<TaskDriver>> {
         let mut others = Vec::new();
-        self.watched.retain_mut(|(pilot, relieved)| {
-            let Some(pilot) = pilot.upgrade() else { return false };
+        self.watched.retain_mut(|(driver, relieved)| {
+            let Some(driver) = driver.upgrade() else { return false };
             // The first relief also reports what has ended.
             let since = match *relieved {
-                None => pilot.busy_since(),
+                None => driver.busy_since(),
                 Some(relieved) => {
-                    pilot.busy_since().filter(|_| pilot.has_more()).map(|since| since.max(relieved))
+                    driver.busy_since().filter(|_| driver.has_more()).map(|since| since.max(relieved))
                 }
             };
             if since.is_some_and(|since| now.saturating_duration_since(since) >= HELD_UP) {
                 *relieved = Some(now);
-                others.push(Arc::new(pilot.relieved()));
+                others.push(Arc::new(driver.relieved()));
             }
             true
         });
@@ -72,9 +72,10 @@ impl Watch {
         others
     }
 
-    /// Lets the pilots begin no further run. Returns the flights that wait for a pilot which a call may hold up.
-    pub(super) fn cancel_all(&mut self) -> Vec<Waiting> {
-        let pilots = std::mem::take(&mut self.watched).into_iter().filter_map(|(pilot, _)| pilot.upgrade());
-        pilots.filter(|pilot| pilot.busy_since().is_some()).flat_map(|pilot| pilot.cancel()).collect()
+    /// Lets the drivers begin no further run. Returns the pending runs for a driver which a call may hold up.
+    pub(super) fn cancel_all(&mut self) -> Vec<PendingRun> {
+        let drivers =
+            std::mem::take(&mut self.watched).into_iter().filter_map(|(driver, _)| driver.upgrade());
+        drivers.filter(|driver| driver.busy_since().is_some()).flat_map(|driver| driver.cancel()).collect()
     }
 }

@@ -10,7 +10,7 @@ use crate::{
 
 /// The runs that the executor may begin.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Vacancy {
+pub(crate) struct FreeCalls {
     /// Whether they are runs of transactional handlers. Other handlers have calls of their own.
     pub(crate) transactional: bool,
     /// How many may begin, at least one.
@@ -20,9 +20,9 @@ pub(crate) struct Vacancy {
 /// The runs of one handler.
 #[derive(Clone, Copy, Default)]
 struct Taken {
-    /// Runs under way. Raised by `begin`, lowered by `land`.
+    /// Runs under way. Raised by `begin`, lowered by `complete_run`.
     runs: usize,
-    /// The places in memory of their records that were not reported. Raised by `begin`, lowered by `land`.
+    /// The places in memory of their records that were not reported. Raised by `begin`, lowered by `complete_run`.
     places: usize,
 }
 
@@ -72,13 +72,13 @@ impl Shares {
 
     /// The most records that a run of this handler may take now, 0 if no run may begin. A handler that is alone has
     /// nothing to share.
-    pub(crate) fn longest_run(&self, handler: usize, vacancy: Vacancy) -> usize {
+    pub(crate) fn longest_run(&self, handler: usize, calls: FreeCalls) -> usize {
         let Taken { runs, places } = self.of(handler);
         if self.ramps.iter().any(|(number, most)| *number == handler && runs >= *most) {
             0
         } else if self.is_alone() {
             usize::MAX
-        } else if self.is_alone_in_kind(vacancy) || handlers::may_call(runs, vacancy.free) {
+        } else if self.is_alone_in_kind(calls) || handlers::may_call(runs, calls.free) {
             handlers::run_records(places, self.outside_runs())
         } else {
             0
@@ -86,13 +86,10 @@ impl Shares {
     }
 
     /// How many runs this handler could begin now, as far as calls limit them.
-    pub(crate) fn runs_left(&self, handler: usize, vacancy: Vacancy) -> usize {
+    pub(crate) fn runs_left(&self, handler: usize, calls: FreeCalls) -> usize {
         let runs = self.runs(handler);
-        let left = if self.is_alone_in_kind(vacancy) {
-            vacancy.free
-        } else {
-            handlers::calls_left(runs, vacancy.free)
-        };
+        let left =
+            if self.is_alone_in_kind(calls) { calls.free } else { handlers::calls_left(runs, calls.free) };
         let ramp = self.ramps.iter().find(|(number, _)| *number == handler);
         ramp.map_or(left, |(_, most)| left.min(most.saturating_sub(runs)))
     }
@@ -103,8 +100,8 @@ impl Shares {
         self.runs(handler) == 0 && self.rates.has_missed(handler)
     }
 
-    fn is_alone_in_kind(&self, vacancy: Vacancy) -> bool {
-        if vacancy.transactional { self.transactional < 2 } else { self.plain < 2 }
+    fn is_alone_in_kind(&self, calls: FreeCalls) -> bool {
+        if calls.transactional { self.transactional < 2 } else { self.plain < 2 }
     }
 
     /// Limits the runs of these handlers, and no longer those of others.
@@ -143,7 +140,7 @@ impl Shares {
     }
 
     /// A run was reported, or a part of it.
-    pub(crate) fn land(&mut self, run: &Run) {
+    pub(crate) fn complete_run(&mut self, run: &Run) {
         let places = self.places(run);
         let Some(taken) = self.taken.get_mut(run.entry.number) else { return };
         taken.runs = taken.runs.saturating_sub(usize::from(!run.goes_on));
@@ -206,10 +203,10 @@ mod tests {
 
     /// Begins runs until the first handler has its share. Returns the number.
     fn fill(shares: &mut Shares, run: &Run, calls: usize) -> usize {
-        let vacancy = |begun| Vacancy { transactional: false, free: calls - begun };
+        let free = |begun| FreeCalls { transactional: false, free: calls - begun };
         (0..calls)
             .take_while(|begun| {
-                let may = shares.longest_run(run.entry.number, vacancy(*begun)) > 0;
+                let may = shares.longest_run(run.entry.number, free(*begun)) > 0;
                 if may {
                     shares.begin(run);
                 }
@@ -224,14 +221,14 @@ mod tests {
         let mut shares = shares(&[one, two], 100_000);
         let [mut one, two] = runs(1);
         assert_eq!(fill(&mut shares, &one, 256), 192);
-        let left = Vacancy { transactional: false, free: 64 };
+        let left = FreeCalls { transactional: false, free: 64 };
         assert_eq!((shares.longest_run(0, left), shares.runs(0)), (0, 192));
         assert!(shares.longest_run(two.entry.number, left) > 0);
-        shares.land(&one);
+        shares.complete_run(&one);
         assert_eq!(shares.longest_run(0, left), 0, "more reports of the run follow");
         one.goes_on = false;
-        shares.land(&one);
-        assert!(shares.longest_run(0, Vacancy { free: 65, ..left }) > 0);
+        shares.complete_run(&one);
+        assert!(shares.longest_run(0, FreeCalls { free: 65, ..left }) > 0);
         assert_eq!(shares.runs(0), 191);
     }
 
@@ -243,7 +240,7 @@ mod tests {
         assert_eq!(fill(&mut shares, &one, 256), 7, "a third, which the last run exceeds");
         assert!(shares.longest_run(1, PLAIN) > 0);
         one.goes_on = false;
-        (0..7).for_each(|_| shares.land(&one));
+        (0..7).for_each(|_| shares.complete_run(&one));
         assert_eq!((shares.places, shares.is_any()), (0, false));
     }
 

@@ -36,7 +36,7 @@ pub(crate) struct FetchBudget {
 
 /// What to do next, as the memory allows.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) enum Step {
+pub(crate) enum FetchStep {
     FetchAll(FetchBudget),
     FetchPart(FetchBudget),
     /// Cut queues of at least this many records to half of it. If there are none, cut a handler. Then ask again.
@@ -216,7 +216,7 @@ impl Budget {
         is_wanted: bool,
         ownership: &Ownership,
         now: Instant,
-    ) -> Step {
+    ) -> FetchStep {
         self.sizing.follow(in_memory.records);
         let room = self.room_for_all(in_memory, &of_handler).filter(|_| is_wanted);
         if room.is_some() {
@@ -228,10 +228,10 @@ impl Budget {
         self.was_part = part.is_some();
         if let Some(next) = part.or(all) {
             self.released = self.released.without(next.partitions);
-            return if self.was_part { Step::FetchPart(next) } else { Step::FetchAll(next) };
+            return if self.was_part { FetchStep::FetchPart(next) } else { FetchStep::FetchAll(next) };
         }
         if !is_wanted || room.is_some() {
-            return Step::Wait;
+            return FetchStep::Wait;
         }
         // Memory that is full of outcomes waits for the database, not for a slow lane.
         if self.sizing.waits_for_database(in_memory.records) {
@@ -239,9 +239,9 @@ impl Budget {
         } else if now - *self.full_since.get_or_insert(now) >= self.sizing.busy_for() {
             self.full_since = None;
             self.sizing.shrink();
-            return Step::CutQueues(self.share());
+            return FetchStep::CutQueues(self.share());
         }
-        Step::Wait
+        FetchStep::Wait
     }
 
     fn hungry_part(
@@ -329,9 +329,9 @@ mod tests {
     /// The limit of the next fetch with this many records in memory: 0 to wait, and `None` to cut.
     fn limit_at(budget: &mut Budget, records: usize, now: Instant) -> Option<usize> {
         match budget.next_step(holding(records), |_| 0, true, &fixtures::owning_all(), now) {
-            Step::FetchAll(next) | Step::FetchPart(next) => Some(next.limit),
-            Step::Wait => Some(0),
-            Step::CutQueues(_) => None,
+            FetchStep::FetchAll(next) | FetchStep::FetchPart(next) => Some(next.limit),
+            FetchStep::Wait => Some(0),
+            FetchStep::CutQueues(_) => None,
         }
     }
 
@@ -345,8 +345,8 @@ mod tests {
 
     fn fetched(budget: &mut Budget, ownership: &Ownership) -> PartitionSet {
         match budget.next_step(holding(0), |_| 0, true, ownership, Instant::now()) {
-            Step::FetchAll(budget) | Step::FetchPart(budget) => budget.partitions,
-            Step::CutQueues(_) | Step::Wait => PartitionSet::EMPTY,
+            FetchStep::FetchAll(budget) | FetchStep::FetchPart(budget) => budget.partitions,
+            FetchStep::CutQueues(_) | FetchStep::Wait => PartitionSet::EMPTY,
         }
     }
 
@@ -496,7 +496,7 @@ mod tests {
         let now = Instant::now();
         let mut next =
             |records, of_a| match budget.next_step(holding(records), |_| of_a, false, &ownership, now) {
-                Step::FetchPart(next) => Some((next.handlers, next.limit)),
+                FetchStep::FetchPart(next) => Some((next.handlers, next.limit)),
                 _ => None,
             };
         assert_eq!(next(0, 0), Some((only.clone(), 100)));

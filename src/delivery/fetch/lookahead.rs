@@ -73,7 +73,7 @@ pub(crate) struct Round {
 
 /// What a round has learned.
 #[derive(Default)]
-pub(crate) struct Found {
+pub(crate) struct Listings {
     /// The records that picked ones would have overtaken.
     pub(super) passed: Vec<Listed>,
     pub(super) listings: [Option<Listing>; PASSES],
@@ -249,7 +249,7 @@ impl Lookahead {
     }
 
     /// The fetch of a round has ended, with or without an error.
-    pub(crate) fn end(&mut self, found: Found, groups: &Groups, now: Instant) {
+    pub(crate) fn end(&mut self, found: Listings, groups: &Groups, now: Instant) {
         let took = now - self.began;
         self.next_round = now + took.max(LEAST_PAUSE);
         self.next_sampled = found.next_sampled.unwrap_or(self.next_sampled);

@@ -13,7 +13,7 @@ mod sizing;
 mod stop_reads;
 mod withheld;
 
-pub(super) use budget::{Blocked, FetchBudget, Step};
+pub(super) use budget::{Blocked, FetchBudget, FetchStep};
 pub(super) use lookahead::{Lookahead, Need};
 pub(super) use planner::Planner;
 pub(super) use query::fetch;

@@ -7,10 +7,10 @@ use std::time::Duration;
 use tokio::time::Instant;
 
 use super::{
-    budget::{Blocked, Budget, FetchBudget, Step},
+    budget::{Blocked, Budget, FetchBudget, FetchStep},
     head_search::HeadSearch,
     lookahead::Round,
-    poll_backoff::Listening,
+    poll_backoff::PollBackoff,
     request::{FetchRequest, Kind},
     stop_reads::StopReads,
     withheld::Withheld,
@@ -46,7 +46,7 @@ pub(crate) struct Planner {
     /// When a fetch is due by itself. Written by `due_in`, `pause` and `fire`.
     timers: Timers,
     /// When to fetch records of other processes. Written when a fetch of all partitions begins and ends.
-    listening: Listening,
+    poll_backoff: PollBackoff,
     /// The number of the first partition of the next fetch: the one behind the last record of the last fetch.
     turn: u8,
     /// The same for due records, in fetches of all partitions and in the others. Set by `answered`.
@@ -82,7 +82,7 @@ impl Planner {
             readings: Readings::default(),
             stop_reads: StopReads::none(),
             timers: Timers::new(instance, config.poll_interval, now),
-            listening: Listening::new(listen_state),
+            poll_backoff: PollBackoff::new(listen_state),
             turn: 0,
             due_turns: [0; 2],
             wanted: true,
@@ -98,7 +98,7 @@ impl Planner {
     /// There may be records that the last fetch has not seen.
     pub(crate) fn want(&mut self) {
         self.wanted = true;
-        self.listening.ask();
+        self.poll_backoff.ask();
         self.budget.news();
     }
 
@@ -203,9 +203,9 @@ impl Planner {
         of_handler: impl Fn(usize) -> usize,
         ownership: &Ownership,
         now: Instant,
-    ) -> Step {
+    ) -> FetchStep {
         if !self.timers.may_fetch(now) {
-            return Step::Wait;
+            return FetchStep::Wait;
         }
         self.began = now;
         self.budget.next_step(in_memory, of_handler, self.wanted || self.due_wanted, ownership, now)
@@ -235,10 +235,10 @@ impl Planner {
         }
         let missed = std::mem::take(&mut self.missed);
         // Missed records are in the table already, although the version of the database stays the same.
-        let version = self.listening.version.filter(|_| missed.is_empty());
+        let version = self.poll_backoff.version.filter(|_| missed.is_empty());
         let leaves_out = request.handlers != Handlers::Every || self.any_paused;
         let reading = self.readings.begin(request.partitions, missed, leaves_out).into();
-        request.kind = Kind::All { reading, asked: self.listening.begin(), version };
+        request.kind = Kind::All { reading, asked: self.poll_backoff.begin(), version };
         request.first_due = self.due_wanted.then_some(self.due_turns[0]);
         (self.wanted, self.due_wanted) = (false, false);
         request
@@ -287,21 +287,21 @@ impl Planner {
 
     /// When to call [`Planner::fire`].
     pub(crate) fn next_timer(&self, now: Instant) -> Instant {
-        let others = [self.listening.next(), self.budget.next_news()].into_iter().flatten();
+        let others = [self.poll_backoff.next(), self.budget.next_news()].into_iter().flatten();
         others.fold(self.timers.next(self.wanted, now), Instant::min)
     }
 
     /// Takes the timers whose time has come. Returns whether one of them is a poll.
     pub(crate) fn fire(&mut self, in_memory: usize, now: Instant) -> bool {
-        self.wanted |= self.listening.fire(now);
+        self.wanted |= self.poll_backoff.fire(now);
         self.budget.fire(now);
         let fired = self.timers.fire(now);
         if fired.due {
             self.due_wanted = true;
             // No reason is known, so the fetch counts as one that this process has not asked for.
-            let asked = self.listening.is_asked();
+            let asked = self.poll_backoff.is_asked();
             self.want();
-            self.listening.asked_only(asked);
+            self.poll_backoff.asked_only(asked);
         }
         let Some(polls) = fired.poll else { return false };
         // Other processes can make a record pending below the watermark: by a repair, or by an insert with an

@@ -10,7 +10,7 @@ use tokio::time::Instant;
 use crate::{rules::pacing, state::status::ListenState};
 
 /// What this process knows of the commits of other processes.
-pub(super) struct Listening {
+pub(super) struct PollBackoff {
     /// Whether notifications of other processes are received. Changed by the runtime.
     listen_state: ListenState,
     /// When a record of another process was found last. Written by `end`, cleared when the pause has reached
@@ -25,7 +25,7 @@ pub(super) struct Listening {
     pub(super) version: Option<i64>,
 }
 
-impl Listening {
+impl PollBackoff {
     pub(super) fn new(listen_state: ListenState) -> Self {
         Self { listen_state, found_at: None, asked: true, next: None, version: None }
     }
@@ -92,42 +92,42 @@ mod tests {
     const INTERVAL: Duration = Duration::from_secs(2);
 
     /// The pause after a fetch. `asked`: this process has asked for it; `found`: it has brought new records.
-    fn pause_after(listening: &mut Listening, asked: bool, found: bool) -> Option<Duration> {
-        listening.end(asked, found, None, INTERVAL, 256, Instant::now());
-        Some(listening.next? - Instant::now())
+    fn pause_after(poll_backoff: &mut PollBackoff, asked: bool, found: bool) -> Option<Duration> {
+        poll_backoff.end(asked, found, None, INTERVAL, 256, Instant::now());
+        Some(poll_backoff.next? - Instant::now())
     }
 
     #[tokio::test(start_paused = true)]
     async fn fetches_follow_what_was_found_unasked_until_all_is_silent() {
-        let mut listening = Listening::new(ListenState::default());
-        assert_eq!(pause_after(&mut listening, true, true), None, "of this process");
-        assert_eq!(pause_after(&mut listening, false, false), None);
+        let mut poll_backoff = PollBackoff::new(ListenState::default());
+        assert_eq!(pause_after(&mut poll_backoff, true, true), None, "of this process");
+        assert_eq!(pause_after(&mut poll_backoff, false, false), None);
         let ms = Duration::from_millis;
-        assert_eq!(pause_after(&mut listening, false, true), Some(ms(5)));
+        assert_eq!(pause_after(&mut poll_backoff, false, true), Some(ms(5)));
         tokio::time::advance(ms(400)).await;
-        assert_eq!(pause_after(&mut listening, true, true), Some(ms(100)), "silent for as long");
+        assert_eq!(pause_after(&mut poll_backoff, true, true), Some(ms(100)), "silent for as long");
         tokio::time::advance(4 * INTERVAL).await;
-        assert_eq!(pause_after(&mut listening, false, false), None, "polls are enough");
+        assert_eq!(pause_after(&mut poll_backoff, false, false), None, "polls are enough");
     }
 
     #[tokio::test(start_paused = true)]
     async fn who_is_told_of_the_others_does_not_poll_for_their_records() {
         let listen_state = ListenState::default();
         listen_state.set(true);
-        let mut listening = Listening::new(listen_state.clone());
-        assert_eq!(pause_after(&mut listening, false, true), None);
+        let mut poll_backoff = PollBackoff::new(listen_state.clone());
+        assert_eq!(pause_after(&mut poll_backoff, false, true), None);
         listen_state.set(false);
-        assert!(pause_after(&mut listening, false, true).is_some());
+        assert!(pause_after(&mut poll_backoff, false, true).is_some());
     }
 
     #[tokio::test(start_paused = true)]
     async fn a_fetch_is_asked_for_once() {
-        let mut listening = Listening::new(ListenState::default());
-        assert!(listening.begin(), "the first");
-        listening.ask();
-        listening.asked_only(false);
-        assert!(!listening.begin(), "only a poll");
-        listening.ask();
-        assert!(listening.begin() && !listening.begin());
+        let mut poll_backoff = PollBackoff::new(ListenState::default());
+        assert!(poll_backoff.begin(), "the first");
+        poll_backoff.ask();
+        poll_backoff.asked_only(false);
+        assert!(!poll_backoff.begin(), "only a poll");
+        poll_backoff.ask();
+        assert!(poll_backoff.begin() && !poll_backoff.begin());
     }
 }

@@ -5,7 +5,7 @@ use std::{collections::BTreeSet, sync::Arc, time::Duration};
 use tokio::time::Instant;
 
 use super::{
-    lookahead::{Found, PAGE, PASSES, Round, in_order},
+    lookahead::{Listings, PAGE, PASSES, Round, in_order},
     request::{FetchRequest, FetchResult, Kind, Selection},
 };
 use crate::{
@@ -152,7 +152,7 @@ async fn list_pages(
     partitions: PartitionSet,
     selection: &Selection,
     pick: Pick<'_>,
-    found: &mut Found,
+    found: &mut Listings,
 ) -> Result<(), StoreError> {
     // Rounds leave out the due records of saturated handlers, so only a sweep brings those of quiet tenants, and the
     // delayed events of the group's other members.

@@ -2,7 +2,7 @@
 
 use std::{sync::Arc, time::Duration};
 
-use super::lookahead::{Found, Round};
+use super::lookahead::{Listings, Round};
 use crate::{
     delivery::{absences::Sighting, outage::Search, scope::Scope},
     handler::{Groups, Registry},
@@ -93,7 +93,7 @@ pub(crate) struct FetchResult {
     pub(super) reading: Option<Box<Reading>>,
     pub(super) version: Option<i64>,
     /// What a [`Kind::Lookahead`] has learned besides its records.
-    pub(crate) found: Found,
+    pub(crate) found: Listings,
     /// Whether it has met an unknown handler for the first time, which may have left the default group.
     pub(crate) has_placed: bool,
     /// `None` if it has not read the workers' reports.

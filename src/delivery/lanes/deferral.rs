@@ -45,8 +45,8 @@ impl Lanes {
     fn set_deferred(&mut self, lane: LaneId, is_deferred: bool) {
         let Some(state) = self.table.get_mut(lane) else { return };
         state.is_deferred = is_deferred;
-        self.wishes.read_stops_of(&state.name);
-        self.wishes.due = true;
+        self.effects.read_stops_of(&state.name);
+        self.effects.due = true;
         self.abandon(lane);
     }
 }

@@ -1,4 +1,4 @@
-//! What the lanes want of the other stations. The dispatcher takes the wishes after each event.
+//! What the lanes want of the other stages. The dispatcher takes the effects after each event.
 
 use std::time::Duration;
 
@@ -12,9 +12,9 @@ use crate::{
     telemetry::Signal,
 };
 
-/// The wishes since they were last taken.
+/// The effects since they were last taken.
 #[derive(Default)]
-pub(crate) struct Wishes {
+pub(crate) struct Effects {
     /// Writes for the settler.
     pub(crate) writes: Vec<Write>,
     /// Signals for the observers.
@@ -38,7 +38,7 @@ pub(crate) struct Wishes {
     pub(crate) released: PartitionSet,
 }
 
-impl Wishes {
+impl Effects {
     /// This lane goes on, perhaps in steps: its row says how far.
     pub(super) fn read_stops_of(&mut self, lane: &Lane) {
         self.stops.insert(key_of(lane));

@@ -16,7 +16,7 @@ use crate::{
     handler::Entry,
     model::record::{Change, Defect, Lane, OnFailure, Record, StopReason},
     partition::Partition,
-    rules::crashes::Care,
+    rules::crashes::CrashTracking,
     state::ownership::Permit,
     telemetry::Signal,
 };
@@ -37,7 +37,7 @@ impl Lanes {
             return;
         }
         let permit = permit.filter(|_| self.rejoin(&record));
-        let Some(permit) = permit else { return self.wishes.missed.insert(partition) };
+        let Some(permit) = permit else { return self.effects.missed.insert(partition) };
         let handler = self.names.of_record(&record, entry.map(Arc::as_ref));
         let name =
             |record: &Record| Lane { partition, key: record.delivery.key.clone(), handler: handler.clone() };
@@ -57,9 +57,9 @@ impl Lanes {
         if admitted == Admission::Miss {
             // The write that has made the row stale is durable already, so nothing else would prompt another fetch.
             if stale && stop.is_some() && !self.is_rejoining {
-                (self.wishes.fetch, self.wishes.due) = (true, true);
+                (self.effects.fetch, self.effects.due) = (true, true);
             }
-            return self.wishes.missed.insert(partition);
+            return self.effects.missed.insert(partition);
         }
         let delivery = &mut Arc::make_mut(&mut record).delivery;
         delivery.generation = permit.generation();
@@ -90,7 +90,7 @@ impl Lanes {
                 return self.queue_unroutable(lane, record, permit);
             }
             let (signal, error) = malformed(&record, defect, rule);
-            self.wishes.signals.push(signal);
+            self.effects.signals.push(signal);
             return self.write_outcome(
                 lane,
                 &record,
@@ -103,20 +103,20 @@ impl Lanes {
             (Admission::Wait, _) => {
                 self.memory.defer(id);
                 let Some(entry) = entry else { return self.queue_unroutable(lane, record, permit) };
-                let (handler, care) = (entry.number, Care::Usual);
+                let (handler, tracking) = (entry.number, CrashTracking::Usual);
                 let item = Item {
                     record,
                     handler,
                     permit,
                     stops_lane: false,
-                    care,
+                    tracking,
                     expires: None,
                     fetched_at: began,
                 };
                 self.ready.push(&mut self.table, lane, entry, item);
             }
             (Admission::Misplaced { belongs }, _) => {
-                self.wishes.signals.push(Signal::Quarantined { record: id, partition, belongs });
+                self.effects.signals.push(Signal::Quarantined { record: id, partition, belongs });
                 let error = format!("stood in partition {partition}, but its key belongs to {belongs}");
                 let change = Change::Fail { error, lane: OnFailure::Continue, counted: true };
                 self.write(lane, &record, change, permit);
@@ -126,10 +126,10 @@ impl Lanes {
             }
             (Admission::Queue { .. }, None) => self.queue_unroutable(lane, record, permit),
             (Admission::Queue { stops_lane }, Some(entry)) => {
-                let care = self.suspects.care(partition, Some(id));
+                let tracking = self.suspects.tracking(partition, Some(id));
                 let expires = record.delivery.expires_in.map(|left| began.saturating_add(left));
                 let handler = entry.number;
-                let item = Item { record, handler, permit, stops_lane, care, expires, fetched_at: began };
+                let item = Item { record, handler, permit, stops_lane, tracking, expires, fetched_at: began };
                 match self.suspects.spent(id) {
                     Some(crashes) => self.give_up(lane, item, crashes, entry),
                     None => self.ready.push(&mut self.table, lane, entry, item),
@@ -142,7 +142,7 @@ impl Lanes {
     fn give_up(&mut self, lane: LaneId, item: Item, crashes: u32, entry: &Entry) {
         let error = crashed(crashes);
         let attempts = item.record.failures() + 1;
-        self.wishes.signals.push(failed(&item.record, attempts, &error, entry.lane_rules));
+        self.effects.signals.push(failed(&item.record, attempts, &error, entry.lane_rules));
         let change = Change::Fail { error, lane: entry.lane_rules.on_failure, counted: true };
         self.write_outcome(lane, &item.record, item.permit, change);
     }
@@ -156,7 +156,7 @@ impl Lanes {
             handler: NO_HANDLER,
             permit,
             stops_lane: false,
-            care: Care::Usual,
+            tracking: CrashTracking::Usual,
             expires: None,
             fetched_at: Duration::ZERO,
         });
@@ -187,7 +187,7 @@ impl Lanes {
         let id = record.delivery.id;
         if let Some(defect) = record.delivery.defect {
             let (signal, error) = malformed(record, defect, OnFailure::Block);
-            self.wishes.signals.push(signal);
+            self.effects.signals.push(signal);
             self.stop(lane, id, StopReason::Blocked);
             return self.write(
                 lane,
@@ -199,7 +199,7 @@ impl Lanes {
         // Its handler has left the group since it was queued.
         if self.table.get(lane).is_some_and(|state| state.name != self.names.of(&record.lane())) {
             self.requeue(id);
-            (self.wishes.fetch, self.wishes.due) = (true, true);
+            (self.effects.fetch, self.effects.due) = (true, true);
             return self.pass(lane);
         }
         let record_type = record.delivery.record_type.to_string();
@@ -207,7 +207,7 @@ impl Lanes {
             self.write_outcome(lane, record, permit, wait_apart(record.delivery.age));
             return self.pass(lane);
         }
-        self.wishes.signals.push(Signal::Unroutable { record: id, lane: record.lane(), record_type });
+        self.effects.signals.push(Signal::Unroutable { record: id, lane: record.lane(), record_type });
         self.stop(lane, id, StopReason::Unroutable);
         self.write(lane, record, Change::Unroutable, permit);
     }

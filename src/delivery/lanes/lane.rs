@@ -2,19 +2,19 @@
 
 use std::{sync::Arc, time::Duration};
 
-use super::{stop::StopState, turns::Turns};
+use super::{stop::StopState, turns::TenantTurns};
 use crate::{
     delivery::work::{Item, Items},
     handler::Entry,
     model::record::{Lane, RecordId},
     rules::{
         cluster::handover::{Handlers, bit},
-        crashes::Care,
+        crashes::CrashTracking,
         fairness::tenants::Tenant,
     },
 };
 
-/// A lane in memory. The table writes the name, the hash and the tenant, the station all other fields.
+/// A lane in memory. The table writes the name, the hash and the tenant, the stage all other fields.
 pub(super) struct LaneState {
     /// Never changes.
     pub(super) name: Lane,
@@ -88,7 +88,7 @@ impl LaneState {
 
     /// Whether the next record of the lane runs by itself, because it is suspected.
     pub(super) fn is_suspected(&self) -> bool {
-        self.queue.first().is_some_and(|item| item.care != Care::Usual)
+        self.queue.first().is_some_and(|item| item.tracking != CrashTracking::Usual)
     }
 
     /// Whether the lane goes on while earlier records of it are about to be held. A record admitted now would
@@ -105,9 +105,9 @@ impl LaneState {
     }
 
     /// Makes the lane ready if it may run. Returns whether it was not ready before.
-    pub(super) fn becomes_ready(&mut self, turns: &Turns) -> bool {
+    pub(super) fn becomes_ready(&mut self, turns: &TenantTurns) -> bool {
         let Some(head) = self.queue.first() else { return false };
-        let has_turn = head.care != Care::Alone || turns.is_of(head.record.delivery.id);
+        let has_turn = head.tracking != CrashTracking::Alone || turns.is_of(head.record.delivery.id);
         let written = !self.is_deferred && !self.waits_for_writes();
         let may_run = (self.stop.is_none() || head.stops_lane) && has_turn && written;
         let becomes = !self.running && !self.ready && may_run;
@@ -126,7 +126,7 @@ impl LaneState {
         // A record that stops its lane runs alone, because its outcome decides what follows.
         let most = if self.stop.is_some() || self.is_suspected() { 1 } else { most };
         let handler = self.queue.first().map(|item| item.handler);
-        let alike = |item: &&Item| Some(item.handler) == handler && item.care == Care::Usual;
+        let alike = |item: &&Item| Some(item.handler) == handler && item.tracking == CrashTracking::Usual;
         let most = 1 + self.queue.iter().take(most).skip(1).take_while(alike).count();
         self.taken = Taken {
             handler: handler.map_or(0, bit),
@@ -177,7 +177,7 @@ mod tests {
             lane.stop = Some(StopState::by_this_instance(1, StopReason::Retrying));
         };
         assert_eq!(taken(9, stopped), (vec![1], vec![2, 3, 4, 5]), "its outcome decides what follows");
-        let suspected = |lane: &mut LaneState| lane.queue[0].care = Care::Alone;
+        let suspected = |lane: &mut LaneState| lane.queue[0].tracking = CrashTracking::Alone;
         assert_eq!(taken(9, suspected), (vec![1], vec![2, 3, 4, 5]), "it may end the process");
     }
 }

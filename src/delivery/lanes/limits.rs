@@ -11,7 +11,7 @@ use crate::{
     delivery::{
         fairness::{
             quotas::{HandlerTenant, Holding},
-            shares::{Shares, Vacancy},
+            shares::{FreeCalls, Shares},
         },
         work::LaneId,
     },
@@ -107,7 +107,7 @@ impl Limits {
     pub(super) fn next(
         &mut self,
         shares: &Shares,
-        vacancy: Vacancy,
+        calls: FreeCalls,
         now: Instant,
         head: impl Fn(LaneId) -> Option<RecordId>,
         queued: impl Fn(LaneId) -> usize,
@@ -115,16 +115,16 @@ impl Limits {
         let elapsed = now - *self.start.get_or_insert(now);
         let (mut next, mut kept) = (None, 0);
         for (number, limited) in &self.limited {
-            if limited.waiting.is_empty() || limited.transactional != vacancy.transactional {
+            if limited.waiting.is_empty() || limited.transactional != calls.transactional {
                 continue;
             }
             let running = shares.runs(*number);
             if limited.may_start(running).is_none_or(|at| at > elapsed)
-                || shares.longest_run(*number, vacancy) == 0
+                || shares.longest_run(*number, calls) == 0
             {
                 continue;
             }
-            let free = || shares.runs_left(*number, vacancy).min(limited.concurrency - running);
+            let free = || shares.runs_left(*number, calls).min(limited.concurrency - running);
             let reserve = limited.has_reserve.then(|| HandlerCalls { running, free: free() });
             let Some(lane) = limited.waiting.first(reserve) else { continue };
             if self.is_blocked(*number) && head(lane).is_none_or(|id| !self.probes.contains(&id)) {
@@ -151,7 +151,7 @@ impl Limits {
                 next = Some((rank, *number, reserve));
             }
         }
-        self.keeps_all_calls = kept >= vacancy.free;
+        self.keeps_all_calls = kept >= calls.free;
         let (_, number, reserve) = next.filter(|_| !self.keeps_all_calls)?;
         self.limited.get_mut(&number)?.waiting.pop(reserve)
     }
@@ -229,7 +229,7 @@ mod tests {
         }
         let next = (limits.next(&shares, PLAIN, now, head, |_| 1), limits.next_start(&shares, now));
         assert_eq!(next, (None, None), "it waits for an end");
-        shares.land(&run(&ownership));
+        shares.complete_run(&run(&ownership));
         assert_eq!(limits.next(&shares, TRANSACTIONAL, now, head, |_| 1), None, "none is transactional");
         assert_eq!(limits.next(&shares, PLAIN, now, head, |_| 1), Some(LaneId(3)));
     }

@@ -41,8 +41,8 @@ impl Lanes {
         self.split_foreign(stored);
         let returned = self.releases.take_list(stops, of, |lane| self.table.stop_of(lane).is_some());
         // A fetch may have left out records of these lanes that are pending again.
-        self.wishes.released = self.wishes.released.union(released).union(returned);
-        self.wishes.fetch |= !released.union(returned).is_empty();
+        self.effects.released = self.effects.released.union(released).union(returned);
+        self.effects.fetch |= !released.union(returned).is_empty();
     }
 
     /// Ends the stops in memory that a list refutes. Returns their partitions.
@@ -106,9 +106,9 @@ impl Lanes {
     pub(super) fn read_stops_first(&mut self, record: &Record) {
         let lane = self.names.shared(&record.lane());
         self.fetches.mark_stale(&lane);
-        self.wishes.read_stops_of(&lane);
-        self.wishes.missed.insert(lane.partition);
-        self.wishes.due = true;
+        self.effects.read_stops_of(&lane);
+        self.effects.missed.insert(lane.partition);
+        self.effects.due = true;
     }
 
     /// If the lane of a fetched record is detached and no longer stopped, lets it rejoin its group. Returns false if the
@@ -125,7 +125,7 @@ impl Lanes {
         }
         self.fetches.mark_stale(&self.names.shared(&own));
         self.is_rejoining = true;
-        self.wishes.fetch |= !is_at_work;
+        self.effects.fetch |= !is_at_work;
         false
     }
 }

@@ -16,7 +16,7 @@ const ENOUGH: usize = 4;
 const SATURATED_AT: usize = 32;
 
 /// The state of the lanes at one moment, after all runs that may start have started.
-pub(crate) struct Survey {
+pub(crate) struct LaneLoad {
     /// The records in slow lanes.
     pub(crate) slow: usize,
     /// The numbers of the handlers that cannot start what they have.
@@ -25,7 +25,7 @@ pub(crate) struct Survey {
 
 impl Lanes {
     /// What the lanes wait for at this time on the clock.
-    pub(crate) fn survey(&self, now: Duration) -> Survey {
+    pub(crate) fn load(&self, now: Duration) -> LaneLoad {
         let (mut slow, mut waiting) = (0, Vec::new());
         for (_, state) in self.table.iter() {
             let oldest =
@@ -42,16 +42,16 @@ impl Lanes {
             }
         }
         let least = (self.ready.max_in_flight() / SATURATED_AT).max(1);
-        Survey { slow, saturated: (0..waiting.len()).filter(|number| waiting[*number] >= least).collect() }
+        LaneLoad { slow, saturated: (0..waiting.len()).filter(|number| waiting[*number] >= least).collect() }
     }
 
     /// The quotas of a round that begins with this many places of memory free. The records behind a running call count too,
     /// or a backlog on a few keys would seem to have nothing waiting.
-    pub(crate) fn quotas(&self, free: usize, survey: &Survey) -> Quotas {
+    pub(crate) fn quotas(&self, free: usize, load: &LaneLoad) -> Quotas {
         if !self.table.separator.is_set() {
             return Quotas::default();
         }
-        let mut quotas = Quotas::new(self.ready.max_in_flight(), free, survey.saturated.clone());
+        let mut quotas = Quotas::new(self.ready.max_in_flight(), free, load.saturated.clone());
         for (_, state) in self.table.iter() {
             for items in state.queue.chunk_by(|one, next| one.handler == next.handler) {
                 let of = HandlerTenant { handler: items[0].handler, tenant: state.tenant };
@@ -72,10 +72,10 @@ impl Lanes {
     }
 
     /// Whether a further record of this stored lane would only wait in memory.
-    pub(crate) fn has_enough(&self, stored: &Lane, survey: &Survey) -> bool {
+    pub(crate) fn has_enough(&self, stored: &Lane, load: &LaneLoad) -> bool {
         self.state_of(stored).is_some_and(|state| {
             let is_saturated =
-                state.entry.as_ref().is_some_and(|entry| survey.saturated.contains(&entry.number));
+                state.entry.as_ref().is_some_and(|entry| load.saturated.contains(&entry.number));
             state.is_deferred || records(state) >= if is_saturated { 1 } else { ENOUGH }
         })
     }

@@ -16,8 +16,8 @@ use crate::{
 
 impl Lanes {
     /// Takes over the outcomes of a run.
-    pub(crate) fn land(&mut self, run: Run) {
-        self.ready.land(&self.table, &run);
+    pub(crate) fn complete_run(&mut self, run: Run) {
+        self.ready.complete_run(&self.table, &run);
         for LaneRun { lane, items, over, .. } in run.lanes {
             let mut untried = Items::new();
             let mut lost = false;
@@ -37,15 +37,15 @@ impl Lanes {
                     }
                     Outcome::Aborted(error) => {
                         let signal = error.signal();
-                        self.wishes.signals.push(signal);
-                        self.wishes.pause = true;
+                        self.effects.signals.push(signal);
+                        self.effects.pause = true;
                         self.requeue(item.id());
                         lost = true;
                     }
                 }
             }
             // A lost record may be a delayed one, which only a read of the due records returns.
-            self.wishes.due |= lost;
+            self.effects.due |= lost;
             if over {
                 self.take_back(lane, untried, lost);
                 if let Some(state) = self.table.get_mut(lane) {
@@ -61,13 +61,14 @@ impl Lanes {
         let id = record.delivery.id;
         if !lane_goes_on(&change) {
             let reason = match change {
-                Change::Retry { .. } | Change::Wait { .. } => StopReason::Retrying,
+                Change::Retry { .. } | Change::BackdatedRetry { .. } => StopReason::Retrying,
                 Change::Unroutable => StopReason::Unroutable,
                 _ => StopReason::Blocked,
             };
             self.stop(lane, id, reason);
         }
-        let passes = matches!(change, Change::Retry { stop: false, .. } | Change::Wait { stop: false, .. });
+        let passes =
+            matches!(change, Change::Retry { stop: false, .. } | Change::BackdatedRetry { stop: false, .. });
         self.write(lane, record, change, permit);
         // The record had stopped its lane for another reason than a failure, or under other settings.
         if passes && self.stop_of(lane).is_some_and(|stop| stop.record == id) {
@@ -82,7 +83,7 @@ impl Lanes {
         self.end(id);
         if item.stops_lane {
             self.resume(lane, id);
-            self.wishes.read_stops_of(&item.record.lane());
+            self.effects.read_stops_of(&item.record.lane());
         }
     }
 
@@ -94,10 +95,10 @@ impl Lanes {
                 for item in untried {
                     if item.id() == stop.record {
                         if item.permit.is_discarded() {
-                            self.wishes.read_stops_of(&item.record.lane());
+                            self.effects.read_stops_of(&item.record.lane());
                         }
                         self.requeue(stop.record);
-                        self.wishes.due = true;
+                        self.effects.due = true;
                     } else {
                         self.hold(lane, item, stop.record);
                     }
@@ -111,7 +112,7 @@ impl Lanes {
                 state.queue.insert_many(0, untried);
                 if given_up {
                     self.abandon(lane);
-                    self.wishes.fetch = true;
+                    self.effects.fetch = true;
                 }
             }
         }
@@ -155,7 +156,7 @@ impl Lanes {
                 self.set_aside(&write);
             }
         }
-        self.wishes.writes.push(write);
+        self.effects.writes.push(write);
     }
 
     /// Takes over the result of a settle.
@@ -165,8 +166,8 @@ impl Lanes {
         if settled.held < holds.clone().count() {
             // A lane was released meanwhile. Its records are pending and will be fetched.
             let lanes = holds.filter_map(|(_, origin)| self.table.get(origin.lane));
-            self.wishes.stops.extend(lanes.map(|state| key_of(&state.name)));
-            (self.wishes.missed, self.wishes.fetch) = (PartitionSet::ALL, true);
+            self.effects.stops.extend(lanes.map(|state| key_of(&state.name)));
+            (self.effects.missed, self.effects.fetch) = (PartitionSet::ALL, true);
         }
         let mut of_lanes = 0;
         for (Settlement { id, change, .. }, Origin { lane, .. }) in
@@ -184,7 +185,7 @@ impl Lanes {
         }
         // Some records were not in the expected state. They have left memory, so a fetch searches for them.
         if settled.applied + settled.held < batch.len() - of_lanes {
-            self.wishes.missed = PartitionSet::ALL;
+            self.effects.missed = PartitionSet::ALL;
         }
     }
 
@@ -203,7 +204,7 @@ impl Lanes {
                 // durable yet.
                 let came_later = |stop: StopState| stop.durable_since.is_none();
                 if let Some(state) = self.table.get(lane).filter(|_| releasing) {
-                    self.wishes.read_stops_of(&state.name);
+                    self.effects.read_stops_of(&state.name);
                 }
                 if !(matches!(change, Change::Resume) && self.stop_of(lane).is_some_and(came_later)) {
                     self.resume(lane, id);
@@ -212,7 +213,7 @@ impl Lanes {
             Change::Split { .. } => {
                 // The whole stop may have begun a release in steps first, so only a list shows what is left of it.
                 if let Some(state) = self.table.get(lane) {
-                    self.wishes.read_stops_of(&state.name);
+                    self.effects.read_stops_of(&state.name);
                     self.fetches.mark_stale(&state.name);
                 }
                 self.resume(lane, id);
@@ -221,14 +222,14 @@ impl Lanes {
                 if let Some(state) = self.table.get(lane) {
                     self.releases.step_ends(&state.name);
                     self.fetches.mark_stale(&state.name);
-                    self.wishes.read_stops_of(&state.name);
+                    self.effects.read_stops_of(&state.name);
                 }
             }
-            Change::Retry { delay, stop, .. } | Change::Wait { delay, stop, .. } => {
+            Change::Retry { delay, stop, .. } | Change::BackdatedRetry { delay, stop, .. } => {
                 if *stop {
                     self.stop_is_durable(lane, id);
                 }
-                self.wishes.due_in.push(*delay);
+                self.effects.due_in.push(*delay);
             }
             Change::Fail { lane: OnFailure::Block, .. } | Change::Unroutable => {
                 self.stop_is_durable(lane, id);
@@ -239,8 +240,8 @@ impl Lanes {
                 // A handler's own transaction, which is no settle, has let the lane go on meanwhile. The held
                 // record is pending again, and fetches since then have left it out and may have gone past it.
                 if state.stop.is_none() {
-                    self.wishes.missed.insert(state.name.partition);
-                    self.wishes.fetch = true;
+                    self.effects.missed.insert(state.name.partition);
+                    self.effects.fetch = true;
                 }
             }
         }
@@ -280,21 +281,21 @@ impl Lanes {
     pub(super) fn resume(&mut self, lane: LaneId, record: RecordId) {
         if self.stop_of(lane).is_some_and(|stop| stop.record == record) {
             self.end_stop(lane);
-            self.wishes.fetch = true;
+            self.effects.fetch = true;
         }
     }
 
     pub(super) fn end_stop(&mut self, lane: LaneId) {
         match self.table.get_mut(lane) {
             Some(state) => {
-                self.wishes.missed.insert(state.name.partition);
+                self.effects.missed.insert(state.name.partition);
                 self.fetches.mark_stale(&state.name);
                 state.stop = None;
                 if self.names.is_detached(&state.name) {
-                    self.wishes.read_stops_of(&state.name);
+                    self.effects.read_stops_of(&state.name);
                 }
             }
-            None => self.wishes.missed = PartitionSet::ALL,
+            None => self.effects.missed = PartitionSet::ALL,
         }
         self.table.remove_if_idle(lane);
     }
@@ -302,7 +303,7 @@ impl Lanes {
     /// The outcome of the record is durable.
     fn end(&mut self, id: RecordId) {
         if self.suspects.end(id) {
-            self.wishes.tracks_ended.push(id);
+            self.effects.tracks_ended.push(id);
         }
         if self.remove(id).is_some_and(|partition| self.suspects.settled(partition)) {
             self.review_tracking();

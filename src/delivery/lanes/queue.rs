@@ -111,7 +111,7 @@ impl HandlerQueue {
     }
 
     /// Some records of a run were reported, which may be its last.
-    pub(super) fn land(&mut self, tenant: Tenant, reported: Holding, is_over: bool) {
+    pub(super) fn complete_run(&mut self, tenant: Tenant, reported: Holding, is_over: bool) {
         self.change(tenant, |TenantLanes { rank, in_runs, .. }| {
             rank.running = rank.running.saturating_sub(is_over.into());
             in_runs.records = in_runs.records.saturating_sub(reported.records);
@@ -179,7 +179,7 @@ mod tests {
         let (mut queue, mut called) = (queue(&keys), Vec::new());
         while let Some(LaneId(lane)) = queue.pop(None) {
             queue.begin(tenant(keys[lane as usize]), Holding::default());
-            queue.land(tenant(keys[lane as usize]), Holding::default(), true);
+            queue.complete_run(tenant(keys[lane as usize]), Holding::default(), true);
             called.push(lane);
         }
         assert_eq!(called, [0, 3, 5, 1, 4, 2]);

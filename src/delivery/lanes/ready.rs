@@ -9,12 +9,12 @@ use smallvec::{SmallVec, smallvec};
 
 use tokio::time::Instant;
 
-use super::{lane::LaneState, limits::Limits, table::LaneTable, turns::Turns};
+use super::{lane::LaneState, limits::Limits, table::LaneTable, turns::TenantTurns};
 use crate::{
     delivery::{
         fairness::{
             quotas::{HandlerTenant, Holding},
-            shares::{Shares, Vacancy},
+            shares::{FreeCalls, Shares},
         },
         outage::Review,
         outcome::{LaneRun, Run},
@@ -22,7 +22,7 @@ use crate::{
     },
     handler::Entry,
     model::record::RecordId,
-    rules::{crashes::Care, fairness::tenants::Tenant},
+    rules::{crashes::CrashTracking, fairness::tenants::Tenant},
 };
 
 /// The most records per run of a lane, unless its handler takes batches.
@@ -30,7 +30,7 @@ const RUN_LENGTH: usize = 32;
 
 /// The lanes that may run.
 pub(super) struct Ready {
-    /// What the runs of the handlers take. Raised by `next_run`, lowered by `land`.
+    /// What the runs of the handlers take. Raised by `next_run`, lowered by `complete_run`.
     shares: Shares,
     /// Lanes of other handlers. Pushed when a lane becomes ready, popped by `next_run`.
     plain: VecDeque<LaneId>,
@@ -40,7 +40,7 @@ pub(super) struct Ready {
     /// Lanes of handlers with limits or with their share of runs, which wait apart too.
     limits: Limits,
     /// The turns of suspects.
-    turns: Turns,
+    turns: TenantTurns,
     /// Lanes whose next record is unroutable. Pushed by `offer`, taken by `stop_unroutable_lanes`.
     pub(super) unroutable: Vec<LaneId>,
     /// The handlers by number. Added by `push`.
@@ -55,7 +55,7 @@ impl Ready {
             plain,
             transactional,
             limits: Limits::default(),
-            turns: Turns::default(),
+            turns: TenantTurns::default(),
             entries: Vec::new(),
             unroutable: Vec::new(),
         }
@@ -68,7 +68,7 @@ impl Ready {
     /// Queues a record in id order.
     pub(super) fn push(&mut self, table: &mut LaneTable, lane: LaneId, entry: &Arc<Entry>, item: Item) {
         let id = item.id();
-        if item.care == Care::Alone {
+        if item.tracking == CrashTracking::Alone {
             self.turns.add(id, lane);
         }
         let Some(state) = table.get_mut(lane) else { return };
@@ -113,14 +113,14 @@ impl Ready {
     }
 
     /// The next run, if a lane is ready whose handler may begin one.
-    pub(super) fn next_run(&mut self, table: &mut LaneTable, vacancy: Vacancy, now: Instant) -> Option<Run> {
+    pub(super) fn next_run(&mut self, table: &mut LaneTable, calls: FreeCalls, now: Instant) -> Option<Run> {
         let (lane, entry, items) = loop {
             let queued = |lane| table.get(lane).map_or(0, |state| state.queue.len());
             let lane =
-                match self.limits.next(&self.shares, vacancy, now, |lane| table.get(lane)?.head(), queued) {
+                match self.limits.next(&self.shares, calls, now, |lane| table.get(lane)?.head(), queued) {
                     Some(lane) => lane,
                     None if self.limits.keeps_all_calls => return None,
-                    None => self.next_unlimited(table, vacancy)?,
+                    None => self.next_unlimited(table, calls)?,
                 };
             // The head has changed since the lane became ready, so it has waited for the limits of the wrong handler.
             if let Some(state) = table.get_mut(lane).filter(|state| state.other_handler().is_some()) {
@@ -128,7 +128,7 @@ impl Ready {
                 self.offer(state, lane);
                 continue;
             }
-            let longest_run = |entry: &Entry| self.shares.longest_run(entry.number, vacancy);
+            let longest_run = |entry: &Entry| self.shares.longest_run(entry.number, calls);
             if let Some((entry, items)) = take(table, lane, longest_run, &self.limits) {
                 break (lane, entry, items);
             }
@@ -200,17 +200,17 @@ impl Ready {
     }
 
     /// A run was reported, or a part of it.
-    pub(super) fn land(&mut self, table: &LaneTable, run: &Run) {
-        self.shares.land(run);
+    pub(super) fn complete_run(&mut self, table: &LaneTable, run: &Run) {
+        self.shares.complete_run(run);
         if self.limits.is_by_tenant {
             for (part, state) in run.lanes.iter().filter_map(|part| Some((part, table.get(part.lane)?))) {
                 let reported = self.holding(part);
-                self.limits.queue_apart(&run.entry).land(state.tenant, reported, part.over);
+                self.limits.queue_apart(&run.entry).complete_run(state.tenant, reported, part.over);
             }
         }
     }
 
-    /// Counts a lane that begins a run against its tenant, until `land` finds it over.
+    /// Counts a lane that begins a run against its tenant, until `complete_run` finds it over.
     fn count_running(&mut self, table: &LaneTable, entry: &Entry, part: &LaneRun) {
         if self.limits.is_by_tenant
             && let Some(state) = table.get(part.lane)
@@ -236,15 +236,15 @@ impl Ready {
     }
 
     /// The next lane of a handler that has neither a limit nor its share of runs.
-    fn next_unlimited(&mut self, table: &LaneTable, vacancy: Vacancy) -> Option<LaneId> {
+    fn next_unlimited(&mut self, table: &LaneTable, calls: FreeCalls) -> Option<LaneId> {
         loop {
-            let lane = self.of(vacancy.transactional).pop_front()?;
+            let lane = self.of(calls.transactional).pop_front()?;
             if self.shares.is_alone() && !self.shares.is_ramping() {
                 return Some(lane);
             }
             let entry = table.get(lane).and_then(|state| state.entry.as_ref());
             match entry {
-                Some(entry) if self.shares.longest_run(entry.number, vacancy) == 0 => {
+                Some(entry) if self.shares.longest_run(entry.number, calls) == 0 => {
                     self.limits.queue_apart(entry).push(lane, Tenant::UNNAMED);
                 }
                 _ => return Some(lane),
@@ -260,7 +260,7 @@ impl Ready {
         size: usize,
         lanes: &mut SmallVec<[LaneRun; 1]>,
     ) {
-        let suspected = lanes[0].items.iter().any(|(item, _)| item.care != Care::Usual);
+        let suspected = lanes[0].items.iter().any(|(item, _)| item.tracking != CrashTracking::Usual);
         let mut left = size.saturating_sub(lanes[0].items.len());
         while left > 0 && !suspected {
             let is_same = |lane: &LaneId| {

@@ -11,7 +11,7 @@ use crate::{
 
 impl Lanes {
     pub(super) fn remove(&mut self, id: RecordId) -> Option<Partition> {
-        self.wishes.fetch |= self.is_rejoining;
+        self.effects.fetch |= self.is_rejoining;
         self.ready.remove(id);
         self.memory.remove(id)
     }
@@ -19,8 +19,8 @@ impl Lanes {
     /// Removes the record from memory. The next fetch may bring it again.
     pub(super) fn requeue(&mut self, id: RecordId) {
         match self.remove(id) {
-            Some(partition) => self.wishes.missed.insert(partition),
-            None => self.wishes.missed = PartitionSet::ALL,
+            Some(partition) => self.effects.missed.insert(partition),
+            None => self.effects.missed = PartitionSet::ALL,
         }
     }
 
@@ -39,8 +39,8 @@ impl Lanes {
             self.table.iter().filter(|(_, state)| state.queue.iter().any(|item| item.permit.is_discarded()));
         for (lane, name) in Vec::from_iter(stale.map(|(lane, state)| (lane, state.name.clone()))) {
             self.abandon(lane);
-            self.wishes.read_stops_of(&name);
-            self.wishes.due = true;
+            self.effects.read_stops_of(&name);
+            self.effects.due = true;
         }
     }
 

@@ -31,7 +31,7 @@ impl Lanes {
             stop.is_foreign = true;
         }
         self.table.remove_if_idle(lane);
-        self.wishes.stops.insert(key_of(name));
+        self.effects.stops.insert(key_of(name));
     }
 
     /// Splits one lane off each listed stop that is foreign to some. The others follow with the next lists, because a

@@ -8,7 +8,7 @@ use tokio::time::Instant;
 use crate::{
     model::record::RecordId,
     partition::{Partition, PartitionSet},
-    rules::crashes::{self, Care},
+    rules::crashes::{self, CrashTracking},
     store::Suspicion,
 };
 
@@ -17,11 +17,11 @@ pub(super) struct Suspects {
     /// The number of crashes at which a record fails. Never changes.
     limit: u32,
     /// Crashes of earlier owners per partition, and when they were read. Written by `take_list`, removed by
-    /// `calm` and `end_where`.
+    /// `clear_suspicion` and `end_where`.
     partitions: HashMap<Partition, (u32, Instant)>,
     /// Crashes per record. Written by `take_list`, removed by `end` and `end_where`.
     records: HashMap<RecordId, (Partition, u32)>,
-    /// The records whose last try waits, and since when. Written by `take_list`, removed by `calm`.
+    /// The records whose last try waits, and since when. Written by `take_list`, removed by `clear_suspicion`.
     last_tries: HashMap<RecordId, Instant>,
     /// The records to settle in tracked partitions before tracking ends. Raised by `take_list`, lowered by `settled`.
     to_track: u32,
@@ -46,7 +46,7 @@ impl Suspects {
     pub(super) fn take_list(&mut self, of: PartitionSet, list: &[Suspicion], now: Instant) -> PartitionSet {
         self.end_where(|partition| of.contains(partition));
         for Suspicion { partition, record, crashes } in list {
-            if record.is_none() && crashes::care(*crashes, 0, self.limit) == Care::Tracked {
+            if record.is_none() && crashes::tracking(*crashes, 0, self.limit) == CrashTracking::Tracked {
                 self.to_track = self.to_track.max(crashes::tracked_records(*crashes));
             }
             match record {
@@ -60,15 +60,15 @@ impl Suspects {
                 }
             }
         }
-        of.iter().filter(|partition| self.care(*partition, None) != Care::Usual).collect()
+        of.iter().filter(|partition| self.tracking(*partition, None) != CrashTracking::Usual).collect()
     }
 
     /// How careful to run a record of this partition.
-    pub(super) fn care(&self, partition: Partition, record: Option<RecordId>) -> Care {
+    pub(super) fn tracking(&self, partition: Partition, record: Option<RecordId>) -> CrashTracking {
         let crashes = record.and_then(|record| self.records.get(&record)).map_or(0, |(_, crashes)| *crashes);
         let partition_crashes =
             self.partitions.get(&partition).filter(|_| self.to_track > 0).map_or(0, |(crashes, _)| *crashes);
-        crashes::care(partition_crashes, crashes, self.limit)
+        crashes::tracking(partition_crashes, crashes, self.limit)
     }
 
     /// The crashes of a record that has met too many to be tried again.
@@ -97,19 +97,19 @@ impl Suspects {
     /// while a record is suspected, which would then be blamed for the crash of an untracked call.
     pub(super) fn settled(&mut self, partition: Partition) -> bool {
         let least = u32::from(!self.records.is_empty());
-        let counts = self.to_track > least && self.care(partition, None) == Care::Tracked;
+        let counts = self.to_track > least && self.tracking(partition, None) == CrashTracking::Tracked;
         self.to_track -= u32::from(counts);
         counts && self.to_track == 0
     }
 
     /// Partitions that were owned for `after` without a crash. They are no longer suspected, and the last tries there may begin.
-    pub(super) fn calm(&mut self, after: Duration, now: Instant) -> PartitionSet {
+    pub(super) fn clear_suspicion(&mut self, after: Duration, now: Instant) -> PartitionSet {
         self.last_tries.retain(|_, since| now - *since < after);
-        let is_calm = |(_, (_, since)): &(&Partition, &(u32, Instant))| now - *since >= after;
-        let calm: PartitionSet =
-            self.partitions.iter().filter(is_calm).map(|(partition, _)| *partition).collect();
-        self.partitions.retain(|partition, _| !calm.contains(*partition));
-        calm
+        let is_cleared = |(_, (_, since)): &(&Partition, &(u32, Instant))| now - *since >= after;
+        let cleared: PartitionSet =
+            self.partitions.iter().filter(is_cleared).map(|(partition, _)| *partition).collect();
+        self.partitions.retain(|partition, _| !cleared.contains(*partition));
+        cleared
     }
 
     /// Removes the suspicions of partitions that are not owned.
@@ -138,15 +138,15 @@ mod tests {
         let (mut suspects, tracked) = suspects(&[suspicion(None, 2), suspicion(Some(7), 1)]);
         let partition = Partition::of("a");
         assert_eq!(tracked, [partition].into_iter().collect());
-        assert_eq!(suspects.care(partition, Some(1)), Care::Tracked);
+        assert_eq!(suspects.tracking(partition, Some(1)), CrashTracking::Tracked);
         let after = Duration::from_secs(60);
-        assert!(suspects.calm(after, Instant::now()).is_empty());
+        assert!(suspects.clear_suspicion(after, Instant::now()).is_empty());
         tokio::time::advance(after).await;
-        assert_eq!(suspects.calm(after, Instant::now()), tracked);
-        assert_eq!(suspects.care(partition, Some(1)), Care::Usual);
-        assert_eq!(suspects.care(partition, Some(7)), Care::Alone);
+        assert_eq!(suspects.clear_suspicion(after, Instant::now()), tracked);
+        assert_eq!(suspects.tracking(partition, Some(1)), CrashTracking::Usual);
+        assert_eq!(suspects.tracking(partition, Some(7)), CrashTracking::Alone);
         assert!(suspects.end(7) && !suspects.end(7));
-        assert_eq!(suspects.care(partition, Some(7)), Care::Usual);
+        assert_eq!(suspects.tracking(partition, Some(7)), CrashTracking::Usual);
     }
 
     #[tokio::test(start_paused = true)]
@@ -162,9 +162,9 @@ mod tests {
         let (partition, enough) = (Partition::of("a"), crashes::tracked_records(2));
         let (mut suspects, _) = suspects(&[suspicion(None, 2), suspicion(Some(7), 1)]);
         assert!((0..2 * enough).all(|_| !suspects.settled(partition)));
-        assert_eq!(suspects.care(partition, Some(1)), Care::Tracked);
+        assert_eq!(suspects.tracking(partition, Some(1)), CrashTracking::Tracked);
         assert!(suspects.end(7) && suspects.settled(partition));
-        assert_eq!(suspects.care(partition, Some(1)), Care::Usual);
+        assert_eq!(suspects.tracking(partition, Some(1)), CrashTracking::Usual);
 
         suspects.take_list(PartitionSet::ALL, &[suspicion(None, 2)], Instant::now());
         assert_eq!((1..=enough).find(|_| suspects.settled(partition)), Some(enough));

@@ -14,7 +14,7 @@ use crate::{
 /// All lanes in memory.
 #[derive(Default)]
 pub(super) struct LaneTable {
-    /// The lanes by place. Added by `insert`, removed by `remove_if_idle`; the station changes what a place
+    /// The lanes by place. Added by `insert`, removed by `remove_if_idle`; the stage changes what a place
     /// holds.
     places: Slab<LaneState>,
     /// The places by the hash of the name. Written together with `places`.

@@ -54,8 +54,8 @@ impl Stage {
 
     /// The records of the next run by lane, if a lane is ready. The run goes on.
     fn begin_run(&mut self, transactional: bool) -> Vec<Vec<RecordId>> {
-        let vacancy = if transactional { fixtures::TRANSACTIONAL } else { fixtures::PLAIN };
-        let run = self.lanes.next_run(vacancy, Instant::now());
+        let calls = if transactional { fixtures::TRANSACTIONAL } else { fixtures::PLAIN };
+        let run = self.lanes.next_run(calls, Instant::now());
         let lanes = run.into_iter().flat_map(|run| run.lanes);
         lanes.map(|lane| lane.items.iter().map(|(item, _)| item.id()).collect()).collect()
     }
@@ -83,20 +83,20 @@ impl Stage {
                 }
                 lane.over = true;
             }
-            self.lanes.land(Run { goes_on: false, ..run });
+            self.lanes.complete_run(Run { goes_on: false, ..run });
         }
     }
 
-    /// The wishes without the writes, which the stage keeps.
-    fn wishes(&mut self) -> Wishes {
-        let mut wishes = self.lanes.take_wishes();
-        self.writes.append(&mut wishes.writes);
-        wishes
+    /// The effects without the writes, which the stage keeps.
+    fn effects(&mut self) -> Effects {
+        let mut effects = self.lanes.take_effects();
+        self.writes.append(&mut effects.writes);
+        effects
     }
 
     /// Settles all waiting writes. `refused_holds` of the holds match no row.
     fn settle(&mut self, refused_holds: usize) {
-        self.wishes();
+        self.effects();
         let mut batch = Batch::default();
         self.writes.drain(..).for_each(|write| batch.push(write));
         let is_hold = |settlement: &&Settlement| matches!(settlement.change, Change::Hold { .. });
@@ -109,10 +109,10 @@ impl Stage {
 
     /// The waiting writes, by record id.
     fn waiting(&mut self) -> Vec<(RecordId, &'static str)> {
-        self.wishes();
+        self.effects();
         let word = |change: &Change| match change {
             Change::Complete => "complete",
-            Change::Retry { .. } | Change::Wait { .. } => "retry",
+            Change::Retry { .. } | Change::BackdatedRetry { .. } => "retry",
             Change::Hold { .. } => "hold",
             Change::Release => "release",
             _ => "other",
@@ -178,7 +178,7 @@ fn completed(_: RecordId) -> Outcome {
 }
 
 fn missed(stage: &mut Stage) -> bool {
-    !stage.wishes().missed.is_empty()
+    !stage.effects().missed.is_empty()
 }
 
 #[tokio::test(start_paused = true)]
@@ -200,12 +200,12 @@ async fn what_would_overtake_a_hold_is_missed() {
     stage.fetch(3, "a");
     assert_eq!(stage.waiting(), [(1, "retry"), (2, "hold"), (3, "hold")]);
     stage.lanes.resume(LaneId(0), 1);
-    stage.wishes();
+    stage.effects();
     stage.fetch(4, "a");
     assert!(missed(&mut stage), "it would be delivered before the second");
     assert!(!stage.lanes.memory.knows(4));
     stage.settle(0);
-    assert!(stage.wishes().fetch, "the lane goes on: it is to be fetched");
+    assert!(stage.effects().fetch, "the lane goes on: it is to be fetched");
     stage.fetch(4, "a");
     stage.run(completed);
     assert_eq!(stage.waiting(), [(4, "complete")]);
@@ -231,9 +231,9 @@ async fn a_refused_hold_is_fetched_and_the_stops_of_its_lane_are_read_again() {
     stage.fetch(2, "a");
     stage.run(retried);
     stage.settle(1);
-    let wishes = stage.wishes();
-    assert!(wishes.stops == key("a"), "its stops are to be read");
-    assert!(wishes.fetch && !wishes.missed.is_empty(), "it is to be fetched");
+    let effects = stage.effects();
+    assert!(effects.stops == key("a"), "its stops are to be read");
+    assert!(effects.fetch && !effects.missed.is_empty(), "it is to be fetched");
 }
 
 #[tokio::test(start_paused = true)]
@@ -244,9 +244,9 @@ async fn a_list_without_a_durable_stop_releases_its_lane() {
     stage.list(&[]);
     assert!(stage.lanes.stop_of(LaneId(0)).is_some(), "the stop is not written yet");
     stage.settle(0);
-    stage.wishes();
+    stage.effects();
     stage.list(&[]);
-    assert!(stage.wishes().released.contains(Partition::of("a")));
+    assert!(stage.effects().released.contains(Partition::of("a")));
     assert!(stage.is_empty());
 }
 
@@ -263,7 +263,7 @@ async fn a_refused_hold_that_is_given_up_leaves_nothing_behind() {
     stage.settle(0);
     stage.lanes.close(|_| false);
     stage.lanes.give_up_deferred(hold.origin.lane, vec![hold]);
-    assert!(!stage.wishes().missed.is_empty(), "its new owner is to find it");
+    assert!(!stage.effects().missed.is_empty(), "its new owner is to find it");
     assert!(stage.is_empty());
 }
 
@@ -296,7 +296,7 @@ async fn what_waits_in_a_closed_partition_is_given_up_and_what_runs_is_not() {
     stage.lanes.close(|partition| partition == Partition::of("b"));
     assert_eq!(stage.ownership.permits(Partition::of("a")), 1, "of the record that runs");
     assert!(!stage.lanes.memory.knows(2) && stage.lanes.memory.knows(3));
-    assert_eq!(stage.wishes().missed, [Partition::of("a")].into_iter().collect());
+    assert_eq!(stage.effects().missed, [Partition::of("a")].into_iter().collect());
     drop(running);
     assert_eq!(stage.ownership.permits(Partition::of("a")), 0);
 }
@@ -313,7 +313,7 @@ async fn what_was_on_its_way_to_be_held_when_its_lane_went_on_is_fetched_again()
     stage.fetch(2, "a");
     assert_eq!(stage.waiting(), [(2, "hold")]);
     stage.run(|_| Outcome::Written);
-    stage.wishes();
+    stage.effects();
     let left_out = stage.lanes.begin_fetch().skip;
     assert_eq!(left_out, [2]);
     stage.lanes.end_fetch();
@@ -332,12 +332,12 @@ async fn a_resume_that_is_written_twice_leaves_the_stop_that_came_in_between() {
         stage.list(&stops);
         stage.lanes.resume_unstopped(&stops, |_| true);
     }
-    stage.wishes();
+    stage.effects();
     let second = stage.writes.pop().unwrap();
     stage.settle(0);
     stage.fetch(1, "a");
     stage.run(|_| Outcome::of(Change::Unroutable));
-    stage.wishes();
+    stage.effects();
     let stop = std::mem::replace(&mut stage.writes, vec![second]);
     stage.settle(0);
     stage.fetch(2, "a");
@@ -363,16 +363,16 @@ fn set(key: &str) -> PartitionSet {
 #[tokio::test(start_paused = true)]
 async fn a_list_that_releases_nothing_asks_for_no_fetch() {
     let mut stage = Stage::new();
-    stage.wishes();
+    stage.effects();
     stage.list(&[]);
-    assert!(!stage.wishes().fetch);
+    assert!(!stage.effects().fetch);
     stage.fetch(1, "a");
     stage.run(retried);
     stage.settle(0);
-    stage.wishes();
+    stage.effects();
     stage.list(&[]);
     stage.list(&[]);
-    assert!(stage.wishes().fetch, "the second list says nothing new, and the fetch is still wanted");
+    assert!(stage.effects().fetch, "the second list says nothing new, and the fetch is still wanted");
 }
 
 #[tokio::test(start_paused = true)]
@@ -384,5 +384,5 @@ async fn a_settle_that_applied_all_misses_nothing() {
     stage.run(|id| if id == 1 { retried(id) } else { Outcome::Completed });
     assert_eq!(stage.waiting(), [(1, "retry"), (2, "hold"), (3, "complete")]);
     stage.settle(0);
-    assert!(stage.wishes().missed.is_empty());
+    assert!(stage.effects().missed.is_empty());
 }

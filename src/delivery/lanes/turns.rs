@@ -6,14 +6,14 @@ use crate::{delivery::work::LaneId, model::record::RecordId};
 
 /// The suspects in memory.
 #[derive(Default)]
-pub(super) struct Turns {
+pub(super) struct TenantTurns {
     /// The records with their lanes. Added when a record is admitted, removed when it leaves memory.
     waiting: BTreeMap<RecordId, LaneId>,
     /// The records that have their turn. Added by `pass_on`, removed when they leave memory.
     turns: Vec<RecordId>,
 }
 
-impl Turns {
+impl TenantTurns {
     pub(super) fn add(&mut self, record: RecordId, lane: LaneId) {
         self.waiting.insert(record, lane);
     }
@@ -66,7 +66,7 @@ mod tests {
 
     #[test]
     fn one_has_its_turn_until_it_has_gone() {
-        let mut turns = Turns::default();
+        let mut turns = TenantTurns::default();
         turns.add(2, B);
         turns.add(1, A);
         turns.add(3, B);
@@ -81,7 +81,7 @@ mod tests {
 
     #[test]
     fn a_record_that_allows_no_company_waits_for_the_others_and_they_for_it() {
-        let mut turns = Turns::default();
+        let mut turns = TenantTurns::default();
         (1..=7).for_each(|record| turns.add(record.into(), LaneId(record)));
         let mut next = |ended: &[RecordId]| {
             ended.iter().for_each(|record| turns.remove(*record));

@@ -13,7 +13,7 @@ use xxhash_rust::xxh3::xxh3_64_with_seed;
 
 use super::probe::Search;
 use crate::{
-    delivery::jitter::roll,
+    delivery::jitter::jitter_sample,
     handler::{Admit, Entry, Groups, HandlerError, Registry, TestMode},
     model::{
         name::Name,
@@ -22,7 +22,7 @@ use crate::{
     rules::outage::{
         circuit::Circuit,
         evidence::{Attempt, epoch},
-        verdict::{Failure, Postponed, Refusal, Target, Verdict, Waiting},
+        verdict::{Failure, Postponed, Refusal, TargetHealth, Verdict, Waiting},
     },
     state::context::InstanceContext,
     store::Handlers,
@@ -59,7 +59,7 @@ struct Breaker {
     /// Copies of the target's state, so that a healthy handler takes no lock.
     is_clean: AtomicBool,
     is_at_rest: AtomicBool,
-    target: Mutex<Target>,
+    target: Mutex<TargetHealth>,
     observers: Observers,
     clock: Clock,
     context: InstanceContext,
@@ -93,7 +93,7 @@ impl Circuits {
         let runs_until_idle = registry.test_mode.get() == TestMode::UntilIdle;
         let breaker = |entry: &Arc<Entry>| {
             let most = if entry.form.is_transactional() { concurrency.1 } else { concurrency.0 };
-            let target = Target::new(entry.circuit_breaker.clone(), runs_until_idle);
+            let target = TargetHealth::new(entry.circuit_breaker.clone(), runs_until_idle);
             Arc::new(Breaker {
                 entry: Arc::clone(entry),
                 is_in_group: registry.entries().filter(|other| other.lane == entry.lane).count() > 1,
@@ -208,7 +208,7 @@ impl Circuits {
             own: Handlers::AnyOf(breaker.entry.stored_ids().map(Name::from).collect()),
             members: if has_unknown { Handlers::Except(others) } else { Handlers::AnyOf(members) },
             place,
-            roll: roll(now.as_micros() as i64, 0),
+            jitter_sample: jitter_sample(now.as_micros() as i64, 0),
             avoid,
         })
     }
@@ -216,7 +216,7 @@ impl Circuits {
     /// One of these sorted records to probe, instead of the one that a search has found. `None` if it was for a new record.
     pub(crate) fn substitute(&self, handler: usize, callable: Vec<RecordId>) -> Option<RecordId> {
         let choose = |circuit: &mut Circuit, now: Duration| {
-            circuit.substitute(callable, roll(now.as_micros() as i64, 0))
+            circuit.substitute(callable, jitter_sample(now.as_micros() as i64, 0))
         };
         self.0.get(handler)?.change_whole(choose)?
     }
@@ -246,9 +246,9 @@ impl Breaker {
 
     /// Changes what is known, and reports what has become of an outage. The lock is held meanwhile, so
     /// that reports keep the order of the changes.
-    fn change<T>(&self, has_failed: bool, change: impl FnOnce(&mut Target, Duration) -> T) -> T {
+    fn change<T>(&self, has_failed: bool, change: impl FnOnce(&mut TargetHealth, Duration) -> T) -> T {
         let target = &mut *self.target.lock().unwrap_or_else(PoisonError::into_inner);
-        let outage = |target: &Target| {
+        let outage = |target: &TargetHealth| {
             let (circuit, _) = target.outage()?;
             // The circuit of one destination does not stop the handler, so it is reported as an unavailable target.
             let is_whole = target.whole.as_ref().is_some_and(|(whole, _)| whole.outage_since().is_some());
@@ -319,7 +319,7 @@ mod tests {
             Circuits::new(&registry, &Observers::default(), &fixtures::instance(&ownership), (1, 1));
         let settings = CircuitBreaker { keys: 1, ..CircuitBreaker::default() };
         for breaker in circuits.0.iter() {
-            breaker.change(false, |target, _| *target = Target::new(Some(settings.clone()), false));
+            breaker.change(false, |target, _| *target = TargetHealth::new(Some(settings.clone()), false));
             let (policy, waited) = (&breaker.entry.retry, Duration::ZERO);
             let call = FailedCall { id: 1, key: 1, retry_after: None, is_pacing: false, policy, waited };
             breaker.change_whole(|circuit, now| circuit.failed(call, true, now));

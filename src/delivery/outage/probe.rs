@@ -17,7 +17,7 @@ pub(crate) struct Search {
     pub(crate) members: Handlers,
     pub(crate) place: Place,
     /// A number in `0..1`.
-    pub(crate) roll: f64,
+    pub(crate) jitter_sample: f64,
     /// Recent probes.
     pub(crate) avoid: Vec<RecordId>,
 }
@@ -32,7 +32,7 @@ impl Search {
         let pick = Pick { handlers: &self.own, ..Pick::new(&self.avoid, 1) };
         let sampled = match self.place {
             Place::Newest => store.sample(partitions, pick, 1.0).await?,
-            Place::Random => store.sample(partitions, pick, self.roll).await?,
+            Place::Random => store.sample(partitions, pick, self.jitter_sample).await?,
             Place::Front => None,
             Place::After(last) => {
                 return Ok(store.sample(partitions, pick, 1.0).await?.filter(|id| *id > last));
@@ -42,7 +42,7 @@ impl Search {
             return Ok(sampled);
         }
         // A sample reads a limited range of ids. The indexes find a record wherever it is.
-        let first = (self.roll * PARTITION_COUNT as f64) as usize;
+        let first = (self.jitter_sample * PARTITION_COUNT as f64) as usize;
         let (earlier, later): (Vec<Partition>, Vec<Partition>) =
             partitions.iter().partition(|partition| partition.index() < first);
         for part in [&later, &earlier].into_iter().filter(|part| !part.is_empty()) {

@@ -35,16 +35,16 @@ pub(crate) fn remembered<'a>(
     context: &InstanceContext,
     records: &'a [Arc<Record>],
 ) -> impl Iterator<Item = &'a Arc<Record>> {
-    let targets = context.outages();
-    records.iter().filter(|record| !targets.waited(record.delivery.id, || context.clock().now()).is_zero())
+    let outages = context.outages();
+    records.iter().filter(|record| !outages.waited(record.delivery.id, || context.clock().now()).is_zero())
 }
 
 /// Forgets the waits of records that were discarded, or have ended elsewhere. Returns the changes of the alarms.
 pub(crate) async fn review(store: &dyn Store, context: &InstanceContext) -> Result<Vec<Signal>, StoreError> {
-    let (targets, mut ended) = (context.outages(), Vec::new());
-    for ids in targets.waiting().chunks(PAGE) {
+    let (outages, mut ended) = (context.outages(), Vec::new());
+    for ids in outages.waiting().chunks(PAGE) {
         let waiting = BTreeSet::from_iter(store.still_waiting(ids).await?);
         ended.extend(ids.iter().filter(|id| !waiting.contains(id)));
     }
-    Ok(targets.review(&ended, context.clock().now()))
+    Ok(outages.review(&ended, context.clock().now()))
 }

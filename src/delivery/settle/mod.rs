@@ -5,4 +5,4 @@ mod queue;
 mod settler;
 
 pub(super) use queue::SettleQueue;
-pub(super) use settler::{Evicted, Settler, Written};
+pub(super) use settler::{Evicted, SettleResult, Settler};

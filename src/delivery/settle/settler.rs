@@ -48,7 +48,7 @@ pub(crate) struct Settler {
 
 /// What became of one transaction.
 enum Together {
-    Written(Settled),
+    SettleResult(Settled),
     Refused,
     /// It was not written, because it has waited for a lock.
     Locked(Blocker),
@@ -60,14 +60,14 @@ enum Together {
 
 /// The result of a batch.
 #[derive(Default)]
-pub(crate) struct Written {
+pub(crate) struct SettleResult {
     /// `None` if nothing was stored.
     pub(crate) settled: Option<Settled>,
     /// The deferred lanes, each with the index in the batch from which on its writes were not stored.
     pub(crate) unwritten: BTreeMap<LaneId, usize>,
 }
 
-impl Written {
+impl SettleResult {
     fn add(&mut self, part: Settled) {
         self.settled = Some(self.settled.map_or(part, |earlier| both(&earlier, &part)));
     }
@@ -128,8 +128,8 @@ impl Settler {
 
     /// Writes the batch, and tries again while the database is unreachable. Returns once each outcome is
     /// durable or deferred. Errors: [`Evicted`], if the fence row is closed.
-    pub(crate) async fn settle(&mut self, batch: &mut Batch) -> Result<Written, Evicted> {
-        let mut written = Written::default();
+    pub(crate) async fn settle(&mut self, batch: &mut Batch) -> Result<SettleResult, Evicted> {
+        let mut written = SettleResult::default();
         let (began, retries_locked) =
             (self.context.clock().now(), batch.origins.iter().any(|origin| origin.is_locked));
         if retries_locked || self.locks.expects_locks() {
@@ -150,7 +150,7 @@ impl Settler {
                 part = open.iter().map(|at| batch.settlements[*at].clone()).collect();
             }
             match self.settle_part(&part).await? {
-                Together::Written(settled) => {
+                Together::SettleResult(settled) => {
                     written.add(settled);
                     next = last + 1;
                 }
@@ -199,7 +199,7 @@ impl Settler {
                     self.limit.written(settlements.len(), began.elapsed());
                     self.moved();
                     self.observers.emit(Signal::Settled { records: settled.applied + settled.held });
-                    return Ok(Together::Written(settled));
+                    return Ok(Together::SettleResult(settled));
                 }
                 Err(SettleError::Ignored { settled, records }) => {
                     self.moved();
@@ -224,7 +224,7 @@ impl Settler {
                 Resolution::Applied => {
                     self.moved();
                     let (applied, releasing) = (settlements.len(), settlements.len());
-                    return Ok(Together::Written(Settled { applied, releasing, ..Settled::default() }));
+                    return Ok(Together::SettleResult(Settled { applied, releasing, ..Settled::default() }));
                 }
                 Resolution::NotApplied => self.fence = self.fence.invalidated(),
             }
@@ -281,7 +281,7 @@ impl Settler {
 
 fn without_text(settlement: &Settlement) -> Settlement {
     let mut settlement = settlement.clone();
-    if let Change::Retry { error, .. } | Change::Wait { error, .. } | Change::Fail { error, .. } =
+    if let Change::Retry { error, .. } | Change::BackdatedRetry { error, .. } | Change::Fail { error, .. } =
         &mut settlement.change
     {
         NO_TEXT.clone_into(error);

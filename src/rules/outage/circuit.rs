@@ -327,14 +327,14 @@ impl Circuit {
 
     /// The search for the scheduled probe has found a record that cannot be called. Chooses one of the `callable` ones, which are
     /// sorted, from the same place. Always the oldest would let old bad records hold the circuit open.
-    pub(crate) fn substitute(&self, mut callable: Vec<RecordId>, roll: f64) -> Option<RecordId> {
+    pub(crate) fn substitute(&self, mut callable: Vec<RecordId>, jitter_sample: f64) -> Option<RecordId> {
         let State::Open(open @ Open { scheduled: Probe::Sought, .. }) = &self.state else { return None };
         if callable.iter().any(|id| !open.probed.contains(id)) {
             callable.retain(|id| !open.probed.contains(id));
         }
         let chosen = match PLACES[self.turn] {
             Place::Front => callable.first(),
-            Place::Random => callable.get((roll * callable.len() as f64) as usize),
+            Place::Random => callable.get((jitter_sample * callable.len() as f64) as usize),
             Place::Newest | Place::After(_) => callable.last(),
         };
         chosen.copied()

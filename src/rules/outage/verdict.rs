@@ -46,7 +46,7 @@ pub(crate) struct Failure<'a> {
     /// Whether the same batch has delivered another record to the destination.
     pub(crate) has_company: bool,
     /// A number in `0..1`.
-    pub(crate) roll: f64,
+    pub(crate) jitter_sample: f64,
 }
 
 /// What a failure means for its record.
@@ -81,7 +81,7 @@ pub(crate) struct Refusal {
 
 /// What one instance knows of one handler's target.
 #[derive(Debug)]
-pub(crate) struct Target {
+pub(crate) struct TargetHealth {
     settings: Option<CircuitBreaker>,
     /// For users' tests, whose few records produce no evidence.
     assumes_evidence: bool,
@@ -95,7 +95,7 @@ pub(crate) struct Target {
     retries: u64,
 }
 
-impl Target {
+impl TargetHealth {
     pub(crate) fn new(settings: Option<CircuitBreaker>, assumes_evidence: bool) -> Self {
         Self {
             whole: settings.clone().map(|settings| (Circuit::new(settings), String::new())),
@@ -217,7 +217,7 @@ impl Target {
         let (is_open, stops_calls) = self.feed_circuit(attempt.destination, failure, may_open, now);
         let is_overdue = call.policy.is_overdue(call.waited);
         // A first failure has no evidence yet. It counts if it leaves a retry, so that a bad record gets no extra call.
-        let is_first = attempt.failures == 0 && call.policy.delay(1, fault, failure.roll).is_some();
+        let is_first = attempt.failures == 0 && call.policy.delay(1, fault, failure.jitter_sample).is_some();
         let is_presumed = !fault.unavailable && (!is_disputed || is_first || self.assumes_evidence);
         let counts = !is_open && (finding == Finding::Healthy || is_presumed);
         let uncounted = match is_disputed || self.settings.is_some() {
@@ -304,9 +304,11 @@ fn growing_wait(
     uncounted: u32,
     finding: Finding,
 ) -> Duration {
-    let Failure { call, fault, roll, .. } = *failure;
-    let mut usual =
-        call.policy.backoff_after(attempt.failures.saturating_add(1), fault, roll).unwrap_or_default();
+    let Failure { call, fault, jitter_sample, .. } = *failure;
+    let mut usual = call
+        .policy
+        .backoff_after(attempt.failures.saturating_add(1), fault, jitter_sample)
+        .unwrap_or_default();
     if !call.policy.delays.is_empty() {
         usual = usual.min(settings.max_probe_interval.max(fault.retry_after.unwrap_or_default()));
     }
@@ -329,11 +331,11 @@ fn up_to_limit(wait: Duration, least: Duration, call: FailedCall<'_>) -> Duratio
 /// The delay that a listed schedule has reached by now, but at most a tenth of the time for which the record has been failing,
 /// so that a short outage means a short delay.
 fn listed_wait(attempt: Attempt, failure: &Failure<'_>) -> Option<Duration> {
-    let Failure { call, fault, roll, .. } = *failure;
+    let Failure { call, fault, jitter_sample, .. } = *failure;
     let step = call
         .policy
         .listed_step(call.waited)
         .filter(|_| !call.is_pacing)?
         .max(attempt.failures.saturating_add(1));
-    Some(call.policy.backoff_after(step, fault, roll)?.min(call.waited / 10))
+    Some(call.policy.backoff_after(step, fault, jitter_sample)?.min(call.waited / 10))
 }

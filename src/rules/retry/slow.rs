@@ -1,4 +1,4 @@
-//! Late retries: those of a record that has used up the default number.
+//! Slow retries: those of a record that has used up the default number.
 //!
 //! A failed record blocks its key just as a retrying one does, so giving up gains nothing, and an outage would need an
 //! operator. Such a record is therefore retried until `max_unavailable`, slowly enough to leave the handler to others.
@@ -8,14 +8,14 @@ use std::time::Duration;
 use super::{DEFAULT_RETRIES, Fault, RetryPolicy};
 use crate::rules::rate::Rate;
 
-/// Late retries take at most the calls and the rate of their handler divided by this number.
+/// Slow retries take at most the calls and the rate of their handler divided by this number.
 const SHARE: u32 = 4;
 /// The last calls of records that began to fail together are spread over the time of this many calls.
 const LAST_CALLS_SPREAD: u32 = 64;
 
 /// A failed call whose record has no ordinary retry left.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct LateFailure<'a> {
+pub(crate) struct ExhaustedFailure<'a> {
     pub(crate) fault: Fault<'a>,
     /// The failures that count, including this one.
     pub(crate) failures: u32,
@@ -24,7 +24,7 @@ pub(crate) struct LateFailure<'a> {
     /// The keys for which the call has returned a result.
     pub(crate) keys: u32,
     /// A number in `0..1`.
-    pub(crate) roll: f64,
+    pub(crate) jitter_sample: f64,
 }
 
 impl RetryPolicy {
@@ -34,16 +34,16 @@ impl RetryPolicy {
         self.explicit.max_retries || self.max_retries != DEFAULT_RETRIES || !self.delays.is_empty()
     }
 
-    /// The delay before a late retry, or `None` if the failure is final.
-    pub(crate) fn late_delay(&self, failure: LateFailure<'_>) -> Option<Duration> {
-        let LateFailure { fault, failures, failing_for, took, roll, .. } = failure;
+    /// The delay before a slow retry, or `None` if the failure is final.
+    pub(crate) fn slow_delay(&self, failure: ExhaustedFailure<'_>) -> Option<Duration> {
+        let ExhaustedFailure { fault, failures, failing_for, took, jitter_sample, .. } = failure;
         if self.has_chosen_retries() || !self.may_be_outage(fault) || !self.retries_class(fault.class) {
             return None;
         }
         let left = self.max_unavailable.checked_sub(failing_for).filter(|left| !left.is_zero())?;
-        let backoff = self.backoff_after(failures, fault, roll)?;
-        let delay = backoff.max(failing_for.mul_f64((1.0 + roll) / 8.0));
-        Some(delay.min(left.saturating_add(took.mul_f64(roll).saturating_mul(LAST_CALLS_SPREAD))))
+        let backoff = self.backoff_after(failures, fault, jitter_sample)?;
+        let delay = backoff.max(failing_for.mul_f64((1.0 + jitter_sample) / 8.0));
+        Some(delay.min(left.saturating_add(took.mul_f64(jitter_sample).saturating_mul(LAST_CALLS_SPREAD))))
     }
 }
 
@@ -58,14 +58,14 @@ pub(crate) struct Capacity {
     pub(crate) batch: u32,
 }
 
-/// Spaces the late retries of handlers that share their calls.
+/// Spaces the slow retries of handlers that share their calls.
 #[derive(Debug, Default)]
-pub(crate) struct LatePace {
-    /// By the number of the handler, up to when its late retries have used their share.
+pub(crate) struct SlowRetryPace {
+    /// By the number of the handler, up to when its slow retries have used their share.
     used_to: Vec<Duration>,
 }
 
-impl LatePace {
+impl SlowRetryPace {
     /// Reserves the share of a call like the one that `took` this long. Returns the time until that share is available.
     pub(crate) fn reserve(
         &mut self,
@@ -97,20 +97,30 @@ mod tests {
 
     #[test]
     fn the_delay_grows_with_the_time_of_failing_and_ends_at_max_unavailable() {
-        let delay = |failures, failing_for, roll| {
-            let failure =
-                LateFailure { fault: Fault::default(), failures, failing_for, took: s(0), keys: 1, roll };
-            RetryPolicy::default().late_delay(failure)
+        let delay = |failures, failing_for, jitter_sample| {
+            let failure = ExhaustedFailure {
+                fault: Fault::default(),
+                failures,
+                failing_for,
+                took: s(0),
+                keys: 1,
+                jitter_sample,
+            };
+            RetryPolicy::default().slow_delay(failure)
         };
         assert_eq!(delay(4, s(14), 0.5), Some(s(16)));
-        assert_eq!([0.0, 1.0].map(|roll| delay(20, s(3_600), roll)), [Some(s(450)), Some(s(900))]);
+        assert_eq!(
+            [0.0, 1.0].map(|jitter_sample| delay(20, s(3_600), jitter_sample)),
+            [Some(s(450)), Some(s(900))]
+        );
         assert_eq!(delay(40, s(86_000), 0.5), Some(s(400)));
         assert_eq!(delay(41, s(86_400), 0.5), None);
     }
 
     #[test]
-    fn late_retries_take_a_quarter_of_the_calls() {
-        let (mut pace, of) = (LatePace::default(), Capacity { shared: 32, own: None, rate: None, batch: 1 });
+    fn slow_retries_take_a_quarter_of_the_calls() {
+        let (mut pace, of) =
+            (SlowRetryPace::default(), Capacity { shared: 32, own: None, rate: None, batch: 1 });
         assert_eq!([0, 0].map(|handler| pace.reserve(handler, of, s(8), s(0))), [s(1), s(2)]);
         assert_eq!(pace.reserve(1, of, s(8), s(0)), s(2), "two handlers share that quarter");
         assert_eq!(pace.reserve(1, Capacity { own: Some(2), ..of }, s(8), s(100)), s(16));

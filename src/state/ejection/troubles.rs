@@ -93,7 +93,7 @@ impl Troubles {
         failures.add(failed);
         *last_error = error;
         if is_begin && !self.cannot_begin.swap(true, Relaxed) {
-            self.begin_failed.nudge();
+            self.begin_failed.notify();
         }
     }
 
@@ -113,7 +113,7 @@ impl Troubles {
     /// Returns once transactions cannot begin.
     pub(crate) async fn until_begin_fails(&self) {
         while !self.cannot_begin() {
-            self.begin_failed.nudged().await;
+            self.begin_failed.notified().await;
         }
     }
 

@@ -101,7 +101,7 @@ impl Announcer {
     }
 }
 
-/// Nudges `wake` for each notification about an owned partition. Never ends.
+/// Notifies `wake` for each notification about an owned partition. Never ends.
 pub(crate) async fn listen(
     notifier: Option<Arc<dyn Notifier>>,
     wake: &CommitWake,
@@ -109,7 +109,7 @@ pub(crate) async fn listen(
     observers: &Observers,
 ) -> Infallible {
     let Some(notifier) = notifier else { return std::future::pending().await };
-    let listen_state = context.vitals().listen_state();
+    let listen_state = context.status().listen_state();
     let mut absence = Absence::default();
     loop {
         let failed = async {
@@ -117,8 +117,8 @@ pub(crate) async fn listen(
             absence.over();
             listen_state.set(true);
             loop {
-                // The nudge also precedes the first notification: a commit may have been announced meanwhile.
-                wake.nudge();
+                // The notification also precedes the first notification: a commit may have been announced meanwhile.
+                wake.notify();
                 while !listener.recv().await?.iter().any(|partition| context.ownership().is_open(partition)) {
                 }
             }
@@ -250,7 +250,7 @@ mod tests {
         let listening = listen(Some(refusing.clone()), &wake, &context, &observers);
         assert!(tokio::time::timeout(5 * LONG_PAUSE, listening).await.is_err(), "it tries again for ever");
         assert!(
-            context.vitals().listen_state().is_absent() && (5..=6).contains(&refusing.tries.swap(0, Relaxed))
+            context.status().listen_state().is_absent() && (5..=6).contains(&refusing.tries.swap(0, Relaxed))
         );
         assert_eq!(told.0.lock().unwrap().len(), 1);
         let announcer = Announcer::start(refusing.clone(), observers).unwrap();

@@ -47,7 +47,7 @@ impl OwnerWake {
             announcer.announce(of_others);
         }
         if own.is_none() || of_others != written {
-            self.wake.nudge();
+            self.wake.notify();
         }
     }
 

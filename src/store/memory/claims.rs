@@ -156,7 +156,7 @@ impl Outbox {
             ClaimEnd::Retry { delay, error, counted } => {
                 self.retry(*id, failures, (*delay, *counted), error, now)
             }
-            ClaimEnd::Wait { delay, error, held_for } => {
+            ClaimEnd::BackdatedRetry { delay, error, held_for } => {
                 self.wait(*id, failures, (*delay, *held_for), error, now)
             }
             ClaimEnd::Fail { error, counted } => self.fail(*id, failures, *counted, error),

@@ -1,4 +1,4 @@
-//! The calls of the delivery wing.
+//! The calls of the delivery subsystem.
 
 use std::{
     collections::{BTreeSet, HashSet},

@@ -43,7 +43,7 @@ impl Outbox {
                 Change::Retry { delay, error, counted, .. } => {
                     (self.retry(*id, *failures, (*delay, *counted), error, now), false)
                 }
-                Change::Wait { delay, error, held_for, .. } => {
+                Change::BackdatedRetry { delay, error, held_for, .. } => {
                     (self.wait(*id, *failures, (*delay, *held_for), error, now), false)
                 }
                 Change::Fail { error, lane, counted } => {
@@ -184,7 +184,9 @@ impl Outbox {
 /// The reason for which the change stops its lane, or `None`.
 fn reason(change: &Change) -> Option<StopReason> {
     match change {
-        Change::Retry { stop: true, .. } | Change::Wait { stop: true, .. } => Some(StopReason::Retrying),
+        Change::Retry { stop: true, .. } | Change::BackdatedRetry { stop: true, .. } => {
+            Some(StopReason::Retrying)
+        }
         Change::Fail { lane: OnFailure::Block, .. } => Some(StopReason::Blocked),
         Change::Unroutable => Some(StopReason::Unroutable),
         _ => None,

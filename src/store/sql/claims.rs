@@ -92,7 +92,7 @@ impl<'a> Sorted<'a> {
                 ClaimEnd::Retry { delay, error, counted } => {
                     fail(Status::Delayed, Some(micros(*delay)), error, *counted);
                 }
-                ClaimEnd::Wait { delay, error, held_for } => {
+                ClaimEnd::BackdatedRetry { delay, error, held_for } => {
                     fail(Status::Delayed, Some(micros(*delay)), error, false);
                     sorted.held_back.add(id, error, *held_for);
                 }

@@ -121,7 +121,7 @@ impl Batch {
                     self.retrying.push(*id);
                 }
             }
-            Change::Wait { delay, error, stop, held_for } => {
+            Change::BackdatedRetry { delay, error, stop, held_for } => {
                 fail(Status::Delayed, Some(*delay), error, false);
                 self.held_back.add(*id, error, *held_for);
                 self.retrying.extend(stop.then_some(*id));

@@ -18,7 +18,7 @@ pub(crate) fn run(data: &[u8]) {
 
 fn check(input: &mut Unstructured<'_>) -> Result<()> {
     let policy = policy(input)?;
-    let (failures, roll) =
+    let (failures, jitter_sample) =
         (input.arbitrary::<u32>()?.max(1), f64::from(input.arbitrary::<u32>()?) / 4294967296.0);
     let fault = Fault {
         permanent: input.ratio(1, 8)?,
@@ -29,7 +29,7 @@ fn check(input: &mut Unstructured<'_>) -> Result<()> {
         expired: input.arbitrary()?,
     };
     // Every policy has an answer.
-    let (delay, wait) = (policy.delay(failures, fault, roll), policy.wait(fault, duration(input)?));
+    let (delay, wait) = (policy.delay(failures, fault, jitter_sample), policy.wait(fault, duration(input)?));
     if !policy.problems("retry").is_empty() {
         return Ok(());
     }
@@ -41,16 +41,16 @@ fn check(input: &mut Unstructured<'_>) -> Result<()> {
     if let (Some(delay), Some(wanted)) = (delay, fault.retry_after) {
         assert_eq!(delay, wanted.min(policy.max_delay));
     }
-    grows(&policy, failures, roll);
+    grows(&policy, failures, jitter_sample);
     Ok(())
 }
 
 /// The delays after this failure and the next one are those of the policy.
-fn grows(policy: &RetryPolicy, failures: u32, roll: f64) {
+fn grows(policy: &RetryPolicy, failures: u32, jitter_sample: f64) {
     let policy = policy.clone().max_retries(u32::MAX);
     let steady = policy.clone().jitter(0.0);
     let after = |policy: &RetryPolicy, failures| {
-        let delay = policy.delay(failures, Fault::default(), roll);
+        let delay = policy.delay(failures, Fault::default(), jitter_sample);
         delay.unwrap_or_else(|| panic!("no delay after {failures} of {policy:?}")).as_secs_f64()
     };
     let (now, next) = (after(&steady, failures), after(&steady, failures.saturating_add(1)));

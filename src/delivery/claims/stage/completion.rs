@@ -19,8 +19,8 @@ const UNKNOWN_PAUSE: Duration = Duration::from_secs(30);
 
 impl Claims {
     /// Adds the outcomes of a run.
-    pub(crate) fn land(&mut self, run: Run, now: Instant) {
-        self.waiting.land(&run);
+    pub(crate) fn complete_run(&mut self, run: Run, now: Instant) {
+        self.waiting.complete_run(&run);
         // From the end, so that records that were not tried keep their places.
         for (item, outcome) in run.lanes.into_iter().rev().flat_map(|lane| lane.items.into_iter().rev()) {
             let (id, token) = (item.id(), item.record.delivery.generation.0);
@@ -56,9 +56,9 @@ impl Claims {
                 self.wants.due_in(delay, now);
                 self.end(record, ClaimEnd::Retry { delay, error, counted });
             }
-            Change::Wait { delay, error, held_for, .. } => {
+            Change::BackdatedRetry { delay, error, held_for, .. } => {
                 self.wants.due_in(delay, now);
-                self.end(record, ClaimEnd::Wait { delay, error, held_for });
+                self.end(record, ClaimEnd::BackdatedRetry { delay, error, held_for });
             }
             Change::Fail { error, counted, .. } => self.end(record, ClaimEnd::Fail { error, counted }),
             Change::Unroutable => self.wait_for_another_build(record),

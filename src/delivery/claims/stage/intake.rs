@@ -10,7 +10,7 @@ use crate::{
     },
     handler::Entry,
     model::record::{OnFailure, Record},
-    rules::crashes::{Care, is_spent},
+    rules::crashes::{CrashTracking, is_spent},
     state::ownership::{Ownership, Permit},
     store::ClaimEnd,
     telemetry::Signal,
@@ -47,7 +47,7 @@ impl Claims {
                     handler: entry.number,
                     permit,
                     stops_lane: false,
-                    care: Care::Usual,
+                    tracking: CrashTracking::Usual,
                     expires,
                     fetched_at: began,
                 };

@@ -42,7 +42,7 @@ impl Stage {
                     self.listed += listing.rows.len();
                     Some(listing)
                 });
-                self.lookahead.end(Found { listings, ..Found::default() }, &groups, self.now);
+                self.lookahead.end(Listings { listings, ..Listings::default() }, &groups, self.now);
             }
             self.now = self.lookahead.next_round().unwrap();
         }
@@ -105,6 +105,6 @@ fn rounds_leave_half_of_the_time_to_other_fetches() {
     assert!(lookahead.is_due(true, now));
     lookahead.begin(PartitionSet::ALL, 1, &groups, |_| Need::Now, Quotas::default(), now).unwrap();
     let second = Duration::from_secs(1);
-    lookahead.end(Found::default(), &groups, now + second);
+    lookahead.end(Listings::default(), &groups, now + second);
     assert_eq!(lookahead.next_round(), Some(now + 2 * second));
 }

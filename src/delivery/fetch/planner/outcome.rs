@@ -22,7 +22,7 @@ impl Planner {
         self.walked(request, now);
         // The next connection may lead to another database, so the known ids do not count.
         self.readings.discard();
-        self.listening.version = None;
+        self.poll_backoff.version = None;
         self.pause(now);
     }
 
@@ -117,7 +117,7 @@ impl Planner {
             Kind::Part if in_vain => self.budget.exhausted(request.partitions, &request.handlers),
             Kind::Part => {}
             Kind::All { asked, .. } => {
-                self.listening.end(
+                self.poll_backoff.end(
                     asked,
                     result.new && !in_vain,
                     result.version,
@@ -135,7 +135,7 @@ impl Planner {
         }
         self.due_wanted |= result.next_due.is_some() && !in_vain;
         if result.more && !in_vain {
-            (self.wanted, self.listening.version) = (true, None);
+            (self.wanted, self.poll_backoff.version) = (true, None);
         }
     }
 }

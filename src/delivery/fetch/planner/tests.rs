@@ -41,15 +41,15 @@ impl Stage {
         let in_memory = InMemory { records: self.in_memory, bytes: self.in_memory * 100 };
         let start = FetchStart::default();
         match self.planner.next(in_memory, |_| 0, &self.ownership, self.now) {
-            Step::Wait => None,
-            Step::CutQueues(_) => {
+            FetchStep::Wait => None,
+            FetchStep::CutQueues(_) => {
                 self.planner.queues_cut(PartitionSet::EMPTY);
                 None
             }
-            Step::FetchAll(budget) => {
+            FetchStep::FetchAll(budget) => {
                 Some(self.planner.begin_all(budget, start, &fixtures::instance(&self.ownership)))
             }
-            Step::FetchPart(budget) => {
+            FetchStep::FetchPart(budget) => {
                 Some(self.planner.begin_part(budget, start, &fixtures::instance(&self.ownership)))
             }
         }

@@ -26,13 +26,13 @@ impl Stage {
         };
         stage.list(&[blocked(1, "x"), blocked(2, "y")]);
         stage.list(&[blocked(2, "y")]);
-        stage.wishes();
+        stage.effects();
         stage
     }
 
     /// One fetch from a table with these stops and pending records. It reads only the stops that were asked for.
     fn fetch_from(&mut self, stops: &[Stop], pending: &[(RecordId, &str, &str)]) {
-        let scope = Scope { keys: self.wishes().stops, ..Scope::default() };
+        let scope = Scope { keys: self.effects().stops, ..Scope::default() };
         let seq = self.lanes.begin_fetch().seq;
         self.lanes.take_stops(stops, seq, &scope);
         for (id, key, handler) in pending {

@@ -11,8 +11,8 @@ async fn a_long_queue_is_cut_to_half_of_its_share_and_the_rest_is_fetched_again(
     assert!(stage.lanes.cut_queues(9).is_empty(), "none is as long");
     assert_eq!(stage.lanes.cut_queues(4), [a].into_iter().collect());
     assert_eq!(in_memory(&stage), [1, 2, 11, 12, 13]);
-    let wishes = stage.wishes();
-    assert!(wishes.missed.contains(a) && !wishes.missed.contains(b));
+    let effects = stage.effects();
+    assert!(effects.missed.contains(a) && !effects.missed.contains(b));
 }
 
 #[tokio::test(start_paused = true)]
@@ -37,7 +37,7 @@ async fn a_lane_that_changes_during_a_fetch_is_missed_alone() {
     (1..=4).for_each(|id| stage.fetch(id, "a"));
     stage.lanes.begin_fetch();
     stage.lanes.cut_queues(4);
-    stage.wishes();
+    stage.effects();
     stage.fetch(3, "a");
     assert_eq!(in_memory(&stage), [1, 2]);
     assert!(missed(&mut stage));
@@ -62,9 +62,12 @@ async fn only_what_is_in_closed_partitions_is_abandoned() {
     stage.list(&["b", "c"].map(|key| stop(key, StopReason::Releasing, 10)));
     stage.lanes.close(|partition| partition != Partition::of("b"));
     assert_eq!((in_memory(&stage), stage.lanes.releasing()), (vec![1, 3], set("c")));
-    let care = |stage: &Stage, key, id| stage.lanes.suspects.care(Partition::of(key), Some(id));
-    assert_eq!((care(&stage, "b", 9), care(&stage, "c", 8)), (Care::Usual, Care::Alone));
-    assert_eq!(stage.wishes().missed, set("b"));
+    let tracking = |stage: &Stage, key, id| stage.lanes.suspects.tracking(Partition::of(key), Some(id));
+    assert_eq!(
+        (tracking(&stage, "b", 9), tracking(&stage, "c", 8)),
+        (CrashTracking::Usual, CrashTracking::Alone)
+    );
+    assert_eq!(stage.effects().missed, set("b"));
 }
 
 /// A run ends before its records were tried. If the partition was given up meanwhile, they are not kept.
@@ -78,9 +81,9 @@ async fn what_was_not_tried_waits_again_unless_its_partition_was_given_up() {
             stage.ownership.grant(&[(Partition::of("a"), Generation(9))]);
         }
         run.lanes[0].over = true;
-        stage.wishes();
-        stage.lanes.land(Run { goes_on: false, ..run });
-        assert_eq!((in_memory(&stage), stage.wishes().fetch), (kept, given_up));
+        stage.effects();
+        stage.lanes.complete_run(Run { goes_on: false, ..run });
+        assert_eq!((in_memory(&stage), stage.effects().fetch), (kept, given_up));
     }
 }
 
@@ -93,7 +96,7 @@ async fn what_waits_behind_a_lost_record_is_given_up() {
     stage.fetch(2, "a");
     run.lanes[0].end(Outcome::Lost);
     run.lanes[0].over = true;
-    stage.wishes();
-    stage.lanes.land(Run { goes_on: false, ..run });
-    assert_eq!((in_memory(&stage), stage.wishes().fetch), (vec![], true));
+    stage.effects();
+    stage.lanes.complete_run(Run { goes_on: false, ..run });
+    assert_eq!((in_memory(&stage), stage.effects().fetch), (vec![], true));
 }

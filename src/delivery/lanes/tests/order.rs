@@ -113,7 +113,7 @@ impl World {
             Step::RunBegins => self.running.extend(self.lanes.next_run(fixtures::PLAIN, Instant::now())),
             Step::RunEnds { failing } if !self.running.is_empty() => self.end_run(failing),
             Step::SettleBegins if self.settling.is_none() => {
-                self.lanes.take_wishes().writes.into_iter().for_each(|write| self.writes.push(write));
+                self.lanes.take_effects().writes.into_iter().for_each(|write| self.writes.push(write));
                 self.settling = Some(std::mem::take(&mut self.writes)).filter(|batch| batch.len() > 0);
             }
             Step::SettleEnds => {
@@ -200,7 +200,7 @@ impl World {
             }
             lane.over = true;
         }
-        self.lanes.land(Run { goes_on: false, ..run });
+        self.lanes.complete_run(Run { goes_on: false, ..run });
     }
 
     /// Writes a batch as a store would.

@@ -36,8 +36,8 @@ async fn a_lane_that_is_released_in_steps_goes_on_step_by_step() {
     stage.lanes.fetched_all_of(PartitionSet::ALL);
     assert!(step(&mut stage));
     stage.settle(0);
-    let wishes = stage.wishes();
-    assert!(wishes.stops == key("a") && wishes.released == set("a") && wishes.fetch);
+    let effects = stage.effects();
+    assert!(effects.stops == key("a") && effects.released == set("a") && effects.fetch);
     stage.lanes.fetched_all_of(PartitionSet::ALL);
     stage.list(&[stop(10)]);
     assert!(!step(&mut stage), "the list was read before the step");
@@ -49,7 +49,7 @@ async fn a_lane_that_is_released_in_steps_goes_on_step_by_step() {
     assert!(step(&mut stage));
     stage.settle(0);
     stage.list(&[]);
-    assert!(stage.lanes.releasing().is_empty() && stage.wishes().fetch, "the last step has ended it");
+    assert!(stage.lanes.releasing().is_empty() && stage.effects().fetch, "the last step has ended it");
 }
 
 /// A record of it fails while its held records return.
@@ -72,11 +72,11 @@ async fn the_stops_of_a_lane_that_goes_on_in_steps_are_read() {
         let stops = [stop("a", StopReason::Retrying, 0)];
         stage.list(&stops);
         stage.lanes.resume_unstopped(&stops, |_| true);
-        stage.wishes();
+        stage.effects();
         let mut batch = Batch::default();
         stage.writes.drain(..).for_each(|write| batch.push(write));
         stage.lanes.settled(&batch, &Settled { releasing, ..Settled::default() });
-        assert_eq!(stage.wishes().stops, read);
+        assert_eq!(stage.effects().stops, read);
     }
 }
 

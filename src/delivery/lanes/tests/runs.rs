@@ -13,7 +13,7 @@ async fn a_transactional_lane_runs_once_its_writes_are_durable() {
     stage.fetch(2, "a");
     run.lanes[0].end(completed(1));
     run.lanes[0].over = true;
-    stage.lanes.land(Run { goes_on: false, ..run });
+    stage.lanes.complete_run(Run { goes_on: false, ..run });
     assert!(stage.begin_run(true).is_empty(), "the completion is not durable");
     stage.settle(0);
     assert_eq!(stage.begin_run(true), [[2]]);
@@ -59,10 +59,10 @@ async fn a_record_that_has_met_too_many_crashes_fails_without_a_call() {
     stage.fetch(1, "a");
     stage.fetch(2, "b");
     assert_eq!(stage.begin_run(false), [[2]]);
-    let wishes = stage.lanes.take_wishes();
-    let change = &wishes.writes[0].settlement.change;
+    let effects = stage.lanes.take_effects();
+    let change = &effects.writes[0].settlement.change;
     assert!(matches!(change, Change::Fail { counted: true, .. }), "{change:?}");
-    assert!(wishes.signals.iter().any(|signal| matches!(signal, Signal::RecordFailed { attempts: 1, .. })));
+    assert!(effects.signals.iter().any(|signal| matches!(signal, Signal::RecordFailed { attempts: 1, .. })));
 }
 
 /// The clock of the database has jumped ahead, or a fetch was long under way.
@@ -85,11 +85,11 @@ async fn a_handler_with_a_limit_runs_again_once_a_run_has_ended() {
     stage.fetch(2, "b");
     let mut run = stage.lanes.next_run(fixtures::PLAIN, Instant::now()).unwrap();
     assert!(stage.begin_run(false).is_empty());
-    stage.lanes.land(Run::new(Arc::clone(&run.entry), Default::default()));
+    stage.lanes.complete_run(Run::new(Arc::clone(&run.entry), Default::default()));
     assert!(stage.begin_run(false).is_empty(), "more reports of it follow");
     run.lanes[0].end(Outcome::Completed);
     run.lanes[0].over = true;
-    stage.lanes.land(Run { goes_on: false, ..run });
+    stage.lanes.complete_run(Run { goes_on: false, ..run });
     assert_eq!(stage.begin_run(false), [[2]]);
 }
 
@@ -120,13 +120,13 @@ async fn who_asks_is_told_when_the_rate_of_a_handler_lets_it_run_again() {
 async fn suspected_partitions_are_told_of_and_calm_down() {
     let mut stage = Stage::new();
     stage.suspect("a", (0, 1, 0));
-    assert!(stage.wishes().signals.is_empty());
+    assert!(stage.effects().signals.is_empty());
     stage.suspect("a", (2, 1, 0));
-    let signals = stage.wishes().signals;
+    let signals = stage.effects().signals;
     let of_it = |signal: &Signal| matches!(signal, Signal::CrashesSuspected { partitions } if *partitions == set("a"));
     assert!(signals.iter().any(of_it), "{signals:?}");
-    assert!(stage.lanes.calm(Duration::from_secs(1), Instant::now()).is_empty());
-    assert_eq!(stage.lanes.calm(Duration::ZERO, Instant::now()), set("a"));
+    assert!(stage.lanes.clear_suspicion(Duration::from_secs(1), Instant::now()).is_empty());
+    assert_eq!(stage.lanes.clear_suspicion(Duration::ZERO, Instant::now()), set("a"));
 }
 
 #[tokio::test(start_paused = true)]

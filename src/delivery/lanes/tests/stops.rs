@@ -6,19 +6,19 @@ use super::*;
 async fn what_a_settle_did_not_apply_is_looked_for() {
     let mut stage = Stage::new();
     stage.lanes.mark_missed(set("b"));
-    assert_eq!(stage.wishes().missed, set("b"));
+    assert_eq!(stage.effects().missed, set("b"));
     stage.list(&[stop("a", StopReason::Retrying, 0)]);
     stage.lanes.resume_unstopped(&[stop("a", StopReason::Retrying, 0)], |_| true);
     stage.fetch(3, "b");
     stage.run(completed);
-    stage.wishes();
+    stage.effects();
     let mut batch = Batch::default();
     stage.writes.drain(..).for_each(|write| batch.push(write));
     assert_eq!(batch.len(), 2, "one of them is of a lane");
     stage.lanes.settled(&batch, &Settled { applied: 1, ..Settled::default() });
-    assert_ne!(stage.wishes().missed, PartitionSet::ALL, "all that is of records was applied");
+    assert_ne!(stage.effects().missed, PartitionSet::ALL, "all that is of records was applied");
     stage.lanes.settled(&batch, &Settled::default());
-    assert_eq!(stage.wishes().missed, PartitionSet::ALL);
+    assert_eq!(stage.effects().missed, PartitionSet::ALL);
 }
 
 /// A retry ends by itself, and a record without a handler waits for another build.
@@ -53,10 +53,10 @@ async fn a_record_without_a_handler_stops_its_lane() {
     stage.lanes.admit(Arc::new(record), Duration::ZERO, permit, None);
     stage.fetch(2, "a");
     assert_eq!(stage.lanes.next_review(), key("a"));
-    let wishes = stage.lanes.take_wishes();
-    let told = wishes.signals.iter().any(|signal| matches!(signal, Signal::Unroutable { record: 1, .. }));
-    assert!(told, "{:?}", wishes.signals);
-    let changes: Vec<_> = wishes.writes.iter().map(|write| &write.settlement.change).collect();
+    let effects = stage.lanes.take_effects();
+    let told = effects.signals.iter().any(|signal| matches!(signal, Signal::Unroutable { record: 1, .. }));
+    assert!(told, "{:?}", effects.signals);
+    let changes: Vec<_> = effects.writes.iter().map(|write| &write.settlement.change).collect();
     assert!(matches!(changes[..], [Change::Unroutable, Change::Hold { behind: 1 }]), "{changes:?}");
 }
 
@@ -69,8 +69,8 @@ async fn a_listed_lane_without_its_record_goes_on_once_that_is_durable() {
     stage.lanes.resume_unstopped(&stops, |_| true);
     assert_eq!(stage.waiting(), [(1, "other")]);
     assert!(stage.lanes.stop_of(LaneId(0)).is_some());
-    stage.wishes();
+    stage.effects();
     stage.settle(0);
     assert_eq!(stage.lanes.stop_of(LaneId(0)), None);
-    assert!(stage.wishes().fetch);
+    assert!(stage.effects().fetch);
 }

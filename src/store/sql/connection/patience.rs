@@ -45,7 +45,7 @@ impl Patience {
         }
         let began = Instant::now();
         let done = within::<D, _>(name, once * times, work).await;
-        self.set(name, pacing::patience(times, once, began.elapsed(), done.is_ok()));
+        self.set(name, pacing::timeout_factor(times, once, began.elapsed(), done.is_ok()));
         if times > 1 {
             link.discard().await;
         }

@@ -45,9 +45,9 @@ proptest! {
     #[test]
     fn each_failure_has_its_step(
         fault in fault(), verdict in verdict(), failures in 1..30_u32, policy in policy(), has_fallback: bool,
-        roll in 0.0..1.0_f64, waited in super::millis(0..=100_000_000),
+        jitter_sample in 0.0..1.0_f64, waited in super::millis(0..=100_000_000),
     ) {
-        let step = after_failure(fault, verdict, RetryState { failures, waited }, &policy, has_fallback, roll);
+        let step = after_failure(fault, verdict, RetryState { failures, waited }, &policy, has_fallback, jitter_sample);
         let last = if has_fallback { Step::Fallback } else { Step::Fail { counted: !fault.expired } };
         if let Verdict::Waits(wanted) = verdict {
             let delay = wanted.min(policy.max_delay).max(Duration::from_millis(100));
@@ -62,7 +62,7 @@ proptest! {
             let is_refuted = verdict == Verdict::Counts && fault.unavailable;
             let mut counted = fault;
             counted.retry_after = fault.retry_after.filter(|_| !is_refuted);
-            prop_assert_eq!(step, policy.delay(failures, counted, roll).map_or(last, |delay| Step::Retry { delay }));
+            prop_assert_eq!(step, policy.delay(failures, counted, jitter_sample).map_or(last, |delay| Step::Retry { delay }));
         } else {
             // It may have skipped steps of a listed schedule, but it waits no longer.
             let is_retried = matches!(step, Step::Retry { .. });

@@ -49,8 +49,8 @@ proptest! {
     }
 
     #[test]
-    fn a_pause_is_within_a_tenth_of_the_interval(interval in super::millis(1..=3_600_000), roll in -1.0..2.0_f64) {
-        let pause = pause(interval, roll);
+    fn a_pause_is_within_a_tenth_of_the_interval(interval in super::millis(1..=3_600_000), jitter_sample in -1.0..2.0_f64) {
+        let pause = pause(interval, jitter_sample);
         prop_assert!(interval.mul_f64(0.899_999) <= pause && pause <= interval.mul_f64(1.100_001));
     }
 

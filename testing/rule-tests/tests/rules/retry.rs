@@ -66,9 +66,9 @@ proptest! {
 
     #[test]
     fn no_delay_is_longer_than_the_cap_and_its_jitter(
-        policy in policy(), fault in fault(), failures in 1..=u32::MAX, roll in 0.0..1.0_f64,
+        policy in policy(), fault in fault(), failures in 1..=u32::MAX, jitter_sample in 0.0..1.0_f64,
     ) {
-        if let Some(delay) = policy.delay(failures, fault, roll) {
+        if let Some(delay) = policy.delay(failures, fault, jitter_sample) {
             // A microsecond for the rounding of floating point.
             let cap = policy.max_delay.mul_f64(1.0 + policy.jitter) + Duration::from_micros(1);
             prop_assert!(delay <= cap, "{delay:?} over {cap:?}");
@@ -84,18 +84,18 @@ proptest! {
     }
 
     #[test]
-    fn jitter_stays_within_its_share(policy in unlisted(), roll in 0.0..1.0_f64, failures in 1..20_u32) {
+    fn jitter_stays_within_its_share(policy in unlisted(), jitter_sample in 0.0..1.0_f64, failures in 1..20_u32) {
         let policy = policy.max_retries(u32::MAX);
         let steady = policy.clone().jitter(0.0);
-        let delay = |policy: &RetryPolicy| policy.delay(failures, Fault::default(), roll).unwrap().as_secs_f64();
+        let delay = |policy: &RetryPolicy| policy.delay(failures, Fault::default(), jitter_sample).unwrap().as_secs_f64();
         let away = (delay(&policy) - delay(&steady)).abs();
         prop_assert!(away <= delay(&steady) * policy.jitter + 1e-6);
     }
 
     #[test]
-    fn retries_end_exactly_when_they_are_spent(policy in unlisted(), failures in 1..=u32::MAX, roll in 0.0..1.0_f64) {
+    fn retries_end_exactly_when_they_are_spent(policy in unlisted(), failures in 1..=u32::MAX, jitter_sample in 0.0..1.0_f64) {
         for failures in [failures, policy.max_retries.max(1), policy.max_retries.saturating_add(1)] {
-            let retried = policy.delay(failures, Fault::default(), roll).is_some();
+            let retried = policy.delay(failures, Fault::default(), jitter_sample).is_some();
             prop_assert_eq!(retried, failures <= policy.max_retries, "failures {}", failures);
         }
     }

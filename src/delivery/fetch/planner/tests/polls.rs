@@ -87,7 +87,7 @@ async fn what_a_poll_has_found_is_followed_by_more_fetches() {
         assert!(!request.is_asked());
         let result = FetchResult { new, ..empty(&request, vec![fixtures::record(1, "a").into()]) };
         stage.take(&request, &result, admitted);
-        assert_eq!(stage.planner.listening.next().is_some(), follows, "{new} {admitted}");
+        assert_eq!(stage.planner.poll_backoff.next().is_some(), follows, "{new} {admitted}");
     }
 }
 

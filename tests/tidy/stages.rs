@@ -1,23 +1,23 @@
-//! The delivery wing is stations, and a dispatcher for each mode that knows those of the mode: the essay in
+//! The delivery subsystem is stages, and a dispatcher for each mode that knows those of the mode: the essay in
 //! `src/delivery/mod.rs` says so, and this proves it.
 
 use crate::{files, report, without_tests};
 
-const STATIONS: &[&str] = &["fetch", "lanes", "execute", "settle", "claims"];
-/// The dispatcher of each mode, with the stations that it knows.
+const STAGES: &[&str] = &["fetch", "lanes", "execute", "settle", "claims"];
+/// The dispatcher of each mode, with the stages that it knows.
 const DISPATCHERS: &[(&str, &[&str])] =
     &[("dispatcher", &["fetch", "lanes", "execute", "settle"]), ("claimer", &["claims", "execute"])];
 
-/// The files of the wing without their tests, and the station of each.
-fn wing() -> Vec<(String, Option<&'static str>, String)> {
-    let station = |file: &str| {
+/// The files of the subsystem without their tests, and the stage of each.
+fn subsystem() -> Vec<(String, Option<&'static str>, String)> {
+    let stage = |file: &str| {
         let folder = file.trim_start_matches("src/delivery/").split(['/', '.']).next().unwrap_or_default();
-        STATIONS.iter().find(|station| **station == folder).copied()
+        STAGES.iter().find(|stage| **stage == folder).copied()
     };
     let product = files("src/delivery", "rs").into_iter();
     let product = product
         .filter(|(file, _)| !["/tests/", "/tests.rs", "/fixtures.rs"].iter().any(|of| file.contains(of)));
-    product.map(|(file, text)| (file.clone(), station(&file), without_tests(&text).to_owned())).collect()
+    product.map(|(file, text)| (file.clone(), stage(&file), without_tests(&text).to_owned())).collect()
 }
 
 /// The code of a text without its comments.
@@ -25,29 +25,29 @@ fn code(text: &str) -> String {
     text.lines().filter(|line| !line.trim_start().starts_with("//")).collect::<Vec<_>>().join("\n")
 }
 
-fn names_station(text: &str, station: &str) -> bool {
+fn names_stage(text: &str, stage: &str) -> bool {
     let code = code(text);
-    code.match_indices(&format!("{station}::")).any(|(at, _)| {
+    code.match_indices(&format!("{stage}::")).any(|(at, _)| {
         let before = &code[..at];
-        // A path of the wing: not a part of another word, nor of another module of that name.
+        // A path of the subsystem: not a part of another word, nor of another module of that name.
         !before.ends_with(|c: char| c.is_alphanumeric() || c == '_')
             && (!before.ends_with("::") || before.ends_with("delivery::") || before.ends_with("super::"))
     })
 }
 
 #[test]
-fn the_dispatchers_alone_know_the_stations() {
+fn the_dispatchers_alone_know_the_stages() {
     let mut problems = Vec::new();
     let known = |file: &str| {
         let module = file.trim_start_matches("src/delivery/").split(['/', '.']).next();
         DISPATCHERS.iter().find(|(dispatcher, _)| Some(*dispatcher) == module).map(|(_, known)| *known)
     };
-    for (file, own, text) in wing() {
-        for station in STATIONS.iter().filter(|station| Some(**station) != own) {
-            match (known(&file).is_some_and(|known| known.contains(station)), names_station(&text, station)) {
-                (false, true) => problems.push(format!("{file} names the station {station}")),
+    for (file, own, text) in subsystem() {
+        for stage in STAGES.iter().filter(|stage| Some(**stage) != own) {
+            match (known(&file).is_some_and(|known| known.contains(stage)), names_stage(&text, stage)) {
+                (false, true) => problems.push(format!("{file} names the stage {stage}")),
                 (true, false) if file.matches('/').count() == 2 => {
-                    problems.push(format!("{file} does not name {station}: does this test still see it?"));
+                    problems.push(format!("{file} does not name {stage}: does this test still see it?"));
                 }
                 _ => {}
             }
@@ -78,13 +78,13 @@ fn fields(text: &str) -> Vec<(String, String)> {
 }
 
 #[test]
-fn the_state_of_a_station_is_its_own() {
+fn the_state_of_a_stage_is_its_own() {
     let mut problems = Vec::new();
-    for (file, station, text) in wing() {
+    for (file, stage, text) in subsystem() {
         for (name, field) in fields(&text) {
             let is_state =
                 ["Planner", "Lanes", "Executor", "SettleQueue", "Settler", "Claims"].contains(&&*name);
-            if station.is_some() && is_state && field.starts_with("pub") {
+            if stage.is_some() && is_state && field.starts_with("pub") {
                 problems.push(format!("{file}: {name} shows its field {field:?}"));
             }
         }
@@ -94,17 +94,17 @@ fn the_state_of_a_station_is_its_own() {
 
 #[test]
 fn the_users_code_is_called_in_one_place() {
-    let callers = wing().into_iter().filter(|(.., text)| code(text).contains("guarded("));
+    let callers = subsystem().into_iter().filter(|(.., text)| code(text).contains("guarded("));
     let callers: Vec<String> = callers.map(|(file, ..)| file).collect();
     assert_eq!(callers, ["src/delivery/execute/call.rs"]);
 }
 
 #[test]
-fn the_stations_have_neither_async_nor_clock_but_at_their_edges() {
+fn the_stages_have_neither_async_nor_clock_but_at_their_edges() {
     // The executor, the settler and the writer are tasks, and the query and the renewal call the store.
     let edges = ["execute/", "settle/settler.rs", "claims/writer.rs", "claims/renewal.rs", "fetch/query.rs"];
     let mut problems = Vec::new();
-    for (file, _, text) in wing().into_iter().filter(|(_, station, _)| station.is_some()) {
+    for (file, _, text) in subsystem().into_iter().filter(|(_, stage, _)| stage.is_some()) {
         if edges.iter().any(|edge| file.trim_start_matches("src/delivery/").starts_with(edge)) {
             continue;
         }
