@@ -68,12 +68,12 @@
 //! | tick on a schedule; merge a burst of changes | [`OutboxBuilder::periodic`]; [`Outbox::debounce`] |
 //! | handle | [`handler`]: typed, generic, batch, transactional, fallback |
 //! | wrap every call; wait for a key | [`OutboxBuilder::around`]; [`Outbox::settled`] |
-//! | set | [`Config`] and its parts, [`RetryPolicy`] |
-//! | administrate, repair failed records | [`Outbox::admin`], [`admin`] |
-//! | watch | [`telemetry`]: [`Signal`], [`Observer`]; [`health`]: [`Running::health`] |
+//! | configure | [`Config`] and its parts, [`RetryPolicy`] |
+//! | operate, repair failed records | [`Outbox::admin`], [`admin`] |
+//! | monitor | [`telemetry`]: [`Signal`], [`Observer`]; [`health`]: [`Running::health`] |
 //! | encode events in another form than JSON | [`encoding`] |
 //! | follow the primary among several hosts | `failover`, with the feature `postgres` or `mysql` |
-//! | be generic over the database, sort its errors | [`database`] |
+//! | be generic over the database, classify its errors | [`database`] |
 //! | test | [`testing`]; [`memory`]: the same semantics without a server, on a clock that can be paused |
 //!
 //! # Features

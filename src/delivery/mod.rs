@@ -1,4 +1,4 @@
-//! The delivery subsystem: records come from the database, go through four stages, and their outcomes go back.
+//! Delivery: records come from the database, go through four stages, and their outcomes go back.
 //!
 //! ```text
 //!             ┌─────────────── dispatcher: events in, commands out ───────────────┐
@@ -10,12 +10,12 @@
 //! knows all four: it runs their tasks and passes on what they hand over ([`work`], [`outcome`]).
 //!
 //! * **fetch** decides when to read from the database, which partitions and how many records (`planner`),
-//!   reads (`query`), and shares memory (`budget`). A fetch reads the pending records from the low watermark
-//!   on, in id order, without those in memory.
-//! * **lanes** keep each key of each handler in order. A record is admitted to its lane, waits for its run, and
-//!   stays in memory until its outcome is durable. If the lanes need another stage, they add an *effect* (`effects`).
-//! * **execute** runs the runs in tasks and calls the user's code, in one place (`call`). Each run ends with a
-//!   report of the outcome of each of its records.
+//!   reads (`query`), and shares memory (`budget`). A fetch reads the pending records from the
+//!   [low watermark](crate::rules::fetch) on, in id order, without those in memory.
+//! * **lanes** keep each key in order. A record is admitted to its lane, waits for its run, and stays in memory until
+//!   its outcome is durable. If the lanes need another stage, they add an *effect* (`effects`).
+//! * **execute** runs the runs in tasks and calls the user's code, in one place (`call`). If a call fails, `failure`
+//!   decides what follows. Each run ends with a report of the outcome of each of its records.
 //! * **settle** writes outcomes in batches, each under the instance's fence row, and leaves no reply in doubt.
 //!
 //! In claimed mode the [`claimer`] takes the place of the dispatcher. It knows **execute** and one other stage:
@@ -23,36 +23,20 @@
 //! * **claims** decides what to claim and when to renew, keeps the claimed records by handler, and collects their
 //!   outcomes. Its `writer` writes them.
 //!
-//! A *permit* goes with each record from its fetch until its outcome is durable: a partition is handed over
-//! once it has no permits. A stopped lane has a row in `outbox_lane`; a fetch that meets a later record of it
-//! moves that record out of the pending set (status held), so that no fetch reads it twice.
-//!
-//! | word | meaning |
+//! | Word | Meaning |
 //! | --- | --- |
-//! | lane | the queue of one key for one handler |
+//! | lane | the queue of one key for one group, or for one independent handler |
 //! | run | the records of a lane that one task handles, one call after another or as a batch |
-//! | flight | a run under way; every end of its task leads to a report |
-//! | stop | a lane that stands still, and the record that causes it |
-//! | parked | a stopped lane with nothing in memory: only its stop is kept, outside the table of lanes |
-//! | probe | a record that a handler is called with although its circuit is open |
-//! | hold | to move a record of a stopped lane out of the pending set |
-//! | stale | rows of a lane that changed since the fetch under way began: they do not count |
-//! | missed | a record that was fetched and not admitted, or requeued: the next fetch begins at the head |
-//! | hot | a partition with a lane that fills more than its share of memory: it is fetched by itself |
-//! | hot handler | a handler that fills more than its share of memory: it is fetched by itself, too |
-//! | lookahead | lists the table behind a backlog, and picks the records of lanes that could run now |
-//! | saturated | a handler with many ready lanes that it cannot start |
-//! | tenant | the keys that have one prefix. The tenants of a handler take turns |
-//! | quota | the places of memory that the lookahead fills for one tenant of a handler |
-//! | share | the part of the calls and of the memory that the runs of one handler may take |
-//! | exhausted | a hot partition whose last fetch brought nothing that could be admitted |
-//! | releasing | a lane whose held records return in steps |
-//! | suspected | a record or a partition during whose work earlier processes have crashed |
-//! | care | whether the calls of a record are tracked, or made alone, because it is suspected |
-//! | calm | to stop suspecting a partition |
-//! | pilot | drives the runs of one task |
-//! | deferred | a write that the database rejects even alone, or whose row is locked: its lane and the later writes of that wait |
-//! | lost | a record whose call has an unknown end: it is fetched again |
+//! | permit | goes with a record from its fetch until its outcome is durable. A partition is handed over once it has none |
+//! | stop | a blocked lane, and the record that blocks it: a row of `outbox_lane` |
+//! | hold | to move a later record of a stopped lane out of the pending set, so that no fetch reads it twice |
+//! | release | to make the held records of a lane pending again, in steps if they are many |
+//! | parked | a stopped lane with no record in memory |
+//! | stale | the rows of a lane that has changed since their fetch began. They are dropped |
+//! | missed | a record that was fetched but not admitted, or was requeued. The next fetch starts at its partition's head |
+//! | hot | a partition or handler that fills more than its share of memory. It is fetched by itself |
+//! | deferred | a write that the database rejects, or whose row is locked. Its lane waits |
+//! | lost | a record whose call has an unknown end. It is fetched again |
 
 use std::time::Duration;
 

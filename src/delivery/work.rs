@@ -45,7 +45,6 @@ pub(super) struct Item {
     pub(super) permit: Permit,
     /// Whether this record has stopped its lane, and its next attempt has come.
     pub(super) stops_lane: bool,
-    /// How careful to run it.
     pub(super) tracking: CrashTracking,
     /// The deadline of the record, on the clock.
     pub(super) expires: Option<Duration>,

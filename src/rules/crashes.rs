@@ -8,7 +8,7 @@
 /// The number of crashes of a partition's owners from which on its calls are tracked.
 const TRACKED_FROM: u32 = 2;
 
-/// How careful a record is run.
+/// Whether the start of a record's call is written first, so that a crash can count against it.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum CrashTracking {
     /// Like any other record.
@@ -16,7 +16,7 @@ pub enum CrashTracking {
     Usual,
     /// The call is tracked.
     Tracked,
-    /// The call is tracked, and takes turns with the other records that have this care: see [`company`].
+    /// The call is tracked, and takes turns with the other suspects: see [`company`].
     Alone,
 }
 

@@ -8,25 +8,22 @@
 //! This module is public for the tests and the companion crates, and hidden from the reference. Version numbers cover
 //! only what the root and `handler` re-export: all other items change with any release.
 //!
-//! | rule | decides |
+//! | Rule | Decides |
 //! | --- | --- |
-//! | [`assignment`] | the owner of each partition |
-//! | [`liveness`] | which instances have gone silent, and which do not release |
-//! | [`lease`] | how long an instance may trust its last heartbeat |
-//! | [`takeover`] | when a released session lock permits an early eviction |
-//! | [`lifecycle`] | the next step after an attempt, and what is written |
-//! | [`retry`] | whether and when a failed record is tried again |
-//! | [`breaker`] | which failures count, and when a target that is down is no longer called |
+//! | [`cluster`] | who owns each partition, and for how long an instance may trust that |
+//! | [`fetch`] | the id at which a fetch starts |
 //! | [`pacing`] | how many records to fetch, and when to fetch again |
-//! | [`rate`] | when a handler with a rate limit may be called again |
-//! | [`sharing`] | how many calls and records of the memory a handler may have |
 //! | [`claim`] | what to claim next in claimed mode, and when to renew |
-//! | [`crashes`] | how crashes of the owners count against a record |
-//! | [`reading`] | which statements find the pending records |
-//! | [`horizon`] | nothing: it is what the database tells of its ids |
-//! | [`watermark`] | the id at which a fetch must begin |
-//! | [`witnesses`] | the same, while transactions stay open |
-//! | [`id_ranges`] | which ids are not read again when an open transaction ends |
+//! | [`fairness`] | how many calls and how much memory a handler or tenant may have |
+//! | [`rate`] | when a handler with a rate limit may be called again |
+//! | [`outage`] | whether a failure counts, and when a circuit opens |
+//! | [`retry`] | whether and when a record is tried again after a failure that counts |
+//! | [`lifecycle`] | the next step after an attempt, and what is written |
+//! | `ejection` | when a replica that cannot deliver leaves the cluster |
+//! | [`crashes`] | how crashes of a partition's owners count against a record |
+//! | `batch_limit` | how many items a write takes after a timeout |
+//! | [`periodic`] | when a periodic event ticks |
+//! | `debounce` | when a debounced event is due |
 
 pub(crate) mod batch_limit;
 pub mod claim;

@@ -1,7 +1,13 @@
-//! How often a handler may be called.
+//! How often a handler may be called: by one instance, or by all together (`shared.rs`).
 //!
 //! The rule is the generic cell rate algorithm (ITU-T I.371): calls are one interval apart on average, and
-//! some may come early. Its state is one number, the time until which the calls so far are paid for.
+//! some may come early. Its state is one number, the time until which the calls so far are paid for. At 10 calls a second, each call
+//! moves that time on by 100 ms, and the next waits if it is too far ahead.
+//!
+//! The invariant is that a record which waits for its turn holds no call and uses no attempt.
+//!
+//! `delivery/lanes/limits.rs` and `delivery/claims/queues.rs` ask these rules before they start a run. `delivery/shared_rates.rs` makes
+//! the reservations in the database.
 
 pub(crate) mod shared;
 

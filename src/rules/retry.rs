@@ -1,4 +1,18 @@
-//! Whether and when a failed record is tried again.
+//! Whether and when a record is tried again after a failure that [counts](super::outage).
+//!
+//! With the default policy, a record is retried after 2, 4 and 8 s. If its fourth attempt fails too, it goes to its fallback. Without
+//! one, it gets *slow retries* (`slow.rs`) until it has been failing for `max_unavailable`, and only then fails. A permanent error skips
+//! all retries, and a policy that sets `max_retries` has no slow ones.
+//!
+//! The invariant is that a record keeps its place in its key while it waits, unless its handler has given that up. The stored error
+//! marks a record in slow retries, so its alarm survives deploys and ends with a repair.
+//!
+//! Slow retries are a rule of the policy, not a default circuit breaker. A breaker cannot tell a lone bad record from an outage, so it
+//! would put off the alarm for five minutes and the fallback for a day. Their pace is set when they are scheduled: after downtime,
+//! those that have come due run together once.
+//!
+//! [`lifecycle`](super::lifecycle) turns the policy's answer into the next step. `delivery/execute/failure.rs` applies that, and
+//! `delivery/execute/slow_retries.rs` lists the handlers that get no slow retries.
 
 mod backoff;
 mod inherit;

@@ -1,4 +1,4 @@
-//! The pauses between tries to reach the database.
+//! The delays between tries to reach the database.
 
 use std::time::Duration;
 

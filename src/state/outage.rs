@@ -1,8 +1,8 @@
-//! The targets of handlers that are away, and the records that wait for them.
+//! The records that wait for an unavailable target, and the alarm about it.
 //!
-//! A target belongs to its handler, but a handler may have several targets, of which one is away: what counts
-//! is how long the records have waited, not whether other calls of the handler succeed. The knowledge is of
-//! this process and serves its alarms. It measures `max_unavailable` only on a schema that does not store that time.
+//! A handler may have several targets, of which only one is unavailable. The alarm therefore depends on how long its records have
+//! waited, not on whether the handler's other calls succeed. This is only what one process has seen. `max_unavailable` is measured by
+//! the time that each record stores, and by these waits only until that has been read.
 
 use std::{
     collections::{BTreeMap, BTreeSet, HashMap},

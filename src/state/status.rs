@@ -1,4 +1,4 @@
-//! Signs of health, written by the subsystems and read by the health of the workers.
+//! What the subsystems report about this instance, for its health checks and metrics. No retry decision depends on it.
 
 use std::{
     collections::BTreeSet,

@@ -1,4 +1,4 @@
-//! The stage of claims: the records that this instance has claimed, and what to claim next.
+//! The records that this instance has claimed, and what to claim next.
 
 mod completion;
 mod intake;

@@ -1,4 +1,4 @@
-//! A run: a run under way. The run stays in its place in memory; the run writes the outcomes there.
+//! A run in progress. The run stays in its place in memory, and its outcomes are written there.
 
 use std::{future::Future, pin::pin, sync::Arc, task::Poll, time::Duration};
 
@@ -24,10 +24,9 @@ const REPORTED_WITHIN: Duration = Duration::from_millis(50);
 pub(super) struct ActiveRun<'a> {
     /// The records that are not reported. Changed by the begin and end of each call.
     lanes: &'a mut SmallVec<[LaneRun; 1]>,
-    /// The entry of the handler, for the reports of parts. Never changes.
+    /// The entry of the handler, for the reports of parts.
     entry: &'a Arc<Entry>,
     /// The sender for reports. Borrowed from the task: two threads in turn would count a clone up and down.
-    /// Never changes.
     done: &'a UnboundedSender<Report>,
     /// The fence row of a transactional run. Set before the run starts; `None` during a transaction.
     slot: Option<Slot>,

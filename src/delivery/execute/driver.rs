@@ -1,4 +1,4 @@
-//! A driver: the part of one task in its runs. If a call blocks the thread, another driver takes over what waits.
+//! The runs that one task drives. If a call blocks its thread, a new driver takes over the others.
 
 use std::{
     future::Future,
@@ -17,7 +17,7 @@ pub(super) type PendingRun = BoxFuture<'static, Option<Taken>>;
 
 /// A task and what it drives.
 pub(super) struct TaskDriver {
-    /// The runs, of which it takes those that no other driver has taken. Never changes.
+    /// The runs, of which it takes those that no other driver has taken.
     pub(super) runs: Arc<Runs>,
     /// Since when the task has a thread. Written by `busy` and `idle`.
     busy_since: Mutex<Option<Instant>>,

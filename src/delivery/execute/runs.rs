@@ -32,9 +32,9 @@ pub(super) struct Runs {
     slots: SyncMutex<Vec<Slot>>,
     /// The pace of these runs, for the report of their drop. Written by `end`.
     pace: SyncMutex<Option<Pace>>,
-    /// What attempts share. Never changes.
+    /// What attempts share.
     pub(super) context: Arc<ExecContext>,
-    /// The sender for reports. Never changes.
+    /// The sender for reports.
     pub(super) done: UnboundedSender<Report>,
 }
 

@@ -1,4 +1,4 @@
-//! A task: takes runs one after another, and drives those that wait until they end.
+//! Polls each run of a task once, then drives the pending ones concurrently.
 
 use std::{future::poll_fn, mem::replace, pin::pin, sync::Arc, task::Poll};
 
@@ -84,9 +84,7 @@ pub(super) async fn one(taken: Taken) -> Taken {
 
 /// The way of a driver through the runs. It is over when it is dropped, also by a panic.
 struct Pass<'a> {
-    /// Never changes.
     driver: &'a TaskDriver,
-    /// Never changes.
     began: Instant,
     /// The number of runs that the driver has taken. Raised by `take_next`.
     taken: u32,

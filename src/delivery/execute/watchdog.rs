@@ -1,4 +1,4 @@
-//! The watch over the drivers: finds those that a call holds up, because it blocks its thread.
+//! Finds the drivers whose thread a call has blocked, and replaces them.
 
 use std::{
     sync::{Arc, Weak},

@@ -1,11 +1,15 @@
 //! Finds the records that could run now, behind a backlog that does not fit into memory.
 //!
-//! Fetches read in id order, so the backlog of a hot key or of a slow member of a group hides all that follows it.
-//! While they are blocked, the lookahead lists the table without payloads and picks the records of other lanes. All that
-//! it knows is a hint: before a picked record is admitted, the database confirms that it overtakes nothing.
+//! Fetches read in id order. Suppose that one key has a million records, and another's first event comes after them: it would wait for
+//! the whole backlog. While fetches are blocked like that, the lookahead lists the table without payloads, and picks the records of
+//! other lanes.
+//!
+//! The invariant is that all it knows is a hint. Before a picked record is admitted, the database confirms that it overtakes nothing.
 //!
 //! A *sweep* lists the whole backlog. A *tail* lists only the newest ids, so that new records do not wait for a sweep. With
 //! tenants, a *refill* lists one page from where a tenant was refused, once half of its quota is free again.
+//!
+//! `dispatcher/lookahead.rs` starts each round, `lanes/load.rs` tells it which lanes could run, and `query.rs` reads.
 
 use std::{
     collections::{BTreeMap, HashMap, VecDeque},

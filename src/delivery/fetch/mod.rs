@@ -1,4 +1,5 @@
-//! Fetch: decides when to ask the database, and for what, and takes the answers.
+//! Decides when to read from the database and how much (`planner.rs`), and reads (`query.rs`). [`rules::fetch`](crate::rules::fetch)
+//! explains where a fetch starts.
 
 mod budget;
 mod head_search;

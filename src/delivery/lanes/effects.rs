@@ -1,4 +1,4 @@
-//! What the lanes want of the other stages. The dispatcher takes the effects after each event.
+//! What the lanes need from the other stages. The dispatcher applies these effects after each event.
 
 use std::time::Duration;
 

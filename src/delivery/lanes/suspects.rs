@@ -63,7 +63,7 @@ impl Suspects {
         of.iter().filter(|partition| self.tracking(*partition, None) != CrashTracking::Usual).collect()
     }
 
-    /// How careful to run a record of this partition.
+    /// How the call of a record in this partition is tracked.
     pub(super) fn tracking(&self, partition: Partition, record: Option<RecordId>) -> CrashTracking {
         let crashes = record.and_then(|record| self.records.get(&record)).map_or(0, |(_, crashes)| *crashes);
         let partition_crashes =

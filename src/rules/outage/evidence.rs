@@ -1,10 +1,14 @@
-//! Whether a destination has worked between two attempts of a record.
+//! Whether a destination has worked between two attempts of a record. No number of failing keys could tell an outage from bad records.
 //!
 //! The evidence is another record's first attempt that began after the one attempt had failed, and was served before the other
 //! began. No total outage can contain both attempts then. A call that merely *ends* after the failure may have been accepted
 //! before the outage, and one that ends after the second attempt began may have followed it.
 //!
-//! A partial outage has such calls too, so nearly all first attempts around it must have been served as well.
+//! Late evidence therefore makes the *next* failure count: counting the last one in hindsight would charge every record at the end
+//! of an outage. An instance also checks the record's stored count, so that two instances cannot both charge one outage.
+//!
+//! A partial outage has such calls too, so nearly all first attempts around it must have been served as well: both those since the
+//! record's previous failure, and the last 32. Retries are left out, or old bad records would look like an outage.
 
 mod first_attempts;
 

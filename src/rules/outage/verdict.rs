@@ -161,7 +161,7 @@ impl TargetHealth {
         circuit.map_or(Duration::ZERO, |(circuit, _)| circuit.held_for(now))
     }
 
-    /// Call it before [`Target::forget`].
+    /// Call it before [`Self::forget`].
     pub(crate) fn served(&mut self, attempt: Attempt, now: Duration) {
         let Attempt { destination, began, .. } = attempt;
         self.evidence.served(attempt, now);

@@ -1,8 +1,13 @@
 //! A handler's turns under a rate that all replicas share.
 //!
-//! The database stores one time, until which calls are reserved. A handler with waiting records moves it on by a few
-//! intervals, and thereby gets a turn at each of them. Turns of all handlers are thus an interval apart, and are given out in
-//! the order in which they were asked for. All times here count from the same moment.
+//! The database stores one time, until which calls are reserved. A handler with waiting records advances it by at most 50 ms of calls,
+//! or by one call, and thereby gets a turn at each interval. Turns of all handlers are thus an interval apart, and are given out in
+//! the order in which they were requested. Dividing the limit among replicas would waste the share of quiet ones.
+//!
+//! A reservation starts up to 4 % of the period in the past, and a turn that is 8 % of it late is dropped. Periods under a second count
+//! as one. Turns count from the response, so calls bunch when the latency falls. A handler therefore forfeits a turn for each interval
+//! by which the fall exceeds those 4 %, up to the smaller of the turns used or forfeited in its previous reservation and the size of the
+//! new one. All times here count from the same moment.
 
 use std::time::Duration;
 
