@@ -11,13 +11,23 @@ permissions:
   contents: read
 
 jobs:
-  # The suite on real servers, a job per part. The script installs what it needs, as root on Debian 12 and 13.
+  # The suite on real servers, a job per part, and four for core. The script installs what it needs, as root on Debian 12 and 13.
   linux:
     if: github.event_name != 'schedule'
     strategy:
       fail-fast: false
       matrix:
-        part: [unit, core, cli, relay, consumer, web, docs]
+        run:
+          - part: unit
+          - { part: core, share: postgres }
+          - { part: core, share: mysql }
+          - { part: core, share: other }
+          - { part: core, share: cluster }
+          - part: cli
+          - part: relay
+          - part: consumer
+          - part: web
+          - part: docs
         debian: [bookworm, trixie]
     runs-on: ubuntu-latest
     container: rust:1.95-${{ matrix.debian }}
@@ -25,7 +35,14 @@ jobs:
     steps:
       - uses: actions/checkout@v4
       - run: rustup component add clippy rustfmt
-      - run: ./.ci/run ${{ matrix.part }}
+      # All parts build the dependencies with the same features, but each only those that it needs.
+      - uses: Swatinem/rust-cache@v2
+        with:
+          key: ${{ matrix.debian }}-${{ matrix.run.part }}
+          save-if: ${{ github.ref == 'refs/heads/main' }}
+      - run: ./.ci/run ${{ matrix.run.part }}
+        env:
+          KEYLANE_CORE_SHARE: ${{ matrix.run.share }}
 
   # Together, these are `dev/test --full`. Steps that share a build are in one job.
   nightly:
@@ -38,7 +55,7 @@ jobs:
           - names: core released-worker versions
           - names: engines speed
           - names: docs adapters days deploys river rocketmq-consumer
-          - names: install planted semver without-servers
+          - names: install planted rules-alone semver without-servers
     runs-on: ubuntu-latest
     container:
       image: rust:1.95-bookworm
