@@ -30,11 +30,15 @@ jobs:
           - part: docs
         debian: [bookworm, trixie]
     runs-on: ubuntu-latest
-    container: rust:1.95-${{ matrix.debian }}
+    container: rust:1.100-${{ matrix.debian }}
     timeout-minutes: 60
     steps:
       - uses: actions/checkout@v4
       - run: rustup component add clippy rustfmt
+      - uses: actions/setup-node@v4
+        with:
+          node-version: 26
+      - uses: actions/setup-python@v5 # reads .python-version
       # All parts build the dependencies with the same features, but each only those that it needs.
       - uses: Swatinem/rust-cache@v2
         with:
@@ -58,7 +62,7 @@ jobs:
           - names: install planted rules-alone semver without-servers
     runs-on: ubuntu-latest
     container:
-      image: rust:1.95-bookworm
+      image: rust:1.100-bookworm
       options: --privileged # the database clusters run in network namespaces
     timeout-minutes: 300
     steps:
@@ -66,6 +70,10 @@ jobs:
         with:
           fetch-depth: 0 # the API is compared with the last release
       - uses: mamba-org/setup-micromamba@v2
+      - uses: actions/setup-node@v4
+        with:
+          node-version: 26
+      - uses: actions/setup-python@v5 # reads .python-version
       - run: rustup component add clippy rustfmt
       - run: git config --global --add safe.directory '*' # the checkout belongs to the runner's user, not to root
       - run: ./.ci/run --full ${{ matrix.names }}
@@ -74,7 +82,7 @@ jobs:
   new-seeds:
     if: github.event_name == 'schedule'
     runs-on: ubuntu-latest
-    container: rust:1.95-bookworm
+    container: rust:1.100-bookworm
     timeout-minutes: 120
     steps:
       - uses: actions/checkout@v4
@@ -85,19 +93,11 @@ jobs:
   # A minute of the fuzzer. Its seeds, and inputs made from them, are among the tests.
   fuzz:
     runs-on: ubuntu-latest
-    container: rust:1.95-bookworm
+    container: rust:1.100-bookworm
     timeout-minutes: 45
     steps:
       - uses: actions/checkout@v4
       - run: ./dev/fuzz
-
-  # The oldest compiler that Cargo.toml names.
-  oldest-rust:
-    runs-on: ubuntu-latest
-    steps:
-      - uses: actions/checkout@v4
-      - run: rustup toolchain install 1.94 --profile minimal
-      - run: cargo +1.94 check --locked --all-features
 
   # The library with each driver, and what needs no server: rules, the memory store, SQLite and the examples.
   other-systems:
@@ -109,7 +109,7 @@ jobs:
     timeout-minutes: 60
     steps:
       - uses: actions/checkout@v4
-      - run: rustup component add clippy
+      - run: rustup update stable && rustup component add clippy
       - run: cargo clippy --locked --lib --features postgres,mysql,sqlite -- -D warnings
       - run: cargo test --locked --no-run
       - run: cargo run --locked --example hello

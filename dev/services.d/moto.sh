@@ -1,7 +1,7 @@
 # moto, which imitates SQS and SNS, from PyPI. It keeps everything in memory. Its environment also has boto3, with which
 # the tests read, and the linters for that script.
 
-MOTO_PACKAGES='moto==5.2.7 boto3==1.45.8 flask==3.1.3 flask-cors==6.0.5 mypy==2.5.0 ruff==0.17.8'
+MOTO_PACKAGES='moto==5.2.7 boto3==1.45.14 flask==3.1.3 flask-cors==6.1.0 mypy==2.5.0 ruff==0.17.8'
 
 moto_packages() { python3 -c 'import ensurepip' 2>/dev/null || echo python3-venv; }
 

@@ -2,7 +2,7 @@
 
 use std::{sync::Arc, time::Duration};
 
-use smallvec::{SmallVec, smallvec};
+use smallvec::SmallVec;
 
 use super::{
     DeliveryConfig, Dispatcher, Setup,
@@ -175,9 +175,9 @@ pub(super) fn dispatcher() -> Dispatcher {
 }
 
 /// Records 1 to `count` of the key `a`, with permits, as the lane of a run.
-pub(super) fn lanes(ownership: &Ownership, count: i64) -> SmallVec<[LaneRun; 1]> {
+pub(super) fn lanes(ownership: &Ownership, count: i64) -> SmallVec<LaneRun, 1> {
     let items = (1..=count).map(|id| item(ownership, record(id, "a")));
-    smallvec![LaneRun::new(LaneId(0), items)]
+    SmallVec::from([LaneRun::new(LaneId(0), items)])
 }
 
 /// A run of these records.

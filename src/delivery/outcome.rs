@@ -54,13 +54,13 @@ pub(super) struct Report {
 pub(super) struct Run {
     pub(super) entry: Arc<Entry>,
     /// One lane, or several for handlers of mixed batches.
-    pub(super) lanes: SmallVec<[LaneRun; 1]>,
+    pub(super) lanes: SmallVec<LaneRun, 1>,
     /// Whether more reports of the run follow, with those of its lanes that are not over. Cleared by `end`.
     pub(super) goes_on: bool,
 }
 
 impl Run {
-    pub(super) fn new(entry: Arc<Entry>, lanes: SmallVec<[LaneRun; 1]>) -> Self {
+    pub(super) fn new(entry: Arc<Entry>, lanes: SmallVec<LaneRun, 1>) -> Self {
         Self { entry, lanes, goes_on: true }
     }
 
@@ -83,7 +83,7 @@ impl Run {
 pub(super) struct LaneRun {
     pub(super) lane: LaneId,
     /// The records in id order. A record that was not tried is [`Outcome::Untried`].
-    pub(super) items: SmallVec<[(Item, Outcome); 1]>,
+    pub(super) items: SmallVec<(Item, Outcome), 1>,
     /// How many records have ended. Raised by [`LaneRun::end`], reset by [`LaneRun::ended`].
     ended: u32,
     /// Whether the next record may be tried. Cleared by `stop` and by an outcome that stops the lane.

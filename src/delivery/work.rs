@@ -64,7 +64,7 @@ impl Item {
 }
 
 /// Items of one lane, in id order. Most keys have one record in memory, which needs no allocation.
-pub(super) type Items = SmallVec<[Item; 1]>;
+pub(super) type Items = SmallVec<Item, 1>;
 
 /// An outcome on its way to the database: what the lanes hand to the settler.
 pub(super) struct Write {

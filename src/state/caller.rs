@@ -9,7 +9,7 @@ use crate::model::record::Record;
 
 /// The last record of each lane of a run, which stays in the table until that lane's calls have ended. In claimed
 /// mode it has all records, because each claim can end alone.
-pub(crate) type Delivering = SmallVec<[(Arc<Record>, Ticket); 1]>;
+pub(crate) type Delivering = SmallVec<(Arc<Record>, Ticket), 1>;
 
 tokio::task_local! {
     pub(crate) static DELIVERING: Delivering;

@@ -6,7 +6,7 @@ use std::{
     time::Duration,
 };
 
-use smallvec::{SmallVec, smallvec};
+use smallvec::SmallVec;
 use tokio::time::Instant;
 
 use crate::{
@@ -210,18 +210,18 @@ impl Queue {
     }
 
     /// The records of one call: one, or a batch. A batch that is not mixed has records of one key.
-    fn take(&mut self) -> SmallVec<[LaneRun; 1]> {
+    fn take(&mut self) -> SmallVec<LaneRun, 1> {
         let Some(first) = self.items.pop_front() else { return SmallVec::new() };
         let alone = |item: Item| LaneRun::new(NO_LANE, [item]);
         match self.entry.form.batch() {
-            None | Some((1, _)) => smallvec![alone(first)],
+            None | Some((1, _)) => SmallVec::from([alone(first)]),
             Some((size, true)) => {
                 let rest = self.items.len().min(size - 1);
                 std::iter::once(first).chain(self.items.drain(..rest)).map(alone).collect()
             }
             Some((size, false)) => {
                 let key = first.record.delivery.key.clone();
-                let mut taken: SmallVec<[Item; 1]> = smallvec![first];
+                let mut taken: SmallVec<Item, 1> = SmallVec::from([first]);
                 let (mut at, mut searched) = (0, 0);
                 while taken.len() < size && at < self.items.len() && searched < size * SEARCHED_PER_PLACE {
                     searched += 1;
@@ -230,7 +230,7 @@ impl Queue {
                         false => at += 1,
                     }
                 }
-                smallvec![LaneRun::new(NO_LANE, taken)]
+                SmallVec::from([LaneRun::new(NO_LANE, taken)])
             }
         }
     }

@@ -23,7 +23,7 @@ const REPORTED_WITHIN: Duration = Duration::from_millis(50);
 /// A run under way.
 pub(super) struct ActiveRun<'a> {
     /// The records that are not reported. Changed by the begin and end of each call.
-    lanes: &'a mut SmallVec<[LaneRun; 1]>,
+    lanes: &'a mut SmallVec<LaneRun, 1>,
     /// The entry of the handler, for the reports of parts.
     entry: &'a Arc<Entry>,
     /// The sender for reports. Borrowed from the task: two threads in turn would count a clone up and down.

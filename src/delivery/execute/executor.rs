@@ -301,7 +301,7 @@ mod tests {
                         id += 1;
                         fixtures::item(&ownership, fixtures::record(id, "a"))
                     });
-                    let lanes = smallvec::smallvec![LaneRun::new(LaneId(lane as u32), records)];
+                    let lanes = smallvec::SmallVec::from([LaneRun::new(LaneId(lane as u32), records)]);
                     let entry = Arc::clone(registry.entry("h", "t").unwrap());
                     waiting.push_back(Run::new(entry, lanes));
                 }

@@ -5,7 +5,7 @@ use std::{
     sync::Arc,
 };
 
-use smallvec::{SmallVec, smallvec};
+use smallvec::SmallVec;
 
 use tokio::time::Instant;
 
@@ -134,7 +134,7 @@ impl Ready {
             }
         };
         self.limits.begin(entry.number, now);
-        let mut lanes: SmallVec<[LaneRun; 1]> = smallvec![LaneRun::new(lane, items)];
+        let mut lanes: SmallVec<LaneRun, 1> = SmallVec::from([LaneRun::new(lane, items)]);
         self.count_running(table, &entry, &lanes[0]);
         if let Some((size, true)) = entry.form.batch().filter(|_| !self.is_blocked(entry.number)) {
             self.fill_mixed(table, &entry, size, &mut lanes);
@@ -258,7 +258,7 @@ impl Ready {
         table: &mut LaneTable,
         entry: &Arc<Entry>,
         size: usize,
-        lanes: &mut SmallVec<[LaneRun; 1]>,
+        lanes: &mut SmallVec<LaneRun, 1>,
     ) {
         let suspected = lanes[0].items.iter().any(|(item, _)| item.tracking != CrashTracking::Usual);
         let mut left = size.saturating_sub(lanes[0].items.len());
