@@ -61,6 +61,13 @@ impl ViaHandlerError for &&Returned<anyhow::Error> {
     }
 }
 
+/// The never type coerces to any other, so method lookup cannot rule this trait out for it.
+impl ViaHandlerError for &&Returned<!> {
+    fn into_handler_error(&self) -> HandlerError {
+        self.convert(|never| never)
+    }
+}
+
 /// The function returned an error that implements [`ClassifiedError`].
 pub trait ViaClassifiedError {
     /// The error with its class, permanence and delay.
