@@ -101,7 +101,7 @@ impl PartitionSet {
     /// One bit per partition. The lowest bit of the first byte is partition 0.
     pub fn to_bytes(&self) -> [u8; PARTITION_COUNT / 8] {
         let mut bytes = [0; PARTITION_COUNT / 8];
-        for (eight, word) in bytes.chunks_exact_mut(8).zip(self.0) {
+        for (eight, word) in bytes.as_chunks_mut::<8>().0.iter_mut().zip(self.0) {
             eight.copy_from_slice(&word.to_le_bytes());
         }
         bytes

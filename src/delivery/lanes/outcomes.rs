@@ -109,7 +109,7 @@ impl Lanes {
                 let given_up = lost
                     || state.is_deferred
                     || untried.iter().any(|item| !item.permit.is_current() || item.permit.is_discarded());
-                state.queue.insert_many(0, untried);
+                state.queue.splice(..0, untried);
                 if given_up {
                     self.abandon(lane);
                     self.effects.fetch = true;

@@ -58,7 +58,7 @@ impl HandlerCalls {
             return false;
         }
         let less = |before| Surplus(before).less_failure(failed.ended).map(|rest| rest.0);
-        self.surplus.fetch_update(Relaxed, Relaxed, less).is_ok()
+        self.surplus.try_update(Relaxed, Relaxed, less).is_ok()
     }
 }
 
@@ -122,7 +122,7 @@ impl Troubles {
         for recent in self.of(handler).map(|calls| &calls.recent).into_iter().chain([&self.recent]) {
             // While all attempts deliver, nothing is written.
             let next = |before| Some(RecentAttempts(before).and(delivered).0).filter(|next| *next != before);
-            let _ = recent.fetch_update(Relaxed, Relaxed, next);
+            let _ = recent.try_update(Relaxed, Relaxed, next);
         }
     }
 
@@ -135,7 +135,7 @@ impl Troubles {
         }
         if is_first {
             let more = |before| Some(Surplus(before).and_delivery(began).0);
-            let _ = calls.surplus.fetch_update(Relaxed, Relaxed, more);
+            let _ = calls.surplus.try_update(Relaxed, Relaxed, more);
         }
         if calls.has_streak.load(Relaxed) {
             let (streak, _) = &mut *lock(&calls.streak);

@@ -108,7 +108,7 @@ pub(crate) async fn listen(
     context: &InstanceContext,
     observers: &Observers,
 ) -> Infallible {
-    let Some(notifier) = notifier else { return std::future::pending().await };
+    let Some(notifier) = notifier else { std::future::pending().await };
     let listen_state = context.status().listen_state();
     let mut absence = Absence::default();
     loop {

@@ -34,7 +34,7 @@ fn check(input: &mut Unstructured<'_>) -> Result<()> {
         return Ok(());
     }
     let is_tried_again = !fault.permanent && failures <= policy.max_retries;
-    assert_eq!(delay.is_some(), is_tried_again, "{policy:?} {fault:?} {failures} {roll}");
+    assert_eq!(delay.is_some(), is_tried_again, "{policy:?} {fault:?} {failures} {jitter_sample}");
     if let Some(wait) = wait {
         assert!(wait <= policy.max_delay.max(Duration::from_millis(100)), "{wait:?} {policy:?}");
     }

@@ -147,7 +147,7 @@ impl<E: Hand> Bench<'_, E> {
                 locking.turn(|| Ok(())).await?;
                 ready.wait().await;
                 let mut turns: usize = 0;
-                while left.fetch_update(SeqCst, SeqCst, |left| left.checked_sub(1)).is_ok() {
+                while left.try_update(SeqCst, SeqCst, |left| left.checked_sub(1)).is_ok() {
                     let inside = || {
                         if is_held.swap(true, SeqCst) {
                             return Err("two waiters held the lock at once".into());
