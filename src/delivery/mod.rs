@@ -10,7 +10,7 @@
 //! knows all four: it runs their tasks and passes on what they hand over ([`work`], [`outcome`]).
 //!
 //! * **fetch** decides when to read from the database, which partitions and how many records (`planner`),
-//!   reads (`query`), and shares memory (`budget`). A fetch reads the pending records from the
+//!   reads (`query`), and shares memory (`budget`). A fetch usually reads the pending records from the
 //!   [low watermark](crate::rules::fetch) on, in id order, without those in memory.
 //! * **lanes** keep each key in order. A record is admitted to its lane, waits for its run, and stays in memory until
 //!   its outcome is durable. If the lanes need another stage, they add an *effect* (`effects`).

@@ -16,16 +16,16 @@ pub enum Step {
         /// The time from the write, by the database's clock.
         delay: Duration,
     },
-    /// The target is unreachable: the record is tried again after the delay, and no attempt counts.
+    /// The target is unavailable, or the handler has deferred the record: it is tried again after the delay, and no attempt counts.
     Wait {
         /// The time from the write, by the database's clock.
         delay: Duration,
     },
     /// This build cannot decode the record: it waits for another build, and no attempt counts.
     Leave,
-    /// The retries are spent: the fallback handler is called.
+    /// No retry applies: the fallback handler is called.
     Fallback,
-    /// The record has failed: the retries are spent, and there is no fallback or the fallback has failed.
+    /// No retry applies, and there is no fallback or it has failed. The record fails, unless it has slow retries.
     Fail {
         /// Whether the last attempt counts. An expired record was not attempted.
         counted: bool,

@@ -36,8 +36,8 @@ const DEFAULT_RETRIES: u32 = 3;
 /// no jitter, every error is retried. The policy of a handler or route [inherits](Self::inheriting) three settings.
 ///
 /// Unless you choose [a number of retries](Self::max_retries()), a record that has used up the three raises an alarm, and is
-/// retried slowly until `max_unavailable`. It fails at once if that runs a fallback or frees its key, or if its handler has
-/// a circuit breaker.
+/// retried slowly until `max_unavailable`. There are no slow retries if the handler has a fallback or a circuit breaker, or if
+/// failing would unblock the key.
 #[derive(Clone, Debug, PartialEq, Serialize)]
 #[serde(into = "inherit::Written")]
 #[non_exhaustive]

@@ -42,9 +42,9 @@ pub trait RecordStore: Send + Sync + 'static {
         Ok(None)
     }
 
-    /// Pending records of a range of ids in id order, and the horizon of the same moment. A database without
-    /// numbers of transactions also returns pending records below `from`, and what it has seen ahead. A database
-    /// with numbers may return no records if one of the transactions in `open` has ended.
+    /// Pending records of a range of ids in id order, and the horizon of the same moment. MySQL and MariaDB
+    /// also return pending records below `from`, and the ids that they have seen above the range. PostgreSQL
+    /// may return no records if one of the transactions in `open` has ended.
     async fn scan_by_id(&self, scan: IdScan<'_>) -> Result<(Vec<Arc<Record>>, Horizon), StoreError>;
 
     /// A number that changes with each commit of another connection. `None` unless the database reads it at

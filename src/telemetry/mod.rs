@@ -168,7 +168,8 @@ pub enum Signal {
         lasted: Duration,
     },
     /// Calls for many keys have failed and none has succeeded, so the handler's
-    /// [circuit breaker](crate::CircuitBreaker) has stopped them.
+    /// [circuit breaker](crate::CircuitBreaker) has stopped them. It is sent once the failures outlast the delay that their
+    /// errors announced.
     CircuitOpened {
         /// The id of the handler.
         handler: Name,

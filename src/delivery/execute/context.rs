@@ -2,7 +2,7 @@
 
 use std::{pin::Pin, time::Duration};
 
-use super::{expiry::Expiry, slot::Transacted, slow_retries::SlowRetries, suspension::Suspension};
+use super::{claim_expiry::Expiry, slot::Transacted, slow_retries::SlowRetries, suspension::Suspension};
 use crate::{
     delivery::{config::DeliveryConfig, outage::Circuits},
     handler::{Entry, Registry, States, TestMode},

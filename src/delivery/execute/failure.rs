@@ -1,9 +1,12 @@
 //! What becomes of a record whose call has returned an error. [`decide`] lists the steps, in order.
 //!
-//! Suppose that a mail server refuses a connection. The circuits find no evidence that the server works, so the failure does
-//! not count: the record waits, and keeps its retries. Had the server just accepted other mails, the failure would count, and the
-//! retry policy would choose the next step. After its last retry, a record goes to its fallback. Without one, it is retried slowly
-//! until `max_unavailable` has passed, and only then fails.
+//! Suppose that a mail server refuses a connection. By default the failure counts, and the retry policy chooses the next step. After
+//! its last retry, the record goes to its fallback. Without one, it is retried slowly until `max_unavailable` has passed, and only
+//! then fails. Behind a circuit breaker, a repeated failure counts only with evidence that the server works. Until then the record
+//! waits and keeps its retries, so it needs no slow ones.
+//!
+//! Some records fail elsewhere, without a retry or a fallback: malformed ones and those that crash their worker in
+//! `lanes/intake.rs`, and those whose handler has ended its own transaction in `transactional.rs`.
 //!
 //! The decisions themselves are pure functions in `rules`. This file gathers their inputs and applies their results.
 
@@ -81,7 +84,7 @@ struct FailedAttempt<'a> {
     failures: u32,
     /// The time since the record's first failure.
     failing_for: Duration,
-    /// The same if this failure can be part of an outage, and otherwise zero.
+    /// The same if the error says that the target is unavailable, or the handler has a breaker. Otherwise zero.
     waited: Duration,
     /// A number in `0..1`, for jitter.
     jitter_sample: f64,
@@ -101,7 +104,7 @@ impl<'a> FailedAttempt<'a> {
         let failures = record.failures() + u32::from(!cause.fault().expired);
         let own_policy = cause.policy().map(|own| Cow::Owned(own.clone().inheriting(&entry.retry)));
         let failing_for = context.instance.failing_for(&entry.id, &record.delivery, context.clock.now());
-        let may_be_outage = cause.fault().unavailable || entry.circuit_breaker.is_some();
+        let can_wait = cause.fault().unavailable || entry.circuit_breaker.is_some();
         Self {
             lane,
             entry,
@@ -110,7 +113,7 @@ impl<'a> FailedAttempt<'a> {
             policy: own_policy.unwrap_or(Cow::Borrowed(&entry.retry)),
             failures,
             failing_for,
-            waited: if may_be_outage { failing_for } else { Duration::ZERO },
+            waited: if can_wait { failing_for } else { Duration::ZERO },
             jitter_sample: jitter_sample(record.delivery.id, failures),
             error: cause.text(ERROR_LIMIT_BYTES),
             waiting: Waiting::Retry,
@@ -373,7 +376,8 @@ impl<'a> FailedAttempt<'a> {
     }
 }
 
-/// Whether a suspension may have caused this failure. Timeouts within the call kept running, and can surface as any error.
+/// Whether a [suspension](super::suspension) of the call may have caused this failure. Timeouts within the call kept running,
+/// and can surface as any error.
 fn is_excused(cause: &HandlerError, active: &ActiveRun<'_>, context: &ExecContext) -> bool {
     !cause.fault().permanent && context.suspension.has_met(active.started())
 }

@@ -3,10 +3,10 @@
 mod active_run;
 mod attempt;
 mod call;
+mod claim_expiry;
 mod context;
 mod driver;
 mod executor;
-mod expiry;
 mod failure;
 mod gate;
 mod run;

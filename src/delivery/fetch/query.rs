@@ -115,7 +115,7 @@ async fn fill(
     }
     let (pending, more) = loop {
         let read = match &mut result.reading {
-            Some(reading) => behind_the_watermark(store, reading, request, pick, &mut result.walked).await,
+            Some(reading) => from_the_watermark(store, reading, request, pick, &mut result.walked).await,
             None => by_partition(store, request, pick, &mut result.walked).await,
         };
         match read {
@@ -224,7 +224,7 @@ async fn read_due(
 }
 
 /// Pending records from the watermark on, and whether there may be more.
-async fn behind_the_watermark(
+async fn from_the_watermark(
     store: &dyn Store,
     reading: &mut Reading,
     request: &FetchRequest,

@@ -16,7 +16,7 @@ pub struct Horizon {
     /// The last id that was drawn.
     pub last_id: RecordId,
     /// The snapshot of the same statement. `None` on a database whose scans miss no id by themselves: then
-    /// every drawn id is resolved.
+    /// every drawn id is treated as resolved.
     pub snapshot: Option<Snapshot>,
     /// The ids of further pending records that a scan has seen before it read what is below it, in order. Empty
     /// unless scans of this database read below.

@@ -57,7 +57,7 @@ pub(crate) enum Plan {
     },
 }
 
-/// The low watermark: all pending records of the owned partitions up to it are in memory.
+/// The low watermark, with what is known about the ids around it. The [folder](super) states its invariant.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct LowWatermark {
     /// The server of all knowledge. Set by `observe`.
@@ -69,7 +69,7 @@ pub(crate) struct LowWatermark {
     waiting: Option<(RecordId, i64)>,
     /// All ids up to this one are resolved. Raised by `observe`.
     resolved_to: RecordId,
-    /// The first id that resolved ids leave to read. `None` if it is unknown.
+    /// The low watermark itself: the first id that is unresolved or unread. `None` if it is unknown.
     next: Option<RecordId>,
     /// The bounds by which fetches may go on behind the low watermark.
     witnesses: Witnesses,

@@ -3,7 +3,8 @@
 //! The low watermark waits for the oldest transaction of the server. The ids behind it were read before, and
 //! only transactions that have ended *since* can add records to them. A *witness* bounds the ids of these
 //! records: the last id `l` was read, then number `n` was drawn. A transaction gets its number before it
-//! draws an id, so a transaction with number `n` or above draws only ids above `l`.
+//! draws an id, so a transaction with number `n` or above draws only ids above `l`. A *number* is PostgreSQL's transaction id.
+//! The default of the `id` column takes it before `nextval`, and `store/sql/admin/audit.rs` checks that and the sequence's cache.
 //!
 //! A fetch remembers its snapshot and how far it has read. The next fetch begins behind that id, or at the
 //! least id of the transactions that its own snapshot sees and the old one does not. The fetch before saw all

@@ -1,5 +1,5 @@
 //! The circuit of one destination: when it stops the calls, which records probe, and how it ramps up after it has closed.
-//! It only saves load. Whether a failure counts is for the [evidence](super::evidence) to decide.
+//! While it is open, no failure counts until `max_unavailable`. Otherwise the [evidence](super::evidence) decides that.
 
 mod arrivals;
 
@@ -193,7 +193,10 @@ impl Circuit {
         probes.into_iter().flatten().filter_map(Probe::id)
     }
 
-    /// `may_open` is false if the failure is known to be no sign of an outage.
+    /// Opens the circuit if this is the last of `keys` distinct keys to fail without a success in between. It stays closed if
+    /// `max_unavailable` is zero, or if it has closed within `probe_interval` and the target has not asked for a delay.
+    ///
+    /// `may_open` is false if the evidence, or another record of the same batch, has already shown the state of the target.
     pub(crate) fn failed(&mut self, call: FailedCall<'_>, may_open: bool, now: Duration) {
         let Self { settings, state, .. } = self;
         self.idle_at = now + (call.policy.max_delay + settings.max_probe_interval) * 2;

@@ -1,7 +1,7 @@
 //! Tells an outage of a handler's target from a bad record. Both look like a failed call, but only a bad record should use up its retries.
 //!
 //! Suppose that a mail server is down, and its handler has a circuit breaker. Calls fail for ten distinct keys with no success in
-//! between, so the *circuit* opens (`circuit.rs`). The records stay in the table, single *probes* test the server, and the first
+//! between, so the *circuit* opens (`Circuit::failed`). The records stay in the table, single *probes* test the server, and the first
 //! success closes the circuit. None of those records fails, because nothing shows that the server worked between their attempts.
 //! A mail with a bad address fails while others are served. That is *evidence* (`evidence.rs`), so its failures count.
 //!

@@ -33,8 +33,8 @@ const MOST_KEYS: usize = 65_536;
 #[serde(default, deny_unknown_fields)]
 #[non_exhaustive]
 pub struct CircuitBreaker {
-    /// How many distinct keys must fail in a row to open the circuit, from 2 to 65,536. Default 10. It has no effect on
-    /// which failures count. Raise it if many records fail for reasons of their own.
+    /// How many distinct keys must fail in a row to open the circuit, from 2 to 65,536. Default 10. Raise it if many
+    /// records fail for reasons of their own.
     pub keys: usize,
     /// The time until the first probe. It doubles with each probe that fails. Up to ten new records are tried
     /// per interval too. Default 1 s. Raise it if failed calls are expensive.

@@ -185,7 +185,7 @@ impl TargetHealth {
         }
     }
 
-    /// Decides whether a failure counts, and what its record waits for. The outbox and the consumer share this.
+    /// Decides whether a failure counts, and what its record waits for. The Kafka consumer calls it too, in `inner/breaker.rs`.
     pub(crate) fn judge(&mut self, failure: Failure<'_>, now: Duration) -> (Verdict, Waiting) {
         let Failure { record, attempt, postponed, call, fault, .. } = failure;
         let waits = Verdict::Waits(fault.retry_after.unwrap_or_default());
@@ -208,7 +208,13 @@ impl TargetHealth {
         }
     }
 
-    /// Weighs the evidence about a failure that an outage could have caused.
+    /// Weighs the evidence about a failure that an outage could have caused. Unless a circuit is open, it counts as follows.
+    ///
+    /// | Error | Without a breaker | With one |
+    /// | --- | --- | --- |
+    /// | plain | always | with evidence, or as a first failure |
+    /// | unavailable | never | never |
+    /// | unavailable `unless_target_works` | with evidence | with evidence |
     fn weigh(&mut self, attempt: Attempt, failure: &Failure<'_>, now: Duration) -> Verdict {
         let Failure { call, fault, is_refutable, .. } = *failure;
         let is_disputed = if fault.unavailable { is_refutable } else { self.settings.is_some() };

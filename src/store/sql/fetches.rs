@@ -1,4 +1,5 @@
-//! The lists of fetches, for databases that take them in the text of a statement.
+//! The fetches of MySQL and SQLite, which take their lists in the text of a statement. MySQL's scan also reads below its first id,
+//! to find late commits.
 
 use std::{collections::HashSet, sync::Arc};
 
