@@ -6,11 +6,8 @@ use serde::{Deserialize, Serialize};
 
 use crate::{
     model::record::OnFailure,
-    rules::{
-        fetch::window::{FetchWindow, Sizes},
-        outage::settings::CircuitBreaker,
-        pacing::FetchLimits,
-    },
+    rules::fetch::window::{FetchWindow, Sizes},
+    rules::{outage::settings::CircuitBreaker, pacing::FetchLimits},
 };
 
 /// Settings for fetching records and calling handlers: the table `[delivery]`.

@@ -134,6 +134,6 @@ async fn the_search_for_a_rare_type_continues_on_the_next_page() {
                    SELECT randomblob(16), 0, 'k', 'shipping', iif(id IN (70, 10002), 'rare', 'usual'), x'31' FROM n";
     sqlx::raw_sql(records).execute(&pool).await.unwrap();
     let first = client.get("records?state=pending&type=rare").await;
-    assert_eq!(first.values("href=\"record?id="), ["70"]);
+    assert_eq!(first.values("href=\"record?id="), ["70"], "{}", first.body);
     assert_eq!(client.get(&first.link("after=")).await.values("href=\"record?id="), ["10002"]);
 }
