@@ -35,6 +35,9 @@ pub(super) struct LaneState {
     pub(super) ready: bool,
     /// The stop of the lane. Set by the outcome that stops it or by a list, cleared when the lane goes on.
     pub(super) stop: Option<StopState>,
+    /// The record that names the lane's release, if its partition was closed during a run. A failure of that run must still
+    /// stop the release, or the next owner would continue it. Set by `close`, taken by `stop`.
+    pub(super) closed_release: Option<RecordId>,
     /// Writes under way, of its records and of the lane itself.
     pub(super) writes: u32,
     /// Those of the writes that hold a record.
@@ -63,6 +66,7 @@ impl LaneState {
             taken: Taken::default(),
             ready: false,
             stop: None,
+            closed_release: None,
             writes: 0,
             holds: 0,
             is_deferred: false,

@@ -123,10 +123,9 @@ impl Lanes {
         let Some(state) = self.table.get_mut(lane) else { return };
         state.stop = Some(StopState::by_this_instance(record, reason));
         let queued = std::mem::take(&mut state.queue);
-        if !self.releases.is_empty()
-            && let Some(release) = self.releases.end(&state.name)
-        {
-            self.write_lane(lane, release.record, Change::StopRelease { by: record });
+        let release = if self.releases.is_empty() { None } else { self.releases.end(&state.name) };
+        if let Some(release) = release.map(|release| release.record).or(state.closed_release.take()) {
+            self.write_lane(lane, release, Change::StopRelease { by: record });
         }
         for item in queued {
             self.hold(lane, item, record);

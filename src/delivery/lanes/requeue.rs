@@ -88,13 +88,18 @@ impl Lanes {
     /// Abandons the queues, stops and suspicions of partitions that are not open.
     pub(crate) fn close(&mut self, is_open: impl Fn(Partition) -> bool) {
         self.suspects.end_where(|partition| !is_open(partition));
-        self.releases.end_where(|lane| !is_open(lane.partition));
         let closed = self.table.iter().filter(|(_, state)| !is_open(state.name.partition));
         let closed: Vec<LaneId> = closed.map(|(lane, _)| lane).collect();
         for lane in closed {
+            if let Some(state) = self.table.get_mut(lane).filter(|state| state.running)
+                && let Some(release) = self.releases.of(&state.name)
+            {
+                state.closed_release = Some(release.record);
+            }
             self.end_stop(lane);
             self.abandon(lane);
         }
+        self.releases.end_where(|lane| !is_open(lane.partition));
         self.table.parked.close(is_open);
     }
 }

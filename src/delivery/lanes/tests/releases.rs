@@ -103,3 +103,16 @@ async fn a_step_waits_for_its_pause_and_for_memory() {
     stage.lanes.ask_for_steps(pause, now + pause);
     assert_eq!(stage.waiting(), [(1, "release")], "what was returned before runs meanwhile");
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_failure_during_a_handover_ends_a_release_too() {
+    let mut stage = Stage::new();
+    stage.list(&[stop("a", StopReason::Releasing, 10)]);
+    stage.fetch(5, "a");
+    let mut run = stage.lanes.next_run(fixtures::PLAIN, Instant::now()).unwrap();
+    stage.lanes.close(|_| false);
+    run.lanes[0].end(retried(5));
+    run.lanes[0].over = true;
+    stage.lanes.complete_run(Run { goes_on: false, ..run });
+    assert_eq!(stage.waiting(), [(1, "other"), (5, "retry")]);
+}
