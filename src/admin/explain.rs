@@ -15,7 +15,10 @@ use crate::{
         record::{RecordId, Status},
     },
     partition::Partition,
-    store::{DEFERRED, EventRow, FailureSummary, Filter, History, Mode, NO_HANDLER, RecordState, StoreError},
+    store::{
+        DEFERRED, EventRow, FailureSummary, Filter, History, Mode, NO_HANDLER, RecordState, StoreError,
+        THROTTLED, is_deferral,
+    },
     telemetry::backlog::Stage,
 };
 
@@ -323,7 +326,7 @@ fn describe(
         blocked_by: (blocks || is_behind).then_some(cause.id),
         due_in,
         error: Some(cause.error.clone())
-            .filter(|error| !error.is_empty() && error != NO_HANDLER && error != DEFERRED),
+            .filter(|error| !error.is_empty() && error != NO_HANDLER && !is_deferral(error)),
         message: if is_behind { format!("It waits behind record {}. {message}", cause.id) } else { message },
         remedy: remedy.map(|words| format!("keylane {words}")),
         age: Some(record.age),
@@ -357,6 +360,11 @@ fn wording(reason: Reason, cause: &FailureSummary, due_in: Duration, mode: Mode)
         Reason::NoOwner => no_owner(lane.partition, mode),
         Reason::InFlight => {
             format!("A worker has claimed it. Unless renewed, the claim expires in {due_in}.")
+        }
+        Reason::Queued if cause.error == THROTTLED => {
+            format!(
+                "Record {id} waits for the rate of its account. Handler {handler} asks for a turn again in {due_in}."
+            )
         }
         Reason::Queued if cause.error == DEFERRED => {
             format!("Handler {handler} has postponed record {id}, and is called again in {due_in}.")

@@ -25,13 +25,17 @@ pub enum Repairable {
     /// It was scheduled with a delay, and has had no attempt. Its payload cannot be replaced. Once it is due it is shown
     /// as pending, but can still be repaired by its id.
     Scheduled,
+    /// Its handler has deferred it, or it waits for the rate of its account. It is shown as pending. Its payload can be
+    /// replaced until it is due.
+    Deferred,
     /// It is in the dead letter table. Its payload cannot be replaced.
     DeadLetter,
 }
 
 impl Repairable {
     /// The states that [`Admin::retry`] and [`Admin::discard`] reach.
-    pub const BY_ID: &[Self] = &[Self::Unroutable, Self::Failed, Self::Retrying, Self::Scheduled];
+    pub const BY_ID: &[Self] =
+        &[Self::Unroutable, Self::Failed, Self::Retrying, Self::Scheduled, Self::Deferred];
     /// The states that [`Admin::retry_all`] reaches. Of the retrying records, it takes only [some](Admin::slow_retries).
     pub const OUT_OF_RETRIES: &[Self] = &[Self::Failed, Self::Retrying];
     /// The states that [`Admin::held`] lists.
@@ -45,6 +49,7 @@ impl Repairable {
             Self::Failed => "failed",
             Self::Retrying => "retrying",
             Self::Scheduled => "scheduled",
+            Self::Deferred => "deferred",
             Self::DeadLetter => "dead letter",
         }
     }
@@ -55,7 +60,8 @@ impl Repairable {
             Stage::Held if state.is_set_aside() => Self::Unroutable,
             Stage::Held => Self::Held,
             Stage::Retrying => Self::Retrying,
-            _ if state.status == Status::Pending || state.claimed || state.is_deferred() => return None,
+            _ if state.is_deferred() => Self::Deferred,
+            _ if state.status == Status::Pending || state.claimed => return None,
             _ => Self::Scheduled,
         })
     }
@@ -155,7 +161,9 @@ impl Admin {
             (Repairable::Held, Repair::Retry) => Ok(0),
             (Repairable::Held | Repairable::Unroutable, _) => self.store.repair_held(ids, repair).await,
             (Repairable::Scheduled | Repairable::DeadLetter, Repair::Replace(_)) => Ok(0),
-            (Repairable::Retrying | Repairable::Scheduled, _) => self.store.repair_waiting(ids, repair).await,
+            (Repairable::Retrying | Repairable::Scheduled | Repairable::Deferred, _) => {
+                self.store.repair_waiting(ids, repair).await
+            }
             (Repairable::DeadLetter, _) => self.store.take_dead_letters(ids, *repair == Repair::Retry).await,
         }
     }

@@ -26,7 +26,7 @@ use crate::{
     partition::PartitionSet,
     rules::claim::renew_after,
     state::context::InstanceContext,
-    store::{ClaimOutcome, Claimed, Claiming, FenceRow, Handlers, Source, Store, StoreError, WriteSet},
+    store::{ClaimOutcome, Claimed, Claiming, FenceRow, Handlers, Mode, Source, Store, StoreError, WriteSet},
     support::commit_wake::CommitWake,
     telemetry::{Observers, Signal, TroubleCause},
 };
@@ -105,8 +105,8 @@ impl Claimer {
             last_try_after,
             call_timeout,
         } = setup;
-        let mut exec = ExecContext::new(&registry, &observers, &context, (&config, Duration::MAX));
-        exec.is_claimed = true;
+        let limits = (&config, Duration::MAX);
+        let exec = ExecContext::new(&registry, (&store, Mode::Claimed), &observers, &context, limits);
         let circuits = exec.circuits.clone();
         let locks = LockProbe::new(&store, &context, call_timeout);
         let executor = ExecutorSetup {

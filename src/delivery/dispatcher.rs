@@ -28,7 +28,7 @@ use crate::{
     model::instance::InstanceId,
     rules::{fairness::tenants::TenantSeparator, pacing},
     state::{context::InstanceContext, ownership::Calls, status::ListenState},
-    store::{FenceRow, Store},
+    store::{FenceRow, Mode, Store},
     support::commit_wake::CommitWake,
     telemetry::{Observers, Signal},
 };
@@ -120,7 +120,13 @@ impl Dispatcher {
         } = setup;
         let instance = fence.instance;
         registry.groups.forget_placements();
-        let exec = ExecContext::new(&registry, &observers, &context, (&config, longest_hold));
+        let exec = ExecContext::new(
+            &registry,
+            (&store, Mode::Partitioned),
+            &observers,
+            &context,
+            (&config, longest_hold),
+        );
         let circuits = exec.circuits.clone();
         let locks = LockProbe::new(&store, &context, call_timeout);
         let executor = ExecutorSetup {

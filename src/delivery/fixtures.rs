@@ -24,7 +24,7 @@ use crate::{
     partition::Partition,
     rules::fetch::horizon::Server,
     state::{context::InstanceContext, ownership::Ownership},
-    store::{FenceRow, Store, StoreSettings, Tables},
+    store::{FenceRow, Mode, Store, StoreSettings, Tables},
     support::clock::Clock,
 };
 
@@ -213,7 +213,14 @@ pub(super) fn instance(ownership: &Ownership) -> InstanceContext {
 
 pub(super) fn context(ownership: &Ownership) -> ExecContext {
     let limits = (&DeliveryConfig::default(), Duration::from_secs(55));
-    ExecContext::new(&registry(|_| Ok(())), &Default::default(), &instance(ownership), limits)
+    let store = store(&MemoryPool::new());
+    ExecContext::new(
+        &registry(|_| Ok(())),
+        (&store, Mode::Partitioned),
+        &Default::default(),
+        &instance(ownership),
+        limits,
+    )
 }
 
 pub(super) fn lock_probe(store: &Arc<dyn Store>) -> super::lock_probe::LockProbe {

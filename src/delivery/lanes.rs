@@ -193,9 +193,9 @@ impl Lanes {
             let state = table.of(lane).and_then(|lane| table.get(lane));
             state.is_none_or(|state| state.queue.len() <= most && state.holds == 0 && !state.is_deferred)
         };
-        for (lane, record) in self.releases.due(pause, now, has_few) {
+        for (lane, record, records) in self.releases.due(pause, now, has_few) {
             let lane = self.table.of_or_insert(&lane);
-            self.write_lane(lane, record, Change::Release);
+            self.write_lane(lane, record, Change::Release { records });
         }
         true
     }

@@ -41,6 +41,7 @@
 use std::time::Duration;
 
 mod absences;
+mod accounts;
 mod background;
 mod claimer;
 mod claims;

@@ -12,6 +12,7 @@
 //! `#[outbox_handler]` and `#[outbox_fallback_handler]` generate the same [`Registration`] from an `async
 //! fn`. The traits whose names end in `Call` are the object-safe forms, which few applications need.
 
+mod account;
 mod around;
 mod batch;
 mod call_result;
@@ -37,6 +38,7 @@ mod shared_rate;
 mod shared_transaction;
 mod test_mode;
 
+pub(crate) use account::{ACCOUNTS, Throttle};
 pub(crate) use around::Around;
 pub use around::{HandlerCall, Hook};
 #[doc(hidden)]

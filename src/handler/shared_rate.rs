@@ -1,12 +1,9 @@
 //! Checks the rates that handlers share.
 
-use std::{collections::BTreeMap, time::Duration};
+use std::collections::BTreeMap;
 
-use super::names::is_valid_name;
+use super::{account::LONGEST_INTERVAL, names::is_valid_name};
 use crate::rules::rate::{Rate, shared::window};
-
-/// Each restart can lose a turn, so rarer calls are a job for a periodic event.
-const LONGEST_INTERVAL: Duration = Duration::from_secs(86_400);
 
 /// Takes the ids of handlers with their shared rates. Returns the ids of those that have a problem, with the problem.
 pub(super) fn problems<'a>(

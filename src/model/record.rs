@@ -343,6 +343,9 @@ pub enum Change {
     Complete,
     /// Completed, and the lane that this record had stopped goes on: its held records return.
     CompleteAndResume,
+    /// The same, but the held records return in steps that begin small. The rate of an account is likely to stop the lane
+    /// again, and all that have returned by then would be held once more.
+    CompleteAndRelease,
     /// Completed without a delivery.
     CompleteUndelivered {
         /// What happened instead.
@@ -354,7 +357,10 @@ pub enum Change {
     /// handler, or this build knows its handler): its held records return.
     Resume,
     /// A step of the releasing lane that this record had stopped: the next held records return.
-    Release,
+    Release {
+        /// The most records that return.
+        records: usize,
+    },
     /// The releasing lane that this record had stopped is stopped again by another record: no more held
     /// records return.
     StopRelease {
@@ -411,7 +417,7 @@ pub enum Change {
 impl Change {
     /// Whether the change concerns only a lane: the record that names the lane is not changed.
     pub(crate) fn is_of_lane(&self) -> bool {
-        matches!(self, Self::Resume | Self::Release | Self::StopRelease { .. } | Self::Split { .. })
+        matches!(self, Self::Resume | Self::Release { .. } | Self::StopRelease { .. } | Self::Split { .. })
     }
 }
 

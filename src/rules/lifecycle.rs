@@ -113,7 +113,8 @@ pub fn change(step: Step, stopped_lane: bool, rules: LaneRules, error: &str) -> 
 /// Whether the later records of a lane may go on once this change is durable.
 pub fn lane_goes_on(change: &Change) -> bool {
     match change {
-        Change::Complete | Change::CompleteAndResume | Change::Resume | Change::Release => true,
+        Change::Complete | Change::CompleteAndResume | Change::CompleteAndRelease => true,
+        Change::Resume | Change::Release { .. } => true,
         Change::CompleteUndelivered { .. } | Change::Split { .. } => true,
         Change::Retry { stop, .. } | Change::BackdatedRetry { stop, .. } => !stop,
         Change::Fail { lane, .. } => *lane == OnFailure::Continue,

@@ -1,4 +1,4 @@
-//! How often a handler may be called: by one instance, or by all together (`shared.rs`).
+//! How often a handler may be called: by one instance, by all together (`shared.rs`), or for one account (`account.rs`).
 //!
 //! The rule is the generic cell rate algorithm (ITU-T I.371): calls are one interval apart on average, and
 //! some may come early. Its state is one number, the time until which the calls so far are paid for. At 10 calls a second, each call
@@ -6,9 +6,10 @@
 //!
 //! The invariant is that a record which waits for its turn holds no call and uses no attempt.
 //!
-//! `delivery/lanes/limits.rs` and `delivery/claims/queues.rs` ask these rules before they start a run. `delivery/shared_rates.rs` makes
-//! the reservations in the database.
+//! `delivery/lanes/limits.rs` and `delivery/claims/queues.rs` ask these rules before they start a run. `delivery/shared_rates.rs` and
+//! `delivery/accounts.rs` make the reservations in the database.
 
+pub(crate) mod account;
 pub(crate) mod shared;
 
 use std::time::Duration;
@@ -20,7 +21,7 @@ const BURST_PART: u32 = 10;
 ///
 /// A tenth of the calls, at least one, may come at once. A period therefore has at most eleven tenths of the
 /// calls.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub struct Rate {
     calls: u32,
     period: Duration,
@@ -80,6 +81,12 @@ impl Rate {
         let may_begin = paid_to.saturating_sub(interval * (burst - 1));
         if may_begin > now { Err(may_begin) } else { Ok(paid_to.max(now) + interval) }
     }
+}
+
+/// The delay of a record that joins a queue of deferred ones, of which the last returns in `ahead`. They return `spacing` apart,
+/// which bounds the writes that waiting costs. `None` if that is later than `longest`.
+pub fn next_in_queue(ahead: Duration, spacing: Duration, longest: Duration) -> Option<Duration> {
+    Some(ahead + spacing).filter(|delay| *delay <= longest)
 }
 
 #[cfg(test)]

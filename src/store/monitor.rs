@@ -68,7 +68,7 @@ const LONG_DELAY: Duration = Duration::from_secs(600);
 impl RecordState {
     /// Whether it only waits for its turn, and so is pending.
     pub(crate) fn is_deferred(&self) -> bool {
-        self.status == Status::Delayed && !self.claimed && self.summary.error == super::DEFERRED
+        self.status == Status::Delayed && !self.claimed && super::is_deferral(&self.summary.error)
     }
 
     /// Whether it is held for lack of a handler that can take it, and not behind another record.

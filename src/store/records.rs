@@ -289,3 +289,5 @@ pub(crate) const STOPS_PER_READ: usize = 2_000;
 pub(crate) const RETURNED_AT_ONCE: u64 = 1_000;
 /// The number of held records that one step returns.
 pub(crate) const RETURNED_BY_A_STEP: usize = 500;
+/// The size of the first step of a release that begins small. Each further step doubles it.
+pub(crate) const RETURNED_FIRST: usize = 1;

@@ -44,11 +44,12 @@ impl WriteSet {
                 | Change::StopRelease { .. }
                 | Change::Fail { lane: OnFailure::Block, .. } => set.stops.push(*id),
                 Change::CompleteAndResume
+                | Change::CompleteAndRelease
                 | Change::CompleteUndelivered { resume: true, .. }
                 | Change::Fail { lane: OnFailure::Continue, .. }
                 | Change::Resume
                 | Change::Split { .. }
-                | Change::Release => {
+                | Change::Release { .. } => {
                     set.stops.push(*id);
                     set.releases.push(*id);
                 }

@@ -8,7 +8,7 @@ use crate::{
     handler::{Failure, HandlerError},
     model::{
         instance::Generation,
-        record::{Delivery, OutboxEvent, Record},
+        record::{Delivery, DestinationCell, OutboxEvent, Record},
     },
     partition::Partition,
     schedule::{RawEvent, ScheduleError},
@@ -32,7 +32,7 @@ pub fn delivery() -> Delivery {
         age: Duration::ZERO,
         expires_in: None,
         defect: None,
-        destination: Default::default(),
+        destination: DestinationCell::of_test(),
         failing_since: Default::default(),
     }
 }

@@ -39,7 +39,7 @@ async fn releasing<T: Target>(outbox: &Outbox<T>) -> (Worker, RecordId, Vec<Reco
 }
 
 async fn step<T: Target>(outbox: &Outbox<T>, worker: &mut Worker, record: RecordId) -> usize {
-    worker.settle([(record, 0, Change::Release)]).await;
+    worker.settle([(record, 0, Change::Release { records: 500 })]).await;
     outbox.pending_ids("order-1").await.len()
 }
 
@@ -47,7 +47,7 @@ pub(crate) async fn much_that_is_held_returns_in_steps_and_in_order<T: Target>(o
     let (mut worker, head, tail) = releasing(outbox).await;
     assert!(outbox.pending().await.is_empty(), "the first step is still to come");
     for returned in [STEP, 2 * STEP] {
-        worker.settle([(head, 0, Change::Release)]).await;
+        worker.settle([(head, 0, Change::Release { records: 500 })]).await;
         assert_eq!(outbox.pending_ids("order-1").await, tail[..returned]);
         let stops = outbox.stops().await;
         assert_eq!((stops.len(), stops[0].reason, stops[0].record), (1, StopReason::Releasing, head));
@@ -55,7 +55,7 @@ pub(crate) async fn much_that_is_held_returns_in_steps_and_in_order<T: Target>(o
         let lane = outbox.store.stopped_lanes(&Filter::all(), 0, 10).await.unwrap().remove(0);
         assert_eq!((lane.reason, lane.held), (StopReason::Releasing, (HELD - returned) as u64));
     }
-    worker.settle([(head, 0, Change::Release)]).await;
+    worker.settle([(head, 0, Change::Release { records: 500 })]).await;
     assert_eq!(outbox.pending_ids("order-1").await, tail);
     assert!(outbox.stops().await.is_empty(), "nothing is left of it");
 }
@@ -102,7 +102,7 @@ pub(crate) async fn a_lane_that_is_releasing_can_be_stopped_again<T: Target>(out
         0,
         Change::Fail { counted: true, error: "no".to_owned(), lane: OnFailure::Block },
     )));
-    settlements.push(settlement((head, 0, Change::Release)));
+    settlements.push(settlement((head, 0, Change::Release { records: 500 })));
     assert_eq!(worker.settle_all(settlements).await.held, STEP - 1);
     assert!(outbox.pending().await.is_empty());
     let stops = outbox.stops().await;
@@ -141,7 +141,7 @@ pub(crate) async fn a_release_leaves_the_lanes_beside_it_alone<T: Target>(outbox
     let (mut worker, head, tail) = stopped(outbox, &first, stop()).await;
     worker.settle([(head, 1, Change::CompleteAndResume)]).await;
     for _ in 0..3 {
-        worker.settle([(head, 0, Change::Release)]).await;
+        worker.settle([(head, 0, Change::Release { records: 500 })]).await;
     }
     assert_eq!(outbox.pending_ids(&first).await, tail);
     assert_eq!(outbox.stops().await.len(), 1);

@@ -17,7 +17,10 @@ use std::{
     time::Duration,
 };
 
-use keylane::{Name, rules::fairness::handlers::may_call};
+use keylane::{
+    Name,
+    rules::{fairness::handlers::may_call, rate::next_in_queue},
+};
 use tokio::{
     sync::Notify,
     time::{Instant, timeout},
@@ -100,11 +103,11 @@ impl Host {
     /// Adds a record to the stream of its tenant, `spacing` after the last one. Returns its delay.
     fn defer(&mut self, tenant: Option<&Name>, spacing: Duration, now: Instant) -> Duration {
         let tenant = self.stream_of(tenant, now).cloned();
-        let last = self.backlog_ends(tenant.as_ref(), now).unwrap_or(now);
-        let due = (last + spacing).min(now + LONGEST_DELAY);
+        let ahead = self.backlog_ends(tenant.as_ref(), now).unwrap_or(now) - now;
+        let delay = next_in_queue(ahead, spacing, LONGEST_DELAY).unwrap_or(LONGEST_DELAY);
         self.backlogs.retain(|(of, ends)| *ends > now && *of != tenant);
-        self.backlogs.push((tenant, due));
-        due - now
+        self.backlogs.push((tenant, now + delay));
+        delay
     }
 
     fn stream_of<'a>(&self, tenant: Option<&'a Name>, now: Instant) -> Option<&'a Name> {

@@ -2,7 +2,10 @@
 
 use std::fmt;
 
-use keylane::{HandlerError, Record, handler::BoxFuture};
+use keylane::{
+    HandlerError, Record,
+    handler::{BoxFuture, Rate},
+};
 
 use crate::sign::Secret;
 
@@ -37,6 +40,7 @@ pub struct Endpoint {
     pub(crate) url: String,
     pub(crate) secrets: Vec<Secret>,
     pub(crate) headers: Vec<(String, String)>,
+    pub(crate) rate: Option<(String, Rate)>,
 }
 
 impl Endpoint {
@@ -47,7 +51,7 @@ impl Endpoint {
 
     /// An endpoint whose requests have no signature.
     pub fn unsigned(url: impl Into<String>) -> Self {
-        Self { url: url.into(), secrets: Vec::new(), headers: Vec::new() }
+        Self { url: url.into(), secrets: Vec::new(), headers: Vec::new(), rate: None }
     }
 
     /// Adds a signature with another secret, during a rotation.
@@ -59,6 +63,13 @@ impl Endpoint {
     /// Adds a header, such as `authorization`. It replaces a header of a record or a route.
     pub fn header(mut self, name: impl Into<String>, value: impl Into<String>) -> Self {
         self.headers.push((name.into(), value.into()));
+        self
+    }
+
+    /// Limits the requests of an account on all replicas, as [`Delivery::sends_at`](keylane::Delivery::sends_at) does. Name the
+    /// account by its id and not by its URL, or a customer could throttle another by entering theirs.
+    pub fn rate(mut self, account: impl Into<String>, rate: Rate) -> Self {
+        self.rate = Some((account.into(), rate));
         self
     }
 }

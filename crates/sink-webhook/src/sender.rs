@@ -55,7 +55,7 @@ impl Sender {
         self.pauses.follow_retries(record.delivery.operator_retries());
         let rejected = |error: SendError| error.told(Duration::ZERO);
         let (url, secrets, headers) = match found {
-            Some(Endpoint { url, secrets, headers }) => (url.clone(), secrets, headers),
+            Some(Endpoint { url, secrets, headers, .. }) => (url.clone(), secrets, headers),
             None => (message.target.to_string(), &self.config.secrets, &self.config.headers),
         };
         let (uri, endpoint) = endpoint(&url, &self.config).map_err(rejected)?;

@@ -9,7 +9,7 @@ use tokio::time::timeout;
 use crate::{
     config::{ConfigError, WebhookConfig},
     hosts::{Applicant, Deferral},
-    lookup::{AnyLookup, Lookup},
+    lookup::{AnyLookup, Endpoint, Lookup},
     sender::Sender,
     verdict::SendError,
 };
@@ -110,6 +110,11 @@ impl WebhookSink {
         }
         let message = selected.message(source, Binding::Http);
         let request = self.sender.prepare(record, message, found.as_ref())?;
+        if let Some(Endpoint { url, rate: Some((account, rate)), .. }) = &found {
+            // The circuit is that of the URL, and is asked first so that a dead endpoint takes no turns.
+            record.delivery.sends_to(url)?;
+            record.delivery.sends_at(account, *rate).await?;
+        }
         let endpoint = request.endpoint.clone();
         let _slot = match self.routes.has_one_host() {
             true => None,

@@ -38,6 +38,9 @@ pub(super) async fn decide(
     context.ended(entry, record, attempt, (active.started(), active.queued_for(lane)));
     let ended = context.instance.outages().end(record.delivery.id, || context.clock.now());
     ended.into_iter().for_each(|signal| context.observers.emit(signal));
+    if resume && is_sent && record.delivery.destination.is_rated() {
+        return Outcome::of(Change::CompleteAndRelease);
+    }
     let change = lifecycle::change(Step::Complete, resume, entry.lane_rules, "").filter(|_| is_sent);
     Outcome::of(change.unwrap_or(Change::CompleteUndelivered { how: Undelivered::Skipped, resume }))
 }

@@ -1,14 +1,15 @@
 //! What all attempts of an instance have in common.
 
-use std::{pin::Pin, time::Duration};
+use std::{pin::Pin, sync::Arc, time::Duration};
 
 use super::{claim_expiry::Expiry, slot::Transacted, slow_retries::SlowRetries, suspension::Suspension};
 use crate::{
-    delivery::{config::DeliveryConfig, outage::Circuits},
+    delivery::{accounts::Accounts, config::DeliveryConfig, outage::Circuits},
     handler::{Entry, Registry, States, TestMode},
     model::record::Record,
     rules::ejection::streak::FailedTry,
     state::context::InstanceContext,
+    store::{Mode, Store},
     support::{clock::Clock, unwind::caught},
     telemetry::{
         Observers, POOL_CALL, TroubleCause,
@@ -27,6 +28,7 @@ pub(crate) struct ExecContext {
     pub(crate) longest_hold: Duration,
     pub(crate) meters: Meters,
     pub(crate) circuits: Circuits,
+    pub(super) accounts: Accounts,
     pub(super) instance: InstanceContext,
     pub(super) suspension: Suspension,
     pub(super) expiry: Expiry,
@@ -39,6 +41,7 @@ pub(crate) struct ExecContext {
 impl ExecContext {
     pub(crate) fn new(
         registry: &Registry,
+        (store, mode): (&Arc<dyn Store>, Mode),
         observers: &Observers,
         context: &InstanceContext,
         (config, longest_hold): (&DeliveryConfig, Duration),
@@ -46,6 +49,7 @@ impl ExecContext {
         let concurrency = (config.concurrency, config.transactional_concurrency);
         Self {
             circuits: Circuits::new(registry, observers, context, concurrency),
+            accounts: Accounts::new(registry, (store, mode), observers, config.concurrency),
             slow_retries: SlowRetries::new(registry, config),
             test_mode: registry.test_mode.get(),
             states: registry.states.clone(),
@@ -56,7 +60,7 @@ impl ExecContext {
             instance: context.clone(),
             suspension: Suspension::default(),
             expiry: Expiry::default(),
-            is_claimed: false,
+            is_claimed: mode == Mode::Claimed,
         }
     }
 

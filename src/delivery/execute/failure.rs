@@ -30,11 +30,11 @@ use crate::{
         lifecycle::{self, RetryState, Step},
         outage::{
             circuit::FailedCall,
-            verdict::{Failure, Verdict, Waiting},
+            verdict::{Failure, Postponed, Verdict, Waiting},
         },
         retry::{ExhaustedFailure, RetryPolicy},
     },
-    store::{DEFERRED, EXHAUSTED},
+    store::{DEFERRED, EXHAUSTED, THROTTLED},
     telemetry::{Signal, meter::Attempt, trace::trace_id},
 };
 
@@ -189,10 +189,15 @@ impl<'a> FailedAttempt<'a> {
     /// Delays a record whose handler has asked to be called later. That is no attempt, so nothing is counted or reported.
     fn postpone(self, delay: Duration) -> Outcome {
         let Self { entry, record, context, .. } = self;
+        let (delay, waits_for) = match self.cause.postponed() {
+            // The limits of the retry policy would make it miss its turn, or come back every minute.
+            Some(Postponed::Rate) => (self.cause.fault().retry_after.unwrap_or(delay), THROTTLED),
+            _ => (delay, DEFERRED),
+        };
         context.instance.outages().postpone(record.delivery.id, context.clock.now() + delay);
         // A record that has failed before is still retrying.
         let error =
-            if record.failures() == 0 && self.waited.is_zero() { DEFERRED.to_owned() } else { self.error };
+            if record.failures() == 0 && self.waited.is_zero() { waits_for.to_owned() } else { self.error };
         Outcome::of(Change::Retry {
             delay,
             error,

@@ -12,7 +12,7 @@ use super::{
 };
 use crate::{
     delivery::work::Item,
-    handler::{BatchCall, Call, Entry, Form, HandlerError, behind},
+    handler::{ACCOUNTS, BatchCall, Call, Entry, Form, HandlerError, behind},
     model::record::Record,
     state::caller::{DELIVERING, Delivering},
 };
@@ -24,7 +24,8 @@ pub(super) async fn run(active: &mut ActiveRun<'_>, entry: &Entry, context: &Exe
         true => lanes.flat_map(|lane| active.rest(lane)).map(own).collect(),
         false => lanes.filter_map(|lane| active.rest(lane).last()).map(own).collect(),
     };
-    let run = pin!(run_form(active, entry, context));
+    let Some(accounts) = context.accounts.of(entry) else { return };
+    let run = pin!(ACCOUNTS.scope(accounts, run_form(active, entry, context)));
     match context.circuits.of_destinations(entry) {
         Some(circuits) => Box::pin(behind(circuits, DELIVERING.scope(own, run))).await,
         None => DELIVERING.scope(own, run).await,

@@ -196,6 +196,7 @@ impl Lanes {
             | Change::StopRelease { .. } => {}
             Change::Resume
             | Change::CompleteAndResume
+            | Change::CompleteAndRelease
             | Change::CompleteUndelivered { resume: true, .. }
             | Change::Fail { lane: OnFailure::Continue, .. } => {
                 // Two lists of stops may have asked for the same resume. When the second is durable, the lane
@@ -203,6 +204,9 @@ impl Lanes {
                 // durable yet.
                 let came_later = |stop: StopState| stop.durable_since.is_none();
                 if let Some(state) = self.table.get(lane).filter(|_| releasing) {
+                    if matches!(change, Change::CompleteAndRelease) {
+                        self.releases.begins_small(state.name.clone());
+                    }
                     self.effects.read_stops_of(&state.name);
                 }
                 if !(matches!(change, Change::Resume) && self.stop_of(lane).is_some_and(came_later)) {
@@ -217,7 +221,7 @@ impl Lanes {
                 }
                 self.resume(lane, id);
             }
-            Change::Release => {
+            Change::Release { .. } => {
                 if let Some(state) = self.table.get(lane) {
                     self.releases.step_ends(&state.name);
                     self.fetches.mark_stale(&state.name);

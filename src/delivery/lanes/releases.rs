@@ -3,7 +3,10 @@
 //! records are delivered, later ones are held. Once most of a step is delivered, the next one is asked for.
 //! No async, no IO.
 
-use std::{collections::BTreeMap, time::Duration};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    time::Duration,
+};
 
 use tokio::time::Instant;
 
@@ -11,7 +14,7 @@ use crate::{
     delivery::scope::Scope,
     model::record::{Lane, RecordId, Stop, StopReason},
     partition::PartitionSet,
-    store::RETURNED_BY_A_STEP,
+    store::{RETURNED_BY_A_STEP, RETURNED_FIRST},
 };
 
 /// The most steps per settle, so that a settle stays short.
@@ -30,6 +33,8 @@ pub(super) struct Release {
     asked: bool,
     /// Whether a step is durable and no later list has shown how far it went. Set by `step_ends`.
     moved: bool,
+    /// The size of the last step. Doubled by `due`, up to that of a whole step.
+    step: usize,
 }
 
 impl Release {
@@ -50,6 +55,8 @@ impl Release {
 pub(super) struct Releases {
     /// Replaced by each list of stops, until a list lacks the lane.
     lanes: BTreeMap<Lane, Release>,
+    /// The lanes whose release has begun small, until a list shows how it went.
+    small: BTreeSet<Lane>,
     /// When steps were last asked for. Written by `due`.
     last_step: Option<Instant>,
     /// The last pause, and until when it is kept, because others seem idle between two fetches. Written by
@@ -67,6 +74,10 @@ impl Releases {
 
     pub(super) fn of(&self, lane: &Lane) -> Option<Release> {
         self.lanes.get(lane).copied()
+    }
+
+    pub(super) fn begins_small(&mut self, lane: Lane) {
+        self.small.insert(lane);
     }
 
     /// The partitions with such lanes.
@@ -88,9 +99,16 @@ impl Releases {
         let releasing = stops.iter().filter(|stop| stop.reason == StopReason::Releasing);
         for Stop { lane, record, released_to, .. } in releasing.filter(|stop| !stopped(&stop.lane)) {
             let (record, released_to) = (*record, *released_to);
-            let new = Release { record, released_to, seen: false, asked: false, moved: false };
+            let first = if self.small.remove(lane) { RETURNED_FIRST } else { RETURNED_BY_A_STEP };
+            let step = listed.get(lane).map_or(first, |known| known.step);
+            let new = Release { record, released_to, seen: false, asked: false, moved: false, step };
             let known = listed.get(lane).filter(|known| known.released_to == released_to && !known.moved);
             self.lanes.insert(lane.clone(), known.copied().unwrap_or(new));
+        }
+        if !self.small.is_empty() {
+            // A list that is older than the release still shows the stop.
+            let stopped = BTreeSet::from_iter(stops.iter().map(|stop| &stop.lane));
+            self.small.retain(|lane| !of.covers(lane) || stopped.contains(lane));
         }
         listed.keys().filter(|lane| !self.lanes.contains_key(lane)).map(|lane| lane.partition).collect()
     }
@@ -101,16 +119,16 @@ impl Releases {
         seen.for_each(|(_, release)| release.seen = true);
     }
 
-    /// The lanes whose next step is due, with the records that name their rows. Empty within `pause` of the
-    /// last steps. `few_left`: whether a lane has at most this many records in memory and can take more.
+    /// The lanes whose next step is due, with the records that name their rows and the sizes of the steps. Empty within
+    /// `pause` of the last steps. `few_left`: whether a lane has at most this many records in memory and can take more.
     pub(super) fn due(
         &mut self,
         pause: Duration,
         now: Instant,
         few_left: impl Fn(&Lane, usize) -> bool,
-    ) -> Vec<(Lane, RecordId)> {
+    ) -> Vec<(Lane, RecordId, usize)> {
         let is_due = |lane: &Lane, release: &Release| {
-            release.seen && !release.asked && few_left(lane, RETURNED_BY_A_STEP / 2)
+            release.seen && !release.asked && few_left(lane, release.step / 2)
         };
         let mut due = self.lanes.iter_mut().filter(|(lane, release)| is_due(lane, release)).peekable();
         if !pause.is_zero() {
@@ -125,12 +143,13 @@ impl Releases {
         self.last_step = Some(now);
         let due = due.take(STEPS_A_SETTLE).map(|(lane, release)| {
             release.asked = true;
-            (lane.clone(), release.record)
+            release.step = RETURNED_BY_A_STEP.min(2 * release.step);
+            (lane.clone(), release.record, release.step)
         });
         let due: Vec<_> = due.collect();
         // The lanes of a former group still share their stop, so a step of one moves them all.
         let shared =
-            self.lanes.values_mut().filter(|release| due.iter().any(|(_, of)| *of == release.record));
+            self.lanes.values_mut().filter(|release| due.iter().any(|(_, of, _)| *of == release.record));
         shared.for_each(|release| release.asked = true);
         due
     }
@@ -154,6 +173,7 @@ impl Releases {
 
     pub(super) fn end_where(&mut self, closed: impl Fn(&Lane) -> bool) {
         self.lanes.retain(|lane, _| !closed(lane));
+        self.small.retain(|lane| !closed(lane));
     }
 }
 
@@ -176,7 +196,8 @@ mod tests {
     }
 
     fn due(releases: &mut Releases, few_left: impl Fn(&Lane, usize) -> bool) -> Vec<(Lane, RecordId)> {
-        releases.due(Duration::ZERO, Instant::now(), few_left)
+        let due = releases.due(Duration::ZERO, Instant::now(), few_left);
+        due.into_iter().map(|(lane, record, _)| (lane, record)).collect()
     }
 
     #[tokio::test(start_paused = true)]
@@ -238,6 +259,20 @@ mod tests {
         let mut releases = Releases::default();
         releases.take_list(&listed(20), &all(), |_| true);
         assert_eq!(releases.of(&lane()), None);
+    }
+
+    #[test]
+    fn a_release_that_begins_small_doubles_its_steps() {
+        let mut releases = Releases::default();
+        releases.begins_small(lane());
+        let steps = Vec::from_iter((1..=10).map(|released_to| {
+            releases.take_list(&listed(released_to), &all(), |_| false);
+            releases.see(PartitionSet::ALL);
+            let (.., step) = releases.due(Duration::ZERO, Instant::now(), |_, _| true)[0];
+            releases.step_ends(&lane());
+            step
+        }));
+        assert_eq!(steps, [2, 4, 8, 16, 32, 64, 128, 256, 500, 500]);
     }
 
     /// Half of what a step returns: the next step is written while the rest of it runs.

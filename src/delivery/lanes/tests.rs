@@ -114,7 +114,7 @@ impl Stage {
             Change::Complete => "complete",
             Change::Retry { .. } | Change::BackdatedRetry { .. } => "retry",
             Change::Hold { .. } => "hold",
-            Change::Release => "release",
+            Change::Release { .. } => "release",
             _ => "other",
         };
         let words = self.writes.iter().map(|write| (write.settlement.id, word(&write.settlement.change)));

@@ -2,7 +2,7 @@
 
 use std::{
     fmt,
-    sync::atomic::{AtomicU64, Ordering::Relaxed},
+    sync::atomic::{AtomicBool, AtomicU64, Ordering::Relaxed},
 };
 
 use xxhash_rust::xxh3::xxh3_64;
@@ -30,9 +30,29 @@ pub(crate) struct DestinationCell {
     destination: AtomicU64,
     /// The count of retries by operators when the record was fetched.
     retries: AtomicU64,
+    /// Whether a call has asked for a turn of an account's rate.
+    is_rated: AtomicBool,
+    /// Whether a test has built the delivery, to call a handler without an outbox.
+    is_of_test: bool,
 }
 
 impl DestinationCell {
+    pub(crate) fn of_test() -> Self {
+        Self { is_of_test: true, ..Self::default() }
+    }
+
+    pub(crate) fn is_of_test(&self) -> bool {
+        self.is_of_test
+    }
+
+    pub(crate) fn is_rated(&self) -> bool {
+        self.is_rated.load(Relaxed)
+    }
+
+    pub(crate) fn set_rated(&self) {
+        self.is_rated.store(true, Relaxed);
+    }
+
     pub(crate) fn retries(&self) -> u64 {
         self.retries.load(Relaxed)
     }
@@ -52,7 +72,12 @@ impl DestinationCell {
 
 impl Clone for DestinationCell {
     fn clone(&self) -> Self {
-        Self { destination: self.destination.load(Relaxed).into(), retries: self.retries().into() }
+        Self {
+            destination: self.destination.load(Relaxed).into(),
+            retries: self.retries().into(),
+            is_rated: self.is_rated().into(),
+            is_of_test: self.is_of_test,
+        }
     }
 }
 

@@ -28,6 +28,8 @@ pub(crate) enum Postponed {
     Circuit(Destination),
     /// Its destination is busy with other records.
     Turn,
+    /// The rate of its account has no free turn.
+    Rate,
 }
 
 /// A call that has returned an error.
@@ -190,7 +192,7 @@ impl TargetHealth {
         let Failure { record, attempt, postponed, call, fault, .. } = failure;
         let waits = Verdict::Waits(fault.retry_after.unwrap_or_default());
         match (postponed, attempt, call.policy.may_be_outage(fault)) {
-            (Some(Postponed::Turn), ..) => (waits, Waiting::Turn),
+            (Some(Postponed::Turn | Postponed::Rate), ..) => (waits, Waiting::Turn),
             (Some(Postponed::Circuit(destination)), ..) => (waits, Waiting::Asked(destination)),
             (None, Some(attempt), true) => match self.weigh(attempt, &failure, now) {
                 Verdict::Counts => (Verdict::Counts, Waiting::Retry),

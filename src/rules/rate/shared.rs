@@ -37,7 +37,7 @@ pub(crate) fn slack(limit: Rate) -> Duration {
 
 /// How far in the past a reservation may begin. An unused limit thus allows a burst, and the round trip between two
 /// reservations costs no turns.
-fn backdated(limit: Rate) -> Duration {
+pub(super) fn backdated(limit: Rate) -> Duration {
     valid_for(limit) / 2
 }
 
@@ -134,6 +134,11 @@ impl Turns {
     /// When the next turn begins.
     pub(crate) fn next(&self) -> Option<Duration> {
         (self.left > 0).then(|| self.expires.saturating_sub(self.valid_for))
+    }
+
+    /// Whether a reserved turn has yet to expire.
+    pub(super) fn has_any(&self, now: Duration) -> bool {
+        self.left > 0 && self.expires + self.interval * (self.left - 1) >= now
     }
 
     /// Whether its last turns have passed without a call, as they do while other handlers take every free one.

@@ -94,7 +94,7 @@ impl Row {
         )
     }
 
-    /// Whether it only waits for its turn.
+    /// Whether its handler has deferred it, for another reason than the rate of an account.
     pub(super) fn is_deferred(&self) -> bool {
         self.status == Status::Delayed
             && self.lock_owner.is_none()

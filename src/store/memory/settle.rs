@@ -8,7 +8,7 @@ use tokio::time::Instant;
 use super::outbox::Outbox;
 use crate::{
     model::record::{Change, OnFailure, RecordId, Settlement, Status, StopReason},
-    store::{Completed, FenceRow, Settled, failing::is_failure},
+    store::{Completed, FenceRow, RETURNED_AT_ONCE, RETURNED_FIRST, Settled, failing::is_failure},
 };
 
 impl Outbox {
@@ -33,7 +33,9 @@ impl Outbox {
         for Settlement { id, failures, change, .. } in settlements {
             let (applied, goes_on) = match change {
                 Change::Complete => (self.complete(*id, *failures, completed, now), false),
-                Change::CompleteAndResume => (self.complete(*id, *failures, completed, now), true),
+                Change::CompleteAndResume | Change::CompleteAndRelease => {
+                    (self.complete(*id, *failures, completed, now), true)
+                }
                 Change::CompleteUndelivered { how, resume } => {
                     if self.is_open(*id, *failures) {
                         self.records.mark_undelivered(*id, *how);
@@ -51,18 +53,23 @@ impl Outbox {
                 }
                 Change::Unroutable => (self.set_aside(*id), false),
                 Change::Resume => {
-                    resumed.push(*id);
+                    resumed.push((*id, RETURNED_AT_ONCE));
                     continue;
                 }
-                Change::Release | Change::StopRelease { .. } | Change::Split { .. } | Change::Hold { .. } => {
+                Change::Release { .. }
+                | Change::StopRelease { .. }
+                | Change::Split { .. }
+                | Change::Hold { .. } => {
                     continue;
                 }
             };
             settled.applied += usize::from(applied);
-            resumed.extend((applied && goes_on).then_some(*id));
+            let is_small = *change == Change::CompleteAndRelease;
+            let at_once = if is_small { RETURNED_FIRST as u64 } else { RETURNED_AT_ONCE };
+            resumed.extend((applied && goes_on).then_some((*id, at_once)));
             stopped.extend(reason(change).filter(|_| applied).map(|reason| (reason, *id)));
         }
-        resumed.retain(|id| stopped.iter().all(|(_, stopping)| stopping != id));
+        resumed.retain(|(id, _)| stopped.iter().all(|(_, stopping)| stopping != id));
         // If several records stop one lane, the stop names the first record of the first reason.
         stopped.sort_unstable();
         stopped.into_iter().for_each(|(reason, id)| self.stop_lane(id, reason, now));
@@ -71,15 +78,28 @@ impl Outbox {
                 settled.held += usize::from(self.hold(*id, *behind));
             }
         }
-        settled.releasing = resumed.into_iter().filter(|id| self.resume_lane(*id)).count();
+        settled.releasing =
+            resumed.into_iter().filter(|(id, most)| self.resume_lane_above(*id, *most)).count();
+        settled.releasing += self.split_and_step(settlements);
+        Some(settled)
+    }
+
+    /// Returns the number of splits that take steps.
+    fn split_and_step(&mut self, settlements: &[Settlement]) -> usize {
+        let mut releasing = 0;
         for Settlement { id, change, .. } in settlements {
             if let Change::Split { handlers } = change {
-                settled.releasing += usize::from(self.split_stop(*id, handlers));
+                releasing += usize::from(self.split_stop(*id, handlers));
             }
         }
-        let steps = settlements.iter().filter(|settlement| settlement.change == Change::Release);
-        steps.for_each(|settlement| self.release_step(settlement.id));
-        Some(settled)
+        for Settlement { id, change, .. } in settlements {
+            match change {
+                Change::Release { records } => self.release_step(*id, *records),
+                Change::CompleteAndRelease => self.release_step(*id, RETURNED_FIRST),
+                _ => {}
+            }
+        }
+        releasing
     }
 
     /// Deletes, archives or keeps a completed record.

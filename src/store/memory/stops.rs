@@ -14,7 +14,7 @@ use crate::{
         record::{Addressee, Lane, RecordId, Stop, StopReason},
     },
     partition::Partition,
-    store::{RETURNED_AT_ONCE, RETURNED_BY_A_STEP},
+    store::RETURNED_AT_ONCE,
 };
 
 impl Outbox {
@@ -59,11 +59,16 @@ impl Outbox {
     /// Removes the stop of this record: the held records return, at once or, if they are many, in steps.
     /// Returns whether they return in steps.
     pub(super) fn resume_lane(&mut self, id: RecordId) -> bool {
+        self.resume_lane_above(id, RETURNED_AT_ONCE)
+    }
+
+    /// The same, if more than `at_once` are many.
+    pub(super) fn resume_lane_above(&mut self, id: RecordId, at_once: u64) -> bool {
         let Some(stopped) = self.lanes.get_mut(&id) else { return false };
         if stopped.reason == StopReason::Releasing {
             return true;
         }
-        if stopped.held > RETURNED_AT_ONCE {
+        if stopped.held > at_once {
             (stopped.reason, stopped.released_to) = (StopReason::Releasing, 0);
             return true;
         }
@@ -93,17 +98,17 @@ impl Outbox {
 
     /// Returns the next held records of a releasing lane. With the last of them the row of the lane is
     /// deleted.
-    pub(super) fn release_step(&mut self, id: RecordId) {
+    pub(super) fn release_step(&mut self, id: RecordId, records: usize) {
         let releasing = |row: &&mut StoppedRow| row.reason == StopReason::Releasing;
         let Some(row) = self.lanes.get_mut(&id).filter(releasing) else { return };
         let mut held: Vec<_> =
             row.lanes.iter().flat_map(|lane| self.records.held_after(lane, row.released_to)).collect();
         held.sort_unstable();
-        if held.len() < RETURNED_BY_A_STEP {
+        if held.len() < records {
             return self.remove_stop(id);
         }
-        let last = held[RETURNED_BY_A_STEP - 1];
-        let counted = held[..RETURNED_BY_A_STEP].iter().filter(|held| **held != id).count();
+        let last = held[records - 1];
+        let counted = held[..records].iter().filter(|held| **held != id).count();
         (row.released_to, row.held) = (last, row.held.saturating_sub(counted as u64));
         row.lanes.iter().for_each(|lane| self.records.return_held(lane, last));
     }

@@ -1,7 +1,7 @@
 //! The fragments of statements that differ between the databases: data, not code.
 
 pub(crate) use crate::model::client::Family;
-use crate::store::{DEFERRED, EXHAUSTED, NO_HANDLER, Tables};
+use crate::store::{DEFERRED, EXHAUSTED, NO_HANDLER, THROTTLED, Tables};
 
 /// The interval since a time on PostgreSQL, where subtracting an infinite time would fail the whole statement.
 const SINCE: &str =
@@ -159,7 +159,8 @@ impl Dialect {
                 None => match (token, self.text(token)) {
                     ("outbox", _) => sql.push_str(&tables.quoted(self.quote)),
                     ("held", _) => sql.push_str(&held()),
-                    ("deferred", _) => sql.extend(["'", DEFERRED, "'"]),
+                    ("deferred", _) => sql.extend(["'", DEFERRED, "', '", THROTTLED, "'"]),
+                    ("throttled", _) => sql.extend(["'", THROTTLED, "'"]),
                     ("exhausted", _) => sql.extend(["last_error LIKE '", EXHAUSTED, "%'"]),
                     ("index", _) => sql.push_str(tables.prefix()),
                     (_, Some(fragment)) => sql.push_str(fragment),
@@ -202,7 +203,7 @@ fn end_of_token(text: &str) -> usize {
 
 /// The name of an undelivered record's [stage](crate::store::stage::stage); `@` is whether it is due.
 const STAGE: &str = "CASE WHEN status = 2 THEN 'failed' WHEN {held} THEN 'held' \
-    WHEN status = 0 OR lock_owner IS NULL AND last_error = {deferred} THEN 'pending' \
+    WHEN status = 0 OR lock_owner IS NULL AND last_error IN ({deferred}) THEN 'pending' \
     WHEN lock_owner IS NULL AND last_error IS NOT NULL THEN 'retrying' WHEN @ THEN 'pending' \
     WHEN lock_owner IS NOT NULL THEN 'claimed' ELSE 'scheduled' END";
 

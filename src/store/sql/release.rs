@@ -16,11 +16,11 @@ use super::{
 };
 use crate::{
     model::record::{RecordId, StopReason},
-    store::{RETURNED_AT_ONCE, RETURNED_BY_A_STEP},
+    store::{RETURNED_AT_ONCE, RETURNED_BY_A_STEP, RETURNED_FIRST},
 };
 
-/// The rows that a step reads on a database without an index of the held records per lane (MySQL).
-const READ_BY_A_STEP: usize = 5_000;
+/// The rows that a step reads for each record that it may return, without an index of the held records per lane (MySQL).
+const READ_PER_RETURNED: usize = 10;
 /// The most ids per statement that returns held records. MySQL scans the table for a much longer list.
 const RETURNED_BY_A_STATEMENT: usize = 5_000;
 const STATEMENTS_PER_ROUND_TRIP: usize = 16;
@@ -67,12 +67,15 @@ pub(super) async fn lanes_of<D: Driver>(
 
 /// Removes the stops of these records. The rows of the stops are written first: a concurrent hold either
 /// counts before, and its records return, or finds no row. Returns the number of lanes that go on in steps.
+/// The release of those in `small` begins small.
 pub(super) async fn resume_lanes<D: Driver>(
     conn: &mut D::Connection,
     sql: &Statements,
     records: &BTreeSet<RecordId>,
+    small: &BTreeSet<RecordId>,
 ) -> Result<usize, sqlx::Error> {
     let (lanes, mut at_once) = lock_lanes::<D>(conn, sql, records).await?;
+    at_once.retain(|lane| lane.held <= RETURNED_FIRST || !small.contains(&lane.record));
     if D::FAMILY != Family::MySql {
         return end_stops::<D>(conn, sql, &lanes, records_of(&at_once), by_lane(sql, &at_once)).await;
     }
@@ -115,7 +118,7 @@ pub(super) async fn resume_repaired<D: Driver>(
             // Unlike a settle, a repair has the default planner, which would read all stops for each hundred records.
             D::script(conn, together(["SET LOCAL enable_seqscan = off".to_owned()])).await?;
         }
-        resume_lanes::<D>(conn, sql, records).await?;
+        resume_lanes::<D>(conn, sql, records, &BTreeSet::new()).await?;
         D::execute(conn, safe(&sql.count_change), Vec::new()).await?;
     }
     Ok(())
@@ -189,31 +192,30 @@ pub(super) async fn end_stops<D: Driver>(
     Ok(in_steps.len())
 }
 
-/// Takes one step for each of these lanes that is still releasing, in three round trips for all.
+/// Takes a step of its size for each of these lanes that is still releasing, in three round trips for all.
 pub(super) async fn release_steps<D: Driver>(
     conn: &mut D::Connection,
     sql: &Statements,
-    records: &BTreeSet<RecordId>,
+    sizes: &BTreeMap<RecordId, usize>,
 ) -> Result<(), sqlx::Error> {
-    if records.is_empty() {
-        return Ok(());
-    }
-    let mut lanes = lanes_of::<D>(conn, sql, None, records.iter().copied()).await?;
+    let Some(largest) = sizes.values().copied().max() else { return Ok(()) };
+    let mut lanes = lanes_of::<D>(conn, sql, None, sizes.keys().copied()).await?;
     lanes.retain(|lane| lane.releasing);
     if lanes.is_empty() {
         return Ok(());
     }
-    let read = read_by_a_step::<D>();
+    let read = read_by_a_step::<D>(largest);
     let mut rows = read_held::<D>(conn, sql, &lanes, read).await?;
     rows.sort_unstable_by_key(|row| row.int(1));
-    let writes = together(lanes.iter().flat_map(|lane| release_step(sql, lane, &rows, read)));
+    let size = |lane: &StoppedRow| sizes.get(&lane.record).copied().unwrap_or(largest);
+    let writes = together(lanes.iter().flat_map(|lane| release_step(sql, lane, &rows, (read, size(lane)))));
     D::script(conn, writes).await
 }
 
-fn read_by_a_step<D: Driver>() -> usize {
+fn read_by_a_step<D: Driver>(size: usize) -> usize {
     match D::FAMILY {
-        Family::MySql => READ_BY_A_STEP,
-        Family::Postgres | Family::Sqlite => RETURNED_BY_A_STEP,
+        Family::MySql => (size * READ_PER_RETURNED).max(RETURNED_BY_A_STEP),
+        Family::Postgres | Family::Sqlite => size,
     }
 }
 
@@ -252,7 +254,7 @@ pub(super) async fn locked_releases<D: Driver>(
     let lanes = lanes_of::<D>(conn, sql, None, records.iter().copied()).await?;
     let (in_steps, mut at_once): (Vec<_>, Vec<_>) = lanes.into_iter().partition(|lane| lane.releasing);
     at_once.retain(StoppedRow::returns_at_once);
-    let mut rows = read_held::<D>(conn, sql, &in_steps, read_by_a_step::<D>()).await?;
+    let mut rows = read_held::<D>(conn, sql, &in_steps, read_by_a_step::<D>(RETURNED_BY_A_STEP)).await?;
     let mut held = BTreeMap::new();
     if D::FAMILY == Family::MySql {
         held = held_scan::find::<D>(conn, sql, &with_few_held(&at_once)).await?;
@@ -271,13 +273,18 @@ pub(super) async fn locked_releases<D: Driver>(
 
 /// The statements of one step. `rows` are the held records of all lanes in id order; of this lane's, only the first
 /// `read` are known to have no gaps.
-fn release_step(sql: &Statements, lane: &StoppedRow, rows: &[Row], read: usize) -> Vec<String> {
+fn release_step(
+    sql: &Statements,
+    lane: &StoppedRow,
+    rows: &[Row],
+    (read, size): (usize, usize),
+) -> Vec<String> {
     let rows: Vec<&Row> = rows.iter().filter(|row| row.int(0) == lane.record).take(read).collect();
     let mut ids: Vec<RecordId> = rows.iter().filter(|row| row.int(2) == 1).map(|row| row.int(1)).collect();
-    let is_last = rows.len() < read && ids.len() <= RETURNED_BY_A_STEP;
+    let is_last = rows.len() < read && ids.len() <= size;
     // Rows of other lanes that this step has read are not read again.
-    let cut = ids.len() > RETURNED_BY_A_STEP;
-    ids.truncate(RETURNED_BY_A_STEP);
+    let cut = ids.len() > size;
+    ids.truncate(size);
     let to = if cut { ids.last().copied() } else { rows.last().map(|row| row.int(1)) };
     let values = [
         ("{ids}", lane.record.to_string()),

@@ -109,7 +109,7 @@ pub(super) async fn release_orphans<D: Driver>(
     }
     let ids = D::DIALECT.in_ids.replace("{ids}", &list(ids.iter().copied()));
     let found = orphans::<D>(conn, sql, format!("l.record_id {ids}")).await?;
-    resume_lanes::<D>(conn, sql, &found).await.map(drop)
+    resume_lanes::<D>(conn, sql, &found, &BTreeSet::new()).await.map(drop)
 }
 
 /// Whether a completion may have failed because the archive has older events under the same ids.

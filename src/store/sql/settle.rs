@@ -26,7 +26,7 @@ use crate::{
         name::Name,
         record::{Change, OnFailure, RecordId, Settlement, Status, StopReason, Undelivered},
     },
-    store::{Completed, FenceRow, SettleError, Settled, StoreError, failing::is_failure},
+    store::{Completed, FenceRow, RETURNED_FIRST, SettleError, Settled, StoreError, failing::is_failure},
 };
 
 /// The changes of a batch, sorted by the statement that writes them.
@@ -44,8 +44,10 @@ pub(super) struct Batch {
     /// Held ids per record that has stopped their lane.
     held: BTreeMap<RecordId, Vec<RecordId>>,
     resumed: BTreeSet<RecordId>,
-    /// Releasing lanes that take a step, by the records that stopped them.
-    released: BTreeSet<RecordId>,
+    /// Those of them whose release begins small.
+    small: BTreeSet<RecordId>,
+    /// The size of the step that each releasing lane takes, by the record that stopped it.
+    released: BTreeMap<RecordId, usize>,
     /// Releasing lanes that are stopped again: the record that stopped each lane, and the record that stops
     /// it now.
     stopped_again: Vec<(RecordId, RecordId)>,
@@ -106,6 +108,12 @@ impl Batch {
                 self.completed.entry(*failures).or_default().push(*id);
                 self.resumed.insert(*id);
             }
+            Change::CompleteAndRelease => {
+                self.completed.entry(*failures).or_default().push(*id);
+                self.resumed.insert(*id);
+                self.small.insert(*id);
+                self.released.insert(*id, RETURNED_FIRST);
+            }
             Change::CompleteUndelivered { how, resume } => {
                 self.completed.entry(*failures).or_default().push(*id);
                 self.undelivered.push((*id, *how));
@@ -113,7 +121,7 @@ impl Batch {
             }
             Change::Resume => drop(self.resumed.insert(*id)),
             Change::Split { handlers } => self.splits.entry(*id).or_default().extend_from_slice(handlers),
-            Change::Release => drop(self.released.insert(*id)),
+            Change::Release { records } => drop(self.released.insert(*id, *records)),
             Change::StopRelease { by } => self.stopped_again.push((*id, *by)),
             Change::Retry { delay, error, stop, counted } => {
                 fail(Status::Delayed, Some(*delay), error, *counted);
@@ -239,14 +247,17 @@ impl<D: Driver> SqlStore<D> {
                 conn.keep();
                 return Ok(None);
             };
-            let batch = self.without_stale(&mut conn, others).await?;
+            let mut batch = self.without_stale(&mut conn, others).await?;
             let mut settled = self.write_batch(&mut conn, &batch).await?;
             settled.applied += completed.applied;
             let unchanged =
                 ignored::settlements::<D>(&mut conn, &self.sql, settlements, settled.applied).await?;
             ignored::refuse_if(!unchanged.is_empty())?;
-            settled.releasing = resume_lanes::<D>(&mut conn, &self.sql, &batch.resumed).await?;
+            settled.releasing = resume_lanes::<D>(&mut conn, &self.sql, &batch.resumed, &batch.small).await?;
             settled.releasing += split_stops::<D>(&mut conn, &self.sql, &batch.splits).await?;
+            if settled.releasing == 0 {
+                batch.released.retain(|record, _| !batch.small.contains(record));
+            }
             release_steps::<D>(&mut conn, &self.sql, &batch.released).await?;
             commit::<D>(&mut conn).await?;
             conn.keep();

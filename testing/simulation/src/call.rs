@@ -74,7 +74,7 @@ impl<'a> UnderWay<'a> {
             records: records.collect(),
         });
         if let Some(first) = deliveries.first().filter(|_| kind != CallKind::Fallback) {
-            judge_rate(&process.world, &first.handler);
+            judge_rate(&process.world, &first.handler, None);
         }
         Self {
             process,

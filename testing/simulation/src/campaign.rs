@@ -14,7 +14,9 @@ use crate::{Plan, play};
 
 /// The number of seeds between two reports of the progress.
 const PROGRESS: u64 = 10_000;
-const SOMETIMES: [&str; 73] = [
+const SOMETIMES: [&str; 75] = [
+    "account in full use",
+    "account throttled",
     "alias retired",
     "batch",
     "call after a discard",

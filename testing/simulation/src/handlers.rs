@@ -21,6 +21,7 @@ use crate::{
     plan::{Form, Habits, HandlerPlan, Plan},
     readers,
     stray::Misuse,
+    timing::{SharedLimit, judge_rate},
     told::{Misreading, Moved, MovedAgain, reading},
 };
 
@@ -85,6 +86,7 @@ fn act<E, DB: Backend>(
         // A call cannot tell the history which other records fail with its transaction.
         habits: Habits { strays: plan.habits.strays && handler.shared_transaction.is_none(), ..plan.habits },
         fails_undecodable: plan.fails_undecodable(),
+        account_rate: handler.account_rate.filter(|_| kind != CallKind::Fallback),
         event: PhantomData,
     }
 }
@@ -147,6 +149,7 @@ pub(crate) struct Act<E, DB: Backend> {
     habits: Habits,
     /// Whether a payload that this build cannot read fails at once.
     fails_undecodable: bool,
+    account_rate: Option<SharedLimit>,
     event: PhantomData<fn() -> E>,
 }
 
@@ -205,6 +208,16 @@ impl<E, DB: Backend> Act<E, DB> {
         delivery.sends_to(destination_of(&delivery.key)).inspect_err(refused)
     }
 
+    async fn take_turn(&self, delivery: &Delivery) -> Result<(), HandlerError> {
+        let Some(limit) = self.account_rate else { return self.admit(delivery) };
+        let account = destination_of(&delivery.key);
+        let refused =
+            |_: &HandlerError| self.process.note(What::Saw { what: "account throttled".to_owned() });
+        delivery.sends_at(account, limit.rate()).await.inspect_err(refused)?;
+        judge_rate(&self.process.world, &delivery.handler, Some(account));
+        Ok(())
+    }
+
     fn fate(&self, under_way: &UnderWay<'_>, delivery: &Delivery) -> Fate {
         let world = &self.process.world;
         let (event, handler) = world.identify(delivery.id, delivery.event_id, &delivery.handler);
@@ -261,7 +274,7 @@ impl<E, DB: Backend> Act<E, DB> {
                 results.push(Err(HandlerError::new("one before it has failed")));
                 continue;
             }
-            let result = match self.admit(delivery) {
+            let result = match self.take_turn(delivery).await {
                 Ok(()) => call.one(self.fate(&call, delivery)).await,
                 Err(refusal) => {
                     call.ends.push(End::Unavailable);

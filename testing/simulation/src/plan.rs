@@ -129,6 +129,8 @@ pub(crate) struct HandlerPlan {
     pub(crate) rate: Option<Rate>,
     /// The calls of all handlers that have this, on all nodes together.
     pub(crate) shared_rate: Option<SharedLimit>,
+    /// The same for each account that the calls name.
+    pub(crate) account_rate: Option<SharedLimit>,
     pub(crate) breaker: Option<CircuitBreaker>,
     pub(crate) group: Option<&'static str>,
     /// The retry policy, if it is not that of the outbox.
@@ -450,6 +452,7 @@ impl HandlerPlan {
             shared_transaction: None,
             rate: None,
             shared_rate: None,
+            account_rate: None,
             breaker: None,
             group: None,
             retry: None,

@@ -1,7 +1,7 @@
-//! Plans with a periodic event or a shared rate, and what must hold then. Both are judged on the model only.
+//! Plans with a periodic event, a shared rate or a rate for each account, and what must hold then. They are judged on the model only.
 
 use std::{
-    collections::VecDeque,
+    collections::{BTreeMap, VecDeque},
     sync::Arc,
     time::{Duration, SystemTime, UNIX_EPOCH},
 };
@@ -14,7 +14,7 @@ use crate::{
     backend::Backend,
     features::first_id,
     node::lock,
-    plan::Plan,
+    plan::{Form, HandlerPlan, Plan},
     settings::ms,
     shared::Shared,
     told::{Moved, Writing},
@@ -56,6 +56,13 @@ pub(crate) fn with_timing(mut plan: Plan) -> Plan {
             SharedLimit { per_second: dice.u32(20..80), seconds: if plan.seed % 13 == 5 { 3 } else { 1 } };
         for handler in plan.handlers.iter_mut().filter(|handler| handler.shared_transaction.is_none()) {
             handler.shared_rate = Some(limit);
+        }
+    }
+    // An account is a destination, so it would replace those of the plan's outages.
+    if plan.seed % 13 == 7 && plan.features.outages.is_empty() && !plan.features.names_destinations {
+        let limit = SharedLimit { per_second: dice.u32(10..40), seconds: 1 };
+        for handler in plan.handlers.iter_mut().filter(|handler| handler.form == Form::Single) {
+            handler.account_rate = Some(limit);
         }
     }
     plan
@@ -139,7 +146,7 @@ pub(crate) fn judge_tick(world: &Shared, (previous, due): (u64, u64)) {
     }
 }
 
-/// The recent calls under the shared rate, on all nodes.
+/// The recent calls under the shared rate or the accounts' rates, on all nodes.
 #[derive(Debug)]
 pub(crate) struct RatedCalls {
     handlers: Vec<String>,
@@ -148,7 +155,9 @@ pub(crate) struct RatedCalls {
     period: Duration,
     /// A period, less the turn by which the clocks of nodes can be apart.
     window: u64,
-    began: VecDeque<u64>,
+    /// By account. A shared rate has one, without a name.
+    began: BTreeMap<&'static str, VecDeque<u64>>,
+    has_accounts: bool,
     /// The turns that a lossy failover can grant twice: a burst, and the reservation of each handler on each node.
     regranted: usize,
     /// When the last of those turns expire, for each failover.
@@ -158,11 +167,11 @@ pub(crate) struct RatedCalls {
 impl RatedCalls {
     pub(crate) fn new(plan: &Plan) -> Self {
         // A real machine stalls without a trace in the history.
+        let limit_of = |handler: &HandlerPlan| handler.shared_rate.or(handler.account_rate);
         let mut rated =
-            plan.handlers.iter().filter(|handler| handler.shared_rate.is_some() && plan.server.is_none());
+            plan.handlers.iter().filter(|handler| limit_of(handler).is_some() && plan.server.is_none());
         let handlers = Vec::from_iter(rated.clone().map(|handler| handler.id.clone()));
-        let SharedLimit { per_second, seconds } =
-            rated.find_map(|handler| handler.shared_rate).unwrap_or_default();
+        let SharedLimit { per_second, seconds } = rated.find_map(limit_of).unwrap_or_default();
         let (limit, period) = ((per_second * seconds) as usize, SECOND * seconds);
         let reserved = plan.rates.len() * handlers.len() * (per_second as usize / 20).max(1);
         Self {
@@ -170,7 +179,8 @@ impl RatedCalls {
             limit,
             period,
             window: period.saturating_sub(plan.turn).as_nanos() as u64,
-            began: VecDeque::new(),
+            began: BTreeMap::new(),
+            has_accounts: plan.handlers.iter().any(|handler| handler.account_rate.is_some()),
             regranted: limit.div_ceil(25) + reserved,
             failovers: Vec::new(),
         }
@@ -182,22 +192,23 @@ impl RatedCalls {
     }
 }
 
-/// A call of this handler begins.
-pub(crate) fn judge_rate(world: &Shared, handler: &str) {
+/// A call of this handler begins, or gets a turn of this account.
+pub(crate) fn judge_rate(world: &Shared, handler: &str, account: Option<&'static str>) {
     let (now, mut calls) = (world.time.now(), lock(&world.rated_calls));
-    if !calls.handlers.iter().any(|id| id == first_id(handler)) {
+    if calls.has_accounts != account.is_some() || !calls.handlers.iter().any(|id| id == first_id(handler)) {
         return;
     }
     let since = now.saturating_sub(calls.window);
-    calls.began.retain(|at| *at > since);
     calls.failovers.retain(|until| *until > since);
-    calls.began.push_back(now);
-    let (count, limit, period) = (calls.began.len(), calls.limit, calls.period);
+    let began = calls.began.entry(account.unwrap_or_default()).or_default();
+    began.retain(|at| *at > since);
+    began.push_back(now);
+    let (count, limit, period) = (began.len(), calls.limit, calls.period);
     if count > limit + limit / 10 + 1 + calls.failovers.len() * calls.regranted {
-        let text =
-            format!("{count} calls have begun in the {period:?} up to {now}, under a shared rate of {limit}");
+        let text = format!("{count} calls have begun in the {period:?} up to {now}, under a rate of {limit}");
         world.recorder.object(Violation { invariant: Invariant::Bounds, text, excerpt: Vec::new() });
     } else if count == limit * 9 / 10 {
-        world.recorder.note("world", What::Saw { what: "shared rate in full use".to_owned() });
+        let what = if account.is_some() { "account in full use" } else { "shared rate in full use" };
+        world.recorder.note("world", What::Saw { what: what.to_owned() });
     }
 }

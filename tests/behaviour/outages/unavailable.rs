@@ -101,5 +101,5 @@ pub(crate) async fn a_deferred_record_is_pending_and_an_unavailable_one_is_retry
     assert_eq!(admin.counts().await.unwrap().stopped_lanes, [(keylane::admin::StopReason::Retrying, 1)]);
     assert_eq!(stage.signals.count(|signal| matches!(signal, Signal::AttemptFailed { .. })), 1);
     let busy = admin.records(State::Pending, &all, 0, 1).await.unwrap().items[0].id;
-    assert!(!admin.discard(busy).await.unwrap(), "no repair reaches a pending record");
+    assert!(admin.discard(busy).await.unwrap(), "a deferred record can be repaired");
 }

@@ -1,5 +1,6 @@
 //! Periodic events, shared rates, debouncing, and time in users' tests.
 
+mod accounts;
 #[cfg(feature = "cron")]
 mod cron;
 mod debouncing;
@@ -8,6 +9,10 @@ mod shared_rates;
 mod under_test;
 
 cases! { everywhere;
+    accounts {
+        two_replicas_keep_the_limit_and_the_order
+        a_waiting_record_is_explained_raises_no_alarm_and_can_be_repaired
+    }
     debouncing {
         a_burst_leaves_one_event_of_its_key_and_type
         steady_changes_are_sent_within_the_longest_wait

@@ -19,20 +19,20 @@ use crate::{
     user::{User, qualifier},
 };
 
-const MODES: [Mode; 2] = [Mode::Partitioned, Mode::Claimed];
+pub(super) const MODES: [Mode; 2] = [Mode::Partitioned, Mode::Claimed];
 
 fn limited(ledger: &Ledger, id: &str, limit: u32) -> Registration {
     ledger.keeper(id).shared_rate("payments", Rate::per_second(limit))
 }
 
-fn calls_since(ledger: &Ledger, since: Instant) -> Vec<Instant> {
+pub(super) fn calls_since(ledger: &Ledger, since: Instant) -> Vec<Instant> {
     let mut calls =
         Vec::from_iter(ledger.steps(Step::Done).iter().map(|done| done.at).filter(|at| *at >= since));
     calls.sort_unstable();
     calls
 }
 
-fn assert_within(limit: u32, calls: &[Instant]) {
+pub(super) fn assert_within(limit: u32, calls: &[Instant]) {
     assert_within_period(limit, s(1), calls);
 }
 
@@ -43,13 +43,17 @@ fn assert_within_period(limit: u32, period: Duration, calls: &[Instant]) {
     assert!(busiest as u32 <= limit + limit / 10 + 1, "{busiest} calls in {period:?} of {limit}");
 }
 
-struct Fleet {
-    stage: Paused,
-    replicas: Vec<(Outbox<Memory>, Running)>,
+pub(super) struct Fleet {
+    pub(super) stage: Paused,
+    pub(super) replicas: Vec<(Outbox<Memory>, Running)>,
 }
 
 impl Fleet {
-    async fn start(config: Config, replicas: usize, handlers: impl Fn() -> Vec<Registration>) -> Self {
+    pub(super) async fn start(
+        config: Config,
+        replicas: usize,
+        handlers: impl Fn() -> Vec<Registration>,
+    ) -> Self {
         let mut fleet = Self { stage: Paused { config, ..Paused::new() }, replicas: Vec::new() };
         for _ in 0..replicas {
             fleet.add(handlers()).await;
@@ -58,12 +62,12 @@ impl Fleet {
         fleet
     }
 
-    async fn add(&mut self, handlers: Vec<Registration>) {
+    pub(super) async fn add(&mut self, handlers: Vec<Registration>) {
         let outbox = self.stage.outbox(handlers).await;
         self.replicas.push((outbox.clone(), outbox.start().await.unwrap()));
     }
 
-    async fn schedule(&self, events: &[Placed]) {
+    pub(super) async fn schedule(&self, events: &[Placed]) {
         self.stage.schedule(&self.replicas[0].0, events).await;
         self.replicas.iter().for_each(|(outbox, _)| outbox.wake());
     }

@@ -91,7 +91,7 @@ impl<T: Likened> World<'_, T> {
             Outcome::Complete => Change::Complete,
             Outcome::CompleteAndResume => Change::CompleteAndResume,
             Outcome::Resume => Change::Resume,
-            Outcome::Release => Change::Release,
+            Outcome::Release => Change::Release { records: 500 },
             Outcome::StopRelease { by } => Change::StopRelease { by: other(*by)? },
             Outcome::Retry { later, stop, counted } => Change::Retry {
                 delay: if *later { HOUR } else { Duration::ZERO },
@@ -118,7 +118,7 @@ impl<T: Likened> World<'_, T> {
             let change = &settlement.change;
             !matches!(
                 change,
-                Change::Hold { .. } | Change::Resume | Change::Release | Change::StopRelease { .. }
+                Change::Hold { .. } | Change::Resume | Change::Release { .. } | Change::StopRelease { .. }
             )
         };
         if settlements.iter().filter(is_outcome).count() == applied {

@@ -98,7 +98,7 @@ impl Selection {
         for (state, count) in changed {
             let what = match (&repair, state) {
                 (Repair::Discard, _) => "deleted",
-                (_, Repairable::Scheduled) => "to be delivered early",
+                (_, Repairable::Scheduled | Repairable::Deferred) => "to be delivered early",
                 _ => "to be delivered again",
             };
             println!("{} {what}", counted(state, count));

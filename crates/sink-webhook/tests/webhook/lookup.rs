@@ -5,7 +5,7 @@ use std::{
     time::Duration,
 };
 
-use keylane::{HandlerError, Record};
+use keylane::{HandlerError, Record, handler::Rate};
 use keylane_webhook::{Endpoint, Lookup, Route, Secret, WebhookConfig, WebhookSink};
 
 use crate::{
@@ -28,6 +28,9 @@ impl Lookup for Customers {
             "gone" => return Ok(None),
             "broken" => return Err(HandlerError::permanent("no such customer")),
             "slow" if !self.has_hung.swap(true, Relaxed) => std::future::pending().await,
+            "limited" => {
+                return Ok(Some(Endpoint::unsigned(&self.base).rate("customer/7", Rate::per_second(2))));
+            }
             _ => {}
         }
         Ok(Some(
@@ -83,4 +86,15 @@ async fn the_address_guard_applies_to_a_customer() {
     stage.schedule(events(["acme"])).await;
     assert!(stage.failure().await.contains("loopback"));
     stage.end().await;
+}
+
+#[tokio::test]
+async fn a_customer_with_a_rate_gets_its_requests_spaced() {
+    let (stage, server) = stage(config()).await;
+    let began = std::time::Instant::now();
+    stage.schedule(events(["limited"; 4])).await;
+    for _ in 0..4 {
+        server.next().await;
+    }
+    assert!(began.elapsed() >= Duration::from_millis(1_400), "{:?}", began.elapsed());
 }

@@ -62,12 +62,14 @@ impl Claims {
             }
             Change::Fail { error, counted, .. } => self.end(record, ClaimEnd::Fail { error, counted }),
             Change::Unroutable => self.wait_for_another_build(record),
-            Change::Complete | Change::CompleteAndResume => self.end(record, ClaimEnd::Complete),
+            Change::Complete | Change::CompleteAndResume | Change::CompleteAndRelease => {
+                self.end(record, ClaimEnd::Complete)
+            }
             Change::CompleteUndelivered { how, .. } => self.end(record, ClaimEnd::CompleteUndelivered(how)),
             // Changes of lanes, of which claimed mode has none.
             Change::Resume
             | Change::Split { .. }
-            | Change::Release
+            | Change::Release { .. }
             | Change::StopRelease { .. }
             | Change::Hold { .. } => {}
         }

@@ -52,7 +52,7 @@ const RANGES: [(&str, &[Stage]); 6] = [
     ("held", &[Stage::Held]),
     ("due", &[Stage::Pending, Stage::Retrying, Stage::Held]),
     ("soon", &[Stage::Pending, Stage::Scheduled, Stage::Retrying, Stage::Claimed, Stage::Held]),
-    ("later", &[Stage::Scheduled, Stage::Retrying]),
+    ("later", &[Stage::Pending, Stage::Scheduled, Stage::Retrying]),
 ];
 
 #[async_trait]
@@ -101,7 +101,7 @@ impl<D: Driver> MonitorStore for SqlStore<D> {
             };
             let ready_for = match &*row.text(4) {
                 "pending" | "due" => Some(micros(row.int(3))),
-                // These wait for their turn, and have been ready all along.
+                // These wait for their turn, and have been ready all along unless a rate delays them.
                 "soon" if stage == Stage::Pending => Some(micros(row.int(5))),
                 _ => None,
             };

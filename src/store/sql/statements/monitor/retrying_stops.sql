@@ -4,4 +4,4 @@ SELECT l.handler, count(*), count(CASE WHEN {exhausted} THEN 1 END) FROM (
         SELECT reason, record_id FROM {outbox}lane {by:{index}lane_record} ORDER BY record_id LIMIT {limit}
     ) w WHERE reason = 'retrying'
 ) s {lookup:{outbox}record by l.id = s.record_id}
-WHERE l.status + 0 = 4 AND l.last_error <> {deferred} GROUP BY l.handler
+WHERE l.status + 0 = 4 AND l.last_error NOT IN ({deferred}) GROUP BY l.handler

@@ -9,5 +9,5 @@ FROM {outbox}lane l LEFT JOIN {outbox}record r {by:PRIMARY} ON r.id = l.record_i
 WHERE l.handler = (SELECT coalesce(min(CASE WHEN g.handler = s.handler THEN g.handler END), min(g.handler))
                    FROM {outbox}lane g {by:{index}lane_record} LEFT JOIN {outbox}record s {by:PRIMARY} ON s.id = g.record_id
                    WHERE g.record_id = l.record_id)
-  AND (l.reason <> 'retrying' OR coalesce(r.last_error, '') <> {deferred})
+  AND (l.reason <> 'retrying' OR coalesce(r.last_error, '') NOT IN ({deferred}))
   AND l.record_id > $1 AND {matching}
