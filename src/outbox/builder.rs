@@ -23,6 +23,7 @@ use crate::{
     state::{
         waiters::Waiters,
         wake::{
+            automatic::AutomaticWake,
             notifications::{Announcer, Owned},
             owner::OwnerWake,
         },
@@ -391,6 +392,7 @@ impl<DB: Database> OutboxBuilder<DB> {
         let announcer = notifier.and_then(announce).map(Arc::new);
         let (mode, has_one_writer) = (config.mode, store.has_one_writer());
         let (owned, wake, delayed) = (Owned::default(), CommitWake::default(), Default::default());
+        let owners = Arc::new(OwnerWake { mode, has_one_writer, owned, announcer, wake, delayed });
         let scheduler = Scheduler {
             producer: DB::producer(&settings.tables),
             config: config.schedule.clone(),
@@ -400,7 +402,8 @@ impl<DB: Database> OutboxBuilder<DB> {
             store: Arc::clone(&store),
             named: DB::names_statements(&pool),
             written: Default::default(),
-            owners: Arc::new(OwnerWake { mode, has_one_writer, owned, announcer, wake, delayed }),
+            automatic: AutomaticWake::new(Arc::clone(&owners), config.delivery.poll_interval),
+            owners,
             has_checked_client: AtomicBool::new(false),
             on_early_deadline: Once::new(),
         };

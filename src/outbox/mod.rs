@@ -359,7 +359,7 @@ impl<DB: Database> Outbox<DB> {
         // Work that schedules nothing does not need the list, and `schedule` reports a list that is missing.
         drop(self.load_handlers().await);
         let mut tx = DB::begin(&self.inner.pool).await.map_err(TransactionError::Begin)?;
-        let done = match work(&mut tx).await {
+        let done = match self.inner.scheduler.automatic.left_out_of(work(&mut tx)).await {
             Ok(done) => done,
             Err(error) => {
                 DB::roll_back(tx);
@@ -394,6 +394,9 @@ impl<DB: Database> Outbox<DB> {
 
     /// Wakes the workers of this process and, with `database.notifications`, those of other processes,
     /// because there may be work. The call is cheap: many calls count as one.
+    ///
+    /// It only saves time. Without it, `schedule` wakes the workers after about 4 ms, and again at doubling intervals for one
+    /// poll interval, because it cannot see your commit.
     ///
     /// Call it in the task that has scheduled, and only the owners of those keys fetch. From any other task it wakes all
     /// workers. A transactional handler need not call it: its commit wakes the workers, unless it has scheduled in SQL or in

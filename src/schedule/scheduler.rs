@@ -24,9 +24,13 @@ use crate::{
             OutboxEvent,
         },
     },
-    partition::Partition,
+    partition::{Partition, PartitionSet},
     rules::debounce::Debounce,
-    state::wake::{owner::OwnerWake, written::Written},
+    state::wake::{
+        automatic::AutomaticWake,
+        owner::OwnerWake,
+        written::{Woken, Written},
+    },
     store::{ErrorClass, Store, StoreError},
     support::naming::with_names,
     telemetry::trace,
@@ -68,6 +72,7 @@ pub(crate) struct Scheduler<DB: Database> {
     pub(crate) named: bool,
     pub(crate) written: Written,
     pub(crate) owners: Arc<OwnerWake>,
+    pub(crate) automatic: Arc<AutomaticWake>,
     /// Whether another client has been found to lead to tables that are delivered.
     pub(crate) has_checked_client: AtomicBool,
     pub(crate) on_early_deadline: Once,
@@ -125,8 +130,13 @@ impl<DB: Database> Scheduler<DB> {
         let (mut scheduled, records) = self.resolve(events, options, caller).await?;
         let dedup_key = options.dedup_key.as_deref().map(|text| DedupKey::of(text, &records));
         let write = self.write(writer, &records, dedup_key);
-        if !with_names(self.named, write).await? {
+        let is_new = with_names(self.named, write).await?;
+        if !is_new {
             scheduled.iter_mut().for_each(|done| (done.records, done.duplicate) = (0, true));
+        }
+        let (partitions, woken) = self.note(&records);
+        if let Some(woken) = woken.filter(|_| is_new && options.due == Due::Now) {
+            self.automatic.begin(partitions, woken);
         }
         Ok(scheduled)
     }
@@ -160,7 +170,16 @@ impl<DB: Database> Scheduler<DB> {
     ) -> Result<Vec<NewRecord>, ScheduleError> {
         let options = &*self.with_default_headers(options);
         let events = self.checked(vec![event], options)?;
-        Ok(self.resolve(events, options, Caller::Async).await?.1)
+        let (_, records) = self.resolve(events, options, Caller::Async).await?;
+        self.note(&records);
+        Ok(records)
+    }
+
+    /// Notes the partitions of these records for the next wake-up. The flag is `None` if a handler's commit will send that.
+    fn note(&self, records: &[NewRecord]) -> (PartitionSet, Option<Woken>) {
+        let partitions = records.iter().map(|record| record.partition).collect();
+        let woken = self.written.note(partitions);
+        (partitions, (!self.owners.note_follow_up(partitions)).then_some(woken))
     }
 
     /// Adds the inherited and default headers and the current trace. The options' own headers of the same names stay.
@@ -202,9 +221,6 @@ impl<DB: Database> Scheduler<DB> {
             scheduled.push(Scheduled { event_id, records: handlers.len(), duplicate: false });
             add_records(&mut records, event, event_id, &handlers, options);
         }
-        let partitions = records.iter().map(|record| record.partition).collect();
-        self.written.note(partitions);
-        self.owners.note_follow_up(partitions);
         self.on_first_event.0.call_once(&self.on_first_event.1);
         Ok((scheduled, records))
     }

@@ -79,15 +79,16 @@ impl OwnerWake {
         self.delayed.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// If a transactional handler is scheduling, its commit wakes the owners of these partitions.
-    pub(crate) fn note_follow_up(self: &Arc<Self>, written: PartitionSet) {
-        let _ = FOLLOW_UPS.try_with(|noted| {
+    /// If a transactional handler is scheduling, its commit wakes the owners of these partitions. Returns whether one is.
+    pub(crate) fn note_follow_up(self: &Arc<Self>, written: PartitionSet) -> bool {
+        let noted = FOLLOW_UPS.try_with(|noted| {
             let outboxes = &mut noted.borrow_mut().0;
             match outboxes.iter_mut().find(|(outbox, _)| Arc::ptr_eq(outbox, self)) {
                 Some((_, partitions)) => *partitions = partitions.union(written),
                 None => outboxes.push((Arc::clone(self), written)),
             }
         });
+        noted.is_ok()
     }
 }
 

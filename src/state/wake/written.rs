@@ -6,7 +6,10 @@
 
 use std::{
     collections::HashMap,
-    sync::{Mutex, PoisonError},
+    sync::{
+        Arc, Mutex, PoisonError,
+        atomic::{AtomicBool, Ordering::Relaxed},
+    },
     thread::{self, ThreadId},
 };
 
@@ -27,29 +30,43 @@ fn producer() -> Producer {
     task::try_id().map_or_else(|| Producer::Thread(thread::current().id()), Producer::Task)
 }
 
+/// Whether a producer has called `wake` since it scheduled. That of another task may have come before its commit.
+#[derive(Clone, Default)]
+pub(crate) struct Woken(Arc<AtomicBool>);
+
+impl Woken {
+    pub(super) fn is_set(&self) -> bool {
+        self.0.load(Relaxed)
+    }
+}
+
 #[derive(Default)]
 pub(crate) struct Written(Mutex<Noted>);
 
 #[derive(Default)]
 struct Noted {
-    by_producer: HashMap<Producer, PartitionSet>,
+    by_producer: HashMap<Producer, (PartitionSet, Woken)>,
     uncovered: PartitionSet,
 }
 
 impl Written {
-    pub(crate) fn note(&self, partitions: PartitionSet) {
+    pub(crate) fn note(&self, partitions: PartitionSet) -> Woken {
         let mut noted = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         if noted.by_producer.len() >= MOST_TASKS {
             noted.by_producer.clear();
         }
         noted.uncovered = noted.uncovered.union(partitions);
-        let own = noted.by_producer.entry(producer()).or_default();
+        let (own, woken) = noted.by_producer.entry(producer()).or_default();
         *own = own.union(partitions);
+        woken.clone()
     }
 
     pub(crate) fn take(&self) -> PartitionSet {
         let mut noted = self.0.lock().unwrap_or_else(PoisonError::into_inner);
-        let own = noted.by_producer.remove(&producer()).unwrap_or(PartitionSet::ALL);
+        let own = noted.by_producer.remove(&producer()).map_or(PartitionSet::ALL, |(own, woken)| {
+            woken.0.store(true, Relaxed);
+            own
+        });
         own.union(std::mem::take(&mut noted.uncovered))
     }
 }

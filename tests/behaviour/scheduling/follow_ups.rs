@@ -66,7 +66,7 @@ impl<DB: Database> TransactionalHandler<DB> for Saga<DB> {
     }
 }
 
-fn without_polls(mut config: Config, mode: Mode) -> Config {
+pub(super) fn without_polls(mut config: Config, mode: Mode) -> Config {
     config.mode = mode;
     (config.delivery.poll_interval, config.delivery.claim_lease) = (s(3_000), s(6_000));
     // A fetch follows each view of the cluster.

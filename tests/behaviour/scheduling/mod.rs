@@ -16,6 +16,7 @@ mod refusals;
 mod routing;
 mod settled;
 mod under_test;
+mod without_wake;
 
 cases! { everywhere;
     cancelling {
