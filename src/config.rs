@@ -14,7 +14,7 @@ use crate::{
     },
     store::{Completed, DatabaseConfig, Mode, StoreSettings, Tables},
     support::setters::{number_setters, setters},
-    telemetry::MonitoringConfig,
+    telemetry::{MonitoringConfig, report::RetentionReport},
 };
 
 /// All settings of an outbox, from a file or from code. In a file, durations are written as in `5s`, `1m
@@ -163,6 +163,13 @@ pub struct RetentionConfig {
     /// Default 10 min. Shorten it if many rows expire at once.
     #[serde(with = "crate::support::duration::purge_interval")]
     pub purge_interval: Duration,
+}
+
+impl RetentionConfig {
+    pub(crate) fn report(&self) -> RetentionReport {
+        let kept_for_ms = u64::try_from(self.completed_for.as_millis()).unwrap_or(u64::MAX);
+        RetentionReport { kept_for_ms: (self.completed != Completed::Delete).then_some(kept_for_ms) }
+    }
 }
 
 impl Default for RetentionConfig {

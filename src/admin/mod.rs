@@ -39,12 +39,14 @@ mod payloads;
 mod records;
 mod repair;
 mod replay;
+mod retention;
 mod retirement;
 mod routes;
 mod schedules;
 mod search;
 mod settled;
 mod setup;
+mod timeline;
 mod troubled;
 mod types;
 pub(crate) mod unhandled;
@@ -65,6 +67,7 @@ pub use self::{
     routes::{PublishError, Unpublished},
     search::Found,
     settled::SettledError,
+    timeline::{HistoryEvent, KeyHistory},
     troubled::TroubledWorker,
     types::TypeBacklog,
     unhandled::Unhandled,
@@ -84,8 +87,8 @@ pub use crate::{
         record::{Lane, Status, StopReason},
     },
     store::{
-        Counts, DeadLetter, Erased, FailedRecord, FailureSummary, Filter, Instance, PartitionOwner, Repair,
-        Rights, StoppedLane, Warning, WarningKind,
+        Counts, DeadLetter, Erased, FailedRecord, FailureSummary, Filter, HistoryRecord, Instance,
+        PartitionOwner, RecordOutcome, Repair, Rights, StoppedLane, Warning, WarningKind,
     },
     telemetry::{
         Alarm, AlarmKind, Stall, StallCause, Trouble, TroubleCause,
@@ -114,11 +117,11 @@ const RETRY_STEP: usize = 10 * STEP;
 /// | one record type of a handler | `retire_type`, `count_type`, `discard_type` |
 /// | the effect of a retirement | `preview_retirement`, `count_retirement` |
 /// | dead letters | `dead_letters`, `retry_dead_letter`, `retry_dead_letters`, `discard_dead_letter`, `discard_dead_letters` |
-/// | diagnosis | `explain_key`, `explain_record`, `explain_event`, `record`, `records`, `slow_retries`, `failures`, `held_behind`, `warnings`, `unpublished` |
+/// | diagnosis | `history`, `explain_key`, `explain_record`, `explain_event`, `record`, `records`, `slow_retries`, `failures`, `held_behind`, `warnings`, `unpublished` |
 /// | maintenance | `pause_handler`, `resume_handler`, `replay`, `drain`, `retire_handler`, `publish_handler`, `purge`, `erase_key` |
 ///
 /// Lists are ordered by record id: pass the last id, or a bulk call's `next`, as `after`. Only `waiting_lanes`
-/// pages by a cursor. Filters by key or
+/// pages by a cursor, and `history` backwards. Filters by key or
 /// partition use an index. A filter by handler alone scans all failed records or stopped lanes. `counts` scans
 /// the whole record table, so poll `overview` instead.
 #[derive(Clone)]

@@ -58,6 +58,7 @@ pub(super) fn report_of_settings(parts: &WorkerParts) -> Report {
         route_refresh_ms: config.schedule.route_refresh.as_millis() as u64,
         poll_interval_ms: config.delivery.poll_interval.as_millis() as u64,
         schedules: parts.ticker.names().map(str::to_owned).collect(),
+        retention: Some(config.retention.report()),
         max_crashes: config.delivery.max_crashes,
         last_try_after_ms: parts.longest_hold().as_millis() as u64,
         ejection: parts.ejected.borrow().as_ref().map(Ejection::report),

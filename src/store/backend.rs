@@ -5,9 +5,9 @@ use std::{sync::Arc, time::Duration};
 use async_trait::async_trait;
 
 use super::{
-    AdminStore, AuditStore, ClaimStore, ClusterStore, DeadLetterStore, FailingStore, HeldStore, KeyStore,
-    LookaheadStore, MonitorStore, Notifier, OperatorStore, RecordStore, SchemaStore, SearchStore,
-    SessionLockStore, StoreError, TestingStore, TimingStore,
+    AdminStore, AuditStore, ClaimStore, ClusterStore, DeadLetterStore, FailingStore, HeldStore,
+    KeyHistoryStore, KeyStore, LookaheadStore, MonitorStore, Notifier, OperatorStore, RecordStore,
+    SchemaStore, SearchStore, SessionLockStore, StoreError, TestingStore, TimingStore,
 };
 use crate::rules::fetch::horizon::Server;
 
@@ -25,6 +25,7 @@ pub trait Store:
     + HeldStore
     + DeadLetterStore
     + FailingStore
+    + KeyHistoryStore
     + KeyStore
     + LookaheadStore
     + MonitorStore

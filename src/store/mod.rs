@@ -12,6 +12,7 @@
 //! * [`AuditStore`]: checks that are repeated while the workers run.
 //! * [`MonitorStore`]: bounded reads for monitoring, pauses and replays.
 //! * [`SearchStore`]: bounded searches for events, records and keys.
+//! * [`KeyHistoryStore`]: people read what has happened to a key.
 //! * [`KeyStore`]: a service waits for the records of a key.
 //! * [`SchemaStore`]: the tables are created, upgraded and checked.
 //! * [`TestingStore`]: users' tests read records and skip back-off.
@@ -33,6 +34,7 @@ mod failing;
 mod fence;
 mod held;
 mod home;
+mod key_history;
 mod keys;
 pub(crate) mod location;
 pub(crate) mod location_check;
@@ -66,6 +68,7 @@ pub use error::{ErrorClass, OpenError, SchemaError, StoreError};
 pub use failing::FailingStore;
 pub use fence::{CLOSED, FenceRow, Resolution, SETTLER_SLOT, SPARE_ROWS};
 pub use held::HeldStore;
+pub use key_history::{HistoryRecord, KeyHistoryStore, KeySearch, RecordOutcome};
 pub use keys::{KeyState, KeyStates, KeyStore};
 pub use lookahead::{Listed, Listing, LookaheadStore};
 pub use monitor::{FailureSummary, History, HistoryRow, MonitorStore, RecordState, Reported};

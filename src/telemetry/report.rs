@@ -63,6 +63,16 @@ pub(crate) struct Report {
     /// The names of its periodic events.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub(crate) schedules: Vec<String>,
+    /// Missing from the reports of 0.2.0.
+    pub(crate) retention: Option<RetentionReport>,
+}
+
+/// What becomes of the records that a worker completes.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[serde(default)]
+pub(crate) struct RetentionReport {
+    /// `None` if they are deleted.
+    pub(crate) kept_for_ms: Option<u64>,
 }
 
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]

@@ -12,6 +12,7 @@ mod handover;
 mod handshakes;
 mod health;
 mod held;
+mod histories;
 mod ids;
 mod ignored;
 mod locked_rows;
@@ -280,6 +281,10 @@ cases! {
     repairs {
         bulk_repairs_reach_an_undecodable_record
         discarded_records_leave_the_memory_of_their_worker
+    }
+    histories {
+        a_history_shows_each_outcome
+        a_history_is_paged_by_whole_events
     }
     searches {
         records_are_found_by_event_stage_and_held_count

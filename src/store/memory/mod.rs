@@ -18,6 +18,7 @@ mod failing;
 mod faults;
 mod held;
 mod journal;
+mod key_history;
 mod keys;
 mod letters;
 mod locks;

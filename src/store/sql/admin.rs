@@ -29,6 +29,7 @@ mod backlog;
 mod dead_letters;
 mod erase;
 mod held;
+mod key_history;
 mod monitor;
 mod operator;
 mod overview;

@@ -94,7 +94,7 @@ statements! {
             orphaned_lanes unroutable_handlers held held_ids held_behind dead_letters dead_letter_ids
             record_states dead_letter_summaries any_record stalled_lanes many_failed event_window
             event_records event_dead_letters stops_of_records most_held in_stage in_stage_window many_of_status row_window
-            retrying_stops]
+            retrying_stops key_archived key_dead_letters]
         "repair/" [lock_failed repair_retry repair_replace repair_discard end_tracking_of lock_held
             discard_held replace_held retry_held lock_dead_letters schedule_dead_letters delete_dead_letters
             history_end replay skipped requests set_requests lock_waiting lock_not_due make_due rows_of_key
@@ -113,7 +113,7 @@ statements! {
             probe_primary shape_of_8 shape_of_9 history_since_10];
     own: publish_routes fetch_by_partition fetch_due cancel write_failures scan_by_id last_id find_head stops_by_key return_held held_of_lane track_call delete_old
         claimed_find_pending claimed_find_by_id claimed_find_due claimed_read claimed_fail read_ready census heads front history
-        lock_session check_locks key_state first_passed keep_shared waiting_since;
+        lock_session check_locks key_state first_passed keep_shared waiting_since key_records;
     postgres: beat_and_view bystanders scan_others scan_plain settle_delete settle_archive settle_keep draw_number
         work_delete work_archive work_keep insert_many insert_deduplicated lock_hashes id_sequence ids_ahead policies locations enter_schema
         unkeyed_index may_read_periodic;

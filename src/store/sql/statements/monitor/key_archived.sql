@@ -1,0 +1,4 @@
+-- The newest archived records of a key among the ids {matching}. {key} are further conditions for an index.
+SELECT id, event_id, handler, record_type, {int:attempts}, NULL, {age:created_at}, {age:completed_at}, {int:undelivered}
+FROM {outbox}archive {by:PRIMARY}
+WHERE {key} AND record_key = $1 AND id {matching}{events} ORDER BY partition_no DESC, id DESC LIMIT {limit}
