@@ -25,6 +25,7 @@
 //! ```
 
 mod backlog;
+mod copies;
 mod dead_letters;
 mod erase;
 mod explain;
@@ -56,6 +57,7 @@ use std::{sync::Arc, time::Duration};
 
 pub use self::schedules::{ScheduleState, ScheduleStatus};
 pub use self::{
+    copies::Copies,
     explain::{Explanation, Reason},
     groups::ErrorGroup,
     overview::{HandlerStatus, Overview, PartitionStatus, Worker},
@@ -111,6 +113,7 @@ const RETRY_STEP: usize = 10 * STEP;
 /// | overview | `overview`, `counts`, `instances`, `partitions`, `stopped_lanes`, `waiting_lanes`, `most_held`, `schedules` |
 /// | any records, by id and state | `repair` |
 /// | one failed, retrying, scheduled, unroutable or undecodable record | `retry`, `discard`, `replace_payload` |
+/// | all handlers' copies of an event | `other_copies`, `replace_copies` |
 /// | failed records | `failed`, `retry_records`, `discard_records`; `retry_all` changes 1,000 per call, including those in slow retries, `discard_all` and `replace_all` 100 |
 /// | held records | `held`, `replace_held_payload`, `discard_held`, `discard_all_held`; `discard_all_held_with` reports progress |
 /// | all undelivered records of a handler | `count_backlog`, `discard_backlog` |
@@ -286,6 +289,7 @@ impl Admin {
 
     /// Like [`retry`](Self::retry), with another payload. The old one is not kept, and the new one is stored as
     /// it is: pass it to [`check_payload`] first. A retrying record is unchanged while its next attempt is due or in flight.
+    /// The event's other handlers keep the old payload; [`replace_copies`](Self::replace_copies) corrects theirs too.
     ///
     /// ```
     #[doc = include_str!("../doc/failed.txt")]

@@ -169,7 +169,7 @@ impl Admin {
     }
 
     /// A retry says that the target works again. Workers must know that before they meet its records.
-    async fn announce(&self, repair: &Repair) -> Result<(), StoreError> {
+    pub(super) async fn announce(&self, repair: &Repair) -> Result<(), StoreError> {
         if *repair == Repair::Discard {
             Ok(())
         } else {

@@ -65,6 +65,14 @@ pub trait OperatorStore: Send + Sync + 'static {
     /// Repairs those records that wait for a retry or their due time, and returns their number. A payload is replaced only
     /// before that time, because a worker may have read it since.
     async fn repair_waiting(&self, ids: &[RecordId], repair: &Repair) -> Result<usize, StoreError>;
+    /// Replaces the payloads of those records that no worker can have read, in one transaction, and returns their ids. Failed
+    /// ones are delivered again. Waiting ones keep their due time, unless they are among `retrying`.
+    async fn replace_together(
+        &self,
+        ids: &[RecordId],
+        retrying: &[RecordId],
+        payload: &[u8],
+    ) -> Result<Vec<RecordId>, StoreError>;
     /// Reads a bounded number of rows, from the id `to` downwards.
     async fn undelivered(&self, handler: &str, to: RecordId) -> Result<BacklogPage, StoreError>;
     /// Deletes those of the records that are not completed, and resumes the lanes that they have stopped. Returns their number.

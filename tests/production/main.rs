@@ -4,6 +4,7 @@
 #![allow(clippy::unwrap_used, clippy::expect_used, clippy::panic, reason = "a case fails by panicking")]
 
 mod backlogs;
+mod copies;
 mod dedup_keys;
 mod demoted;
 mod erasure;
@@ -281,6 +282,11 @@ cases! {
     repairs {
         bulk_repairs_reach_an_undecodable_record
         discarded_records_leave_the_memory_of_their_worker
+    }
+    copies {
+        every_waiting_copy_is_corrected_and_no_other_record
+        copies_are_corrected_in_claimed_mode
+        a_scheduled_copy_keeps_its_time_and_a_due_one_its_payload
     }
     histories {
         a_history_shows_each_outcome

@@ -127,13 +127,7 @@ impl AdminStore for MemoryStore {
         self.call("repair", |outbox, now| {
             let mut repaired = 0;
             for id in ids {
-                let failed = outbox.records.get(*id).is_some_and(|row| row.status == Status::Failed);
-                if failed && apply(outbox, *id, repair) {
-                    outbox.records.restart_wait(*id, now);
-                    outbox.starts.remove(id);
-                    outbox.resume_lane(*id);
-                    repaired += 1;
-                }
+                repaired += usize::from(repair_failed(outbox, *id, repair, now));
             }
             outbox.cluster_changes += i64::from(repaired > 0);
             repaired
@@ -222,6 +216,18 @@ pub(super) fn failed_record(id: RecordId, row: &Row, now: Instant) -> FailedReco
         headers: row.new.headers.clone(),
         age: now.saturating_duration_since(row.created),
     }
+}
+
+/// Returns false if the record has not failed.
+pub(super) fn repair_failed(outbox: &mut Outbox, id: RecordId, repair: &Repair, now: Instant) -> bool {
+    let is_repaired =
+        outbox.records.get(id).is_some_and(|row| row.status == Status::Failed) && apply(outbox, id, repair);
+    if is_repaired {
+        outbox.records.restart_wait(id, now);
+        outbox.starts.remove(&id);
+        outbox.resume_lane(id);
+    }
+    is_repaired
 }
 
 fn apply(outbox: &mut Outbox, id: RecordId, repair: &Repair) -> bool {

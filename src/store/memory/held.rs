@@ -53,7 +53,7 @@ pub(super) fn is_held(row: &Row) -> bool {
     row.stage(row.created) == Some(Stage::Held)
 }
 
-fn apply(outbox: &mut Outbox, id: RecordId, behind: RecordId, repair: &Repair) {
+pub(super) fn apply(outbox: &mut Outbox, id: RecordId, behind: RecordId, repair: &Repair) {
     if let Repair::Replace(payload) = repair {
         outbox.records.change(id, |row| row.new.payload.clone_from(payload));
     }

@@ -11,6 +11,7 @@ mod claims;
 mod client;
 mod cluster;
 mod connection;
+mod copies;
 mod database;
 mod dead_letters;
 mod dedup;

@@ -2,7 +2,7 @@
 
 use async_trait::async_trait;
 
-use super::{dedup::DedupRow, outbox::Outbox, rows::Row, store::MemoryStore};
+use super::{copies, dedup::DedupRow, outbox::Outbox, rows::Row, store::MemoryStore};
 use crate::{
     model::record::{RecordId, Status, Undelivered},
     store::{BacklogPage, BacklogRecord, Erased, History, OperatorStore, Repair, Requests, StoreError},
@@ -45,6 +45,15 @@ impl OperatorStore for MemoryStore {
             ids.len()
         })
         .await
+    }
+
+    async fn replace_together(
+        &self,
+        ids: &[RecordId],
+        retrying: &[RecordId],
+        payload: &[u8],
+    ) -> Result<Vec<RecordId>, StoreError> {
+        self.call("repair", |outbox, now| copies::replace(outbox, ids, retrying, payload, now)).await
     }
 
     async fn undelivered(&self, handler: &str, to: RecordId) -> Result<BacklogPage, StoreError> {

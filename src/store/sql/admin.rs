@@ -26,6 +26,7 @@ use crate::{
 
 mod audit;
 mod backlog;
+mod copies;
 mod dead_letters;
 mod erase;
 mod held;

@@ -78,6 +78,15 @@ impl<D: Driver> OperatorStore for SqlStore<D> {
         .await
     }
 
+    async fn replace_together(
+        &self,
+        ids: &[RecordId],
+        retrying: &[RecordId],
+        payload: &[u8],
+    ) -> Result<Vec<RecordId>, StoreError> {
+        self.replace_copies(ids, retrying, payload).await
+    }
+
     async fn undelivered(&self, handler: &str, to: RecordId) -> Result<BacklogPage, StoreError> {
         self.backlog_page(handler, to).await
     }
