@@ -75,6 +75,12 @@ pub(crate) fn time_ago(age: Duration) -> String {
     humantime::format_rfc3339_seconds(time).to_string()
 }
 
+/// The UTC time after this wait, unless it is too far away: RFC 3339 ends with the year 9999.
+pub(crate) fn time_in(wait: Duration) -> Option<String> {
+    const FARTHEST: Duration = Duration::from_secs(1_000 * 365 * 24 * 3_600);
+    (wait < FARTHEST).then(|| humantime::format_rfc3339_seconds(SystemTime::now() + wait).to_string())
+}
+
 /// Warns if the search path leads to an outbox that may not be the intended one. The command itself reports errors.
 pub(crate) async fn warn_of_location(admin: &Admin, shard: &Shard) {
     let warnings = admin.warnings().await.unwrap_or_default().into_iter();

@@ -1,7 +1,5 @@
 //! `keylane explain`.
 
-use std::time::{Duration, SystemTime};
-
 use keylane::{
     RecordId,
     admin::{Admin, Explanation},
@@ -9,14 +7,11 @@ use keylane::{
 use serde_json::json;
 use uuid::Uuid;
 
-use super::Outcome;
+use super::{Outcome, history::History};
 use crate::{
-    output::{Format, plain, time_ago},
+    output::{Format, plain, time_ago, time_in},
     suggestions::Suggestions,
 };
-
-/// RFC 3339 ends with the year 9999.
-const FARTHEST: Duration = Duration::from_secs(1_000 * 365 * 24 * 3_600);
 
 #[derive(Debug, clap::Args)]
 pub(crate) struct Explain {
@@ -30,15 +25,20 @@ pub(crate) struct Explain {
     #[arg(long, value_name = "UUID", conflicts_with_all = ["key", "record"])]
     event: Option<Uuid>,
     #[command(flatten)]
+    history: History,
+    #[command(flatten)]
     format: Format,
 }
 
 impl Explain {
     pub(super) async fn run(self, admin: &Admin, suggestions: &Suggestions) -> Outcome {
+        if let Some(key) = self.key.as_ref().filter(|_| self.history.is_wanted) {
+            return self.history.print(admin, key, self.format).await;
+        }
         let (mut found, mut searched) = (Vec::new(), Vec::new());
         if let Some(key) = &self.key {
             found = admin.explain_key(key).await?;
-            searched.push("No undelivered record has this key. Delivered records and dead letters were not searched for it.");
+            searched.push("No undelivered record has this key. For its delivered records and dead letters, add --history.");
         }
         if let Some(id) = self.record.or_else(|| self.key.as_ref()?.parse().ok()) {
             searched.push("No record or dead letter has this id. The archive was not searched for it.");
@@ -73,8 +73,7 @@ impl Explain {
 fn print(explanation: &Explanation, suggestions: &Suggestions, format: Format) {
     let Explanation { record, key, handler, reason, blocked_by, due_in, error, message, held, .. } =
         explanation;
-    let due_at = due_in.filter(|wait| *wait < FARTHEST).map(|wait| SystemTime::now() + wait);
-    let due_at = due_at.map(|time| humantime::format_rfc3339_seconds(time).to_string());
+    let due_at = due_in.and_then(time_in);
     let (scheduled_at, blocked_since) =
         (explanation.age.map(time_ago), explanation.blocked_for.map(time_ago));
     let remedy = explanation.remedy.as_deref().map(|remedy| suggestions.apply(remedy));

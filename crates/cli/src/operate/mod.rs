@@ -4,6 +4,7 @@ mod combined;
 mod discard;
 mod erase;
 mod explain;
+mod history;
 mod instances;
 mod keys;
 mod publish;
@@ -29,7 +30,7 @@ type Outcome<T = ()> = Result<T, Box<dyn Error + Send + Sync>>;
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum Command {
-    /// Explains why a key, record or event has not been delivered, and which command fixes it.
+    /// Explains why a key, record or event has not been delivered, and which command fixes it. Also shows a key's history.
     Explain(explain::Explain),
     /// Lists keys that are waiting, blocked ones first.
     Keys(keys::Keys),

@@ -1,4 +1,4 @@
-//! `replace`: gives one record another payload. The old one is not kept.
+//! `replace`: gives one record, or all records of its event, another payload. The old one is not kept.
 
 use std::{
     io::{self, Read},
@@ -10,8 +10,8 @@ use keylane::{
     admin::{Admin, Repairable, check_payload},
 };
 
-use super::{Answer, selection, target::Target};
-use crate::output::plain;
+use super::{Answer, copies, selection, target::Target};
+use crate::output::{chain, plain};
 
 /// The largest payload that is read, in bytes. No database takes so many in one statement.
 const LARGEST_PAYLOAD: u64 = 1 << 30;
@@ -27,6 +27,10 @@ pub(crate) struct Replace {
     /// Stores the payload even if it is empty or does not fit the media type.
     #[arg(long)]
     force: bool,
+    /// Also corrects the event for its other handlers. Fails if a copy keeps the old payload because it is due, in a call or a
+    /// dead letter; the others are replaced nevertheless.
+    #[arg(long)]
+    all_copies: bool,
 }
 
 impl Replace {
@@ -40,6 +44,12 @@ impl Replace {
                 format!("{error}, so record {id} ({}) is unchanged: {remedy}", plain(&content_type)).into()
             );
         }
+        if self.all_copies {
+            let copies = admin.replace_copies(id, payload).await?;
+            return copies::report(&copies.ok_or_else(|| target.none_with(&[id], 1))?);
+        }
+        // The repair releases them, so they are read first.
+        let others = admin.other_copies(id).await;
         let (is_replaced, effect) = match target {
             Target::Held => (admin.replace_held_payload(id, payload).await?, ""),
             _ => (admin.replace_payload(id, payload).await?, " and is delivered again"),
@@ -52,6 +62,12 @@ impl Replace {
             return Err(target.none_with(&[id], 1).into());
         }
         println!("the record has its new payload{effect}");
+        match others {
+            Ok(others) => copies::name_others(&others.unwrap_or_default()),
+            Err(error) => {
+                eprintln!("keylane: warning: its other copies were not searched: {}", chain(&error))
+            }
+        }
         Ok(())
     }
 }

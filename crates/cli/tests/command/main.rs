@@ -7,6 +7,7 @@ mod bench;
 mod careful;
 mod certify;
 mod conditions;
+mod copies;
 #[cfg(feature = "dashboard")]
 mod dashboard;
 mod deploy;
@@ -14,6 +15,7 @@ mod discard;
 mod doctor;
 mod finding;
 mod goals;
+mod history;
 mod hosts;
 mod instances;
 mod keylane;

@@ -214,7 +214,11 @@ fn records_are_repaired(url: &str) {
         "1 failed record to be delivered again\n"
     );
     let said = with_input(url, &["failed", "replace", &all[3], "--payload", "-"], b"{\"of\":\"nobody\"}");
-    assert_eq!(said, "the record has its new payload and is delivered again\n");
+    let others = said.strip_prefix("the record has its new payload and is delivered again\n").unwrap();
+    assert!(
+        others.starts_with("not changed: bookkeeper (") && others.ends_with(", dead letter)\n"),
+        "{said}"
+    );
     let (_, error) = refused(url, &["failed", "replace", &all[3], "--payload", "/nowhere"]);
     assert!(error.starts_with("keylane: the payload /nowhere cannot be read: "), "{error}");
     assert_eq!(printed(url, &["failed", "retry", "--all"]), "2 failed records to be delivered again\n");
