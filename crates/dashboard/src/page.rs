@@ -49,6 +49,13 @@ struct Outcome {
     done: String,
     changed: usize,
     of: usize,
+    /// The handlers of a corrected event, separated by spaces. Anybody can write a link, so only known ones are printed.
+    #[serde(default)]
+    replaced: String,
+    #[serde(default)]
+    unchanged: String,
+    #[serde(default)]
+    finished: String,
 }
 
 /// Carries the list through the pages between it and an action.
@@ -173,7 +180,11 @@ fn is_list(address: &str) -> bool {
 fn origin(request: &Parts) -> Option<String> {
     let referrer: Uri = request.headers.get(REFERER)?.to_str().ok()?.parse().ok()?;
     let page = referrer.path().rsplit('/').next().filter(|page| ORIGINS.contains(page))?;
-    let is_outcome = |pair: &&str| ["done=", "changed=", "of="].iter().any(|name| pair.starts_with(name));
+    let is_outcome = |pair: &&str| {
+        ["done=", "changed=", "of=", "replaced=", "unchanged=", "finished="]
+            .iter()
+            .any(|name| pair.starts_with(name))
+    };
     let query = referrer.query().unwrap_or_default().split('&').filter(|pair| !is_outcome(pair));
     Some(format!("{page}?{}", Vec::from_iter(query).join("&")))
 }

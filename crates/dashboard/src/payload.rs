@@ -23,6 +23,9 @@ pub(crate) struct Draft {
     /// Whether to store it even if it does not fit its content type.
     #[serde(default)]
     force: bool,
+    /// Whether the event's other handlers get it too.
+    #[serde(default)]
+    pub(crate) all_copies: bool,
     /// The [`version`] of the payload that the editor was opened with.
     #[serde(default)]
     version: String,
@@ -42,7 +45,7 @@ impl Draft {
             Ok(text) if format::visible(text) == text => (text.to_owned(), false),
             _ => (BASE64_STANDARD.encode(payload), true),
         };
-        Self { text, base64, force: false, version: version(payload) }
+        Self { text, base64, version: version(payload), ..Self::default() }
     }
 
     pub(crate) fn for_reading(payload: &[u8]) -> Self {

@@ -40,6 +40,7 @@ static ENVIRONMENT: LazyLock<Result<Environment<'static>, Error>> = LazyLock::ne
         "records.html",
         "repair.html",
         "replace.html",
+        "timeline.html",
         "ui.html"
     ];
     for (name, source) in sources {

@@ -1,8 +1,8 @@
 //! The template data of the types that several pages show.
 
 use keylane::admin::{
-    Activity, Backlog, DeadLetter, ErrorGroup, Explanation, FailureSummary, Reason, RecordDetail, Repairable,
-    Status,
+    Activity, Backlog, DeadLetter, ErrorGroup, Explanation, FailureSummary, HistoryRecord, Reason,
+    RecordDetail, RecordOutcome, Repairable, Stage, Status,
 };
 use serde_json::{Value, json};
 
@@ -153,5 +153,30 @@ pub(crate) fn dead_letter(letter: &DeadLetter) -> Value {
         "created": format::time_ago(letter.age),
         "failed_at": format::time_ago(letter.since),
         "target": letter.target,
+    })
+}
+
+pub(crate) fn history_record(record: &HistoryRecord) -> Value {
+    let id = record.id;
+    json!({
+        "id": id,
+        "handler": &*record.handler,
+        "outcome": record.outcome.as_str().replace('_', " "),
+        "tone": match record.outcome {
+            RecordOutcome::Delivered => "good",
+            RecordOutcome::Undelivered(Stage::Failed) | RecordOutcome::DeadLetter => "bad",
+            RecordOutcome::Undelivered(Stage::Retrying | Stage::Held) | RecordOutcome::Fallback => "warn",
+            _ => "info",
+        },
+        "link": match record.outcome {
+            RecordOutcome::Undelivered(_) => Some(format!("record?id={id}")),
+            RecordOutcome::DeadLetter => Some(format!("record?id={id}&dead=true")),
+            // An archived record has no page.
+            _ => None,
+        },
+        "finished_at": record.finished.map(format::time_ago),
+        "due_at": record.due_in.map(format::time_in),
+        "attempts": record.attempts,
+        "error": record.last_error,
     })
 }

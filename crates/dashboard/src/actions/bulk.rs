@@ -111,7 +111,7 @@ pub(crate) async fn apply(
     };
     operator
         .perform(action, |admin| async move {
-            Ok(admin.repair(&ids, &[selection.repairable()], &verb.repair()).await?.values().sum())
+            Ok(admin.repair(&ids, &[selection.repairable()], &verb.repair()).await?.values().sum::<usize>())
         })
         .await
 }

@@ -19,25 +19,41 @@ pub(super) struct Action {
     pub(super) next: String,
 }
 
+/// What an action has done.
+pub(super) struct Done {
+    pub(super) changed: usize,
+    /// How many items it was meant to change, if that was not known beforehand.
+    pub(super) of: Option<usize>,
+    /// Further parameters of the next page, each after a `&`.
+    pub(super) details: String,
+}
+
+impl From<usize> for Done {
+    fn from(changed: usize) -> Self {
+        Self { changed, of: None, details: String::new() }
+    }
+}
+
 impl Operator {
     /// Runs `change`, which returns how many items it changed, and logs the result.
-    pub(super) async fn perform<F>(
+    pub(super) async fn perform<F, T: Into<Done> + Send>(
         self,
         action: Action,
         change: impl FnOnce(Admin) -> F,
     ) -> Result<Redirect, Problem>
     where
-        F: Future<Output = Result<usize, StoreError>> + Send + 'static,
+        F: Future<Output = Result<T, StoreError>> + Send + 'static,
     {
         let Action { name: action, subject, requested, next } = action;
         let Self(page) = self;
         let change = change(page.admin().clone());
         // In its own task, so that closing the tab neither interrupts the action nor skips the log.
         let task = tokio::spawn(async move {
-            let result = change.await;
+            let result = change.await.map(Into::<Done>::into);
             let (user, shard) = (&page.user.name, page.app.shard.as_deref());
             match &result {
-                Ok(changed) => {
+                Ok(Done { changed, of, .. }) => {
+                    let requested = of.unwrap_or(requested);
                     tracing::info!(target: AUDIT, user, action, subject, requested, changed, shard, "action completed");
                 }
                 Err(error) => {
@@ -47,9 +63,10 @@ impl Operator {
             page.app.monitor.invalidate().await;
             result
         });
-        let changed = task.await.map_err(Problem::internal)??;
+        let Done { changed, of, details } = task.await.map_err(Problem::internal)??;
+        let of = of.unwrap_or(requested);
         let separator = if next.contains('?') { '&' } else { '?' };
-        Ok(Redirect::to(&format!("{next}{separator}done={action}&changed={changed}&of={requested}")))
+        Ok(Redirect::to(&format!("{next}{separator}done={action}&changed={changed}&of={of}{details}")))
     }
 }
 

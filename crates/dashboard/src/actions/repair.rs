@@ -83,7 +83,7 @@ pub(crate) async fn apply(
     }
     operator
         .perform(action, |admin| async move {
-            Ok(admin.repair(&[id], &states, &verb.repair()).await?.values().sum())
+            Ok(admin.repair(&[id], &states, &verb.repair()).await?.values().sum::<usize>())
         })
         .await
 }

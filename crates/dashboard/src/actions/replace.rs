@@ -1,4 +1,4 @@
-//! Replaces the payload of a failed or held record.
+//! Replaces the payload of a failed or held record, or of all records of its event.
 
 use std::sync::Arc;
 
@@ -8,10 +8,10 @@ use axum::{
     http::StatusCode,
     response::{IntoResponse, Response},
 };
-use keylane::admin::RecordDetail;
-use serde_json::json;
+use keylane::admin::{Copies, HistoryRecord, RecordDetail};
+use serde_json::{Value, json};
 
-use super::operator::{Action, Operator};
+use super::operator::{Action, Done, Operator};
 use crate::{
     format::query_value,
     page::{Page, Rendered},
@@ -20,6 +20,9 @@ use crate::{
     selection::Target,
     views,
 };
+
+/// The most handlers of each kind that the address of the next page names.
+const NAMED: usize = 20;
 
 pub(crate) async fn edit(Operator(page): Operator, Query(target): Query<Target>) -> Rendered {
     let detail = load(&page, target).await?;
@@ -50,12 +53,34 @@ pub(crate) async fn apply(
     }
     let id = target.id;
     let next = format!("key?key={}", query_value(&detail.record.lane.key));
+    if draft.all_copies {
+        let action = Action { name: "replace_copies", subject: format!("record {id}"), requested: 1, next };
+        let redirect = operator.perform(action, |admin| async move {
+            Ok(done(&admin.replace_copies(id, payload).await?.unwrap_or_default()))
+        });
+        return Ok(redirect.await?.into_response());
+    }
     let action = Action { name: "replace", subject: format!("record {id}"), requested: 1, next };
     let redirect = operator.perform(action, |admin| async move {
         let replaced = admin.replace_payload(id, payload.clone()).await?;
         Ok(usize::from(replaced || admin.replace_held_payload(id, payload).await?))
     });
     Ok(redirect.await?.into_response())
+}
+
+fn done(copies: &Copies) -> Done {
+    fn handlers(copies: &[HistoryRecord]) -> impl Iterator<Item = &str> {
+        copies.iter().map(|copy| copy.handler.as_str())
+    }
+    let finished = handlers(&copies.completed).chain(copies.without_record.iter().map(|id| id.as_str()));
+    let lists: [(_, Vec<_>); 3] = [
+        ("replaced", handlers(&copies.replaced).take(NAMED).collect()),
+        ("unchanged", handlers(&copies.unchanged).take(NAMED).collect()),
+        ("finished", finished.take(NAMED).collect()),
+    ];
+    let details = lists.iter().map(|(name, ids)| format!("&{name}={}", query_value(&ids.join(" "))));
+    let changed = copies.replaced.len();
+    Done { changed, of: Some((changed + copies.unchanged.len()).max(1)), details: details.collect() }
 }
 
 async fn load(page: &Page, target: Target) -> Result<RecordDetail, Problem> {
@@ -67,7 +92,16 @@ async fn load(page: &Page, target: Target) -> Result<RecordDetail, Problem> {
 
 async fn editor(page: &Page, detail: &RecordDetail, draft: Draft, error: Option<String>) -> Rendered {
     let stored = &detail.record.payload;
+    // A search that fails must not take the repair away.
+    let others = page.admin().other_copies(detail.record.id).await;
+    let limitation =
+        others.as_ref().err().map(|error| format!("The event's other copies were not searched: {error}"));
+    let others = others.ok().flatten().unwrap_or_default();
     let view = json!({
+        "limitation": limitation,
+        "copies": others.unchanged.iter().chain(&others.completed).map(views::history_record).collect::<Value>(),
+        "without_record": others.without_record.iter().map(|id| id.as_str()).collect::<Value>(),
+        "has_undelivered": !others.unchanged.is_empty(),
         "record": views::record(detail),
         // Once the operator has seen the other edit, saving again replaces it.
         "changed": (!draft.is_based_on(stored)).then(|| Draft::for_reading(stored)),

@@ -1,7 +1,8 @@
-//! Blocked keys, and why the records of one key are not delivered yet.
+//! Blocked keys, and the page of one key.
 
 use axum::{extract::Query, response::Redirect};
 use keylane::{
+    RecordId,
     admin::{Admin, Explanation, Failures, Filter, LaneCursor, StopReason, StoppedLane},
     partition::Partition,
 };
@@ -9,6 +10,7 @@ use serde::Deserialize;
 use serde_json::{Value, json};
 use uuid::Uuid;
 
+use super::timeline;
 use crate::{
     format,
     monitor::needs_operator,
@@ -37,6 +39,11 @@ pub(crate) struct Event {
 #[derive(Deserialize)]
 pub(crate) struct Key {
     key: String,
+}
+
+#[derive(Deserialize)]
+pub(crate) struct Older {
+    before: Option<RecordId>,
 }
 
 pub(crate) async fn blocked(
@@ -79,7 +86,11 @@ pub(crate) async fn blocked(
     page.render("keys.html", view).await
 }
 
-pub(crate) async fn explain(page: Page, Query(Key { key }): Query<Key>) -> Rendered {
+pub(crate) async fn explain(
+    page: Page,
+    Query(Key { key }): Query<Key>,
+    Query(Older { before }): Query<Older>,
+) -> Rendered {
     let explanations = explained(&page, &page.admin().explain_key(&key).await?).await?;
     // No index finds them, and a timeout must not take the repairs of this key away.
     let letters =
@@ -90,6 +101,7 @@ pub(crate) async fn explain(page: Page, Query(Key { key }): Query<Key>) -> Rende
         "limitation": limitation,
         "letters": letters.iter().take(PAGE_SIZE).map(views::summary).collect::<Value>(),
         "more_letters": letters.len() > PAGE_SIZE,
+        "history": timeline::view(page.admin(), &key, before).await,
         "key": key,
         "partition": Partition::of(&key).number(),
         "explanations": explanations,
@@ -114,13 +126,13 @@ async fn explained(page: &Page, explanations: &[Explanation]) -> Result<Value, P
     Ok(explanations.iter().map(|explanation| views::explanation(explanation, &options)).collect())
 }
 
-/// A number may be a key or a record id, and a UUID a key or an event id. A key with records or dead letters takes precedence.
+/// A number may be a key or a record id, and a UUID a key or an event id. A key with a history takes precedence.
 pub(crate) async fn search(page: Page, Query(Key { key }): Query<Key>) -> Result<Redirect, Problem> {
     let (admin, trimmed) = (page.admin(), key.trim());
-    let key = if trimmed == key || has_records(admin, &key).await? { &key } else { trimmed };
+    let key = if trimmed == key || has_history(admin, &key).await? { &key } else { trimmed };
     let as_key = Redirect::to(&format!("key?key={}", format::query_value(key)));
     let (record, event) = (trimmed.trim_start_matches('#').parse().ok(), trimmed.parse::<Uuid>().ok());
-    if (record.is_none() && event.is_none()) || has_records(admin, key).await? {
+    if (record.is_none() && event.is_none()) || has_history(admin, key).await? {
         return Ok(as_key);
     }
     if let Some(id) = record
@@ -136,6 +148,10 @@ pub(crate) async fn search(page: Page, Query(Key { key }): Query<Key>) -> Result
 pub(crate) async fn has_records(admin: &Admin, key: &str) -> Result<bool, Problem> {
     Ok(admin.explain_key(key).await?.iter().any(|explanation| explanation.record.is_some())
         || !admin.failures(Failures::DeadLetters, &Filter::all().key(key), 0, 1).await?.is_empty())
+}
+
+async fn has_history(admin: &Admin, key: &str) -> Result<bool, Problem> {
+    Ok(!admin.history(key, None, 1).await?.events.is_empty())
 }
 
 fn lane(stopped: &StoppedLane, explanations: &[Explanation]) -> Value {

@@ -6,3 +6,4 @@ mod map;
 pub(crate) mod record;
 pub(crate) mod records;
 pub(crate) mod status;
+mod timeline;

@@ -168,7 +168,11 @@ async fn the_page_of_a_key_has_its_dead_letters() {
     for key in ["order-1", "0198f5f0-1c7e-7000-8000-000000000001"] {
         let id = shop.fail(key, "cup", "out of stock").await;
         let page = client.open(&format!("search?key={key}")).await;
-        assert_eq!(page.values("href=\"record?id="), [format!("{id}&dead=true")]);
+        assert_eq!(
+            page.values("href=\"record?id="),
+            vec![format!("{id}&dead=true"); 2],
+            "listed, and in the history"
+        );
         assert!(!page.body.contains("No record has"));
     }
 }

@@ -15,5 +15,6 @@ mod pages;
 #[cfg(unix)]
 mod setups;
 mod shop;
+mod timeline;
 #[cfg(unix)]
 mod webdriver;
