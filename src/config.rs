@@ -329,6 +329,7 @@ impl Config {
             call_timeout: self.database.call_timeout,
             async_settle: self.database.async_settle,
             on_connect: self.database.on_connect.as_slice().into(),
+            archive: Default::default(),
         }
     }
 

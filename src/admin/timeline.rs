@@ -77,8 +77,8 @@ impl Admin {
             if newest > SEARCHED_IDS {
                 from = newest - SEARCHED_IDS + 1;
                 limitation = Some(format!(
-                    "Delivered records were searched only among the {SEARCHED_IDS} ids from {from}, because no index \
-                     finds them by key."
+                    "Delivered records were searched only among the {SEARCHED_IDS} ids from {from}, because an index \
+                     of schema 12 is missing. Run `keylane migrate`, or create it as in docs/upgrades.md."
                 ));
             }
         }

@@ -26,7 +26,7 @@ impl<DB: SqlDatabase> Outbox<DB> {
     ///
     /// ```
     /// # #[cfg(feature = "postgres")] {
-    /// let sql = keylane::Outbox::<keylane::sqlx::Postgres>::migrations().schema("shop").up(0, 11)?;
+    /// let sql = keylane::Outbox::<keylane::sqlx::Postgres>::migrations().schema("shop").up(0, 12)?;
     /// assert!(sql.contains(r#""shop".outbox_record"#));
     /// # }
     /// # Ok::<(), keylane::sql::ScriptError>(())

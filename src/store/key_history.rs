@@ -80,7 +80,7 @@ pub struct HistoryRecord {
     pub due_in: Option<Duration>,
     /// The failed attempts that have counted. Retrying a failed record resets them.
     pub attempts: u32,
-    /// The last error, cut to 1,000 bytes, even if a later attempt has succeeded.
+    /// The last error, cut to 1,000 bytes, even if a later attempt has succeeded. The archive has it since schema 12.
     pub last_error: Option<String>,
 }
 

@@ -23,6 +23,7 @@
 
 mod admin;
 mod allowance;
+mod archive;
 mod audit;
 mod backend;
 mod cancelling;
@@ -59,6 +60,7 @@ mod timing;
 mod transactional;
 
 pub use admin::{AdminStore, Repair};
+pub use archive::ArchiveColumns;
 pub use audit::{AuditStore, Finding, UnroutableLanes, Warning, WarningKind};
 pub use backend::Store;
 pub use claims::{ClaimEnd, ClaimOutcome, ClaimStore, Claimed, Claiming, Mode, Source};
@@ -94,7 +96,7 @@ pub(crate) use lookahead::LISTING_REACH;
 pub(crate) use operator::BacklogRecord;
 pub(crate) use records::{RETURNED_AT_ONCE, RETURNED_BY_A_STEP, RETURNED_FIRST, STOPS_PER_READ, sampled_ids};
 pub(crate) use row_locks::lock_timeout;
-pub(crate) use schema::{SCHEMA_VERSION, SCHEMA_VERSIONS, Script};
+pub(crate) use schema::{HISTORY_VERSION, SCHEMA_VERSION, SCHEMA_VERSIONS, Script};
 pub(crate) use search::{RANKED, SEARCHED_FOR_EVENT};
 pub(crate) use stage::{DEFERRED, EXHAUSTED, NO_HANDLER, THROTTLED, is_deferral};
 pub(crate) use transactional::{ENDED, NESTED};

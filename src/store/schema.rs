@@ -12,11 +12,15 @@ use super::{
 
 /// The versions of the schema that this build works with. The migrations of this build make the version
 /// before the last one. A migration only adds, and the build before works without the additions, so each
-/// build works with the version after its own. Only periodic events and shared rates need version 11.
-pub(crate) const SCHEMA_VERSIONS: RangeInclusive<i64> = 10..=12;
+/// build works with the version after its own. Only periodic events and shared rates need version 11, and
+/// a key's history is merely less complete without version 12.
+pub(crate) const SCHEMA_VERSIONS: RangeInclusive<i64> = 10..=13;
 
 /// The schema version that this build makes: the number of its last migration.
-pub(crate) const SCHEMA_VERSION: i64 = 11;
+pub(crate) const SCHEMA_VERSION: i64 = 12;
+
+/// The version that adds the archive's last error, and the indexes for a key's history.
+pub(crate) const HISTORY_VERSION: i64 = 12;
 
 /// A script that is run without Keylane.
 #[derive(Clone, Copy, Debug)]

@@ -4,7 +4,7 @@ use std::{sync::Arc, time::Duration};
 
 use serde::{Deserialize, Serialize};
 
-use super::Tables;
+use super::{ArchiveColumns, Tables};
 
 /// The most statements of `database.on_connect`, and the longest one in bytes.
 const MOST_STATEMENTS: usize = 16;
@@ -99,13 +99,22 @@ pub struct StoreSettings {
     pub async_settle: bool,
     /// Statements of the user for each new connection.
     pub on_connect: Arc<[String]>,
+    /// Shared by all clones.
+    pub archive: ArchiveColumns,
 }
 
 impl Default for StoreSettings {
     fn default() -> Self {
         let DatabaseConfig { call_timeout, async_settle, .. } = DatabaseConfig::default();
         let (tables, completed) = (Tables::default(), Completed::default());
-        Self { tables, completed, call_timeout, async_settle, on_connect: Arc::default() }
+        Self {
+            tables,
+            completed,
+            call_timeout,
+            async_settle,
+            on_connect: Arc::default(),
+            archive: ArchiveColumns::default(),
+        }
     }
 }
 

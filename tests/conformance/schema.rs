@@ -178,16 +178,16 @@ pub(crate) async fn a_dba_brings_tables_up_by_the_script_from_their_version<T: S
     by_hand.execute(&without_delimiters(&by_hand.store.script(2))).await;
     by_hand.store.check().await.unwrap();
     by_hand.store.migrate().await.unwrap();
-    assert_eq!(by_hand.store.script(11), "");
+    assert_eq!(by_hand.store.script(12), "");
 }
 
 pub(crate) async fn tables_without_a_version_are_taken_over<T: SqlTarget>(outbox: &Outbox<T>) {
-    for version in 7..=10 {
+    for version in 7..=11 {
         let own = Outbox::<T>::open().await.unwrap();
         let by_hand = made_by_hand(&own, version).await;
         by_hand.execute("DELETE FROM {outbox}meta").await;
         by_hand.store.migrate().await.unwrap();
-        assert_eq!(by_hand.number("SELECT schema_version FROM {outbox}meta").await, 11, "from {version}");
+        assert_eq!(by_hand.number("SELECT schema_version FROM {outbox}meta").await, 12, "from {version}");
         // Only this shows that the routines of 10 were not skipped.
         assert_eq!(by_hand.number("SELECT count(*) FROM {outbox}migration WHERE version = 10").await, 1);
         drop(by_hand);
@@ -201,21 +201,21 @@ pub(crate) async fn tables_without_a_version_are_taken_over<T: SqlTarget>(outbox
     by_hand.store.check().await.unwrap();
     // The tables were of version 6, so they must get the routines of 7 and not only its number.
     assert_eq!(by_hand.number("SELECT count(*) FROM {outbox}migration WHERE version = 7").await, 1);
-    assert_eq!(by_hand.number("SELECT schema_version FROM {outbox}meta").await, 11);
-    // Now they have the columns of 9, which cannot be added twice.
+    assert_eq!(by_hand.number("SELECT schema_version FROM {outbox}meta").await, 12);
+    // Now they have the columns of 9 and 12, which cannot be added twice.
     for damage in ["DELETE FROM {outbox}meta", "DELETE FROM {outbox}meta; DROP TABLE {outbox}migration"] {
         by_hand.execute(damage).await;
         by_hand.store.migrate().await.unwrap();
-        assert_eq!(by_hand.number("SELECT schema_version FROM {outbox}meta").await, 11);
+        assert_eq!(by_hand.number("SELECT schema_version FROM {outbox}meta").await, 12);
     }
 }
 
 pub(crate) async fn tables_that_differ_are_refused_with_what_they_lack<T: SqlTarget>(outbox: &Outbox<T>) {
-    let by_hand = made_by_hand(outbox, 11).await;
+    let by_hand = made_by_hand(outbox, 12).await;
     by_hand.execute("ALTER TABLE {outbox}partition RENAME COLUMN crashes TO crushes").await;
     for refused in [by_hand.store.check().await, by_hand.store.migrate().await] {
         let refused = refused.unwrap_err();
-        assert!(matches!(refused, SchemaError::Differs { expected: 11, .. }), "{refused:?}");
+        assert!(matches!(refused, SchemaError::Differs { expected: 12, .. }), "{refused:?}");
         assert!(refused.to_string().contains("crashes"), "{refused}");
     }
 }
@@ -234,13 +234,13 @@ pub(crate) async fn a_migration_that_cannot_succeed_fails_at_once<T: SqlTarget>(
 pub(crate) async fn a_schema_one_version_ahead_is_accepted<T: SqlTarget>(outbox: &Outbox<T>) {
     let mut worker = outbox.join().await;
     outbox.execute("ALTER TABLE {outbox}record ADD COLUMN more INT").await;
-    outbox.execute("UPDATE {outbox}meta SET schema_version = 12").await;
+    outbox.execute("UPDATE {outbox}meta SET schema_version = 13").await;
     outbox.store.check().await.unwrap();
     outbox.store.migrate().await.unwrap();
     let id = outbox.schedule_keys(&["order-1"]).await[0];
     worker.settle([(id, 0, Change::Complete)]).await;
     assert!(outbox.pending().await.is_empty());
-    assert_eq!(outbox.number("SELECT schema_version FROM {outbox}meta").await, 12);
+    assert_eq!(outbox.number("SELECT schema_version FROM {outbox}meta").await, 13);
 }
 
 pub(crate) async fn fallbacks_are_marked<T: SqlTarget>(outbox: &Outbox<T>) {

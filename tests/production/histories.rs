@@ -74,9 +74,7 @@ pub(crate) async fn a_history_shows_each_outcome<T: User>(stage: &mut Stage<T>) 
         );
         for billing in billing {
             assert!(billing.finished.is_some_and(|finished| finished < billing.age), "{billing:?}");
-            if completed == Completed::Keep {
-                assert_eq!(billing.last_error.as_deref(), Some("returned 503"));
-            }
+            assert_eq!(billing.last_error.as_deref(), Some("returned 503"));
         }
         until_count(&outbox, Status::Pending, 0).await;
         running.shutdown().await;

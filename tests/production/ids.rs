@@ -45,7 +45,7 @@ pub(crate) async fn a_dead_letter_with_a_reused_id_is_kept<T: User + SqlTarget>(
     running.shutdown().await;
 }
 
-struct Succeeds;
+pub(crate) struct Succeeds;
 
 impl<DB: Database> TransactionalHandler<DB> for Succeeds {
     type Event = Placed;

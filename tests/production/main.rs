@@ -3,6 +3,7 @@
 
 #![allow(clippy::unwrap_used, clippy::expect_used, clippy::panic, reason = "a case fails by panicking")]
 
+mod archived_errors;
 mod backlogs;
 mod copies;
 mod dedup_keys;
@@ -80,6 +81,12 @@ cases! {
         data_of_schema_9_opens_whole
         data_of_schema_10_opens_whole
         data_of_schema_11_opens_whole
+        data_of_schema_12_opens_whole
+    }
+    archived_errors {
+        every_kind_of_completion_archives_the_last_error
+        workers_archive_on_schema_11_and_through_its_migration
+        a_history_without_its_indexes_states_its_limit
     }
     migrating {
         a_start_on_current_tables_waits_for_no_transaction
@@ -199,8 +206,18 @@ cases! {
         the_documented_statement_lets_a_script_run_beside_producers
         half_of_migration_9_is_completed
     }
+    archived_errors {
+        a_large_archive_is_indexed_while_producers_and_workers_go_on
+    }
     slow_statements {
         a_completion_planned_on_an_empty_table_is_planned_again
+    }
+}
+
+cases! {
+    [sqlite: SqliteTarget]
+    archived_errors {
+        a_large_archive_is_left_without_indexes_until_they_are_created
     }
 }
 

@@ -28,7 +28,7 @@ async fn obstruct<T: SqlTarget>(stage: &Stage<T>, wait: Duration, builds: &mut B
     let in_state = |state| {
         format!(
             "SELECT CAST(query_id AS SIGNED) FROM information_schema.processlist \
-             WHERE id <> connection_id() AND info LIKE '%{}%ADD KEY%' AND state LIKE '{state}%'",
+             WHERE id <> connection_id() AND info LIKE '%{}%ADD KEY%record_keyed%' AND state LIKE '{state}%'",
             stage.unique()
         )
     };

@@ -25,6 +25,7 @@ const SCHEMA_8: &str = include_str!("../golden/schema-8.sql");
 const SCHEMA_9: &str = include_str!("../golden/schema-9.sql");
 const SCHEMA_10: &str = include_str!("../golden/schema-10.sql");
 const SCHEMA_11: &str = include_str!("../golden/schema-11.sql");
+const SCHEMA_12: &str = include_str!("../golden/schema-12.sql");
 const STATES: &str = include_str!("../golden/states.sql");
 
 pub(crate) async fn data_of_schema_2_opens_whole<T: SqlTarget>(stage: &mut Stage<T>) {
@@ -124,6 +125,14 @@ pub(crate) async fn data_of_schema_11_opens_whole<T: SqlTarget>(stage: &mut Stag
     let yearly = keylane::handler::Rate::new(1, Duration::from_secs(365 * 86_400));
     let ends_in = stage.store().reserve_rate("payments", yearly, 0).await.unwrap();
     assert!(ends_in > 86_400_000_000, "{ends_in}");
+    assert_rows_of_schema_2(stage, &outbox, &ledger).await;
+}
+
+pub(crate) async fn data_of_schema_12_opens_whole<T: SqlTarget>(stage: &mut Stage<T>) {
+    let (outbox, ledger) = upgraded(stage, 12, &[SCHEMA_2, SCHEMA_12].concat()).await;
+    let history = outbox.admin().history("A", None, 1).await.unwrap();
+    let record = &history.events[0].records[0];
+    assert_eq!((record.id, record.attempts, record.last_error.as_deref()), (104, 2, Some("returned 503 ä")));
     assert_rows_of_schema_2(stage, &outbox, &ledger).await;
 }
 

@@ -30,7 +30,7 @@ use crate::{
     rules::claim::Reading,
     store::{
         ClaimEnd, ClaimOutcome, ClaimStore, Claimed, Claiming, Completed, Mode, Source, StoreError,
-        failing::is_failure,
+        StoreSettings, failing::is_failure,
     },
 };
 
@@ -247,7 +247,7 @@ impl<D: Driver> SqlStore<D> {
         written += complete_claims::<D>(
             conn,
             &self.sql,
-            self.settings.completed,
+            &self.settings,
             owner,
             &sorted.completed,
             sorted.events.as_deref(),
@@ -278,7 +278,7 @@ impl<D: Driver> SqlStore<D> {
 pub(super) async fn complete_claims<D: Driver>(
     conn: &mut D::Connection,
     sql: &Statements,
-    completed: Completed,
+    StoreSettings { completed, archive, .. }: &StoreSettings,
     owner: InstanceId,
     records: &BTreeMap<i64, Vec<RecordId>>,
     events: Option<&[Uuid]>,
@@ -286,10 +286,10 @@ pub(super) async fn complete_claims<D: Driver>(
     let values = Vec::from_iter(records.iter().map(|(token, ids)| {
         [owned(owner), among(&D::DIALECT, ids), ("{token}", token.to_string()), of_events::<D>(events)]
     }));
-    if completed == Completed::Archive {
-        execute_each::<D, _>(conn, &sql.claimed_archive, &values).await?;
+    if *completed == Completed::Archive {
+        execute_each::<D, _>(conn, &archive.in_statement(&sql.claimed_archive), &values).await?;
     }
-    let write = if completed == Completed::Keep { &sql.claimed_keep } else { &sql.claimed_delete };
+    let write = if *completed == Completed::Keep { &sql.claimed_keep } else { &sql.claimed_delete };
     execute_each::<D, _>(conn, write, &values).await
 }
 

@@ -16,7 +16,7 @@ use super::{
 };
 use crate::{
     model::record::{Record, RecordId},
-    store::{Completed, FenceRow},
+    store::{Completed, FenceRow, StoreSettings},
 };
 
 /// The counts of moved fence rows, of completed records and of scanned rows.
@@ -27,19 +27,19 @@ const LONGEST_SCAN: i64 = 1_000;
 /// Completes the records of one store.
 pub(super) struct Completion {
     sql: Arc<Statements>,
-    completed: Completed,
+    settings: StoreSettings,
     /// The statement for a single record, with parameters, so that it is planned once per connection.
     of_one: Option<Arc<str>>,
 }
 
 impl Completion {
-    pub(super) fn new<D: Driver>(sql: Arc<Statements>, completed: Completed) -> Self {
+    pub(super) fn new<D: Driver>(sql: Arc<Statements>, settings: StoreSettings) -> Self {
         let tokens = ["{instance}", "{slot}", "{counter}", "{home}", "{ids}", "{attempts}"];
         let mut parameters = Vec::from_iter(tokens.into_iter().zip((1..).map(|at| D::DIALECT.parameter(at))));
         parameters.push(("{events}", format!(" AND event_id = {}", D::DIALECT.parameter(7))));
         parameters.insert(0, (D::DIALECT.in_ids, format!("= {}", D::DIALECT.parameter(5))));
-        let of_one = sql.work_at_once(completed).map(|sql| filled(sql, &parameters).into());
-        Self { sql, completed, of_one }
+        let of_one = sql.work_at_once(settings.completed).map(|sql| filled(sql, &parameters).into());
+        Self { sql, settings, of_one }
     }
 
     /// If a record is not as expected, another owner has settled it, and the fence counts as lost.
@@ -53,7 +53,7 @@ impl Completion {
             return Ok(problem);
         }
         let is_uniform = records.windows(2).all(|pair| pair[0].failures() == pair[1].failures());
-        let completed = match self.sql.work_at_once(self.completed) {
+        let completed = match self.sql.work_at_once(self.settings.completed) {
             Some(sql) if is_uniform => self.in_one_statement::<D>(conn, sql, fence, records).await?,
             None if is_uniform && D::FAMILY == Family::MySql => {
                 return self.in_one_text::<D>(conn, fence, records).await;
@@ -73,10 +73,11 @@ impl Completion {
     async fn in_one_statement<D: Driver>(
         &self,
         conn: &mut D::Connection,
-        sql: &str,
+        sql: &Arc<str>,
         fence: FenceRow,
         records: &[&Record],
     ) -> Result<Result<usize, Fence>, sqlx::Error> {
+        let archive = &self.settings.archive;
         let rows = match (records, &self.of_one) {
             ([record], Some(of_one)) => {
                 let (delivery, failures) = (&record.delivery, record.failures().into());
@@ -84,14 +85,21 @@ impl Completion {
                 let mut values = vec![fence.instance.to_string().into()];
                 values.extend(numbers.map(Value::Int));
                 values.push(uuid_value(D::FAMILY, delivery.event_id));
-                let rows = D::query(conn, safe(of_one), values, COUNTS).await?;
+                let rows = D::query(conn, safe(&archive.in_statement(of_one)), values, COUNTS).await?;
                 // The planner settings are the user's, so a plan for an empty table scans it until the next ANALYZE.
                 if rows.iter().any(|row| row.int(2) > LONGEST_SCAN) {
                     D::script(conn, safe(&"DISCARD PLANS".into())).await?;
                 }
                 rows
             }
-            _ => D::query_text(conn, together([filled(sql, &literals::<D>(fence, records))]), COUNTS).await?,
+            _ => {
+                D::query_text(
+                    conn,
+                    together([filled(&archive.in_statement(sql), &literals::<D>(fence, records))]),
+                    COUNTS,
+                )
+                .await?
+            }
         };
         Ok(match rows.first().filter(|row| row.int(0) == 1) {
             Some(row) => Ok(row.int(1) as usize),
@@ -108,10 +116,11 @@ impl Completion {
         records: &[&Record],
     ) -> Result<Fence, sqlx::Error> {
         let (sql, values) = (&self.sql, literals::<D>(fence, records));
-        let writes = match self.completed {
+        let copy = self.settings.archive.in_statement(&sql.copy_to_archive);
+        let writes = match self.settings.completed {
             Completed::Keep => vec![&sql.complete_keep],
             Completed::Delete => vec![&sql.complete_delete],
-            Completed::Archive => vec![&sql.copy_to_archive, &sql.complete_delete],
+            Completed::Archive => vec![&copy, &sql.complete_delete],
         };
         let expected = 1 + writes.len() * records.len();
         let statements = [&sql.move_marked_fence].into_iter().chain(writes).map(|sql| filled(sql, &values));
@@ -141,7 +150,7 @@ impl Completion {
         for record in records {
             ids.entry(record.failures()).or_default().push(record.delivery.id);
         }
-        complete::<D>(conn, &self.sql, self.completed, &ids, Some(&events(records))).await.map(Ok)
+        complete::<D>(conn, &self.sql, &self.settings, &ids, Some(&events(records))).await.map(Ok)
     }
 }
 

@@ -42,6 +42,7 @@ mod ignored;
 mod index_build;
 mod insert;
 mod interrupted;
+mod key_indexes;
 mod keys;
 mod letters;
 mod location;

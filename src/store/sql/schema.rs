@@ -20,15 +20,15 @@ use super::{
     dialect::Family,
     driver::{Driver, Kind},
     grants, index_build, interrupted, location, lock_order,
-    script::{for_driver, guarded, named, removal},
+    script::{for_driver, guarded, named, removal, without_indexes},
     statements::safe,
     wire::Native,
 };
 use crate::{
     partition::{PARTITION_COUNT, PARTITION_HASH},
     store::{
-        AuditStore, ErrorClass, Rights, SCHEMA_VERSION, SCHEMA_VERSIONS, SchemaError, SchemaStore, Script,
-        StoreError,
+        AuditStore, Completed, ErrorClass, HISTORY_VERSION, Rights, SCHEMA_VERSION, SCHEMA_VERSIONS,
+        SchemaError, SchemaStore, Script, StoreError,
         location::{Elsewhere, Location},
     },
 };
@@ -58,8 +58,8 @@ const LOCKED: &str = "another transaction may be using the outbox tables: find i
 const PRIVILEGES: &str = "a migration needs SELECT, INSERT, UPDATE, CREATE, ALTER, CREATE ROUTINE and ALTER ROUTINE \
                           on the database: grant them and migrate again, which resumes where it stopped";
 
-const LEFT_AT_10: &str = "the outbox schema stays at version 10, on which workers run: to upgrade it, run `keylane migrate` \
-                          as the owner of the tables";
+const NOT_UPGRADED: &str =
+    "on which workers run: to upgrade it, run `keylane migrate` as the owner of the tables";
 
 macro_rules! migrations {
     ($($number:literal $name:literal),* $(,)?) => {
@@ -90,6 +90,7 @@ migrations!(
     9 "0009_owners_and_waits",
     10 "0010_dedup_in_triggers",
     11 "0011_schedules_and_rates",
+    12 "0012_key_history",
 );
 
 #[async_trait]
@@ -104,13 +105,16 @@ impl<D: Driver> SchemaStore for SqlStore<D> {
         if let Err(error) = self.revoke_blanket_grants().await {
             return self.check_engine().await.and(Err(as_schema_error(error)));
         }
-        self.upgrade().await?;
+        let found = self.upgrade().await?;
         self.fill_partitions().await?;
         // This build does not know the routines of a newer schema.
-        if D::FAMILY == Family::MySql && matches!(self.found().await?, Found::Version(10..=SCHEMA_VERSION)) {
+        if D::FAMILY == Family::MySql && matches!(found, Found::Version(10..=SCHEMA_VERSION)) {
             self.restore_routines().await;
         }
         self.rebuild_pending_index().await;
+        if D::FAMILY == Family::Postgres && matches!(found, Found::Version(HISTORY_VERSION..)) {
+            self.build_key_indexes().await;
+        }
         self.log_location().await;
         Ok(())
     }
@@ -131,7 +135,7 @@ impl<D: Driver> SchemaStore for SqlStore<D> {
             Found::Version(found) if found < *SCHEMA_VERSIONS.start() => {
                 return Err(SchemaError::Older { found, needed: *SCHEMA_VERSIONS.start() });
             }
-            Found::Version(_) => self.fits_as(found).await?,
+            Found::Version(_) => _ = self.fits_as(found).await?,
         }
         self.check_partitions().await?;
         self.check_server().await?;
@@ -248,7 +252,7 @@ impl<D: Driver> SqlStore<D> {
         proven.map_err(as_schema_error)
     }
 
-    async fn upgrade(&self) -> Result<(), SchemaError> {
+    async fn upgrade(&self) -> Result<Found, SchemaError> {
         let (mut tries, mut builds, began) = (0, 0, tokio::time::Instant::now());
         let mut warn_after = std::time::Duration::from_secs(2);
         loop {
@@ -275,7 +279,11 @@ impl<D: Driver> SqlStore<D> {
                 warn_after = began.elapsed() + std::time::Duration::from_secs(30);
             }
             match migrated {
-                Ok(()) => return self.fits().await,
+                Ok(()) => {
+                    // After a printed script, sqlx has only now created its history, with the default privileges.
+                    self.revoke_blanket_grants().await?;
+                    return self.fits().await;
+                }
                 // The index was built ahead, or a printed script has failed halfway. The next try resumes the migration.
                 Err(error)
                     if interrupted::is_applied::<D>(&error) && began.elapsed() < MIGRATION_LIMIT * 4 => {}
@@ -291,9 +299,11 @@ impl<D: Driver> SqlStore<D> {
                     tokio::time::sleep(std::time::Duration::from_secs(2)).await;
                 }
                 // A service may call `migrate` at every start, as a user who could never upgrade the tables.
-                Err(error) if from == 10 && lacks_right::<D>(&error) => {
-                    tracing::warn!(target: "keylane", error = %error, "{LEFT_AT_10}");
-                    return self.fits().await;
+                Err(error) if SCHEMA_VERSIONS.contains(&from) && lacks_right::<D>(&error) => {
+                    let version =
+                        if let Found::Version(version) = self.found().await? { version } else { from };
+                    tracing::warn!(target: "keylane", error = %error, "the outbox schema stays at version {version}, {NOT_UPGRADED}");
+                    return self.fits_as(Found::Version(version)).await;
                 }
                 Err(error) if D::FAMILY == Family::MySql && lacks_right::<D>(&error) => {
                     return Err(StoreError { line: format!("{}; {PRIVILEGES}", error.line), ..error }.into());
@@ -339,18 +349,20 @@ impl<D: Driver> SqlStore<D> {
     }
 
     /// Checks that the tables have what this build needs. Tables of a newer version may have more.
-    async fn fits(&self) -> Result<(), SchemaError> {
+    async fn fits(&self) -> Result<Found, SchemaError> {
         self.fits_as(self.found().await?).await
     }
 
-    async fn fits_as(&self, found: Found) -> Result<(), SchemaError> {
+    async fn fits_as(&self, found: Found) -> Result<Found, SchemaError> {
         if let Found::Version(found) = found
             && found > *SCHEMA_VERSIONS.end()
         {
             return Err(SchemaError::Newer { found, known: *SCHEMA_VERSIONS.end() });
         }
+        let archives = self.settings.completed == Completed::Archive;
+        self.settings.archive.set_has_error(archives && matches!(found, Found::Version(HISTORY_VERSION..)));
         match self.read("shape", safe(&self.sql.shape), Vec::new(), &[]).await {
-            Ok(_) => Ok(()),
+            Ok(_) => Ok(found),
             Err(error) if error.class == ErrorClass::Setup && !lacks_right::<D>(&error) => {
                 Err(SchemaError::Differs { expected: SCHEMA_VERSION, problem: error.chain() })
             }
@@ -363,7 +375,9 @@ impl<D: Driver> SqlStore<D> {
     async fn take_over(&self) -> Result<i64, SchemaError> {
         self.fits().await?;
         let mut version = VERSION_OF_SHAPE;
-        for (number, shape) in [(8, &self.sql.shape_of_8), (9, &self.sql.shape_of_9)] {
+        for (number, shape) in
+            [(8, &self.sql.shape_of_8), (9, &self.sql.shape_of_9), (12, &self.sql.shape_of_12)]
+        {
             match self.read("shape", safe(shape), Vec::new(), &[]).await {
                 Ok(_) => version = number,
                 Err(error) if error.class == ErrorClass::Setup => break,
@@ -398,16 +412,18 @@ impl<D: Driver> SqlStore<D> {
     /// made have no history of sqlx.
     async fn migrate_from(&self, from: i64, builds: &mut usize) -> Result<(), StoreError> {
         let tables = &self.settings.tables;
+        let skips_indexes = self.skips_key_indexes(from).await?;
         let migrations = migrations(D::FAMILY).into_iter().filter(|(number, ..)| *number > from);
         let migrations = migrations.map(|(number, name, text)| {
             let sql = |text: &str| AssertSqlSafe(named::<D>(text, tables)).into_sql_str();
             let name = name.get(5..).unwrap_or(name).replace('_', " ");
             // The checksum is that of the released text.
             let released = Migration::new(number, Cow::Owned(name), MigrationType::Simple, sql(text), false);
-            Migration {
-                sql: sql(&with_revocation(D::FAMILY, number, &lock_order::for_migrator(text))),
-                ..released
-            }
+            let steps = match skips_indexes && number == HISTORY_VERSION {
+                true => without_indexes(text),
+                false => lock_order::for_migrator(text),
+            };
+            Migration { sql: sql(&with_revocation(D::FAMILY, number, &steps)), ..released }
         });
         let mut migrator = Migrator::with_migrations(migrations.collect());
         migrator.set_ignore_missing(true);

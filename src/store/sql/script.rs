@@ -126,6 +126,11 @@ fn effect_on_sqlite(line: &str) -> Option<String> {
     Some(format!("\n    AND EXISTS (SELECT 1 FROM {catalog} WHERE name = '{name}')"))
 }
 
+/// Migration 12 of SQLite without its indexes.
+pub(super) fn without_indexes(migration: &str) -> String {
+    migration.lines().filter(|line| !line.starts_with("CREATE INDEX")).flat_map(|line| [line, "\n"]).collect()
+}
+
 /// A script with the names of these tables.
 pub(super) fn named<D: Driver>(text: &str, tables: &Tables) -> String {
     let text = text.replace("{channel}", &tables.channel());

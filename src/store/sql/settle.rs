@@ -26,7 +26,10 @@ use crate::{
         name::Name,
         record::{Change, OnFailure, RecordId, Settlement, Status, StopReason, Undelivered},
     },
-    store::{Completed, FenceRow, RETURNED_FIRST, SettleError, Settled, StoreError, failing::is_failure},
+    store::{
+        Completed, FenceRow, RETURNED_FIRST, SettleError, Settled, StoreError, StoreSettings,
+        failing::is_failure,
+    },
 };
 
 /// The changes of a batch, sorted by the statement that writes them.
@@ -278,13 +281,13 @@ impl<D: Driver> SqlStore<D> {
                 return Ok(None);
             }
             let records = BTreeMap::from_iter((!ids.is_empty()).then(|| (*failures, ids.clone())));
-            let applied =
-                complete::<D>(conn, &self.sql, self.settings.completed, &records, events.as_deref()).await?;
+            let applied = complete::<D>(conn, &self.sql, &self.settings, &records, events.as_deref()).await?;
             return Ok(Some(Settled { applied, ..Settled::default() }));
         };
         let ranges: Option<(Vec<_>, Vec<_>)> = ranges(ids).map(|ranges| ranges.into_iter().unzip());
         let (first, last) = ranges.as_ref().map_or((ids, None), |(first, last)| (first, Some(&last[..])));
-        let (sql, expected) = (sql.of(last.is_some()), (*failures, events.as_deref()));
+        let (sql, expected) =
+            (&self.settings.archive.in_statement(sql.of(last.is_some())), (*failures, events.as_deref()));
         let (moved, applied, number) = D::complete_at_once(conn, sql, fence, first, last, expected).await?;
         Ok((moved == 1).then_some(Settled { applied, number: Some(number), ..Settled::default() }))
     }
@@ -302,7 +305,7 @@ impl<D: Driver> SqlStore<D> {
 
     /// Writes the outcomes of records. Returns the number of records that were as expected.
     async fn write_outcomes(&self, conn: &mut D::Connection, batch: &Batch) -> Result<usize, sqlx::Error> {
-        Ok(complete::<D>(conn, &self.sql, self.settings.completed, &batch.completed, None).await?
+        Ok(complete::<D>(conn, &self.sql, &self.settings, &batch.completed, None).await?
             + self.write_failures(conn, batch).await?
             + self.set_aside(conn, &batch.unroutable).await?)
     }
@@ -410,7 +413,7 @@ impl<D: Driver> SqlStore<D> {
 pub(super) async fn complete<D: Driver>(
     conn: &mut D::Connection,
     sql: &Statements,
-    completed: Completed,
+    StoreSettings { completed, archive, .. }: &StoreSettings,
     records: &BTreeMap<u32, Vec<RecordId>>,
     events: Option<&[Uuid]>,
 ) -> Result<usize, sqlx::Error> {
@@ -419,10 +422,10 @@ pub(super) async fn complete<D: Driver>(
         [among(&D::DIALECT, ids), ("{attempts}", failures.to_string()), of_events::<D>(events)]
     };
     let lists = Vec::from_iter(records.iter().map(lists));
-    if completed == Completed::Archive {
-        execute_each::<D, _>(conn, &sql.copy_to_archive, &lists).await?;
+    if *completed == Completed::Archive {
+        execute_each::<D, _>(conn, &archive.in_statement(&sql.copy_to_archive), &lists).await?;
     }
-    let write = if completed == Completed::Keep { &sql.complete_keep } else { &sql.complete_delete };
+    let write = if *completed == Completed::Keep { &sql.complete_keep } else { &sql.complete_delete };
     Ok(execute_each::<D, _>(conn, write, &lists).await? as usize)
 }
 

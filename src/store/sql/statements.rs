@@ -110,10 +110,10 @@ statements! {
         "claimed/" [mode claimed_enter claimed_find_one claimed_take claimed_renew claimed_held claimed_delete
             claimed_keep claimed_archive claimed_release claimed_crashes]
         "schema/" [fill_partitions meta shape write_version identity count_change count_partitions probe_write
-            probe_primary shape_of_8 shape_of_9 history_since_10];
+            probe_primary shape_of_8 shape_of_9 shape_of_12 history_since_10];
     own: publish_routes fetch_by_partition fetch_due cancel write_failures scan_by_id last_id find_head stops_by_key return_held held_of_lane track_call delete_old
         claimed_find_pending claimed_find_by_id claimed_find_due claimed_read claimed_fail read_ready census heads front history
-        lock_session check_locks key_state first_passed keep_shared waiting_since key_records;
+        lock_session check_locks key_state first_passed keep_shared waiting_since key_records missing_key_indexes;
     postgres: beat_and_view bystanders scan_others scan_plain settle_delete settle_archive settle_keep draw_number
         work_delete work_archive work_keep insert_many insert_deduplicated lock_hashes id_sequence ids_ahead policies locations enter_schema
         unkeyed_index may_read_periodic;

@@ -88,7 +88,7 @@ impl<D: Driver> SqlTransactional<D> {
         call: Arc<dyn TransactionalBatchCall<D>>,
     ) -> Self {
         let sql = Arc::new(Statements::render(&D::DIALECT, D::FAMILY, &settings.tables));
-        let completion = Completion::new::<D>(Arc::clone(&sql), settings.completed);
+        let completion = Completion::new::<D>(Arc::clone(&sql), settings.clone());
         let named = D::may_name(&pool);
         Self {
             pool,
@@ -278,15 +278,8 @@ impl<D: Driver> SqlTransactional<D> {
             ids.entry(record.delivery.generation.0).or_default().push(record.delivery.id);
         }
         let sql = unchecked::<D>(conn, &self.sql, &self.unchecked).await?;
-        let completed = complete_claims::<D>(
-            conn,
-            sql,
-            self.settings.completed,
-            owner,
-            &ids,
-            Some(&events(work.records)),
-        )
-        .await?;
+        let completed =
+            complete_claims::<D>(conn, sql, &self.settings, owner, &ids, Some(&events(work.records))).await?;
         if (completed as usize) < work.records.len() && D::FAMILY != Family::MySql {
             let deliveries = work.records.iter().map(|record| &record.delivery);
             let claims = deliveries.map(|of| (of.id, of.generation.0, Some(of.event_id))).collect();

@@ -26,13 +26,17 @@ impl<D: Driver> SqlStore<D> {
         let tables = &self.settings.tables;
         let sql = self.in_database(&self.sql.lossy_routines);
         let Some(row) = self.read_catalog(&sql, &[Kind::Int]).await?.pop() else { return Ok(None) };
-        let reset = format!("UPDATE {}meta SET schema_version = 9", tables.quoted(D::DIALECT.quote));
+        let reset = format!("UPDATE {}meta SET schema_version", tables.quoted(D::DIALECT.quote));
         let (cause, repair) = match row.int(0) {
             version @ ..10 => (format!("schema {version} drops"), "run `keylane migrate`".to_owned()),
             // `migrate` would skip the migration if its history lists it.
             _ => (
                 "migration 10 has not replaced the routines, which drop".to_owned(),
-                format!("run `{reset}`, pipe `keylane migrate --print --from 9` into `mariadb --comments`"),
+                format!(
+                    "run `{reset} = 9`, pipe `keylane migrate --print --from 9 --to 10` into `mariadb --comments`, run \
+                     `{reset} = {}`",
+                    row.int(0)
+                ),
             ),
         };
         Ok(Some(Warning {

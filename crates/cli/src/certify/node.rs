@@ -65,6 +65,7 @@ impl Node {
             call_timeout: config.database.call_timeout.max(CALL_TIMEOUT),
             async_settle: config.database.async_settle,
             on_connect: config.database.on_connect.as_slice().into(),
+            ..StoreSettings::default()
         };
         Ok(match &self.pool {
             AnyPool::Postgres(pool) => Postgres::open(pool, settings)?,

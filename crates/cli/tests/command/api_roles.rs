@@ -259,7 +259,7 @@ async fn a_user_who_owns_nothing_migrates_and_leaves_the_revocation_to_the_owner
             .has(0, "stays at version 10")
             .lacks("up to date");
         migrate_all(url).await;
-        assert_eq!(sql(url, VERSION).await, ["11"]);
+        assert_eq!(sql(url, VERSION).await, ["12"]);
         assert_eq!(privileges(url, "anon").await, [""; 0]);
         migrate_all(&worker).await;
     })

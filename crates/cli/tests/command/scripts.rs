@@ -128,7 +128,7 @@ async fn a_client_that_strips_comments_fails_only_on_mariadb() {
         (sql(url, VERSION).await.concat(), said.err.contains("--comments"))
     };
     on_mariadb("stripped", async |url| assert_eq!(upgrade(url).await, ("9".to_owned(), true))).await;
-    on_mysql("stripped", async |url| assert_eq!(upgrade(url).await, ("11".to_owned(), false))).await;
+    on_mysql("stripped", async |url| assert_eq!(upgrade(url).await, ("12".to_owned(), false))).await;
 }
 
 /// The script of 0.1.5 set the version even if the client had stripped its steps.
@@ -139,16 +139,18 @@ async fn doctor_names_the_repair_of_routines_that_migration_10_has_missed() {
         let shell = Shell::new(url);
         create(&shell, url, 9).await;
         sql(url, "UPDATE outbox_meta SET schema_version = 10").await;
+        shell.run("keylane migrate").await.has(0, "up to date");
         let said = shell.run("keylane doctor | grep -A 1 'warn  routines'").await;
         let steps = Vec::from_iter(said.has(0, "trigger").out.split('`').skip(1).step_by(2));
         sql(url, steps[0]).await;
         shell.run(&format!("{} | {} --comments", steps[1], client(url))).await.has(0, "").lacks("ERROR");
+        sql(url, steps[3]).await;
         shell.run("keylane doctor").await.lacks("warn  routines");
         let order = "INSERT INTO outbox_handler (record_type, handler) VALUES ('t', 'h'); CREATE TABLE orders (id INT); \
             CREATE TRIGGER placed AFTER INSERT ON orders FOR EACH ROW \
             CALL outbox_schedule_event('t', 'k', '1', 'text/plain', NULL, NULL, NULL, NULL, 'once', @count); \
             INSERT INTO orders VALUES (1); SELECT count(*) FROM outbox_record";
-        assert_eq!([sql(url, order).await, sql(url, VERSION).await], [["1"], ["11"]]);
+        assert_eq!([sql(url, order).await, sql(url, VERSION).await], [["1"], ["12"]]);
     })
     .await;
 }
@@ -254,5 +256,5 @@ async fn a_tool_can_migrate_in_fixed_steps_and_remove_everything(url: &str) {
         apply(&format!("--tables {tables} --down")).await;
     }
     assert_eq!(sql(url, objects).await, [""; 0]);
-    shell.run("keylane migrate --print --to 99").await.has(1, "from 0 to 11");
+    shell.run("keylane migrate --print --to 99").await.has(1, "from 0 to 12");
 }

@@ -7,7 +7,7 @@ use crate::{
     model::record::{Status, Undelivered},
     partition::Partition,
     store::{
-        HistoryRecord, KeyHistoryStore, KeySearch, RecordOutcome, StoreError,
+        HISTORY_VERSION, HistoryRecord, KeyHistoryStore, KeySearch, RecordOutcome, StoreError,
         key_history::real_error,
         sql::{
             SqlStore,
@@ -18,7 +18,7 @@ use crate::{
                 Row, Value,
             },
             reused_ids::of_events,
-            statements::fill,
+            statements::{fill, safe},
         },
         stage::stage,
     },
@@ -39,7 +39,14 @@ impl<D: Driver> KeyHistoryStore for SqlStore<D> {
             ),
             _ => format!("partition_no = {partition}"),
         };
+        let version = self.read(CALL, safe(&self.sql.meta), Vec::new(), &[Int]).await?;
+        let (index, error) = match version.iter().any(|row| row.int(0) >= HISTORY_VERSION) {
+            true => (format!("{}archive_key", self.settings.tables.prefix()), "last_error"),
+            false => ("PRIMARY".to_owned(), "NULL"),
+        };
         let tokens = [
+            ("{named}", index),
+            ("{column}", error.to_owned()),
             ("{key}", of_key),
             ("{partitions}", partition.to_string()),
             ("{to}", search.up_to.to_string()),
@@ -63,7 +70,7 @@ impl<D: Driver> KeyHistoryStore for SqlStore<D> {
     }
 
     async fn has_key_indexes(&self) -> Result<bool, StoreError> {
-        Ok(false)
+        Ok(self.missing_key_indexes().await?.is_empty())
     }
 }
 

@@ -12,6 +12,7 @@ fn the_printed_migrations_are_those_of_this_release() -> anyhow::Result<()> {
     assert_eq!(include_str!("../migrations/0003_keylane_8/up.sql"), outbox.up(7, 8)?);
     assert_eq!(include_str!("../migrations/0004_keylane_10/up.sql"), outbox.up(8, 10)?);
     assert_eq!(include_str!("../migrations/0005_keylane_11/up.sql"), outbox.up(10, 11)?);
+    assert_eq!(include_str!("../migrations/0006_keylane_12/up.sql"), outbox.up(11, 12)?);
     Ok(())
 }
 

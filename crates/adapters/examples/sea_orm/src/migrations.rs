@@ -43,6 +43,11 @@ impl MigratorTrait for Migrator {
                 up: || Ok(Outbox::<Postgres>::migrations().up(10, 11)?),
                 down: || Ok("SELECT 1".into()),
             }),
+            Box::new(Sql {
+                name: "m0006_keylane_12",
+                up: || Ok(Outbox::<Postgres>::migrations().up(11, 12)?),
+                down: || Ok("SELECT 1".into()),
+            }),
         ]
     }
 }

@@ -1,0 +1,27 @@
+//! Whether the archive has the column for a record's last error. Workers also run on the schemas before it.
+
+use std::sync::{
+    Arc,
+    atomic::{AtomicBool, Ordering::Relaxed},
+};
+
+/// What the stores of one outbox know of its archive. They learn it from the check before work begins, which costs no statement.
+#[derive(Clone, Debug, Default)]
+#[doc(hidden)]
+pub struct ArchiveColumns {
+    has_error: Arc<AtomicBool>,
+}
+
+impl ArchiveColumns {
+    pub(super) fn set_has_error(&self, has_error: bool) {
+        self.has_error.store(has_error, Relaxed);
+    }
+
+    /// A statement that completes records, with the last error among the columns that it archives, if any.
+    pub(super) fn in_statement(&self, sql: &Arc<str>) -> Arc<str> {
+        match self.has_error.load(Relaxed) {
+            true => sql.replace("payload, headers", "payload, headers, last_error").into(),
+            false => Arc::clone(sql),
+        }
+    }
+}
