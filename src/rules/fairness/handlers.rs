@@ -45,7 +45,7 @@ pub fn bytes_per_place(limits: FetchLimits) -> usize {
 /// How many places of the memory a record takes: one, or as many as its payload has the bytes of.
 ///
 /// ```
-/// use keylane::rules::{pacing::FetchLimits, sharing::{bytes_per_place, places}};
+/// use keylane::rules::{fairness::handlers::{bytes_per_place, places}, pacing::FetchLimits};
 ///
 /// let limits = FetchLimits { batch_size: 1000, max_in_flight: 4000, max_in_flight_bytes: 64 << 20 };
 /// assert_eq!([100, 16 << 10, 1 << 20].map(|payload| places(payload, bytes_per_place(limits))), [1, 1, 63]);
