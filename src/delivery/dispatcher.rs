@@ -118,15 +118,9 @@ impl Dispatcher {
             longest_hold,
             call_timeout,
         } = setup;
-        let instance = fence.instance;
+        let (instance, limits) = (fence.instance, (&config, longest_hold));
         registry.groups.forget_placements();
-        let exec = ExecContext::new(
-            &registry,
-            (&store, Mode::Partitioned),
-            &observers,
-            &context,
-            (&config, longest_hold),
-        );
+        let exec = ExecContext::new(&registry, (&store, Mode::Partitioned), &observers, &context, limits);
         let circuits = exec.circuits.clone();
         let locks = LockProbe::new(&store, &context, call_timeout);
         let executor = ExecutorSetup {

@@ -181,6 +181,7 @@ impl Dispatcher {
     fn review_stops(&mut self, changes: Option<i64>) {
         if changes.is_some_and(|now| self.changes.replace(now).is_some_and(|before| before != now)) {
             self.lanes.parked().hurry();
+            self.planner.cluster_changed();
         }
         if self.lanes.parked().is_hurried() {
             self.planner.read_stops_again(self.lanes.parked().next_page());

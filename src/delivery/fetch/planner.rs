@@ -66,6 +66,8 @@ pub(crate) struct Planner {
     began: Instant,
     /// Whether fetches leave out paused handlers. Set by `leave_out`.
     any_paused: bool,
+    /// Whether the last fetch of all partitions left out any handler. Set by `begin_all`.
+    leaves_out: bool,
 }
 
 impl Planner {
@@ -92,6 +94,7 @@ impl Planner {
             head_search: HeadSearch::default(),
             began: now,
             any_paused: false,
+            leaves_out: false,
         }
     }
 
@@ -123,6 +126,15 @@ impl Planner {
     /// A record of these partitions below the watermark may be pending.
     pub(crate) fn mark_missed(&mut self, partitions: PartitionSet) {
         self.missed = self.missed.union(partitions);
+    }
+
+    /// Another process may have repaired a record. Idle polls would find it by a fetch by partition, but make none while a
+    /// handler is left out, because each would cross its backlog.
+    pub(crate) fn cluster_changed(&mut self) {
+        if self.leaves_out {
+            self.mark_missed(PartitionSet::ALL);
+            self.want();
+        }
     }
 
     /// The stops of these keys are to be read again: they may have changed.
@@ -236,8 +248,8 @@ impl Planner {
         let missed = std::mem::take(&mut self.missed);
         // Missed records are in the table already, although the version of the database stays the same.
         let version = self.poll_backoff.version.filter(|_| missed.is_empty());
-        let leaves_out = request.handlers != Handlers::Every || self.any_paused;
-        let reading = self.readings.begin(request.partitions, missed, leaves_out).into();
+        self.leaves_out = request.handlers != Handlers::Every || self.any_paused;
+        let reading = self.readings.begin(request.partitions, missed, self.leaves_out).into();
         request.kind = Kind::All { reading, asked: self.poll_backoff.begin(), version };
         request.first_due = self.due_wanted.then_some(self.due_turns[0]);
         (self.wanted, self.due_wanted) = (false, false);

@@ -1,6 +1,7 @@
 //! Starting, stopping and administering workers: `docs/operations.md`.
 
 mod admin;
+mod beside_a_pause;
 mod finishing;
 pub(crate) mod health;
 mod operating;

@@ -91,7 +91,7 @@ async fn the_address_guard_applies_to_a_customer() {
 #[tokio::test]
 async fn a_customer_with_a_rate_gets_its_requests_spaced() {
     let (stage, server) = stage(config()).await;
-    let began = std::time::Instant::now();
+    let began = tokio::time::Instant::now();
     stage.schedule(events(["limited"; 4])).await;
     for _ in 0..4 {
         server.next().await;
