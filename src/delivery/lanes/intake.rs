@@ -188,7 +188,7 @@ impl Lanes {
         if let Some(defect) = record.delivery.defect {
             let (signal, error) = malformed(record, defect, OnFailure::Block);
             self.effects.signals.push(signal);
-            self.stop(lane, id, StopReason::Blocked);
+            self.stop(lane, id, StopReason::Blocked, &permit);
             return self.write(
                 lane,
                 record,
@@ -208,7 +208,7 @@ impl Lanes {
             return self.pass(lane);
         }
         self.effects.signals.push(Signal::Unroutable { record: id, lane: record.lane(), record_type });
-        self.stop(lane, id, StopReason::Unroutable);
+        self.stop(lane, id, StopReason::Unroutable, &permit);
         self.write(lane, record, Change::Unroutable, permit);
     }
 }

@@ -65,7 +65,7 @@ impl Lanes {
                 Change::Unroutable => StopReason::Unroutable,
                 _ => StopReason::Blocked,
             };
-            self.stop(lane, id, reason);
+            self.stop(lane, id, reason, &permit);
         }
         let passes =
             matches!(change, Change::Retry { stop: false, .. } | Change::BackdatedRetry { stop: false, .. });
@@ -119,13 +119,19 @@ impl Lanes {
     }
 
     /// Stops the lane at this record: the queued records are held behind it.
-    pub(super) fn stop(&mut self, lane: LaneId, record: RecordId, reason: StopReason) {
+    pub(super) fn stop(&mut self, lane: LaneId, record: RecordId, reason: StopReason, permit: &Permit) {
         let Some(state) = self.table.get_mut(lane) else { return };
         state.stop = Some(StopState::by_this_instance(record, reason));
         let queued = std::mem::take(&mut state.queue);
         let release = if self.releases.is_empty() { None } else { self.releases.end(&state.name) };
         if let Some(release) = release.map(|release| release.record).or(state.closed_release.take()) {
-            self.write_lane(lane, release, Change::StopRelease { by: record });
+            // Without a permit of its own, this write would be given up during a handover.
+            let change = Change::StopRelease { by: record };
+            self.push_write(
+                lane,
+                Settlement { id: release, event: None, failures: 0, change },
+                Some(permit.another()),
+            );
         }
         for item in queued {
             self.hold(lane, item, record);

@@ -89,6 +89,12 @@ impl Permit {
     pub(crate) fn ticket(&self) -> Ticket {
         self.0.clone()
     }
+
+    /// A second permit for the same work. Unlike a new one it is granted during a drain, which still waits for the first.
+    pub(crate) fn another(&self) -> Self {
+        self.0.shared.permits[self.0.partition.index()].fetch_add(1, SeqCst);
+        Self(self.0.clone())
+    }
 }
 
 /// The claim of a permit. A ticket does not keep the partition from being handed over.

@@ -115,4 +115,5 @@ async fn a_failure_during_a_handover_ends_a_release_too() {
     run.lanes[0].over = true;
     stage.lanes.complete_run(Run { goes_on: false, ..run });
     assert_eq!(stage.waiting(), [(1, "other"), (5, "retry")]);
+    assert!(stage.writes.iter().all(|write| write.origin.permit.is_some()), "a drain grants no new ones");
 }
