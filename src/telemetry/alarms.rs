@@ -216,13 +216,19 @@ impl MonitoringConfig {
         };
         let active =
             || census.handlers.iter().filter(|(id, _)| !paused.contains(id)).map(|(_, backlog)| backlog);
-        let sum = |count: fn(&Backlog) -> u64| active().map(count).sum();
+        let sum = |count: fn(&Backlog) -> u64| active().map(count).sum::<u64>();
         let is_active = |stall: &Stall| !paused.contains(&stall.handler);
         let undelivered = || census.undelivered.values().filter(|stall| is_active(stall));
         let (outages, missing): (Vec<_>, _) = reported.into_iter().partition(|stall| stall.cause.is_outage());
         let outages = one_per_handler(outages.into_iter().filter(is_active));
+        let throttled =
+            census.throttled.iter().filter(|(id, _)| !paused.contains(id)).map(|(_, count)| count).sum();
         let thresholds = [
-            of(AlarmKind::Pending, sum(|backlog| backlog.pending.value), self.max_pending),
+            of(
+                AlarmKind::Pending,
+                sum(|backlog| backlog.pending.value).saturating_sub(throttled),
+                self.max_pending,
+            ),
             of(AlarmKind::Retrying, sum(|backlog| backlog.retrying.value), self.max_retrying),
             of(AlarmKind::Failed, census.total.failed.value + census.dead_letters.value, self.max_failed),
             of_age(

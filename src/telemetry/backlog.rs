@@ -110,6 +110,8 @@ pub struct Census {
     pub(crate) blocked_keys: Count,
     /// The records that have used up their retries, whether they wait for a late one or are in its call.
     pub(crate) exhausted: u64,
+    /// The pending records that wait for the rate of an account and are not due, by handler. They raise no alarm.
+    pub(crate) throttled: BTreeMap<Name, u64>,
     /// The periodic events whose tick is due but not scheduled. The store leaves it to its caller.
     pub(crate) overdue_schedules: u64,
     /// The longest wait of an unroutable or undecodable record. Claimed mode stores no such time, so it is the
@@ -120,6 +122,11 @@ pub struct Census {
 }
 
 impl Census {
+    pub(crate) fn add_throttled(&mut self, handler: &Name, count: u64) {
+        self.add(handler, Stage::Pending, count, None);
+        *self.throttled.entry(handler.clone()).or_default() += count;
+    }
+
     pub(crate) fn add(&mut self, handler: &Name, stage: Stage, count: u64, ready_for: Option<Duration>) {
         for backlog in [&mut self.total, self.handlers.entry(handler.clone()).or_default()] {
             backlog.of(stage).value += count;

@@ -44,6 +44,10 @@ impl MonitorStore for MemoryStore {
             for (_, row) in outbox.records.all() {
                 let Some(stage) = row.stage(now) else { continue };
                 let overdue = row.next_attempt.and_then(|at| now.checked_duration_since(at));
+                if overdue.is_none() && row.is_throttled() {
+                    census.add_throttled(&row.new.handler, 1);
+                    continue;
+                }
                 let age = now.saturating_duration_since(row.waiting_since);
                 let ready_for = overdue.or(row.is_deferred().then_some(age));
                 census.add(&row.new.handler, stage, 1, ready_for);

@@ -16,7 +16,7 @@ use crate::{
         record::{Delivery, Lane, NewRecord, Record, RecordId, Status, Undelivered, failing::FailingSince},
     },
     partition::{Partition, PartitionSet},
-    store::{DEFERRED, RETURNED_BY_A_STEP, stage::stage},
+    store::{DEFERRED, RETURNED_BY_A_STEP, THROTTLED, stage::stage},
     telemetry::backlog::Stage,
 };
 
@@ -94,11 +94,20 @@ impl Row {
         )
     }
 
-    /// Whether its handler has deferred it, for another reason than the rate of an account.
+    /// Whether its handler has deferred it.
     pub(super) fn is_deferred(&self) -> bool {
+        self.waits_with(DEFERRED)
+    }
+
+    /// Whether it waits for the rate of its account.
+    pub(super) fn is_throttled(&self) -> bool {
+        self.waits_with(THROTTLED)
+    }
+
+    fn waits_with(&self, error: &str) -> bool {
         self.status == Status::Delayed
             && self.lock_owner.is_none()
-            && self.last_error.as_deref() == Some(DEFERRED)
+            && self.last_error.as_deref() == Some(error)
     }
 
     /// Keeps the due time of a record that was never tried, before that is overwritten.

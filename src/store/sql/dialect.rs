@@ -160,7 +160,7 @@ impl Dialect {
                     ("outbox", _) => sql.push_str(&tables.quoted(self.quote)),
                     ("held", _) => sql.push_str(&held()),
                     ("deferred", _) => sql.extend(["'", DEFERRED, "', '", THROTTLED, "'"]),
-                    ("throttled", _) => sql.extend(["'", THROTTLED, "'"]),
+                    ("throttled", _) => sql.extend(["lock_owner IS NULL AND last_error = '", THROTTLED, "'"]),
                     ("exhausted", _) => sql.extend(["last_error LIKE '", EXHAUSTED, "%'"]),
                     ("index", _) => sql.push_str(tables.prefix()),
                     (_, Some(fragment)) => sql.push_str(fragment),

@@ -10,7 +10,7 @@ use std::{
 
 use keylane::{
     CircuitBreaker, Config, Delivery, Handler, HandlerError, Mode, Registration, Signal,
-    admin::{Filter, Stage as State, Status},
+    admin::{AlarmKind, Filter, Stage as State, Status},
     handler::Rate,
     inner::conditions::{Conditions, Passage, Written},
     memory::Fault,
@@ -106,6 +106,11 @@ pub(crate) async fn a_waiting_record_is_explained_raises_no_alarm_and_can_be_rep
     let backlog = admin.overview().await.unwrap().backlog;
     assert_eq!((backlog.pending.value, backlog.retrying.value), (1, 0));
     assert!(backlog.oldest_ready.unwrap_or_default() < Duration::from_millis(2), "{backlog:?}");
+    let mut strict = stage.config.clone();
+    strict.monitoring.max_pending = 0;
+    let observer = stage.builder().await.config(strict).build().await.unwrap();
+    let alarms = observer.admin().overview().await.unwrap().alarms;
+    assert!(alarms.iter().all(|alarm| alarm.kind != AlarmKind::Pending), "{alarms:?}");
     assert!(admin.stopped_lanes(&Filter::all(), 0, 10).await.unwrap().is_empty());
     let (_, running) = stage.run([shop.handler("ship")]).await;
     let waiting = admin.records(State::Pending, &Filter::all(), 0, 1).await.unwrap().items[0].id;

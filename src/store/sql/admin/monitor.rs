@@ -96,12 +96,15 @@ impl<D: Driver> MonitorStore for SqlStore<D> {
             if matches!((&*row.text(0), &*row.text(4)), ("unroutable", _) | ("held", "due" | "soon")) {
                 census.oldest_unroutable = census.oldest_unroutable.max(Some(micros(row.int(5))));
             }
+            if row.text(0) == "throttled" {
+                census.add_throttled(&row.text(1).into(), row.int(2) as u64);
+            }
             let Some(stage) = Stage::ALL.into_iter().find(|stage| stage.as_str() == row.text(0)) else {
                 continue;
             };
             let ready_for = match &*row.text(4) {
                 "pending" | "due" => Some(micros(row.int(3))),
-                // These wait for their turn, and have been ready all along unless a rate delays them.
+                // These wait for their turn, and have been ready all along.
                 "soon" if stage == Stage::Pending => Some(micros(row.int(5))),
                 _ => None,
             };
