@@ -145,7 +145,8 @@ impl OfHandler {
             // Without an order, each record stands for itself.
             Mode::Claimed => delivery.id.cast_unsigned(),
         };
-        let latest = origin.elapsed() + LONGEST_SLEEP.min(self.entry.timeout / 4);
+        let longest = LONGEST_SLEEP.min(self.entry.timeout / 4);
+        let latest = origin.elapsed() + longest;
         let shared = self.shared.account(name, rate);
         // The lock is held during a reservation, so the account's other calls wait for its turns and send none of their own.
         let mut account = shared.lock().await;
@@ -166,9 +167,11 @@ impl OfHandler {
                 }
                 Need::Turn(turn) if account.awaits(key, turn, now) => {
                     let permits = self.sleepers.try_acquire().ok().zip(sleepers.try_acquire().ok());
-                    let Some(_permits) = permits.filter(|_| turn <= latest) else {
-                        return Err(throttled(turn - now));
-                    };
+                    let Some(_permits) = permits else { return Err(throttled(turn - now)) };
+                    if turn > latest {
+                        // It returns early and sleeps for the rest, because a turn soon expires.
+                        return Err(throttled((turn - now).saturating_sub(longest / 2)));
+                    }
                     drop(account);
                     sleep_until(*origin + turn).await;
                     account = shared.lock().await;

@@ -15,6 +15,9 @@ use super::{
 /// The longest time for which a record is deferred, and so the time that a raised limit can take to reach it.
 const LONGEST_DELAY: Duration = Duration::from_secs(3_600);
 
+/// For how long one key may take all turns while others wait. A change of keys costs round trips, which a high rate would feel.
+const STREAK: Duration = Duration::from_secs(1);
+
 /// What a call needs before it may begin.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Need {
@@ -29,12 +32,12 @@ pub(crate) enum Need {
 pub(crate) struct Account {
     rate: Rate,
     turns: Turns,
-    /// The last turn for which a record has waited.
-    awaited: Option<Duration>,
+    /// The last turn for which a record has waited, and a hash of its key.
+    awaited: Option<(Duration, u64)>,
     /// When the last record of the queue returns.
     queue_ends: Duration,
-    /// A hash of the key that had the last turn.
-    last_key: Option<u64>,
+    /// A hash of the key that had the last turn, and since when it has had them all.
+    last_key: Option<(u64, Duration)>,
     operator_retries: u64,
 }
 
@@ -50,7 +53,7 @@ impl Account {
         self.turns.failed();
         if self.turns.is_due(now, |most| most) {
             self.turns.take();
-            self.last_key = Some(key);
+            self.last_key = self.last_key.filter(|(last, _)| *last == key).or(Some((key, now)));
             return Need::Nothing;
         }
         match self.turns.request() {
@@ -75,13 +78,15 @@ impl Account {
         }
     }
 
-    /// Whether a record of this key is the one to wait for the turn. A key that had the last turn gives way to the queue, or its
+    /// Whether a record of this key is the one to wait for the turn. After its streak, a key gives way to the queue, or its
     /// backlog would starve the account's other keys.
     pub(crate) fn awaits(&mut self, key: u64, turn: Duration, now: Duration) -> bool {
-        let gives_way = self.last_key == Some(key) && self.queue_ends > now;
-        let awaits = self.awaited != Some(turn) && !gives_way && turn <= now + LONGEST_DELAY;
+        let has_had_streak = self.last_key.is_some_and(|(last, since)| last == key && turn >= since + STREAK);
+        let gives_way = has_had_streak && self.queue_ends > now;
+        let is_taken = self.awaited.is_some_and(|(awaited, by)| awaited == turn && by != key);
+        let awaits = !is_taken && !gives_way && turn <= now + LONGEST_DELAY;
         if awaits {
-            self.awaited = Some(turn);
+            self.awaited = Some((turn, key));
         }
         awaits
     }
@@ -132,10 +137,11 @@ mod tests {
     }
 
     #[test]
-    fn a_key_gives_way_to_the_queue() {
+    fn a_key_gives_way_to_the_queue_after_its_streak() {
         let mut account = busy();
         account.enqueue(NOW + HALF, NOW, 0.0);
-        assert!(!account.awaits(1, NOW + HALF, NOW) && account.awaits(2, NOW + HALF, NOW));
+        assert!(account.awaits(1, NOW + HALF, NOW));
+        assert!(!account.awaits(1, NOW + STREAK, NOW) && account.awaits(2, NOW + STREAK, NOW));
     }
 
     #[test]
