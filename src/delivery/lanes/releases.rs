@@ -59,6 +59,8 @@ pub(super) struct Releases {
     small: BTreeSet<Lane>,
     /// When steps were last asked for. Written by `due`.
     last_step: Option<Instant>,
+    /// The last lane that took a step. The next steps begin after it, or lanes that keep beginning anew would starve the others.
+    last_lane: Option<Lane>,
     /// The last pause, and until when it is kept, because others seem idle between two fetches. Written by
     /// `due`.
     paced: Option<(Duration, Instant)>,
@@ -130,7 +132,10 @@ impl Releases {
         let is_due = |lane: &Lane, release: &Release| {
             release.seen && !release.asked && few_left(lane, release.step / 2)
         };
-        let mut due = self.lanes.iter_mut().filter(|(lane, release)| is_due(lane, release)).peekable();
+        let due = self.lanes.iter_mut().filter(|(lane, release)| is_due(lane, release));
+        let (later, earlier): (Vec<_>, Vec<_>) =
+            due.partition(|(lane, _)| Some(*lane) > self.last_lane.as_ref());
+        let mut due = later.into_iter().chain(earlier).peekable();
         if !pause.is_zero() {
             self.paced = Some((pause, now + pause));
         }
@@ -147,6 +152,7 @@ impl Releases {
             (lane.clone(), release.record, release.step)
         });
         let due: Vec<_> = due.collect();
+        self.last_lane = due.last().map(|(lane, ..)| lane.clone());
         // The lanes of a former group still share their stop, so a step of one moves them all.
         let shared =
             self.lanes.values_mut().filter(|release| due.iter().any(|(_, of, _)| *of == release.record));
@@ -259,6 +265,26 @@ mod tests {
         let mut releases = Releases::default();
         releases.take_list(&listed(20), &all(), |_| true);
         assert_eq!(releases.of(&lane()), None);
+    }
+
+    #[test]
+    fn lanes_take_their_steps_in_turn() {
+        let mut releases = Releases::default();
+        let of = |record: RecordId| Stop {
+            lane: Lane { key: format!("{record:02}").into(), ..lane() },
+            record,
+            ..listed(0)[0].clone()
+        };
+        let mut stepped = BTreeSet::new();
+        for _ in 0..2 {
+            releases.take_list(&Vec::from_iter((1..=30).map(of)), &all(), |_| false);
+            releases.see(PartitionSet::ALL);
+            for (lane, record) in due(&mut releases, |_, _| true) {
+                releases.step_ends(&lane);
+                stepped.insert(record);
+            }
+        }
+        assert_eq!(stepped.len(), 30);
     }
 
     #[test]
