@@ -1,6 +1,6 @@
 //! The events of a history: one event per line.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use serde::{Deserialize, Serialize};
 use uuid::Uuid;
@@ -332,6 +332,11 @@ pub enum What {
     LeaseLapsed {
         /// The instance.
         instance: String,
+    },
+    /// This worker starts without handlers that another build has.
+    Lacks {
+        /// Their ids.
+        handlers: BTreeSet<String>,
     },
     /// The limits that follow from this process's own settings. For it, they replace those of [`Expect`](crate::Expect).
     Limits {

@@ -4,6 +4,7 @@
 //! faults. Of a thing that has ended it keeps only the id, so that memory does not grow with the history.
 //! Each open thing keeps its lines, and a violation shows exactly these lines.
 
+mod absences;
 mod calls;
 mod cancellations;
 mod claims;
@@ -78,6 +79,7 @@ pub struct Judge {
     names: Names,
     writers: Writers,
     dedup: Dedup,
+    absences: absences::Absences,
     deletions: deletions::Deletions,
     operations: operations::Operations,
     changes: joins::Changes,
@@ -136,6 +138,7 @@ impl Judge {
             reached: BTreeMap::new(),
             writers: Writers::default(),
             dedup: Dedup::default(),
+            absences: Default::default(),
             deletions: Default::default(),
             operations: Default::default(),
             changes: Default::default(),
@@ -179,6 +182,7 @@ impl Judge {
         self.report.events += 1;
         let line = Arc::new(Numbered { position: self.report.events, event: event.clone() });
         self.forgets.trim(event.at);
+        self.follow_absences(&line);
         self.judge_deletions(&line)?;
         self.judge_operations(&line)?;
         self.judge_joins(&line)?;
@@ -213,7 +217,7 @@ impl Judge {
             What::CallCancelled { .. } | What::ShutdownForced { .. } => self.of_cancellations(line),
             What::Stopping | What::Ejected { .. } => self.of_cancellations(line),
             What::Unwritable { .. } | What::LaneLocked { .. } | What::MetOutage { .. } => Ok(()),
-            What::Deleting { .. } | What::Deleted => Ok(()),
+            What::Deleting { .. } | What::Deleted | What::Lacks { .. } => Ok(()),
             What::Paused { .. } | What::Resuming | What::Starting | What::Started => Ok(()),
             What::Operating | What::Repaired { .. } | What::Retired { .. } => Ok(()),
             What::Stored { .. } => self.stored(line),

@@ -32,9 +32,7 @@ pub(crate) fn of<DB: Backend>(
     start: Start,
     pool: &DB::Pool,
 ) -> Vec<Registration> {
-    let there =
-        |handler: &&HandlerPlan| start.all || if start.second { handler.builds.1 } else { handler.builds.0 };
-    let all = plan.handlers.iter().filter(there);
+    let all = plan.handlers.iter().filter(|handler| start.has(handler));
     let all = all.flat_map(|handler| {
         let handler = &in_build(handler, plan, start);
         let mut both = match plan.habits.versions && start.is_latest() {

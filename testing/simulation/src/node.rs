@@ -1,6 +1,7 @@
 //! A process: a separate runtime and clock.
 
 use std::{
+    collections::BTreeSet,
     sync::{
         Arc, Mutex, MutexGuard, OnceLock, PoisonError,
         atomic::{AtomicBool, AtomicU64, Ordering::Relaxed},
@@ -18,8 +19,16 @@ use keylane_checker::{Invariant, Violation, What};
 use tokio::{runtime::Runtime, time::Instant};
 
 use crate::{
-    backend::Backend, client::Client, features::first_id, handlers, panics::panicking, plan::Plan,
-    shared::Shared, stray::Kept, time::TRUE, timing, writer,
+    backend::Backend,
+    client::Client,
+    features::first_id,
+    handlers,
+    panics::panicking,
+    plan::{HandlerPlan, Plan},
+    shared::Shared,
+    stray::Kept,
+    time::TRUE,
+    timing, writer,
 };
 
 pub(crate) const TROUBLE: &str = "failed statement or lapsed lease";
@@ -123,6 +132,10 @@ pub(crate) struct Start {
 }
 
 impl Start {
+    pub(crate) fn has(self, handler: &HandlerPlan) -> bool {
+        self.all || if self.second { handler.builds.1 } else { handler.builds.0 }
+    }
+
     /// Whether the process has all that the second build has added.
     pub(crate) fn is_latest(self) -> bool {
         self.second || self.all
@@ -194,6 +207,12 @@ impl Node {
         });
         let runtime = runtime(world.seed_of(&process.name), world.server.is_none());
         process.note(own_plan.limits());
+        let lacked = plan.handlers.iter().filter(|handler| node.is_some() && !start.has(handler));
+        if let Some(handlers) =
+            Some(BTreeSet::from_iter(lacked.map(|it| it.id.clone()))).filter(|it| !it.is_empty())
+        {
+            process.note(What::Lacks { handlers });
+        }
         runtime.spawn(run::<DB>(Arc::clone(&process), own_plan, start));
         Self {
             process,

@@ -77,6 +77,8 @@ pub(super) struct Record {
     pub(super) expires: bool,
     /// Whether it has no order with the records of other handlers, because its key had not adopted the group yet.
     pub(super) ungrouped: bool,
+    /// Whether its lane went on for the other handlers, because no worker had its own for too long.
+    pub(super) is_left_behind: bool,
     /// A later record that was called after this one's last failure, which must then be its last.
     pub(super) overtaken: Option<Line>,
     /// Whether no record waits for it, because a failover has lost its end or its lane went on without it.
@@ -122,6 +124,7 @@ impl Record {
             later: status == Status::Delayed,
             expires: false,
             ungrouped: false,
+            is_left_behind: false,
             overtaken: None,
             exempt: false,
             person: None,

@@ -144,7 +144,7 @@ impl Writers {
 impl Judge {
     /// Whether the first record must come before the second, if its position in the lane is lower.
     pub(super) fn precedes(&self, first: &Record, second: &Record) -> bool {
-        if first.handler != second.handler && (first.ungrouped || second.ungrouped) {
+        if first.handler != second.handler && (first.ungrouped || second.ungrouped || first.is_left_behind) {
             return false;
         }
         self.expect.order == Order::Strict && self.has_rows()

@@ -178,3 +178,21 @@ fn a_new_record_overlaps_only_another_members_deleted_record_that_predates_the_g
     let late = stored(erased(old()), PAID).attempt(1, PAID, 1).attempt(2, PLACED, 1);
     assert_eq!(judged(late), rejected, "the call in flight is of the new record");
 }
+
+#[test]
+fn a_member_is_overtaken_only_after_no_worker_has_had_it_for_thirty_seconds() {
+    let overtaken_after = |seconds: u64, canary_until: Option<u64>| {
+        let mut history =
+            two_events().row(PLACED).row(PAID).then(What::Lacks { handlers: ["placed".to_owned()].into() });
+        if let Some(until) = canary_until {
+            history = history.then(What::LeaseUntil { instance: "b".to_owned(), until: u64::MAX });
+            let renewal = history.0.last_mut().unwrap();
+            (renewal.process, renewal.at) = ("canary".to_owned(), until * 1_000_000_000);
+        }
+        history = history.attempt(1, PAID, 1);
+        history.0.last_mut().unwrap().at = seconds * 1_000_000_000;
+        history.violates(grouped(processes())) == Some(Invariant::FirstAttempts)
+    };
+    assert!(overtaken_after(25, None) && !overtaken_after(31, None));
+    assert!(overtaken_after(31, Some(10)) && !overtaken_after(41, Some(10)));
+}
