@@ -85,6 +85,8 @@ pub(super) struct Budget {
     handlers: HotHandlers,
     /// Whether the last fetch was of a part. Parts can stay hungry indefinitely, so they take turns with the rest.
     was_part: bool,
+    /// The last partition that was fetched by itself. Hot partitions take turns too, or the lowest would starve the others.
+    last_hot: Option<Partition>,
 }
 
 impl Budget {
@@ -94,6 +96,7 @@ impl Budget {
             handlers: HotHandlers::new(config.memory().max_in_flight),
             full_since: None,
             was_part: false,
+            last_hot: None,
             hot: PartitionSet::EMPTY,
             exhausted: PartitionSet::EMPTY,
             between_steps: PartitionSet::EMPTY,
@@ -226,6 +229,9 @@ impl Budget {
         let part =
             self.hungry_part(in_memory, of_handler, ownership).filter(|_| all.is_none() || !self.was_part);
         self.was_part = part.is_some();
+        if let Some(part) = part.as_ref().filter(|part| part.handlers == Handlers::Every) {
+            self.last_hot = part.partitions.iter().next();
+        }
         if let Some(next) = part.or(all) {
             self.released = self.released.without(next.partitions);
             return if self.was_part { FetchStep::FetchPart(next) } else { FetchStep::FetchAll(next) };
@@ -306,7 +312,8 @@ impl Budget {
             let few = ownership.permits(*partition) <= low || self.released.contains(*partition);
             ownership.is_open(*partition) && few
         };
-        self.hot.without(self.exhausted).without(self.between_steps).iter().find(is_low)
+        let hungry = self.hot.without(self.exhausted).without(self.between_steps);
+        hungry.iter().filter(is_low).min_by_key(|partition| Some(*partition) <= self.last_hot)
     }
 }
 
@@ -348,6 +355,15 @@ mod tests {
             FetchStep::FetchAll(budget) | FetchStep::FetchPart(budget) => budget.partitions,
             FetchStep::CutQueues(_) | FetchStep::Wait => PartitionSet::EMPTY,
         }
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn hot_partitions_take_turns() {
+        let (mut budget, ownership, _) = with_a_hot_one();
+        let hot = PartitionSet::from_iter(["a", "b", "c"].map(Partition::of));
+        budget.cut(hot);
+        let parts = [(); 6].map(|()| fetched(&mut budget, &ownership)).into_iter().filter(|it| it.len() == 1);
+        assert_eq!(parts.fold(PartitionSet::EMPTY, PartitionSet::union), hot);
     }
 
     #[tokio::test(start_paused = true)]
