@@ -363,7 +363,7 @@ mod tests {
         let hot = PartitionSet::from_iter(["a", "b", "c"].map(Partition::of));
         budget.cut(hot);
         let parts = [(); 6].map(|()| fetched(&mut budget, &ownership)).into_iter().filter(|it| it.len() == 1);
-        assert_eq!(parts.fold(PartitionSet::EMPTY, PartitionSet::union), hot);
+        assert_eq!(parts.fold(PartitionSet::EMPTY, |all, part| all.union(part)), hot);
     }
 
     #[tokio::test(start_paused = true)]

@@ -216,7 +216,8 @@ async fn a_record_that_stops_its_lane_no_more_leaves_the_stop_of_a_later_one() {
     let mut stage = Stage::new();
     stage.fetch(1, "a");
     stage.run(retried);
-    stage.lanes.stop(LaneId(0), 2, StopReason::Blocked);
+    let permit = stage.ownership.permit(Partition::of("a")).unwrap();
+    stage.lanes.stop(LaneId(0), 2, StopReason::Blocked, &permit);
     stage.lanes.resume(LaneId(0), 1);
     assert_eq!(stage.lanes.stop_of(LaneId(0)).map(|stop| stop.record), Some(2));
     stage.lanes.resume(LaneId(0), 2);
