@@ -185,7 +185,7 @@ impl Rows {
     }
 
     pub(super) fn is_deferred(&self, id: RecordId) -> bool {
-        self.get(id).is_some_and(Row::is_deferred)
+        self.get(id).is_some_and(|row| row.is_deferred() || row.is_throttled())
     }
 
     /// Changes a row and updates the indexes. Returns false if there is no such row.

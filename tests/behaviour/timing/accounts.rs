@@ -10,7 +10,7 @@ use std::{
 
 use keylane::{
     CircuitBreaker, Config, Delivery, Handler, HandlerError, Mode, Registration, Signal,
-    admin::{AlarmKind, Filter, Stage as State, Status},
+    admin::{AlarmKind, Filter, Reason, Stage as State, Status},
     handler::Rate,
     inner::conditions::{Conditions, Passage, Written},
     memory::Fault,
@@ -114,8 +114,12 @@ pub(crate) async fn a_waiting_record_is_explained_raises_no_alarm_and_can_be_rep
     assert!(admin.stopped_lanes(&Filter::all(), 0, 10).await.unwrap().is_empty());
     let (_, running) = stage.run([shop.handler("ship")]).await;
     let waiting = admin.records(State::Pending, &Filter::all(), 0, 1).await.unwrap().items[0].id;
-    let explained = format!("{:?}", admin.explain_key("acme/1").await.unwrap());
-    assert!(explained.contains("waits for the rate of its account"), "{explained}");
+    let explained = async || admin.explain_key("acme/1").await.unwrap().remove(0);
+    while explained().await.reason == Reason::NoOwner {
+        sleep(Duration::from_millis(20)).await;
+    }
+    let message = explained().await.message;
+    assert!(message.contains("waits for the rate of its account"), "{message}");
     shop.limit.store(30_000, Relaxed);
     assert!(
         admin.replace_payload(waiting, serde_json::to_vec(&placed("acme/1", 20)).unwrap()).await.unwrap()
