@@ -100,8 +100,6 @@ pub(crate) use lookahead::LISTING_REACH;
 pub(crate) use operator::BacklogRecord;
 pub(crate) use records::{RETURNED_AT_ONCE, RETURNED_BY_A_STEP, RETURNED_FIRST, STOPS_PER_READ, sampled_ids};
 pub(crate) use row_locks::lock_timeout;
-#[cfg(any(feature = "postgres", feature = "mysql", feature = "sqlite"))]
-pub(crate) use schema::HISTORY_VERSION;
 pub(crate) use schema::{SCHEMA_VERSION, SCHEMA_VERSIONS, Script};
 pub(crate) use search::{RANKED, SEARCHED_FOR_EVENT};
 pub(crate) use stage::{DEFERRED, EXHAUSTED, NO_HANDLER, THROTTLED, is_deferral};

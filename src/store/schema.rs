@@ -19,10 +19,6 @@ pub(crate) const SCHEMA_VERSIONS: RangeInclusive<i64> = 10..=13;
 /// The schema version that this build makes: the number of its last migration.
 pub(crate) const SCHEMA_VERSION: i64 = 12;
 
-/// The version that adds the archive's last error, and the indexes for a key's history.
-#[cfg(any(feature = "postgres", feature = "mysql", feature = "sqlite"))]
-pub(crate) const HISTORY_VERSION: i64 = 12;
-
 /// A script that is run without Keylane.
 #[derive(Clone, Copy, Debug)]
 #[doc(hidden)]

@@ -48,6 +48,7 @@ const TOKENS: &[&str] = &[
     "held",
     "stage",
     "deferred",
+    "throttled",
     "token",
     "lease",
     "from",

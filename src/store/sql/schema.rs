@@ -19,7 +19,9 @@ use super::{
     },
     dialect::Family,
     driver::{Driver, Kind},
-    grants, index_build, interrupted, location, lock_order,
+    grants, index_build, interrupted,
+    key_indexes::HISTORY_VERSION,
+    location, lock_order,
     script::{for_driver, guarded, named, removal, without_indexes},
     statements::safe,
     wire::Native,
@@ -27,8 +29,8 @@ use super::{
 use crate::{
     partition::{PARTITION_COUNT, PARTITION_HASH},
     store::{
-        AuditStore, Completed, ErrorClass, HISTORY_VERSION, Rights, SCHEMA_VERSION, SCHEMA_VERSIONS,
-        SchemaError, SchemaStore, Script, StoreError,
+        AuditStore, Completed, ErrorClass, Rights, SCHEMA_VERSION, SCHEMA_VERSIONS, SchemaError, SchemaStore,
+        Script, StoreError,
         location::{Elsewhere, Location},
     },
 };

@@ -7,7 +7,7 @@ use crate::{
     model::record::{Status, Undelivered},
     partition::Partition,
     store::{
-        HISTORY_VERSION, HistoryRecord, KeyHistoryStore, KeySearch, RecordOutcome, StoreError,
+        HistoryRecord, KeyHistoryStore, KeySearch, RecordOutcome, StoreError,
         key_history::real_error,
         sql::{
             SqlStore,
@@ -17,6 +17,7 @@ use crate::{
                 Kind::{self, Int, Text},
                 Row, Value,
             },
+            key_indexes::HISTORY_VERSION,
             reused_ids::of_events,
             statements::{fill, safe},
         },
