@@ -84,7 +84,9 @@ impl Judge {
                 continue;
             }
             let cause = met.get(&called.id).copied().filter(|_| *end != End::Refused);
-            let first = || Failures { first: cause, ..Failures::default() };
+            // A failover can bring back a completed record, whose earlier failures are forgotten here.
+            let has_other_causes = self.records.get(called.id).is_some_and(|record| record.attempts > 0);
+            let first = || Failures { first: cause, has_other_causes, ..Failures::default() };
             let failures = self.outages.records.entry((called.id, called.event)).or_insert_with(first);
             failures.has_other_causes |= cause.is_none() || cause != failures.first;
             failures.unwritten = cause.map(|outage| (outage, Arc::clone(line)));

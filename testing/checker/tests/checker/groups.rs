@@ -191,7 +191,8 @@ fn a_member_is_overtaken_only_after_no_worker_has_had_it_for_thirty_seconds() {
         }
         history = history.attempt(1, PAID, 1);
         history.0.last_mut().unwrap().at = seconds * 1_000_000_000;
-        history.violates(grouped(processes())) == Some(Invariant::FirstAttempts)
+        caught(&history, grouped(Expect { ownership: false, ..Expect::default() }))
+            == Some(Invariant::FirstAttempts)
     };
     assert!(overtaken_after(25, None) && !overtaken_after(31, None));
     assert!(overtaken_after(31, Some(10)) && !overtaken_after(41, Some(10)));
