@@ -7,12 +7,10 @@ use super::{
     dialect::Family,
     driver::{Driver, Kind},
     schema::MIGRATION_LIMIT,
+    script::HISTORY_VERSION,
     statements::{filled, safe, together},
 };
 use crate::store::StoreError;
-
-/// The version that adds the archive's last error, and the indexes for a key's history.
-pub(super) const HISTORY_VERSION: i64 = 12;
 
 /// Each paragraph of these is sent separately, because a concurrent build cannot run in a transaction.
 const BEFORE: &str = include_str!("scripts/before_key_index.sql");

@@ -19,10 +19,8 @@ use super::{
     },
     dialect::Family,
     driver::{Driver, Kind},
-    grants, index_build, interrupted,
-    key_indexes::HISTORY_VERSION,
-    location, lock_order,
-    script::{for_driver, guarded, named, removal, without_indexes},
+    grants, index_build, interrupted, location, lock_order,
+    script::{HISTORY_VERSION, for_driver, guarded, named, removal, without_indexes},
     statements::safe,
     wire::Native,
 };

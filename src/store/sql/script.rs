@@ -126,6 +126,9 @@ fn effect_on_sqlite(line: &str) -> Option<String> {
     Some(format!("\n    AND EXISTS (SELECT 1 FROM {catalog} WHERE name = '{name}')"))
 }
 
+/// The version that adds the archive's last error, and the indexes for a key's history.
+pub(super) const HISTORY_VERSION: i64 = 12;
+
 /// Migration 12 of SQLite without its indexes.
 pub(super) fn without_indexes(migration: &str) -> String {
     migration.lines().filter(|line| !line.starts_with("CREATE INDEX")).flat_map(|line| [line, "\n"]).collect()
