@@ -245,8 +245,9 @@ impl<'a> FailedAttempt<'a> {
         if !self.may_fall_back(took, active) {
             return ControlFlow::Break(self.skip_fallback(active));
         }
+        let failure = self.for_fallback(took);
         context.observers.emit(Signal::FallbackTaken { record: record.delivery.id, lane: record.lane() });
-        let call = pin!(fall_back(fallback, record, self.for_fallback(took), (entry, context)));
+        let call = pin!(fall_back(fallback, record, failure, (entry, context)));
         let Some(called) = active.wait(context.while_claimed(&[record], call)).await else {
             return ControlFlow::Break(Outcome::Lost);
         };
