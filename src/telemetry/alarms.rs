@@ -20,7 +20,8 @@ pub(super) const LIST_RETRYING: &str = "list such records with `keylane failed l
 #[serde(default, deny_unknown_fields)]
 #[non_exhaustive]
 pub struct MonitoringConfig {
-    /// More pending records raise an alarm. Default 1000, at most 1,000,000.
+    /// More pending records raise an alarm. Those that wait for an account's rate count once they are due.
+    /// Default 1000, at most 1,000,000.
     pub max_pending: u64,
     /// More retrying records raise an alarm. Default 100, at most 1,000,000.
     pub max_retrying: u64,

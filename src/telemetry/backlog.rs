@@ -28,7 +28,7 @@ impl fmt::Display for Count {
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Backlog {
-    /// Ready for delivery. In partitioned mode this includes records in flight.
+    /// Ready for delivery, or deferred. In partitioned mode this includes records in flight.
     pub pending: Count,
     /// Waiting for another attempt.
     pub retrying: Count,
@@ -48,7 +48,7 @@ pub struct Backlog {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum Stage {
-    /// It is ready for delivery.
+    /// It is ready for delivery, or deferred.
     Pending,
     /// It waits for another attempt.
     Retrying,
