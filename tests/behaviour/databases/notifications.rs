@@ -342,7 +342,11 @@ async fn postgres_only_the_owner_of_a_written_partition_fetches() {
             .find(|key| of_second.contains(Partition::of(key)) == second)
             .unwrap()
     };
-    let (quiet, busy, silent) = (key(false), key(true), producer(&stage).await);
+    // Otherwise `schedule` would announce both keys.
+    let mut unannounced = config(&stage);
+    unannounced.database.notifications = false;
+    let silent = stage.builder().await.config(unannounced).build().await.unwrap();
+    let (quiet, busy) = (key(false), key(true));
     let mut number = 0;
     // The fetches that follow the handover may find the first ones.
     eventually("a record that is left alone", async || {
