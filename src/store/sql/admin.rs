@@ -110,7 +110,7 @@ impl<D: Driver> AdminStore for SqlStore<D> {
                 begin::<D>(&mut conn).await?;
                 let named = [("{ids}", list(ids.iter().copied()))];
                 let lock = fill(&self.sql.lock_failed, &named);
-                let rows = query::<D>(&mut conn, lock, Vec::new(), &[Kind::Int]).await?;
+                let rows = D::query_text(&mut conn, lock, &[Kind::Int]).await?;
                 let failed: BTreeSet<RecordId> = rows.iter().map(|row| row.int(0)).collect();
                 if !failed.is_empty() {
                     let failed_ids = [("{ids}", list(failed.iter().copied()))];

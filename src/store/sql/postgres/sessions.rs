@@ -62,9 +62,9 @@ fn settings(session: Session) -> String {
         "SET statement_timeout = {timeout}; SET idle_in_transaction_session_timeout = {timeout}; \
          SET default_transaction_isolation = 'read committed'; "
     );
-    // The statistics of a queue table are always wrong: read the index in order in spite of them, plan
-    // once, and never compile.
-    let switches = ["enable_seqscan", "enable_bitmapscan", "enable_sort", "jit"].map(|name| (name, "off"));
+    // The statistics of a queue table are always wrong: never compile, read the index in order in spite of them, and plan once.
+    sql += "SET jit = off; ";
+    let switches = ["enable_seqscan", "enable_bitmapscan", "enable_sort"].map(|name| (name, "off"));
     for (name, value) in switches.into_iter().chain([("plan_cache_mode", "force_generic_plan")]) {
         sql += &format!("SET {name} = {}; ", if session.role == Role::Control { "DEFAULT" } else { value });
     }
