@@ -38,6 +38,9 @@ const BESIDE_LONG_CALLS: usize = 4_000;
 const AFTER_IMPORT: Duration = Duration::from_secs(8);
 const MAILS_AT_ONCE: usize = 100_000;
 const OPEN_RECORDS: usize = 300_000;
+const DUE_PER_RECORDS: usize = 5;
+/// Beside a backlog that fetches leave out, orders arrive for 24 s, which includes two searches for repaired records.
+const BESIDE_EXCLUDED: usize = 2_400;
 const HOT_KEYS: usize = 20;
 const HOT_RECORDS: usize = 200_000;
 
@@ -49,6 +52,10 @@ enum Backlog {
     ThrottledMember,
     ThrottledHandler,
     PausedHandler,
+    /// Like the three above, but they are a fifth as many, were delayed, and are all due.
+    DueMember,
+    DueHandler,
+    DuePaused,
     /// Their handler is paused, and orders arrive until an operator has discarded them all.
     Discard,
     /// They have few keys, one after another.
@@ -63,6 +70,13 @@ enum Backlog {
     LongCalls,
     /// The same while a fourth joins.
     Join,
+}
+
+impl Backlog {
+    const DUE: [Self; 3] = [Self::DueMember, Self::DueHandler, Self::DuePaused];
+    /// A new worker passes these once before it finds what lies behind them.
+    const EXCLUDED: [Self; 4] =
+        [Self::ThrottledHandler, Self::PausedHandler, Self::DueHandler, Self::DuePaused];
 }
 
 #[derive(Serialize, Deserialize, OutboxEvent)]
@@ -95,10 +109,11 @@ async fn main() -> anyhow::Result<()> {
     let size: usize = arguments.next().map_or(Ok(200_000), |text| text.parse())?;
     let named = Vec::from_iter(arguments);
     let many_keys = [Backlog::ThrottledMember, Backlog::ThrottledHandler, Backlog::PausedHandler];
-    let tables: [(&[Backlog], usize, usize); 7] = [
+    let tables: [(&[Backlog], usize, usize); 8] = [
         (&[Backlog::None, Backlog::LongCalls, Backlog::Join], 0, 1),
         (&[Backlog::HotKeys], HOT_RECORDS, HOT_RECORDS / HOT_KEYS),
         (&many_keys, size, 1),
+        (&Backlog::DUE, size / DUE_PER_RECORDS, 1),
         (&[Backlog::Discard], size, 1),
         (&[Backlog::Import], size, 1),
         (if url.starts_with("postgres") { &[Backlog::StaleStatistics] } else { &[] }, size, 1),
@@ -112,10 +127,14 @@ async fn main() -> anyhow::Result<()> {
             for _ in 0..RUNS {
                 runs.push(on_database(&url, *backlog, (!is_filled).then_some(&mails)).await?);
                 is_filled = many_keys.contains(backlog)
+                    || Backlog::DUE.contains(backlog)
                     || matches!(backlog, Backlog::HotKeys | Backlog::StaleStatistics);
             }
-            let [p50, p99, rate] = summary(runs);
+            let [p50, p99, rate, first_pass] = summary(runs);
             println!("{backlog:?}: p50 {p50} ms, p99 {p99} ms, {rate} mails/s");
+            if Backlog::EXCLUDED.contains(backlog) {
+                println!("  after a first pass of {first_pass} ms");
+            }
         }
     }
     for workload in tenants::Workload::ALL {
@@ -169,7 +188,7 @@ async fn with_tenants(url: &str, workload: tenants::Workload, size: usize) -> an
 }
 
 /// Without `mails`, it runs on the table of the previous run.
-async fn on_database(url: &str, backlog: Backlog, mails: Option<&[Mail]>) -> anyhow::Result<[u128; 3]> {
+async fn on_database(url: &str, backlog: Backlog, mails: Option<&[Mail]>) -> anyhow::Result<[u128; 4]> {
     // The first run has no table to empty.
     let empty = sqlx::raw_sql(if mails.is_some() { "TRUNCATE keylane_isolation_record" } else { "SELECT 1" });
     if url.starts_with("postgres") {
@@ -216,11 +235,15 @@ async fn replica<DB: Database>(
     let independent = |handlers: [Registration; 2]| handlers.map(Registration::independent);
     let [order, mail] = ["order", "mail"].map(|id| handler(id, CALL));
     let handlers = match backlog {
-        Backlog::ThrottledMember | Backlog::Import | Backlog::StaleStatistics => {
+        Backlog::ThrottledMember | Backlog::DueMember | Backlog::Import | Backlog::StaleStatistics => {
             [order.group("all"), mail.group("all").rate(Rate::per_second(50))]
         }
-        Backlog::ThrottledHandler => independent([order, mail.rate(Rate::per_second(50))]),
-        Backlog::PausedHandler | Backlog::Discard | Backlog::OpenImport => independent([order, mail]),
+        Backlog::ThrottledHandler | Backlog::DueHandler => {
+            independent([order, mail.rate(Rate::per_second(50))])
+        }
+        Backlog::PausedHandler | Backlog::DuePaused | Backlog::Discard | Backlog::OpenImport => {
+            independent([order, mail])
+        }
         Backlog::None | Backlog::HotKeys => [order.group("all"), mail.group("all")],
         Backlog::LongCalls | Backlog::Join => independent([order, handler("mail", LONG_CALL)]),
     };
@@ -265,20 +288,32 @@ async fn order<DB: Database>(
     Ok(committed)
 }
 
-/// The median and the 99th percentile of the milliseconds from an order's commit to its call, and the mails per second.
-async fn run<DB: Database>(pool: &DB::Pool, backlog: Backlog, mails: &[Mail]) -> anyhow::Result<[u128; 3]> {
+/// The median and the 99th percentile of the milliseconds from an order's commit to its call, the mails per second, and the
+/// milliseconds of the first pass.
+async fn run<DB: Database>(pool: &DB::Pool, backlog: Backlog, mails: &[Mail]) -> anyhow::Result<[u128; 4]> {
     let (sender, mut calls) = mpsc::unbounded_channel();
     let outbox = replica::<DB>(pool, backlog, &sender).await?;
     outbox.migrate().await?;
     outbox.publish_handlers().await?;
-    if !matches!(backlog, Backlog::Import | Backlog::OpenImport) {
+    if Backlog::DUE.contains(&backlog) {
+        let options = ScheduleOptions::default().after(Duration::from_millis(1));
+        for mails in mails.chunks(MAILS_AT_ONCE) {
+            outbox.transaction(async |tx| outbox.schedule_all_with(tx, mails, options.clone()).await).await?;
+        }
+    } else if !matches!(backlog, Backlog::Import | Backlog::OpenImport) {
         import(&outbox, mails).await?;
     }
     outbox.admin().resume_handler("mail").await?;
-    if matches!(backlog, Backlog::PausedHandler | Backlog::Discard) {
+    if matches!(backlog, Backlog::PausedHandler | Backlog::DuePaused | Backlog::Discard) {
         outbox.admin().pause_handler("mail").await?;
     }
     let (mut running, began, mut open) = (vec![outbox.start().await?], Instant::now(), None);
+    let is_excluded = Backlog::EXCLUDED.contains(&backlog);
+    if is_excluded {
+        order(&outbox, 0..1, APART).await?;
+        while calls.recv().await.is_some_and(|(number, _)| number.is_none()) {}
+    }
+    let first_pass = began.elapsed().as_millis();
     if backlog == Backlog::Import {
         import(&outbox, mails).await?;
         sleep(AFTER_IMPORT).await;
@@ -307,7 +342,7 @@ async fn run<DB: Database>(pool: &DB::Pool, backlog: Backlog, mails: &[Mail]) ->
         println!("discarded {} mails within {:.0?}", discard.await??, began.elapsed());
         committed
     } else {
-        order(&outbox, 0..QUIET, APART).await?
+        order(&outbox, 0..if is_excluded { BESIDE_EXCLUDED } else { QUIET }, APART).await?
     };
     let (mut waits, mut sent) = (Vec::new(), 0);
     while waits.len() < committed.len()
@@ -319,5 +354,5 @@ async fn run<DB: Database>(pool: &DB::Pool, backlog: Backlog, mails: &[Mail]) ->
     let rate = sent * 1_000 / began.elapsed().as_millis();
     futures::future::join_all(running.into_iter().map(keylane::Running::shutdown)).await;
     waits.sort_unstable();
-    Ok([waits[waits.len() / 2], waits[waits.len() * 99 / 100 - 1], rate])
+    Ok([waits[waits.len() / 2], waits[waits.len() * 99 / 100 - 1], rate, first_pass])
 }

@@ -17,7 +17,7 @@ use std::{
 
 use keylane::{
     Config, Delivery, Handler, HandlerError, Outbox, OutboxBuilder, OutboxEvent, Registration,
-    partition::Partition,
+    database::Database, partition::Partition,
 };
 use serde::{Deserialize, Serialize};
 use tokio::{sync::Semaphore, task::JoinSet, time::Instant};
@@ -40,6 +40,18 @@ impl OutboxEvent for Arrival {
     fn key(&self) -> Cow<'_, str> {
         self.event.key()
     }
+}
+
+/// Who begins and commits an event's transaction.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Commit {
+    Library,
+    WithWake,
+    WithoutWake,
+}
+
+impl Commit {
+    pub(super) const ALL: [Self; 3] = [Self::Library, Self::WithWake, Self::WithoutWake];
 }
 
 /// The events of one run, by number.
@@ -99,6 +111,15 @@ impl Arrivals {
     /// time, until there are no more or [`stop`](Self::stop) is called; then waits for the commits.
     /// The first outbox schedules, and all of them are woken.
     pub(super) async fn send<E: Engine>(self: Arc<Self>, outboxes: Vec<Outbox<E>>, rate: f64) -> Result<()> {
+        self.send_by(Commit::Library, outboxes, rate).await
+    }
+
+    pub(super) async fn send_by<E: Engine>(
+        self: Arc<Self>,
+        commit: Commit,
+        outboxes: Vec<Outbox<E>>,
+        rate: f64,
+    ) -> Result<()> {
         let writers = Arc::new(Semaphore::new(E::SINGLY.iter().copied().max().unwrap_or(1)));
         let outboxes = Arc::new(outboxes);
         let start = Instant::now();
@@ -112,7 +133,12 @@ impl Arrivals {
                 (Arc::clone(&self), Arc::clone(&outboxes), Arc::clone(&writers));
             commits.spawn(async move {
                 let _writer = writers.acquire().await?;
-                arrivals.commit(&outboxes, number).await
+                match (commit, outboxes.first()) {
+                    (Commit::Library, _) | (_, None) => arrivals.commit(&outboxes, number).await,
+                    (_, Some(outbox)) => {
+                        arrivals.commit_own(outbox, number, commit == Commit::WithWake).await
+                    }
+                }
             });
             while let Some(committed) = commits.try_join_next() {
                 committed??;
@@ -130,6 +156,17 @@ impl Arrivals {
         outbox.transaction(async |tx| outbox.schedule(tx, &self.arrival(number)).await).await?;
         self.committed_now(number..number + 1);
         others.iter().for_each(Outbox::wake);
+        Ok(())
+    }
+
+    async fn commit_own<E: Engine>(&self, outbox: &Outbox<E>, number: usize, wakes: bool) -> Result<()> {
+        let mut tx = <E as Database>::begin(outbox.pool()).await?;
+        outbox.schedule(&mut tx, &self.arrival(number)).await?;
+        <E as Database>::commit_intact(tx).await?;
+        self.committed_now(number..number + 1);
+        if wakes {
+            outbox.wake();
+        }
         Ok(())
     }
 

@@ -6,9 +6,9 @@ use clap::Args;
 
 use super::{
     Engine, Result,
-    arrivals::Arrivals,
+    arrivals::{Arrivals, Commit},
     commits,
-    meter::Figure,
+    meter::{Figure, Meter},
     options::{Load, Show, Tuning, round_trip, seconds},
     plot::Histogram,
     quantile::quantile,
@@ -31,6 +31,10 @@ pub(crate) struct Options {
     /// notifications; other databases poll faster while there is traffic.
     #[arg(long)]
     pub(super) other_process: bool,
+    /// Instead: transactions that the producer begins itself, with and without `wake`, against those of the library. On
+    /// PostgreSQL the producer is another outbox.
+    #[arg(long, conflicts_with_all = ["other_process", "rtt"])]
+    pub(super) own_transactions: bool,
     /// How long to measure each rate.
     #[arg(long, default_value = "5", value_parser = seconds)]
     pub(super) seconds: Duration,
@@ -63,6 +67,8 @@ enum Way {
     Elsewhere,
     /// The instance polls every [`POLL_INTERVAL`].
     Polling,
+    /// The producer wakes the instance in this manner.
+    By(Commit),
 }
 
 /// Measures each way at each rate in turn, as many times as `--runs` says.
@@ -75,8 +81,11 @@ pub(super) async fn run<E: Engine>(stage: &Stage<E>, options: &Options) -> Resul
     if E::NOTIFIES {
         turn.insert(1, Way::Notified);
     }
+    let mut reference = Way::Polling;
     if options.other_process {
         turn = vec![Way::Elsewhere];
+    } else if options.own_transactions {
+        (turn, reference) = (Commit::ALL.map(Way::By).into(), Way::By(Commit::Library));
     }
     let runs = options.show.runs.get();
     for run in 1..=runs {
@@ -89,11 +98,11 @@ pub(super) async fn run<E: Engine>(stage: &Stage<E>, options: &Options) -> Resul
                 report.histogram(histogram);
                 measured.push((way, figures));
             }
-            let polling = measured.iter().find(|(way, _)| *way == Way::Polling).map(|(_, figures)| *figures);
-            for (way, figures) in measured.iter().filter(|(way, _)| *way != Way::Polling) {
-                let ratios = figures.iter().zip(polling.iter().flatten());
+            let of_reference = measured.iter().find(|(way, _)| *way == reference).map(|(_, figures)| figures);
+            for (way, figures) in measured.iter().filter(|(way, _)| *way != reference) {
+                let ratios = figures.iter().zip(of_reference.into_iter().flatten());
                 let ratios: Vec<Figure> = ratios.map(|(ours, theirs)| ours.over(theirs)).collect();
-                report.add_all(&format!("{way} / {} at {rate}/s", Way::Polling), &ratios);
+                report.add_all(&format!("{way} / {reference} at {rate}/s"), &ratios);
             }
         }
         turn.reverse();
@@ -106,9 +115,9 @@ pub(super) async fn run<E: Engine>(stage: &Stage<E>, options: &Options) -> Resul
     if options.other_process {
         let interval = stage.config.delivery.poll_interval;
         report.note(format!("committed by another process; polls every {interval:?}"));
-        return Ok(report);
+    } else if reference == Way::Polling {
+        report.note(format!("polling: nothing wakes the instance; it polls every {POLL_INTERVAL:?}, and sooner while there is traffic"));
     }
-    report.note(format!("polling: nothing wakes the instance; it polls every {POLL_INTERVAL:?}, and sooner while there is traffic"));
     Ok(report)
 }
 
@@ -117,28 +126,30 @@ async fn measure<E: Engine>(
     options: &Options,
     way: Way,
     rate: f64,
-) -> Result<([Figure; 5], Histogram)> {
+) -> Result<(Vec<Figure>, Histogram)> {
     stage.empty().await?;
     let arriving = |time: Duration| (rate * time.as_secs_f64()).ceil() as usize;
     let mut config = options.tuning.applied_to(stage.config.clone());
     let warm_up = match way {
         // If nothing tells of the first event, it waits for a poll.
         Way::Elsewhere => WARM_UP + config.delivery.poll_interval.mul_f64(1.1),
-        Way::Woken | Way::Notified | Way::Polling => WARM_UP,
+        _ => WARM_UP,
     };
     let (warm_up, counted) = (arriving(warm_up), arriving(options.seconds).max(2));
     let arrivals = Arrivals::new(warm_up + counted, options.load);
-    match way {
-        Way::Woken | Way::Notified | Way::Elsewhere => {}
-        Way::Polling => {
-            config.delivery.poll_interval = POLL_INTERVAL;
-            config.database.notifications = false;
-        }
+    if way == Way::Polling {
+        config.delivery.poll_interval = POLL_INTERVAL;
+        config.database.notifications = false;
     }
     let (remote, proxy) = stage.delayed(options.rtt)?;
     let outbox = arrivals.outbox(&remote, config.clone()).build().await?;
-    let running = outbox.start().await?;
+    let (running, meter) = (outbox.start().await?, Meter::<E>::open(&stage.pool).await?);
+    let start = meter.start().await?;
     match way {
+        Way::By(commit) => {
+            let producer = if E::NOTIFIES { arrivals.outbox(stage, config).build().await? } else { outbox };
+            Arc::clone(&arrivals).send_by(commit, vec![producer], rate).await?;
+        }
         // Commits bypass the proxy, which would limit their rate.
         Way::Woken if proxy.is_some() => {
             config.database.notifications = false;
@@ -154,6 +165,7 @@ async fn measure<E: Engine>(
         }
     }
     arrivals.all_entered().await?;
+    let [_, _, server, _] = meter.stop(start).await?.per_record(arrivals.len());
     running.shutdown().await;
     let left = stage.left().await?;
     if left > 0 {
@@ -165,7 +177,8 @@ async fn measure<E: Engine>(
     let arrived = Figure { name: "arrivals", unit: "events/s", value: arrivals.rate(warm_up) };
     let [p50, p90, p99, max] = [("p50", 0.5), ("p90", 0.9), ("p99", 0.99), ("max", 1.0)]
         .map(|(name, share)| Figure { name, unit: "ms", value: quantile(&millis, share) });
-    Ok(([p50, p90, p99, max, arrived], Histogram { label: format!("{way} at {rate}/s"), millis }))
+    let figures = [p50, p90, p99, max, arrived].into_iter().chain(options.own_transactions.then_some(server));
+    Ok((figures.collect(), Histogram { label: format!("{way} at {rate}/s"), millis }))
 }
 
 impl fmt::Display for Way {
@@ -175,6 +188,9 @@ impl fmt::Display for Way {
             Self::Notified => "notified",
             Self::Elsewhere => "other process",
             Self::Polling => "polling",
+            Self::By(Commit::Library) => "library",
+            Self::By(Commit::WithWake) => "with wake",
+            Self::By(Commit::WithoutWake) => "without wake",
         })
     }
 }

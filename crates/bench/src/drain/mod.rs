@@ -134,9 +134,10 @@ impl<E: Engine> Drain<'_, E> {
             // Routes and crash counts of the previous subject must not carry over.
             self.stage.set_up().await?;
         }
-        let Options { handlers, load, .. } = *self.options;
+        let (handlers, load) = (self.options.handlers_of(subject), self.options.load);
         let unused = Arc::new(Tally::new(0, 0..=0));
-        let others = self.names().skip(1).map(|name| Registration::typed(name, Count(Arc::clone(&unused))));
+        let others =
+            self.names(subject).skip(1).map(|name| Registration::typed(name, Count(Arc::clone(&unused))));
         self.stage.fill_for(others, records / handlers, |number| Event::numbered(number, load)).await?;
         if subject == Subject::Grouped {
             group::interleave(self.stage).await?;
@@ -149,8 +150,8 @@ impl<E: Engine> Drain<'_, E> {
     }
 
     /// The names of the library's handlers.
-    fn names(&self) -> impl Iterator<Item = String> {
-        let others = (1..self.options.handlers.get()).map(|number| format!("{HANDLER}-{number}"));
+    fn names(&self, subject: Subject) -> impl Iterator<Item = String> {
+        let others = (1..self.options.handlers_of(subject)).map(|number| format!("{HANDLER}-{number}"));
         iter::once(HANDLER.to_owned()).chain(others)
     }
 
@@ -191,7 +192,7 @@ impl<E: Engine> Drain<'_, E> {
         let config = self.options.tuning.applied_to(self.stage.config.clone());
         let handlers: Vec<Registration> = match subject {
             Subject::Grouped => group::members(tally),
-            _ => self.names().map(registration).collect(),
+            _ => self.names(subject).map(registration).collect(),
         };
         let running = self.remote.outbox(config, handlers, tally).await?.start().await?;
         tally.all_handled().await;

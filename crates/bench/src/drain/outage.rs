@@ -106,7 +106,7 @@ fn handlers<E: Engine>(
     tally: &Arc<Tally>,
     target: &Arc<Target>,
 ) -> Vec<Registration> {
-    let handlers = drain.names().enumerate().map(|(number, name)| {
+    let handlers = drain.names(subject).enumerate().map(|(number, name)| {
         let (count, recognizes) = (Count(Arc::clone(tally)), subject == Subject::BreakerOff);
         let handler = match number {
             0 => Registration::typed(name, Caller { target: Arc::clone(target), count, recognizes }),

@@ -150,7 +150,12 @@ impl Options {
             Subject::Loop if self.rtt.is_some() && !self.loop_only => records.min(FEW_AT_A_DISTANCE),
             _ => records,
         };
-        records.next_multiple_of(self.handlers.get())
+        records.next_multiple_of(self.handlers_of(subject))
+    }
+
+    /// The number of handlers, each of which gets a record of each event.
+    pub(super) fn handlers_of(&self, subject: Subject) -> usize {
+        if subject == Subject::With(Workload::FewFailInGroup) { 3 } else { self.handlers.get() }
     }
 }
 

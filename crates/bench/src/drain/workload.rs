@@ -15,8 +15,7 @@ use keylane::{
 };
 
 use super::{
-    Count, Curve, Drain, Engine, Event, Figure, HANDLER, Result, Subject, Tally, observing::Observing, rates,
-    watched,
+    Count, Curve, Drain, Engine, Event, Figure, Result, Subject, Tally, observing::Observing, rates, watched,
 };
 
 const RETRY_DELAY: Duration = Duration::from_millis(1);
@@ -29,6 +28,8 @@ const MAKE_DUE: &str = "UPDATE keylane_bench_record SET status = 4, next_attempt
 pub(crate) enum Workload {
     /// One call in a hundred fails once. Retries wait 1 ms.
     FewFail,
+    /// The same with three handlers of each event, which share its key's order.
+    FewFailInGroup,
     /// Every call fails once.
     AllFail,
     /// The records were delayed, and are all due.
@@ -58,8 +59,9 @@ impl Handler for Failing {
 
     async fn handle(&self, event: Event, delivery: &Delivery) -> std::result::Result<(), HandlerError> {
         let fails = match self.workload {
-            // The end of an event id is random, so failures fall on any key.
-            Workload::FewFail => delivery.attempt == 1 && is_one_in_a_hundred(delivery),
+            Workload::FewFail | Workload::FewFailInGroup => {
+                delivery.attempt == 1 && is_one_in_a_hundred(delivery)
+            }
             Workload::AllFail => delivery.attempt == 1,
             Workload::Repaired if !self.is_fixed.load(Relaxed) => {
                 return Err(HandlerError::permanent("refused"));
@@ -74,8 +76,9 @@ impl Handler for Failing {
     }
 }
 
+/// The end of an event id is random, so failures fall on any key. The record's id tells the copies of an event apart.
 fn is_one_in_a_hundred(delivery: &Delivery) -> bool {
-    (delivery.event_id.as_u128() as u32).is_multiple_of(100)
+    (delivery.event_id.as_u128() as u32).wrapping_add(delivery.id as u32).is_multiple_of(100)
 }
 
 pub(super) async fn measure<E: Engine>(
@@ -95,9 +98,11 @@ pub(super) async fn measure<E: Engine>(
     if workload == Workload::Claimed {
         config.mode = Mode::Claimed;
     }
-    let handler = Failing { workload, is_fixed: Arc::clone(&is_fixed), count: Count(Arc::clone(&tally)) };
-    let handler = Registration::typed(HANDLER, handler).retry(RetryPolicy::fixed(RETRY_DELAY));
-    let outbox = Outbox::builder(drain.remote.pool.clone()).config(config).handler(handler).build().await?;
+    let handlers = drain.names(subject).map(|name| {
+        let handler = Failing { workload, is_fixed: Arc::clone(&is_fixed), count: Count(Arc::clone(&tally)) };
+        Registration::typed(name, handler).retry(RetryPolicy::fixed(RETRY_DELAY))
+    });
+    let outbox = Outbox::builder(drain.remote.pool.clone()).config(config).handlers(handlers).build().await?;
     let blocked = if workload == Workload::Repaired { Some(block_all(drain, &outbox).await?) } else { None };
     is_fixed.store(true, Relaxed);
     let start = drain.meter.start().await?;

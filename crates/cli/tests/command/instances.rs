@@ -74,6 +74,15 @@ async fn waits_of_events_of_another_process() {
 }
 
 #[tokio::test]
+async fn waits_of_events_with_and_without_wake() {
+    let words = ["latency", "--own-transactions", "--rates", "50", "--seconds", "0.5"];
+    let lines = figures(&File::new("own").url(), &words);
+    for way in ["with wake", "without wake"] {
+        assert!(figure(&lines, &format!("{way} at 50/s"), "arrivals") > 1.0);
+    }
+}
+
+#[tokio::test]
 #[cfg_attr(not(feature = "server-tests"), ignore = "needs a server")]
 async fn an_instance_with_nothing_to_do() {
     on_postgres("idle", async |url| {
