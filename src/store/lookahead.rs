@@ -54,6 +54,15 @@ pub trait LookaheadStore: Send + Sync + 'static {
         limit: usize,
     ) -> Result<Listing, StoreError>;
 
+    /// As [`list_ready`](Self::list_ready), of the first pending record that is not in `skip`.
+    async fn first_pending(
+        &self,
+        partitions: PartitionSet,
+        skip: &[RecordId],
+        handlers: &Handlers,
+        after: RecordId,
+    ) -> Result<Listing, StoreError>;
+
     /// The records that the `picked` ones could overtake: for each of their keys and each handler, the first record that
     /// is pending or due for its first attempt, and is neither picked nor in `skip`. Records above the highest picked id
     /// are left out. Whatever reads records out of turn must ask this.

@@ -29,8 +29,14 @@ pub trait RecordStore: Send + Sync + 'static {
         pick: Pick<'_>,
     ) -> Result<Vec<Arc<Record>>, StoreError>;
 
-    /// The id of the head of these partitions, without the records in `skip`.
-    async fn find_head(&self, partitions: PartitionSet, skip: &[RecordId]) -> Result<Head, StoreError>;
+    /// The id of the head of these partitions and handlers, without the records in `skip`. It reads past the records of
+    /// other handlers.
+    async fn find_head(
+        &self,
+        partitions: PartitionSet,
+        skip: &[RecordId],
+        handlers: &Handlers,
+    ) -> Result<Head, StoreError>;
 
     /// Reads the last id, then draws the number of a transaction. `None` on a database without such numbers.
     async fn draw_number(&self) -> Result<Option<(Witness, Server)>, StoreError> {
@@ -43,7 +49,7 @@ pub trait RecordStore: Send + Sync + 'static {
     }
 
     /// Pending records of a range of ids in id order, and the horizon of the same moment. MySQL and MariaDB
-    /// also return pending records below `from`, and the ids that they have seen above the range. PostgreSQL
+    /// also return pending records below `from`, at least those of the same keys, and the ids that they have seen above the range. PostgreSQL
     /// may return no records if one of the transactions in `open` has ended.
     async fn scan_by_id(&self, scan: IdScan<'_>) -> Result<(Vec<Arc<Record>>, Horizon), StoreError>;
 

@@ -4,7 +4,7 @@ use std::{collections::BTreeSet, sync::Arc};
 
 use keylane::{
     Record, RecordId,
-    inner::{Change, IdScan, Pick},
+    inner::{Change, Handlers, IdScan, Pick},
     partition::PartitionSet,
     rules::fetch::{
         horizon::Horizon,
@@ -76,7 +76,9 @@ impl<'o, T: Target> Fetcher<'o, T> {
                 Statement::FindBystanders(of) => {
                     reading.bystanders_found(store.find_bystanders(&of).await.unwrap());
                 }
-                Statement::FindHead(of) => reading.head_found(&store.find_head(of, &skip).await.unwrap()),
+                Statement::FindHead(of) => {
+                    reading.head_found(&store.find_head(of, &skip, &Handlers::Every).await.unwrap())
+                }
                 statement @ (Statement::ScanById { .. } | Statement::ScanOthers { .. }) => {
                     let list = reading.listed(limit);
                     let pick = Pick::new(&skip, limit);

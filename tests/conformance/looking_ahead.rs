@@ -36,6 +36,16 @@ pub(crate) async fn pages_list_what_is_pending_or_due<T: Target>(outbox: &Outbox
     assert_eq!((none.rows.len(), none.listed_to, none.is_last()), (0, second.listed_to, true));
     assert_eq!(ids_of(&list([Partition::of("last")].into_iter().collect(), 0).await.rows), [ids[3]]);
 
+    for (skip, first) in [(&[][..], Some(ids[2])), (&ids[2..3], Some(ids[3])), (&ids[2..], None)] {
+        let pending = outbox.store.first_pending(PartitionSet::ALL, skip, &own, 0).await.unwrap();
+        assert_eq!((ids_of(&pending.rows), pending.is_last()), (Vec::from_iter(first), first.is_none()));
+        for partitions in
+            [PartitionSet::ALL, ["due", "it's \\ pending", "last"].map(Partition::of).into_iter().collect()]
+        {
+            assert_eq!(outbox.store.find_head(partitions, skip, &own).await.unwrap().first, first);
+        }
+    }
+
     let read = outbox.store.read_ready(&ids, usize::MAX).await.unwrap();
     assert_eq!(Vec::from_iter(read.iter().map(|record| record.delivery.id)), [ids[0], ids[2], ids[3]]);
     assert!(outbox.store.read_ready(&ids, 0).await.is_err(), "over the limit of bytes");

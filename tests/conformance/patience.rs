@@ -2,7 +2,11 @@
 
 use std::{sync::Arc, time::Duration};
 
-use keylane::{Completed, inner::StoreSettings, partition::PartitionSet};
+use keylane::{
+    Completed,
+    inner::{Handlers, StoreSettings},
+    partition::PartitionSet,
+};
 
 use crate::{
     outbox::{Outbox, promptly},
@@ -23,7 +27,7 @@ pub(crate) async fn a_read_without_an_answer_is_given_more_time_the_next_time<T:
     let mut refused = 0;
     let head = loop {
         let asked = Arc::clone(&store);
-        let reading = asked.find_head(PartitionSet::ALL, &[]);
+        let reading = asked.find_head(PartitionSet::ALL, &[], &Handlers::Every);
         tokio::pin!(reading);
         if let Ok(early) = tokio::time::timeout(call_timeout.mul_f64(1.5), &mut reading).await {
             early.expect_err("the table is locked");
@@ -40,7 +44,7 @@ pub(crate) async fn a_read_without_an_answer_is_given_more_time_the_next_time<T:
         // A busy machine may be late with the release.
         break match promptly(reading).await {
             Ok(head) => head,
-            Err(_) => promptly(store.find_head(PartitionSet::ALL, &[])).await.unwrap(),
+            Err(_) => promptly(store.find_head(PartitionSet::ALL, &[], &Handlers::Every)).await.unwrap(),
         };
     };
     assert_eq!(head.first, Some(id));

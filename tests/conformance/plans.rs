@@ -18,8 +18,8 @@ use crate::{
 
 /// Statements whose cost grows with the backlog: the name, the cases in which it does, and the reason.
 ///
-/// Four more read a partition, and are tested on a small one. `first_passed`, `key_state` and `held_behind_stops` look for keys,
-/// by which no index orders the records. InnoDB has no index of completion times for `old_completed`. Any fetch also passes the
+/// Five more read a partition, and are tested on a small one. `first_passed`, `below_of_keys`, `key_state` and `held_behind_stops` look
+/// for keys, by which no index orders the records. InnoDB has no index of completion times for `old_completed`. Any fetch also passes the
 /// records of the handlers that it excludes, and on PostgreSQL `fetch_due` sorts a partition's records with the same due time.
 const MUST_GROW: &[(&str, &str, &str)] = &[
     (

@@ -4,7 +4,7 @@ use std::{sync::Arc, time::Duration};
 
 use keylane::{
     Completed, OnFailure, Record, RecordId,
-    inner::{Change, Due, IdScan, NewRecord, Pick},
+    inner::{Change, Due, Handlers, IdScan, NewRecord, Pick},
     partition::PartitionSet,
     rules::fetch::horizon::{Head, Horizon},
 };
@@ -35,7 +35,7 @@ async fn scan<T: Target>(outbox: &Outbox<T>, scan: IdScan<'_>) -> Vec<RecordId> 
 }
 
 async fn head<T: Target>(outbox: &Outbox<T>, partitions: PartitionSet) -> Head {
-    outbox.store.find_head(partitions, &[]).await.unwrap()
+    outbox.store.find_head(partitions, &[], &Handlers::Every).await.unwrap()
 }
 
 async fn horizon<T: Target>(outbox: &Outbox<T>) -> Horizon {
@@ -177,7 +177,11 @@ pub(crate) async fn a_head_names_the_least_pending_id_of_its_partitions<T: Targe
     assert_eq!(head(outbox, of(&[0, 5, 254])).await.first, None);
     // What is in memory is nobody's head.
     for (skip, first) in [(&all[..1], Some(all[1])), (&all[1..2], Some(all[0])), (&all[..], None)] {
-        assert_eq!(outbox.store.find_head(PartitionSet::ALL, skip).await.unwrap().first, first, "{skip:?}");
+        assert_eq!(
+            outbox.store.find_head(PartitionSet::ALL, skip, &Handlers::Every).await.unwrap().first,
+            first,
+            "{skip:?}"
+        );
     }
     let mut worker = outbox.join().await;
     worker.settle([(all[0], 0, Change::Complete), (all[1], 0, Change::Complete)]).await;

@@ -38,6 +38,10 @@ impl Default for HeadSearch {
 }
 
 impl HeadSearch {
+    pub(super) fn is_due_while_busy(polls: u32) -> bool {
+        polls.is_multiple_of(POLLS_PER_SEARCH)
+    }
+
     /// This many records were fetched.
     pub(super) fn fetched(&mut self, records: usize) {
         self.fetched = self.fetched.saturating_add(records);
@@ -61,7 +65,7 @@ impl HeadSearch {
     /// polls so far and whether records are in memory.
     pub(super) fn next(&mut self, polls: u32, in_memory: bool) -> Option<PartitionSet> {
         let cheap = self.partitions >= PARTITION_COUNT;
-        if cheap && in_memory && !polls.is_multiple_of(POLLS_PER_SEARCH) {
+        if cheap && in_memory && !Self::is_due_while_busy(polls) {
             return None;
         }
         self.probes = self.fetched >= RECORDS_PER_SEARCH;

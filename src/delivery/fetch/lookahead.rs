@@ -25,6 +25,7 @@ use crate::{
     handler::Groups,
     model::record::{Lane, RecordId},
     partition::PartitionSet,
+    rules::fetch::slices::Slices,
     store::{Listed, Listing},
 };
 
@@ -71,8 +72,12 @@ pub(crate) struct Round {
     pub(super) picked: Vec<Listed>,
     /// The pages to list, one for each kind of pass.
     pub(super) pages: [Option<Page>; PASSES],
+    /// Whether the fetch reads due records too.
+    pub(super) reads_due: bool,
     /// The number of the partition at which a sample of due records begins, if the round takes one.
     pub(super) first_sampled: u8,
+    /// The size of the sample's slices. Set by the planner.
+    pub(super) slices: Slices,
 }
 
 /// What a round has learned.
@@ -83,13 +88,10 @@ pub(crate) struct Listings {
     pub(super) listings: [Option<Listing>; PASSES],
     /// Where the next sample of due records begins, if this one was cut short.
     pub(super) next_sampled: Option<u8>,
-}
-
-impl Round {
-    /// Whether the fetch reads due records too: with each tail and at the start of a sweep, but not for every page.
-    pub(super) fn reads_due(&self) -> bool {
-        self.pages[TAIL].is_some() || self.pages[SWEEP].as_ref().is_some_and(|page| page.after.is_none())
-    }
+    /// Whether its read of due records had no time for all partitions. `None` without such a read.
+    pub(super) is_due_slow: Option<bool>,
+    /// The part of the sweep's sample for which there was no time.
+    pub(super) sample: Option<Sample>,
 }
 
 /// One page of a pass.
@@ -97,12 +99,22 @@ impl Round {
 pub(super) struct Page {
     /// `None` begins at the first pending record that is not in memory.
     pub(super) after: Option<RecordId>,
+    /// What is left of the sample that began with the first page of a sweep.
+    pub(super) sample: Option<Sample>,
+}
+
+/// The due records that precede a sweep.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Sample {
+    pub(super) up_to: RecordId,
+    pub(super) partitions: PartitionSet,
 }
 
 /// A tail, a refill or a sweep in progress.
 #[derive(Default)]
 struct Pass {
     after: Option<RecordId>,
+    sample: Option<Sample>,
     /// Listed rows that wait for room in a round.
     rows: VecDeque<Listed>,
     is_listed: bool,
@@ -130,6 +142,10 @@ pub(crate) struct Lookahead {
     refusals: Refusals,
     /// The partitions take turns in samples of due records, so that one tenant's cannot hide those of another.
     next_sampled: u8,
+    /// Whether the last read of due records had no time for all partitions.
+    is_due_slow: bool,
+    /// Whether such a read was put off for a tail.
+    owes_due: bool,
     next_round: Instant,
     /// When the last round began.
     began: Instant,
@@ -151,6 +167,8 @@ impl Lookahead {
             passed,
             refusals,
             next_sampled: 0,
+            is_due_slow: false,
+            owes_due: false,
             next_round: now,
             began: now,
             is_blocked: false,
@@ -202,7 +220,7 @@ impl Lookahead {
         quotas.halve(self.is_contended(now));
         self.start_passes(partitions, &quotas, now);
         let mut round = Round { first_sampled: self.next_sampled, ..Round::default() };
-        let mut of_lanes = HashMap::<u64, usize>::new();
+        let (mut of_lanes, mut has_new) = (HashMap::<u64, usize>::new(), false);
         for kind in [TAIL, REFILL, SWEEP] {
             let Some(mut pass) = self.passes[kind].take() else { continue };
             while round.picked.len() < limit
@@ -226,6 +244,7 @@ impl Lookahead {
                 if is_picked {
                     *of_lanes.entry(lane).or_default() += 1;
                     round.picked.push(row);
+                    has_new |= kind == TAIL;
                     continue;
                 }
                 self.pass_over(lane, id);
@@ -239,7 +258,7 @@ impl Lookahead {
                     self.end_pass(kind, &pass, now);
                     continue;
                 }
-                (true, false) => round.pages[kind] = Some(Page { after: pass.after }),
+                (true, false) => round.pages[kind] = Some(Page { after: pass.after, sample: pass.sample }),
                 (false, _) => {}
             }
             self.passes[kind] = Some(pass);
@@ -249,7 +268,22 @@ impl Lookahead {
         }
         round.picked.sort_unstable_by_key(|(id, _)| *id);
         round.picked.dedup_by_key(|(id, _)| *id);
-        (!round.picked.is_empty() || round.pages.iter().any(Option::is_some)).then_some(round)
+        self.place_due_reads(&mut round, has_new);
+        (!round.picked.is_empty() || round.reads_due || round.pages.iter().any(Option::is_some))
+            .then_some(round)
+    }
+
+    /// Due records are read with each page of a tail, and at the start of a sweep. If that is slow, it waits until the tail's new
+    /// records have been read, and so does the rest of a sample.
+    fn place_due_reads(&mut self, round: &mut Round, has_new: bool) {
+        let lists_tail = round.pages[TAIL].is_some();
+        let starts_sweep = round.pages[SWEEP].as_ref().is_some_and(|page| page.after.is_none());
+        let is_turn = if self.owes_due { lists_tail || !has_new } else { lists_tail && !self.is_due_slow };
+        round.reads_due = starts_sweep || is_turn;
+        self.owes_due = (self.owes_due || lists_tail) && !round.reads_due;
+        if !round.reads_due && (lists_tail || has_new) {
+            round.pages[SWEEP].take_if(|page| page.sample.is_some());
+        }
     }
 
     /// The fetch of a round has ended, with or without an error.
@@ -257,6 +291,7 @@ impl Lookahead {
         let took = now - self.began;
         self.next_round = now + took.max(LEAST_PAUSE);
         self.next_sampled = found.next_sampled.unwrap_or(self.next_sampled);
+        self.is_due_slow = found.is_due_slow.unwrap_or(self.is_due_slow);
         found.passed.iter().for_each(|(id, lane)| self.pass_over(hash(groups, lane), *id));
         for (kind, (pass, listing)) in self.passes.iter_mut().zip(found.listings).enumerate() {
             let Some(pass) = pass else { continue };
@@ -276,7 +311,8 @@ impl Lookahead {
                 self.refusals.forget(pass.after.unwrap_or_default(), listing.listed_to);
             }
             pass.after = Some(listing.listed_to);
-            pass.is_listed = listing.is_last() || is_behind || kind == REFILL;
+            pass.sample = found.sample.filter(|_| kind == SWEEP);
+            pass.is_listed = (listing.is_last() && pass.sample.is_none()) || is_behind || kind == REFILL;
             pass.rows = listing.rows.into();
         }
     }
@@ -290,7 +326,7 @@ impl Lookahead {
         while self.ends.get(1).is_some_and(|(at, _)| *at + TAIL_OVERLAP <= now) {
             self.ends.pop_front();
         }
-        if self.passes[TAIL].is_none() && now >= self.next_tail {
+        if self.passes[TAIL].is_none() && now >= self.next_tail && !self.owes_due {
             self.passes[TAIL] =
                 self.ends.front().map(|(_, end)| Pass { after: Some(*end), ..Pass::default() });
         }

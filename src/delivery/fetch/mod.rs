@@ -2,12 +2,14 @@
 //! explains where a fetch starts.
 
 mod budget;
+mod due;
 mod head_search;
 mod hot_handlers;
 mod lookahead;
 mod planner;
 mod poll_backoff;
 mod query;
+mod range_search;
 mod refusals;
 mod request;
 mod sizing;

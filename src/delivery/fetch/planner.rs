@@ -8,9 +8,11 @@ use tokio::time::Instant;
 
 use super::{
     budget::{Blocked, Budget, FetchBudget, FetchStep},
+    due::DueRead,
     head_search::HeadSearch,
     lookahead::Round,
     poll_backoff::PollBackoff,
+    range_search::RangeSearch,
     request::{FetchRequest, Kind},
     stop_reads::StopReads,
     withheld::Withheld,
@@ -28,7 +30,7 @@ use crate::{
         name::Name,
     },
     partition::{Partition, PartitionSet},
-    rules::fetch::{horizon::Server, scan_plan::Readings},
+    rules::fetch::{horizon::Server, scan_plan::Readings, slices::Slices},
     state::{context::InstanceContext, ownership::Ownership, status::ListenState},
     store::Handlers,
 };
@@ -49,8 +51,11 @@ pub(crate) struct Planner {
     poll_backoff: PollBackoff,
     /// The number of the first partition of the next fetch: the one behind the last record of the last fetch.
     turn: u8,
-    /// The same for due records, in fetches of all partitions and in the others. Set by `answered`.
-    due_turns: [u8; 2],
+    /// The same for due records, for each [`Kind`] of fetch. Set by `answered`.
+    due_turns: [u8; Kind::COUNT],
+    /// The partitions whose due records the last fetch of all partitions had no time for. Set by `answered`.
+    due_unread: PartitionSet,
+    due_slices: Slices,
     /// Whether a fetch of all partitions is wanted. Set by events, cleared when such a fetch begins.
     wanted: bool,
     /// Whether a fetch of due records is wanted. Set by events, cleared when a fetch of all partitions
@@ -62,6 +67,8 @@ pub(crate) struct Planner {
     missed: PartitionSet,
     /// The partitions in which polls search for the head. Moved on by polls.
     head_search: HeadSearch,
+    /// Replaces their search while a handler is left out.
+    range_search: RangeSearch,
     /// When the last fetch began, rounds aside. Set by `next`.
     began: Instant,
     /// Whether fetches leave out paused handlers. Set by `leave_out`.
@@ -86,12 +93,15 @@ impl Planner {
             timers: Timers::new(instance, config.poll_interval, now),
             poll_backoff: PollBackoff::new(listen_state),
             turn: 0,
-            due_turns: [0; 2],
+            due_turns: [0; Kind::COUNT],
+            due_unread: PartitionSet::EMPTY,
+            due_slices: Slices::default(),
             wanted: true,
             due_wanted: true,
             withheld: Withheld::Nothing,
             missed: PartitionSet::EMPTY,
             head_search: HeadSearch::default(),
+            range_search: RangeSearch::default(),
             began: now,
             any_paused: false,
             leaves_out: false,
@@ -132,7 +142,7 @@ impl Planner {
     /// handler is left out, because each would cross its backlog.
     pub(crate) fn cluster_changed(&mut self) {
         if self.leaves_out {
-            self.mark_missed(PartitionSet::ALL);
+            self.range_search.want();
             self.want();
         }
     }
@@ -245,13 +255,20 @@ impl Planner {
         if self.stop_reads.is_behind() {
             request.partitions = request.partitions.without(request.stops.partitions);
         }
+        self.leaves_out = request.handlers != Handlers::Every || self.any_paused;
+        if !self.leaves_out && std::mem::take(&mut self.range_search).is_active() {
+            self.missed = PartitionSet::ALL;
+        }
         let missed = std::mem::take(&mut self.missed);
         // Missed records are in the table already, although the version of the database stays the same.
         let version = self.poll_backoff.version.filter(|_| missed.is_empty());
-        self.leaves_out = request.handlers != Handlers::Every || self.any_paused;
         let reading = self.readings.begin(request.partitions, missed, self.leaves_out).into();
-        request.kind = Kind::All { reading, asked: self.poll_backoff.begin(), version };
-        request.first_due = self.due_wanted.then_some(self.due_turns[0]);
+        let asked = self.poll_backoff.begin();
+        request.kind = Kind::All { reading, asked, version };
+        request.search = self.range_search.begin(asked);
+        let unread = if self.due_wanted { PartitionSet::ALL } else { self.due_unread };
+        let partitions = request.partitions.iter().filter(|partition| unread.contains(*partition)).collect();
+        request.due = (!unread.is_empty()).then(|| self.due_read(&request.kind, partitions, self.leaves_out));
         (self.wanted, self.due_wanted) = (false, false);
         request
     }
@@ -263,8 +280,18 @@ impl Planner {
         start: FetchStart,
         context: &InstanceContext,
     ) -> FetchRequest {
-        let first_due = round.reads_due().then_some(self.due_turns[1]);
-        FetchRequest { kind: Kind::Lookahead(round), first_due, ..self.begin_part(budget, start, context) }
+        let reads_due = round.reads_due;
+        let kind = Kind::Lookahead(Box::new(Round { slices: self.due_slices, ..round }));
+        let due = reads_due.then(|| self.due_read(&kind, budget.partitions, true));
+        FetchRequest { kind, due, ..self.begin_part(budget, start, context) }
+    }
+
+    fn due_read(&self, kind: &Kind, partitions: PartitionSet, in_slices: bool) -> DueRead {
+        DueRead {
+            partitions,
+            first: self.due_turns[kind.number()],
+            slices: in_slices.then_some(self.due_slices),
+        }
     }
 
     /// No other fetch covers a part, so this one brings its due records too. The other kinds build on it.
@@ -283,7 +310,9 @@ impl Planner {
             began: context.clock().now(),
             partitions: budget.partitions,
             first: self.turn,
-            first_due: Some(self.due_turns[1]),
+            // A part that was not read whole could not count as exhausted.
+            due: Some(self.due_read(&Kind::Part, budget.partitions, false)),
+            search: None,
             generations: stops
                 .partitions
                 .iter()
@@ -318,6 +347,13 @@ impl Planner {
         let Some(polls) = fired.poll else { return false };
         // Other processes can make a record pending below the watermark: by a repair, or by an insert with an
         // id of their own. No event tells of it, so a poll searches for it from time to time.
+        self.range_search.poll();
+        if self.leaves_out {
+            if HeadSearch::is_due_while_busy(polls) && in_memory > 0 {
+                self.range_search.want();
+            }
+            return true;
+        }
         match self.head_search.next(polls, in_memory > 0) {
             Some(all) if all == PartitionSet::ALL && in_memory == 0 && self.head_search.timed => {
                 self.readings.fetch_by_partition_next();

@@ -5,7 +5,9 @@ use std::{collections::BTreeSet, sync::Arc, time::Duration};
 use tokio::time::Instant;
 
 use super::{
-    lookahead::{Listings, PAGE, PASSES, Round, in_order},
+    due::{DueRead, read_due},
+    lookahead::{Listings, PAGE, PASSES, Round, Sample, in_order},
+    range_search::Step,
     request::{FetchRequest, FetchResult, Kind, Selection},
 };
 use crate::{
@@ -13,9 +15,16 @@ use crate::{
     handler::Groups,
     model::record::{Record, RecordId},
     partition::PartitionSet,
-    rules::fetch::scan_plan::{Reading, Statement},
-    store::{IdScan, Listed, Listing, Pick, Reported, STOPS_PER_READ, Store, StoreError},
+    rules::fetch::{
+        scan_plan::{Reading, Statement},
+        slices::Slices,
+    },
+    store::{Handlers, IdScan, Listed, Listing, Pick, Reported, STOPS_PER_READ, Store, StoreError},
 };
+
+/// A search for the head reads past the records of handlers that are left out, in no order. For more partitions than this it is
+/// cheaper to let the scan return to those records and pass them in id order.
+const FEW_PARTITIONS: usize = 16;
 
 /// Reads from the database. The stops are read before the records: if the list does not name a lane, no other
 /// instance has stopped that lane when the records are read. This instance knows its own stops.
@@ -97,9 +106,11 @@ async fn fill(
     }
     let (handlers, not_due) = (&selection.pending, &selection.not_due);
     let mut pick = Pick { handlers, not_due, bytes: *bytes, ..Pick::new(skip, *limit) };
-    if let Some(first) = request.first_due {
+    if let Some(due) = request.due {
         // However many retries are due, new records get half of the fetch.
-        read_due(store, *partitions, first, Pick { limit: limit.div_ceil(2), ..pick }, result).await?;
+        let half = Pick { limit: limit.div_ceil(2), ..pick };
+        (result.records, result.due_progress) = read_due(store, due, half).await?;
+        result.cluster_changes = result.due_progress.cluster_changes;
     }
     pick = pick.after(&result.records);
     result.due = result.records.len();
@@ -111,11 +122,19 @@ async fn fill(
         let free = in_order(&round.picked, &result.found.passed, &selection.registry.groups);
         result.records.extend(read_picked(store, free, pick).await?);
         result.due = result.records.len();
-        return list_pages(store, round, *partitions, selection, pick, &mut result.found).await;
+        result.found.is_due_slow = request.due.map(|_| !result.due_progress.unread.is_empty());
+        let slices = result.due_progress.slices.unwrap_or(round.slices);
+        return list_pages(store, round, (*partitions, slices), pick, &mut result.found).await;
+    }
+    if let Some((step, reading)) = request.search.zip(result.reading.as_mut()) {
+        result.search = search_range(store, step, reading, *partitions, pick).await?;
     }
     let (pending, more) = loop {
         let read = match &mut result.reading {
-            Some(reading) => from_the_watermark(store, reading, request, pick, &mut result.walked).await,
+            Some(reading) => {
+                let learned = (&mut result.walked, &mut result.is_partial);
+                from_the_watermark(store, reading, request, pick, learned).await
+            }
             None => by_partition(store, request, pick, &mut result.walked).await,
         };
         match read {
@@ -123,7 +142,7 @@ async fn fill(
             Err(error) => pick.limit = error.into_smaller_limit(pick.limit)?,
         }
     };
-    (result.more, result.new) = (more || result.next_due.is_some(), !pending.is_empty());
+    (result.more, result.new) = (more || result.due_progress.is_full, !pending.is_empty());
     result.records.extend(pending);
     Ok(())
 }
@@ -149,31 +168,35 @@ async fn read_picked(
 async fn list_pages(
     store: &dyn Store,
     round: &Round,
-    partitions: PartitionSet,
-    selection: &Selection,
+    (partitions, slices): (PartitionSet, Slices),
     pick: Pick<'_>,
     found: &mut Listings,
 ) -> Result<(), StoreError> {
     // Rounds leave out the due records of saturated handlers, so only a sweep brings those of quiet tenants, and the
     // delayed events of the group's other members.
-    let seeks_due = !selection.not_due.is_empty();
+    let seeks_due = !pick.not_due.is_empty();
     let mut listings: [Option<Listing>; PASSES] = Default::default();
     for (page, slot) in round.pages.iter().zip(&mut listings) {
         let Some(page) = page else { continue };
-        let after = match page.after {
-            Some(after) => after,
-            None => start_of_sweep(store, partitions, pick.skip, seeks_due).await?,
+        let (after, sample) = match page.after {
+            Some(after) => (after, page.sample),
+            None => {
+                let after = start_of_sweep(store, partitions, pick.skip, seeks_due).await?;
+                (after, Some(Sample { up_to: after, partitions }))
+            }
         };
         let listing = slot.insert(store.list_ready(partitions, pick.handlers, after, PAGE).await?);
-        if page.after.is_none() && seeks_due {
+        if let Some(Sample { up_to, partitions }) = sample.filter(|_| seeks_due) {
             // Older due records are sampled. They only become rows of the listing, to be picked and checked like the others.
             // The sweep lists the later ones anyway, and a backlog of those would fill the sample.
-            let mut due = FetchResult::default();
-            let sample = Pick { not_due: &[], due_up_to: Some(after), ..pick };
-            read_due(store, partitions, round.first_sampled, sample, &mut due).await?;
-            listing.rows.extend(due.records.iter().map(|record| (record.delivery.id, record.lane())));
+            let read = DueRead { partitions, first: round.first_sampled, slices: Some(slices) };
+            let (due, progress) =
+                read_due(store, read, Pick { not_due: &[], due_up_to: Some(up_to), ..pick }).await?;
+            listing.rows.extend(due.iter().map(|record| (record.delivery.id, record.lane())));
             listing.rows.sort_unstable_by_key(|(id, _)| *id);
-            found.next_sampled = due.next_due;
+            found.sample =
+                Some(Sample { up_to, partitions: progress.unread }).filter(|it| !it.partitions.is_empty());
+            found.next_sampled = (progress.is_full || found.sample.is_some()).then_some(progress.next);
         }
     }
     found.listings = listings;
@@ -188,39 +211,31 @@ async fn start_of_sweep(
     in_memory: &[RecordId],
     seeks_due: bool,
 ) -> Result<RecordId, StoreError> {
-    let head = store.find_head(partitions, in_memory).await?;
+    let head = store.find_head(partitions, in_memory, &Handlers::Every).await?;
     let after = head.first.map_or(head.horizon.last_id, |first| first.saturating_sub(1));
     // A backlog of due records has no pending head, but it begins about where those in memory do.
     let oldest = in_memory.iter().min().filter(|_| seeks_due);
     Ok(oldest.map_or(after, |oldest| after.min(*oldest)))
 }
 
-/// The partitions take turns from `first` on, or retries that keep coming due in the lowest would starve the others.
-async fn read_due(
+/// Takes a step of a range search. Returns the next one, unless it has found the head or reached the end of the table.
+async fn search_range(
     store: &dyn Store,
+    step: Step,
+    reading: &mut Reading,
     partitions: PartitionSet,
-    first: u8,
-    whole: Pick<'_>,
-    result: &mut FetchResult,
-) -> Result<(), StoreError> {
-    let later = partitions.iter().filter(|partition| partition.number() >= first).collect();
-    for partitions in [later, partitions.without(later)].into_iter().filter(|some| !some.is_empty()) {
-        let mut pick = whole.after(&result.records);
-        let (found, changes) = loop {
-            match store.fetch_due(partitions, pick).await {
-                Ok(found) => break found,
-                Err(error) => pick.limit = error.into_smaller_limit(pick.limit)?,
-            }
-        };
-        let is_full = found.len() >= pick.limit;
-        result.records.extend(found);
-        result.cluster_changes = Some(changes);
-        if is_full {
-            result.next_due = result.records.last().map(|it| it.delivery.partition.number().wrapping_add(1));
-            break;
-        }
+    pick: Pick<'_>,
+) -> Result<Option<Step>, StoreError> {
+    let after = match step {
+        Step::First => start_of_sweep(store, partitions, pick.skip, false).await?,
+        Step::After(after) => after,
+    };
+    let listing = store.first_pending(partitions, pick.skip, pick.handlers, after).await?;
+    if let Some((head, _)) = listing.rows.first() {
+        reading.lower(*head);
+        return Ok(None);
     }
-    Ok(())
+    Ok((!listing.is_last()).then_some(Step::After(listing.listed_to)))
 }
 
 /// Pending records from the watermark on, and whether there may be more.
@@ -229,7 +244,7 @@ async fn from_the_watermark(
     reading: &mut Reading,
     request: &FetchRequest,
     pick: Pick<'_>,
-    walked: &mut Option<(usize, Duration)>,
+    (walked, is_partial): (&mut Option<(usize, Duration)>, &mut bool),
 ) -> Result<(Vec<Arc<Record>>, bool), StoreError> {
     let (partitions, list) = (request.partitions, reading.listed(pick.limit));
     loop {
@@ -239,8 +254,10 @@ async fn from_the_watermark(
             Statement::FindBystanders(of) => reading.bystanders_found(store.find_bystanders(&of).await?),
             Statement::FindHead(of) => {
                 let began = Instant::now();
-                let head = store.find_head(of, pick.skip).await?;
-                *walked = Some((of.len(), began.elapsed()));
+                let handlers = if of.len() <= FEW_PARTITIONS { pick.handlers } else { &Handlers::Every };
+                let head = store.find_head(of, pick.skip, handlers).await?;
+                // The time that a backlog adds says nothing about the searches of polls.
+                *walked = (*handlers == Handlers::Every).then(|| (of.len(), began.elapsed()));
                 reading.head_found(&head);
             }
             Statement::FetchByPartition => return by_partition(store, request, pick, walked).await,
@@ -259,6 +276,7 @@ async fn from_the_watermark(
         let found = (records.len(), records.last().map(|record| record.delivery.id));
         // A scan that has begun too late is discarded.
         if let Some(more) = reading.scanned(pick.limit, found, &horizon) {
+            *is_partial = horizon.is_partial;
             return Ok((records, more));
         }
     }
@@ -289,8 +307,10 @@ mod tests {
         model::record::{Change, Due, OnFailure, Settlement},
         partition::Partition,
         rules::fetch::scan_plan::Readings,
-        store::{Handlers, NewInstance},
+        store::NewInstance,
     };
+
+    const DUE: DueRead = DueRead { partitions: PartitionSet::ALL, first: 0, slices: None };
 
     fn all(readings: &mut Readings, asked: bool) -> Kind {
         let reading = readings.begin(PartitionSet::ALL, PartitionSet::EMPTY, false).into();
@@ -305,7 +325,8 @@ mod tests {
             began: Duration::ZERO,
             partitions: PartitionSet::ALL,
             first: 0,
-            first_due: Some(0),
+            due: Some(DUE),
+            search: None,
             stops: Scope::default(),
             generations: Vec::new(),
             skip: skip.iter().copied().collect(),
@@ -337,7 +358,7 @@ mod tests {
             let result = fetched(&pool, request(2, &brought)).await;
             let ids: Vec<RecordId> = result.records.iter().map(|record| record.delivery.id).collect();
             brought.extend(&ids);
-            told.push((ids, result.new, result.more, result.next_due.is_some()));
+            told.push((ids, result.new, result.more, result.due_progress.is_full));
             if !result.more {
                 break;
             }
@@ -355,10 +376,10 @@ mod tests {
     #[test]
     fn a_fetch_that_nothing_asks_for_is_speculative() {
         let kind = |asked| all(&mut Readings::default(), asked);
-        let unasked = || FetchRequest { kind: kind(false), first_due: None, ..request(1, &BTreeSet::new()) };
+        let unasked = || FetchRequest { kind: kind(false), due: None, ..request(1, &BTreeSet::new()) };
         assert!(unasked().is_speculative());
         assert!(!FetchRequest { kind: kind(true), ..unasked() }.is_speculative());
-        assert!(!FetchRequest { first_due: Some(0), ..unasked() }.is_speculative());
+        assert!(!FetchRequest { due: Some(DUE), ..unasked() }.is_speculative());
         let stops = Scope { partitions: PartitionSet::ALL, ..Scope::default() };
         assert!(!FetchRequest { stops, ..unasked() }.is_speculative());
     }

@@ -2,7 +2,11 @@
 
 use std::{sync::Arc, time::Duration};
 
-use super::lookahead::{Listings, Round};
+use super::{
+    due::{DueProgress, DueRead},
+    lookahead::{Listings, Round},
+    range_search::Step,
+};
 use crate::{
     delivery::{absences::Sighting, outage::Search, scope::Scope},
     handler::{Groups, Registry},
@@ -29,7 +33,19 @@ pub(crate) enum Kind {
     /// A hot partition or a hot handler, each partition from its head.
     Part,
     /// Records behind a backlog, out of turn.
-    Lookahead(Round),
+    Lookahead(Box<Round>),
+}
+
+impl Kind {
+    pub(super) const COUNT: usize = 3;
+
+    pub(super) fn number(&self) -> usize {
+        match self {
+            Self::All { .. } => 0,
+            Self::Part => 1,
+            Self::Lookahead(_) => 2,
+        }
+    }
 }
 
 pub(crate) struct FetchRequest {
@@ -40,8 +56,10 @@ pub(crate) struct FetchRequest {
     pub(crate) partitions: PartitionSet,
     /// The number of the partition whose turn is first, if pending records are read by partition.
     pub(super) first: u8,
-    /// The same for due records. `None` if they are not read.
-    pub(super) first_due: Option<u8>,
+    /// `None` if due records are not read.
+    pub(super) due: Option<DueRead>,
+    /// The step of a range search that precedes a fetch of all partitions.
+    pub(super) search: Option<Step>,
     /// The stops that are read first. Nothing is known of its partitions yet, so their suspicions are read too.
     pub(super) stops: Scope,
     /// The generations of the partitions in `stops`.
@@ -82,8 +100,11 @@ pub(crate) struct FetchResult {
     pub(super) new: bool,
     /// Whether the limit cut the fetch short: fetch again at once.
     pub(super) more: bool,
-    /// If it cut the due records short, the partition whose turn is next.
-    pub(super) next_due: Option<u8>,
+    pub(super) due_progress: DueProgress,
+    /// The next step of the range search, if the fetch has taken one that was not the last.
+    pub(super) search: Option<Step>,
+    /// Whether the scan may have left a late commit of another key behind.
+    pub(super) is_partial: bool,
     pub(crate) error: Option<StoreError>,
     /// The number of partitions whose heads were searched for, and the time that it took.
     pub(super) walked: Option<(usize, Duration)>,
@@ -143,7 +164,8 @@ impl FetchRequest {
     /// Whether only a commit of another connection could give this fetch something to read.
     pub(super) fn is_speculative(&self) -> bool {
         matches!(self.kind, Kind::All { asked: false, .. })
-            && self.first_due.is_none()
+            && self.due.is_none()
+            && self.search.is_none()
             && self.stops.is_empty()
     }
 

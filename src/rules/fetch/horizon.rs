@@ -21,6 +21,9 @@ pub struct Horizon {
     /// The ids of further pending records that a scan has seen before it read what is below it, in order. Empty
     /// unless scans of this database read below.
     pub ahead: Vec<RecordId>,
+    /// Whether the scan has looked far below only for the keys of its records, so that a late commit of another key may be
+    /// left there.
+    pub is_partial: bool,
     /// The ids that the snapshot sees, from the first id of the scan on, as many as were asked for. In ascending
     /// order.
     pub visible: Vec<RecordId>,

@@ -17,7 +17,7 @@
 //!
 //! An old id also becomes pending again when a lane is released, a partition is claimed, or a record in memory is given up. The next
 //! fetch then searches for the *head* of those partitions, their lowest pending id. A periodic search finds what other
-//! processes have repaired (`delivery/fetch/head_search.rs`). Hot partitions and handlers are always read from their heads, and delayed
+//! processes have repaired (`delivery/fetch/head_search.rs`, or `range_search.rs` while a handler is left out). Hot partitions and handlers are always read from their heads, and delayed
 //! records by due time.
 //!
 //! [`scan_plan`] turns this knowledge into the statements of one fetch, and `window` chooses their size. `delivery/fetch/` decides
@@ -26,6 +26,7 @@
 pub mod horizon;
 pub mod id_ranges;
 pub mod scan_plan;
+pub(crate) mod slices;
 pub mod watermark;
 pub(crate) mod window;
 pub mod witnesses;

@@ -143,6 +143,11 @@ impl Reading {
         }
     }
 
+    /// Takes a pending record that is not in memory, and that a search has found before this reading's first statement.
+    pub fn lower(&mut self, first: RecordId) {
+        self.watermark.lower(first);
+    }
+
     /// The most ids that a scan lists which reads at most `limit` records: among the ids of all partitions, so
     /// many should be of the owned ones.
     pub fn listed(&self, limit: usize) -> usize {

@@ -200,13 +200,21 @@ impl LowWatermark {
             self.next = self.is_resolved_at_all().then(|| self.resolved_to.min(read_to) + 1);
             self.furthest = read_to;
         } else if let Some(first) = head.first {
-            self.next = self.next.map(|next| next.min(first));
-            self.witnesses.lower(first);
-            // The head may be an old record that was retried. Lean scans after it must give way to fetches by partition.
-            self.furthest = self.furthest.min(first);
+            self.lower(first);
         }
         self.covers = owned;
         self.first().map_or(Plan::ByPartition, |from| self.scan(from))
+    }
+
+    /// This record is pending and not in memory, so the next scan begins no later.
+    pub(crate) fn lower(&mut self, first: RecordId) {
+        if self.ahead.first().is_some_and(|ahead| first < *ahead) {
+            self.ahead = Arc::default();
+        }
+        self.next = self.next.map(|next| next.min(first));
+        self.witnesses.lower(first);
+        // The head may be an old record that was retried. Lean scans after it must give way to fetches by partition.
+        self.furthest = self.furthest.min(first);
     }
 
     /// Whether the next scan lists the ids that it sees.

@@ -7,7 +7,10 @@ use std::{
 
 use async_trait::async_trait;
 
-use super::store::MemoryStore;
+use super::{
+    rows::{Row, Rows},
+    store::MemoryStore,
+};
 use crate::{
     model::record::{Record, RecordId, Status},
     partition::PartitionSet,
@@ -27,17 +30,22 @@ impl LookaheadStore for MemoryStore {
         limit: usize,
     ) -> Result<Listing, StoreError> {
         self.call("list ready", |outbox, now| {
-            let later = || outbox.records.ids(after.saturating_add(1)..RecordId::MAX);
-            let Some((from, highest)) = later().next().zip(later().next_back()) else {
-                return Listing { rows: Vec::new(), listed_to: after, highest: after };
-            };
-            let to = highest.min(from.saturating_add(LISTING_REACH - 1));
-            let rows = later().take_while(|id| *id <= to).filter_map(|id| {
-                let row = outbox.records.get(id)?;
-                let is_taken = partitions.contains(row.new.partition) && handlers.include(&row.new.handler);
-                (is_taken && row.is_ready(now)).then(|| (id, row.lane()))
-            });
-            Listing::new(rows.take(limit).collect(), limit, to, highest)
+            list(&outbox.records, (partitions, handlers), after, limit, |_, row| row.is_ready(now))
+        })
+        .await
+    }
+
+    async fn first_pending(
+        &self,
+        partitions: PartitionSet,
+        skip: &[RecordId],
+        handlers: &Handlers,
+        after: RecordId,
+    ) -> Result<Listing, StoreError> {
+        let skip = BTreeSet::from_iter(skip.iter().copied());
+        let is_wanted = |id, row: &Row| row.status == Status::Pending && !skip.contains(&id);
+        self.call("first pending", |outbox, _| {
+            list(&outbox.records, (partitions, handlers), after, 1, is_wanted)
         })
         .await
     }
@@ -80,4 +88,24 @@ impl LookaheadStore for MemoryStore {
         .await
         .and_then(|found: Vec<_>| Allowance::new(bytes).take_all(&found).map(|()| found))
     }
+}
+
+fn list(
+    records: &Rows,
+    (partitions, handlers): (PartitionSet, &Handlers),
+    after: RecordId,
+    limit: usize,
+    is_wanted: impl Fn(RecordId, &Row) -> bool,
+) -> Listing {
+    let later = || records.ids(after.saturating_add(1)..RecordId::MAX);
+    let Some((from, highest)) = later().next().zip(later().next_back()) else {
+        return Listing { rows: Vec::new(), listed_to: after, highest: after };
+    };
+    let to = highest.min(from.saturating_add(LISTING_REACH - 1));
+    let rows = later().take_while(|id| *id <= to).filter_map(|id| {
+        let row = records.get(id)?;
+        let is_taken = partitions.contains(row.new.partition) && handlers.include(&row.new.handler);
+        (is_taken && is_wanted(id, row)).then(|| (id, row.lane()))
+    });
+    Listing::new(rows.take(limit).collect(), limit, to, highest)
 }

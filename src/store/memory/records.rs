@@ -48,10 +48,15 @@ impl RecordStore for MemoryStore {
         .and_then(|found: Vec<_>| Allowance::new(pick.bytes).take_all(&found).map(|()| found))
     }
 
-    async fn find_head(&self, partitions: PartitionSet, skip: &[RecordId]) -> Result<Head, StoreError> {
+    async fn find_head(
+        &self,
+        partitions: PartitionSet,
+        skip: &[RecordId],
+        handlers: &Handlers,
+    ) -> Result<Head, StoreError> {
         self.call("find head", |outbox, _| {
             let number = Some(outbox.draw_number());
-            Head { first: outbox.records.head(partitions, skip), horizon: outbox.horizon(), number }
+            Head { first: outbox.records.head(partitions, skip, handlers), horizon: outbox.horizon(), number }
         })
         .await
     }

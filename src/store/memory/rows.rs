@@ -16,7 +16,7 @@ use crate::{
         record::{Delivery, Lane, NewRecord, Record, RecordId, Status, Undelivered, failing::FailingSince},
     },
     partition::{Partition, PartitionSet},
-    store::{DEFERRED, RETURNED_BY_A_STEP, THROTTLED, stage::stage},
+    store::{DEFERRED, Handlers, RETURNED_BY_A_STEP, THROTTLED, stage::stage},
     telemetry::backlog::Stage,
 };
 
@@ -282,10 +282,17 @@ impl Rows {
     }
 
     /// The first pending record of these partitions.
-    pub(super) fn head(&self, partitions: PartitionSet, skip: &[RecordId]) -> Option<RecordId> {
+    pub(super) fn head(
+        &self,
+        partitions: PartitionSet,
+        skip: &[RecordId],
+        handlers: &Handlers,
+    ) -> Option<RecordId> {
         let skip: HashSet<RecordId> = skip.iter().copied().collect();
         let of = |partition| self.pending.range((partition, RecordId::MIN)..=(partition, RecordId::MAX));
-        let first = |partition| of(partition).map(|(_, id)| *id).find(|id| !skip.contains(id));
+        let is_taken = |id: &RecordId| self.get(*id).is_some_and(|row| handlers.include(&row.new.handler));
+        let first =
+            |partition| of(partition).map(|(_, id)| *id).find(|id| !skip.contains(id) && is_taken(id));
         partitions.iter().filter_map(first).min()
     }
 

@@ -21,7 +21,7 @@ use crate::{
         horizon::{Bystanders, Head, Horizon, Server},
         witnesses::Witness,
     },
-    store::{ErrorClass, FenceRow, IdScan, Notifier, Pick, SchemaError, StoreSettings},
+    store::{ErrorClass, FenceRow, Handlers, IdScan, Notifier, Pick, SchemaError, StoreSettings},
 };
 
 /// The kind of a column of a result.
@@ -265,6 +265,7 @@ pub(crate) trait Driver: Database {
         sql: &'c Statements,
         partitions: PartitionSet,
         skip: &'c [RecordId],
+        handlers: &'c Handlers,
     ) -> DriverResult<'c, Head>;
     /// Inserts records that share their due time, as one statement.
     fn insert_rows<'c>(conn: &'c mut Self::Connection, insert: Insert<'c>) -> DriverResult<'c, ()>;

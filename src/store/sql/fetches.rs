@@ -3,11 +3,14 @@
 
 use std::{collections::HashSet, sync::Arc};
 
-use super::statements::{list, of_due, of_handlers};
+use super::{
+    keys::literals,
+    statements::{list, of_due, of_handlers},
+};
 use crate::{
     model::record::{Record, RecordId},
     partition::PartitionSet,
-    store::{IdScan, Pick, sql::records::numbers},
+    store::{Handlers, IdScan, Pick, sql::records::numbers},
 };
 
 /// The fetches that one list of ids ahead serves at most, and the ids that the list covers at most.
@@ -17,6 +20,9 @@ const REACH_AHEAD: i64 = 65_536;
 /// The rows below a scan that are read in addition to the records in memory. If there are more, the rows are
 /// read by partition.
 const ROWS_BELOW: usize = 1_024;
+
+/// The ids below a scan in which any late commit is found at once, even beside the backlog of a handler that is left out.
+const IDS_BELOW: RecordId = 16_384;
 
 type Lists = Vec<(&'static str, String)>;
 
@@ -35,8 +41,12 @@ pub(super) fn fetch_lists(partitions: PartitionSet, pick: Pick<'_>) -> Lists {
     ]
 }
 
-pub(super) fn head_lists(partitions: PartitionSet, skip: &[RecordId]) -> Lists {
-    vec![("{partitions}", numbers(partitions)), ("{skip}", skipped(skip.iter().copied()))]
+pub(super) fn head_lists(partitions: PartitionSet, skip: &[RecordId], handlers: &Handlers) -> Lists {
+    vec![
+        ("{partitions}", numbers(partitions)),
+        ("{skip}", skipped(skip.iter().copied())),
+        ("{handlers}", of_handlers(handlers)),
+    ]
 }
 
 pub(super) fn scan_lists(scan: &IdScan<'_>) -> Lists {
@@ -56,16 +66,33 @@ pub(super) fn ahead_lists(scan: &IdScan<'_>) -> Lists {
     scan_lists(&IdScan { reach: REACH_AHEAD, pick: Pick { limit, ..scan.pick }, ..*scan })
 }
 
+/// The first of the ids that are just below a scan.
+pub(super) fn just_below(scan: &IdScan<'_>) -> RecordId {
+    scan.from.saturating_sub(IDS_BELOW)
+}
+
 /// The lists of the statements that read below a scan, and the number of rows at which the statements stop.
-pub(super) fn below_lists(scan: &IdScan<'_>) -> (Lists, usize) {
+pub(super) fn below_lists(scan: &IdScan<'_>, from: RecordId) -> (Lists, usize) {
     let most = scan.pick.skip.len() + ROWS_BELOW;
     let lists = vec![
         ("{partitions}", numbers(scan.partitions)),
+        ("{from}", from.to_string()),
         ("{to}", scan.from.to_string()),
         ("{handlers}", of_handlers(scan.pick.handlers)),
         ("{limit}", most.to_string()),
     ];
     (lists, most)
+}
+
+/// The lists of the statement that finds what these records could overtake below a scan.
+pub(super) fn key_lists(records: &[Arc<Record>], scan: &IdScan<'_>) -> Lists {
+    let deliveries = || records.iter().map(|record| &record.delivery);
+    vec![
+        ("{partitions}", numbers(deliveries().map(|delivery| delivery.partition).collect())),
+        ("{to}", scan.from.to_string()),
+        ("{keys}", literals(deliveries().map(|delivery| &delivery.key))),
+        ("{handlers}", of_handlers(scan.pick.handlers)),
+    ]
 }
 
 /// The pending ids below a scan that are not in memory, in order.
@@ -154,7 +181,7 @@ macro_rules! sqlx_fetches {
         ) -> crate::store::sql::driver::DriverResult<'c, (Vec<std::sync::Arc<crate::model::record::Record>>, Horizon)> {
             use crate::store::sql::{
                 fetches,
-                statements::{fill, safe},
+                statements::{fill, here, safe},
             };
             Box::pin(async move {
                 let last_id = sqlx::query_scalar(safe(&sql.last_id)).fetch_one(&mut *conn).await?;
@@ -177,24 +204,40 @@ macro_rules! sqlx_fetches {
                 let ids = |rows: &[_]| -> Result<Vec<i64>, sqlx::Error> {
                     rows.iter().filter_map(|row| get(row, 0).transpose()).collect()
                 };
-                let mut ids_ahead = Vec::new();
-                if records.len() >= scan.pick.limit {
+                let (mut ids_ahead, is_full) = (Vec::new(), records.len() >= scan.pick.limit);
+                if is_full {
                     let rows = sqlx::raw_sql(fill(ahead, &fetches::ahead_lists(&scan))).fetch_all(&mut *conn).await?;
                     ids_ahead = ids(&rows)?;
                 }
                 // This read follows the others, so it sees all commits before those that the others have seen.
-                let (lists, most) = fetches::below_lists(&scan);
-                let first = if all { below } else { crate::store::sql::statements::here(&sql.pending_below)? };
+                let (lists, most) = fetches::below_lists(&scan, 0);
+                let first = if all { below } else { here(&sql.pending_below)? };
                 let mut rows = sqlx::raw_sql(fill(first, &lists)).fetch_all(&mut *conn).await?;
                 let mut is_incomplete = !all || rows.len() >= most;
                 if all && is_incomplete {
                     // Nearly always nothing is late. The heads show that at a fraction of the cost of 256 ranges.
-                    let heads = fill(&sql.find_head, &fetches::head_lists(scan.partitions, scan.pick.skip));
+                    let heads = fetches::head_lists(scan.partitions, scan.pick.skip, scan.pick.handlers);
+                    let heads = fill(&sql.find_head, &heads);
                     let head = get::<i64>(&sqlx::raw_sql(heads).fetch_one(&mut *conn).await?, 0)?;
                     is_incomplete = head.is_some_and(|head| head < scan.from);
                     rows.clear();
                 }
-                if is_incomplete {
+                // A full scan lists ids ahead, whose keys it does not know, and shares the cost with their fetches.
+                horizon.is_partial = !all && !rows.is_empty() && !is_full && fetches::just_below(&scan) > 0;
+                if horizon.is_partial {
+                    let (lists, _) = fetches::below_lists(&scan, fetches::just_below(&scan));
+                    rows = sqlx::raw_sql(fill(below_of_handlers, &lists)).fetch_all(&mut *conn).await?;
+                    let (near, mut found) = (fetches::late_ids(ids(&rows)?, &scan), records.clone());
+                    if !near.is_empty() {
+                        let (lists, bytes) = (fetches::late_lists(&near, &scan), scan.pick.after(&records).bytes);
+                        found.extend(read(conn, late, &lists, bytes).await?);
+                    }
+                    rows.clear();
+                    if !found.is_empty() {
+                        let of_keys = fill(here(&sql.below_of_keys)?, &fetches::key_lists(&found, &scan));
+                        rows = sqlx::raw_sql(of_keys).fetch_all(&mut *conn).await?;
+                    }
+                } else if is_incomplete {
                     // The index passes the records of stopped keys by, but must look up each pending one's handler.
                     let second = if all || rows.is_empty() { below_by_partition } else { below_of_handlers };
                     rows = sqlx::raw_sql(fill(second, &lists)).fetch_all(&mut *conn).await?;
@@ -216,6 +259,7 @@ macro_rules! sqlx_fetches {
             sql: &'c crate::store::sql::statements::Statements,
             partitions: crate::partition::PartitionSet,
             skip: &'c [crate::model::record::RecordId],
+            handlers: &'c crate::store::Handlers,
         ) -> crate::store::sql::driver::DriverResult<'c, crate::rules::fetch::horizon::Head> {
             use crate::store::sql::{
                 fetches,
@@ -223,7 +267,7 @@ macro_rules! sqlx_fetches {
             };
             Box::pin(async move {
                 let last_id = sqlx::query_scalar(safe(&sql.last_id)).fetch_one(&mut *conn).await?;
-                let first = fill(&sql.find_head, &fetches::head_lists(partitions, skip));
+                let first = fill(&sql.find_head, &fetches::head_lists(partitions, skip, handlers));
                 let first = get::<i64>(&sqlx::raw_sql(first).fetch_one(conn).await?, 0)?;
                 let horizon = Horizon { last_id, ..Horizon::default() };
                 Ok(crate::rules::fetch::horizon::Head { first, horizon, number: None })

@@ -10,7 +10,7 @@ use super::{
     driver::{Driver, Kind, Row},
     keys::literals,
     records::numbers,
-    statements::{fill, list, of_handlers},
+    statements::{fill, filled, list, of_handlers},
 };
 use crate::{
     model::record::{Lane, Record, RecordId, Status},
@@ -29,29 +29,19 @@ impl<D: Driver> LookaheadStore for SqlStore<D> {
         after: RecordId,
         limit: usize,
     ) -> Result<Listing, StoreError> {
-        self.read_patiently("list ready", async {
-            let mut conn = self.poll.borrow().await?;
-            let bounds = fill(&self.sql.ids_after, &[("{from}", after.to_string())]);
-            let bounds = D::query_text(&mut conn, bounds, &[Kind::Int; 2]).await?;
-            let mut listing = Listing { rows: Vec::new(), listed_to: after, highest: after };
-            if let Some((from, highest)) =
-                bounds.first().and_then(|row| Some((row.optional_int(0)?, row.int(1))))
-            {
-                let to = highest.min(from.saturating_add(LISTING_REACH - 1));
-                let values = [
-                    ("{from}", from.to_string()),
-                    ("{to}", to.to_string()),
-                    ("{partitions}", numbers(partitions)),
-                    ("{limit}", limit.to_string()),
-                    ("{handlers}", of_handlers(handlers)),
-                ];
-                let rows = D::query_text(&mut conn, fill(&self.sql.list_ready, &values), LISTED).await?;
-                listing = Listing::new(listed(&rows), limit, to, highest);
-            }
-            conn.keep();
-            Ok(listing)
-        })
-        .await
+        self.listing(("list ready", &self.sql.list_ready), (partitions, handlers), after, limit).await
+    }
+
+    async fn first_pending(
+        &self,
+        partitions: PartitionSet,
+        skip: &[RecordId],
+        handlers: &Handlers,
+        after: RecordId,
+    ) -> Result<Listing, StoreError> {
+        let skip = list(skip.iter().copied().filter(|id| *id > after).chain([0]));
+        let sql = filled(&self.sql.first_pending, &[("{skip}", skip)]).into();
+        self.listing(("first pending", &sql), (partitions, handlers), after, 1).await
     }
 
     async fn first_passed(&self, picked: &[Listed], skip: &[RecordId]) -> Result<Vec<Listed>, StoreError> {
@@ -85,6 +75,39 @@ impl<D: Driver> LookaheadStore for SqlStore<D> {
 }
 
 impl<D: Driver> SqlStore<D> {
+    /// Runs a statement on the first range of ids above `after` that has any row.
+    async fn listing(
+        &self,
+        (call, sql): (&'static str, &Arc<str>),
+        (partitions, handlers): (PartitionSet, &Handlers),
+        after: RecordId,
+        limit: usize,
+    ) -> Result<Listing, StoreError> {
+        self.read_patiently(call, async {
+            let mut conn = self.poll.borrow().await?;
+            let bounds = fill(&self.sql.ids_after, &[("{from}", after.to_string())]);
+            let bounds = D::query_text(&mut conn, bounds, &[Kind::Int; 2]).await?;
+            let mut listing = Listing { rows: Vec::new(), listed_to: after, highest: after };
+            if let Some((from, highest)) =
+                bounds.first().and_then(|row| Some((row.optional_int(0)?, row.int(1))))
+            {
+                let to = highest.min(from.saturating_add(LISTING_REACH - 1));
+                let values = [
+                    ("{from}", from.to_string()),
+                    ("{to}", to.to_string()),
+                    ("{partitions}", numbers(partitions)),
+                    ("{limit}", limit.to_string()),
+                    ("{handlers}", of_handlers(handlers)),
+                ];
+                let rows = D::query_text(&mut conn, fill(sql, &values), LISTED).await?;
+                listing = Listing::new(listed(&rows), limit, to, highest);
+            }
+            conn.keep();
+            Ok(listing)
+        })
+        .await
+    }
+
     async fn ready_records(
         &self,
         conn: &mut D::Connection,

@@ -23,7 +23,7 @@ use crate::{
         horizon::{Bystanders, Head, Horizon, Server},
         witnesses::{Snapshot, Witness},
     },
-    store::{Allowance, FenceRow, IdScan, Notifier, Pick, SchemaError, StoreSettings, Tables},
+    store::{Allowance, FenceRow, Handlers, IdScan, Notifier, Pick, SchemaError, StoreSettings, Tables},
     support::naming,
 };
 
@@ -225,7 +225,7 @@ impl Driver for Postgres {
                         )?);
                         let server = Server(get::<i64>(&row, AFTER_RECORD + 2)?.unwrap_or(0));
                         let visible = get::<Vec<i64>>(&row, AFTER_RECORD + 3)?.unwrap_or_default();
-                        horizon = Horizon { server, last_id, snapshot, visible, ahead: Vec::new() };
+                        horizon = Horizon { server, last_id, snapshot, visible, ..Horizon::default() };
                     }
                     None if records.len() >= scan.pick.limit => {}
                     None => {
@@ -259,12 +259,14 @@ impl Driver for Postgres {
         sql: &'c Statements,
         partitions: PartitionSet,
         skip: &'c [RecordId],
+        handlers: &'c Handlers,
     ) -> DriverResult<'c, Head> {
         let numbers: Vec<i16> = partitions.iter().map(|partition| i16::from(partition.number())).collect();
         Box::pin(async move {
             let drawn = numbers::draw_number(conn, sql).await?;
+            let find = fill(&sql.find_head, &[("{handlers}", of_handlers(handlers))]);
             let (first, seen, server): (Option<i64>, String, i64) =
-                sqlx::query_as(safe(&sql.find_head)).bind(numbers).bind(skip).fetch_one(conn).await?;
+                sqlx::query_as(find).bind(numbers).bind(skip).fetch_one(conn).await?;
             // Numbers that another server has drawn do not count.
             let of_it = drawn.filter(|(_, of)| of.0 == server);
             let last_id = of_it.map_or(0, |(witness, _)| witness.last_id);

@@ -26,8 +26,8 @@ use crate::{
         witnesses::Witness,
     },
     store::{
-        CLOSED, Completed, FenceRow, IdScan, Pick, RecordStore, Resolution, SettleError, Settled, StoreError,
-        Suspicion, WriteSet, cancelling::Cancelling,
+        CLOSED, Completed, FenceRow, Handlers, IdScan, Pick, RecordStore, Resolution, SettleError, Settled,
+        StoreError, Suspicion, WriteSet, cancelling::Cancelling,
     },
 };
 
@@ -51,10 +51,15 @@ impl<D: Driver> RecordStore for SqlStore<D> {
         .await
     }
 
-    async fn find_head(&self, partitions: PartitionSet, skip: &[RecordId]) -> Result<Head, StoreError> {
+    async fn find_head(
+        &self,
+        partitions: PartitionSet,
+        skip: &[RecordId],
+        handlers: &Handlers,
+    ) -> Result<Head, StoreError> {
         self.read_patiently("find head", async {
             let mut conn = self.poll.borrow().await?;
-            let head = D::find_head(&mut conn, &self.sql, partitions, skip).await?;
+            let head = D::find_head(&mut conn, &self.sql, partitions, skip, handlers).await?;
             conn.keep();
             Ok(head)
         })

@@ -82,7 +82,7 @@ statements! {
             claim owned release release_all drain_instance stop_instance old_instances purge_instances
             purge_fences reports write_report join_claimer suspicions calm_partitions calls_of_gone
             count_crash count_crash_of_calls]
-        "fetch/" [id_bounds ids_after list_ready stops_of_keys next_id reread_records]
+        "fetch/" [id_bounds ids_after list_ready first_pending stops_of_keys next_id reread_records]
         "settle/" [move_fence move_marked_fence lock_records invalidate_fence read_fence complete_delete
             complete_keep copy_to_archive copy_to_dead_letters lowest_archived renumber_archived still_due
             mark_undelivered unlocked_records probe_records probe_archive]
@@ -117,7 +117,7 @@ statements! {
     postgres: beat_and_view bystanders scan_others scan_plain settle_delete settle_archive settle_keep draw_number
         work_delete work_archive work_keep insert_many insert_deduplicated lock_hashes id_sequence ids_ahead policies locations enter_schema
         unkeyed_index may_read_periodic;
-    mysql: ahead below below_by_partition below_of_handlers pending_below crowded held_behind_stops late unlocked_keys find_cancelled claimed_lock lock_keys
+    mysql: ahead below below_by_partition below_of_handlers below_of_keys pending_below crowded held_behind_stops late unlocked_keys find_cancelled claimed_lock lock_keys
         id_settings record_definition other_engines erase_key lock_routes interrupted_migrations resumed_migration keyed_indexes add_keyed_index many_records
         lossy_routines routines;
 }

@@ -3,6 +3,7 @@
 pub(crate) mod distance;
 mod isolation;
 mod large;
+mod left_out;
 pub(crate) mod sharing;
 mod stuck;
 
@@ -19,6 +20,12 @@ cases! { everywhere;
         fetches_and_inserts_are_bounded_by_bytes
         claims_are_bounded_by_bytes
         headers_count_toward_the_byte_limit
+    }
+}
+
+cases! { several_writers;
+    left_out {
+        a_commit_far_below_a_paused_backlog_is_neither_overtaken_nor_lost
     }
 }
 

@@ -15,7 +15,7 @@ impl Planner {
     /// The fetch has failed.
     pub(crate) fn failed(&mut self, request: &FetchRequest, now: Instant) {
         self.want();
-        self.due_wanted |= request.first_due.is_some();
+        self.due_wanted |= request.due.is_some();
         self.stop_reads.again(request.stops.keys.clone());
         self.budget.released(request.partitions);
         self.budget.sizing.shrink();
@@ -35,11 +35,10 @@ impl Planner {
         releasing: PartitionSet,
         now: Instant,
     ) {
-        let (is_all, due) = (matches!(request.kind, Kind::All { .. }), request.first_due.is_some());
         if let Some(reading) = &result.reading {
             self.readings.end(reading);
+            self.read_all(request, result);
         }
-        self.due_wanted |= is_all && self.withheld.after(due, result);
         self.head_search.fetched(result.records.len());
         if let Some((partitions, took)) = result.walked
             && let Some(next) = self.head_search.took(partitions, took)
@@ -58,8 +57,9 @@ impl Planner {
             self.want_due();
             self.want();
         }
-        if due {
-            self.due_turns[usize::from(!is_all)] = result.next_due.unwrap_or(0);
+        if request.due.is_some() {
+            self.due_turns[request.kind.number()] = result.due_progress.next;
+            self.due_slices = result.due_progress.slices.unwrap_or(self.due_slices);
         }
         if let Some(last) = result.records.last() {
             self.turn = last.delivery.partition.number().wrapping_add(1);
@@ -72,6 +72,21 @@ impl Planner {
                 self.budget.sizing.brought(mean);
             }
         }
+    }
+
+    /// A fetch of all partitions was answered. What it has done in part continues at once.
+    fn read_all(&mut self, request: &FetchRequest, result: &FetchResult) {
+        // Further slices belong to the same read.
+        let began_due = request.due.is_some_and(|due| due.partitions == request.partitions);
+        self.due_wanted |= self.withheld.after(began_due, result);
+        self.due_unread = result.due_progress.unread;
+        if request.search.is_some() {
+            self.range_search.end(result.search);
+        }
+        if result.is_partial {
+            self.range_search.doubt();
+        }
+        self.wanted |= !self.due_unread.is_empty() || self.range_search.is_active();
     }
 
     /// A fetch has ended.
@@ -133,7 +148,7 @@ impl Planner {
                 }
             }
         }
-        self.due_wanted |= result.next_due.is_some() && !in_vain;
+        self.due_wanted |= result.due_progress.is_full && !in_vain;
         if result.more && !in_vain {
             (self.wanted, self.poll_backoff.version) = (true, None);
         }

@@ -8,7 +8,10 @@ use proptest::prelude::*;
 
 use super::*;
 use crate::{
-    delivery::{fetch::FetchResult, fixtures},
+    delivery::{
+        fetch::{FetchResult, due::DueProgress},
+        fixtures,
+    },
     model::record::Record,
     rules::fetch::scan_plan::{Reading, Statement},
 };
@@ -203,7 +206,7 @@ async fn a_handler_that_is_no_longer_hot_is_looked_for_everywhere() {
     assert_eq!(cut, (vec![0], CONFIG / 2));
     let request = stage.begin().expect("it is fetched by itself");
     assert_eq!((request.handlers.clone(), request.is_part()), (Handlers::Only("h".into()), true));
-    assert!(request.first_due.is_some(), "no other fetch brings its due records");
+    assert!(request.due.is_some(), "no other fetch brings its due records");
     stage.answer(request, &["a"], (1, true));
     assert!(stage.planner.missed.is_empty());
     // Its next fetch brings all. From then on it is like the others.
@@ -244,9 +247,11 @@ async fn what_could_not_be_admitted_is_not_fetched_again_at_once() {
     stage.fetch_of(PartitionSet::ALL, &[], (0, false));
     stage.planner.want_due();
     let request = stage.begin().expect("due records are wanted");
-    assert!(request.first_due.is_some() && !request.is_part() && !request.is_asked(), "others are not");
-    let result =
-        FetchResult { next_due: Some(0), ..empty(&request, vec![Arc::new(fixtures::record(1, "a"))]) };
+    assert!(request.due.is_some() && !request.is_part() && !request.is_asked(), "others are not");
+    let result = FetchResult {
+        due_progress: DueProgress { is_full: true, ..DueProgress::default() },
+        ..empty(&request, vec![Arc::new(fixtures::record(1, "a"))])
+    };
     for (admitted, again) in [(0, false), (1, true)] {
         stage.planner.admitted(&request, &result, 1, 0..admitted, stage.now);
         assert_eq!(stage.planner.due_wanted, again, "{admitted}");
@@ -275,13 +280,13 @@ async fn a_fetch_that_failed_leaves_all_to_the_next_one() {
     stage.planner.want();
     stage.planner.want_due();
     let request = stage.begin().expect("all is wanted");
-    assert_eq!((&request.stops.keys, request.first_due.is_some(), request.is_asked()), (&key, true, true));
+    assert_eq!((&request.stops.keys, request.due.is_some(), request.is_asked()), (&key, true, true));
     stage.planner.failed(&request, stage.now);
     assert!(stage.begin().is_none(), "not at once");
     assert_eq!(stage.planner.next_timer(stage.now), stage.now + ERROR_PAUSE);
     stage.now += ERROR_PAUSE;
     let request = stage.begin().expect("after a pause");
-    assert_eq!((&request.stops.keys, request.first_due.is_some(), request.is_asked()), (&key, true, true));
+    assert_eq!((&request.stops.keys, request.due.is_some(), request.is_asked()), (&key, true, true));
 }
 
 /// A lane is released in steps: its partition becomes hot.

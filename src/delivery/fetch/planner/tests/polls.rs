@@ -30,7 +30,7 @@ async fn a_poll_fetches_and_searches_for_what_others_made_pending() {
     stage.now = stage.planner.next_timer(stage.now);
     assert!(stage.planner.fire(0, stage.now), "the first poll");
     let request = stage.begin().expect("a poll fetches");
-    assert!(request.first_due.is_some() && !request.is_asked());
+    assert!(request.due.is_some() && !request.is_asked());
     assert_eq!(
         request.reading().next(),
         Statement::FetchByPartition,
@@ -52,7 +52,7 @@ async fn a_poll_fetches_and_searches_for_what_others_made_pending() {
     stage.now += Duration::from_secs(1) + Duration::from_millis(5);
     assert!(!stage.planner.fire(1, stage.now), "a record is due, and no poll");
     let request = stage.begin().expect("it is fetched");
-    assert!(request.first_due.is_some() && !request.is_asked());
+    assert!(request.due.is_some() && !request.is_asked());
     stage.answer(request, &[], (0, false));
     stage.planner.due_in(Duration::from_secs(1), stage.now);
     stage.planner.want();

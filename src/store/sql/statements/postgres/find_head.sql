@@ -6,11 +6,11 @@ SELECT CASE WHEN cardinality($1::int2[]) >= 64 AND (lowest.head IS NOT NULL OR l
              FROM unnest($1::int2[]) AS p (no)
              CROSS JOIN LATERAL (
                  SELECT o.id FROM {outbox}record o
-                 WHERE o.partition_no BETWEEN p.no AND p.no AND o.status = 0 AND o.id NOT IN (SELECT unnest($2::int8[]))
+                 WHERE o.partition_no BETWEEN p.no AND p.no AND o.status = 0 AND o.id NOT IN (SELECT unnest($2::int8[])){handlers}
                  ORDER BY o.partition_no, o.id LIMIT 1
              ) AS head) END,
        pg_current_snapshot()::text, {server}
-FROM (SELECT min(id) FILTER (WHERE status = 0 AND partition_no = ANY ($1::int2[])) AS head, count(*) AS seen
-      FROM (SELECT id, status, partition_no FROM {outbox}record
+FROM (SELECT min(id) FILTER (WHERE status = 0 AND partition_no = ANY ($1::int2[]){handlers}) AS head, count(*) AS seen
+      FROM (SELECT id, status, partition_no, handler FROM {outbox}record
             WHERE cardinality($1::int2[]) >= 64 AND id NOT IN (SELECT unnest($2::int8[]))
             ORDER BY id LIMIT 256) AS rows) AS lowest

@@ -1,8 +1,8 @@
 -- For the keys of some records, the first record of each handler that is pending or due for its first attempt, outside of
 -- a list. Each key takes a pass over its partition in the index, which has the hash. Beyond eight keys, one pass over the
 -- partition's rows is cheaper.
--- The range and the order pin the partial index. IS TRUE makes the keys a hashed subquery: as a join, stale statistics
--- could have them searched for each row.
+-- Delayed records have an index by key. The ranges and orders pin the partial indexes. The last IS TRUE makes the keys a hashed
+-- subquery: as a join, stale statistics could have them searched for each row.
 WITH picked AS MATERIALIZED (SELECT partition_no, record_key FROM {outbox}record WHERE id IN ({ids}))
 SELECT min(r.id), r.partition_no::int8, r.record_key, r.handler
 FROM (SELECT pending.*
@@ -18,8 +18,13 @@ FROM (SELECT pending.*
           ORDER BY partition_no, id
       ) AS pending
       UNION ALL
-      SELECT id, partition_no, record_key, handler FROM {outbox}record
-      WHERE partition_no IN ({partitions}) AND status = 4 AND next_attempt_at <= statement_timestamp()
-        AND last_error IS NULL AND id + 0 < {to}) r
+      SELECT due.*
+      FROM (SELECT DISTINCT partition_no, record_key FROM picked) AS k
+      CROSS JOIN LATERAL (
+          SELECT id, partition_no, record_key, handler FROM {outbox}record
+          WHERE partition_no = k.partition_no AND record_key BETWEEN k.record_key AND k.record_key AND status = 4
+            AND (next_attempt_at <= statement_timestamp() AND last_error IS NULL AND id < {to}) IS TRUE
+          ORDER BY record_key
+      ) AS due) r
 WHERE (r.record_key IN (SELECT record_key FROM picked)) IS TRUE AND r.id NOT IN ({skip})
 GROUP BY r.partition_no, r.record_key, r.handler
