@@ -70,9 +70,19 @@ const STATES: &str = "SELECT event_id, status, token, owner, {int:{left:lease_un
     WHERE consumer_group = $1 AND event_id {in:$2}{latest}";
 // `NOT IN` and not `= 'PROCESSING'`: by the index on the status, each update would walk over all messages that had
 // the status since the last vacuum. The primary key has the one row.
-const FINISH: &str = "UPDATE {inbox}message SET status = 'SUCCESS', cost_ms = $1, finished_at = {now}, \
+pub(crate) const FINISH: &str = "UPDATE {inbox}message SET status = 'SUCCESS', cost_ms = $1, finished_at = {now}, \
     lease_until = NULL, error = NULL \
     WHERE consumer_group = $2 AND token = $3 AND status NOT IN ('SUCCESS', 'FAILED') AND event_id {in:$4}";
+/// As [`FINISH`], in the transaction that has taken the messages, so their rows exist. An `UPDATE` would be planned for each
+/// message, or keep a plan that scans the table because it was small. A conflict is always found by the primary key.
+pub(crate) const FINISH_MARKED_POSTGRES: &str = "\
+    INSERT INTO {inbox}message AS m \
+      (cost_ms, consumer_group, token, event_id, owner, status, attempts, received_at, finished_at) \
+    SELECT $1::int8, $2::text, $3::text, x, '', 'SUCCESS', 1, {now}, {now} FROM unnest($4::text[]) AS x \
+    WHERE current_setting('keylane.inbox', true) = $3 \
+    ON CONFLICT (consumer_group, event_id) DO UPDATE SET status = 'SUCCESS', cost_ms = excluded.cost_ms, \
+      finished_at = excluded.finished_at, lease_until = NULL, error = NULL \
+    WHERE m.token = excluded.token AND m.status = 'PROCESSING'";
 const FAIL: &str = "UPDATE {inbox}message SET status = 'FAILED', cost_ms = $1, error = $2, finished_at = {now}, \
     lease_until = NULL \
     WHERE consumer_group = $3 AND token = $4 AND event_id = $5 AND status NOT IN ('SUCCESS', 'FAILED')";
@@ -152,7 +162,7 @@ impl Statements {
             take_row: text(TAKE_MYSQL_ROW),
             states: text(STATES),
             finish: text(FINISH),
-            finish_marked: text(&format!("{FINISH}{}", templates.marked)),
+            finish_marked: text(templates.finish_marked),
             fail: text(FAIL),
             renew: text(RENEW),
             write_failure: text(templates.write_failure),

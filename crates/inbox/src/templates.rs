@@ -2,7 +2,10 @@
 
 use keylane_sql::{SqlDatabase, by_family};
 
-use crate::statements::{TAKE_MYSQL, TAKE_POSTGRES, TAKE_SQLITE, WRITE_FAILURE_MYSQL, WRITE_FAILURE_UPSERT};
+use crate::statements::{
+    FINISH, FINISH_MARKED_POSTGRES, TAKE_MYSQL, TAKE_POSTGRES, TAKE_SQLITE, WRITE_FAILURE_MYSQL,
+    WRITE_FAILURE_UPSERT,
+};
 
 /// Marks a transaction on databases where the taking does not. `begin` does the same.
 const SET_MARK: &str = "SAVEPOINT keylane_inbox";
@@ -16,8 +19,8 @@ pub(crate) struct Templates {
     pub(crate) each: (&'static str, &'static str),
     /// A lock on the rows that are read, where a plain read would see the past.
     pub(crate) latest: &'static str,
-    /// A condition that holds in the transaction that has taken the messages.
-    pub(crate) marked: &'static str,
+    /// Finishes messages in the transaction that has taken them. It checks that, unless there is a `mark`.
+    pub(crate) finish_marked: &'static str,
     /// Opens a transaction that writes, and marks it.
     pub(crate) begin: &'static str,
     /// Resets what `begin` has changed in the session.
@@ -55,7 +58,7 @@ impl Templates {
 const POSTGRES: Templates = Templates {
     each: ("x", "FROM unnest($5::text[]) AS x"),
     latest: "",
-    marked: " AND current_setting('keylane.inbox', true) = token",
+    finish_marked: FINISH_MARKED_POSTGRES,
     begin: "BEGIN",
     after_end: None,
     mark: None,
@@ -80,7 +83,7 @@ const MYSQL: Templates = Templates {
     each: ("", ""),
     // A plain read of REPEATABLE READ would not see what was committed meanwhile.
     latest: " FOR UPDATE",
-    marked: "",
+    finish_marked: FINISH,
     // After a deadlock that the work ignores, the session would commit each further statement by itself.
     begin: "START TRANSACTION; SAVEPOINT keylane_inbox; SET @keylane_autocommit = @@autocommit, autocommit = 0",
     after_end: Some("SET autocommit = @keylane_autocommit"),
@@ -105,7 +108,7 @@ const SQLITE: Templates = Templates {
     // Without a condition, ON would belong to a join.
     each: ("value", "FROM json_each($5) WHERE true"),
     latest: "",
-    marked: "",
+    finish_marked: FINISH,
     // A transaction that reads first could not write once another has.
     begin: "BEGIN IMMEDIATE; SAVEPOINT keylane_inbox",
     after_end: None,
