@@ -19,7 +19,8 @@ use crate::store::{ErrorClass, StoreError};
 /// The query for the privileges to revoke: each table, role and list.
 const BLANKET_GRANTS: &str = include_str!("scripts/blanket_grants.sql");
 
-/// The migration that cuts a blanket grant down to the privileges of a producer, whether or not a trigger needs them.
+/// The migration that cuts a blanket grant down to the privileges of a producer, whether or not a trigger needs them. The next
+/// one revokes those for the last time, so that a later grant stays.
 const LEAVES_PRODUCERS: i64 = 11;
 
 /// The migration with its revocations. A table with `IF NOT EXISTS` does not count as new, because it may have later grants.
@@ -27,7 +28,7 @@ pub(super) fn with_revocation(family: Family, number: i64, migration: &str) -> S
     if family != Family::Postgres {
         return migration.to_owned();
     }
-    if number == LEAVES_PRODUCERS {
+    if number == LEAVES_PRODUCERS || number == LEAVES_PRODUCERS + 1 {
         return format!("{}\n{migration}", blanket_revocation());
     }
     let created = Vec::from_iter(migration.lines().filter_map(|line| {

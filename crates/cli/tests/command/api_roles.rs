@@ -209,6 +209,43 @@ async fn a_role_stays_a_producer_only_for_a_trigger_that_it_can_fire() {
 
 #[tokio::test]
 #[cfg_attr(not(feature = "server-tests"), ignore = "needs a server")]
+async fn a_role_that_row_level_security_keeps_from_the_trigger_is_no_producer() {
+    on_postgres("api_roles_policy", async |url| {
+        create_exposed_tables(url).await;
+        create_trigger(url, "INVOKER").await;
+        let policies = "GRANT ALL ON orders TO anon; ALTER TABLE orders ENABLE ROW LEVEL SECURITY; \
+                        CREATE POLICY reads ON orders FOR SELECT USING (true); \
+                        CREATE POLICY writes ON orders FOR INSERT TO authenticated WITH CHECK (true)";
+        sql(url, policies).await;
+        migrate_all(url).await;
+        assert!(!privileges(url, "anon").await.iter().any(|granted| granted.contains(" outbox_")));
+        sql(url, "SET ROLE authenticated; INSERT INTO orders VALUES (1)").await;
+        assert_eq!(sql(url, "SELECT record_key FROM outbox_record").await, ["k"]);
+    })
+    .await;
+}
+
+/// Their grants then look like those that migration 11 has left.
+#[tokio::test]
+#[cfg_attr(not(feature = "server-tests"), ignore = "needs a server")]
+async fn all_roles_can_be_made_producers_after_version_12() {
+    on_postgres("api_roles_regranted", async |url| {
+        let shell = Shell::new(url);
+        create_exposed_tables(url).await;
+        run_released_migration_11(url).await;
+        sql(url, &shell.run("keylane migrate --print --from 11").await.out).await;
+        for role in ["anon", "authenticated"] {
+            assert!(!privileges(url, role).await.contains(&PRODUCER[2].to_owned()));
+            sql(url, &shell.run(&format!("keylane grants producer --to {role}")).await.out).await;
+        }
+        migrate_all(url).await;
+        assert_eq!(privileges(url, "anon").await, PRODUCER);
+    })
+    .await;
+}
+
+#[tokio::test]
+#[cfg_attr(not(feature = "server-tests"), ignore = "needs a server")]
 async fn a_trigger_behind_a_view_keeps_working() {
     on_postgres("api_roles_view", async |url| {
         create_exposed_tables(url).await;

@@ -38,10 +38,11 @@ by_default AS (
     WHERE own.name = 'record' AND acl.privilege_type = 'TRUNCATE'
 ),
 -- Migration 11, as released, has made a producer of every role with such default privileges. If one of them is none, the
--- others were chosen, as was a role that may also read records.
+-- others were chosen, as was a role that may also read records. Once migration 12 has added its column, all were chosen.
 left_by_11 AS (
     SELECT grantee FROM by_default
     WHERE NOT EXISTS (SELECT grantee FROM by_default EXCEPT SELECT grantee FROM held WHERE name = 'record' AND privilege_type = 'INSERT')
+      AND NOT EXISTS (SELECT FROM own JOIN pg_attribute ON attrelid = own.oid WHERE own.name = 'archive' AND attname = 'last_error')
     EXCEPT SELECT grantee FROM held WHERE name = 'record' AND privilege_type = 'SELECT'
 ),
 -- The routines that run with their caller's privileges. PostgreSQL does not record what a body calls, so its words must do.
@@ -68,8 +69,13 @@ WHERE CASE
     WHEN (oid, grantee) NOT IN (SELECT oid, grantee FROM held WHERE privilege_type = telltale)
         AND NOT (privilege_type = of_producer AND grantee IN (SELECT grantee FROM left_by_11)) THEN false
     WHEN privilege_type <> of_producer THEN true
-    ELSE NOT EXISTS (SELECT FROM firing WHERE has_any_column_privilege(grantee, firing.oid, 'INSERT, UPDATE')
-                                           OR has_table_privilege(grantee, firing.oid, 'DELETE'))
+    ELSE NOT EXISTS (
+        SELECT FROM firing JOIN pg_class t ON t.oid = firing.oid
+        WHERE (has_any_column_privilege(grantee, t.oid, 'INSERT, UPDATE') OR has_table_privilege(grantee, t.oid, 'DELETE'))
+          -- Row-level security allows no write without a policy for the role, or for PUBLIC, which is 0.
+          AND (NOT t.relrowsecurity OR EXISTS (
+              SELECT FROM pg_policy p, unnest(p.polroles) AS covered WHERE p.polrelid = t.oid AND p.polcmd <> 'r'
+                 AND CASE covered WHEN 0 THEN true ELSE pg_has_role(grantee, covered, 'USAGE') END)))
 END
 GROUP BY oid, rolname ORDER BY 1, 2
     LOOP

@@ -7,6 +7,82 @@ BEGIN
 IF (SELECT schema_version FROM outbox_meta) >= 12 THEN RETURN; END IF;
 IF (SELECT schema_version FROM outbox_meta) <> 11 THEN RAISE 'migration 12 needs version 11 in outbox_meta'; END IF;
 PERFORM set_config('search_path', concat_ws(', ', relnamespace::regnamespace, nullif(current_setting('search_path'), '')), true) FROM pg_class WHERE oid = 'outbox_meta'::regclass AND relnamespace::regnamespace::text <> coalesce(quote_ident(current_schema()), '');
+-- Revokes the blanket grants of the roles of an HTTP API. A role stays a producer if it can fire a trigger that needs that.
+DO $blanket_grants$
+DECLARE
+    granted record;
+BEGIN
+    -- Concurrent changes of a table's privileges would fail.
+    PERFORM pg_advisory_xact_lock(hashtextextended('keylane blanket grants', 0));
+    FOR granted IN
+WITH RECURSIVE api_role AS (
+    SELECT oid, rolname FROM pg_roles WHERE rolname IN ('anon', 'authenticated', 'web_anon', 'anonymous')
+),
+-- Each table, the privilege that only a GRANT ALL gives, and the one that a producer needs.
+own AS (
+    SELECT c.oid, c.relowner, c.relnamespace, c.relacl, listed.*
+    FROM (VALUES ('record', 'TRUNCATE', 'INSERT'), ('dedup', 'TRUNCATE', 'INSERT'), ('handler', 'TRUNCATE', 'SELECT'),
+                 ('record_id_seq', 'UPDATE', 'USAGE')
+          UNION ALL SELECT unnest(ARRAY['meta', 'archive', 'dead_letter', 'lane', 'instance', 'fence', 'partition', 'start',
+                                        'migration', 'periodic', 'rate']), 'TRUNCATE', '') AS listed (name, telltale, of_producer)
+    JOIN pg_class c ON c.relname = 'outbox_' || listed.name
+     AND c.relnamespace = (SELECT relnamespace FROM pg_class WHERE oid = to_regclass('outbox_meta'))
+),
+held AS (
+    SELECT own.*, acl.privilege_type, r.oid AS grantee, r.rolname
+    FROM own CROSS JOIN aclexplode(own.relacl) AS acl JOIN api_role r ON r.oid = acl.grantee AND r.oid <> own.relowner
+),
+by_default AS (
+    SELECT acl.grantee FROM own JOIN pg_default_acl d ON d.defaclrole = own.relowner AND d.defaclnamespace IN (0, own.relnamespace)
+    CROSS JOIN aclexplode(d.defaclacl) AS acl JOIN api_role r ON r.oid = acl.grantee
+    WHERE own.name = 'record' AND acl.privilege_type = 'TRUNCATE'
+),
+-- Migration 11, as released, has made a producer of every role with such default privileges. If one of them is none, the
+-- others were chosen, as was a role that may also read records. Once migration 12 has added its column, all were chosen.
+left_by_11 AS (
+    SELECT grantee FROM by_default
+    WHERE NOT EXISTS (SELECT grantee FROM by_default EXCEPT SELECT grantee FROM held WHERE name = 'record' AND privilege_type = 'INSERT')
+      AND NOT EXISTS (SELECT FROM own JOIN pg_attribute ON attrelid = own.oid WHERE own.name = 'archive' AND attname = 'last_error')
+    EXCEPT SELECT grantee FROM held WHERE name = 'record' AND privilege_type = 'SELECT'
+),
+-- The routines that run with their caller's privileges. PostgreSQL does not record what a body calls, so its words must do.
+invoker AS MATERIALIZED (
+    SELECT oid, lower(proname) AS name, regexp_split_to_array(lower(pg_get_functiondef(oid)), '[^[:alnum:]_]+') AS words
+    FROM pg_proc WHERE NOT prosecdef AND prokind IN ('f', 'p')
+     AND pronamespace NOT IN ('pg_catalog'::regnamespace, 'information_schema'::regnamespace)
+),
+scheduling AS (
+    SELECT oid, name FROM invoker WHERE 'outbox_record' = ANY (words)
+    UNION SELECT caller.oid, caller.name FROM invoker caller
+    JOIN scheduling called ON caller.words @> regexp_split_to_array(called.name, '[^[:alnum:]_]+')
+),
+-- The tables with a trigger that schedules, and the views through which they may be written.
+firing AS (
+    SELECT tgrelid AS oid FROM pg_trigger WHERE tgfoid IN (SELECT oid FROM scheduling)
+    UNION SELECT w.ev_class FROM firing
+    JOIN pg_depend d ON d.refobjid = firing.oid AND d.refclassid = 'pg_class'::regclass AND d.classid = 'pg_rewrite'::regclass
+    JOIN pg_rewrite w ON w.oid = d.objid
+)
+SELECT oid::regclass::text AS object, rolname::text, string_agg(DISTINCT privilege_type, ', ') AS privileges
+FROM held
+WHERE CASE
+    WHEN (oid, grantee) NOT IN (SELECT oid, grantee FROM held WHERE privilege_type = telltale)
+        AND NOT (privilege_type = of_producer AND grantee IN (SELECT grantee FROM left_by_11)) THEN false
+    WHEN privilege_type <> of_producer THEN true
+    ELSE NOT EXISTS (
+        SELECT FROM firing JOIN pg_class t ON t.oid = firing.oid
+        WHERE (has_any_column_privilege(grantee, t.oid, 'INSERT, UPDATE') OR has_table_privilege(grantee, t.oid, 'DELETE'))
+          -- Row-level security allows no write without a policy for the role, or for PUBLIC, which is 0.
+          AND (NOT t.relrowsecurity OR EXISTS (
+              SELECT FROM pg_policy p, unnest(p.polroles) AS covered WHERE p.polrelid = t.oid AND p.polcmd <> 'r'
+                 AND CASE covered WHEN 0 THEN true ELSE pg_has_role(grantee, covered, 'USAGE') END)))
+END
+GROUP BY oid, rolname ORDER BY 1, 2
+    LOOP
+        EXECUTE format('REVOKE %s ON %s FROM %I CASCADE', granted.privileges, granted.object, granted.rolname);
+    END LOOP;
+END $blanket_grants$;
+
 -- Version 12 adds the archive's last error, and indexes for the history of a key. Builds of version 11 keep running on it.
 
 -- The id comes before the key's hash, so that completions write to one place per partition. A build blocks the writers of its
