@@ -1,7 +1,7 @@
 //! Routes: the target and the form of each record's message. Pure functions of the record.
 
 mod check;
-mod content;
+pub(crate) mod content;
 mod destination;
 mod failures;
 mod secrecy;
@@ -274,8 +274,8 @@ impl Route {
     /// If the function of [`Route::body`] fails, the payload is empty. Sinks should use
     /// [`Routes::select`](crate::Routes::select), which returns that error.
     pub fn message<'a>(&'a self, record: &'a Record, source: &'a str, binding: Binding) -> Message<'a> {
-        match self.mapped(record).unwrap_or_else(|_| Some(Vec::new())) {
-            Some(payload) => self.message_with(record, Some(&payload), source, binding).into_owned(),
+        match self.mapped(record).unwrap_or_else(|_| self.empty_body()) {
+            Some(mapped) => self.message_with(record, Some(&mapped), source, binding).into_owned(),
             None => self.message_with(record, None, source, binding),
         }
     }

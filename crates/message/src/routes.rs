@@ -49,13 +49,13 @@ pub struct Selected<'a> {
     /// The position of the route in its sink, from 0.
     pub position: usize,
     record: &'a Record,
-    mapped: Option<Vec<u8>>,
+    mapped: Option<crate::route::content::Mapped>,
 }
 
 impl Selected<'_> {
     /// The message. `source` is the source of its CloudEvent.
     pub fn message<'a>(&'a self, source: &'a str, binding: Binding) -> Message<'a> {
-        self.route.message_with(self.record, self.mapped.as_deref(), source, binding)
+        self.route.message_with(self.record, self.mapped.as_ref(), source, binding)
     }
 }
 

@@ -47,8 +47,7 @@ impl<'a> Event<'a> {
             Form::CloudEventsJson => self.structured(),
             Form::BaseEvent => self.envelope(),
             Form::Debezium => (self.debezium(), payload),
-            // Without its version, a reader would take the payload for one of the first.
-            Form::Plain if version_of(self.content_type) > 1 => {
+            Form::Plain if self.needs_label(binding) => {
                 (vec![(CONTENT_TYPE.into(), Cow::Borrowed(self.content_type))], payload)
             }
             Form::Plain => (Vec::new(), payload),
@@ -57,6 +56,13 @@ impl<'a> Event<'a> {
             *value = escape::value(std::mem::take(value), binding);
         }
         (headers, body)
+    }
+
+    /// Whether a plain message gets a `content-type`. Without its version, a reader would take the payload for one of the first,
+    /// and the Kafka consumer would not dare to upcast it.
+    fn needs_label(&self, binding: Binding) -> bool {
+        let has_own = self.headers.keys().any(|name| name.eq_ignore_ascii_case(CONTENT_TYPE));
+        version_of(self.content_type) > 1 || (binding == Binding::Kafka && !has_own)
     }
 
     /// Adds the headers of the event.

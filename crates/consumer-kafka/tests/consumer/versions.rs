@@ -49,10 +49,13 @@ async fn with_tombstones(paid: Option<InCents>) -> Result<(), String> {
 }
 
 /// The message that the Kafka sink makes of a record.
-fn sent(form: Form, (content_type, payload): (&str, &str)) -> Message {
+fn sent(form: Form, event: (&str, &str)) -> Message {
+    sent_by(&Route::to("orders").form(form), event)
+}
+
+fn sent_by(route: &Route, (content_type, payload): (&str, &str)) -> Message {
     let mut record = Record { delivery: keylane::testing::delivery(), payload: payload.into() };
     record.delivery.content_type = content_type.into();
-    let route = Route::to("orders").form(form);
     let written = route.message(&record, "/shop", Binding::Kafka);
     let builder = message("orders").payload(written.body.to_vec());
     written.headers.iter().fold(builder, |builder, (name, value)| builder.header(name, value)).build()
@@ -69,13 +72,16 @@ async fn billed(handler: impl MessageHandler, message: &Message) -> String {
 #[tokio::test]
 async fn an_older_version_is_upcast() {
     for form in Form::ALL {
-        // Without a media type, the version is unknown.
-        let first = if form == Form::Plain { "waits" } else { "1200 cents" };
-        for (event, expected) in [(FIRST, first), (SECOND, "1200 cents")] {
-            assert_eq!(billed(upgraded {}, &sent(form, event)).await, expected, "{form:?}");
-            assert_eq!(billed(with_tombstones {}, &sent(form, event)).await, expected, "{form:?}");
+        for event in [FIRST, SECOND] {
+            assert_eq!(billed(upgraded {}, &sent(form, event)).await, "1200 cents", "{form:?}");
+            assert_eq!(billed(with_tombstones {}, &sent(form, event)).await, "1200 cents", "{form:?}");
+            let mapped =
+                Route::to("orders").form(form).body("application/json", |it| Ok(it.payload.to_vec()));
+            assert_eq!(billed(upgraded {}, &sent_by(&mapped, event)).await, "1200 cents", "{form:?}, mapped");
         }
     }
+    let unlabelled = message("orders").payload(FIRST.1.as_bytes().to_vec()).build();
+    assert_eq!(billed(upgraded {}, &unlabelled).await, "waits", "its version is unknown");
     let tombstone = message("orders").build();
     assert_eq!(billed(with_tombstones {}, &tombstone).await, "deleted");
     assert_eq!(billed(upgraded {}, &tombstone).await, "fails");

@@ -19,6 +19,12 @@ pub(super) struct Body {
     map: Box<Mapping>,
 }
 
+/// The result of [`Route::body`].
+pub(crate) struct Mapped {
+    content_type: String,
+    payload: Vec<u8>,
+}
+
 impl Route {
     /// Takes only the records for which this returns true. All conditions of a route must hold.
     ///
@@ -40,7 +46,8 @@ impl Route {
         self
     }
 
-    /// Sends the result of this function, which has the given media type, in place of the payload.
+    /// Sends the result of this function, which has the given media type, in place of the payload. The message has the event's
+    /// version, unless the media type names one, as in `application/json; version=1`.
     ///
     /// An error fails the record permanently, and its text is logged. A dead letter has the stored payload.
     ///
@@ -77,20 +84,33 @@ impl Route {
     }
 
     /// The result of [`Route::body`]. `None` if the payload is sent as stored.
-    pub(crate) fn mapped(&self, record: &Record) -> Result<Option<Vec<u8>>, String> {
-        self.body.as_ref().map(|body| (body.map)(record).map_err(|error| error.to_string())).transpose()
+    pub(crate) fn mapped(&self, record: &Record) -> Result<Option<Mapped>, String> {
+        let Some(body) = &self.body else { return Ok(None) };
+        let payload = (body.map)(record).map_err(|error| error.to_string())?;
+        let content_type = match crate::version::version_of(&record.delivery.content_type) {
+            version @ 2.. if !body.content_type.contains("version=") => {
+                format!("{}; version={version}", body.content_type)
+            }
+            _ => body.content_type.clone(),
+        };
+        Ok(Some(Mapped { content_type, payload }))
+    }
+
+    /// What [`Route::message`] sends if the function of [`Route::body`] fails.
+    pub(super) fn empty_body(&self) -> Option<Mapped> {
+        self.body.as_ref().map(|body| Mapped { content_type: body.content_type.clone(), payload: Vec::new() })
     }
 
     pub(crate) fn message_with<'a>(
         &'a self,
         record: &'a Record,
-        mapped: Option<&'a [u8]>,
+        mapped: Option<&'a Mapped>,
         source: &'a str,
         binding: Binding,
     ) -> Message<'a> {
         let mut event = Event::of(record, source);
-        if let Some((body, payload)) = self.body.as_ref().zip(mapped) {
-            (event.content_type, event.payload) = (&body.content_type, payload);
+        if let Some(Mapped { content_type, payload }) = mapped {
+            (event.content_type, event.payload) = (content_type, payload);
         }
         let mut message = self.build(record, &event, binding, &self.target, None);
         // Sinks label a plain message with the stored media type unless it has one.

@@ -71,7 +71,7 @@ proptest! {
         prop_assert_eq!(&*received.payload, &payload[..]);
         prop_assert_eq!(received.key.as_deref(), Some(&*key));
         let mut expected = headers.clone();
-        if form == Form::Plain && content_type.contains("version=") {
+        if form == Form::Plain && (content_type.contains("version=") || binding == Binding::Kafka) {
             expected.insert("content-type".to_owned(), content_type.clone());
         }
         prop_assert_eq!(&received.headers, &expected);
