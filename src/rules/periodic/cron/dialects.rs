@@ -72,7 +72,7 @@ fn two_days(fields: &[&str], day: usize, weekday: usize) -> Option<String> {
     };
     Some(format!(
         "restricts both the day and the weekday: if both must match, write {both:?}; if either may, declare two \
-         schedules, {:?} and {:?}",
+         schedules, {:?} and {:?}, which both tick on a day that matches both",
         with(fields, &[(weekday, "*")]),
         with(fields, &[(day, "*")]),
     ))
