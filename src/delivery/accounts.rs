@@ -20,10 +20,10 @@ use crate::{
         outage::verdict::Postponed,
         rate::{
             Rate,
-            account::{Account, Need},
+            account::{Account, NEAR, Need},
         },
     },
-    store::{Mode, Store},
+    store::{Mode, NO_TURN, Store, StoreError},
     telemetry::Observers,
 };
 
@@ -46,6 +46,8 @@ struct Shared {
     /// The zero of the accounts' times.
     origin: Instant,
     sleepers: Semaphore,
+    /// Held during a reservation. Shared rates use the same connection, and must not queue behind hundreds of accounts.
+    connection: AsyncMutex<()>,
     known: Mutex<Known>,
 }
 
@@ -76,6 +78,7 @@ impl Accounts {
             observers: observers.clone(),
             origin: Instant::now(),
             sleepers: Semaphore::new(concurrency / CALLS_PER_SLEEPER),
+            connection: AsyncMutex::default(),
             known: Mutex::default(),
         });
         let of_handler = |entry: &Arc<Entry>| -> Arc<dyn Throttle> {
@@ -98,6 +101,30 @@ impl Accounts {
 }
 
 impl Shared {
+    /// Reserves these turns, unless the account is slow and its next turn is far away.
+    async fn reserve(
+        &self,
+        account: &mut Account,
+        name: u128,
+        rate: Rate,
+        turns: u32,
+    ) -> Result<(), StoreError> {
+        // A stored format. No shared rate has this first character.
+        let name = format!("#{name:032x}");
+        let _connection = self.connection.lock().await;
+        if rate.interval() >= NEAR {
+            let ends_in = self.store.reserve_rate(&name, rate, 0).await?;
+            if !account.is_near(ends_in, self.origin.elapsed()) {
+                return Ok(());
+            }
+        }
+        let asked = self.origin.elapsed();
+        let ends_in = self.store.reserve_rate(&name, rate, turns).await?;
+        let answered = self.origin.elapsed();
+        account.reserved(ends_in, answered, answered - asked);
+        Ok(())
+    }
+
     fn account(&self, name: u128, rate: Rate) -> Arc<AsyncMutex<Account>> {
         let known = &mut *self.known.lock().unwrap_or_else(PoisonError::into_inner);
         if known.accounts.len() >= FIRST_SWEEP.max(2 * known.after_sweep) {
@@ -138,7 +165,7 @@ impl Throttle for OfHandler {
 
 impl OfHandler {
     async fn take_turn(&self, account: &str, rate: Rate, delivery: &Delivery) -> Result<(), HandlerError> {
-        let Shared { store, mode, observers, origin, sleepers, .. } = &*self.shared;
+        let Shared { mode, observers, origin, sleepers, .. } = &*self.shared;
         let name = xxh3_128(account.as_bytes());
         let key = match mode {
             Mode::Partitioned => xxh3_64(delivery.key.as_bytes()),
@@ -146,7 +173,7 @@ impl OfHandler {
             Mode::Claimed => delivery.id.cast_unsigned(),
         };
         let longest = LONGEST_SLEEP.min(self.entry.timeout / 4);
-        let latest = origin.elapsed() + longest;
+        let began = origin.elapsed();
         let shared = self.shared.account(name, rate);
         // The lock is held during a reservation, so the account's other calls wait for its turns and send none of their own.
         let mut account = shared.lock().await;
@@ -156,21 +183,21 @@ impl OfHandler {
             match account.ask(key, now) {
                 Need::Nothing => return Ok(()),
                 Need::Reservation(turns) => {
-                    // A stored format. No shared rate has this first character.
-                    let reserved = store.reserve_rate(&format!("#{name:032x}"), rate, turns).await;
-                    let ends_in = reserved.map_err(|error| {
+                    self.shared.reserve(&mut account, name, rate, turns).await.map_err(|error| {
                         observers.emit(error.signal());
                         unreserved()
                     })?;
-                    let answered = origin.elapsed();
-                    account.reserved(ends_in, answered, answered - now);
                 }
                 Need::Turn(turn) if account.awaits(key, turn, now) => {
                     let permits = self.sleepers.try_acquire().ok().zip(sleepers.try_acquire().ok());
-                    let Some(_permits) = permits else { return Err(throttled(turn - now)) };
-                    if turn > latest {
-                        // It returns early and sleeps for the rest, because a turn soon expires.
-                        return Err(throttled((turn - now).saturating_sub(longest / 2)));
+                    let sleep = match (&permits, &self.entry.form) {
+                        (Some(_), _) => longest,
+                        // Coming back would take as long.
+                        (None, Form::Single(_)) => longest.min(account.lead()),
+                        (None, _) => Duration::ZERO,
+                    };
+                    if turn > began + sleep {
+                        return Err(throttled(account.defer(turn, now, sleep)));
                     }
                     drop(account);
                     sleep_until(*origin + turn).await;
@@ -185,7 +212,7 @@ impl OfHandler {
 }
 
 fn throttled(delay: Duration) -> HandlerError {
-    HandlerError::new("the account's rate has no free turn").postponed_for(Postponed::Rate, delay)
+    HandlerError::new(NO_TURN).postponed_for(Postponed::Rate, delay)
 }
 
 /// Unlike a record that waits for its turn, this one raises an alarm if it goes on.

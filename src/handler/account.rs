@@ -6,7 +6,7 @@ use super::{calls::BoxFuture, error::HandlerError};
 use crate::{model::record::Delivery, rules::rate::Rate};
 
 const LONGEST_NAME_BYTES: usize = 255;
-/// Each restart can lose a turn, so rarer calls are a job for a periodic event.
+/// Rarer calls are a job for a periodic event.
 pub(super) const LONGEST_INTERVAL: Duration = Duration::from_secs(86_400);
 
 /// The accounts of an instance, as one handler sees them.

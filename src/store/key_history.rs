@@ -5,7 +5,7 @@ use std::{ops::RangeInclusive, time::Duration};
 use async_trait::async_trait;
 use uuid::Uuid;
 
-use super::{DEFERRED, NO_HANDLER, StoreError};
+use super::{NO_HANDLER, StoreError, is_deferral};
 use crate::{
     model::{
         name::Name,
@@ -86,7 +86,7 @@ pub struct HistoryRecord {
 
 /// A stored `last_error`, unless it only marks a wait.
 pub(super) fn real_error(stored: Option<String>) -> Option<String> {
-    stored.filter(|error| !["", DEFERRED, NO_HANDLER].contains(&error.as_str()))
+    stored.filter(|error| !error.is_empty() && error != NO_HANDLER && !is_deferral(error))
 }
 
 /// Which records of a key are sought.

@@ -102,5 +102,5 @@ pub(crate) use records::{RETURNED_AT_ONCE, RETURNED_BY_A_STEP, RETURNED_FIRST, S
 pub(crate) use row_locks::lock_timeout;
 pub(crate) use schema::{SCHEMA_VERSION, SCHEMA_VERSIONS, Script};
 pub(crate) use search::{RANKED, SEARCHED_FOR_EVENT};
-pub(crate) use stage::{DEFERRED, EXHAUSTED, NO_HANDLER, THROTTLED, is_deferral};
+pub(crate) use stage::{DEFERRED, EXHAUSTED, NO_HANDLER, NO_TURN, THROTTLED, is_deferral};
 pub(crate) use transactional::{ENDED, NESTED};

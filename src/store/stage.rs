@@ -6,6 +6,8 @@ use crate::{model::record::Status, telemetry::backlog::Stage};
 pub(crate) const DEFERRED: &str = "deferred until its destination has a free slot";
 /// The same for a turn of its account's rate. Such a wait raises no alarm.
 pub(crate) const THROTTLED: &str = "deferred until the rate of its account has a free turn";
+/// The error of a call that has got no turn. A record that has failed before keeps its `last_error` instead.
+pub(crate) const NO_TURN: &str = "the account's rate has no free turn";
 /// The start of the `last_error` of a record that has used up its retries, and is retried late.
 pub(crate) const EXHAUSTED: &str = "retries exhausted: ";
 /// The `last_error` of an unroutable record in claimed mode, which has no lanes to hold it.

@@ -34,7 +34,7 @@ use crate::{
         },
         retry::{ExhaustedFailure, RetryPolicy},
     },
-    store::{DEFERRED, EXHAUSTED, THROTTLED},
+    store::{DEFERRED, EXHAUSTED, NO_TURN, THROTTLED},
     telemetry::{Signal, meter::Attempt, trace::trace_id},
 };
 
@@ -196,8 +196,11 @@ impl<'a> FailedAttempt<'a> {
         };
         context.instance.outages().postpone(record.delivery.id, context.clock.now() + delay);
         // A record that has failed before is still retrying.
-        let error =
-            if record.failures() == 0 && self.waited.is_zero() { waits_for.to_owned() } else { self.error };
+        let error = match waits_for {
+            _ if record.failures() == 0 && self.waited.is_zero() => waits_for.to_owned(),
+            THROTTLED => NO_TURN.to_owned(),
+            _ => self.error,
+        };
         Outcome::of(Change::Retry {
             delay,
             error,

@@ -18,6 +18,12 @@ const LONGEST_DELAY: Duration = Duration::from_secs(3_600);
 /// For how long one key may take all turns while others wait. A change of keys costs round trips, which a high rate would feel.
 const STREAK: Duration = Duration::from_secs(1);
 
+/// From this interval on, a turn is reserved only once it is this near. A restart loses a reserved turn, so frequent restarts would
+/// otherwise push the next call ever further away.
+pub(crate) const NEAR: Duration = Duration::from_secs(10);
+/// How long after its turn a slow record aims to return: half of the shortest time for which a turn is valid.
+const AFTER_TURN: Duration = Duration::from_millis(40);
+
 /// What a call needs before it may begin.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Need {
@@ -34,6 +40,12 @@ pub(crate) struct Account {
     turns: Turns,
     /// The last turn for which a record has waited, and a hash of its key.
     awaited: Option<(Duration, u64)>,
+    /// When that record is due, if it waits in the table.
+    due_at: Option<Duration>,
+    /// How long after that the last one asked again: the fetch, and the handler's work before it names the account.
+    lead: Duration,
+    /// The end of the reservations, if it was too far away to add one.
+    free_at: Duration,
     /// When the last record of the queue returns.
     queue_ends: Duration,
     /// A hash of the key that had the last turn, and since when it has had them all.
@@ -44,22 +56,61 @@ pub(crate) struct Account {
 impl Account {
     pub(crate) fn new(rate: Rate) -> Self {
         let (awaited, queue_ends, last_key, operator_retries) = Default::default();
-        Self { rate, turns: Turns::new(rate), awaited, queue_ends, last_key, operator_retries }
+        let (due_at, lead, free_at) = Default::default();
+        Self {
+            rate,
+            turns: Turns::new(rate),
+            awaited,
+            due_at,
+            lead,
+            free_at,
+            queue_ends,
+            last_key,
+            operator_retries,
+        }
     }
 
     /// Takes a turn for a record of this key, if one is due. No reservation may be in flight.
     pub(crate) fn ask(&mut self, key: u64, now: Duration) -> Need {
         // The call that made the last request may have been dropped.
         self.turns.failed();
+        if let Some(due_at) = self.due_at.take_if(|_| self.awaited.is_some_and(|(_, by)| by == key)) {
+            self.lead = now.saturating_sub(due_at);
+        }
         if self.turns.is_due(now, |most| most) {
             self.turns.take();
             self.last_key = self.last_key.filter(|(last, _)| *last == key).or(Some((key, now)));
             return Need::Nothing;
         }
         match self.turns.request() {
+            Some(_) if self.free_at > now + NEAR => Need::Turn(self.free_at),
             Some(turns) => Need::Reservation(turns),
             None => Need::Turn(self.turns.next().unwrap_or(now)),
         }
+    }
+
+    /// Takes the microseconds until the reservations end. Returns whether it is time to add one.
+    pub(crate) fn is_near(&mut self, ends_in: i64, now: Duration) -> bool {
+        self.free_at = now + Duration::from_micros(ends_in.max(0).unsigned_abs());
+        self.free_at <= now + NEAR
+    }
+
+    /// The time that a record takes to return from the table and ask again.
+    pub(crate) fn lead(&self) -> Duration {
+        self.lead
+    }
+
+    /// How much earlier than its turn a record must be due.
+    fn head_start(&self) -> Duration {
+        self.lead.saturating_sub(AFTER_TURN)
+    }
+
+    /// The delay of the record that awaits this turn in the table. A turn soon expires, so the record returns early, by its lead
+    /// and by half of the time that it may then `sleep`.
+    pub(crate) fn defer(&mut self, turn: Duration, now: Duration, sleep: Duration) -> Duration {
+        let delay = turn.saturating_sub(now + self.head_start() + sleep / 2);
+        self.due_at = Some(now + delay);
+        delay
     }
 
     /// See [`Turns::reserved`].
@@ -75,6 +126,7 @@ impl Account {
     pub(crate) fn follow_retries(&mut self, retries: u64) {
         if retries > self.operator_retries {
             (self.operator_retries, self.queue_ends, self.awaited) = (retries, Duration::ZERO, None);
+            self.free_at = Duration::ZERO;
         }
     }
 
@@ -86,7 +138,7 @@ impl Account {
         let is_taken = self.awaited.is_some_and(|(awaited, by)| awaited == turn && by != key);
         let awaits = !is_taken && !gives_way && turn <= now + LONGEST_DELAY;
         if awaits {
-            self.awaited = Some((turn, key));
+            (self.awaited, self.due_at) = (Some((turn, key)), None);
         }
         awaits
     }
@@ -97,7 +149,7 @@ impl Account {
         match next_in_queue(ahead, self.rate.interval(), LONGEST_DELAY) {
             Some(delay) => {
                 self.queue_ends = now + delay;
-                delay
+                delay.saturating_sub(self.head_start())
             }
             // Otherwise all that the queue has no room for would return together.
             None => LONGEST_DELAY.mul_f64(1.0 - jitter_sample / 2.0),

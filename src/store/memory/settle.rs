@@ -8,7 +8,7 @@ use tokio::time::Instant;
 use super::outbox::Outbox;
 use crate::{
     model::record::{Change, OnFailure, RecordId, Settlement, Status, StopReason},
-    store::{Completed, FenceRow, RETURNED_AT_ONCE, RETURNED_FIRST, Settled, failing::is_failure},
+    store::{Completed, FenceRow, NO_TURN, RETURNED_AT_ONCE, RETURNED_FIRST, Settled, failing::is_failure},
 };
 
 impl Outbox {
@@ -144,7 +144,9 @@ impl Outbox {
             && self.records.change(id, |row| {
                 row.status = Status::Delayed;
                 row.attempts += u32::from(counted);
-                row.last_error = Some(error.to_owned());
+                let is_kept = error == NO_TURN;
+                row.last_error =
+                    Some(if is_kept { row.last_error.take().unwrap_or_default() } else { error.to_owned() });
                 row.failing_since = row.failing_since.or(is_failure(error).then_some(now));
                 let due = now.checked_add(delay);
                 row.next_attempt = due.into_iter().chain(row.expires).min();

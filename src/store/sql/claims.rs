@@ -29,7 +29,7 @@ use crate::{
     partition::{PARTITION_COUNT, Partition},
     rules::claim::Reading,
     store::{
-        ClaimEnd, ClaimOutcome, ClaimStore, Claimed, Claiming, Completed, Mode, Source, StoreError,
+        ClaimEnd, ClaimOutcome, ClaimStore, Claimed, Claiming, Completed, Mode, NO_TURN, Source, StoreError,
         StoreSettings, failing::is_failure,
     },
 };
@@ -52,7 +52,9 @@ struct FailureRow<'a> {
     status: i64,
     /// The delay until the next attempt, in microseconds.
     delay: Option<i64>,
-    error: &'a str,
+    /// `None` keeps the stored one.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    error: Option<&'a str>,
     /// 1 if the record is failing from now on, else 0.
     failing: u32,
 }
@@ -80,6 +82,7 @@ impl<'a> Sorted<'a> {
             let mut fail = |status: Status, delay: Option<i64>, error, counted| {
                 let (status, counted) = (status.code(), u32::from(counted));
                 let failing = u32::from(delay.is_some() && is_failure(error));
+                let error = Some(error).filter(|error| *error != NO_TURN);
                 sorted.failures.push(FailureRow { id, token, counted, status, delay, error, failing });
             };
             match end {

@@ -27,7 +27,7 @@ use crate::{
         record::{Change, OnFailure, RecordId, Settlement, Status, StopReason, Undelivered},
     },
     store::{
-        Completed, FenceRow, RETURNED_FIRST, SettleError, Settled, StoreError, StoreSettings,
+        Completed, FenceRow, NO_TURN, RETURNED_FIRST, SettleError, Settled, StoreError, StoreSettings,
         failing::is_failure,
     },
 };
@@ -68,7 +68,9 @@ struct FailureRow {
     status: i64,
     /// The delay until the next attempt, in microseconds.
     delay: Option<u64>,
-    error: String,
+    /// `None` keeps the stored one.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    error: Option<String>,
     /// 1 if the record is failing from now on, else 0.
     failing: u32,
 }
@@ -94,7 +96,10 @@ impl Batch {
     fn add(&mut self, Settlement { id, failures, change, .. }: &Settlement) {
         let mut fail = |status: Status, delay: Option<Duration>, error: &str, counted: bool| {
             let delay = delay.map(|delay| u64::try_from(delay.as_micros()).unwrap_or(u64::MAX >> 1));
-            let (failing, error) = (u32::from(delay.is_some() && is_failure(error)), error.to_owned());
+            let (failing, error) = (
+                u32::from(delay.is_some() && is_failure(error)),
+                (error != NO_TURN).then(|| error.to_owned()),
+            );
             self.failures.push(FailureRow {
                 id: *id,
                 attempts: i64::from(*failures),

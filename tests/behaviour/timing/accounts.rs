@@ -32,6 +32,8 @@ struct Shop {
     ledger: Ledger,
     limit: Arc<AtomicU32>,
     period: Duration,
+    /// The time that the handler takes to find the account.
+    lookup: Duration,
     refusals: Arc<AtomicU32>,
 }
 
@@ -41,6 +43,7 @@ impl Shop {
             ledger: Ledger::default(),
             limit: Arc::new(limit.into()),
             period: s(1),
+            lookup: Duration::ZERO,
             refusals: Arc::default(),
         }
     }
@@ -63,6 +66,9 @@ impl Handler for Shop {
 
     async fn handle(&self, event: Placed, delivery: &Delivery) -> Result<(), HandlerError> {
         let account = event.key.split('/').next().unwrap();
+        if !self.lookup.is_zero() {
+            sleep(self.lookup).await;
+        }
         let turn = delivery.sends_at(account, Rate::new(self.limit.load(Relaxed), self.period)).await;
         self.refusals.fetch_add(turn.is_err().into(), Relaxed);
         turn?;
@@ -221,6 +227,74 @@ async fn handlers_share_an_account_and_downtime_saves_no_turns() {
     fleet.add(handlers()).await;
     shop.ledger.until_done(300).await;
     assert_within(20, &calls_since(&shop.ledger, began));
+}
+
+/// A deferred record repeats its lookup, which takes longer than a turn stays valid.
+#[tokio::test(start_paused = true)]
+async fn a_slow_lookup_does_not_make_records_miss_their_turns() {
+    // The limit and its period, the lookup, the concurrency and the accounts. With few calls or many accounts, few may sleep.
+    for case in [(2, 1, 100, 2, 1), (1, 2, 700, 256, 1), (1, 1, 100, 256, 100)] {
+        let (limit, period, lookup, concurrency, accounts) = case;
+        let shop = Shop { period: s(period), lookup: Duration::from_millis(lookup), ..Shop::new(limit) };
+        let fleet =
+            Fleet::start(Config::default(), 1, || vec![shop.handler("ship").concurrency(concurrency)]).await;
+        let began = Instant::now();
+        fleet
+            .schedule(&Vec::from_iter((0..accounts).flat_map(|at| backlog(&format!("shop-{at}"), 2, 50))))
+            .await;
+        sleep(s(40)).await;
+        let turns = accounts * limit as usize * 40 / period as usize;
+        assert!(
+            (turns * 8 / 10..=turns + accounts).contains(&shop.done()),
+            "{case:?}: {} of {turns}",
+            shop.done()
+        );
+        if accounts == 1 {
+            assert_within(limit, &calls_since(&shop.ledger, began));
+        }
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn restarts_do_not_starve_a_slow_account() {
+    let shop = Shop { period: s(600), ..Shop::new(1) };
+    let mut fleet = shop.fleet(Mode::Partitioned, 1).await;
+    fleet.schedule(&run_of("acme/1", 10)).await;
+    for _ in 0..8 {
+        sleep(s(250)).await;
+        fleet.replicas.clear();
+        fleet.add(vec![shop.handler("ship")]).await;
+    }
+    let calls = Vec::from_iter(shop.ledger.steps(Step::Began).iter().map(|call| call.at));
+    assert_eq!(calls.len(), 4);
+    assert!(calls.windows(2).all(|pair| pair[1] - pair[0] >= s(540)), "{calls:?}");
+}
+
+/// The first call takes the only turn and fails.
+pub(crate) async fn a_throttled_retry_keeps_its_error<T: User>(stage: &Stage<T>) {
+    for mode in MODES {
+        let (key, refusals) = (format!("{mode:?}"), Ledger::default());
+        let refused = refusals.clone();
+        let ship = typed("ship", move |event, delivery| {
+            let refused = refused.clone();
+            async move {
+                let turn = delivery.sends_at(&event.key, Rate::new(1, s(3_000))).await;
+                turn.inspect_err(|_| refused.push(Step::Failed, &event, &delivery))?;
+                Err(HandlerError::new("returned 503"))
+            }
+        });
+        let builder = stage.builder().await.config(stage.config.clone().mode(mode));
+        let outbox = builder.handler(ship).build().await.unwrap();
+        let running = outbox.start().await.unwrap();
+        stage.schedule(&outbox, &[placed(&key, 1)]).await;
+        refusals.until(Step::Failed, Some(&key), 1).await;
+        running.shutdown().await;
+        let admin = outbox.admin();
+        let record = admin.history(&key, None, 1).await.unwrap().events[0].records[0].clone();
+        assert!(record.due_in > Some(s(60)), "{record:?}");
+        assert_eq!((record.attempts, record.last_error.as_deref()), (1, Some("returned 503")));
+        assert!(admin.discard(record.id).await.unwrap());
+    }
 }
 
 #[tokio::test(start_paused = true)]

@@ -11,6 +11,7 @@ mod under_test;
 cases! { everywhere;
     accounts {
         two_replicas_keep_the_limit_and_the_order
+        a_throttled_retry_keeps_its_error
         a_waiting_record_is_explained_raises_no_alarm_and_can_be_repaired
     }
     debouncing {
