@@ -101,8 +101,15 @@ fn the_users_code_is_called_in_one_place() {
 
 #[test]
 fn the_stages_have_neither_async_nor_clock_but_at_their_edges() {
-    // The executor, the settler and the writer are tasks, and the query and the renewal call the store.
-    let edges = ["execute/", "settle/settler.rs", "claims/writer.rs", "claims/renewal.rs", "fetch/query.rs"];
+    // The executor, the settler and the writer are tasks, and the query, its read of due records and the renewal call the store.
+    let edges = [
+        "execute/",
+        "settle/settler.rs",
+        "claims/writer.rs",
+        "claims/renewal.rs",
+        "fetch/query.rs",
+        "fetch/due.rs",
+    ];
     let mut problems = Vec::new();
     for (file, _, text) in subsystem().into_iter().filter(|(_, stage, _)| stage.is_some()) {
         if edges.iter().any(|edge| file.trim_start_matches("src/delivery/").starts_with(edge)) {
