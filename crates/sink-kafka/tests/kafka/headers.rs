@@ -127,7 +127,7 @@ fn expected(form: Form, sequence: usize, identity: &Identity) -> (String, Vec<(&
             ];
             (PAYLOAD.to_owned(), headers.to_vec())
         }
-        _ => (PAYLOAD.to_owned(), Vec::new()),
+        _ => (PAYLOAD.to_owned(), vec![("content-type", "application/json".to_owned())]),
     };
     (body, [headers, vec![("traceparent", traceparent.clone())]].concat())
 }
