@@ -154,7 +154,10 @@ pub(crate) async fn a_handler_that_ends_its_transaction_is_found_out<T: User + S
 pub(crate) async fn a_handler_that_puts_another_transaction_in_place_is_found_out<T: User>(stage: &Stage<T>) {
     T::make_effects(&stage.pool, &stage.tables).await;
     for commits in [true, false] {
-        let swaps = Swaps::<T> { tables: stage.tables.clone(), pool: stage.pool.clone(), commits };
+        // The swap puts the library's session into this pool. On MySQL that has autocommit off, so a later read there would
+        // keep the tables from being dropped.
+        let pool = stage.outbox([]).await.pool().clone();
+        let swaps = Swaps::<T> { tables: stage.tables.clone(), pool, commits };
         let swaps = retried(Registration::transactional("books", swaps));
         is_found_out(stage, swaps, "put another in its place").await;
         assert_eq!(T::effects(&stage.pool, &stage.tables).await, ["before"]);
