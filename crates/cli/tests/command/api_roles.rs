@@ -155,6 +155,40 @@ async fn a_restored_dump_is_closed_again() {
     .await;
 }
 
+/// Neon grants this when its API is enabled, and so does a restore there.
+#[tokio::test]
+#[cfg_attr(not(feature = "server-tests"), ignore = "needs a server")]
+async fn default_privileges_without_truncate_are_blanket_too() {
+    const WRITE: &str = "SELECT, INSERT, UPDATE, DELETE";
+    on_postgres("api_roles_neon", async |url| {
+        for role in ["anon", "authenticated"] {
+            create_role(url, role).await;
+        }
+        migrate_all(url).await;
+        // Nothing but somebody's choice gives it to `anon`.
+        let enable = format!(
+            "ALTER DEFAULT PRIVILEGES IN SCHEMA public GRANT {WRITE} ON TABLES TO authenticated; \
+             GRANT {WRITE} ON ALL TABLES IN SCHEMA public TO anon, authenticated; \
+             GRANT USAGE, SELECT ON ALL SEQUENCES IN SCHEMA public TO authenticated"
+        );
+        sql(url, &enable).await;
+        let chosen = privileges(url, "anon").await;
+        migrate_all(url).await;
+        assert_eq!(privileges(url, "authenticated").await, [""; 0]);
+        assert_eq!(privileges(url, "anon").await, chosen);
+
+        sql(url, &Shell::new(url).run("keylane grants worker --to authenticated").await.out).await;
+        let for_inbox = format!(
+            "GRANT {WRITE} ON inbox_message TO authenticated; GRANT SELECT ON inbox_meta TO authenticated"
+        );
+        sql(url, &for_inbox).await;
+        let granted = privileges(url, "authenticated").await;
+        migrate_all(url).await;
+        assert_eq!(privileges(url, "authenticated").await, granted);
+    })
+    .await;
+}
+
 /// Migrates to version 11 as 0.2.0 did.
 async fn run_released_migration_11(url: &str) {
     let released = include_str!("../../../../migrations/postgres/0011_schedules_and_rates.sql");

@@ -16,9 +16,16 @@ held AS (
     FROM own CROSS JOIN aclexplode(own.relacl) AS acl JOIN api_role r ON r.oid = acl.grantee AND r.oid <> own.relowner
 ),
 by_default AS (
-    SELECT acl.grantee FROM own JOIN pg_default_acl d ON d.defaclrole = own.relowner AND d.defaclnamespace IN (0, own.relnamespace)
+    SELECT acl.grantee, bool_or(acl.privilege_type = 'TRUNCATE') AS truncates
+    FROM own JOIN pg_default_acl d ON d.defaclrole = own.relowner AND d.defaclnamespace IN (0, own.relnamespace)
     CROSS JOIN aclexplode(d.defaclacl) AS acl JOIN api_role r ON r.oid = acl.grantee
-    WHERE own.name = 'record' AND acl.privilege_type = 'TRUNCATE'
+    WHERE own.name = 'record' AND acl.privilege_type IN ('DELETE', 'TRUNCATE') GROUP BY acl.grantee
+),
+-- Default privileges without TRUNCATE, such as Neon's, show in another privilege that Keylane never uses.
+blanket AS (
+    SELECT oid, grantee FROM held
+    WHERE privilege_type = telltale OR grantee IN (
+        SELECT grantee FROM held JOIN by_default USING (grantee) WHERE name = 'meta' AND privilege_type = 'DELETE' AND NOT truncates)
 ),
 -- Migration 11, as released, has made a producer of every role with such default privileges. If one of them is none, the
 -- others were chosen, as was a role that may also read records. Once migration 12 has added its column, all were chosen.
@@ -49,7 +56,7 @@ firing AS (
 SELECT oid::regclass::text AS object, rolname::text, string_agg(DISTINCT privilege_type, ', ') AS privileges
 FROM held
 WHERE CASE
-    WHEN (oid, grantee) NOT IN (SELECT oid, grantee FROM held WHERE privilege_type = telltale)
+    WHEN (oid, grantee) NOT IN (SELECT oid, grantee FROM blanket)
         AND NOT (privilege_type = of_producer AND grantee IN (SELECT grantee FROM left_by_11)) THEN false
     WHEN privilege_type <> of_producer THEN true
     ELSE NOT EXISTS (

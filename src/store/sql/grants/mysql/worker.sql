@@ -1,5 +1,5 @@
 -- A process that delivers and schedules.
-GRANT SELECT, INSERT, UPDATE, DELETE ON {outbox}meta TO {to};
+GRANT SELECT, INSERT, UPDATE ON {outbox}meta TO {to};
 GRANT SELECT, INSERT, UPDATE, DELETE ON {outbox}record TO {to};
 GRANT SELECT, INSERT, UPDATE, DELETE ON {outbox}archive TO {to};
 GRANT SELECT, INSERT, UPDATE, DELETE ON {outbox}dead_letter TO {to};
