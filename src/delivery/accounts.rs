@@ -12,7 +12,10 @@ use tokio::{
 };
 use xxhash_rust::xxh3::{xxh3_64, xxh3_128};
 
-use super::jitter::jitter_sample;
+use super::{
+    jitter::jitter_sample,
+    reservations::{Reservations, Reserved},
+};
 use crate::{
     handler::{BoxFuture, Entry, Form, HandlerError, Registry, TestMode, Throttle},
     model::record::Delivery,
@@ -23,7 +26,7 @@ use crate::{
             account::{Account, NEAR, Need},
         },
     },
-    store::{Mode, NO_TURN, Store, StoreError},
+    store::{Mode, NO_TURN, Store, WantedTurns},
     telemetry::Observers,
 };
 
@@ -40,14 +43,11 @@ const FIRST_SWEEP: usize = 1_024;
 pub(super) struct Accounts(Vec<Arc<dyn Throttle>>);
 
 struct Shared {
-    store: Arc<dyn Store>,
+    reservations: Reservations,
     mode: Mode,
-    observers: Observers,
     /// The zero of the accounts' times.
     origin: Instant,
     sleepers: Semaphore,
-    /// Held during a reservation. Shared rates use the same connection, and must not queue behind hundreds of accounts.
-    connection: AsyncMutex<()>,
     known: Mutex<Known>,
 }
 
@@ -73,12 +73,10 @@ impl Accounts {
         concurrency: usize,
     ) -> Self {
         let shared = Arc::new(Shared {
-            store: Arc::clone(store),
+            reservations: Reservations::new(store, observers),
             mode,
-            observers: observers.clone(),
             origin: Instant::now(),
             sleepers: Semaphore::new(concurrency / CALLS_PER_SLEEPER),
-            connection: AsyncMutex::default(),
             known: Mutex::default(),
         });
         let of_handler = |entry: &Arc<Entry>| -> Arc<dyn Throttle> {
@@ -102,27 +100,19 @@ impl Accounts {
 
 impl Shared {
     /// Reserves these turns, unless the account is slow and its next turn is far away.
-    async fn reserve(
-        &self,
-        account: &mut Account,
-        name: u128,
-        rate: Rate,
-        turns: u32,
-    ) -> Result<(), StoreError> {
+    async fn reserve(&self, account: &mut Account, name: u128, limit: Rate, turns: u32) -> Option<()> {
         // A stored format. No shared rate has this first character.
         let name = format!("#{name:032x}");
-        let _connection = self.connection.lock().await;
-        if rate.interval() >= NEAR {
-            let ends_in = self.store.reserve_rate(&name, rate, 0).await?;
-            if !account.is_near(ends_in, self.origin.elapsed()) {
-                return Ok(());
+        if limit.interval() >= NEAR {
+            let end = self.reservations.reserve(WantedTurns { name: name.clone(), limit, turns: 0 }).await?;
+            if !account.is_near(end.ends_in, end.answered - self.origin) {
+                return Some(());
             }
         }
-        let asked = self.origin.elapsed();
-        let ends_in = self.store.reserve_rate(&name, rate, turns).await?;
-        let answered = self.origin.elapsed();
-        account.reserved(ends_in, answered, answered - asked);
-        Ok(())
+        let Reserved { ends_in, asked, answered } =
+            self.reservations.reserve(WantedTurns { name, limit, turns }).await?;
+        account.reserved(ends_in, answered - self.origin, answered - asked);
+        Some(())
     }
 
     fn account(&self, name: u128, rate: Rate) -> Arc<AsyncMutex<Account>> {
@@ -165,7 +155,7 @@ impl Throttle for OfHandler {
 
 impl OfHandler {
     async fn take_turn(&self, account: &str, rate: Rate, delivery: &Delivery) -> Result<(), HandlerError> {
-        let Shared { mode, observers, origin, sleepers, .. } = &*self.shared;
+        let Shared { mode, origin, sleepers, .. } = &*self.shared;
         let name = xxh3_128(account.as_bytes());
         let key = match mode {
             Mode::Partitioned => xxh3_64(delivery.key.as_bytes()),
@@ -183,10 +173,7 @@ impl OfHandler {
             match account.ask(key, now) {
                 Need::Nothing => return Ok(()),
                 Need::Reservation(turns) => {
-                    self.shared.reserve(&mut account, name, rate, turns).await.map_err(|error| {
-                        observers.emit(error.signal());
-                        unreserved()
-                    })?;
+                    self.shared.reserve(&mut account, name, rate, turns).await.ok_or_else(unreserved)?;
                 }
                 Need::Turn(turn) if account.awaits(key, turn, now) => {
                     let permits = self.sleepers.try_acquire().ok().zip(sleepers.try_acquire().ok());

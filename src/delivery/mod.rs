@@ -58,6 +58,7 @@ mod lock_probe;
 mod outage;
 mod outcome;
 pub(crate) mod refresh;
+mod reservations;
 mod resolve;
 mod scope;
 mod settle;

@@ -89,7 +89,7 @@ pub use session_lock::{SessionLock, SessionLockStore};
 pub use settings::{Completed, DatabaseConfig, StoreSettings};
 pub use tables::{BadName, Tables};
 pub use testing::TestingStore;
-pub use timing::{Advance, OptionalTable, Schedules, TimingStore};
+pub use timing::{Advance, OptionalTable, Schedules, TimingStore, WantedTurns};
 pub use transactional::{Transacted, TransactionalRun, Work};
 
 pub(crate) use admin::PURGED_AT_ONCE;

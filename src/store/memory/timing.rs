@@ -4,11 +4,8 @@ use async_trait::async_trait;
 
 use super::{rows::Row, store::MemoryStore};
 use crate::{
-    rules::{
-        periodic::Progress,
-        rate::{Rate, shared::Reservation},
-    },
-    store::{Advance, OptionalTable, Schedules, SchemaError, StoreError, TimingStore},
+    rules::{periodic::Progress, rate::shared::Reservation},
+    store::{Advance, OptionalTable, Schedules, SchemaError, StoreError, TimingStore, WantedTurns},
 };
 
 #[async_trait]
@@ -52,17 +49,20 @@ impl TimingStore for MemoryStore {
         .await
     }
 
-    async fn reserve_rate(&self, name: &str, limit: Rate, turns: u32) -> Result<i64, StoreError> {
-        let Reservation { time, backdated, horizon } = Reservation::new(limit, turns);
+    async fn reserve_rates(&self, wanted: &[WantedTurns]) -> Result<Vec<i64>, StoreError> {
         self.call("reserve rate", |outbox, now| {
-            let earliest = self.client.shared.wall_of(now) - backdated;
-            let until = outbox.rates.entry(name.to_owned()).or_insert(earliest);
-            if *until > earliest + backdated + horizon {
-                *until = earliest;
-            }
-            *until = earliest.max(*until) + time;
-            until.duration_since(earliest).unwrap_or_default().as_micros() as i64
-                - backdated.as_micros() as i64
+            let reserve = |WantedTurns { name, limit, turns }: &WantedTurns| {
+                let Reservation { time, backdated, horizon } = Reservation::new(*limit, *turns);
+                let earliest = self.client.shared.wall_of(now) - backdated;
+                let until = outbox.rates.entry(name.clone()).or_insert(earliest);
+                if *until > earliest + backdated + horizon {
+                    *until = earliest;
+                }
+                *until = earliest.max(*until) + time;
+                until.duration_since(earliest).unwrap_or_default().as_micros() as i64
+                    - backdated.as_micros() as i64
+            };
+            wanted.iter().map(reserve).collect()
         })
         .await
     }

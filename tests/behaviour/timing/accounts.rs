@@ -2,7 +2,7 @@
 
 use std::{
     sync::{
-        Arc,
+        Arc, Mutex,
         atomic::{AtomicU32, Ordering::Relaxed},
     },
     time::Duration,
@@ -193,6 +193,46 @@ async fn a_deep_key_stays_held_between_its_turns() {
     shop.ledger.until_done(12).await;
     assert_eq!(shop.ledger.assert_in_order(), 12);
     assert!((10..=70).contains(&writes.0.load(Relaxed)), "{writes:?}");
+}
+
+/// One connection, on which each reservation takes 10 ms.
+#[derive(Debug, Default)]
+struct DistantRates(Mutex<Option<Instant>>);
+
+impl Conditions for DistantRates {
+    fn meet(&self, call: &'static str) -> Passage {
+        if call != "reserve rate" {
+            return Passage::default();
+        }
+        let (now, mut free_at) = (Instant::now(), self.0.lock().unwrap());
+        let begins = free_at.map_or(now, |free_at| free_at.max(now));
+        *free_at = Some(begins + s(1) / 100);
+        Passage { before: begins - now, fault: None, after: s(1) / 100 }
+    }
+
+    fn now(&self) -> Instant {
+        Instant::now()
+    }
+
+    fn wrote(&self, _: Vec<Written>) {}
+}
+
+/// The accounts need four times as many reservations as the connection has round trips.
+#[tokio::test(start_paused = true)]
+async fn many_accounts_and_a_shared_rate_reach_their_limits_over_one_connection() {
+    let (shop, charges) = (Shop::new(2), Ledger::default());
+    let mut stage = Paused { config: Config::default(), ..Paused::new() };
+    stage.pool = stage.pool.under(Arc::new(DistantRates::default()));
+    let charge = charges.keeper("charge").shared_rate("payments", Rate::per_second(50));
+    let (outbox, _running) = stage.run([shop.handler("ship").independent(), charge.independent()]).await;
+    let events = Vec::from_iter((0..200).flat_map(|account| backlog(&format!("a{account}"), 30, 1)));
+    let began = Instant::now();
+    stage.schedule(&outbox, &events).await;
+    sleep(s(10)).await;
+    assert!((3_200..=4_400).contains(&shop.done()), "{}", shop.done());
+    let charged = calls_since(&charges, began);
+    assert!(charged.len() >= 400, "{}", charged.len());
+    assert_within(50, &charged);
 }
 
 /// Counts the changes of records.

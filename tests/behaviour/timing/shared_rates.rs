@@ -5,6 +5,7 @@ use std::{sync::Arc, time::Duration};
 use keylane::{
     Config, HandlerError, Mode, Outbox, Periodic, Registration, Running, Signal,
     handler::Rate,
+    inner::WantedTurns,
     memory::{Fault, Memory, MemoryPool},
     outbox_handler,
 };
@@ -80,6 +81,14 @@ pub(crate) async fn reservations_follow_each_other<T: User>(stage: &Stage<T>) {
         ends.push((store.reserve_rate(name, hour, 1).await.unwrap() as f64 / 3.6e9).round() as i64);
     }
     assert_eq!(ends, [1, 2, 1, 3]);
+    let together =
+        |names: [&str; 4]| names.map(|name| WantedTurns { name: name.to_owned(), limit: hour, turns: 1 });
+    let ends = store.reserve_rates(&together(["payments", "mails", "payments", "Payments"])).await.unwrap();
+    assert_eq!(Vec::from_iter(ends.iter().map(|end| (*end as f64 / 3.6e9).round() as i64)), [4, 1, 5, 2]);
+    let (other, up, down) = (stage.store(), together(["a", "b", "c", "d"]), together(["d", "c", "b", "a"]));
+    for _ in 0..20 {
+        tokio::try_join!(store.reserve_rates(&up), other.reserve_rates(&down)).expect("no deadlock");
+    }
     store.reserve_rate("idle", Rate::per_second(1), 0).await.unwrap();
     sleep(s(1) / 5).await;
     let ends_in = store.reserve_rate("idle", Rate::per_second(1), 3_600).await.unwrap();
