@@ -63,6 +63,10 @@ impl Reservations {
             let count = waiting.len().min(PER_TRIP);
             waiting.drain(..count).unzip()
         };
+        // The caller's own answer can arrive between its checks for that and for the lock.
+        if wanted.is_empty() {
+            return;
+        }
         let asked = Instant::now();
         let ends = match self.store.reserve_rates(&wanted).await {
             Ok(ends) => ends,

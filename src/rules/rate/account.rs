@@ -23,6 +23,10 @@ const STREAK: Duration = Duration::from_secs(1);
 pub(crate) const NEAR: Duration = Duration::from_secs(10);
 /// How long after its turn a slow record aims to return: half of the shortest time for which a turn is valid.
 const AFTER_TURN: Duration = Duration::from_millis(40);
+/// A record that returns later than this was held up by something else, such as a pause.
+const LONGEST_LEAD: Duration = Duration::from_secs(30);
+/// The turns after which a lead is forgotten. A long one lets calls wait for their turns, so no record might measure it again.
+const LEAD_LASTS: u32 = 32;
 
 /// What a call needs before it may begin.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -44,6 +48,7 @@ pub(crate) struct Account {
     due_at: Option<Duration>,
     /// How long after that the last one asked again: the fetch, and the handler's work before it names the account.
     lead: Duration,
+    turns_since_lead: u32,
     /// The end of the reservations, if it was too far away to add one.
     free_at: Duration,
     /// When the last record of the queue returns.
@@ -63,6 +68,7 @@ impl Account {
             awaited,
             due_at,
             lead,
+            turns_since_lead: 0,
             free_at,
             queue_ends,
             last_key,
@@ -74,11 +80,16 @@ impl Account {
     pub(crate) fn ask(&mut self, key: u64, now: Duration) -> Need {
         // The call that made the last request may have been dropped.
         self.turns.failed();
-        if let Some(due_at) = self.due_at.take_if(|_| self.awaited.is_some_and(|(_, by)| by == key)) {
-            self.lead = now.saturating_sub(due_at);
+        let due_at = self.due_at.take_if(|_| self.awaited.is_some_and(|(_, by)| by == key));
+        if let Some(lead) = due_at.map(|at| now.saturating_sub(at)).filter(|lead| *lead <= LONGEST_LEAD) {
+            (self.lead, self.turns_since_lead) = (lead, 0);
         }
         if self.turns.is_due(now, |most| most) {
             self.turns.take();
+            self.turns_since_lead = self.turns_since_lead.saturating_add(1);
+            if self.turns_since_lead > LEAD_LASTS {
+                self.lead = Duration::ZERO;
+            }
             self.last_key = self.last_key.filter(|(last, _)| *last == key).or(Some((key, now)));
             return Need::Nothing;
         }
@@ -204,6 +215,23 @@ mod tests {
         assert_eq!(account.enqueue(NOW + HALF, NOW, 0.5), LONGEST_DELAY * 3 / 4);
         account.follow_retries(1);
         assert_eq!(account.enqueue(NOW + HALF, NOW, 0.5), HALF * 2);
+    }
+
+    #[test]
+    fn a_late_return_does_not_shorten_the_delays_of_the_queue_for_long() {
+        for (late, turns) in [(LONGEST_DELAY, 0), (LONGEST_LEAD, 60)] {
+            let mut account = busy();
+            assert!(account.awaits(1, NOW + HALF, NOW));
+            let mut now = NOW + account.defer(NOW + HALF, NOW, Duration::ZERO) + late;
+            account.ask(1, now);
+            for _ in 0..turns {
+                now += STREAK;
+                while let Need::Reservation(turns) = account.ask(1, now) {
+                    account.reserved(500_000 * i64::from(turns), now, Duration::ZERO);
+                }
+            }
+            assert_eq!(account.enqueue(now + HALF, now, 0.5), HALF * 2, "{late:?}");
+        }
     }
 
     #[test]
