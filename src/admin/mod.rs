@@ -38,6 +38,7 @@ mod liveness;
 mod overview;
 mod payloads;
 mod records;
+mod renames;
 mod repair;
 mod replay;
 mod retention;
@@ -376,7 +377,8 @@ impl Admin {
     /// listed.
     ///
     /// Retiring the alias of a renamed handler passes its types to the new id. Do that only once no rollback can follow:
-    /// a version that knows only the former id would schedule each event under both.
+    /// a version that knows only the former id would schedule each event under both. It is refused if the new id would change
+    /// the order in which the members of a group take an event.
     ///
     /// Producers fail to schedule a type that no handler takes, so retiring its last handler logs a warning.
     /// [`preview_retirement`](Self::preview_retirement) shows that beforehand, and
@@ -389,6 +391,7 @@ impl Admin {
     /// # }
     /// ```
     pub async fn retire_handler(&self, handler: &str) -> Result<bool, StoreError> {
+        self.require_same_place(handler).await?;
         let record_types = self.published_types(handler).await?;
         let retired = self.store.retire_handler(handler).await?;
         // The handler is retired even if this read fails.

@@ -60,7 +60,7 @@ impl Admin {
                 self.require_untaken(handler, record_type).await?;
                 Vec::new()
             }
-            None => self.store.inherited_routes(handler).await?,
+            None => self.require_same_place(handler).await?,
         };
         Ok(Retirement::of(handler, record_type, self.store.routes().await?, inherited))
     }

@@ -389,6 +389,36 @@ async fn a_rollback_that_lists_an_alias_again_is_reported_with_its_remedy() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_rename_is_not_completed_if_members_would_change_places() {
+    for is_independent in [false, true] {
+        let (ledger, pool) = (Ledger::default(), MemoryPool::new());
+        let deploy = async |charge: Registration| {
+            let invoice = ledger.keeper("invoice");
+            let handlers = [charge, if is_independent { invoice.independent() } else { invoice }];
+            let outbox = Outbox::builder(pool.clone()).handlers(handlers).build().await.unwrap();
+            outbox.migrate().await.unwrap();
+            let running = outbox.start().await.unwrap();
+            tokio::time::sleep(Duration::from_secs(20)).await;
+            (outbox.admin(), running)
+        };
+        deploy(ledger.keeper("charge")).await.1.shutdown().await;
+        let (admin, running) = deploy(ledger.keeper("take-payment").aliases(["charge"])).await;
+        if is_independent {
+            assert!(admin.retire_handler("charge").await.unwrap());
+            continue;
+        }
+        assert!(admin.preview_retirement("charge", None).await.is_err());
+        let refusal = admin.retire_handler("charge").await.unwrap_err().to_string();
+        assert!(refusal.contains("charge would change places with invoice"), "{refusal}");
+        running.shutdown().await;
+        assert!(admin.retire_handler("charge").await.is_err(), "no worker says that they are apart");
+        let (admin, _running) = deploy(ledger.keeper("collect").aliases(["charge"])).await;
+        assert_eq!(admin.preview_retirement("charge", None).await.unwrap().renamed_to, ["collect"]);
+        assert!(admin.retire_handler("charge").await.unwrap());
+    }
+}
+
+#[tokio::test(start_paused = true)]
 async fn an_alias_that_is_retired_during_a_start_leaves_exactly_the_new_id() {
     for slow in ["publish routes", "publish successor"] {
         let pool = MemoryPool::new();
