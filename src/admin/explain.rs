@@ -298,8 +298,10 @@ fn reason(record: &RecordState, cause: &RecordState, fleet: &Fleet) -> Reason {
         _ if cause.due_in.is_some() && !is_set_aside => Reason::Retrying,
         _ if !is_served => Reason::NoOwner,
         _ if is_set_aside && !has_handler => Reason::Unroutable,
-        _ if is_set_aside && candidates.all(handles) => Reason::Undecodable,
-        _ if is_set_aside => Reason::Rollout,
+        _ if is_set_aside && !candidates.all(handles) => Reason::Rollout,
+        // Its type has returned since it was set apart.
+        (_, Status::Delayed) if is_set_aside && fleet.mode == Mode::Partitioned => Reason::Retrying,
+        _ if is_set_aside => Reason::Undecodable,
         (_, Status::Delayed) if !error.is_empty() => Reason::Retrying,
         _ => Reason::Queued,
     }

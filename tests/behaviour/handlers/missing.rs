@@ -215,7 +215,14 @@ async fn only_the_records_of_a_dropped_type_wait_apart() {
     assert_eq!(outbox.admin().counts().await.unwrap().of(Status::Failed), 1);
     running.shutdown().await;
     let _next = start(version(&pool, wider())).await;
-    sleep(s(610)).await;
+    sleep(s(20)).await;
+    let mut remedies = Vec::new();
+    for id in 1..201 {
+        let explained = outbox.admin().explain_key(&format!("order-{id}")).await.unwrap();
+        remedies.extend(explained.into_iter().filter_map(|of| of.remedy));
+    }
+    assert!(!remedies.is_empty() && remedies.iter().all(|it| it.contains("failed retry")), "{remedies:?}");
+    sleep(s(590)).await;
     assert_calls(&shop, 1..201, &["charge", "ship", "charge"]);
 }
 
