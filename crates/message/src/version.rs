@@ -6,3 +6,32 @@ pub fn version_of(content_type: &str) -> u32 {
     let version = parameters.find_map(|parameter| parameter.trim().strip_prefix("version=")?.parse().ok());
     version.unwrap_or(1).max(1)
 }
+
+/// The media type of a mapped body. It gets the version of the `stored` one unless it names its own.
+pub(crate) fn of_mapped(given: &str, stored: &str) -> String {
+    let names_version = given.split(';').skip(1).any(|parameter| parameter.trim().starts_with("version="));
+    match version_of(stored) {
+        1 => given.to_owned(),
+        version if !names_version => format!("{given}; version={version}"),
+        // Version 1 needs no parameter, and some receivers refuse any.
+        _ => Vec::from_iter(given.split(';').filter(|parameter| parameter.trim() != "version=1")).join(";"),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_mapped_body_has_the_version_of_its_event_unless_it_names_one() {
+        for (given, sent) in [
+            ("a/b", "a/b; version=2"),
+            ("a/b; api-version=7", "a/b; api-version=7; version=2"),
+            ("a/b; version=3", "a/b; version=3"),
+            ("a/b; version=1; charset=utf-8", "a/b; charset=utf-8"),
+        ] {
+            assert_eq!(of_mapped(given, "application/json; version=2"), sent);
+            assert_eq!(of_mapped(given, "application/json"), given);
+        }
+    }
+}

@@ -47,7 +47,7 @@ impl Route {
     }
 
     /// Sends the result of this function, which has the given media type, in place of the payload. The message has the event's
-    /// version, unless the media type names one, as in `application/json; version=1`.
+    /// version, unless the media type names one, as in `application/json; version=1`, which is sent without that parameter.
     ///
     /// An error fails the record permanently, and its text is logged. A dead letter has the stored payload.
     ///
@@ -87,12 +87,7 @@ impl Route {
     pub(crate) fn mapped(&self, record: &Record) -> Result<Option<Mapped>, String> {
         let Some(body) = &self.body else { return Ok(None) };
         let payload = (body.map)(record).map_err(|error| error.to_string())?;
-        let content_type = match crate::version::version_of(&record.delivery.content_type) {
-            version @ 2.. if !body.content_type.contains("version=") => {
-                format!("{}; version={version}", body.content_type)
-            }
-            _ => body.content_type.clone(),
-        };
+        let content_type = crate::version::of_mapped(&body.content_type, &record.delivery.content_type);
         Ok(Some(Mapped { content_type, payload }))
     }
 
