@@ -19,8 +19,10 @@ impl Admin {
         for new in inherited.iter().filter(|new| published.iter().all(|route| route.handler != new.handler)) {
             for other in published.iter().filter(|other| changes_places(former, new, other)) {
                 let fleet = self.fleet().await?;
-                let mut live = fleet.members.iter().filter(|member| member.live);
-                if !live.any(|member| are_apart(&member.report, former, &other.handler)) {
+                let live = fleet.members.iter().filter(|member| member.live).map(|member| &member.report);
+                let mut reports = live.filter(|report| !report.handlers.is_empty()).peekable();
+                if reports.peek().is_none() || reports.any(|of| share_order(of, &new.handler, &other.handler))
+                {
                     return Err(refusal(former, new, &other.handler));
                 }
             }
@@ -36,18 +38,17 @@ fn changes_places(former: &str, new: &Route, other: &Route) -> bool {
         && (is_of_pattern(ours, theirs) || is_of_pattern(theirs, ours))
 }
 
-/// Whether this worker has the renamed handler, and the other one does not share its order there.
-fn are_apart(report: &Report, renamed: &str, other: &str) -> bool {
-    report.handler(renamed).is_some_and(|renamed| {
-        renamed.group.is_none() || report.handler(other).is_none_or(|other| other.group != renamed.group)
-    })
+/// False if the worker lacks one of them, as after a removal or a rollback.
+fn share_order(report: &Report, one: &str, other: &str) -> bool {
+    let group = |id| report.handler(id)?.group.as_ref();
+    group(one).is_some() && group(one) == group(other)
 }
 
 fn refusal(former: &str, Route { handler, record_type }: &Route, other: &str) -> StoreError {
     let problem = format!(
         "{former} would change places with {other} for {record_type} once it is called {handler}, because the handlers of an \
          event run in the order of their ids; keep the alias, or deploy a new id that sorts on the same side of {other}. \
-         If the two share no order, try again while a worker runs"
+         If one is removed or they share no order, try again while a worker runs"
     );
     StoreError::new("retire handler", ErrorClass::Refused, problem)
 }

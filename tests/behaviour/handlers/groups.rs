@@ -419,6 +419,25 @@ async fn a_rename_is_not_completed_if_members_would_change_places() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_renamed_handler_can_be_retired_after_its_removal_or_a_rollback() {
+    for last in [&["invoice"][..], &["charge", "invoice"]] {
+        let (ledger, pool) = (Ledger::default(), MemoryPool::new());
+        let build = async |handlers: Vec<Registration>| {
+            let outbox = Outbox::builder(pool.clone()).handlers(handlers).build().await.unwrap();
+            outbox.migrate().await.unwrap();
+            outbox.publish_handlers().await.unwrap();
+            outbox
+        };
+        build(vec![ledger.keeper("charge"), ledger.keeper("invoice")]).await;
+        build(vec![ledger.keeper("take-payment").aliases(["charge"])]).await;
+        let outbox = build(Vec::from_iter(last.iter().map(|id| ledger.keeper(id)))).await;
+        let _running = outbox.start().await.unwrap();
+        tokio::time::sleep(Duration::from_secs(20)).await;
+        assert!(outbox.admin().retire_handler("charge").await.unwrap(), "{last:?}");
+    }
+}
+
+#[tokio::test(start_paused = true)]
 async fn an_alias_that_is_retired_during_a_start_leaves_exactly_the_new_id() {
     for slow in ["publish routes", "publish successor"] {
         let pool = MemoryPool::new();
