@@ -11,10 +11,8 @@ pub fn version_of(content_type: &str) -> u32 {
 pub(crate) fn of_mapped(given: &str, stored: &str) -> String {
     let names_version = given.split(';').skip(1).any(|parameter| parameter.trim().starts_with("version="));
     match version_of(stored) {
-        1 => given.to_owned(),
-        version if !names_version => format!("{given}; version={version}"),
-        // Version 1 needs no parameter, and some receivers refuse any.
-        _ => Vec::from_iter(given.split(';').filter(|parameter| parameter.trim() != "version=1")).join(";"),
+        version @ 2.. if !names_version => format!("{given}; version={version}"),
+        _ => given.to_owned(),
     }
 }
 
@@ -27,8 +25,7 @@ mod tests {
         for (given, sent) in [
             ("a/b", "a/b; version=2"),
             ("a/b; api-version=7", "a/b; api-version=7; version=2"),
-            ("a/b; version=3", "a/b; version=3"),
-            ("a/b; version=1; charset=utf-8", "a/b; charset=utf-8"),
+            ("a/b; version=1", "a/b; version=1"),
         ] {
             assert_eq!(of_mapped(given, "application/json; version=2"), sent);
             assert_eq!(of_mapped(given, "application/json"), given);

@@ -47,7 +47,7 @@ impl Route {
     }
 
     /// Sends the result of this function, which has the given media type, in place of the payload. The message has the event's
-    /// version, unless the media type names one, as in `application/json; version=1`, which is sent without that parameter.
+    /// version, unless the media type names one, as in `application/json; version=1`.
     ///
     /// An error fails the record permanently, and its text is logged. A dead letter has the stored payload.
     ///
