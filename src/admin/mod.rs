@@ -377,8 +377,8 @@ impl Admin {
     /// listed.
     ///
     /// Retiring the alias of a renamed handler passes its types to the new id. Do that only once no rollback can follow:
-    /// a version that knows only the former id would schedule each event under both. It is refused if the new id would change
-    /// the order in which the members of a group take an event.
+    /// a version that knows only the former id would schedule each event under both. It is refused if two handlers of an event
+    /// would change places, unless workers run and none has both in one group.
     ///
     /// Producers fail to schedule a type that no handler takes, so retiring its last handler logs a warning.
     /// [`preview_retirement`](Self::preview_retirement) shows that beforehand, and

@@ -341,9 +341,10 @@ impl Worker {
                 let _ = joined.send(Err(SchemaError::from(error).into()));
                 return None;
             }
+            // The bound on a takeover counts in rebalance intervals, so a longer pause could exceed it.
+            let pause = reconnect.next().min(self.parts.config.cluster.rebalance_interval);
             // A shutdown does not wait for the next try.
-            if tokio::time::timeout(reconnect.next(), self.parts.stopped.wait_for(|stop| *stop)).await.is_ok()
-            {
+            if tokio::time::timeout(pause, self.parts.stopped.wait_for(|stop| *stop)).await.is_ok() {
                 return None;
             }
         }

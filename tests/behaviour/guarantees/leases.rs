@@ -250,8 +250,18 @@ async fn one_that_leaves_says_so_at_the_second_try() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn dropping_a_start_that_waits_leaves_nothing_behind() {
+async fn a_worker_tries_to_join_at_least_once_per_rebalance_interval() {
     let stage = Paused::new();
+    let outbox = stage.outbox([Ledger::default().keeper("bookkeeper")]).await;
+    stage.pool.fail_next("join", 20, Fault::NotApplied);
+    let started = tokio::time::timeout(20 * stage.config.cluster.rebalance_interval, outbox.start()).await;
+    assert!(started.is_ok_and(|started| started.is_ok()));
+}
+
+#[tokio::test(start_paused = true)]
+async fn dropping_a_start_that_waits_leaves_nothing_behind() {
+    let mut stage = Paused::new();
+    stage.config.cluster.rebalance_interval = s(5);
     let outbox = stage.outbox([Ledger::default().keeper("bookkeeper")]).await;
     stage.pool.fail_next("join", 20, Fault::NotApplied);
     let waited = tokio::time::timeout(s(30), outbox.start()).await;

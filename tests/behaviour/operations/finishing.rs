@@ -86,7 +86,8 @@ async fn workers_that_are_dropped_are_told() {
 
 #[tokio::test(start_paused = true)]
 async fn a_shutdown_does_not_wait_for_the_next_try_to_join() {
-    let stage = Paused::new();
+    let mut stage = Paused::new();
+    stage.config.cluster.rebalance_interval = s(5);
     let (_, running) = stage.run([Ledger::default().keeper("bookkeeper")]).await;
     let joins = |signal: &Signal| matches!(signal, Signal::StoreFailed { call: "join", .. });
     stage.pool.fail_next("join", 1000, Fault::NotApplied);
