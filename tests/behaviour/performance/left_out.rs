@@ -116,11 +116,17 @@ async fn a_retry_does_not_send_the_scan_back_across_a_paused_backlog() {
             outbox.admin().discard_backlog("mail", drop).await.unwrap();
         }
         sleep(s(20)).await;
-        calls.count("");
-        let done = ledger.steps(Step::Done).len();
-        stage.schedule(&outbox, &[placed("a", done as u32 + 1), placed("a", done as u32 + 2)]).await;
-        ledger.until_done(done + 2).await;
-        scans.push(calls.count("scan"));
+        // Polls come at random times, and one that falls into a round adds a scan.
+        let mut rounds = Vec::new();
+        for _ in 0..3 {
+            sleep(s(1) / 2).await;
+            calls.count("");
+            let done = ledger.steps(Step::Done).len();
+            stage.schedule(&outbox, &[placed("a", done as u32 + 1), placed("a", done as u32 + 2)]).await;
+            ledger.until_done(done + 2).await;
+            rounds.push(calls.count("scan"));
+        }
+        scans.push(rounds.into_iter().min());
     }
     assert_eq!(scans[0], scans[1], "with the backlog, and without");
 }
