@@ -160,6 +160,18 @@ impl Groups {
         (members, others, self.open_lane().is_some_and(is_shared))
     }
 
+    /// As [`split`](Self::split), but absent ids stay with the open group, whose older records theirs must not pass.
+    pub(crate) fn split_for_fetch(&self, handlers: &[Name]) -> (Vec<Name>, Vec<Name>, bool) {
+        let (mut members, mut others, has_unknown) = self.split(handlers);
+        members.extend(others.extract_if(.., |id| has_unknown && self.lane_left_by(id).is_some()));
+        (members, others, has_unknown)
+    }
+
+    /// The lane name of the group that this id has left, if it is absent.
+    pub(crate) fn lane_left_by(&self, handler: &Name) -> Option<&Name> {
+        self.open_lane().filter(|_| self.placed().get(handler) == Some(&Placement::Absent))
+    }
+
     /// Whether the records of ids that this build lacks can share the lanes of a named group.
     pub(crate) fn has_unknown(&self) -> bool {
         self.open.is_some() && !self.has_default()

@@ -202,7 +202,11 @@ impl Dispatcher {
         if let Some(permit) = permit.as_mut().filter(|_| may_be_due || is_paused) {
             self.discards.watch(delivery.id, permit);
         }
-        let permit = permit.map(|permit| permit.for_handler(entry.map(|entry| entry.number)));
-        self.lanes.admit(record, began, permit, entry);
+        match permit.map(|permit| permit.for_handler(entry.map(|entry| entry.number))) {
+            Some(permit) if may_be_due && entry.is_none() => {
+                self.lanes.admit_due_unroutable(record, began, permit)
+            }
+            permit => self.lanes.admit(record, began, permit, entry),
+        }
     }
 }

@@ -178,7 +178,7 @@ impl FetchRequest {
             Handlers::Except(others) => (&others[..], false),
         };
         // Ids that this build lacks cannot be named, so the side that has them is described by the other.
-        let (members, others, has_unknown) = groups.split(named);
+        let (members, others, has_unknown) = groups.split_for_fetch(named);
         let listed = if has_unknown { others } else { members };
         if takes_named == has_unknown { Handlers::Except(listed) } else { Handlers::AnyOf(listed) }
     }

@@ -26,7 +26,7 @@ impl Lanes {
     /// its fetch began, on the clock. Without a permit, the record is missed.
     pub(crate) fn admit(
         &mut self,
-        mut record: Arc<Record>,
+        record: Arc<Record>,
         began: Duration,
         permit: Option<Permit>,
         entry: Option<&Arc<Entry>>,
@@ -61,24 +61,24 @@ impl Lanes {
             }
             return self.effects.missed.insert(partition);
         }
-        let delivery = &mut Arc::make_mut(&mut record).delivery;
-        delivery.generation = permit.generation();
-        delivery.tenant = self.table.separator.name_in(&delivery.key).map(Into::into);
-        self.memory.add(id, partition, record.size(), entry.map(|entry| entry.group_number));
         let lane = found.unwrap_or_else(|| self.table.insert(hash, name(&record)));
         self.place(lane, (record, began), permit, admitted, entry);
     }
 
     /// Carries out an admission.
-    fn place(
+    pub(super) fn place(
         &mut self,
         lane: LaneId,
-        (record, began): (Arc<Record>, Duration),
+        (mut record, began): (Arc<Record>, Duration),
         permit: Permit,
         admitted: Admission,
         entry: Option<&Arc<Entry>>,
     ) {
         let (id, partition) = (record.delivery.id, record.delivery.partition);
+        let delivery = &mut Arc::make_mut(&mut record).delivery;
+        delivery.generation = permit.generation();
+        delivery.tenant = self.table.separator.name_in(&delivery.key).map(Into::into);
+        self.memory.add(id, partition, record.size(), entry.map(|entry| entry.group_number));
         if let Some(defect) =
             record.delivery.defect.filter(|_| !matches!(admitted, Admission::Hold { .. } | Admission::Wait))
         {
@@ -185,6 +185,9 @@ impl Lanes {
 
     fn stop_as_unroutable(&mut self, lane: LaneId, record: &Record, permit: Permit) {
         let id = record.delivery.id;
+        if self.requeue_if_apart(lane, record) {
+            return self.pass(lane);
+        }
         if let Some(defect) = record.delivery.defect {
             let (signal, error) = malformed(record, defect, OnFailure::Block);
             self.effects.signals.push(signal);
@@ -195,12 +198,6 @@ impl Lanes {
                 Change::Fail { error, lane: OnFailure::Block, counted: false },
                 permit,
             );
-        }
-        // Its handler has left the group since it was queued.
-        if self.table.get(lane).is_some_and(|state| state.name != self.names.of(&record.lane())) {
-            self.requeue(id);
-            (self.effects.fetch, self.effects.due) = (true, true);
-            return self.pass(lane);
         }
         let record_type = record.delivery.record_type.to_string();
         if self.is_of_absent_type(&record.delivery.handler, &record_type) {

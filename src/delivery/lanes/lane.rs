@@ -46,11 +46,12 @@ pub(super) struct LaneState {
     pub(super) is_deferred: bool,
 }
 
-/// The handler and the size of a run, and when its first record was fetched.
+/// The handler and the size of a run, its first record, and when that was fetched.
 #[derive(Clone, Copy, Default)]
 pub(super) struct Taken {
     pub(super) handler: Handlers,
     pub(super) records: usize,
+    pub(super) first: RecordId,
     pub(super) fetched_at: Duration,
 }
 
@@ -82,6 +83,11 @@ impl LaneState {
     /// The id of the first queued record.
     pub(super) fn head(&self) -> Option<RecordId> {
         self.queue.first().map(|item| item.record.delivery.id)
+    }
+
+    /// Whether a record with a lower id is queued or runs.
+    pub(super) fn has_older(&self, id: RecordId) -> bool {
+        self.head().into_iter().chain(self.run().map(|run| run.first)).any(|older| older < id)
     }
 
     /// The handler of the first queued record, if that is not the handler in `entry`.
@@ -135,6 +141,7 @@ impl LaneState {
         self.taken = Taken {
             handler: handler.map_or(0, bit),
             records: most,
+            first: self.head().unwrap_or_default(),
             fetched_at: self.queue.first().map_or(Duration::ZERO, |item| item.fetched_at),
         };
         match most < self.queue.len() {

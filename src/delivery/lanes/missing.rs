@@ -3,14 +3,24 @@
 //! An absent handler leaves its group, so its records stop lanes of their own. A type has no lanes, so the records of an absent
 //! one are delayed instead, without stopping anything.
 
-use std::time::Duration;
+use std::{sync::Arc, time::Duration};
 
 use tokio::time::Instant;
 
-use super::Lanes;
+use super::{
+    Lanes,
+    admission::{Admission, admission},
+};
 use crate::{
-    delivery::absences::{Missing, Sighting},
-    model::{name::Name, record::Change},
+    delivery::{
+        absences::{Missing, Sighting},
+        work::LaneId,
+    },
+    model::{
+        name::Name,
+        record::{Change, Record},
+    },
+    state::ownership::Permit,
     store::NO_HANDLER,
 };
 
@@ -38,6 +48,45 @@ impl Lanes {
             }
         }
         !changed.is_empty()
+    }
+
+    /// Admits a record that may be due, and that this build cannot handle.
+    ///
+    /// A held record returns as pending, and would then overtake older ones that are still delayed. If its handler is absent,
+    /// it therefore first waits for those in the lane of its former group.
+    pub(crate) fn admit_due_unroutable(&mut self, record: Arc<Record>, began: Duration, permit: Permit) {
+        let (id, partition) = (record.delivery.id, record.delivery.partition);
+        let Some(group) = self.names.left_by(&record.lane()).filter(|_| !self.memory.knows(id)) else {
+            return self.admit(record, began, Some(permit), None);
+        };
+        let lane = self.table.of(&group);
+        let (state, stop) = (lane.and_then(|lane| self.table.get(lane)), self.table.stop_of(&group));
+        let (release, stale) = (self.releases.of(&group), self.fetches.is_stale(&group));
+        let admitted = admission((id, partition, partition), (state, stop), release, stale);
+        match lane.zip(state) {
+            // A hold in flight can be rejected.
+            _ if admitted == Admission::Miss
+                || state.is_some_and(|state| state.holds > 0 || state.is_deferred) =>
+            {
+                self.effects.missed.insert(partition);
+            }
+            Some((lane, state)) if stop.is_none() && state.has_older(id) => {
+                self.place(lane, (record, began), permit, Admission::Queue { stops_lane: false }, None);
+            }
+            _ => self.admit(record, began, Some(permit), None),
+        }
+    }
+
+    /// Requeues a record that was taken from the queue of a group that its handler has left. Returns whether it was.
+    pub(super) fn requeue_if_apart(&mut self, lane: LaneId, record: &Record) -> bool {
+        let own = self.names.of(&record.lane());
+        let is_apart = self.table.get(lane).is_some_and(|state| state.name != own);
+        if is_apart {
+            self.fetches.mark_stale(&own);
+            self.requeue(record.delivery.id);
+            (self.effects.fetch, self.effects.due) = (true, true);
+        }
+        is_apart
     }
 
     pub(super) fn is_of_absent_type(&self, handler: &Name, record_type: &str) -> bool {

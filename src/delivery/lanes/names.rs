@@ -143,6 +143,11 @@ impl Names {
         self.groups.shared(stored)
     }
 
+    /// The lane of the group that the handler of a stored lane has left, if it is absent.
+    pub(super) fn left_by(&self, stored: &Lane) -> Option<Lane> {
+        Some(Lane { handler: self.groups.lane_left_by(&stored.handler)?.clone(), ..stored.clone() })
+    }
+
     /// Ends the detachment of the stored lanes that share this lane in memory.
     pub(super) fn rejoin(&mut self, lane: &Lane) {
         self.detached.remove(lane);

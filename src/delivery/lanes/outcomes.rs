@@ -5,7 +5,7 @@ use crate::{
     delivery::{
         outcome::{LaneRun, Outcome, Run},
         scope::key_of,
-        work::{Batch, Item, Items, LaneId, Origin, Write},
+        work::{Batch, Item, Items, LaneId, NO_HANDLER, Origin, Write},
     },
     model::record::{Change, OnFailure, Record, RecordId, Settlement, StopReason},
     partition::PartitionSet,
@@ -134,7 +134,9 @@ impl Lanes {
             );
         }
         for item in queued {
-            self.hold(lane, item, record);
+            if item.handler != NO_HANDLER || !self.requeue_if_apart(lane, &item.record) {
+                self.hold(lane, item, record);
+            }
         }
     }
 

@@ -59,7 +59,7 @@ impl Paused {
         let left = registry.entries().filter(|entry| self.circuits.left.contains(&entry.number));
         let left = left.flat_map(|entry| entry.stored_ids()).map(Name::from);
         self.ids = alone.into_iter().chain(left).collect();
-        let (_, others, has_unknown) = registry.groups.split(&self.ids);
+        let (_, others, has_unknown) = registry.groups.split_for_fetch(&self.ids);
         self.only = has_unknown.then_some(others);
         self.entries = registry.entries().filter(|entry| self.contains(&entry.id)).cloned().collect();
     }

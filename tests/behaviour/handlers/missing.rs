@@ -113,6 +113,65 @@ async fn a_missing_handler_does_not_free_a_key_that_a_member_blocks() {
     }
 }
 
+/// For each order, an event for `refund` and then one for `charge`, both due in a second.
+async fn refund_and_place_later(outbox: &Outbox<Memory>, orders: impl Iterator<Item = u32>) {
+    for id in orders {
+        let both = outbox.transaction(async |tx| {
+            outbox.schedule_after(tx, &Refunded { id }, s(1)).await?;
+            outbox.schedule_after(tx, &Placed { id }, s(1)).await
+        });
+        both.await.unwrap();
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_delayed_record_that_has_waited_apart_overtakes_no_older_one() {
+    for is_paused in [true, false] {
+        let (shop, pool) = (Shop::default(), MemoryPool::new());
+        with_refunds(&pool, &shop).build().await.unwrap().publish_handlers().await.unwrap();
+        let charge = || version(&pool, vec![shop.on::<Placed>("charge")]).group_handlers("all");
+        let (outbox, running) = start(charge()).await;
+        schedule(&outbox, [Refunded { id: 2 }]).await;
+        sleep(s(40)).await;
+        if is_paused {
+            outbox.admin().pause_handler("charge").await.unwrap();
+            sleep(s(10)).await;
+        }
+        refund_and_place_later(&outbox, [1; 20].into_iter()).await;
+        sleep(s(8)).await;
+        running.shutdown().await;
+        let held = outbox.admin().counts().await.unwrap().of(Status::Held) as usize;
+        let charged = shop.calls_of("charge");
+        let _next = start(charge().handler(shop.on::<Refunded>("refund"))).await;
+        sleep(s(5)).await;
+        outbox.admin().resume_handler("charge").await.unwrap();
+        sleep(s(60)).await;
+        let (calls, mut open) = (shop.handlers_of("order-1"), 1);
+        for call in &calls {
+            open += if call == "charge" { 1 } else { -1 };
+            assert!(open >= 0, "a refund has overtaken a charge: {calls:?}");
+        }
+        assert_eq!((calls.len(), open), (40, 1));
+        assert!(held <= charged + 2, "{held} records were held, but only {charged} charged");
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_delayed_records_of_a_missing_handler_delay_no_member() {
+    let shop = Shop::default();
+    let (_, outbox, _running) = start_without(&shop, shop.on::<Refunded>("refund")).await;
+    schedule(&outbox, [Refunded { id: 1 }]).await;
+    sleep(s(40)).await;
+    // The charge of order 0 is refused, and order 1 has more due records than a fetch reads.
+    refund_and_place_later(&outbox, [0; 300].into_iter().chain([1; 300]).chain(2..50)).await;
+    sleep(s(15)).await;
+    assert_calls(&shop, 2..50, &["charge"]);
+    sleep(s(300)).await;
+    assert_eq!(shop.handlers_of("order-1").len(), 300);
+    let counts = outbox.admin().counts().await.unwrap();
+    assert_eq!([Status::Delayed, Status::Pending, Status::Failed].map(|it| counts.of(it)), [0, 0, 1]);
+}
+
 #[tokio::test(start_paused = true)]
 async fn the_failed_record_of_a_removed_handler_blocks_no_member() {
     let (shop, pool) = (Shop::default(), MemoryPool::new());
