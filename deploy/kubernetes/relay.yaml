@@ -42,7 +42,7 @@ spec:
           type: RuntimeDefault
       containers:
         - name: migrate
-          image: keylane:0.2.0
+          image: keylane:0.3.0
           # Creates the tables and registers the relay, so that producers can schedule before it runs.
           args: ["migrate", "--config", "/etc/keylane/keylane.toml"]
           envFrom:
@@ -100,7 +100,7 @@ spec:
           type: RuntimeDefault
       containers:
         - name: relay
-          image: keylane:0.2.0
+          image: keylane:0.3.0
           args: ["relay", "--config", "/etc/keylane/keylane.toml"]
           envFrom:
             - secretRef:
