@@ -78,7 +78,9 @@ impl Lanes {
         let delivery = &mut Arc::make_mut(&mut record).delivery;
         delivery.generation = permit.generation();
         delivery.tenant = self.table.separator.name_in(&delivery.key).map(Into::into);
-        self.memory.add(id, partition, record.size(), entry.map(|entry| entry.group_number));
+        // A record without a handler takes the memory of the group that it waits for.
+        let charged = entry.or_else(|| self.table.get(lane)?.entry.as_ref());
+        self.memory.add(id, partition, record.size(), charged.map(|entry| entry.group_number));
         if let Some(defect) =
             record.delivery.defect.filter(|_| !matches!(admitted, Admission::Hold { .. } | Admission::Wait))
         {

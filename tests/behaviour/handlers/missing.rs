@@ -9,7 +9,7 @@ use keylane::{
 };
 use tokio::time::sleep;
 
-use super::shop::{Packed, Placed, Refunded, Shop, place_and_pack, schedule, start};
+use super::shop::{Joined, Packed, Placed, Refunded, Shop, place_and_pack, schedule, start};
 use crate::guarantees::leases::s;
 
 type Extra = fn(&Shop) -> Registration;
@@ -170,6 +170,31 @@ async fn the_delayed_records_of_a_missing_handler_delay_no_member() {
     assert_eq!(shop.handlers_of("order-1").len(), 300);
     let counts = outbox.admin().counts().await.unwrap();
     assert_eq!([Status::Delayed, Status::Pending, Status::Failed].map(|it| counts.of(it)), [0, 0, 1]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_due_records_of_a_missing_handler_leave_memory_to_other_groups() {
+    let (shop, pool) = (Shop::default(), MemoryPool::new());
+    with_refunds(&pool, &shop).build().await.unwrap().publish_handlers().await.unwrap();
+    let welcome = shop.on::<Joined>("welcome").independent();
+    let (outbox, _running) = start(version(&pool, shop.charge_and_ship()).handler(welcome)).await;
+    schedule(&outbox, [Refunded { id: 1 }]).await;
+    sleep(s(40)).await;
+    outbox.admin().pause_handler("charge").await.unwrap();
+    sleep(s(6)).await;
+    let later = || ScheduleOptions::new().after(s(1));
+    let all = outbox.transaction(async |tx| {
+        outbox.schedule_all_with(tx, &Vec::from_iter((2..3_000).map(|id| Placed { id })), later()).await?;
+        outbox.schedule_all_with(tx, &Vec::from_iter((2..3_000).map(|id| Refunded { id })), later()).await
+    });
+    all.await.unwrap();
+    sleep(s(6)).await;
+    for id in 1..=5 {
+        schedule(&outbox, [Joined { id }]).await;
+        sleep(s(1) / 100).await;
+        assert_eq!(shop.calls_of("welcome"), id as usize, "it has waited for the lookahead");
+        sleep(s(1)).await;
+    }
 }
 
 #[tokio::test(start_paused = true)]
