@@ -22,7 +22,7 @@ use crate::{
         outcome::Outcome,
         signals::{ERROR_LIMIT_BYTES, failed},
     },
-    handler::{self, Entry, Form, HandlerError},
+    handler::{self, Entry, HandlerError},
     model::record::{Change, Destination, Record, Undelivered},
     rules::{
         cluster::lease,
@@ -53,7 +53,7 @@ pub(super) async fn decide(
 ) -> Outcome {
     let mut attempt = FailedAttempt::new(lane, entry, record, cause, context);
     if is_excused(&attempt.cause, active, context) {
-        return attempt.repeat();
+        return attempt.repeat(active);
     }
     attempt.count_for_ejection(active);
     let verdict = attempt.judge(active);
@@ -123,8 +123,16 @@ impl<'a> FailedAttempt<'a> {
 
     /// Repeats the call without counting it. Only a stored stop keeps the key waiting, because a fetch can return newer
     /// records before a delayed one.
-    fn repeat(&self) -> Outcome {
-        if self.entry.lane_rules.stop_on_first_failure { self.retry_at_once(true) } else { Outcome::Lost }
+    fn repeat(&self, active: &ActiveRun<'_>) -> Outcome {
+        let stop = self.entry.lane_rules.stop_on_first_failure;
+        if stop || self.has_later_results(active) { self.retry_at_once(stop) } else { Outcome::Lost }
+    }
+
+    /// Whether the call has results for later records of the key, which a lost record would take with it.
+    fn has_later_results(&self, active: &ActiveRun<'_>) -> bool {
+        active.has_later_result
+            && !self.entry.lane_rules.stop_on_first_failure
+            && active.next(self.lane).is_some_and(|item| item.permit.ticket().lease_holds())
     }
 
     fn retry_at_once(&self, stop: bool) -> Outcome {
@@ -256,7 +264,7 @@ impl<'a> FailedAttempt<'a> {
         };
         if let Err(failed) = &called {
             if is_excused(failed, active, context) {
-                return ControlFlow::Break(self.repeat());
+                return ControlFlow::Break(self.repeat(active));
             }
             self.set_error(format!("{}; fallback: {}", self.error, failed.text(ERROR_LIMIT_BYTES / 2)));
         }
@@ -285,15 +293,8 @@ impl<'a> FailedAttempt<'a> {
 
     /// Unless the record was discarded, the handler is called again, here or by the next owner, and then the fallback.
     fn skip_fallback(&self, active: &ActiveRun<'_>) -> Outcome {
-        let Some(item) = active.next(self.lane) else { return Outcome::Lost };
-        // A lost record would take the later results of its key with it.
-        let has_later_results = matches!(self.entry.form, Form::Batch { .. })
-            && !self.entry.lane_rules.stop_on_first_failure
-            && active.rest(self.lane).nth(1).is_some();
-        if has_later_results && item.permit.ticket().lease_holds() {
-            return self.retry_at_once(false);
-        }
-        if item.permit.may_start() { self.repeat() } else { Outcome::Lost }
+        let may_start = active.next(self.lane).is_some_and(|item| item.permit.may_start());
+        if may_start || self.has_later_results(active) { self.repeat(active) } else { Outcome::Lost }
     }
 
     /// The argument of the fallback handler.

@@ -118,7 +118,7 @@ async fn run_batch(active: &mut ActiveRun<'_>, entry: &Entry, call: &dyn BatchCa
     let (mut records, mut results) = (records.iter(), results.into_iter());
     for (lane, count) in lanes.zip(counts) {
         let mut failed = false;
-        for record in records.by_ref().take(count) {
+        for (number, record) in (1..).zip(records.by_ref().take(count)) {
             // The prefix rule: once a lane may not go on, its later results do not count. The same holds
             // after a failure that lets the lane go on, because a handler must stop there.
             let result = results.next().filter(|_| !failed && active.next(lane).is_some());
@@ -127,6 +127,7 @@ async fn run_batch(active: &mut ActiveRun<'_>, entry: &Entry, call: &dyn BatchCa
                 continue;
             };
             failed = result.is_err() && entry.lane_rules.stop_on_first_failure;
+            active.has_later_result = number < count && results.len() > 0;
             let outcome = decide(active, lane, entry, record, result, context).await;
             active.end(lane, outcome);
         }

@@ -6,7 +6,8 @@ use std::{
 };
 
 use keylane::{
-    Config, Delivery, HandlerError, Registration, Running, Signal, TransactionalHandler,
+    BatchHandler, BatchResults, Config, Delivery, HandlerError, Registration, Running, Signal,
+    TransactionalHandler,
     inner::conditions::{Conditions, Passage, Written},
     memory::{Fault, Memory},
 };
@@ -341,6 +342,42 @@ async fn only_a_permanent_failure_of_a_suspended_call_counts() {
         stage.pool.fail_next("declare lock", 30, Fault::NotApplied);
         sleep(s(30)).await;
         assert_eq!(ledger.steps(Step::Done).len(), delivered);
+    }
+}
+
+/// If its call is delayed, the first record fails and the others succeed.
+struct TimesOutFirst(Ledger);
+
+impl BatchHandler for TimesOutFirst {
+    type Event = Placed;
+
+    async fn handle(&self, events: Vec<Placed>, deliveries: &[&Delivery]) -> BatchResults {
+        let began = Instant::now();
+        events.iter().zip(deliveries).for_each(|(event, delivery)| self.0.push(Step::Began, event, delivery));
+        sleep(s(3)).await;
+        let fails = |at| at == 0 && began.elapsed() > s(4);
+        (0..events.len())
+            .map(|at| if fails(at) { Err(HandlerError::new("timed out")) } else { Ok(()) })
+            .collect()
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_suspended_batch_keeps_the_later_results_of_a_key_that_does_not_stop() {
+    for (stops, calls) in [(false, 4), (true, 6)] {
+        let (mut stage, ledger) = (Paused { config: Config::default(), ..Paused::new() }, Ledger::default());
+        let next_check = Arc::new(NextCheck::default());
+        stage.pool = stage.pool.under(next_check.clone());
+        let handler = Registration::batch("export", 10, TimesOutFirst(ledger.clone()));
+        let (outbox, _running) = stage.run([handler.stop_on_first_failure(stops)]).await;
+        sleep(s(1)).await;
+        stage.schedule(&outbox, &dealt(1, 3)).await;
+        ledger.until(Step::Began, None, 3).await;
+        *next_check.0.lock().unwrap() = Some(Passage { before: s(3_600), ..Passage::default() });
+        stage.pool.fail_next("declare lock", 30, Fault::NotApplied);
+        sleep(s(30)).await;
+        let attempts = Vec::from_iter(ledger.steps(Step::Began).iter().map(|call| call.delivery.attempt));
+        assert_eq!(attempts, vec![1; calls], "stop_on_first_failure = {stops}");
     }
 }
 
