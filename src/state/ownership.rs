@@ -79,12 +79,15 @@ struct Slot {
     wanted_since: AtomicU64,
     /// The handlers that may start no call meanwhile. Set by `bar`.
     barred: AtomicU64,
+    /// The handlers that have left a fallback to the next owner. Set by `Permit::skip_fallback`.
+    skipped: AtomicU64,
 }
 
 impl Slot {
     fn reopen(&self) {
         self.wanted_since.store(0, SeqCst);
         self.barred.store(0, SeqCst);
+        self.skipped.store(0, SeqCst);
         self.draining.store(false, SeqCst);
     }
 
@@ -158,6 +161,11 @@ impl Ownership {
     /// Keeps exactly these handlers from starting calls in a partition. Returns those that were barred before.
     pub(crate) fn bar(&self, partition: Partition, handlers: Handlers) -> Handlers {
         self.0.slots[partition.index()].barred.swap(handlers, SeqCst)
+    }
+
+    /// The handlers that have left a fallback in this partition to the next owner.
+    pub(crate) fn skipped(&self, partition: Partition) -> Handlers {
+        self.0.slots[partition.index()].skipped.load(SeqCst)
     }
 
     /// Renews the lease after a heartbeat that was sent at `sent_at`.

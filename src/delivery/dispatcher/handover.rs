@@ -37,7 +37,7 @@ impl Dispatcher {
         for partition in wanted.iter() {
             let barred = self.handovers.of.entry(partition).or_default().barred(
                 running[partition.index()],
-                all & !late,
+                all & !late & !context.ownership().skipped(partition),
                 now,
             );
             // The records of barred handlers must not crowd out those of the partitions that stay.

@@ -293,7 +293,9 @@ impl<'a> FailedAttempt<'a> {
 
     /// Unless the record was discarded, the handler is called again, here or by the next owner, and then the fallback.
     fn skip_fallback(&self, active: &ActiveRun<'_>) -> Outcome {
-        let may_start = active.next(self.lane).is_some_and(|item| item.permit.may_start());
+        let Some(item) = active.next(self.lane) else { return Outcome::Lost };
+        item.permit.skip_fallback();
+        let may_start = item.permit.may_start();
         if may_start || self.has_later_results(active) { self.repeat(active) } else { Outcome::Lost }
     }
 

@@ -26,7 +26,8 @@ pub(crate) struct Handover {
 
 impl Handover {
     /// The handlers that may start no call now, or `None` if the partition is to be drained. `running` have calls in
-    /// flight there, and a new call of `in_time` would end before the handover's deadline even if it timed out.
+    /// flight there, and a new call of `in_time` would end before the handover's deadline even if it timed out. A handler that
+    /// has skipped a fallback is not in time.
     pub(crate) fn barred(&mut self, running: Handlers, in_time: Handlers, now: Duration) -> Option<Handlers> {
         if self.grace_ends.take_if(|end| *end <= now).is_some() {
             self.slow |= running;

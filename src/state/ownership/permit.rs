@@ -74,6 +74,13 @@ impl Permit {
         self.0.is_barred()
     }
 
+    /// If only a handover keeps its fallback from starting, its handler stays barred until the partition has moved.
+    pub(crate) fn skip_fallback(&self) {
+        if let Some(handler) = self.0.handler.filter(|_| self.is_barred() && self.may_go_on()) {
+            self.0.shared.slots[self.0.partition.index()].skipped.fetch_or(bit(handler.into()), SeqCst);
+        }
+    }
+
     /// How long another instance may have been waiting for its partition.
     pub(crate) fn wanted_for(&self) -> Duration {
         let since = self.0.shared.slots[self.0.partition.index()].wanted_since();

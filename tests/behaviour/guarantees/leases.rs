@@ -334,3 +334,53 @@ async fn a_fallback_is_left_to_the_next_owner_if_that_would_wait_too_long() {
     assert!(handed_over > 10, "{handed_over} were left to the next owner");
     assert_eq!(called, handed_over);
 }
+
+/// Another group's long call keeps the partition here, and only handlers that owe no fallback resume beside it.
+#[tokio::test(start_paused = true)]
+async fn a_handler_whose_fallback_is_skipped_waits_for_the_next_owner() {
+    const KEYS: u32 = 100;
+    let mut stage = Paused { config: Config::default(), ..Paused::new() };
+    stage.config.cluster.rebalance_interval = s(1);
+    let (first, second, mails) = (Ledger::default(), Ledger::default(), Ledger::default());
+    let handlers = |ledger: &Ledger| {
+        let calls = ledger.clone();
+        // Some calls end just after the join, before they count as long.
+        let failing = typed("bookkeeper", move |event: Placed, delivery| {
+            let fails = event.number < KEYS;
+            if fails {
+                calls.push(Step::Began, &event, &delivery);
+            }
+            async move {
+                if fails {
+                    sleep(s(26) + Duration::from_millis(30) * event.number).await;
+                    return Err(keylane::HandlerError::permanent("no"));
+                }
+                Ok(())
+            }
+        });
+        let export = typed("export", |event: Placed, _| async move {
+            sleep(s(if event.number == KEYS { 29 } else { 0 })).await;
+            Ok(())
+        });
+        let fallback = Registration::fallback("bookkeeper", Fallback(ledger.clone()));
+        [failing, fallback, export.independent(), mails.keeper("mailer").independent()]
+    };
+    let each_key = |number: fn(u32) -> u32| {
+        Vec::from_iter((0..KEYS).map(|key| placed(&format!("key-{key}"), number(key))))
+    };
+    let (outbox, _running) = stage.run(handlers(&first)).await;
+    stage.schedule(&outbox, &each_key(|key| key)).await;
+    sleep(s(15)).await;
+    stage.schedule(&outbox, &each_key(|_| KEYS)).await;
+    sleep(s(11)).await;
+    let _joined = stage.run(handlers(&second)).await;
+    sleep(s(4)).await;
+    stage.schedule(&outbox, &each_key(|_| KEYS + 1)).await;
+    sleep(s(3)).await;
+    assert_eq!(mails.steps(Step::Done).len(), 3 * KEYS as usize, "the mailer does not wait");
+    sleep(s(120)).await;
+    let count = |ledger: &Ledger, step| ledger.steps(step).len() as u32;
+    assert_eq!(count(&first, Step::Began), KEYS, "the first owner repeats no call");
+    assert!(count(&second, Step::Done) > 0);
+    assert_eq!(count(&first, Step::Done) + count(&second, Step::Done), KEYS);
+}
