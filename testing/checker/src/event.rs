@@ -136,6 +136,13 @@ pub enum What {
         /// The call.
         call: u64,
     },
+    /// The batch of an open call has further records. Its handler is not given them, because the first is undecodable.
+    Withheld {
+        /// The call.
+        call: u64,
+        /// The records.
+        ids: Vec<i64>,
+    },
     /// An outage of the handler's target makes an open call fail for this record. The target serves no call during it.
     MetOutage {
         /// The call.

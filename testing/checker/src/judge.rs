@@ -215,7 +215,7 @@ impl Judge {
             What::CallEnded { call, ends } => self.call_ended(*call, ends, line),
             What::Settled { event } => self.judge_settled(event, line),
             What::CallCancelled { .. } | What::ShutdownForced { .. } => self.of_cancellations(line),
-            What::Stopping | What::Ejected { .. } => self.of_cancellations(line),
+            What::Stopping | What::Ejected { .. } | What::Withheld { .. } => self.of_cancellations(line),
             What::Unwritable { .. } | What::LaneLocked { .. } | What::MetOutage { .. } => Ok(()),
             What::Deleting { .. } | What::Deleted | What::Lacks { .. } => Ok(()),
             What::Paused { .. } | What::Resuming | What::Starting | What::Started => Ok(()),

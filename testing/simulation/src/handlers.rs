@@ -5,8 +5,8 @@ use std::{marker::PhantomData, panic::resume_unwind, sync::Arc, time::Duration};
 
 use fastrand::Rng;
 use keylane::{
-    BatchHandler, BatchResults, Delivery, FallbackHandler, Handler, HandlerError, OutboxEvent, RecordTypes,
-    Registration, TransactionalHandler,
+    BatchHandler, BatchResults, Delivery, FallbackHandler, Handler, HandlerError, OutboxEvent, Record,
+    RecordTypes, Registration, TransactionalHandler,
     handler::{Failure, TransactionalBatchHandler},
 };
 use keylane_checker::{CallKind, End, What};
@@ -84,6 +84,9 @@ fn act<E, DB: Backend>(
         // A call cannot tell the history which other records fail with its transaction.
         habits: Habits { strays: plan.habits.strays && handler.shared_transaction.is_none(), ..plan.habits },
         fails_undecodable: plan.fails_undecodable(),
+        shares_claims_with_unread: plan.is_claimed()
+            && plan.habits.versions
+            && matches!(handler.form, Form::Batch(_) | Form::MixedBatch(_)),
         account_rate: handler.account_rate.filter(|_| kind != CallKind::Fallback),
         event: PhantomData,
     }
@@ -95,7 +98,7 @@ fn registrations<E: OutboxEvent, DB: Backend>(
 ) -> Vec<Registration> {
     let id = plan.id.as_str();
     let single = act(CallKind::Single);
-    if single.habits.unreadable || single.fails_undecodable {
+    if single.habits.unreadable || single.fails_undecodable || single.shares_claims_with_unread {
         return completed(plan, readers::registrations(plan, RecordTypes::event::<E>(), act));
     }
     let one = match plan.form {
@@ -147,6 +150,8 @@ pub(crate) struct Act<E, DB: Backend> {
     habits: Habits,
     /// Whether a payload that this build cannot read fails at once.
     fails_undecodable: bool,
+    /// Whether a call may end with the claim of a record that it cannot read. A typed handler could not name that record.
+    shares_claims_with_unread: bool,
     account_rate: Option<SharedLimit>,
     event: PhantomData<fn() -> E>,
 }
@@ -255,15 +260,19 @@ impl<E, DB: Backend> Act<E, DB> {
         Fate { end: if fate.end == End::TimedOut { End::TimedOut } else { End::Failed }, ..fate }
     }
 
-    /// Works on all records of a call, one after another. If this build cannot read the record after them, and such
-    /// records fail, that record is the last one of the call.
-    pub(crate) async fn work(&self, deliveries: &[&Delivery], unread: Option<&Delivery>) -> BatchResults {
-        let unread = unread.filter(|_| self.fails_undecodable);
+    /// Works on all records of a call, one after another. The `rest` of its batch begins with a record that this build cannot
+    /// read. If such records fail, that record is the last one of the call.
+    pub(crate) async fn work(&self, deliveries: &[&Delivery], rest: &[&Record]) -> BatchResults {
+        let unread = rest.first().map(|record| &record.delivery).filter(|_| self.fails_undecodable);
         let called: Vec<&Delivery> = deliveries.iter().copied().chain(unread).collect();
         if called.is_empty() {
             return Vec::new();
         }
         let mut call = self.begin(&called);
+        let ids = Vec::from_iter(rest.iter().skip(unread.iter().len()).map(|record| record.delivery.id));
+        if !ids.is_empty() {
+            self.process.note(What::Withheld { call: call.call, ids });
+        }
         let mut failed: Vec<&str> = Vec::new();
         let mut results = Vec::new();
         for delivery in deliveries {
@@ -352,7 +361,7 @@ impl<E: OutboxEvent, DB: Backend> Handler for Act<E, DB> {
     type Event = E;
 
     async fn handle(&self, _: E, delivery: &Delivery) -> Result<(), HandlerError> {
-        self.work(&[delivery], None).await.pop().unwrap_or(Ok(()))
+        self.work(&[delivery], &[]).await.pop().unwrap_or(Ok(()))
     }
 }
 
@@ -360,7 +369,7 @@ impl<E: OutboxEvent, DB: Backend> BatchHandler for Act<E, DB> {
     type Event = E;
 
     async fn handle(&self, _: Vec<E>, deliveries: &[&Delivery]) -> BatchResults {
-        self.work(deliveries, None).await
+        self.work(deliveries, &[]).await
     }
 }
 
@@ -389,6 +398,6 @@ impl<E: OutboxEvent, DB: Backend> FallbackHandler for Act<E, DB> {
     type Event = E;
 
     async fn handle(&self, _: E, failure: &Failure) -> Result<(), HandlerError> {
-        self.work(&[&failure.delivery], None).await.pop().unwrap_or(Ok(()))
+        self.work(&[&failure.delivery], &[]).await.pop().unwrap_or(Ok(()))
     }
 }

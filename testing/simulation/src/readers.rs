@@ -69,8 +69,7 @@ impl<E: OutboxEvent, DB: Backend> BatchCall for Reads<E, DB> {
         Box::pin(async move {
             let batch = self.several(records);
             let count = batch.events.len();
-            let unread = records.get(count).map(|record| &record.delivery);
-            let results = self.0.work(&batch.deliveries, unread).await;
+            let results = self.0.work(&batch.deliveries, &records[count..]).await;
             batch.undecodable.close(results, count)
         })
     }

@@ -25,6 +25,8 @@ pub(super) struct OpenCall {
     was_suspended: bool,
     /// The records, in their order; none for a record that is excused and not judged.
     records: Vec<Option<i64>>,
+    /// See [`What::Withheld`].
+    pub(super) withheld: Vec<i64>,
 }
 
 impl OpenCall {
@@ -154,6 +156,7 @@ impl Judge {
             instance,
             kind: *kind,
             records: found,
+            withheld: Vec::new(),
             former,
             was_suspended: false,
         };

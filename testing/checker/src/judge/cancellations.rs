@@ -59,6 +59,11 @@ impl Judge {
                 }
                 self.departures.forced.insert(name, at);
             }
+            What::Withheld { call, ids } => {
+                if let Some(open) = self.calls.open.get_mut(call) {
+                    open.withheld.clone_from(ids);
+                }
+            }
             What::CallCancelled { call } => {
                 self.count(Invariant::Cancellation);
                 if let Some(open) = self.calls.open.get(call).filter(|open| !self.may_cancel(open, line)) {
@@ -83,9 +88,11 @@ impl Judge {
                 self.expect.claimed && (self.is_claim_locked(record) || self.may_share_with_locked(record))
             }
         };
+        let mut withheld = open.withheld.iter().filter_map(|id| self.records.get(*id));
         self.is_disturbed(open.instance, began)
             || self.is_past_deadline(ejection.map(|ejection| ejection.at), line)
             || open.called().iter().any(explains)
+            || withheld.any(|record| self.is_claim_locked(record))
     }
 
     /// Whether it has met a lock since its last renewal. That may have been just before its call began.

@@ -1,6 +1,6 @@
 //! Claimed mode: each record is claimed by itself, for the length of a lease.
 
-use keylane_checker::{CallKind, Called, End, Expect, Invariant, Status, What};
+use keylane_checker::{CallKind, Called, End, Expect, Invariant, Judge, Status, What};
 use uuid::Uuid;
 
 use crate::script::{Script, caught};
@@ -84,6 +84,24 @@ fn a_lapse_after_a_fault_excuses_a_failure_whose_fallback_it_skips() {
     assert_eq!(repeated("a", crash, true), uncounted, "the lease has outlasted the pause");
     assert_eq!(repeated("b", lapse("a"), true), uncounted, "no fault explains the lapse");
     assert_eq!(repeated("b", lapse("b"), true), uncounted, "the lapse is not the caller's");
+}
+
+#[test]
+fn a_locked_claim_cancels_only_a_call_of_its_own_batch() {
+    let cancelled = |ids: Vec<i64>, locked: i64| {
+        let script = Script::default().scheduled(1).stored(1).scheduled(2).stored(2).claimed("a", 1);
+        let until = script.now() + LEASE;
+        let script = script
+            .then(What::RecordClaimed { id: 2, instance: "a".to_owned(), token: 1, until })
+            .begin(1, "a", 1, 1)
+            .then(What::Withheld { call: 1, ids })
+            .then(What::Unwritable { id: locked })
+            .then(What::CallCancelled { call: 1 });
+        let mut judge = Judge::new(Expect { claimed: true, ownership: false, ..Expect::default() });
+        script.0.iter().find_map(|event| judge.take(event).err()).map(|violation| violation.invariant)
+    };
+    assert_eq!(cancelled(vec![2], 2), None);
+    assert_eq!([cancelled(vec![], 2), cancelled(vec![2], 3)], [Some(Invariant::Cancellation); 2]);
 }
 
 #[test]
