@@ -41,7 +41,8 @@ pub(super) struct ActiveRun<'a> {
     served: Vec<Destination>,
     /// The lanes for which the call has returned a result. Set after a batch call with a failure.
     pub(super) answered: u32,
-    /// Whether the batch call has returned a result for a later record of the lane. Set before each result is decided.
+    /// Whether the batch call has returned a result for a later record of the lane, other than an excused failure. Set before
+    /// each result is decided.
     pub(super) has_later_result: bool,
 }
 

@@ -390,7 +390,7 @@ impl<'a> FailedAttempt<'a> {
 
 /// Whether a [suspension](super::suspension) of the call may have caused this failure. Timeouts within the call kept running,
 /// and can surface as any error.
-fn is_excused(cause: &HandlerError, active: &ActiveRun<'_>, context: &ExecContext) -> bool {
+pub(super) fn is_excused(cause: &HandlerError, active: &ActiveRun<'_>, context: &ExecContext) -> bool {
     !cause.fault().permanent && context.suspension.has_met(active.started())
 }
 

@@ -7,6 +7,7 @@ use super::{
     attempt::{decide, end_expired},
     call::{handle, handle_batch},
     context::ExecContext,
+    failure::is_excused,
     gate::stop_if_open,
     transactional::run_in_transactions,
 };
@@ -118,7 +119,11 @@ async fn run_batch(active: &mut ActiveRun<'_>, entry: &Entry, call: &dyn BatchCa
     let (mut records, mut results) = (records.iter(), results.into_iter());
     for (lane, count) in lanes.zip(counts) {
         let mut failed = false;
-        for (number, record) in (1..).zip(records.by_ref().take(count)) {
+        let is_kept = |result: &Result<(), HandlerError>| {
+            !result.as_ref().is_err_and(|cause| is_excused(cause, active, context))
+        };
+        let last_kept = results.as_slice().iter().take(count).rposition(is_kept);
+        for (index, record) in records.by_ref().take(count).enumerate() {
             // The prefix rule: once a lane may not go on, its later results do not count. The same holds
             // after a failure that lets the lane go on, because a handler must stop there.
             let result = results.next().filter(|_| !failed && active.next(lane).is_some());
@@ -127,7 +132,7 @@ async fn run_batch(active: &mut ActiveRun<'_>, entry: &Entry, call: &dyn BatchCa
                 continue;
             };
             failed = result.is_err() && entry.lane_rules.stop_on_first_failure;
-            active.has_later_result = number < count && results.len() > 0;
+            active.has_later_result = last_kept.is_some_and(|last| index < last);
             let outcome = decide(active, lane, entry, record, result, context).await;
             active.end(lane, outcome);
         }

@@ -381,6 +381,60 @@ async fn a_suspended_batch_keeps_the_later_results_of_a_key_that_does_not_stop()
     }
 }
 
+/// If its call is delayed, it returns only so many errors.
+struct TimesOutAll(Ledger, usize);
+
+impl BatchHandler for TimesOutAll {
+    type Event = Placed;
+
+    async fn handle(&self, events: Vec<Placed>, deliveries: &[&Delivery]) -> BatchResults {
+        let began = Instant::now();
+        sleep(s(3)).await;
+        if began.elapsed() > s(4) {
+            return (0..self.1).map(|_| Err(HandlerError::new("timed out"))).collect();
+        }
+        events.iter().zip(deliveries).for_each(|(event, delivery)| self.0.push(Step::Done, event, delivery));
+        events.iter().map(|_| Ok(())).collect()
+    }
+}
+
+/// A settle takes longer than a fetch.
+#[derive(Debug, Default)]
+struct SlowSettles(NextCheck);
+
+impl Conditions for SlowSettles {
+    fn meet(&self, call: &'static str) -> Passage {
+        match call {
+            "settle" => Passage { before: Duration::from_millis(10), ..Passage::default() },
+            _ => self.0.meet(call),
+        }
+    }
+
+    fn now(&self) -> Instant {
+        Instant::now()
+    }
+
+    fn wrote(&self, _: Vec<Written>) {}
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_suspended_batch_that_fails_as_a_whole_keeps_the_order_of_its_key() {
+    for errors in [1, 3] {
+        let (mut stage, ledger) = (Paused { config: Config::default(), ..Paused::new() }, Ledger::default());
+        let conditions = Arc::new(SlowSettles::default());
+        stage.pool = stage.pool.under(conditions.clone());
+        let handler = Registration::batch("export", 3, TimesOutAll(ledger.clone(), errors));
+        let (outbox, _running) = stage.run([handler.stop_on_first_failure(false)]).await;
+        sleep(s(1)).await;
+        stage.schedule(&outbox, &Vec::from_iter((1..=6).map(|number| placed("order", number)))).await;
+        sleep(Duration::from_millis(50)).await;
+        *conditions.0.0.lock().unwrap() = Some(Passage { before: s(3_600), ..Passage::default() });
+        stage.pool.fail_next("declare lock", 30, Fault::NotApplied);
+        sleep(s(40)).await;
+        assert_eq!(ledger.done_of("order"), [1, 2, 3, 4, 5, 6], "{errors} errors");
+    }
+}
+
 #[tokio::test(start_paused = true)]
 async fn a_delayed_record_whose_call_meets_a_stall_is_repeated_before_its_key_continues() {
     for stall in [24, 27, 30] {
