@@ -41,9 +41,18 @@ pub(super) struct ActiveRun<'a> {
     served: Vec<Destination>,
     /// The lanes for which the call has returned a result. Set after a batch call with a failure.
     pub(super) answered: u32,
-    /// Whether the batch call has returned a result for a later record of the lane, other than an excused failure. Set before
-    /// each result is decided.
-    pub(super) has_later_result: bool,
+    /// Set before each result of a batch call is decided.
+    pub(super) later_results: LaterResults,
+}
+
+/// What a batch call has returned for the later records of a lane.
+#[derive(Clone, Copy)]
+pub(super) enum LaterResults {
+    None,
+    /// Only failures that a suspension would excuse.
+    Transient,
+    /// At least one success or permanent error.
+    Final,
 }
 
 impl<'a> ActiveRun<'a> {
@@ -60,7 +69,7 @@ impl<'a> ActiveRun<'a> {
             started,
             served: Vec::new(),
             answered: 1,
-            has_later_result: false,
+            later_results: LaterResults::None,
         }
     }
 

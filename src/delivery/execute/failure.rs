@@ -14,7 +14,11 @@ use std::{borrow::Cow, ops::ControlFlow, pin::pin, time::Duration};
 
 use xxhash_rust::xxh3::xxh3_64;
 
-use super::{active_run::ActiveRun, call::fall_back, context::ExecContext};
+use super::{
+    active_run::{ActiveRun, LaterResults},
+    call::fall_back,
+    context::ExecContext,
+};
 use crate::{
     delivery::{
         jitter::jitter_sample,
@@ -130,7 +134,13 @@ impl<'a> FailedAttempt<'a> {
 
     /// Whether the call has results for later records of the key, which a lost record would take with it.
     fn has_later_results(&self, active: &ActiveRun<'_>) -> bool {
-        active.has_later_result
+        let would_count = match active.later_results {
+            LaterResults::None => false,
+            // Asked only now, because a suspension may begin during a fallback.
+            LaterResults::Transient => !self.context.suspension.has_met(active.started()),
+            LaterResults::Final => true,
+        };
+        would_count
             && !self.entry.lane_rules.stop_on_first_failure
             && active.next(self.lane).is_some_and(|item| item.permit.ticket().lease_holds())
     }
@@ -390,7 +400,7 @@ impl<'a> FailedAttempt<'a> {
 
 /// Whether a [suspension](super::suspension) of the call may have caused this failure. Timeouts within the call kept running,
 /// and can surface as any error.
-pub(super) fn is_excused(cause: &HandlerError, active: &ActiveRun<'_>, context: &ExecContext) -> bool {
+fn is_excused(cause: &HandlerError, active: &ActiveRun<'_>, context: &ExecContext) -> bool {
     !cause.fault().permanent && context.suspension.has_met(active.started())
 }
 

@@ -3,11 +3,10 @@
 use std::{pin::pin, sync::Arc};
 
 use super::{
-    active_run::ActiveRun,
+    active_run::{ActiveRun, LaterResults},
     attempt::{decide, end_expired},
     call::{handle, handle_batch},
     context::ExecContext,
-    failure::is_excused,
     gate::stop_if_open,
     transactional::run_in_transactions,
 };
@@ -119,10 +118,9 @@ async fn run_batch(active: &mut ActiveRun<'_>, entry: &Entry, call: &dyn BatchCa
     let (mut records, mut results) = (records.iter(), results.into_iter());
     for (lane, count) in lanes.zip(counts) {
         let mut failed = false;
-        let is_kept = |result: &Result<(), HandlerError>| {
-            !result.as_ref().is_err_and(|cause| is_excused(cause, active, context))
-        };
-        let last_kept = results.as_slice().iter().take(count).rposition(is_kept);
+        let is_final =
+            |result: &Result<(), HandlerError>| result.as_ref().err().is_none_or(|it| it.fault().permanent);
+        let last_final = results.as_slice().iter().take(count).rposition(is_final);
         for (index, record) in records.by_ref().take(count).enumerate() {
             // The prefix rule: once a lane may not go on, its later results do not count. The same holds
             // after a failure that lets the lane go on, because a handler must stop there.
@@ -132,7 +130,11 @@ async fn run_batch(active: &mut ActiveRun<'_>, entry: &Entry, call: &dyn BatchCa
                 continue;
             };
             failed = result.is_err() && entry.lane_rules.stop_on_first_failure;
-            active.has_later_result = last_kept.is_some_and(|last| index < last);
+            active.later_results = match last_final {
+                Some(last) if index < last => LaterResults::Final,
+                _ if index + 1 < count && results.len() > 0 => LaterResults::Transient,
+                _ => LaterResults::None,
+            };
             let outcome = decide(active, lane, entry, record, result, context).await;
             active.end(lane, outcome);
         }

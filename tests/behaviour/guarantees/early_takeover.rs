@@ -6,8 +6,8 @@ use std::{
 };
 
 use keylane::{
-    BatchHandler, BatchResults, Config, Delivery, HandlerError, Registration, Running, Signal,
-    TransactionalHandler,
+    BatchHandler, BatchResults, Config, Delivery, Failure, FallbackHandler, HandlerError, Registration,
+    RetryPolicy, Running, Signal, TransactionalHandler,
     inner::conditions::{Conditions, Passage, Written},
     memory::{Fault, Memory},
 };
@@ -417,22 +417,69 @@ impl Conditions for SlowSettles {
     fn wrote(&self, _: Vec<Written>) {}
 }
 
+/// Suspends the first slow call of six records, and returns the order of their successes.
+async fn order_after_a_suspension(
+    handler: Registration,
+    fallback: Option<Registration>,
+    ledger: &Ledger,
+) -> Vec<u32> {
+    let mut stage = Paused { config: Config::default(), ..Paused::new() };
+    let conditions = Arc::new(SlowSettles::default());
+    stage.pool = stage.pool.under(conditions.clone());
+    let (outbox, _running) =
+        stage.run([handler.stop_on_first_failure(false)].into_iter().chain(fallback)).await;
+    sleep(s(1)).await;
+    stage.schedule(&outbox, &Vec::from_iter((1..=6).map(|number| placed("order", number)))).await;
+    sleep(Duration::from_millis(50)).await;
+    *conditions.0.0.lock().unwrap() = Some(Passage { before: s(3_600), ..Passage::default() });
+    stage.pool.fail_next("declare lock", 30, Fault::NotApplied);
+    sleep(s(40)).await;
+    ledger.done_of("order")
+}
+
 #[tokio::test(start_paused = true)]
 async fn a_suspended_batch_that_fails_as_a_whole_keeps_the_order_of_its_key() {
     for errors in [1, 3] {
-        let (mut stage, ledger) = (Paused { config: Config::default(), ..Paused::new() }, Ledger::default());
-        let conditions = Arc::new(SlowSettles::default());
-        stage.pool = stage.pool.under(conditions.clone());
+        let ledger = Ledger::default();
         let handler = Registration::batch("export", 3, TimesOutAll(ledger.clone(), errors));
-        let (outbox, _running) = stage.run([handler.stop_on_first_failure(false)]).await;
-        sleep(s(1)).await;
-        stage.schedule(&outbox, &Vec::from_iter((1..=6).map(|number| placed("order", number)))).await;
-        sleep(Duration::from_millis(50)).await;
-        *conditions.0.0.lock().unwrap() = Some(Passage { before: s(3_600), ..Passage::default() });
-        stage.pool.fail_next("declare lock", 30, Fault::NotApplied);
-        sleep(s(40)).await;
-        assert_eq!(ledger.done_of("order"), [1, 2, 3, 4, 5, 6], "{errors} errors");
+        assert_eq!(
+            order_after_a_suspension(handler, None, &ledger).await,
+            [1, 2, 3, 4, 5, 6],
+            "{errors} errors"
+        );
     }
+}
+
+/// Refuses all records of its first call at once. Its fallback fails after a while.
+#[derive(Clone)]
+struct RefusesFirstCall(Ledger);
+
+impl BatchHandler for RefusesFirstCall {
+    type Event = Placed;
+
+    async fn handle(&self, events: Vec<Placed>, deliveries: &[&Delivery]) -> BatchResults {
+        let is_first = self.0.all().is_empty();
+        let step = if is_first { Step::Began } else { Step::Done };
+        events.iter().zip(deliveries).for_each(|(event, delivery)| self.0.push(step, event, delivery));
+        events.iter().map(|_| if is_first { Err(HandlerError::new("refused")) } else { Ok(()) }).collect()
+    }
+}
+
+impl FallbackHandler for RefusesFirstCall {
+    type Event = Placed;
+
+    async fn handle(&self, _: Placed, _: &Failure) -> Result<(), HandlerError> {
+        sleep(s(3)).await;
+        Err(HandlerError::new("timed out"))
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_suspended_batch_keeps_its_order_if_the_suspension_begins_in_a_fallback() {
+    let refuses = RefusesFirstCall(Ledger::default());
+    let handler = Registration::batch("export", 3, refuses.clone()).retry(RetryPolicy::never());
+    let fallback = Registration::fallback("export", refuses.clone());
+    assert_eq!(order_after_a_suspension(handler, Some(fallback), &refuses.0).await, [1, 2, 3, 4, 5, 6]);
 }
 
 #[tokio::test(start_paused = true)]
