@@ -340,7 +340,7 @@ pub enum What {
         /// The instance.
         instance: String,
     },
-    /// This worker starts without handlers that another build has.
+    /// This worker starts without handlers that another build has, or has them only outside their group.
     Lacks {
         /// Their ids.
         handlers: BTreeSet<String>,

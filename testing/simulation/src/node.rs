@@ -207,7 +207,11 @@ impl Node {
         });
         let runtime = runtime(world.seed_of(&process.name), world.server.is_none());
         process.note(own_plan.limits());
-        let lacked = plan.handlers.iter().filter(|handler| node.is_some() && !start.has(handler));
+        // A handler that is removed by the deploy that adopts its group is a member in neither build.
+        let lacked = plan.handlers.iter().filter(|handler| {
+            node.is_some()
+                && (!start.has(handler) || plan.features.adopts && !start.is_latest() && !handler.builds.1)
+        });
         if let Some(handlers) =
             Some(BTreeSet::from_iter(lacked.map(|it| it.id.clone()))).filter(|it| !it.is_empty())
         {

@@ -1,4 +1,4 @@
-//! A record stops blocking the other members of its group once its handler has been in no live worker for 30 s.
+//! A record stops blocking the other members of its group once no live worker has had its handler as a member for 30 s.
 
 use std::collections::{BTreeMap, BTreeSet};
 
