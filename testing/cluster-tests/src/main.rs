@@ -155,6 +155,9 @@ where
             break;
         }
         sickness::begin(&line, &pool).await?;
+        if line == sickness::GATE {
+            println!("{line}");
+        }
     }
     Ok(())
 }

@@ -24,7 +24,7 @@ pub const ONE_FILE: &str = "one file";
 pub const LEAKED_POOL: &str = "leaked pool";
 /// One call in 20 succeeds.
 pub const MOSTLY_REFUSED: &str = "mostly refused";
-/// Calls for the keys from [`GATED_KEYS`] on wait, until this line comes again.
+/// Calls for the keys from [`GATED_KEYS`] on wait, until this line comes again. The worker echoes it to confirm.
 pub const GATE: &str = "gate";
 /// The first key that waits at the gate.
 pub const GATED_KEYS: u32 = 1_000;
@@ -79,7 +79,7 @@ pub async fn connect(call: OpenCall<'_>) -> io::Result<OpenCall<'_>> {
     }
 }
 
-/// Keeps a call in flight while the test locks its row.
+/// Keeps a call in flight while the test locks its row or stops its process.
 pub async fn pass_gate(event: &Step) {
     while event.key >= GATED_KEYS && IS_GATED.load(Relaxed) {
         tokio::time::sleep(Duration::from_millis(50)).await;

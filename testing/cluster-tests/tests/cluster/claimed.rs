@@ -1,12 +1,13 @@
 //! Claimed mode: processes that are killed or frozen while they hold claims.
 
-use std::{collections::BTreeMap, time::Duration};
+use std::{cell::Cell, collections::BTreeMap, time::Duration};
 
 use keylane::admin::Filter;
 use keylane_checker::{End, What, history};
 use keylane_cluster_tests::{
-    event::DEADLY,
+    event::{DEADLY, Step},
     settings::{CLAIM_LEASE, TRANSACTIONS},
+    sickness::GATED_KEYS,
 };
 use sqlx::types::Uuid;
 use tokio::time::Instant;
@@ -40,6 +41,25 @@ impl<T: Target> Cluster<T> {
     async fn claims_of(&self, worker: &str) -> i64 {
         let sql = format!("SELECT count(*) FROM {}record WHERE lock_owner = '{worker}'", self.prefix);
         T::numbers(&self.pool, sql).await[0][0]
+    }
+
+    /// Schedules a backlog, and takes out the worker that claims its first record. That call waits at the worker's gate,
+    /// so the worker cannot finish all its claims before the test stops it.
+    async fn take_busy_claimer(&mut self, workers: &mut Vec<Worker>, backlog: u32) -> Worker {
+        toggle_gates(workers).await;
+        let mut steps = vec![Step { key: GATED_KEYS, step: 0 }];
+        steps.extend(self.steps(backlog));
+        self.schedule_steps(steps).await;
+        let gated =
+            format!("SELECT count(*) FROM {}record WHERE record_key = 'key-{GATED_KEYS}'", self.prefix);
+        let holder = Cell::new(0);
+        self.wait("a worker claims the gated record", async || {
+            holder.set((holder.get() + 1) % workers.len());
+            let sql = format!("{gated} AND lock_owner = '{}'", workers[holder.get()].instance());
+            T::numbers(&self.pool, sql).await == [[1]]
+        })
+        .await;
+        workers.remove(holder.get())
     }
 
     /// All calls by their events, in the order in which they began.
@@ -91,20 +111,23 @@ impl<T: Target> Cluster<T> {
     }
 }
 
+async fn toggle_gates(workers: &mut [Worker]) {
+    for worker in workers {
+        worker.toggle_gate().await;
+    }
+}
+
 pub(crate) async fn claims_of_a_killed_worker_come_again_after_the_lease<T: Target>(store: &str) {
     let mut cluster = Cluster::<T>::new(&format!("ckil{}", &store[..2]), "claimed").await;
     let mut workers = cluster.claimers(3).await;
     cluster.feed(200, 1.0).await;
-    let killed = workers.remove(0);
+    let killed = cluster.take_busy_claimer(&mut workers, 1_500).await;
     let (process, owner) = (killed.process(), killed.instance());
-    for _ in 0..10 {
-        cluster.schedule(150).await;
-    }
-    cluster.wait("the worker has claims", async || cluster.claims_of(&owner).await > 0).await;
     cluster.kill(killed).await;
     let died = Instant::now();
     let left = cluster.claims_of(&owner).await;
     assert!(left > 0, "it has died with claims");
+    toggle_gates(&mut workers).await;
     cluster.feed(200, 1.0).await;
     cluster.wait("its claims come again", async || cluster.claims_of(&owner).await == 0).await;
     println!("{left} claims came again within {:?}, the lease is {CLAIM_LEASE:?}", died.elapsed());
@@ -162,20 +185,20 @@ pub(crate) async fn a_claimed_record_that_kills_its_process_is_set_aside<T: Targ
 /// Not on SQLite: a process that is frozen in a transaction keeps the file from all others.
 pub(crate) async fn a_worker_paused_past_the_lease_of_its_claims_changes_nothing<T: Target>(store: &str) {
     let mut cluster = Cluster::<T>::new(&format!("cpau{}", &store[..2]), "claimed-transactional").await;
-    let workers = cluster.claimers(3).await;
-    for _ in 0..10 {
-        cluster.schedule(100).await;
-    }
-    let (process, owner) = (workers[0].process(), workers[0].instance());
-    cluster.wait("the worker has claims", async || cluster.claims_of(&owner).await > 0).await;
-    workers[0].pause();
+    let mut workers = cluster.claimers(3).await;
+    let mut frozen = cluster.take_busy_claimer(&mut workers, 1_000).await;
+    let (process, owner) = (frozen.process(), frozen.instance());
+    frozen.pause();
     let held = cluster.claims_of(&owner).await;
     assert!(held > 0, "it was frozen with claims");
+    toggle_gates(&mut workers).await;
     // What it was about to commit stays locked until it wakes.
     let open = TRANSACTIONS as i64;
     cluster.wait("others have its claims", async || cluster.claims_of(&owner).await <= open).await;
     cluster.feed(200, 0.5).await;
-    workers[0].wake();
+    frozen.wake();
+    frozen.toggle_gate().await;
+    workers.push(frozen);
     cluster.feed(200, 1.0).await;
     cluster.wait_until_empty().await;
     let effects =

@@ -2,10 +2,7 @@
 
 use std::time::Duration;
 
-use keylane_cluster_tests::{
-    event::Step,
-    sickness::{GATE, GATED_KEYS},
-};
+use keylane_cluster_tests::{event::Step, sickness::GATED_KEYS};
 use tokio::time::{Instant, sleep};
 
 use crate::{cluster::Cluster, database::Target, stop_all, worker::Worker};
@@ -76,7 +73,7 @@ async fn lock_during_calls<T: Target>(
     rows: u32,
 ) -> Box<dyn Send> {
     for worker in &mut *workers {
-        worker.send(GATE).await;
+        worker.toggle_gate().await;
     }
     sleep(Duration::from_secs(5)).await;
     cluster.schedule_steps(of_locked_keys(rows, 0)).await;
@@ -90,7 +87,7 @@ async fn lock_during_calls<T: Target>(
     });
     let lock = T::uncommitted(&cluster.pool, Vec::from_iter(statements).join("; ")).await;
     for worker in workers {
-        worker.send(GATE).await;
+        worker.toggle_gate().await;
     }
     lock
 }

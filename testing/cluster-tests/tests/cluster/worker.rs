@@ -6,6 +6,7 @@ use keylane_checker::{What, history};
 use keylane_cluster_tests::{
     journal::{LAPSE, identity_of, now},
     settings::STALE,
+    sickness::GATE,
 };
 use rustix::process::{Pid, Signal, WaitId, WaitIdOptions, kill_process, waitid};
 use tokio::{
@@ -100,6 +101,13 @@ impl Worker {
     pub(crate) async fn send(&mut self, line: &str) {
         let input = self.child.stdin.as_mut().expect("input");
         input.write_all(format!("{line}\n").as_bytes()).await.expect("a running worker");
+    }
+
+    /// Closes its gate, or opens it again. Returns when the worker has done so.
+    pub(crate) async fn toggle_gate(&mut self) {
+        self.send(GATE).await;
+        let line = tokio::time::timeout(PATIENCE, self.output.next_line()).await.expect("an answer in time");
+        assert_eq!(line.expect("output").as_deref(), Some(GATE));
     }
 
     /// Whether the lease of the worker has lapsed so late that an eviction may have come after this time, or has led to an
