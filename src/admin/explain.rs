@@ -9,7 +9,7 @@ use super::{
     fleet::{Fleet, Member},
 };
 use crate::{
-    handler::{is_of_pattern, is_valid_name},
+    handler::is_valid_name,
     model::{
         name::Name,
         record::{RecordId, Status},
@@ -272,10 +272,7 @@ fn reason(record: &RecordState, cause: &RecordState, fleet: &Fleet) -> Reason {
     let FailureSummary { lane, record_type, error, .. } = &cause.summary;
     let is_set_aside = cause.is_set_aside();
     // Unroutable and undecodable records are stored alike. Only the handlers of the workers tell them apart.
-    let handles = |member: &Member| {
-        let handler = member.report.handler(&lane.handler);
-        handler.is_some_and(|handler| handler.record_types.iter().any(|of| is_of_pattern(record_type, of)))
-    };
+    let handles = |member: &Member| member.takes(&lane.handler, record_type);
     let has_handler = fleet.members.iter().any(|member| member.live && handles(member));
     let just_left = |member: &&Member| fleet.mode == Mode::Claimed && member.report_age < SET_ASIDE_FOR;
     let mut candidates = fleet.serving(lane.partition).chain(fleet.members.iter().filter(just_left));
@@ -314,7 +311,10 @@ fn describe(
     due_in: Option<Duration>,
     fleet: &Fleet,
 ) -> Explanation {
-    let (message, remedy) = wording(reason, cause, due_in.unwrap_or_default(), fleet.mode);
+    let (message, remedy) = match without_handler(reason, cause, fleet) {
+        Some(message) => (message, None),
+        None => wording(reason, cause, due_in.unwrap_or_default(), fleet.mode),
+    };
     let blocks = matches!(
         reason,
         Reason::Failed | Reason::Retrying | Reason::Unroutable | Reason::Rollout | Reason::Undecodable
@@ -335,6 +335,25 @@ fn describe(
         held: 0,
         blocked_for: None,
     }
+}
+
+/// The message for a record whose retry no worker would take. Only the operator knows whether its handler will return, so there
+/// is no command to suggest.
+fn without_handler(reason: Reason, cause: &FailureSummary, fleet: &Fleet) -> Option<String> {
+    let FailureSummary { id, lane, record_type, .. } = cause;
+    let state = match reason {
+        Reason::Failed | Reason::BehindFailed => "failed permanently",
+        Reason::Retrying => "waits for a retry",
+        Reason::DeadLetter => "is in the dead letter table",
+        _ => return None,
+    };
+    fleet.lacks(&lane.handler, record_type).then(|| {
+        format!(
+            "Record {id} {state}. No worker reports a handler {} for {record_type}, so deploy one before you retry it. \
+             Discard it only if the handler was removed on purpose.",
+            lane.handler
+        )
+    })
 }
 
 fn wording(reason: Reason, cause: &FailureSummary, due_in: Duration, mode: Mode) -> (String, Option<String>) {

@@ -310,6 +310,42 @@ async fn only_the_records_of_a_dropped_type_wait_apart() {
     assert_calls(&shop, 1..201, &["charge", "ship", "charge"]);
 }
 
+/// Checks the advice for the first record, whose handler is `charge`, as versions come and go.
+async fn assert_retry_needs_a_worker(pool: &MemoryPool, outbox: &Outbox<Memory>, retry: &str) {
+    let shop = Shop::default();
+    let advice = async || {
+        let found = outbox.admin().explain_record(1).await.unwrap().unwrap();
+        (found.remedy, found.message.contains("No worker reports a handler charge for order.placed"))
+    };
+    let retry = (Some(retry.to_owned()), false);
+    assert_eq!(advice().await, retry, "without workers, the handler may well exist");
+    let others = [shop.on::<Packed>("ship"), shop.on::<Refunded>("charge")];
+    for other in others {
+        let (_, without) = start(version(pool, vec![other])).await;
+        assert_eq!(advice().await, (None, true));
+        for taker in [shop.on_types("charge", &["order.*"]), shop.on::<Placed>("bill").aliases(["charge"])] {
+            let (_, with) = start(version(pool, vec![taker])).await;
+            assert_eq!(advice().await, retry, "one worker is enough");
+            with.shutdown().await;
+        }
+        without.shutdown().await;
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn explain_advises_no_retry_that_no_worker_would_take() {
+    for (dead_letter, retry) in [(false, "keylane failed retry 1"), (true, "keylane dead-letters retry 1")] {
+        let (shop, pool) = (Shop::default(), MemoryPool::new());
+        let charge = shop.on::<Placed>("charge");
+        let charge = if dead_letter { charge.dead_letter_table() } else { charge };
+        let (outbox, running) = start(version(&pool, vec![charge])).await;
+        schedule(&outbox, [Placed { id: 0 }]).await;
+        sleep(s(5)).await;
+        running.shutdown().await;
+        assert_retry_needs_a_worker(&pool, &outbox, retry).await;
+    }
+}
+
 #[tokio::test(start_paused = true)]
 async fn an_undecodable_record_blocks_its_key_for_as_long_as_it_takes() {
     let shop = Shop::default();
