@@ -102,9 +102,6 @@ async fn a_killed_member_without_a_name_is_missed_at_the_end_of_its_session() {
     }
     worker.kill().await;
     let killed = Instant::now();
-    // A commit that the worker has already sent must be counted, and the lock waits for it.
-    let settle = format!("BEGIN; LOCK TABLE {}effect; COMMIT", effects.prefix);
-    sqlx::raw_sql(sqlx::AssertSqlSafe(settle)).execute(effects.inbox.pool()).await.unwrap();
     let done = effects.counts().await.len();
     let (next, mut seen) = member(&topic, &group, &effects, &session);
     let next = next.dead_letters(dead).start().unwrap();
