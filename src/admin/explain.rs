@@ -312,7 +312,7 @@ fn describe(
     fleet: &Fleet,
 ) -> Explanation {
     let (message, remedy) = match without_handler(reason, cause, fleet) {
-        Some(message) => (message, None),
+        Some(message) => (message, Some("doctor".to_owned())),
         None => wording(reason, cause, due_in.unwrap_or_default(), fleet.mode),
     };
     let blocks = matches!(
@@ -337,23 +337,26 @@ fn describe(
     }
 }
 
-/// The message for a record whose retry no worker would take. Only the operator knows whether its handler will return, so there
-/// is no command to suggest.
+/// The message for a record whose retry no worker would take.
 fn without_handler(reason: Reason, cause: &FailureSummary, fleet: &Fleet) -> Option<String> {
     let FailureSummary { id, lane, record_type, .. } = cause;
     let state = match reason {
         Reason::Failed | Reason::BehindFailed => "failed permanently",
-        Reason::Retrying => "waits for a retry",
+        Reason::Retrying => "waits for its next attempt",
         Reason::DeadLetter => "is in the dead letter table",
         _ => return None,
     };
-    fleet.lacks(&lane.handler, record_type).then(|| {
-        format!(
-            "Record {id} {state}. No worker reports a handler {} for {record_type}, so deploy one before you retry it. \
-             Discard it only if the handler was removed on purpose.",
-            lane.handler
-        )
-    })
+    let lacks_handler = fleet.lacks(&lane.handler, record_type);
+    lacks_handler
+        .then(|| format!("Record {id} {state}, and a retry cannot deliver it yet. {}", no_handler(cause)))
+}
+
+fn no_handler(FailureSummary { id, lane, record_type, .. }: &FailureSummary) -> String {
+    format!(
+        "No worker reports a handler {} for {record_type}. Deploy one, or wait for its rollout. \
+         Discard record {id} only if the handler was removed on purpose.",
+        lane.handler
+    )
 }
 
 fn wording(reason: Reason, cause: &FailureSummary, due_in: Duration, mode: Mode) -> (String, Option<String>) {
@@ -365,10 +368,7 @@ fn wording(reason: Reason, cause: &FailureSummary, due_in: Duration, mode: Mode)
         }
         Reason::Retrying => format!("Record {id} is retried in {due_in} (failed attempts: {attempts})."),
         Reason::Paused => format!("Handler {handler} is paused."),
-        Reason::Unroutable => format!(
-            "No worker reports a handler {handler} for {record_type}. Deploy one, or wait for its rollout. \
-             Discard record {id} only if the handler was removed on purpose."
-        ),
+        Reason::Unroutable => no_handler(cause),
         Reason::Rollout => format!(
             "Only some workers report a handler {handler} for {record_type}. Wait for the rollout to finish: \
              record {id} is delivered when one of them takes it."

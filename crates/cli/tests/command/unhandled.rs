@@ -93,6 +93,19 @@ async fn the_command_names_what_must_be_retired() {
 }
 
 #[tokio::test]
+async fn explain_leads_from_a_failed_record_to_its_missing_handler() {
+    let file = File::new("failed-unhandled");
+    let (url, shell) = (&file.url(), &shop(&file.url()).await);
+    // A worker that has not reported its handlers may have this one.
+    deploy(url, "").await;
+    keylane(shell, "explain a").await.has(0, "keylane failed retry 1");
+    deploy(url, r#""sms":{"record_types":["t"]}"#).await;
+    let said = keylane(shell, "explain a").await;
+    said.has(0, "No worker reports a handler mail for t").has(0, "keylane doctor").lacks("failed retry");
+    assert!(keylane(shell, "doctor").await.out.contains("handlers retire mail --discard --dry-run"));
+}
+
+#[tokio::test]
 async fn patterns_aliases_and_rollouts_are_not_reported() {
     let file = File::new("handled");
     let (url, shell) = (&file.url(), &shop(&file.url()).await);
