@@ -43,6 +43,14 @@ impl<T: Target> Cluster<T> {
         T::numbers(&self.pool, sql).await[0][0]
     }
 
+    async fn has_gated_claim(&self, worker: &str) -> bool {
+        let sql = format!(
+            "SELECT count(*) FROM {}record WHERE lock_owner = '{worker}' AND record_key = 'key-{GATED_KEYS}'",
+            self.prefix
+        );
+        T::numbers(&self.pool, sql).await == [[1]]
+    }
+
     /// Schedules a backlog, and takes out the worker that claims its first record. That call waits at the worker's gate,
     /// so the worker cannot finish all its claims before the test stops it.
     async fn take_busy_claimer(&mut self, workers: &mut Vec<Worker>, backlog: u32) -> Worker {
@@ -50,13 +58,10 @@ impl<T: Target> Cluster<T> {
         let mut steps = vec![Step { key: GATED_KEYS, step: 0 }];
         steps.extend(self.steps(backlog));
         self.schedule_steps(steps).await;
-        let gated =
-            format!("SELECT count(*) FROM {}record WHERE record_key = 'key-{GATED_KEYS}'", self.prefix);
         let holder = Cell::new(0);
         self.wait("a worker claims the gated record", async || {
             holder.set((holder.get() + 1) % workers.len());
-            let sql = format!("{gated} AND lock_owner = '{}'", workers[holder.get()].instance());
-            T::numbers(&self.pool, sql).await == [[1]]
+            self.has_gated_claim(&workers[holder.get()].instance()).await
         })
         .await;
         workers.remove(holder.get())
@@ -195,6 +200,7 @@ pub(crate) async fn a_worker_paused_past_the_lease_of_its_claims_changes_nothing
     // What it was about to commit stays locked until it wakes.
     let open = TRANSACTIONS as i64;
     cluster.wait("others have its claims", async || cluster.claims_of(&owner).await <= open).await;
+    cluster.wait("its gated claim has expired", async || !cluster.has_gated_claim(&owner).await).await;
     cluster.feed(200, 0.5).await;
     frozen.wake();
     frozen.toggle_gate().await;
