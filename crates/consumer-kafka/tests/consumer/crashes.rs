@@ -94,7 +94,8 @@ async fn a_killed_member_without_a_name_is_missed_at_the_end_of_its_session() {
     let (topic, dead) = (broker::topic().await, broker::topic_of(1).await);
     let (effects, group) = (Effects::new().await, broker::unused_name());
     let id = |number: usize| format!("event-{number:03}");
-    broker::send(&topic, (0..MESSAGES).map(|n| (format!("key-{}", n % 20), id(n), "good".to_owned()))).await;
+    let good = |number: usize| (format!("key-{}", number % 20), id(number), "good".to_owned());
+    broker::send(&topic, (0..MESSAGES / 2).map(good)).await;
     let session = format!("session.timeout.ms={}", SESSION.as_millis());
     let mut worker = Worker::start("crashes::worker", &[&*topic, &dead, &group, &effects.prefix, &session]);
     for _ in 0..40 {
@@ -102,6 +103,8 @@ async fn a_killed_member_without_a_name_is_missed_at_the_end_of_its_session() {
     }
     worker.kill().await;
     let killed = Instant::now();
+    // The worker may have handled all that it had before the kill reached it.
+    broker::send(&topic, (MESSAGES / 2..MESSAGES).map(good)).await;
     let done = effects.counts().await.len();
     let (next, mut seen) = member(&topic, &group, &effects, &session);
     let next = next.dead_letters(dead).start().unwrap();
