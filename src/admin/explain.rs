@@ -9,7 +9,7 @@ use super::{
     fleet::{Fleet, Member},
 };
 use crate::{
-    handler::is_valid_name,
+    handler::{is_of_pattern, is_valid_name},
     model::{
         name::Name,
         record::{RecordId, Status},
@@ -272,7 +272,10 @@ fn reason(record: &RecordState, cause: &RecordState, fleet: &Fleet) -> Reason {
     let FailureSummary { lane, record_type, error, .. } = &cause.summary;
     let is_set_aside = cause.is_set_aside();
     // Unroutable and undecodable records are stored alike. Only the handlers of the workers tell them apart.
-    let handles = |member: &Member| member.takes(&lane.handler, record_type);
+    let handles = |member: &Member| {
+        let handler = member.report.handler(&lane.handler);
+        handler.is_some_and(|handler| handler.record_types.iter().any(|of| is_of_pattern(record_type, of)))
+    };
     let has_handler = fleet.members.iter().any(|member| member.live && handles(member));
     let just_left = |member: &&Member| fleet.mode == Mode::Claimed && member.report_age < SET_ASIDE_FOR;
     let mut candidates = fleet.serving(lane.partition).chain(fleet.members.iter().filter(just_left));
@@ -311,10 +314,14 @@ fn describe(
     due_in: Option<Duration>,
     fleet: &Fleet,
 ) -> Explanation {
-    let (message, remedy) = match without_handler(reason, cause, fleet) {
-        Some(message) => (message, Some("doctor".to_owned())),
-        None => wording(reason, cause, due_in.unwrap_or_default(), fleet.mode),
-    };
+    // If the handler has only dropped the type, a retry still helps: the record then waits apart, and its key resumes.
+    let is_retry_futile = matches!(reason, Reason::Failed | Reason::BehindFailed | Reason::Retrying)
+        && fleet.lacks_handler(&cause.lane.handler);
+    let advice = if is_retry_futile { Reason::Unroutable } else { reason };
+    let (mut message, remedy) = wording(advice, cause, due_in.unwrap_or_default(), fleet.mode);
+    if is_retry_futile && reason != Reason::Retrying {
+        message += " Otherwise, retry it after the deploy.";
+    }
     let blocks = matches!(
         reason,
         Reason::Failed | Reason::Retrying | Reason::Unroutable | Reason::Rollout | Reason::Undecodable
@@ -337,28 +344,6 @@ fn describe(
     }
 }
 
-/// The message for a record whose retry no worker would take.
-fn without_handler(reason: Reason, cause: &FailureSummary, fleet: &Fleet) -> Option<String> {
-    let FailureSummary { id, lane, record_type, .. } = cause;
-    let state = match reason {
-        Reason::Failed | Reason::BehindFailed => "failed permanently",
-        Reason::Retrying => "waits for its next attempt",
-        Reason::DeadLetter => "is in the dead letter table",
-        _ => return None,
-    };
-    let lacks_handler = fleet.lacks(&lane.handler, record_type);
-    lacks_handler
-        .then(|| format!("Record {id} {state}, and a retry cannot deliver it yet. {}", no_handler(cause)))
-}
-
-fn no_handler(FailureSummary { id, lane, record_type, .. }: &FailureSummary) -> String {
-    format!(
-        "No worker reports a handler {} for {record_type}. Deploy one, or wait for its rollout. \
-         Discard record {id} only if the handler was removed on purpose.",
-        lane.handler
-    )
-}
-
 fn wording(reason: Reason, cause: &FailureSummary, due_in: Duration, mode: Mode) -> (String, Option<String>) {
     let FailureSummary { id, lane, record_type, attempts, .. } = cause;
     let (handler, due_in) = (&lane.handler, format_duration(Duration::from_secs(due_in.as_secs())));
@@ -368,7 +353,10 @@ fn wording(reason: Reason, cause: &FailureSummary, due_in: Duration, mode: Mode)
         }
         Reason::Retrying => format!("Record {id} is retried in {due_in} (failed attempts: {attempts})."),
         Reason::Paused => format!("Handler {handler} is paused."),
-        Reason::Unroutable => no_handler(cause),
+        Reason::Unroutable => format!(
+            "No worker reports a handler {handler} for {record_type}. Deploy one, or wait for its rollout. \
+             Discard record {id} only if the handler was removed on purpose."
+        ),
         Reason::Rollout => format!(
             "Only some workers report a handler {handler} for {record_type}. Wait for the rollout to finish: \
              record {id} is delivered when one of them takes it."

@@ -4,7 +4,6 @@ use std::{collections::BTreeSet, time::Duration};
 
 use super::Admin;
 use crate::{
-    handler::is_of_pattern,
     model::{instance::InstanceState, name::Name},
     partition::Partition,
     store::{Instance, Mode, PartitionOwner, Reported, Store, StoreError},
@@ -53,12 +52,6 @@ impl Member {
         self.live && self.instance.state == InstanceState::Active
     }
 
-    /// Whether it reports a handler with this id or alias for this type.
-    pub(super) fn takes(&self, id: &str, record_type: &str) -> bool {
-        let handler = self.report.handler(id);
-        handler.is_some_and(|handler| handler.record_types.iter().any(|of| is_of_pattern(record_type, of)))
-    }
-
     pub(super) fn handlers(&self) -> impl Iterator<Item = (&HandlerReport, Duration)> {
         self.report.handlers.values().map(|handler| (handler, self.report_age))
     }
@@ -83,10 +76,12 @@ impl Fleet {
         self.members.iter().any(|member| member.live && member.report.handler(id).is_some())
     }
 
-    /// Whether workers run, and none takes such records. One that has not reported its handlers may have any.
-    pub(super) fn lacks(&self, id: &str, record_type: &str) -> bool {
+    /// Whether workers run, and none has this id or alias. One that has not reported its handlers may have any.
+    pub(super) fn lacks_handler(&self, id: &str) -> bool {
         let mut live = self.members.iter().filter(|member| member.live).peekable();
-        live.peek().is_some() && live.all(|of| !of.report.handlers.is_empty() && !of.takes(id, record_type))
+        live.peek().is_some()
+            && live.all(|member| !member.report.handlers.is_empty())
+            && !self.has_handler(id)
     }
 
     pub(super) fn is_served(&self, partition: Partition) -> bool {

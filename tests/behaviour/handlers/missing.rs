@@ -310,54 +310,32 @@ async fn only_the_records_of_a_dropped_type_wait_apart() {
     assert_calls(&shop, 1..201, &["charge", "ship", "charge"]);
 }
 
-/// Checks the advice for a record that is or waits for one of `charge`, as versions come and go.
-async fn assert_retry_needs_a_worker(pool: &MemoryPool, outbox: &Outbox<Memory>, record: i64, retry: &str) {
-    let shop = Shop::default();
-    let advice = async || {
-        let found = outbox.admin().explain_record(record).await.unwrap().unwrap();
-        (found.remedy, found.message.contains("No worker reports a handler charge for order.placed"))
-    };
-    let retry = (Some(retry.to_owned()), false);
-    assert_eq!(advice().await, retry, "without workers, the handler may well exist");
-    let others = [shop.on::<Packed>("ship"), shop.on::<Refunded>("charge")];
-    for other in others {
-        let (_, without) = start(version(pool, vec![other])).await;
-        assert_eq!(advice().await, (Some("keylane doctor".to_owned()), true));
-        for taker in [shop.on_types("charge", &["order.*"]), shop.on::<Placed>("bill").aliases(["charge"])] {
-            let (_, with) = start(version(pool, vec![taker])).await;
-            assert_eq!(advice().await, retry, "one worker is enough");
-            with.shutdown().await;
-        }
-        without.shutdown().await;
-    }
-}
-
 #[tokio::test(start_paused = true)]
-async fn explain_advises_no_retry_that_no_worker_would_take() {
-    let cases: [(Extra, i64, Reason, &str); 4] = [
-        (|shop| shop.on::<Placed>("charge"), 1, Reason::Failed, "keylane failed retry 1"),
-        (|shop| shop.on::<Placed>("charge"), 2, Reason::BehindFailed, "keylane failed retry 1"),
-        (
-            |shop| shop.on::<Placed>("charge").dead_letter_table(),
-            1,
-            Reason::DeadLetter,
-            "keylane dead-letters retry 1",
-        ),
-        (
-            |shop| shop.on::<Placed>("charge").timeout(s(1) / 2).retry(RetryPolicy::fixed(s(60))),
-            1,
-            Reason::Retrying,
-            "keylane failed retry 1",
-        ),
-    ];
-    for (charge, record, reason, retry) in cases {
-        let pool = MemoryPool::new();
-        let (outbox, running) = start(version(&pool, vec![charge(&Shop::default())])).await;
+async fn explain_advises_no_retry_for_a_removed_handler() {
+    let failing: Extra = |shop| shop.on::<Placed>("charge");
+    let retrying: Extra =
+        |shop| shop.on::<Placed>("charge").timeout(s(1) / 2).retry(RetryPolicy::fixed(s(60)));
+    let cases =
+        [(failing, 1, Reason::Failed), (failing, 2, Reason::BehindFailed), (retrying, 1, Reason::Retrying)];
+    for (charge, record, reason) in cases {
+        let (shop, pool) = (Shop::default(), MemoryPool::new());
+        let (outbox, running) = start(version(&pool, vec![charge(&shop)])).await;
         schedule(&outbox, [Placed { id: 0 }, Placed { id: 0 }]).await;
         sleep(s(5)).await;
         running.shutdown().await;
-        assert_eq!(outbox.admin().explain_record(record).await.unwrap().unwrap().reason, reason);
-        assert_retry_needs_a_worker(&pool, &outbox, record, retry).await;
+        let remedy = async || {
+            let found = outbox.admin().explain_record(record).await.unwrap().unwrap();
+            assert_eq!(found.reason, reason);
+            found.remedy.unwrap()
+        };
+        assert_eq!(remedy().await, "keylane failed retry 1", "without workers, the handler may well exist");
+        let _without = start(version(&pool, vec![shop.on::<Packed>("ship")])).await;
+        assert_eq!(remedy().await, "keylane doctor");
+        for charge in [shop.on::<Refunded>("charge"), shop.on::<Placed>("bill").aliases(["charge"])] {
+            let (_, with) = start(version(&pool, vec![charge])).await;
+            assert_eq!(remedy().await, "keylane failed retry 1", "one worker with the id is enough");
+            with.shutdown().await;
+        }
     }
 }
 

@@ -101,7 +101,10 @@ async fn explain_leads_from_a_failed_record_to_its_missing_handler() {
     keylane(shell, "explain a").await.has(0, "keylane failed retry 1");
     deploy(url, r#""sms":{"record_types":["t"]}"#).await;
     let said = keylane(shell, "explain a").await;
-    said.has(0, "No worker reports a handler mail for t").has(0, "keylane doctor").lacks("failed retry");
+    said.has(0, "No worker reports a handler mail for t")
+        .has(0, "keylane doctor --config")
+        .lacks("failed retry");
+    said.has(0, "retry it after the deploy");
     assert!(keylane(shell, "doctor").await.out.contains("handlers retire mail --discard --dry-run"));
 }
 
