@@ -86,10 +86,10 @@ macro_rules! transactional {
                 tx: &mut <$database as Database>::Connection,
                 delivery: &Delivery,
             ) -> Result<(), HandlerError> {
-                sickness::pass_gate(&event).await;
                 let call = self.calls.begin(CallKind::Transactional, delivery)?;
                 let insert = sqlx::query(sqlx::AssertSqlSafe(self.insert.clone()));
                 insert.bind(i64::from(event.key)).bind(i64::from(event.step)).execute(tx).await?;
+                sickness::pass_gate(&event).await;
                 tokio::time::sleep(WORK).await;
                 Ok(call.end(&[End::Ok])?)
             }

@@ -51,12 +51,16 @@ impl<T: Target> Cluster<T> {
         T::numbers(&self.pool, sql).await == [[1]]
     }
 
-    /// Schedules a backlog, and takes out the worker that claims its first record. That call waits at the worker's gate,
+    /// Schedules a backlog, and takes out the worker that claims a gated record in it. That call waits at the worker's gate,
     /// so the worker cannot finish all its claims before the test stops it.
-    async fn take_busy_claimer(&mut self, workers: &mut Vec<Worker>, backlog: u32) -> Worker {
+    async fn take_busy_claimer(&mut self, workers: &mut Vec<Worker>) -> Worker {
         toggle_gates(workers).await;
+        for _ in 0..8 {
+            self.schedule(150).await;
+        }
+        // In the last transaction, so that its call does not time out before the test is ready.
         let mut steps = vec![Step { key: GATED_KEYS, step: 0 }];
-        steps.extend(self.steps(backlog));
+        steps.extend(self.steps(300));
         self.schedule_steps(steps).await;
         let holder = Cell::new(0);
         self.wait("a worker claims the gated record", async || {
@@ -126,7 +130,7 @@ pub(crate) async fn claims_of_a_killed_worker_come_again_after_the_lease<T: Targ
     let mut cluster = Cluster::<T>::new(&format!("ckil{}", &store[..2]), "claimed").await;
     let mut workers = cluster.claimers(3).await;
     cluster.feed(200, 1.0).await;
-    let killed = cluster.take_busy_claimer(&mut workers, 1_500).await;
+    let killed = cluster.take_busy_claimer(&mut workers).await;
     let (process, owner) = (killed.process(), killed.instance());
     cluster.kill(killed).await;
     let died = Instant::now();
@@ -191,7 +195,7 @@ pub(crate) async fn a_claimed_record_that_kills_its_process_is_set_aside<T: Targ
 pub(crate) async fn a_worker_paused_past_the_lease_of_its_claims_changes_nothing<T: Target>(store: &str) {
     let mut cluster = Cluster::<T>::new(&format!("cpau{}", &store[..2]), "claimed-transactional").await;
     let mut workers = cluster.claimers(3).await;
-    let mut frozen = cluster.take_busy_claimer(&mut workers, 1_000).await;
+    let mut frozen = cluster.take_busy_claimer(&mut workers).await;
     let (process, owner) = (frozen.process(), frozen.instance());
     frozen.pause();
     let held = cluster.claims_of(&owner).await;
