@@ -320,7 +320,10 @@ fn describe(
     let advice = if is_retry_futile { Reason::Unroutable } else { reason };
     let (mut message, remedy) = wording(advice, cause, due_in.unwrap_or_default(), fleet.mode);
     if is_retry_futile && reason != Reason::Retrying {
-        message += " Otherwise, retry it after the deploy.";
+        message = format!(
+            "Record {} failed permanently. {message} Otherwise, retry it after the deploy.",
+            cause.id
+        );
     }
     let blocks = matches!(
         reason,
