@@ -58,9 +58,10 @@ async fn each_effect_happens_once_whatever_is_delivered_and_killed() {
         let body = if number == 77 { "poison" } else { "good" };
         (format!("key-{}", number % 20), id(number), body.to_owned())
     };
-    let twice = (0..MESSAGES).flat_map(|number| [of(number), of(number)]);
-    broker::send(&topic, twice.chain((0..MESSAGES).map(of))).await;
     for kill in 0..4 {
+        // Each worker gets new messages, however many its predecessor handled before the kill reached it.
+        let share = kill * MESSAGES / 4..(kill + 1) * MESSAGES / 4;
+        broker::send(&topic, share.flat_map(|number| [of(number), of(number)])).await;
         let told = [&*topic, &dead, &group, &effects.prefix, NAMED];
         let mut worker = Worker::start("crashes::worker", &told);
         for _ in 0..if kill < 3 { 40 } else { 0 } {
@@ -68,6 +69,7 @@ async fn each_effect_happens_once_whatever_is_delivered_and_killed() {
         }
         // The last one goes on to the end.
         if kill == 3 {
+            broker::send(&topic, (0..MESSAGES).map(of)).await;
             broker::until_committed(&topic, &group, 3 * MESSAGES).await;
         }
         worker.kill().await;
