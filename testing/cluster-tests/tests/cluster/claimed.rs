@@ -51,7 +51,7 @@ impl<T: Target> Cluster<T> {
         T::numbers(&self.pool, sql).await == [[1]]
     }
 
-    /// Schedules a backlog, and takes out the worker that claims a gated record in it. That call waits at the worker's gate,
+    /// Schedules a backlog, and takes out the worker that claims a gated record in it. Its call cannot pass the worker's gate,
     /// so the worker cannot finish all its claims before the test stops it.
     async fn take_busy_claimer(&mut self, workers: &mut Vec<Worker>) -> Worker {
         toggle_gates(workers).await;
@@ -197,6 +197,11 @@ pub(crate) async fn a_worker_paused_past_the_lease_of_its_claims_changes_nothing
     let mut workers = cluster.claimers(3).await;
     let mut frozen = cluster.take_busy_claimer(&mut workers).await;
     let (process, owner) = (frozen.process(), frozen.instance());
+    let is_gated = |what: &What| matches!(what, What::CallBegan { records, .. } if records[0].event == cluster.events[&(GATED_KEYS, 0)]);
+    let has_begun = async || {
+        history::read(&cluster.journals).expect("journals").iter().any(|event| is_gated(&event.what))
+    };
+    cluster.wait("the gated call begins", has_begun).await;
     frozen.pause();
     let held = cluster.claims_of(&owner).await;
     assert!(held > 0, "it was frozen with claims");
@@ -217,6 +222,7 @@ pub(crate) async fn a_worker_paused_past_the_lease_of_its_claims_changes_nothing
     assert_eq!(T::numbers(&cluster.pool, effects).await, [[scheduled, scheduled]], "each effect once");
     // In each transaction, it can freeze between the check of its lease and the timestamp of the call.
     let repeated = cluster.assert_called(&process, open as usize);
+    assert!(repeated > 0, "the gated call was repeated");
     println!("{held} claims were taken over, {repeated} calls were repeated");
     stop_all(workers).await;
     cluster.erase().await;
