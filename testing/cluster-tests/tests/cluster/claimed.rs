@@ -197,7 +197,8 @@ pub(crate) async fn a_worker_paused_past_the_lease_of_its_claims_changes_nothing
     let mut workers = cluster.claimers(3).await;
     let mut frozen = cluster.take_busy_claimer(&mut workers).await;
     let (process, owner) = (frozen.process(), frozen.instance());
-    let is_gated = |what: &What| matches!(what, What::CallBegan { records, .. } if records[0].event == cluster.events[&(GATED_KEYS, 0)]);
+    let gated = cluster.events[&(GATED_KEYS, 0)];
+    let is_gated = |what: &What| matches!(what, What::CallBegan { records, .. } if records[0].event == gated);
     let has_begun = async || {
         history::read(&cluster.journals).expect("journals").iter().any(|event| is_gated(&event.what))
     };
