@@ -122,6 +122,16 @@ fn the_command_reaches_servers_that_want_tls_or_passwords() {
     }
 }
 
+#[test]
+fn no_other_feature_of_the_command_brings_the_benchmarks() {
+    let manifest: toml::Value = toml::from_str(&crate::docs::page("crates/cli/Cargo.toml")).unwrap();
+    let enables =
+        |name: &str| name == "bench" || name == "dep:keylane-bench" || name.starts_with("keylane-bench/");
+    let features = manifest["features"].as_table().unwrap().iter();
+    let enabling = features.filter(|(_, list)| names(list).into_iter().any(enables));
+    assert_eq!(Vec::from_iter(enabling.map(|(feature, _)| feature)), ["bench"]);
+}
+
 fn names(list: &toml::Value) -> Vec<&str> {
     list.as_array().into_iter().flatten().filter_map(toml::Value::as_str).collect()
 }

@@ -144,6 +144,13 @@ enum Command {
         #[command(flatten)]
         bench: keylane_bench::Command,
     },
+    /// Benchmarks the library on this database. Needs a build with `--features bench`.
+    #[cfg(not(feature = "bench"))]
+    #[command(disable_help_flag = true)]
+    Bench {
+        #[arg(hide = true, trailing_var_arg = true, allow_hyphen_values = true)]
+        ignored: Vec<String>,
+    },
 }
 
 /// The commands that inspect or change the records and workers of one outbox.
@@ -161,6 +168,10 @@ enum OnOutbox {
     #[command(subcommand)]
     DeadLetters(repair::DeadLetters),
 }
+
+#[cfg(not(feature = "bench"))]
+const NO_BENCHMARKS: &str = "this build has no benchmarks: install the command again with `--features bench`, as in \
+                             `cargo install --locked --path crates/cli --features bench`";
 
 /// The databases of a command: at least one.
 fn shards(settings: &Settings, choice: &Choice) -> Result<Vec<Shard>, String> {
@@ -255,6 +266,8 @@ async fn dispatch(arguments: Arguments) -> Result<ExitCode, Box<dyn Error + Send
             let url = database::primary_url(&shard.current_url().await?).await?;
             keylane_bench::run(&url, shard.config, bench).await?;
         }
+        #[cfg(not(feature = "bench"))]
+        Command::Bench { .. } => return Err(NO_BENCHMARKS.into()),
         Command::Grants { role, to, database } => {
             let rights = match role.as_str() {
                 "producer" => Rights::Producer,

@@ -5,7 +5,10 @@ use std::{fs, process::Output};
 use serde_json::Value;
 use sqlx::{Connection, MySqlConnection, PgConnection, SqliteConnection};
 
-use super::keylane::{File, bench, figure, figures, url};
+use super::{
+    bench_output::{bench, figure, figures},
+    keylane::{File, url},
+};
 
 /// Everything in a PostgreSQL schema whose name has the prefix.
 const LEFT_IN_POSTGRES: &str = r"

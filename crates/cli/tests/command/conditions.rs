@@ -1,6 +1,9 @@
 //! `keylane bench` with network latency, groups, crashes, large events and an open transaction.
 
-use super::keylane::{File, bench, figure, figures, on_postgres};
+use super::{
+    bench_output::{bench, figure, figures},
+    keylane::{File, on_postgres},
+};
 
 fn measured(url: &str, command: &str, subject: &str, name: &str) -> f64 {
     figure(&figures(url, &command.split(' ').collect::<Vec<_>>()), subject, name)

@@ -1,6 +1,9 @@
 //! `keylane bench goals` and `check`: a line of JSON a goal, an exit code that says what it should.
 
-use super::keylane::{File, bench, lines, on_postgres};
+use super::{
+    bench_output::{bench, lines},
+    keylane::{File, on_postgres},
+};
 
 #[tokio::test]
 #[cfg_attr(not(feature = "server-tests"), ignore = "needs a server")]

@@ -2,7 +2,10 @@
 
 use std::fs;
 
-use super::keylane::{File, bench, figure, figures, on_postgres};
+use super::{
+    bench_output::{bench, figure, figures},
+    keylane::{File, on_postgres},
+};
 
 /// Half of the usual time between two polls, in milliseconds.
 const HALF_A_POLL: f64 = 1_000.0;

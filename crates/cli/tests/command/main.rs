@@ -3,9 +3,13 @@
 #![allow(clippy::unwrap_used, clippy::expect_used, clippy::panic, missing_docs)]
 
 mod api_roles;
+#[cfg(feature = "bench")]
 mod bench;
+#[cfg(feature = "bench")]
+mod bench_output;
 mod careful;
 mod certify;
+#[cfg(feature = "bench")]
 mod conditions;
 mod copies;
 #[cfg(feature = "dashboard")]
@@ -14,12 +18,15 @@ mod deploy;
 mod discard;
 mod doctor;
 mod finding;
+#[cfg(feature = "bench")]
 mod goals;
 mod history;
 mod hosts;
+#[cfg(feature = "bench")]
 mod instances;
 mod keylane;
 mod locks;
+#[cfg(feature = "bench")]
 mod measurements;
 mod operate;
 mod preview;

@@ -3,7 +3,8 @@
 use std::fs;
 
 use super::{
-    keylane::{File, figure, figures, on_mariadb, on_postgres, url},
+    bench_output::{figure, figures},
+    keylane::{File, on_mariadb, on_postgres, url},
     relay::away::BROKER,
 };
 
