@@ -1,14 +1,15 @@
-//! What the quickstart asks of a database besides the outbox: a table of its own, a query of the
-//! owners of the partitions, and the removal of all of it.
+//! What the quickstart asks of a database besides the outbox: a table of its own, queries of the
+//! partitions and records, and the removal of all of it.
 
 use std::{str::FromStr, time::Duration};
 
 use keylane::sqlx::{
-    self, AssertSqlSafe, MySqlPool, PgPool, SqlitePool,
+    self, AssertSqlSafe, MySqlPool, PgPool, QueryBuilder, SqlitePool,
     mysql::MySqlPoolOptions,
     postgres::PgPoolOptions,
     sqlite::{SqliteConnectOptions, SqliteJournalMode, SqlitePoolOptions},
 };
+use uuid::Uuid;
 
 use crate::flights::Flight;
 
@@ -35,12 +36,15 @@ pub(crate) trait Place:
 
     async fn execute(pool: &Self::Pool, sql: String) -> Result<(), sqlx::Error>;
 
-    /// Writes the business row of a flight.
-    async fn insert_flight(
+    /// Writes the business rows of flights.
+    async fn insert_flights(
         conn: &mut Self::Connection,
         prefix: &str,
-        flight: &Flight,
+        flights: &[&Flight],
     ) -> Result<(), sqlx::Error>;
+
+    /// The event of each record in the outbox.
+    async fn events(pool: &Self::Pool, prefix: &str) -> Result<Vec<Uuid>, sqlx::Error>;
 
     /// The owner of each partition, in their order.
     async fn owners(pool: &Self::Pool, prefix: &str) -> Result<Vec<Option<Owner>>, sqlx::Error>;
@@ -57,7 +61,7 @@ pub(crate) async fn create<DB: Place>(pool: &DB::Pool, prefix: &str) -> Result<(
 }
 
 macro_rules! place {
-    ($database:ident, $title:literal, $writers:literal, $values:literal, $connect:expr, $listing:literal) => {
+    ($database:ident, $title:literal, $writers:literal, $connect:expr, $listing:literal) => {
         impl Place for sqlx::$database {
             const TITLE: &'static str = $title;
             const WRITERS: u64 = $writers;
@@ -70,15 +74,22 @@ macro_rules! place {
                 sqlx::query(AssertSqlSafe(sql)).execute(pool).await.map(drop)
             }
 
-            async fn insert_flight(
+            async fn insert_flights(
                 conn: &mut Self::Connection,
                 prefix: &str,
-                flight: &Flight,
+                flights: &[&Flight],
             ) -> Result<(), sqlx::Error> {
-                let sql = format!("INSERT INTO {prefix}flight VALUES ({})", $values);
-                let query = sqlx::query(AssertSqlSafe(sql)).bind(flight.row as i32).bind(flight.aircraft());
-                let query = query.bind(&flight.departed).bind(&flight.origin).bind(&flight.dest);
-                query.execute(conn).await.map(drop)
+                let mut insert = QueryBuilder::<Self>::new(format!("INSERT INTO {prefix}flight "));
+                insert.push_values(flights, |mut row, flight| {
+                    row.push_bind(flight.row as i32).push_bind(flight.aircraft());
+                    row.push_bind(&flight.departed).push_bind(&flight.origin).push_bind(&flight.dest);
+                });
+                insert.build().execute(conn).await.map(drop)
+            }
+
+            async fn events(pool: &Self::Pool, prefix: &str) -> Result<Vec<Uuid>, sqlx::Error> {
+                let sql = format!("SELECT event_id FROM {prefix}record");
+                sqlx::query_scalar(AssertSqlSafe(sql)).fetch_all(pool).await
             }
 
             async fn owners(pool: &Self::Pool, prefix: &str) -> Result<Vec<Option<Owner>>, sqlx::Error> {
@@ -110,7 +121,6 @@ place!(
     Sqlite,
     "a SQLite file",
     1,
-    "?, ?, ?, ?, ?",
     connect_sqlite,
     // Its file goes as a whole.
     "SELECT '' WHERE ? IS NULL"
@@ -119,7 +129,6 @@ place!(
     Postgres,
     "a PostgreSQL database",
     4,
-    "$1, $2, $3, $4, $5",
     connect_postgres,
     "SELECT 'DROP TABLE ' || oid::regclass FROM pg_class WHERE relkind = 'r' AND starts_with(relname, $1) \
      UNION ALL SELECT 'DROP ROUTINE IF EXISTS ' || oid::regprocedure || ' CASCADE' FROM pg_proc \
@@ -130,7 +139,6 @@ place!(
     MySql,
     "a MariaDB or MySQL database",
     4,
-    "?, ?, ?, ?, ?",
     connect_mysql,
     "SELECT CONCAT('DROP TABLE `', table_name, '`') FROM information_schema.tables \
      WHERE table_schema = DATABASE() AND LOCATE(?, table_name) = 1"

@@ -27,6 +27,18 @@ pub(crate) struct Late {
     pub(crate) flight: Flight,
 }
 
+impl From<&Flight> for OnTime {
+    fn from(flight: &Flight) -> Self {
+        Self { aircraft: flight.aircraft(), flight: flight.clone() }
+    }
+}
+
+impl From<&Flight> for Late {
+    fn from(flight: &Flight) -> Self {
+        Self { aircraft: flight.aircraft(), flight: flight.clone() }
+    }
+}
+
 /// A departure, or a flight that was to depart.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub(crate) struct Flight {

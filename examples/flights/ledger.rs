@@ -1,5 +1,5 @@
 //! The ledger: what really happened, written by the handlers into plain files, one for each replica.
-//! The outbox knows nothing of it; the verdict knows nothing else.
+//! The outbox knows nothing of it.
 
 use std::{
     fs::File,

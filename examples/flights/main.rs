@@ -6,8 +6,8 @@
 //! cargo run --example quickstart -- --database-url mysql://user:password@host/database
 //! ```
 //!
-//! 6,099 flights are scheduled in the order in which they happened, each in a transaction with its
-//! business row, keyed by aircraft. Three processes deliver them to two grouped handlers. Early
+//! 6,099 flights are scheduled in the order in which they happened, in transactions with their
+//! business rows, keyed by aircraft. Three processes deliver them to two grouped handlers. Early
 //! on, the handlers' target is down for four seconds, and circuit breakers wait for it. In the
 //! middle of it one process is killed; the others take over, and a fourth joins. At the end the books
 //! are compared with the week: is every flight there, and in order? The exit code says so too.
@@ -85,7 +85,7 @@ async fn main() -> ExitCode {
     }
 }
 
-/// False: the verdict was bad.
+/// Returns whether the verdict was good.
 async fn start() -> Result<bool, Box<dyn Error>> {
     let mut arguments = Arguments::read()?;
     if arguments.replica.is_none() {
@@ -121,7 +121,7 @@ async fn run<DB: Place>(arguments: Arguments, url: String) -> Result<bool, Box<d
     good
 }
 
-/// The show, from the tables to the verdict. False: it was bad.
+/// The show, from the tables to the verdict. Returns whether that was good.
 async fn play<DB: Place>(url: String, prefix: String, dir: &Path) -> Result<bool, Box<dyn Error>> {
     let flights = flights::week()?;
     let stage = Stage::<DB>::set_up(&url, &prefix, dir).await?;

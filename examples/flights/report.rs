@@ -4,12 +4,7 @@ use std::time::Duration;
 
 use keylane_checker::Invariant;
 
-use crate::{
-    settings,
-    show::{Course, OUTAGE},
-    verdict::Verdict,
-    view::number,
-};
+use crate::{settings, show::Course, verdict::Verdict, view::number};
 
 /// Prints the verdict; true if it is good.
 pub(crate) fn print(verdict: &Verdict, course: &Course) -> bool {
@@ -18,10 +13,15 @@ pub(crate) fn print(verdict: &Verdict, course: &Course) -> bool {
     for (name, value, text) in rows(verdict, course, limit) {
         println!("  {name:<15}{value:>8}   {text}");
     }
-    let problems = verdict.problems(course, limit);
-    println!("\nVERDICT: {}", if problems.is_empty() { "good" } else { "BAD" });
-    problems.iter().for_each(|problem| println!("  - {problem}"));
-    problems.is_empty()
+    let (problems, unfinished) = (verdict.problems(course, limit), verdict.unfinished(course));
+    let word = match (problems.is_empty(), unfinished.is_empty()) {
+        (true, true) => "good",
+        (true, false) => "out of time",
+        (false, _) => "BAD",
+    };
+    println!("\nVERDICT: {word}");
+    problems.iter().chain(&unfinished).for_each(|line| println!("  - {line}"));
+    problems.is_empty() && unfinished.is_empty()
 }
 
 fn rows(verdict: &Verdict, course: &Course, limit: Duration) -> [(&'static str, String, String); 13] {
@@ -44,14 +44,14 @@ fn rows(verdict: &Verdict, course: &Course, limit: Duration) -> [(&'static str, 
         ("retried", number(verdict.retried), "failed once; later flights of the aircraft waited".to_owned()),
         (
             "outage",
-            time(Some(OUTAGE)),
+            time(course.outage),
             format!(
                 "{} flights waited it out, with {} failed calls",
                 number(course.waited_out),
                 number(verdict.outage_calls)
             ),
         ),
-        ("lost", number(verdict.lost), "missing from every ledger".to_owned()),
+        ("lost", number(verdict.lost), "in no ledger, and no longer in the outbox".to_owned()),
         (
             "out of order",
             number(verdict.violations(&order)),

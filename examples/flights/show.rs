@@ -1,9 +1,15 @@
 //! The course of events: three replicas, a week of traffic, an outage, one killed, a fourth to the rescue.
 
-use std::{collections::BTreeMap, error::Error, pin::pin, time::Duration};
+use std::{
+    collections::{BTreeMap, HashSet},
+    error::Error,
+    pin::pin,
+    time::Duration,
+};
 
 use keylane_checker::{Event, What, history};
 use tokio::time::{Instant, MissedTickBehavior, interval};
+use uuid::Uuid;
 
 use crate::{
     database::{Owner, Place},
@@ -23,14 +29,14 @@ const LATECOMER: usize = 4;
 /// Parts of the week, in percent, between which the kill falls: as soon as the victim has something
 /// in its hands.
 const KILL_BETWEEN: (usize, usize) = (40, 50);
-/// The part of the week, in percent, at which the books go down. They stay down for longer than three retries take.
+/// The part of the week, in percent, at which the books go down. They stay down for longer than three retries take,
+/// and until a call has failed.
 const OUTAGE_AT: usize = 5;
-pub(crate) const OUTAGE: Duration = Duration::from_secs(4);
+const OUTAGE: Duration = Duration::from_secs(4);
 const TICK: Duration = Duration::from_millis(100);
 /// The replicas must share the partitions after this time.
 const JOIN_LIMIT: Duration = Duration::from_secs(15);
-/// The show gives up if no flight is scheduled or delivered for this time, or not all of them after that. A slow
-/// disk takes minutes for the week, and the flights must move all the same.
+/// The show gives up if no flight is scheduled or delivered for this time, or if the week takes longer than the other limit.
 const STANDSTILL_LIMIT: Duration = Duration::from_secs(20);
 const TIME_LIMIT: Duration = Duration::from_secs(600);
 
@@ -38,6 +44,8 @@ const TIME_LIMIT: Duration = Duration::from_secs(600);
 #[derive(Default)]
 pub(crate) struct Course {
     pub(crate) victim: usize,
+    /// How long the outage lasted, once it has ended.
+    pub(crate) outage: Option<Duration>,
     /// Flights that were undelivered when the outage ended.
     pub(crate) waited_out: usize,
     pub(crate) killed_at: Option<Nanos>,
@@ -47,6 +55,10 @@ pub(crate) struct Course {
     pub(crate) lapses: usize,
     /// Whether one of them was lost during the takeover.
     pub(crate) lapsed_in_takeover: bool,
+    /// Why the show stopped before every flight was handled, if it did.
+    pub(crate) out_of_time: Option<String>,
+    /// The events that are still in the outbox at the end.
+    pub(crate) remaining: HashSet<Uuid>,
     /// What went wrong, if anything.
     pub(crate) troubles: Vec<String>,
     /// The ledgers of the producer and of all replicas, and the kill.
@@ -117,7 +129,9 @@ impl<'a, DB: Place> Show<'a, DB> {
             }
         }
         for number in self.fleet.stop().await? {
-            self.trouble(format!("replica {number} did not shut down cleanly"));
+            let text = format!("replica {number} did not shut down cleanly");
+            // What has delayed the week also delays a shutdown.
+            if self.course.out_of_time.is_some() { self.note(text) } else { self.trouble(text) }
         }
         self.states
             .values_mut()
@@ -126,7 +140,10 @@ impl<'a, DB: Place> Show<'a, DB> {
         self.refresh().await?;
         self.note("the replicas have shut down and released their partitions".to_owned());
         self.draw(true)?;
-        self.stage.enter(What::Finished)?;
+        self.course.remaining = self.stage.remaining().await?;
+        if self.course.out_of_time.is_none() {
+            self.stage.enter(What::Finished)?;
+        }
         self.course.lapses = self.watch.lapses();
         self.course.history = history::read([ledger::file_of(&self.fleet.dir, 0)])?;
         self.course.history.extend(self.watch.replicas.into_values().flat_map(|followed| followed.lines));
@@ -176,7 +193,8 @@ impl<'a, DB: Place> Show<'a, DB> {
                 return Ok(());
             }
             if let Some(why) = self.gives_up() {
-                self.trouble(why);
+                self.note(format!("out of time: {why}"));
+                self.course.out_of_time = Some(why);
                 return Ok(());
             }
         }
@@ -204,8 +222,9 @@ impl<'a, DB: Place> Show<'a, DB> {
                 self.note("the books are down: every handler call fails".to_owned());
                 self.act = Act::Outage { since: Instant::now() };
             }
-            Act::Outage { since } if since.elapsed() >= OUTAGE => {
+            Act::Outage { since } if since.elapsed() >= OUTAGE && self.watch.outage_calls > 0 => {
                 std::fs::remove_file(ledger::outage_file(&self.fleet.dir))?;
+                self.course.outage = Some(since.elapsed());
                 self.course.waited_out = self.stage.scheduled().saturating_sub(self.watch.delivered);
                 self.note(format!("the books are back; {} flights have waited", self.course.waited_out));
                 self.act = Act::Recovered;

@@ -1,11 +1,12 @@
 //! The producing side: the tables, and the transactions in which flights are scheduled.
 
-use std::{cell::Cell, path::Path, time::Duration};
+use std::{cell::Cell, collections::HashSet, path::Path, time::Duration};
 
 use futures::future::try_join_all;
-use keylane::{Outbox, ScheduleError, TransactionError, sqlx};
+use keylane::{Outbox, ScheduleError, Scheduled, TransactionError, sqlx};
 use keylane_checker::{Journal, What};
-use tokio::time::{Instant, sleep_until};
+use tokio::time::{Instant, sleep};
+use uuid::Uuid;
 
 use crate::{
     database::{Owner, Place, create},
@@ -15,6 +16,8 @@ use crate::{
 
 /// Flights that are scheduled in a second: the week passes in about 20 s.
 const FLIGHTS_PER_SECOND: u32 = 320;
+/// The time between the transactions of a writer. SQLite has one write lock, which the replicas need too.
+const PAUSE: Duration = Duration::from_millis(100);
 
 /// Why a flight could not be written.
 #[derive(Debug, thiserror::Error)]
@@ -62,40 +65,65 @@ impl<DB: Place> Stage<DB> {
         try_join_all((0..DB::WRITERS).map(|writer| self.write(flights, writer, start))).await.map(drop)
     }
 
+    /// Each transaction takes the flights that have become due, so a slow disk makes the transactions larger, not the week longer.
     async fn write(
         &self,
         flights: &[Flight],
         writer: u64,
         start: Instant,
     ) -> Result<(), TransactionError<WriteError>> {
-        for (flight, number) in flights.iter().zip(0..) {
-            if flight.aircraft_hash() % DB::WRITERS != writer {
-                continue;
+        let mut waiting =
+            flights.iter().filter(|flight| flight.aircraft_hash() % DB::WRITERS == writer).peekable();
+        while waiting.peek().is_some() {
+            sleep(PAUSE).await;
+            let due = (start.elapsed() * FLIGHTS_PER_SECOND).as_secs() as usize;
+            let mut aircraft = HashSet::new();
+            let mut fits = |flight: &&Flight| flight.row <= due && aircraft.insert(flight.aircraft());
+            let batch = Vec::from_iter(std::iter::from_fn(|| waiting.next_if(&mut fits)));
+            if !batch.is_empty() {
+                self.depart(&batch).await?;
+                self.scheduled.set(self.scheduled.get() + batch.len());
             }
-            sleep_until(start + Duration::from_secs(number) / FLIGHTS_PER_SECOND).await;
-            self.depart(flight).await?;
-            self.scheduled.set(self.scheduled.get() + 1);
         }
         Ok(())
     }
 
-    /// One transaction: the business row and the event, both or none.
-    async fn depart(&self, flight: &Flight) -> Result<(), TransactionError<WriteError>> {
-        let tx = flight.row as u64;
+    /// One transaction: the business rows and their events, all or none. The flights are of different aircraft, so
+    /// their order does not matter, and each event type takes one statement.
+    async fn depart(&self, flights: &[&Flight]) -> Result<(), TransactionError<WriteError>> {
+        let tx = flights.first().map_or(0, |flight| flight.row as u64);
         let work = async |conn: &mut DB::Connection| {
-            DB::insert_flight(conn, &self.prefix, flight).await?;
-            let key = flight.aircraft();
-            let (aircraft, flight) = (key.clone(), flight.clone());
-            let (scheduled, handler) = match flight.is_on_time() {
-                true => (self.outbox.schedule(conn, &OnTime { aircraft, flight }).await?, "on-time"),
-                false => (self.outbox.schedule(conn, &Late { aircraft, flight }).await?, "late"),
-            };
-            let (event, handlers) = (scheduled.event_id, vec![handler.to_owned()]);
-            self.enter(What::Scheduling { call: tx, tx, event, key, handlers, delayed: false })?;
+            DB::insert_flights(conn, &self.prefix, flights).await?;
+            let (on_time, late): (Vec<_>, Vec<_>) =
+                flights.iter().copied().partition(|flight| flight.is_on_time());
+            let events = Vec::from_iter(on_time.iter().copied().map(OnTime::from));
+            self.enter_events(tx, "on-time", &on_time, self.outbox.schedule_all(conn, &events).await?)?;
+            let events = Vec::from_iter(late.iter().copied().map(Late::from));
+            self.enter_events(tx, "late", &late, self.outbox.schedule_all(conn, &events).await?)?;
             Ok(self.enter(What::Committing { tx })?)
         };
         self.outbox.transaction(work).await?;
         self.enter(What::Committed { tx }).map_err(|error| TransactionError::Work(error.into()))
+    }
+
+    fn enter_events(
+        &self,
+        tx: u64,
+        handler: &str,
+        flights: &[&Flight],
+        events: Vec<Scheduled>,
+    ) -> std::io::Result<()> {
+        flights.iter().zip(events).try_for_each(|(flight, scheduled)| {
+            let (call, event, key) = (flight.row as u64, scheduled.event_id, flight.aircraft());
+            self.enter(What::Scheduling {
+                call,
+                tx,
+                event,
+                key,
+                handlers: vec![handler.to_owned()],
+                delayed: false,
+            })
+        })
     }
 
     /// Appends to the ledger of the producer.
@@ -111,6 +139,11 @@ impl<DB: Place> Stage<DB> {
     /// Who owns each partition.
     pub(crate) async fn owners(&self) -> Result<Vec<Option<Owner>>, sqlx::Error> {
         DB::owners(&self.pool, &self.prefix).await
+    }
+
+    /// The events whose records are still in the outbox.
+    pub(crate) async fn remaining(&self) -> Result<HashSet<Uuid>, sqlx::Error> {
+        Ok(DB::events(&self.pool, &self.prefix).await?.into_iter().collect())
     }
 
     /// Removes all tables of this run.

@@ -1,5 +1,5 @@
-//! The verdict: the week on one side, the ledgers on the other. The outbox is not asked. What must hold, the
-//! checker judges; here is counted what the week came to.
+//! The verdict: the week on one side, the ledgers on the other. The outbox is asked only which flights it
+//! still has. The checker judges what must hold, and this file counts.
 
 use std::{
     collections::{BTreeMap, BTreeSet, HashMap},
@@ -9,6 +9,7 @@ use std::{
 use keylane_checker::{
     CallKind, End, Event, Expect, Invariant, Judge, Repeats, Report, Truth, Violation, What,
 };
+use uuid::Uuid;
 
 use crate::{
     flights::Flight,
@@ -34,6 +35,7 @@ impl Call<'_> {
 
 /// A flight that was scheduled.
 struct Entry<'a> {
+    event: Uuid,
     key: &'a str,
     committed: Option<Nanos>,
     calls: Vec<Call<'a>>,
@@ -56,7 +58,9 @@ pub(crate) struct Verdict {
     pub(crate) outage_calls: usize,
     /// Flights that departed, but used up their retries and went to the fallback handler.
     pub(crate) given_up: usize,
-    /// Never entered.
+    /// Not entered yet, and still in the outbox.
+    pub(crate) pending: usize,
+    /// Committed, but neither entered nor in the outbox.
     pub(crate) lost: usize,
     /// Scheduled while an earlier flight of the aircraft was not in the books yet.
     pub(crate) waited: usize,
@@ -117,17 +121,17 @@ fn judge(history: &[Event]) -> Result<Report, Violation> {
 /// All flights that were scheduled, in that order, with their calls.
 fn entries(history: &[Event]) -> Vec<Entry<'_>> {
     let (mut entries, mut places) = (Vec::new(), HashMap::new());
-    let (mut transactions, mut open) = (HashMap::new(), HashMap::new());
+    let (mut transactions, mut open) = (HashMap::<_, Vec<_>>::new(), HashMap::new());
     for event in history {
         match &event.what {
             What::Scheduling { tx, event, key, .. } => {
-                transactions.insert(*tx, entries.len());
+                transactions.entry(*tx).or_default().push(entries.len());
                 places.insert(*event, entries.len());
-                entries.push(Entry { key, committed: None, calls: Vec::new() });
+                entries.push(Entry { event: *event, key, committed: None, calls: Vec::new() });
             }
             What::Committed { tx } => {
-                if let Some(place) = transactions.get(tx) {
-                    entries[*place].committed = Some(event.at);
+                for place in transactions.remove(tx).unwrap_or_default() {
+                    entries[place].committed = Some(event.at);
                 }
             }
             What::CallBegan { call, instance, kind, records } => {
@@ -155,7 +159,8 @@ impl Verdict {
         match entry.calls.iter().find(|call| call.entered().is_some()).map(|call| call.kind) {
             Some(CallKind::Fallback) => self.fallback += 1,
             Some(_) => self.delivered += 1,
-            None => self.lost += 1,
+            None if course.remaining.contains(&entry.event) => self.pending += 1,
+            None => self.lost += usize::from(entry.committed.is_some()),
         }
         let failed = |call: &Call<'_>| matches!(call.end, Some((_, End::Failed)));
         self.retried += usize::from(entry.calls.iter().any(failed));
@@ -176,26 +181,35 @@ impl Verdict {
         }
     }
 
+    /// What remained to be done when the time ran out, as sentences. Empty if it did not.
+    pub(crate) fn unfinished(&self, course: &Course) -> Vec<String> {
+        let Some(why) = &course.out_of_time else { return Vec::new() };
+        let mut lines = vec![format!("the demo stopped early: {why}")];
+        lines.push(format!(
+            "{} flights are still in the outbox, and {} were not yet scheduled",
+            self.pending, self.unscheduled
+        ));
+        if course.killed_at.is_some() && course.takeover.is_none() {
+            lines.push("the partitions of the killed replica were not yet taken over".to_owned());
+        }
+        lines
+    }
+
     /// Everything that is wrong, as sentences.
     pub(crate) fn problems(&self, course: &Course, takeover_limit: Duration) -> Vec<String> {
         let mut problems = course.troubles.clone();
-        if self.unscheduled > 0 {
-            problems.push(format!("{} flights were not scheduled", self.unscheduled));
-        }
-        if self.outage_calls == 0 {
-            problems.push("no call met the outage".to_owned());
+        if self.lost > 0 {
+            problems.push(format!("{} flights were lost", self.lost));
         }
         if self.given_up > 0 {
             problems.push(format!("{} flights used up their retries", self.given_up));
         }
         problems.extend(self.violation.as_ref().map(Violation::to_string));
-        match course.takeover {
-            None => problems.push("the partitions of the killed replica were not taken over".to_owned()),
-            // A database too slow for heartbeats is too slow for the limit as well.
-            Some(took) if took > takeover_limit && !course.lapsed_in_takeover => {
-                problems.push(format!("the takeover took {took:.1?}"))
-            }
-            Some(_) => {}
+        // A database too slow for heartbeats is too slow for the limit as well.
+        if let Some(took) =
+            course.takeover.filter(|took| *took > takeover_limit && !course.lapsed_in_takeover)
+        {
+            problems.push(format!("the takeover took {took:.1?}"));
         }
         problems
     }

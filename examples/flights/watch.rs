@@ -76,6 +76,7 @@ pub(crate) struct Watch {
     pub(crate) delivered: usize,
     pub(crate) retried: usize,
     pub(crate) fallback: usize,
+    pub(crate) outage_calls: usize,
 }
 
 impl Watch {
@@ -88,6 +89,7 @@ impl Watch {
             delivered: 0,
             retried: 0,
             fallback: 0,
+            outage_calls: 0,
         }
     }
 
@@ -110,6 +112,7 @@ impl Watch {
         for followed in self.replicas.values_mut() {
             for (event, kind, end) in followed.read(now)? {
                 self.retried += usize::from(end == End::Failed);
+                self.outage_calls += usize::from(end == End::Unavailable);
                 if end == End::Ok && self.finished.insert(event) {
                     self.delivered += 1;
                     self.fallback += usize::from(kind == CallKind::Fallback);
