@@ -64,9 +64,11 @@ const POSTGRES: Templates = Templates {
     mark: None,
     take: TAKE_POSTGRES,
     write_failure: WRITE_FAILURE_UPSERT,
-    purge: "DELETE FROM {inbox}message m USING (SELECT consumer_group, event_id FROM {inbox}message \
-        WHERE status = $1 AND {old} LIMIT $3 FOR UPDATE SKIP LOCKED) old \
-        WHERE m.consumer_group = old.consumer_group AND m.event_id = old.event_id",
+    // With stale statistics, a join would repeat the search for each row of the table, and so exceed the limit.
+    purge: "WITH old AS MATERIALIZED (SELECT consumer_group, event_id FROM {inbox}message \
+        WHERE status = $1 AND {old} LIMIT $3 FOR UPDATE SKIP LOCKED) \
+        DELETE FROM {inbox}message WHERE event_id = ANY (ARRAY(SELECT event_id FROM old)) \
+        AND (consumer_group, event_id) IN (SELECT * FROM old)",
     migration: include_str!("../migrations/0001_postgres.sql"),
     limits: Limits {
         set: "; SELECT set_config('keylane.lock_timeout', current_setting('lock_timeout'), true), \

@@ -29,9 +29,10 @@ const POSTGRES: Templates = Templates {
     draw: DRAW_POSTGRES,
     queue: QUEUE_POSTGRES,
     leave: LEAVE_POSTGRES,
-    purge: "DELETE FROM {lock}resource r USING (SELECT resource FROM {lock}resource u \
+    // With stale statistics, a join would repeat the search for each row of the table, and so exceed the limit.
+    purge: "DELETE FROM {lock}resource WHERE resource = ANY (ARRAY(SELECT resource FROM {lock}resource u \
         WHERE used_at < {ago:$1} AND NOT EXISTS (SELECT FROM {lock}ticket t WHERE t.resource = u.resource) \
-        LIMIT $2 FOR UPDATE SKIP LOCKED) old WHERE r.resource = old.resource",
+        LIMIT $2 FOR UPDATE SKIP LOCKED))",
     migration: include_str!("../migrations/0001_postgres.sql"),
 };
 

@@ -98,6 +98,27 @@ pub async fn check_repeated_migration<DB: SqlDatabase>(
     }
 }
 
+/// Checks that a purge on PostgreSQL deletes at most 1,000 rows per statement, although the statistics say that the table is
+/// empty. `rows` are the columns of an INSERT, and a SELECT list that makes an old row from the number `n`.
+pub async fn check_purge_after_stale_statistics(
+    pool: &sqlx::PgPool,
+    prefix: &str,
+    (table, rows): (&str, &str),
+    purge: impl Future<Output = u64>,
+) {
+    let fill = format!("INSERT INTO {{}}{table} {rows} FROM generate_series(1, 2500) n");
+    let guard = format!(
+        "CREATE FUNCTION {{}}guard() RETURNS trigger LANGUAGE plpgsql AS \
+         $$ BEGIN ASSERT (SELECT count(*) FROM deleted) <= 1000, 'more than a step'; RETURN NULL; END $$; \
+         CREATE TRIGGER guard AFTER DELETE ON {{}}{table} REFERENCING OLD TABLE AS deleted EXECUTE FUNCTION {{}}guard()"
+    );
+    for step in [&fill, &format!("DELETE FROM {{}}{table}"), &format!("ANALYZE {{}}{table}"), &fill, &guard] {
+        execute(pool, prefix, step).await.expect(step);
+    }
+    assert_eq!(purge.await, 2500);
+    execute(pool, prefix, "DROP FUNCTION {}guard CASCADE").await.unwrap();
+}
+
 /// A statement after which a session waits for a lock for no longer than this database has to.
 pub fn impatient<DB: SqlDatabase>() -> &'static str {
     match DB::DIALECT.family {

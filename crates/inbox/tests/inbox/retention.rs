@@ -122,3 +122,20 @@ async fn an_overview_counts_group_by_group<T: Target>() {
     assert_eq!((&*mail.group, mail.processing, mail.recent), ("mail", 1, 0));
     stage.end().await;
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[cfg_attr(not(feature = "server-tests"), ignore = "needs a server")]
+async fn stale_statistics_do_not_enlarge_the_steps_of_a_purge() {
+    let stage = Stage::<crate::target::OnPostgres>::new().await.unwrap();
+    let rows = "(consumer_group, event_id, status, attempts, token, owner, received_at, finished_at) \
+                SELECT 'group', n, 'SUCCESS', 1, 'token', 'owner', '2020-01-01', '2020-01-01'";
+    let purge = async { stage.inbox.purge(HOUR).await.unwrap() };
+    crate::target::check_purge_after_stale_statistics(
+        stage.inbox.pool(),
+        &stage.prefix,
+        ("message", rows),
+        purge,
+    )
+    .await;
+    stage.end().await;
+}

@@ -151,3 +151,19 @@ async fn who_only_tries_does_not_wait_and_overtakes_nobody<T: Target>() {
     next.release().await.unwrap();
     stage.end().await;
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[cfg_attr(not(feature = "server-tests"), ignore = "needs a server")]
+async fn stale_statistics_do_not_enlarge_the_steps_of_a_purge() {
+    let stage = Stage::<crate::target::OnPostgres>::new().await.unwrap();
+    let rows = "(resource, last_token, used_at) SELECT n, n, '2020-01-01'";
+    let purge = async { stage.locks.purge(Duration::from_secs(3600)).await.unwrap() };
+    crate::target::check_purge_after_stale_statistics(
+        stage.locks.pool(),
+        &stage.prefix,
+        ("resource", rows),
+        purge,
+    )
+    .await;
+    stage.end().await;
+}

@@ -28,10 +28,12 @@ const FINISH: &str = "UPDATE {web}request SET status = 'SUCCESS', result = $1, e
     WHERE request_key = $3 AND scope = $4 AND token = $5 AND status = 'PROCESSING'";
 const FREE: &str = "DELETE FROM {web}request \
     WHERE request_key = $1 AND scope = $2 AND token = $3 AND status = 'PROCESSING'";
+/// With stale statistics, a join would repeat the search for each row of the table, and so exceed the limit.
 const PURGE_POSTGRES: &str = "\
-    DELETE FROM {web}request r USING (SELECT request_key, scope FROM {web}request WHERE expires_at < {now} \
-      ORDER BY expires_at LIMIT $1 FOR UPDATE SKIP LOCKED) old \
-    WHERE r.request_key = old.request_key AND r.scope = old.scope";
+    WITH old AS MATERIALIZED (SELECT request_key, scope FROM {web}request WHERE expires_at < {now} \
+      ORDER BY expires_at LIMIT $1 FOR UPDATE SKIP LOCKED) \
+    DELETE FROM {web}request WHERE request_key = ANY (ARRAY(SELECT request_key FROM old)) \
+      AND (request_key, scope) IN (SELECT * FROM old)";
 const PURGE_MYSQL: &str = "DELETE FROM {web}request WHERE expires_at < {now} ORDER BY expires_at LIMIT $1";
 const PURGE_SQLITE: &str = "DELETE FROM {web}request WHERE (request_key, scope) IN \
     (SELECT request_key, scope FROM {web}request WHERE expires_at < {now} ORDER BY expires_at LIMIT $1)";

@@ -293,3 +293,14 @@ async fn a_repeated_migration_waits_for_nothing_and_repairs<T: Target>() {
         .await;
     stage.end().await;
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[cfg_attr(not(feature = "server-tests"), ignore = "needs a server")]
+async fn stale_statistics_do_not_enlarge_the_steps_of_a_purge() {
+    let stage = Stage::<OnPostgres>::new().await.unwrap();
+    let rows = "(scope, request_key, token, fingerprint, trace_id, status, created_at, expires_at) \
+                SELECT 'orders', n, n, n, n, 'SUCCESS', '2020-01-01', '2020-01-01'";
+    let purge = async { stage.store.purge().await.unwrap() };
+    target::check_purge_after_stale_statistics(&stage.pool, &stage.prefix, ("request", rows), purge).await;
+    stage.end().await;
+}
