@@ -6,10 +6,9 @@ services:
   postgres:
     image: postgres:15
     command: >-
-      -c max_connections=300 -c max_prepared_transactions=20 -c shared_buffers=256MB -c deadlock_timeout=200ms
+      -c max_connections=300 -c max_prepared_transactions=20 -c shared_buffers=256MB
     environment:
       POSTGRES_HOST_AUTH_METHOD: trust
-      POSTGRES_INITDB_ARGS: --encoding=UTF8 --locale=C
     ports: ["127.0.0.1:15430:5432"]
     tmpfs: [/var/lib/postgresql/data]
     healthcheck:
@@ -19,7 +18,7 @@ services:
 
   mariadb:
     image: mariadb:10.11
-    command: --max-connections=300 --character-set-server=utf8mb4 --collation-server=utf8mb4_bin
+    command: --max-connections=300
     environment:
       MARIADB_ROOT_PASSWORD: keylane
       MARIADB_DATABASE: keylane_test
@@ -32,7 +31,7 @@ services:
 
   mysql:
     image: mysql:8.4
-    command: --max-connections=300 --skip-log-bin
+    command: --max-connections=300
     environment:
       MYSQL_ROOT_PASSWORD: keylane
       MYSQL_DATABASE: keylane_test

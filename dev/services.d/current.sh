@@ -1,12 +1,11 @@
 # Replaces the three databases with the versions that a new project gets, in settings that the default servers do not cover.
 # Sourced by dev/services if KEYLANE_VERSIONS is "current".
 
-PG_LOCALE=(--locale=C.UTF-8 --locale-provider=icu --icu-locale=en-US)
 pg_bin() { echo "$S/pg/root/bin"; }
 pg_install() { conda_install pg postgresql=18; }
 
 mysql_install() { conda_install mysql mysql-server=8.4; }
-mysql_program() { MYSQLD=("$S/mysql/root/bin/mysqld" --no-defaults --user="$(id -un)" --log-bin=binlog); }
+mysql_program() { MYSQLD=("$S/mysql/root/bin/mysqld" --no-defaults --user="$(id -un)"); }
 
 MARIADB_OPTIONS=(--basedir="$S/mariadb/root/usr" --innodb-autoinc-lock-mode=2)
 mariadb_program() { PATH=$S/mariadb/root/usr/bin:$S/mariadb/root/usr/sbin command -v "$1"; }

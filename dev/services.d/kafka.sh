@@ -39,7 +39,7 @@ kafka_certificate() {
   cat "$D/key.pem" "$D/certificate.pem" >"$D/keystore.pem"
 }
 
-# Topics are not made by a mere send: a wrong name is an error, as on most clusters. The short session lets
+# As by default, a producer creates the topics that it asks for; a test of a missing topic must prevent that. The short session lets
 # a killed broker come back in 5 s instead of 13; it waits for the end of its own dead session. The listener with
 # TLS and passwords knows two users; one of them has no rights.
 kafka_settings() {
@@ -63,7 +63,6 @@ super.users=User:ANONYMOUS;User:keylane
 inter.broker.listener.name=PLAINTEXT
 controller.listener.names=CONTROLLER
 log.dirs=$S/data/kafka/log
-auto.create.topics.enable=false
 num.partitions=12
 # A broker that was killed maps the indexes of every partition again, 10 MB each by default.
 log.index.size.max.bytes=65536

@@ -39,11 +39,12 @@ mariadb_start() {
   write_init_sql "$D/init.sql"
   # A test with a server of its own may add options, one per line.
   [ ! -e "$D/options" ] || mapfile -t -O ${#MARIADB_OPTIONS[@]} MARIADB_OPTIONS <"$D/options"
+  # The character set is that of Debian's package and of the container image. Its default collation ignores case.
   launch mariadb "$(mariadb_program mariadbd)" --no-defaults --user="$(id -un)" --datadir="$S/data/mariadb" \
     --tmpdir="$D/tmp" --socket="$D/s.sock" --pid-file="$D/server.pid" --init-file="$D/init.sql" \
     --bind-address=127.0.0.1 --port="$(<"$D/port")" --skip-name-resolve --max-connections=300 \
-    --innodb-buffer-pool-size=512M --innodb-log-file-size=256M --performance-schema=OFF \
-    --character-set-server=utf8mb4 --collation-server=utf8mb4_bin "${MARIADB_OPTIONS[@]}"
+    --innodb-buffer-pool-size=512M --innodb-log-file-size=256M \
+    --character-set-server=utf8mb4 "${MARIADB_OPTIONS[@]}"
 }
 
 mariadb_ready() {

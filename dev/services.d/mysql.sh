@@ -13,7 +13,7 @@ mysql_program() {
   set_loader "$R"
   MYSQLD=("${LOADER[@]}" "$R/usr/sbin/mysqld" --no-defaults --user="$(id -un)"
     --basedir="$R/usr" --lc-messages-dir="$R/usr/share/mysql" --plugin-dir="$R/usr/lib/mysql/plugin"
-    --character-sets-dir="$R/usr/share/mysql/charsets" --secure-file-priv=NULL --skip-log-bin)
+    --character-sets-dir="$R/usr/share/mysql/charsets" --secure-file-priv=NULL)
 }
 
 mysql_install() {

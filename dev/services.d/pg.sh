@@ -20,17 +20,17 @@ pg_set_user() {
     PG_AS=(setpriv --reuid="$(pg_user)" --regid="$(id -gn "$(pg_user)")" --clear-groups)
 }
 
-PG_LOCALE=(--locale=C)
-
 pg_init() {
   local D=$S/pg
   rm -rf "$S/data/pg" "$S/data/pg.new"
   install -d -m 700 "$S/data/pg.new"
   [ "$(id -u)" != 0 ] || chown "$(pg_user)" "$S/data/pg.new"
   "${PG_AS[@]}" test -x "$D" || fail "pg: the user $(pg_user) cannot enter $D; set KEYLANE_SERVICES"
-  "${PG_AS[@]}" "$(pg_bin)/initdb" -D "$S/data/pg.new" -U postgres -A trust -E UTF8 "${PG_LOCALE[@]}" --no-sync \
+  # Most databases sort by a language, not by bytes. ICU does so without a locale being installed.
+  "${PG_AS[@]}" "$(pg_bin)/initdb" -D "$S/data/pg.new" -U postgres -A trust -E UTF8 --no-sync \
+    --locale=C.UTF-8 --locale-provider=icu --icu-locale=en-US \
     >"$D/init.log" 2>&1 || { tail -n 20 "$D/init.log" >&2; fail "pg: initdb failed"; }
-  # fsync stays on: the tests kill the server and count what is left.
+  # Only capacity and logging differ from the defaults, because any other setting could hide a fault.
   cat >>"$S/data/pg.new/postgresql.conf" <<'CONF'
 listen_addresses = '127.0.0.1'
 unix_socket_directories = ''
@@ -39,7 +39,6 @@ max_connections = 300
 max_wal_size = 4GB
 checkpoint_timeout = 30min
 log_lock_waits = on
-deadlock_timeout = 200ms
 CONF
   mv "$S/data/pg.new" "$S/data/pg" # only now: an interrupted init is not taken for a finished one
 }

@@ -80,10 +80,10 @@ impl Destination for Topic {
     }
 
     fn sink(timeout: Duration) -> impl Sink {
-        KafkaSink::new(
-            KafkaConfig::new(variable("KEYLANE_TEST_KAFKA")).patience(timeout).retry_after(RETRY_AFTER),
-        )
-        .unwrap()
+        let config =
+            KafkaConfig::new(variable("KEYLANE_TEST_KAFKA")).patience(timeout).retry_after(RETRY_AFTER);
+        // The contract has targets that do not exist.
+        KafkaSink::new(config.property("allow.auto.create.topics", "false")).unwrap()
     }
 
     async fn read(&self) -> Vec<Stored> {

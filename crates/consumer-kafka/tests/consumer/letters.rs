@@ -94,7 +94,9 @@ async fn without_the_topic_of_dead_letters_the_key_waits_until_it_is_there() {
     let (log, _guard) = Log::begin();
     let (topic, dead, group) = (broker::topic_of(1).await, broker::unused_name(), broker::unused_name());
     send(&topic).await;
-    let (running, mut seen, gate) = member(&topic, &group, &dead);
+    let relay = Arc::new(Relay::default());
+    relay.creates_no_topics.store(true, Relaxed);
+    let (running, mut seen, gate) = member_with(config_at(relay.start().await, &group), &topic, &dead);
     // Before each letter the message is handled once more.
     gate.add_permits(100);
     assert_eq!(take(&mut seen, 1).await, [("good".to_owned(), "other".to_owned())]);

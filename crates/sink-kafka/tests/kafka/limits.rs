@@ -29,7 +29,8 @@ async fn a_message_that_fits_the_topic_is_sent() {
 #[cfg_attr(not(feature = "server-tests"), ignore = "needs a server")]
 async fn a_topic_is_usable_as_soon_as_it_is_created() {
     let _shared = BROKER.read().await;
-    let (producer, topic) = (producer(|config| config), broker::unused_topic());
+    let producer = producer(|config| config.property("allow.auto.create.topics", "false"));
+    let topic = broker::unused_topic();
     assert!(!send(&producer, &topic, 1).await.unwrap_err().is_retryable());
     let topic = broker::create(topic, &[]).await;
     send(&producer, &topic, 1).await.unwrap();

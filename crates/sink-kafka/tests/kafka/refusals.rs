@@ -59,7 +59,8 @@ async fn small_messages_in_batches_that_are_too_large_arrive() {
 async fn without_a_breaker_a_topic_that_is_not_there_fails_its_records_alone() {
     let _shared = BROKER.read().await;
     let (topic, missing) = (broker::topic(&[]).await, broker::unused_topic());
-    let sink = sink(|config| config.patience(std::time::Duration::from_secs(4)))
+    let patience = std::time::Duration::from_secs(4);
+    let sink = sink(|config| config.patience(patience).property("allow.auto.create.topics", "false"))
         .route(Route::to(&missing).events(["lost"]).without_circuit_breaker())
         .route(Route::to(&topic).events(["order.placed"]));
     let mut stage = Stage::of([sink.registration("kafka")]).await;

@@ -26,6 +26,8 @@ const FIND_COORDINATOR: i16 = 10;
 pub struct Relay {
     /// Whether the answers about topics name no brokers.
     pub denies: AtomicBool,
+    /// Whether the broker is asked not to create missing topics, as if it had `auto.create.topics.enable=false`.
+    pub creates_no_topics: AtomicBool,
     /// The bytes of all responses to fetches.
     pub fetched: AtomicUsize,
     /// Whether the next commit is withheld from the broker, so that it stays in flight.
@@ -77,10 +79,17 @@ impl Relay {
         let asked = Mutex::new(BTreeMap::new());
         let requests = async {
             loop {
-                let request = frame(&mut client_reads).await?;
+                let mut request = frame(&mut client_reads).await?;
                 let what = i16::from_be_bytes(number(&request, 0));
                 if what == OFFSET_COMMIT && self.withholds.send_replace(false) {
                     continue;
+                }
+                // The permission to create topics precedes one other flag and the count of tags.
+                if what == METADATA
+                    && self.creates_no_topics.load(Relaxed)
+                    && let [.., may_create, _, _] = &mut request[..]
+                {
+                    *may_create = 0;
                 }
                 asked.lock().unwrap().insert(number::<4>(&request, 4), what);
                 server_writes.write_all(&framed(&request)).await?;

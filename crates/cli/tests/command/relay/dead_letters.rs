@@ -10,6 +10,10 @@ use super::{
 };
 use crate::{keylane::on_postgres, scene::Shell};
 
+/// The broker would otherwise create the topic.
+const FOR_A_MISSING_TOPIC: &str =
+    "[relay.kafka]\npatience = '2s'\nproperties = { 'allow.auto.create.topics' = 'false' }";
+
 #[tokio::test]
 #[cfg_attr(not(feature = "server-tests"), ignore = "needs a server")]
 async fn what_kafka_refuses_goes_to_the_dead_letters_of_its_route() {
@@ -17,7 +21,7 @@ async fn what_kafka_refuses_goes_to_the_dead_letters_of_its_route() {
     on_postgres("relay_dead", async |url| {
         let (missing, letters) = (unused_topic(), topic().await);
         let text = settings(url, &[("order.placed", &missing)]);
-        let text = text.replace("[relay.kafka]", "[relay.kafka]\npatience = '2s'");
+        let text = text.replace("[relay.kafka]", FOR_A_MISSING_TOPIC);
         let file =
             Settings::new("dead", &format!("{text}dead_letters = '{letters}'\ncircuit_breaker = false\n"));
         file.printed(&["migrate"]).await;
@@ -39,7 +43,7 @@ async fn what_kafka_refuses_waits_in_the_table_until_it_is_scheduled_again() {
         let (missing, topic) = (unused_topic(), topic().await);
         let text = settings(url, &[("order.placed", &missing)]) + "dead_letter_table = true\ncircuit_breaker = false\n";
         // Only for the missing topic: a late acknowledgement would repeat a message, and they are counted below.
-        let impatient = text.replace("[relay.kafka]", "[relay.kafka]\npatience = '2s'");
+        let impatient = text.replace("[relay.kafka]", FOR_A_MISSING_TOPIC);
         let file = Settings::new("dead-table", &impatient);
         file.printed(&["migrate"]).await;
         let relay = file.start().await;
