@@ -25,7 +25,8 @@ async fn discard_ticked(browser: &Browser) {
 #[tokio::test]
 #[cfg_attr(not(feature = "server-tests"), ignore = "needs Chromium")]
 async fn back_ticks_no_other_record() {
-    for browser in [Browser::start().await, Browser::without_page_cache().await] {
+    for has_cache in [true, false] {
+        let browser = Browser::with_page_cache(has_cache).await;
         let shop = Shop::open().await;
         let first = shop.fail("order-1", "cup", "out of stock").await;
         shop.fail("order-2", "cup", "out of stock").await;
@@ -43,7 +44,8 @@ async fn back_ticks_no_other_record() {
 #[tokio::test]
 #[cfg_attr(not(feature = "server-tests"), ignore = "needs Chromium")]
 async fn back_does_not_pass_an_old_edit_as_a_new_one() {
-    for browser in [Browser::start().await, Browser::without_page_cache().await] {
+    for has_cache in [true, false] {
+        let browser = Browser::with_page_cache(has_cache).await;
         let shop = Shop::open().await;
         let (id, other_tab) = (shop.fail("order-1", "teapot", "out of stock").await, shop.operator().await);
         let (path, payload) =
@@ -92,7 +94,8 @@ async fn an_erasure_asks_again_if_an_event_has_arrived() {
 #[tokio::test]
 #[cfg_attr(not(feature = "server-tests"), ignore = "needs Chromium")]
 async fn a_result_is_shown_once() {
-    for browser in [Browser::start().await, Browser::without_page_cache().await] {
+    for has_cache in [true, false] {
+        let browser = Browser::with_page_cache(has_cache).await;
         let shop = Shop::open().await;
         browser.open(&format!("http://{}/ops/outbox/handlers", shop.operator().await.address)).await;
         browser.click("a", "Pause").await;

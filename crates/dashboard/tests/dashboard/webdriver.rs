@@ -7,6 +7,7 @@ use serde_json::{Value, json};
 use tokio::{
     io::{AsyncBufReadExt, BufReader},
     process::{Child, Command},
+    sync::{Semaphore, SemaphorePermit},
 };
 
 use crate::{
@@ -28,11 +29,15 @@ const FLAGS: [&str; 9] = [
     "--host-resolver-rules=MAP * ~NOTFOUND, EXCLUDE 127.0.0.1",
 ];
 
+/// A dozen browsers would starve the other tests. A test must therefore not hold two.
+static PLACES: Semaphore = Semaphore::const_new(2);
+
 pub(crate) struct Browser {
     driver: Child,
     client: Client,
     session: String,
     profile: TempDir,
+    _place: SemaphorePermit<'static>,
 }
 
 impl Browser {
@@ -41,11 +46,12 @@ impl Browser {
     }
 
     /// Without its cache, the browser goes back by loading a page again and restoring the values of its fields.
-    pub(crate) async fn without_page_cache() -> Self {
-        Self::with(&["--disable-features=BackForwardCache"]).await
+    pub(crate) async fn with_page_cache(has_cache: bool) -> Self {
+        Self::with(if has_cache { &[] } else { &["--disable-features=BackForwardCache"] }).await
     }
 
     async fn with(more_flags: &[&str]) -> Self {
+        let _place = PLACES.acquire().await.unwrap();
         let mut command = Command::new("chromedriver");
         command.arg("--port=0").stdout(Stdio::piped()).process_group(0);
         let mut driver = command.spawn().expect("chromedriver is not on PATH: run `dev/browser install`");
@@ -58,7 +64,8 @@ impl Browser {
         };
         let client =
             Client::new(SocketAddr::from(([127, 0, 0, 1], port))).with("content-type", "application/json");
-        let mut browser = Self { driver, client, session: "/session".into(), profile: TempDir::new() };
+        let mut browser =
+            Self { driver, client, session: "/session".into(), profile: TempDir::new(), _place };
 
         let profile = format!("--user-data-dir={}", browser.profile.0.display());
         let mut flags = [&FLAGS[..], more_flags, &[&profile]].concat();
