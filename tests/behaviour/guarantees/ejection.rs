@@ -20,6 +20,7 @@ async fn hands_over(cluster: Cluster, fault: Fault) -> Cluster {
 }
 
 #[tokio::test(start_paused = true)]
+#[cfg_attr(not(feature = "server-tests"), ignore = "slow without optimization")]
 async fn a_replica_whose_calls_fail_hands_its_keys_over_and_repeats_nothing() {
     for fault in [Fault::Errors, Fault::Unavailable, Fault::Hangs] {
         let cluster = hands_over(Cluster::new(), fault).await;
@@ -31,6 +32,7 @@ async fn a_replica_whose_calls_fail_hands_its_keys_over_and_repeats_nothing() {
 }
 
 #[tokio::test(start_paused = true)]
+#[cfg_attr(not(feature = "server-tests"), ignore = "slow without optimization")]
 async fn a_replica_that_cannot_fetch_settle_or_begin_hands_its_keys_over() {
     hands_over(Cluster::new(), Fault::Fetches).await;
     hands_over(Cluster::transactional(), Fault::LeakedPool).await;
@@ -38,6 +40,7 @@ async fn a_replica_that_cannot_fetch_settle_or_begin_hands_its_keys_over() {
 }
 
 #[tokio::test(start_paused = true)]
+#[cfg_attr(not(feature = "server-tests"), ignore = "slow without optimization")]
 async fn a_destination_that_is_down_for_all_does_not_hide_a_sound_peer() {
     let mut cluster = Cluster::new().with(3).await;
     let key = |number| if number % 5 == 0 { format!("bad-{number}") } else { format!("order-{number}") };
@@ -49,6 +52,7 @@ async fn a_destination_that_is_down_for_all_does_not_hide_a_sound_peer() {
 }
 
 #[tokio::test(start_paused = true)]
+#[cfg_attr(not(feature = "server-tests"), ignore = "slow without optimization")]
 async fn an_outage_of_one_handler_does_not_hide_sound_peers_for_another() {
     for (failing, fault) in [(Some("payments"), Fault::None), (None, Fault::Fetches)] {
         let mut cluster = Cluster::new();
@@ -78,11 +82,13 @@ async fn an_outage_of_one_handler_does_not_hide_sound_peers_for_another() {
 }
 
 #[tokio::test(start_paused = true)]
+#[cfg_attr(not(feature = "server-tests"), ignore = "slow without optimization")]
 async fn a_rare_success_does_not_keep_a_sick_replica() {
     assert!(hands_over(Cluster::new(), Fault::MostlyErrors).await.replicas[0].departures() > 0);
 }
 
 #[tokio::test(start_paused = true)]
+#[cfg_attr(not(feature = "server-tests"), ignore = "slow without optimization")]
 async fn earlier_deliveries_do_not_keep_a_busy_replica_whose_calls_hang() {
     let mut cluster = Cluster::new().with(3).await;
     cluster.interval = s(1);
@@ -99,6 +105,7 @@ async fn earlier_deliveries_do_not_keep_a_busy_replica_whose_calls_hang() {
 }
 
 #[tokio::test(start_paused = true)]
+#[cfg_attr(not(feature = "server-tests"), ignore = "slow without optimization")]
 async fn the_slow_failures_of_a_burst_move_nothing() {
     let mut cluster = Cluster::new().with(2).await;
     let partitions = cluster.admin().overview().await.unwrap().partitions;
@@ -141,6 +148,7 @@ fn is_forced(replica: &Replica) -> bool {
 }
 
 #[tokio::test(start_paused = true)]
+#[cfg_attr(not(feature = "server-tests"), ignore = "slow without optimization")]
 async fn an_ejection_for_one_handler_waits_for_the_calls_of_another() {
     let mut cluster = ejected_beside_long_calls().await;
     let waited = until(&mut cluster, |replica| replica.departures() > 0).await;
@@ -151,6 +159,7 @@ async fn an_ejection_for_one_handler_waits_for_the_calls_of_another() {
 }
 
 #[tokio::test(start_paused = true)]
+#[cfg_attr(not(feature = "server-tests"), ignore = "slow without optimization")]
 async fn a_stop_or_database_trouble_keeps_the_limit_of_a_shutdown() {
     let mut cluster = ejected_beside_long_calls().await;
     let (limit, began) = (cluster.config.cluster.graceful_shutdown_timeout, Instant::now());
@@ -164,6 +173,7 @@ async fn a_stop_or_database_trouble_keeps_the_limit_of_a_shutdown() {
 }
 
 #[tokio::test(start_paused = true)]
+#[cfg_attr(not(feature = "server-tests"), ignore = "slow without optimization")]
 async fn a_lock_on_the_lanes_moves_nothing_and_is_reported_only_if_it_lasts() {
     let mut cluster = Cluster::new().with(3).await;
     let is_reported = |replica: &Replica| replica.running.health().state.to_string().contains("locked rows");
@@ -184,6 +194,7 @@ async fn a_lock_on_the_lanes_moves_nothing_and_is_reported_only_if_it_lasts() {
 }
 
 #[tokio::test(start_paused = true)]
+#[cfg_attr(not(feature = "server-tests"), ignore = "slow without optimization")]
 async fn a_sick_replica_of_a_service_with_twenty_keys_leaves() {
     let mut cluster = Cluster::new().with(3).await;
     let partitions = cluster.admin().overview().await.unwrap().partitions;
@@ -198,6 +209,7 @@ async fn a_sick_replica_of_a_service_with_twenty_keys_leaves() {
 }
 
 #[tokio::test(start_paused = true)]
+#[cfg_attr(not(feature = "server-tests"), ignore = "slow without optimization")]
 async fn a_common_outage_and_its_end_move_nothing() {
     move_nothing(&[Fault::Errors, Fault::Fetches]).await;
 }
@@ -223,6 +235,7 @@ async fn move_nothing(faults: &[Fault]) {
 
 /// Too few keys fail on the peers to put them in trouble, so they look sound throughout.
 #[tokio::test(start_paused = true)]
+#[cfg_attr(not(feature = "server-tests"), ignore = "slow without optimization")]
 async fn the_end_of_an_outage_that_only_one_replica_has_noticed_moves_nothing() {
     let mut cluster = Cluster::new().with(3).await;
     let partitions = cluster.admin().overview().await.unwrap().partitions;
@@ -241,6 +254,7 @@ async fn the_end_of_an_outage_that_only_one_replica_has_noticed_moves_nothing() 
 }
 
 #[tokio::test(start_paused = true)]
+#[cfg_attr(not(feature = "server-tests"), ignore = "slow without optimization")]
 async fn rejections_rate_limits_deferrals_and_slowness_are_no_trouble() {
     let mut cluster = Cluster::new().with(2).await;
     for fault in [Fault::PermanentErrors, Fault::Slow, Fault::RateLimited, Fault::Defers] {
@@ -251,6 +265,7 @@ async fn rejections_rate_limits_deferrals_and_slowness_are_no_trouble() {
 }
 
 #[tokio::test(start_paused = true)]
+#[cfg_attr(not(feature = "server-tests"), ignore = "slow without optimization")]
 async fn a_pause_ends_the_trouble_of_its_handler() {
     let mut cluster = Cluster::new().with(2).await;
     cluster.replicas[0].set(Fault::Errors);
@@ -264,6 +279,7 @@ async fn a_pause_ends_the_trouble_of_its_handler() {
 }
 
 #[tokio::test(start_paused = true)]
+#[cfg_attr(not(feature = "server-tests"), ignore = "slow without optimization")]
 async fn three_keys_and_a_sole_replica_move_nothing() {
     let mut cluster = Cluster::new().with(3).await;
     cluster.replicas[0].set(Fault::Unavailable);
@@ -276,6 +292,7 @@ async fn three_keys_and_a_sole_replica_move_nothing() {
 }
 
 #[tokio::test(start_paused = true)]
+#[cfg_attr(not(feature = "server-tests"), ignore = "slow without optimization")]
 async fn a_canary_that_alone_has_a_handler_stays() {
     let mut cluster = Cluster::new().with(2).await;
     cluster.join(&["mailer", "newsletter"]).await;
@@ -285,6 +302,7 @@ async fn a_canary_that_alone_has_a_handler_stays() {
 }
 
 #[tokio::test(start_paused = true)]
+#[cfg_attr(not(feature = "server-tests"), ignore = "slow without optimization")]
 async fn a_peer_that_skips_or_is_outnumbered_takes_nothing_over() {
     for faults in [&[Fault::Errors, Fault::Skips][..], &[Fault::Errors, Fault::Errors, Fault::None]] {
         // Only these handlers get the delivery itself, on which `sends_nothing` works.
@@ -296,6 +314,7 @@ async fn a_peer_that_skips_or_is_outnumbered_takes_nothing_over() {
 }
 
 #[tokio::test(start_paused = true)]
+#[cfg_attr(not(feature = "server-tests"), ignore = "slow without optimization")]
 async fn a_replica_that_was_ejected_counts_as_one_in_trouble() {
     let mut cluster = Cluster::new().with(3).await;
     cluster.replicas[0].set(Fault::NoFiles);

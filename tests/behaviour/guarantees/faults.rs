@@ -144,6 +144,7 @@ async fn a_lost_reply_of_a_handlers_commit_leaves_one_effect() {
 }
 
 #[tokio::test(start_paused = true)]
+#[cfg_attr(not(feature = "server-tests"), ignore = "slow without optimization")]
 async fn an_hour_of_retries_takes_no_time() {
     let mut stage = Paused::new();
     stage.config.delivery.poll_interval = s(10);

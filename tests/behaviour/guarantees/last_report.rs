@@ -68,11 +68,13 @@ async fn it_follows_the_report_in_flight_in_claimed_mode() {
 }
 
 #[tokio::test(start_paused = true)]
+#[cfg_attr(not(feature = "server-tests"), ignore = "slow without optimization")]
 async fn it_follows_the_report_in_flight_after_an_ejection() {
     assert_reports_in_turn(ejected().await).await;
 }
 
 #[tokio::test(start_paused = true)]
+#[cfg_attr(not(feature = "server-tests"), ignore = "slow without optimization")]
 async fn reports_that_hang_delay_a_shutdown_by_two_seconds_at_most() {
     for mut cluster in [working(Mode::Partitioned).await, working(Mode::Claimed).await, ejected().await] {
         until_reporting(&mut cluster, s(600)).await;

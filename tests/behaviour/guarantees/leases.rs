@@ -150,6 +150,7 @@ async fn a_lapse_is_told_even_when_there_is_nothing_to_do() {
 
 /// The instance is silent for the others and alive for itself: it must stop before they take over.
 #[tokio::test(start_paused = true)]
+#[cfg_attr(not(feature = "server-tests"), ignore = "slow without optimization")]
 async fn an_instance_that_cannot_beat_has_stopped_before_it_is_evicted() {
     let stage = Paused::new();
     let (first, second) = (Ledger::default(), Ledger::default());

@@ -51,6 +51,7 @@ async fn eject_first(cluster: &mut Cluster, fault: Fault) {
 }
 
 #[tokio::test(start_paused = true)]
+#[cfg_attr(not(feature = "server-tests"), ignore = "slow without optimization")]
 async fn the_commands_name_a_replica_in_trouble() {
     let mut cluster = Cluster::transactional();
     cluster.config.cluster.auto_eject = false;
@@ -140,6 +141,7 @@ async fn the_backoff_doubles_survives_an_eviction_and_is_reset() {
 }
 
 #[tokio::test(start_paused = true)]
+#[cfg_attr(not(feature = "server-tests"), ignore = "slow without optimization")]
 async fn a_replica_rejoins_only_with_connections_and_keeps_its_row_until_then() {
     for (mut cluster, fault) in
         [(Cluster::new(), Fault::NoFiles), (Cluster::transactional(), Fault::LeakedPool)]
@@ -159,6 +161,7 @@ async fn a_replica_rejoins_only_with_connections_and_keeps_its_row_until_then() 
 }
 
 #[tokio::test(start_paused = true)]
+#[cfg_attr(not(feature = "server-tests"), ignore = "slow without optimization")]
 async fn a_replica_rejoins_early_if_its_peers_leave_or_do_no_better() {
     let mut cluster = after_ejection(Cluster::new(), Fault::Errors).await;
     cluster.replicas.remove(1).running.shutdown().await;
@@ -174,6 +177,7 @@ async fn a_replica_rejoins_early_if_its_peers_leave_or_do_no_better() {
 }
 
 #[tokio::test(start_paused = true)]
+#[cfg_attr(not(feature = "server-tests"), ignore = "slow without optimization")]
 async fn a_shutdown_does_not_wait_and_ends_the_alarm() {
     let mut cluster = after_ejection(Cluster::new(), Fault::Errors).await;
     assert!(has_alarm(&cluster).await);
@@ -259,6 +263,7 @@ fn unended(signals: &crate::recorder::Recorder) -> Vec<&'static str> {
 }
 
 #[tokio::test(start_paused = true)]
+#[cfg_attr(not(feature = "server-tests"), ignore = "slow without optimization")]
 async fn alarms_stalls_and_circuits_end_with_their_session() {
     let cluster = after_ejection(Cluster::new(), Fault::Errors).await;
     assert_eq!(unended(&cluster.replicas[0].signals), ["ejected"]);

@@ -204,6 +204,7 @@ async fn a_paused_member_blocks_only_the_keys_that_have_its_records() {
 }
 
 #[tokio::test(start_paused = true)]
+#[cfg_attr(not(feature = "server-tests"), ignore = "slow without optimization")]
 async fn the_backlog_of_a_member_does_not_postpone_an_older_delayed_event_of_another_key() {
     for is_paused in [true, false] {
         let shop = Shop::default();

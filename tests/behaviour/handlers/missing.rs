@@ -157,6 +157,7 @@ async fn a_delayed_record_that_has_waited_apart_overtakes_no_older_one() {
 }
 
 #[tokio::test(start_paused = true)]
+#[cfg_attr(not(feature = "server-tests"), ignore = "slow without optimization")]
 async fn the_delayed_records_of_a_missing_handler_delay_no_member() {
     let shop = Shop::default();
     let (_, outbox, _running) = start_without(&shop, shop.on::<Refunded>("refund")).await;
@@ -173,6 +174,7 @@ async fn the_delayed_records_of_a_missing_handler_delay_no_member() {
 }
 
 #[tokio::test(start_paused = true)]
+#[cfg_attr(not(feature = "server-tests"), ignore = "slow without optimization")]
 async fn the_due_records_of_a_missing_handler_leave_memory_to_other_groups() {
     let (shop, pool) = (Shop::default(), MemoryPool::new());
     with_refunds(&pool, &shop).build().await.unwrap().publish_handlers().await.unwrap();
@@ -210,6 +212,7 @@ async fn the_failed_record_of_a_removed_handler_blocks_no_member() {
 }
 
 #[tokio::test(start_paused = true)]
+#[cfg_attr(not(feature = "server-tests"), ignore = "slow without optimization")]
 async fn a_member_is_not_overtaken_while_a_canary_has_it() {
     for is_first_member in [false, true] {
         let (shop, pool) = (Shop::default(), MemoryPool::new());
@@ -278,6 +281,7 @@ async fn a_stop_of_all_workers_loses_no_order() {
 }
 
 #[tokio::test(start_paused = true)]
+#[cfg_attr(not(feature = "server-tests"), ignore = "slow without optimization")]
 async fn only_the_records_of_a_dropped_type_wait_apart() {
     let (shop, pool) = (Shop::default(), MemoryPool::new());
     let wider =

@@ -215,6 +215,7 @@ pub(crate) async fn a_repair_or_purge_that_times_out_shrinks<T: Slow>(stage: &St
 
 /// The retries of 400 keys are due again long before all of them have been made.
 #[tokio::test(start_paused = true)]
+#[cfg_attr(not(feature = "server-tests"), ignore = "slow without optimization")]
 async fn endless_retries_starve_neither_each_other_nor_new_records() {
     endless_retries(keylane::Mode::Partitioned).await;
     endless_retries(keylane::Mode::Claimed).await;

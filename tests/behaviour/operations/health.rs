@@ -90,6 +90,7 @@ async fn workers_that_died_are_not_live() {
 }
 
 #[tokio::test(start_paused = true)]
+#[cfg_attr(not(feature = "server-tests"), ignore = "slow without optimization")]
 async fn health_has_no_error_text_when_it_is_serialized_or_displayed() {
     let stage = Paused::new();
     let error = || HandlerError::new("GET https://mail.example/?api_key=hunter2").uncounted(s(5));

@@ -43,6 +43,7 @@ async fn probes_keep_their_pace_when_few_keys_have_long_backlogs() {
 }
 
 #[tokio::test(start_paused = true)]
+#[cfg_attr(not(feature = "server-tests"), ignore = "slow without optimization")]
 async fn an_outage_fails_nothing_at_any_traffic_with_any_replicas() {
     for mode in MODES {
         for (replicas, events, interval) in [(1, 14, 3), (3, 42, 1), (8, 42, 1), (2, 3, 60)] {

@@ -62,6 +62,7 @@ fn from_toml(text: &str) -> Config {
 }
 
 #[tokio::test(start_paused = true)]
+#[cfg_attr(not(feature = "server-tests"), ignore = "slow without optimization")]
 async fn keys_recover_from_an_outage_without_an_operator() {
     let unordered = from_toml("delivery.stop_on_first_failure = false");
     let written_and_read = from_toml(&toml::to_string(&Config::default()).unwrap());
@@ -81,6 +82,7 @@ async fn keys_recover_from_an_outage_without_an_operator() {
 }
 
 #[tokio::test(start_paused = true)]
+#[cfg_attr(not(feature = "server-tests"), ignore = "slow without optimization")]
 async fn a_bad_record_raises_a_warning_at_once_and_fails_at_max_unavailable() {
     for mode in MODES {
         let ((log, _guard), ledger) = (Log::begin(), Ledger::default());
@@ -187,6 +189,7 @@ fn slow_to_refuse(ledger: &Ledger, id: &str, takes: Duration) -> Registration {
 }
 
 #[tokio::test(start_paused = true)]
+#[cfg_attr(not(feature = "server-tests"), ignore = "slow without optimization")]
 async fn late_retries_do_not_delay_sound_records() {
     type Handlers = fn(&Ledger) -> Vec<Registration>;
     let cases: [(&str, u32, Handlers); 3] = [
@@ -235,6 +238,7 @@ impl BatchHandler for BulkApi {
 }
 
 #[tokio::test(start_paused = true)]
+#[cfg_attr(not(feature = "server-tests"), ignore = "slow without optimization")]
 async fn the_late_retries_of_a_batch_count_as_one_call_of_its_rate() {
     let handler = Registration::mixed_batch("index", 100, BulkApi(Instant::now() + s(60)));
     let service = Service::start(Config::default(), [handler.rate(Rate::per_second(5))]).await;
@@ -259,6 +263,7 @@ impl BatchHandler for Unreachable {
 }
 
 #[tokio::test(start_paused = true)]
+#[cfg_attr(not(feature = "server-tests"), ignore = "slow without optimization")]
 async fn a_batch_that_fails_as_a_whole_takes_a_quarter_of_its_rate() {
     let calls = Arc::new(AtomicU32::new(0));
     let handler = Registration::mixed_batch("index", 100, Unreachable(Arc::clone(&calls)));
@@ -299,6 +304,7 @@ async fn failing_slowly(config: Config, ledger: &Ledger) -> (Service, Arc<Atomic
 }
 
 #[tokio::test(start_paused = true)]
+#[cfg_attr(not(feature = "server-tests"), ignore = "slow without optimization")]
 async fn retrying_all_includes_slow_retries_and_discarding_all_does_not() {
     for config in [Config::default(), Config::default().mode(Mode::Claimed)] {
         let ledger = Ledger::default();
@@ -316,6 +322,7 @@ async fn retrying_all_includes_slow_retries_and_discarding_all_does_not() {
 }
 
 #[tokio::test(start_paused = true)]
+#[cfg_attr(not(feature = "server-tests"), ignore = "slow without optimization")]
 async fn settled_reports_a_key_behind_slow_retries_at_once() {
     let (service, _) = failing_slowly(Config::default(), &Ledger::default()).await;
     let began = Instant::now();

@@ -61,6 +61,7 @@ pub(crate) async fn the_wait_of_a_claimed_record_survives_restarts<T: User>(stag
 
 /// With many keys the circuit opens, and most records are not called before the limit.
 #[tokio::test(start_paused = true)]
+#[cfg_attr(not(feature = "server-tests"), ignore = "slow without optimization")]
 async fn records_end_on_time_unless_a_young_circuit_holds_them_back() {
     let cases = [(1, 8, 6, false), (9, 8, 6, false), (600, 120, 500, false), (60, 120, 50, true)];
     for mode in MODES {
@@ -85,6 +86,7 @@ async fn records_end_on_time_unless_a_young_circuit_holds_them_back() {
 }
 
 #[tokio::test(start_paused = true)]
+#[cfg_attr(not(feature = "server-tests"), ignore = "slow without optimization")]
 async fn with_frequent_deploys_a_backlog_ends_at_the_pace_of_probes() {
     for mode in MODES {
         let ledger = Ledger::default();
@@ -183,6 +185,7 @@ async fn a_listed_schedule_keeps_the_delay_that_the_target_asks_for() {
 }
 
 #[tokio::test(start_paused = true)]
+#[cfg_attr(not(feature = "server-tests"), ignore = "slow without optimization")]
 async fn the_alarm_ends_within_a_minute_of_its_last_record() {
     for case @ (keys, is_named) in [(2, false), (30, false), (2, true), (30, true)] {
         let ledger = Ledger::default();

@@ -51,6 +51,7 @@ async fn a_target_that_serves_a_quarter_or_less_fails_no_record() {
 }
 
 #[tokio::test(start_paused = true)]
+#[cfg_attr(not(feature = "server-tests"), ignore = "slow without optimization")]
 async fn a_target_that_serves_half_fails_at_most_one_percent() {
     for traffic in TRAFFIC {
         let failed = failed(Mode::Partitioned, traffic, |_, dice| dice.bool()).await;

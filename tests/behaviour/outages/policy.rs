@@ -11,6 +11,7 @@ use crate::{
 };
 
 #[tokio::test(start_paused = true)]
+#[cfg_attr(not(feature = "server-tests"), ignore = "slow without optimization")]
 async fn a_policy_inherits_the_limit_unless_it_sets_one() {
     let read = |json| serde_json::from_str::<RetryPolicy>(json).unwrap();
     let mut assigned = RetryPolicy::never();

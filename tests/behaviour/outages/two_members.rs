@@ -109,6 +109,7 @@ async fn wait_of_good_mails(round: u32, oldest: u32, percent: u32) -> Duration {
 }
 
 #[tokio::test(start_paused = true)]
+#[cfg_attr(not(feature = "server-tests"), ignore = "slow without optimization")]
 async fn good_records_among_bad_ones_do_not_wait_for_searches_that_cannot_succeed() {
     let mut waits = Vec::new();
     for round in 0..9 {

@@ -96,6 +96,7 @@ impl Conditions for LateAnswers {
 
 /// Fetches grow only while the database is slower than the handler. The paused clock makes that so on any machine.
 #[tokio::test(start_paused = true)]
+#[cfg_attr(not(feature = "server-tests"), ignore = "slow without optimization")]
 async fn fetches_grow_with_distance_unless_their_size_is_set() {
     for batch_size in [None, Some(1_000)] {
         let (mut stage, ledger) = (Paused::new(), Ledger::default());

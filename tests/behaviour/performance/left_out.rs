@@ -104,6 +104,7 @@ async fn beside(mails: usize, books: Registration, calls: &Arc<Calls>) -> (Pause
 
 /// One scan covers at most 65,536 ids.
 #[tokio::test(start_paused = true)]
+#[cfg_attr(not(feature = "server-tests"), ignore = "slow without optimization")]
 async fn a_retry_does_not_send_the_scan_back_across_a_paused_backlog() {
     let (ledger, calls) = (Ledger::default(), Arc::new(Calls::default()));
     let fails_once =
@@ -133,6 +134,7 @@ async fn a_retry_does_not_send_the_scan_back_across_a_paused_backlog() {
 
 /// The record lies behind more ids than one step of the search covers.
 #[tokio::test(start_paused = true)]
+#[cfg_attr(not(feature = "server-tests"), ignore = "slow without optimization")]
 async fn a_repair_behind_a_paused_backlog_is_found_within_a_poll() {
     let (ledger, calls) = (Ledger::default(), Arc::new(Calls::default()));
     let seen = ledger.clone();

@@ -48,6 +48,7 @@ impl TransactionalHandler<Memory> for Slow {
 /// Runs that wait for their turn hold no partition: a joining instance gets its half once the two running
 /// calls have ended, and no instance is evicted.
 #[tokio::test(start_paused = true)]
+#[cfg_attr(not(feature = "server-tests"), ignore = "slow without optimization")]
 async fn a_transactional_backlog_is_handed_over_at_once() {
     let mut stage = Paused::new();
     stage.config.delivery.handler_timeout = s(10);

@@ -111,6 +111,7 @@ async fn a_handler_that_never_returns_leaves_calls_to_the_others() {
 
 /// Its runs hold several records of each key: they would fill the memory.
 #[tokio::test(start_paused = true)]
+#[cfg_attr(not(feature = "server-tests"), ignore = "slow without optimization")]
 async fn a_handler_that_never_returns_leaves_memory_to_the_others() {
     for mode in [Mode::Partitioned, Mode::Claimed] {
         others_go_on(mode, LONG_QUEUES, [single("stuck")], keeper).await;

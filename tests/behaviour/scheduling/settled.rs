@@ -169,6 +169,7 @@ impl Conditions for Calls {
 
 /// More keys wait than one query takes, and the waiter that runs the first query gives up during it.
 #[tokio::test(start_paused = true)]
+#[cfg_attr(not(feature = "server-tests"), ignore = "slow without optimization")]
 async fn waiters_share_their_queries() {
     let (stage, ledger, calls) = (Paused::new(), Ledger::default(), Arc::new(Calls::default()));
     let (worker, events) = (stage.outbox([ledger.keeper("projection")]).await, dealt(1_500, 1));

@@ -69,6 +69,7 @@ pub(crate) async fn events_that_are_made_due_keep_their_order<T: User>(stage: &S
 }
 
 #[tokio::test(start_paused = true)]
+#[cfg_attr(not(feature = "server-tests"), ignore = "slow without optimization")]
 async fn a_rate_is_ignored_only_while_running_until_idle() {
     for mode in [Mode::Partitioned, Mode::Claimed] {
         let (mut stage, ledger) = (Stage::<MemoryTarget>::open().await.unwrap(), Ledger::default());
@@ -87,6 +88,7 @@ async fn a_rate_is_ignored_only_while_running_until_idle() {
 }
 
 #[tokio::test(start_paused = true)]
+#[cfg_attr(not(feature = "server-tests"), ignore = "slow without optimization")]
 async fn endless_deferrals_are_named_in_the_error() {
     let stage = Stage::<MemoryTarget>::open().await.unwrap();
     let outbox =

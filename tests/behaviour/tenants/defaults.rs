@@ -54,6 +54,7 @@ async fn importing(handlers: Handlers, each: u32, padding: usize, tenants: &[&st
 }
 
 #[tokio::test(start_paused = true)]
+#[cfg_attr(not(feature = "server-tests"), ignore = "slow without optimization")]
 async fn a_quiet_event_waits_for_at_most_three_calls() {
     let mut waits = Vec::new();
     for (case, handlers, each, padding) in CASES {
@@ -80,6 +81,7 @@ async fn a_quiet_event_waits_for_at_most_three_calls() {
 }
 
 #[tokio::test(start_paused = true)]
+#[cfg_attr(not(feature = "server-tests"), ignore = "slow without optimization")]
 async fn a_second_backlog_gets_two_fifths_of_the_calls() {
     let mut shares = Vec::new();
     for (case, handlers, each, padding) in CASES {

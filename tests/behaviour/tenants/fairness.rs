@@ -32,6 +32,7 @@ fn assert_prompt(wait: Option<Duration>, case: &str) {
 }
 
 #[tokio::test(start_paused = true)]
+#[cfg_attr(not(feature = "server-tests"), ignore = "slow without optimization")]
 async fn quiet_tenants_pass_a_backlog_of_a_handler_in_any_form() {
     let cases: [(&str, Handlers, &str, u32); 12] = [
         ("plain", plain, "big/", 3_000),
@@ -68,6 +69,7 @@ async fn quiet_tenants_pass_a_backlog_of_a_handler_in_any_form() {
 }
 
 #[tokio::test(start_paused = true)]
+#[cfg_attr(not(feature = "server-tests"), ignore = "slow without optimization")]
 async fn quiet_tenants_pass_backlogs_of_large_payloads() {
     let mut config = config();
     config.delivery.max_in_flight_bytes = 256 << 10;
@@ -124,6 +126,7 @@ async fn only_a_named_tenant_leaves_calls_free_and_only_from_a_concurrency_of_fo
 }
 
 #[tokio::test(start_paused = true)]
+#[cfg_attr(not(feature = "server-tests"), ignore = "slow without optimization")]
 async fn two_backlogs_share_the_time_of_their_handler() {
     // Two tenants get seven of the eight calls. One key gets one.
     for (keys, handlers, least) in
@@ -143,6 +146,7 @@ async fn two_backlogs_share_the_time_of_their_handler() {
 }
 
 #[tokio::test(start_paused = true)]
+#[cfg_attr(not(feature = "server-tests"), ignore = "slow without optimization")]
 async fn slow_calls_earn_a_tenant_no_more_time() {
     let service = Service::new(config(), plain).await;
     service.schedule(MAIL, &backlog("slow/", 2_000, 1)).await;
@@ -156,6 +160,7 @@ async fn slow_calls_earn_a_tenant_no_more_time() {
 }
 
 #[tokio::test(start_paused = true)]
+#[cfg_attr(not(feature = "server-tests"), ignore = "slow without optimization")]
 async fn another_handler_does_not_wait_for_thousands_of_tenants() {
     for (tenants, each) in [(3_000, 1), (100, 30)] {
         for group in [None, Some("all")] {
@@ -177,6 +182,7 @@ async fn another_handler_does_not_wait_for_thousands_of_tenants() {
 }
 
 #[tokio::test(start_paused = true)]
+#[cfg_attr(not(feature = "server-tests"), ignore = "slow without optimization")]
 async fn under_steady_overload_by_new_tenants_the_oldest_records_are_still_delivered() {
     let service = Service::new(config(), plain).await;
     service
@@ -236,6 +242,7 @@ async fn quiet_tenants_pass_again_after_a_pause() {
 }
 
 #[tokio::test(start_paused = true)]
+#[cfg_attr(not(feature = "server-tests"), ignore = "slow without optimization")]
 async fn quiet_tenants_pass_a_backlog_that_keeps_failing() {
     for (handlers, has_breaker) in [(plain as Handlers, false), (plain, true), (in_a_group, true)] {
         let mut config = config();
@@ -262,6 +269,7 @@ async fn a_delayed_event_from_before_a_backlog_passes_it_and_so_do_the_later_eve
 }
 
 #[tokio::test(start_paused = true)]
+#[cfg_attr(not(feature = "server-tests"), ignore = "slow without optimization")]
 async fn older_delayed_events_pass_a_backlog_of_delayed_events() {
     let service = Service::new(config(), plain).await;
     service.schedule_with(MAIL, &backlog("quiet/", 8, 1), ScheduleOptions::default().after(s(5))).await;
@@ -272,6 +280,7 @@ async fn older_delayed_events_pass_a_backlog_of_delayed_events() {
 }
 
 #[tokio::test(start_paused = true)]
+#[cfg_attr(not(feature = "server-tests"), ignore = "slow without optimization")]
 async fn new_events_and_retries_pass_a_backlog_of_delayed_events() {
     let service = Service::new(config(), plain).await;
     service.schedule_with(MAIL, &backlog("slow/", 5_000, 1), ScheduleOptions::default().after(s(1))).await;

@@ -136,6 +136,7 @@ pub(crate) async fn a_waiting_record_is_explained_raises_no_alarm_and_can_be_rep
 }
 
 #[tokio::test(start_paused = true)]
+#[cfg_attr(not(feature = "server-tests"), ignore = "slow without optimization")]
 async fn a_backlog_uses_its_limit_and_no_more() {
     let layouts =
         [(Mode::Partitioned, 1), (Mode::Partitioned, 4), (Mode::Partitioned, 8), (Mode::Claimed, 4)];
@@ -157,6 +158,7 @@ async fn a_backlog_uses_its_limit_and_no_more() {
 }
 
 #[tokio::test(start_paused = true)]
+#[cfg_attr(not(feature = "server-tests"), ignore = "slow without optimization")]
 async fn throttled_and_dead_accounts_do_not_delay_a_quiet_one() {
     for mode in MODES {
         let shop = Shop::new(2);
@@ -219,6 +221,7 @@ impl Conditions for DistantRates {
 
 /// The accounts need four times as many reservations as the connection has round trips.
 #[tokio::test(start_paused = true)]
+#[cfg_attr(not(feature = "server-tests"), ignore = "slow without optimization")]
 async fn many_accounts_and_a_shared_rate_reach_their_limits_over_one_connection() {
     let (shop, charges) = (Shop::new(2), Ledger::default());
     let mut stage = Paused { config: Config::default(), ..Paused::new() };
@@ -271,6 +274,7 @@ async fn handlers_share_an_account_and_downtime_saves_no_turns() {
 
 /// A deferred record repeats its lookup, which takes longer than a turn stays valid.
 #[tokio::test(start_paused = true)]
+#[cfg_attr(not(feature = "server-tests"), ignore = "slow without optimization")]
 async fn a_slow_lookup_does_not_make_records_miss_their_turns() {
     // The limit and its period, the lookup, the concurrency and the accounts. With few calls or many accounts, few may sleep.
     for case in [(2, 1, 100, 2, 1), (1, 2, 700, 256, 1), (1, 1, 100, 256, 100)] {
@@ -296,6 +300,7 @@ async fn a_slow_lookup_does_not_make_records_miss_their_turns() {
 }
 
 #[tokio::test(start_paused = true)]
+#[cfg_attr(not(feature = "server-tests"), ignore = "slow without optimization")]
 async fn restarts_do_not_starve_a_slow_account() {
     let shop = Shop { period: s(600), ..Shop::new(1) };
     let mut fleet = shop.fleet(Mode::Partitioned, 1).await;

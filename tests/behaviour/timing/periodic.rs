@@ -104,6 +104,7 @@ pub(crate) async fn one_tick_covers_a_stop_of_all<T: User>(stage: &Stage<T>) {
 }
 
 #[tokio::test(start_paused = true)]
+#[cfg_attr(not(feature = "server-tests"), ignore = "slow without optimization")]
 async fn ticks_are_called_at_once_through_kills_deploys_and_lost_replies() {
     for mode in MODES {
         let (stage, ledger, mut replicas) = (with_defaults(mode), Ledger::default(), Vec::new());

@@ -146,6 +146,7 @@ pub(crate) async fn reservations_of_a_clock_that_was_ahead_are_dropped<T: User>(
 }
 
 #[tokio::test(start_paused = true)]
+#[cfg_attr(not(feature = "server-tests"), ignore = "slow without optimization")]
 async fn a_longer_period_allows_a_burst_and_keeps_its_limit() {
     for (mode, replicas) in [(Mode::Partitioned, 1), (Mode::Partitioned, 4), (Mode::Claimed, 4)] {
         let ledger = Ledger::default();
@@ -220,6 +221,7 @@ async fn explain_names_the_rate_that_a_record_waits_for() {
 }
 
 #[tokio::test(start_paused = true)]
+#[cfg_attr(not(feature = "server-tests"), ignore = "slow without optimization")]
 async fn a_backlog_uses_the_limit_and_never_exceeds_it() {
     for mode in MODES {
         for (replicas, limit, seconds) in
@@ -245,6 +247,7 @@ async fn a_backlog_uses_the_limit_and_never_exceeds_it() {
 }
 
 #[tokio::test(start_paused = true)]
+#[cfg_attr(not(feature = "server-tests"), ignore = "slow without optimization")]
 async fn the_limit_holds_through_a_deploy_a_kill_and_an_outage_of_its_row() {
     for mode in MODES {
         let (ledger, began) = (Ledger::default(), Instant::now());
@@ -288,6 +291,7 @@ async fn handlers_of_one_name_take_turns_and_leave_others_alone() {
 }
 
 #[tokio::test(start_paused = true)]
+#[cfg_attr(not(feature = "server-tests"), ignore = "slow without optimization")]
 async fn one_busy_key_gets_what_slow_keys_on_other_replicas_leave() {
     let ledger = Ledger::default();
     let handlers = || {
