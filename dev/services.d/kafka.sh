@@ -39,8 +39,8 @@ kafka_certificate() {
   cat "$D/key.pem" "$D/certificate.pem" >"$D/keystore.pem"
 }
 
-# As by default, a producer creates the topics that it asks for; a test of a missing topic must prevent that. The short session lets
-# a killed broker come back in 5 s instead of 13; it waits for the end of its own dead session. The listener with
+# As by default, a producer creates the topics that it asks for; a test of a missing topic must prevent that.
+# The short session lets a killed broker come back in 5 s instead of 13; it waits for the end of its own dead session. The listener with
 # TLS and passwords knows two users; one of them has no rights.
 kafka_settings() {
   local controller secure
