@@ -3,7 +3,7 @@
 use std::{cell::Cell, collections::HashSet, path::Path, time::Duration};
 
 use futures::future::try_join_all;
-use keylane::{Outbox, ScheduleError, Scheduled, TransactionError, sqlx};
+use keylane::{Outbox, ScheduleError, Scheduled, TransactionError, database::ErrorClass, sqlx};
 use keylane_checker::{Journal, What};
 use tokio::time::{Instant, sleep};
 use uuid::Uuid;
@@ -81,7 +81,12 @@ impl<DB: Place> Stage<DB> {
             let mut fits = |flight: &&Flight| flight.row <= due && aircraft.insert(flight.aircraft());
             let batch = Vec::from_iter(std::iter::from_fn(|| waiting.next_if(&mut fits)));
             if !batch.is_empty() {
-                self.depart(&batch).await?;
+                while let Err(error) = self.depart(&batch).await {
+                    // On an overloaded machine, the replicas can keep SQLite's write lock beyond the busy timeout.
+                    if !matches!(&error, TransactionError::Begin(cause) if cause.class == ErrorClass::Retry) {
+                        return Err(error);
+                    }
+                }
                 self.scheduled.set(self.scheduled.get() + batch.len());
             }
         }
