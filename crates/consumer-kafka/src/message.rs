@@ -48,6 +48,8 @@ pub struct Message {
     pub(crate) attempts: Option<Attempts>,
     /// Whether its dead letter has been sent.
     is_dead: AtomicBool,
+    /// Whether its handler lists the types that it takes.
+    is_of_listed_type: AtomicBool,
 }
 
 /// Whether a message is with the handler of its event. That is in doubt only in a dead-letter topic.
@@ -130,6 +132,7 @@ impl Message {
             reader: Reader::Owner,
             attempts: None,
             is_dead: AtomicBool::new(false),
+            is_of_listed_type: AtomicBool::new(false),
             raw: OwnedMessage::new(None, None, String::new(), rdkafka::Timestamp::NotAvailable, 0, 0, None),
         };
         let headers = || headers_of(&raw).filter_map(|header| Some((header.key, header.value?)));
@@ -239,6 +242,16 @@ impl Message {
 
     pub(crate) fn set_dead(&self) {
         self.is_dead.store(true, Relaxed);
+    }
+
+    pub(crate) fn is_of_listed_type(&self) -> bool {
+        self.is_of_listed_type.load(Relaxed)
+    }
+
+    /// `#[message_handler]` calls it too, because a user's test passes a message to the handler without a consumer.
+    #[doc(hidden)]
+    pub fn set_of_listed_type(&self) {
+        self.is_of_listed_type.store(true, Relaxed);
     }
 
     pub(crate) fn begin_call(&self) {

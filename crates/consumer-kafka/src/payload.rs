@@ -17,12 +17,14 @@ impl Message {
     /// has an older version. A media type other than the codec's is read as JSON.
     ///
     /// # Errors
-    /// A permanent error if the payload does not fit, or the message is a tombstone. If the payload has a later or unknown
-    /// version, the error instead blocks the message's key until the consumer is upgraded.
+    /// A permanent error if the payload does not fit, the message is a tombstone, or it names another type than that of `E` and
+    /// its handler lists no types. If the payload has a later, unknown or unreadable version, the error instead blocks the
+    /// message's key until the consumer is upgraded.
     pub fn decode<E: OutboxEvent>(&self) -> Result<E, HandlerError> {
         if self.is_tombstone() {
             return Err(tombstone_error());
         }
+        self.check_type(E::RECORD_TYPE)?;
         let content_type = match self.media_type() {
             Some(content_type) => content_type,
             None if E::VERSION <= 1 => JSON,
@@ -34,7 +36,7 @@ impl Message {
                 )));
             }
         };
-        let version = version_of(content_type);
+        let version = readable_version(content_type)?;
         let decode_as = |media: &str| decode(&format!("{media}; version={version}"), self.payload());
         let decoded = match decode_as(content_type.split(';').next().unwrap_or_default().trim()) {
             Err(DecodeError::ContentType { .. }) => decode_as(JSON),
@@ -46,9 +48,21 @@ impl Message {
         })
     }
 
+    /// Events of other types can have the same fields, so only a handler that has asked for them may read them as this one.
+    fn check_type(&self, wanted: &str) -> Result<(), HandlerError> {
+        match self.record_type().filter(|named| *named != wanted && !self.is_of_listed_type()) {
+            Some(named) => Err(HandlerError::permanent(format!(
+                "the message has the type {named:?}, but the handler reads {wanted:?}: list the types that it takes, as in \
+                 types({wanted:?})"
+            ))
+            .class("decode")),
+            None => Ok(()),
+        }
+    }
+
     /// Fails if a type that declares no version could misread the payload.
     pub(crate) fn check_first_version(&self) -> Result<(), HandlerError> {
-        match self.media_type().map_or(1, version_of) {
+        match self.media_type().map_or(Ok(1), readable_version)? {
             1 => Ok(()),
             version => Err(wait_for_upgrade(format!(
                 "the payload has version {version} of the event, but the handler reads version 1: derive OutboxEvent \
@@ -62,6 +76,15 @@ impl Message {
         let header = || self.headers().iter().find(|(name, _)| name.eq_ignore_ascii_case("content-type"));
         self.content_type().or_else(|| Some(header()?.1.as_str()))
     }
+}
+
+fn readable_version(content_type: &str) -> Result<u32, HandlerError> {
+    version_of(content_type).ok_or_else(|| {
+        wait_for_upgrade(format!(
+            "the version in the content-type {content_type:?} is not a whole number from 1: to read such messages, take a \
+             &Message and parse its payload"
+        ))
+    })
 }
 
 fn wait_for_upgrade(problem: String) -> HandlerError {

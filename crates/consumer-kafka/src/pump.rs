@@ -226,6 +226,9 @@ impl Pump {
         let Some((handler, reader)) = route::select(routes, &message, &self.config.group) else {
             return self.skip(&place, &message);
         };
+        if self.handlers[handler].route.types.patterns().is_some() {
+            message.set_of_listed_type();
+        }
         self.number += 1;
         (message.number, message.handler, message.reader) = (self.number.cast_signed(), handler, reader);
         let (hash, size) = (message.raw_key().map_or(self.number, xxh3_64), message.size());

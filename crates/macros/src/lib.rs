@@ -168,7 +168,7 @@ pub fn outbox_fallback_handler(
 /// | --- | --- |
 /// | `topic = "…"` | Needed. The topic. |
 /// | `group = "…"` | The consumer group. A consumer of another group refuses the handler. |
-/// | `types("…", …)` | The event types, in which `*` matches any text. Default: all. |
+/// | `types("…", …)` | The event types, in which `*` matches any text. Default: all; an `OutboxEvent` then refuses messages that name another type. |
 /// | `crate = path` | The path of `keylane_consumer`, if the crate has another name. |
 #[proc_macro_attribute]
 pub fn message_handler(

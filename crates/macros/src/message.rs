@@ -93,6 +93,7 @@ pub(crate) fn expand(attribute: TokenStream, item: TokenStream) -> Result<TokenS
             (&&&Returned::new(error)).into_handler_error()
         }
     };
+    let listed = types.is_some().then(|| quote_spanned!(Span::mixed_site()=> message.set_of_listed_type();));
     let types = types.map(|types| {
         quote! {
             fn record_types(&self) -> #consumer::RecordTypes {
@@ -105,6 +106,7 @@ pub(crate) fn expand(attribute: TokenStream, item: TokenStream) -> Result<TokenS
             #[automatically_derived]
             impl #consumer::MessageHandler for #name {
                 async fn handle(&self, message: &#consumer::Message) -> #result {
+                    #listed
                     #name(#argument).await.map_err(#convert)?;
                     #done
                 }
@@ -118,6 +120,7 @@ pub(crate) fn expand(attribute: TokenStream, item: TokenStream) -> Result<TokenS
                 DB: #consumer::InboxDatabase<Connection = #connection>,
             {
                 async fn handle(&self, tx: &mut #connection, message: &#consumer::Message) -> #result {
+                    #listed
                     #name(tx, #argument).await.map_err(#convert)?;
                     #done
                 }

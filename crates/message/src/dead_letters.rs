@@ -27,7 +27,7 @@ pub trait RoutedSink: Sized + Send + Sync + 'static {
 
     /// Gives the sink's registration its circuit breaker and, if a route has dead letters, its fallback.
     fn complete(self, registration: Registration) -> Registration {
-        let registration = registration.sink(self.routes().shadowed());
+        let registration = registration.sink(self.routes().problems());
         let registration = self.routes().with_circuit_breaker(registration, Self::BINDING);
         if self.routes().has_dead_letters() {
             registration.with_fallback_call(DeadLetters(self))

@@ -55,7 +55,7 @@ pub use echo::mask_request;
 pub use event::Event;
 pub use form::{Binding, Form};
 pub use read::{PACKED_HEADERS, ReadError, Received, TraceContext};
-pub use route::{Message, Route};
+pub use route::{Message, Route, body::BodyVersion};
 pub use routes::{NoMessage, Routes, Selected};
 #[doc(hidden)]
 pub use secret::secret_table;

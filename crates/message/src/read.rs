@@ -10,7 +10,8 @@ use serde_json::value::RawValue;
 use crate::{
     event::trace_id,
     form::Form,
-    write::{CLOUD_EVENTS_JSON, CONTENT_TYPE, PAYLOAD_TYPE, SEQUENCE, TYPE, is_json},
+    version::with_version,
+    write::{CLOUD_EVENTS_JSON, CONTENT_TYPE, PAYLOAD_TYPE, SEQUENCE, TYPE, VERSION, is_json},
 };
 
 /// The header that holds, as a JSON object, the headers for which a message had no room. [`Received`] unpacks it.
@@ -45,7 +46,7 @@ pub struct Received<'a> {
     pub sequence: Option<i64>,
     /// The trace of the event.
     pub trace: TraceContext,
-    /// The media type of the payload.
+    /// The media type of the payload, with the version of its event, wherever the message has that.
     pub content_type: Option<String>,
     /// The other headers, and the attributes of a CloudEvent that have no field here, such as `ce_time`.
     /// Headers that are not text are left out.
@@ -312,7 +313,10 @@ fn event(
     received.sequence = attribute("sequence").and_then(|number| number.parse().ok());
     received.trace.traceparent = attribute("traceparent");
     received.trace.tracestate = attribute("tracestate");
-    received.content_type = content_type;
+    received.content_type = match attribute(VERSION) {
+        Some(version) => Some(with_version(content_type.as_deref().unwrap_or("application/json"), version)),
+        None => content_type,
+    };
     Ok(())
 }
 

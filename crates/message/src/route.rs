@@ -1,7 +1,8 @@
 //! Routes: the target and the form of each record's message. Pure functions of the record.
 
+pub(crate) mod body;
 mod check;
-pub(crate) mod content;
+mod content;
 mod destination;
 mod failures;
 mod secrecy;
@@ -10,7 +11,7 @@ use std::{borrow::Cow, collections::BTreeMap, fmt, sync::Arc};
 
 use keylane::{Failure, HandlerError, Record, RecordTypes, RetryPolicy};
 
-use self::content::{Body, Condition};
+use self::{body::Body, content::Condition};
 use crate::{
     breaker::Choice,
     cause::Cause,

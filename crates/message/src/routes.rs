@@ -30,7 +30,7 @@ pub struct Routes {
     names_destinations: bool,
 }
 
-/// Why a record has no message. It should fail permanently.
+/// Why a record has no message. It should fail permanently, unless it [is undecodable](Self::undecodable).
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
 pub enum NoMessage {
@@ -40,6 +40,16 @@ pub enum NoMessage {
     /// The function of [`Route::body`] has failed with this error.
     #[error("the route cannot map the payload: {0}")]
     Body(String),
+    /// The route maps a payload that this build cannot decode.
+    #[error("the route cannot decode the payload: {0}")]
+    Undecodable(String),
+}
+
+impl NoMessage {
+    /// The error that makes the record wait for another build, if that could send it.
+    pub fn undecodable(&self) -> Option<HandlerError> {
+        matches!(self, Self::Undecodable(_)).then(|| keylane::inner::undecodable(self.to_string()))
+    }
 }
 
 /// A record with its route and its mapped payload.
@@ -49,7 +59,7 @@ pub struct Selected<'a> {
     /// The position of the route in its sink, from 0.
     pub position: usize,
     record: &'a Record,
-    mapped: Option<crate::route::content::Mapped>,
+    mapped: Option<crate::route::body::Mapped>,
 }
 
 impl Selected<'_> {
@@ -78,7 +88,7 @@ impl Routes {
     pub fn select<'a>(&'a self, record: &'a Record) -> Result<Option<Selected<'a>>, NoMessage> {
         match self.routes.iter().enumerate().find(|(_, route)| route.accepts(record)) {
             Some((position, route)) => {
-                let mapped = route.mapped(record).map_err(NoMessage::Body)?;
+                let mapped = route.mapped(record)?;
                 Ok(Some(Selected { route, position, record, mapped }))
             }
             None if self.is_meant_for(record) => {
@@ -94,8 +104,8 @@ impl Routes {
         self.skip_unrouted || self.routes.iter().any(|route| route.takes(&record.delivery.record_type))
     }
 
-    /// The problem of each route that can never get a record.
-    pub(crate) fn shadowed(&self) -> Vec<String> {
+    /// The problem of each route that can never get a record, or cannot map it.
+    pub(crate) fn problems(&self) -> Vec<String> {
         let shadowed =
             self.routes.iter().enumerate().filter(|(at, route)| route.is_shadowed_by(&self.routes[..*at]));
         let problem = |(at, _)| {
@@ -105,7 +115,12 @@ impl Routes {
                 at + 1
             )
         };
-        shadowed.map(problem).collect()
+        let of_bodies = self
+            .routes
+            .iter()
+            .zip(1..)
+            .filter_map(|(route, at)| Some(format!("route {at} {}", route.body_problem()?)));
+        shadowed.map(problem).chain(of_bodies).collect()
     }
 
     /// The route of a record. `None` if no route accepts it.

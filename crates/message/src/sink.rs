@@ -121,9 +121,19 @@ impl<S: Sink> Routed<S> {
     pub fn body(
         self,
         content_type: impl Into<String>,
+        version: crate::BodyVersion,
         map: impl Fn(&Record) -> Result<Vec<u8>, Box<dyn Error + Send + Sync>> + Send + Sync + 'static,
     ) -> Self {
-        self.with(|route| route.body(content_type, map))
+        self.with(|route| route.body(content_type, version, map))
+    }
+
+    /// Like [`Route::event_body`].
+    pub fn event_body<E: keylane::OutboxEvent>(
+        self,
+        content_type: impl Into<String>,
+        map: impl Fn(E) -> Result<Vec<u8>, Box<dyn Error + Send + Sync>> + Send + Sync + 'static,
+    ) -> Self {
+        self.with(|route| route.event_body(content_type, map))
     }
 
     /// Like [`Route::form`].

@@ -1,34 +1,35 @@
 //! The version of an event, which its media type carries.
 
-/// The version in a media type such as `application/json; version=2`. Without one, it is 1.
-pub fn version_of(content_type: &str) -> u32 {
-    let mut parameters = content_type.split(';').skip(1);
-    let version = parameters.find_map(|parameter| parameter.trim().strip_prefix("version=")?.parse().ok());
-    version.unwrap_or(1).max(1)
-}
+use std::num::NonZeroU32;
 
-/// The media type of a mapped body. It gets the version of the `stored` one unless it names its own.
-pub(crate) fn of_mapped(given: &str, stored: &str) -> String {
-    let names_version = given.split(';').skip(1).any(|parameter| parameter.trim().starts_with("version="));
-    match version_of(stored) {
-        version @ 2.. if !names_version => format!("{given}; version={version}"),
-        _ => given.to_owned(),
+use mediatype::{MediaType, Name, WriteParams};
+
+const PARAMETER: Name<'_> = Name::new_unchecked("version");
+
+/// The version in a media type such as `application/json; version=2`. Without one, it is 1. `None` if it is unreadable.
+pub fn version_of(content_type: &str) -> Option<u32> {
+    // Most media types have no version, and those need not be well-formed.
+    let name = PARAMETER.as_str().as_bytes();
+    if !content_type.as_bytes().windows(name.len()).any(|word| word.eq_ignore_ascii_case(name)) {
+        return Some(1);
+    }
+    let media_type = MediaType::parse(content_type.trim()).ok()?;
+    let mut versions = media_type.params.iter().filter(|(name, _)| *name == PARAMETER);
+    match (versions.next(), versions.next()) {
+        (None, _) => Some(1),
+        (Some((_, value)), None) => value.unquoted_str().parse().ok().map(NonZeroU32::get),
+        _ => None,
     }
 }
 
-#[cfg(test)]
-mod tests {
-    use super::*;
+/// The media type without its version. `None` if it names none.
+pub(crate) fn without_version(content_type: &str) -> Option<String> {
+    let mut media_type = MediaType::parse(content_type.trim()).ok()?;
+    let parameters = media_type.params.len();
+    media_type.remove_params(PARAMETER);
+    (media_type.params.len() < parameters).then(|| media_type.to_string())
+}
 
-    #[test]
-    fn a_mapped_body_has_the_version_of_its_event_unless_it_names_one() {
-        for (given, sent) in [
-            ("a/b", "a/b; version=2"),
-            ("a/b; api-version=7", "a/b; api-version=7; version=2"),
-            ("a/b; version=1", "a/b; version=1"),
-        ] {
-            assert_eq!(of_mapped(given, "application/json; version=2"), sent);
-            assert_eq!(of_mapped(given, "application/json"), given);
-        }
-    }
+pub(crate) fn with_version(content_type: &str, version: impl std::fmt::Display) -> String {
+    format!("{content_type}; {PARAMETER}={version}")
 }

@@ -3,6 +3,7 @@
 use std::borrow::Cow;
 
 use base64::{Engine, prelude::BASE64_STANDARD};
+use mediatype::{MediaType, names};
 use percent_encoding::{AsciiSet, CONTROLS, utf8_percent_encode};
 use serde::Serialize;
 use serde_json::value::RawValue;
@@ -11,7 +12,7 @@ use crate::{
     escape,
     event::Event,
     form::{Binding, Form},
-    version::version_of,
+    version::{version_of, without_version},
 };
 
 /// The headers of a message, in their order.
@@ -25,6 +26,8 @@ pub(crate) const SEQUENCE: &str = "keylane-sequence";
 /// The media type of the payload in an envelope. A message with this header is a `BaseEvent`.
 pub(crate) const PAYLOAD_TYPE: &str = "keylane-payload-type";
 pub(crate) const CONTENT_TYPE: &str = "content-type";
+/// The extension attribute of a CloudEvent that has the version of its event, if the media type does not.
+pub(crate) const VERSION: &str = "keylaneversion";
 
 /// The ASCII characters that the HTTP binding of CloudEvents encodes. It encodes all other characters, too.
 const ENCODED: &AsciiSet = &CONTROLS.add(b' ').add(b'"').add(b'%');
@@ -42,9 +45,9 @@ impl<'a> Event<'a> {
     pub(crate) fn write_form(&self, form: Form, binding: Binding) -> (MessageHeaders<'a>, Cow<'a, [u8]>) {
         let payload = Cow::Borrowed(self.payload);
         let (mut headers, body) = match form {
-            Form::CloudEvents if binding == Binding::Aws => self.structured(),
+            Form::CloudEvents if binding == Binding::Aws => self.structured(binding),
             Form::CloudEvents => (self.attributes(binding), payload),
-            Form::CloudEventsJson => self.structured(),
+            Form::CloudEventsJson => self.structured(binding),
             Form::BaseEvent => self.envelope(),
             Form::Debezium => (self.debezium(), payload),
             Form::Plain if self.needs_label(binding) => {
@@ -62,7 +65,17 @@ impl<'a> Event<'a> {
     /// and the Kafka consumer would not dare to upcast it.
     fn needs_label(&self, binding: Binding) -> bool {
         let has_own = self.headers.keys().any(|name| name.eq_ignore_ascii_case(CONTENT_TYPE));
-        version_of(self.content_type) > 1 || (binding == Binding::Kafka && !has_own)
+        version_of(self.content_type) != Some(1) || (binding == Binding::Kafka && !has_own)
+    }
+
+    /// The media type of a CloudEvent's data, and its attribute [`VERSION`]. A webhook's receiver may parse the data only if
+    /// the media type has no such parameter, as the JavaScript SDK does.
+    fn data_type(&self, binding: Binding) -> (Cow<'a, str>, Option<String>) {
+        let apart = || without_version(self.content_type).zip(version_of(self.content_type));
+        match (binding == Binding::Http).then(apart).flatten() {
+            Some((media_type, version)) => (media_type.into(), Some(version.to_string())),
+            None => (self.content_type.into(), None),
+        }
     }
 
     /// Adds the headers of the event.
@@ -102,15 +115,18 @@ impl<'a> Event<'a> {
             headers.push((names.partitionkey.into(), text(self.key)));
         }
         headers.extend(self.sequence.map(|number| (names.sequence.into(), sequence(number))));
-        headers.push((CONTENT_TYPE.into(), Cow::Borrowed(self.content_type)));
+        let (data_type, version) = self.data_type(binding);
+        headers.push((CONTENT_TYPE.into(), data_type));
+        headers.extend(version.map(|version| (format!("ce-{VERSION}").into(), version.into())));
         for (name, own) in [(names.traceparent, "traceparent"), (names.tracestate, "tracestate")] {
             headers.extend(self.headers.get(own).map(|value| (name.into(), text(value))));
         }
         headers
     }
 
-    fn structured(&self) -> (MessageHeaders<'a>, Cow<'a, [u8]>) {
+    fn structured(&self, binding: Binding) -> (MessageHeaders<'a>, Cow<'a, [u8]>) {
         let (data, data_base64) = self.json_or_base64();
+        let (datacontenttype, keylaneversion) = self.data_type(binding);
         let body = Structured {
             specversion: "1.0",
             id: &self.id,
@@ -118,7 +134,8 @@ impl<'a> Event<'a> {
             r#type: self.record_type,
             partitionkey: self.key,
             sequence: self.sequence.map(sequence),
-            datacontenttype: self.content_type,
+            datacontenttype,
+            keylaneversion,
             traceparent: self.headers.get("traceparent"),
             tracestate: self.headers.get("tracestate"),
             data,
@@ -171,8 +188,8 @@ impl<'a> Event<'a> {
 
 /// Whether a media type is one of JSON.
 pub fn is_json(content_type: &str) -> bool {
-    let essence = content_type.split(';').next().unwrap_or_default().trim().parse::<mime::Mime>();
-    essence.is_ok_and(|media| media.suffix().unwrap_or(media.subtype()) == mime::JSON)
+    let essence = MediaType::parse(content_type.split(';').next().unwrap_or_default().trim());
+    essence.is_ok_and(|media| media.suffix.unwrap_or(media.subty) == names::JSON)
 }
 
 /// Adds a header unless a header of this name exists.
@@ -262,7 +279,9 @@ struct Structured<'a> {
     partitionkey: &'a str,
     #[serde(skip_serializing_if = "Option::is_none")]
     sequence: Option<Cow<'a, str>>,
-    datacontenttype: &'a str,
+    datacontenttype: Cow<'a, str>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    keylaneversion: Option<String>,
     #[serde(skip_serializing_if = "Option::is_none")]
     traceparent: Option<&'a String>,
     #[serde(skip_serializing_if = "Option::is_none")]

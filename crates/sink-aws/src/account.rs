@@ -5,7 +5,7 @@ use std::{
     time::{Duration, SystemTime},
 };
 
-use aws_config::{BehaviorVersion, Region, SdkConfig, retry::RetryConfig};
+use aws_config::{BehaviorVersion, Region, SdkConfig, identity::IdentityCache, retry::RetryConfig};
 use aws_credential_types::provider::{error::CredentialsError, future};
 use aws_sdk_sqs::config::{Credentials, ProvideCredentials, SharedCredentialsProvider};
 use keylane_message::has_credentials;
@@ -44,7 +44,8 @@ impl Aws {
         Self::default()
     }
 
-    /// Uses a configuration that the application has loaded. Its retry settings are ignored, because the outbox retries.
+    /// Uses a configuration that the application has loaded. Its retry settings and its cache of credentials are ignored,
+    /// because the outbox retries.
     /// If it has an HTTP client, the sink uses that as it is, and does not renew its connections.
     pub fn from_config(config: SdkConfig) -> Self {
         Self { given: Some(config), ..Self::default() }
@@ -90,6 +91,8 @@ impl Aws {
             None => self.load_chains().await,
         };
         let mut config = base.to_builder().retry_config(RetryConfig::disabled());
+        // After a failed refresh, the default cache signs with expired credentials for another minute or more.
+        config.set_identity_cache(Some(IdentityCache::lazy().build()));
         config.set_region(self.region.clone().or_else(|| base.region().cloned()));
         let chain = match self.given {
             Some(_) => base.credentials_provider(),

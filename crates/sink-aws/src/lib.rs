@@ -22,7 +22,7 @@ mod sqs;
 
 pub use account::Aws;
 pub use aws_config::SdkConfig;
-pub use keylane_message::{Form, Route, RouteConfig, Sink, Template, route};
+pub use keylane_message::{BodyVersion, Form, Route, RouteConfig, Sink, Template, route};
 pub use keylane_sink::{ConfigError, SendError, SinkConfig};
 pub use sns::{Sns, SnsConnection};
 pub use sqs::{Sqs, SqsConnection};

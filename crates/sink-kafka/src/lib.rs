@@ -50,7 +50,7 @@ mod sink;
 mod verdict;
 
 pub use config::{ConfigError, KafkaConfig};
-pub use keylane_message::{Event, Form, Message, Route, RouteConfig, Sink, Template, route};
+pub use keylane_message::{BodyVersion, Event, Form, Message, Route, RouteConfig, Sink, Template, route};
 pub use leaders::LeaderState;
 pub use probe::{ProbeError, TopicState};
 pub use producer::KafkaProducer;

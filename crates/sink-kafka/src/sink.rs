@@ -64,8 +64,9 @@ impl KafkaSink {
             Vec::from_iter(records.iter().map(|record| Planned(record, self.routes.select(record))));
         let (planned, source) = (Vec::from_iter(&planned), &self.producers.config.source);
         let sent = Call::new(&self.producers, &planned, Planned::fate, |one| one.message(source)).run().await;
-        let sent = sent.into_iter().zip(&records);
-        sent.map(|(sent, record)| {
+        let sent = sent.into_iter().zip(&planned);
+        sent.map(|(sent, Planned(record, selected))| {
+            selected.as_ref().err().and_then(NoMessage::undecodable).map_or(Ok(()), Err)?;
             sent.map_err(|error| self.routes.without_key(record, Binding::Kafka, self.failure(record, error)))
                 .map_err(|error| self.routes.failure(record, error))
         })

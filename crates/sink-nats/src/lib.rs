@@ -16,7 +16,7 @@ mod connection;
 
 pub use broker::Nats;
 pub use connection::NatsConnection;
-pub use keylane_message::{Form, Route, RouteConfig, Sink, Template, route};
+pub use keylane_message::{BodyVersion, Form, Route, RouteConfig, Sink, Template, route};
 pub use keylane_sink::{ConfigError, SendError, SinkConfig, Tls};
 
 /// A sink whose targets are JetStream subjects.

@@ -20,7 +20,7 @@ mod socket;
 
 pub use broker::RabbitMq;
 pub use connection::RabbitMqConnection;
-pub use keylane_message::{Form, Route, RouteConfig, Sink, Template, route};
+pub use keylane_message::{BodyVersion, Form, Route, RouteConfig, Sink, Template, route};
 pub use keylane_sink::{ConfigError, SendError, SinkConfig, Tls};
 
 /// A sink whose targets are exchanges.

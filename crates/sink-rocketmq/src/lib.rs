@@ -22,7 +22,7 @@ mod queues;
 
 pub use broker::RocketMq;
 pub use connection::RocketMqConnection;
-pub use keylane_message::{Form, Route, RouteConfig, Sink, Template, route};
+pub use keylane_message::{BodyVersion, Form, Route, RouteConfig, Sink, Template, route};
 pub use keylane_sink::{ConfigError, SendError, SinkConfig, Tls};
 
 /// A sink whose targets are topics, each with an optional tag.

@@ -164,8 +164,8 @@ impl WebhookConfig {
         self
     }
 
-    /// Sets the longest pause that an endpoint can ask for with `Retry-After`. Default 1 h. The `max_delay`
-    /// of the retry policy limits the wait of a record until its next try.
+    /// Sets the longest pause that an endpoint can ask for with `Retry-After`. Default 1 h. A record may come back earlier,
+    /// by the limits of its retry policy, and then waits again without a request.
     pub fn max_retry_after(mut self, pause: Duration) -> Self {
         self.max_retry_after = pause;
         self

@@ -38,7 +38,7 @@ mod verdict;
 
 pub use address::{Network, NetworkError, not_public};
 pub use config::{ConfigError, WebhookConfig};
-pub use keylane_message::{Form, Message, Route, RouteConfig, Sink, Template, route};
+pub use keylane_message::{BodyVersion, Form, Message, Route, RouteConfig, Sink, Template, route};
 pub use lookup::{Endpoint, Lookup};
 pub use sign::{Secret, SecretError};
 pub use sink::WebhookSink;

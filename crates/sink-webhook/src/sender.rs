@@ -14,7 +14,7 @@ use crate::{
     lookup::Endpoint,
     pauses::{Pause, Pauses},
     request::{endpoint, request},
-    verdict::{SendError, Verdict, is_gone, verdict_on, verdict_on_letter},
+    verdict::{CONFLICT, SendError, Verdict, is_gone, verdict_on, verdict_on_letter},
 };
 
 /// The shortest pause that an endpoint can ask for.
@@ -121,6 +121,10 @@ impl Sender {
             self.pauses.begin(url, Pause { until: now + pause, cause: error.to_string(), is_pacing }, now);
         }
         let delay = asked.unwrap_or(retry_after);
+        // An idempotency layer is still running an earlier attempt, which may outlast all retries. Other keys are not affected.
+        if status == CONFLICT && verdict == Verdict::Other && asked.is_some() {
+            return Err(error.judged(verdict, delay).uncounted(delay).retry_after(delay));
+        }
         let (error, has_delay) = (error.judged(verdict, delay), verdict == Verdict::Away);
         // A 503 with `Retry-After` announces an outage, whereas a 429 comes from an endpoint that works.
         Err(if is_pacing || asked.is_some() && !has_delay { error.retry_after(delay) } else { error })

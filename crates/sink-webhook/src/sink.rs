@@ -156,7 +156,9 @@ impl GenericHandler for WebhookSink {
                 })
             }
             Ok(None) => Ok(()),
-            Err(error) => Err(SendError::from(error).told(Duration::ZERO)),
+            Err(error) => {
+                Err(error.undecodable().unwrap_or_else(|| SendError::from(error).told(Duration::ZERO)))
+            }
         }
     }
 }

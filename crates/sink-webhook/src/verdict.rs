@@ -5,6 +5,7 @@ use std::time::Duration;
 use keylane::{HandlerError, RetryPolicy};
 use keylane_message::{NoMessage, Route};
 
+pub(crate) const CONFLICT: u16 = 409;
 const GONE: u16 = 410;
 
 /// The consequence of an answer, or of its absence.
@@ -26,8 +27,8 @@ pub fn verdict(status: u16) -> Verdict {
     match status {
         200..=299 => Verdict::Delivered,
         429 | 502..=504 => Verdict::Away,
-        // The request came too early or too slowly. The same message can succeed later.
-        408 | 425 => Verdict::Other,
+        // The request came too slowly, too early, or while an earlier attempt was in progress. It can succeed later.
+        408 | CONFLICT | 425 => Verdict::Other,
         _ if is_missing_or_forbidden(status) => Verdict::Other,
         300..=499 => Verdict::Rejected,
         _ => Verdict::Other,
@@ -39,9 +40,9 @@ fn is_missing_or_forbidden(status: u16) -> bool {
     matches!(status, 401 | 403 | 404)
 }
 
-/// Sorts the status of a dead letter. A fallback has no retries, so a missing target would fail the record at once.
+/// Sorts the status of a dead letter. A fallback has no retries, so a missing target or a conflict would fail the record at once.
 pub(crate) fn verdict_on_letter(status: u16) -> Verdict {
-    if is_missing_or_forbidden(status) { Verdict::Away } else { verdict(status) }
+    if is_missing_or_forbidden(status) || status == CONFLICT { Verdict::Away } else { verdict(status) }
 }
 
 /// Sorts an HTTP status by the choices of a route.
@@ -219,8 +220,8 @@ mod tests {
         let table = [
             (Verdict::Delivered, &[200, 201, 202, 204, 299][..]),
             (Verdict::Away, &[429, 502, 503, 504]),
-            (Verdict::Rejected, &[300, 301, 302, 307, 400, 402, 405, 409, 410, 413, 422]),
-            (Verdict::Other, &[401, 403, 404, 408, 425, 500, 501, 505, 599, 600, 101]),
+            (Verdict::Rejected, &[300, 301, 302, 307, 400, 402, 405, 410, 413, 422]),
+            (Verdict::Other, &[401, 403, 404, 408, 409, 425, 500, 501, 505, 599, 600, 101]),
         ];
         for (expected, statuses) in table {
             for status in statuses {
@@ -232,7 +233,7 @@ mod tests {
     #[test]
     fn a_route_overrides_its_policy() {
         use Verdict::{Away, Other, Rejected};
-        let sorted = |route: Route| [301, 409, 410, 500, 503].map(|status| verdict_on(&route, status));
+        let sorted = |route: Route| [301, 400, 410, 500, 503].map(|status| verdict_on(&route, status));
         let plain = || Route::to("https://example.com");
         let standard = || plain().retry(RetryPolicy::standard_webhooks().jitter(0.2));
         assert_eq!(
@@ -240,7 +241,7 @@ mod tests {
             [Rejected, Rejected, Rejected, Other, Away]
         );
         assert_eq!(sorted(standard()), [Other, Other, Rejected, Other, Away]);
-        assert_eq!(sorted(plain().retry_statuses([409, 503])), [Rejected, Other, Rejected, Other, Away]);
+        assert_eq!(sorted(plain().retry_statuses([400, 503])), [Rejected, Other, Rejected, Other, Away]);
         assert_eq!(verdict_on(&plain().reject_statuses([404]), 404), Rejected);
         let strict = standard().reject_statuses(400..600).retry_statuses([410]);
         assert_eq!(sorted(strict), [Other, Rejected, Other, Rejected, Rejected]);

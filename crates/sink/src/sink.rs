@@ -3,7 +3,7 @@
 use std::{fmt, sync::Arc};
 
 use keylane::{BatchResults, HandlerError, Record, Registration, handler::GenericBatchHandler};
-use keylane_message::{Binding, Message, Route, RoutedSink, Routes, Sink};
+use keylane_message::{Binding, Message, NoMessage, Route, RoutedSink, Routes, Sink};
 use tokio::time::timeout;
 
 use crate::{
@@ -108,10 +108,11 @@ impl<B: Broker> BrokerSink<B> {
             Err(error) => Err(SendError::Rejected(error.to_string())),
         };
         let sent = self.sender.send(&records, write).await;
-        let sent = sent.into_iter().zip(&records);
+        let sent = sent.into_iter().zip(&records).zip(&selected);
         // Which queue a message reaches is up to the bindings of its exchange, so no other message is evidence for it.
         let judged = |error| if B::BINDING == Binding::Amqp { self.without_evidence(error) } else { error };
-        sent.map(|(sent, record)| {
+        sent.map(|((sent, record), selected)| {
+            selected.as_ref().err().and_then(NoMessage::undecodable).map_or(Ok(()), Err)?;
             sent.map_err(|error| self.routes.without_key(record, B::BINDING, self.failure(judged(error))))
                 .map_err(|error| self.routes.failure(record, error))
         })

@@ -5,7 +5,7 @@ use keylane::{CircuitBreaker, RetryPolicy};
 use super::Route;
 
 impl Route {
-    /// Retries a webhook that gets one of these statuses, such as `[409]` or `400..500`, instead of failing it
+    /// Retries a webhook that gets one of these statuses, such as `[400]` or `400..500`, instead of failing it
     /// permanently. For each status, the last call of this method or of [`Route::reject_statuses`] decides.
     pub fn retry_statuses(mut self, statuses: impl IntoIterator<Item = u16>) -> Self {
         self.statuses.extend(statuses.into_iter().map(|status| (status, true)));

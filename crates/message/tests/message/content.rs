@@ -1,7 +1,7 @@
 //! Filters and mapped payloads.
 
 use keylane::{Record, testing::delivery};
-use keylane_message::{Binding, NoMessage, Route, RouteConfig, Routes};
+use keylane_message::{Binding, BodyVersion, NoMessage, Route, RouteConfig, Routes};
 
 fn record(record_type: &str, tenant: &str) -> Record {
     let mut record = Record { delivery: delivery(), payload: b"secret".to_vec() };
@@ -39,10 +39,27 @@ fn only_a_route_that_is_no_stricter_shadows_another() {
 #[test]
 fn a_mapped_route_never_sends_the_stored_payload() {
     let record = record("a", "acme");
-    let masked = Route::to("t").plain().body("text/plain", |_| Ok(b"masked".to_vec()));
+    let masked = Route::to("t").plain().body("text/plain", BodyVersion::None, |_| Ok(b"masked".to_vec()));
     let message = masked.message(&record, "/shop", Binding::Http);
     assert_eq!(&*message.body, b"masked");
     assert!(message.headers.contains(&("content-type".into(), "text/plain".into())));
-    let failing = Route::to("t").body("text/plain", |_| Err("no".into()));
+    let failing = Route::to("t").body("text/plain", BodyVersion::None, |_| Err("no".into()));
     assert!(failing.message(&record, "/shop", Binding::Http).body.is_empty());
+}
+
+#[test]
+fn a_mapped_body_declares_the_version_that_its_route_names() {
+    let mut record = record("a", "acme");
+    for (version, of_first, of_second) in [
+        (BodyVersion::Stored, "a/b", "a/b; version=2"),
+        (BodyVersion::Fixed(3), "a/b; version=3", "a/b; version=3"),
+        (BodyVersion::None, "a/b", "a/b"),
+    ] {
+        let route = Route::to("t").plain().body("a/b", version, |_| Ok(Vec::new()));
+        for (stored, sent) in [("application/json", of_first), ("application/json;Version=2", of_second)] {
+            record.delivery.content_type = stored.into();
+            let message = route.message(&record, "/shop", Binding::Http);
+            assert!(message.headers.contains(&("content-type".into(), sent.into())), "{message:?}");
+        }
+    }
 }

@@ -38,16 +38,32 @@ async fn retried(stage: &mut Stage) -> (String, bool, String) {
 }
 
 #[tokio::test]
-async fn standard_webhooks_retries_a_409() {
+async fn a_409_is_retried() {
     let calls = AtomicUsize::new(0);
     let server =
         Server::start(move |_| status(if calls.fetch_add(1, Relaxed) == 0 { 409 } else { 200 })).await;
-    let mut stage = stage(Route::to(server.url("/")).retry(RetryPolicy::standard_webhooks())).await;
+    let mut stage = stage(Route::to(server.url("/"))).await;
     stage.schedule(["1", "2"].map(|body| ("a".to_owned(), body.to_owned()))).await;
     assert!(retried(&mut stage).await.1, "the attempt counts");
     for body in ["1", "1", "2"] {
         assert_eq!(server.next().await.body(), body);
     }
+    stage.end().await;
+}
+
+/// An idempotency layer answers so while the first request is in progress, which can outlast all retries.
+#[tokio::test]
+async fn a_409_that_asks_for_a_delay_costs_no_attempt_and_delays_no_other_key() {
+    let server = Server::start(|got| match got.body() {
+        "running" => answer(409).header("retry-after", "600").body("".into()).ok(),
+        _ => status(200),
+    })
+    .await;
+    let mut stage = stage(Route::to(server.url("/"))).await;
+    stage.schedule(events(["running"])).await;
+    assert!(!retried(&mut stage).await.1, "no attempt counts");
+    stage.schedule(events(["other"])).await;
+    assert_eq!([server.next().await.body(), server.next().await.body()], ["running", "other"]);
     stage.end().await;
 }
 
@@ -130,8 +146,8 @@ async fn every_record_of_an_outage_has_the_real_error() {
 #[tokio::test]
 async fn a_route_chooses_which_statuses_are_retried() {
     let server = Server::start(|got| status(got.body().parse().unwrap())).await;
-    let mut stage = stage(Route::to(server.url("/")).retry_statuses([409]).reject_statuses([503])).await;
-    stage.schedule(events([409])).await;
+    let mut stage = stage(Route::to(server.url("/")).retry_statuses([400]).reject_statuses([503])).await;
+    stage.schedule(events([400])).await;
     assert!(retried(&mut stage).await.1);
     stage.schedule(events([503])).await;
     assert!(stage.failure().await.contains("returned 503"));

@@ -43,7 +43,8 @@ async fn keep_busy(stage: &mut Stage, name: &str) {
 
 /// The record that `keep_busy` schedules last, and that fails at once.
 fn last(server: &Server) -> Route {
-    route(server.url("/last"), "last").body("text/plain", |_| Err("the last record".into()))
+    route(server.url("/last"), "last")
+        .body("text/plain", keylane_webhook::BodyVersion::None, |_| Err("the last record".into()))
 }
 
 fn first_failure(stage: &Stage) -> &str {

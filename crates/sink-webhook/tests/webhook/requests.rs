@@ -95,3 +95,38 @@ async fn every_key_is_in_order() {
     assert!(of_key.values().all(|numbers| numbers.iter().copied().eq(0..50)), "{of_key:?}");
     stage.end().await;
 }
+
+/// The JavaScript SDK parses the data only if its media type is exactly that of JSON.
+#[tokio::test]
+async fn a_cloud_event_has_its_version_in_an_attribute() {
+    const STORED: &str = "application/json; version=2";
+    for form in [Form::CloudEvents, Form::CloudEventsJson, Form::Plain] {
+        let server = Server::start(|_| answer(204).body("".into()).ok()).await;
+        let sink = WebhookSink::new(config()).unwrap().route(Route::to(server.url("/")).form(form));
+        let stage = Stage::of(sink).await;
+        let event = keylane::RawEvent::new("order.placed", "a", "{}").content_type(STORED);
+        let options = keylane::ScheduleOptions::new();
+        stage
+            .outbox
+            .transact(async |tx| Ok(stage.outbox.schedule_raw(tx, event, options).await?))
+            .await
+            .unwrap();
+        let got = server.next().await;
+        let headers = got.headers();
+        match form {
+            Form::CloudEvents => {
+                assert_eq!(headers["content-type"], "application/json");
+                assert_eq!(headers["ce-keylaneversion"], "2");
+            }
+            Form::CloudEventsJson => {
+                let attributes = r#""datacontenttype":"application/json","keylaneversion":"2""#;
+                assert!(got.body().contains(attributes), "{}", got.body());
+            }
+            _ => assert_eq!(headers["content-type"], STORED),
+        }
+        let pairs = headers.iter().map(|(name, value)| (name.as_str(), value.as_bytes()));
+        let received = Received::read(pairs, None, &got.body).unwrap();
+        assert_eq!(received.content_type.as_deref(), (form != Form::Plain).then_some(STORED));
+        stage.end().await;
+    }
+}

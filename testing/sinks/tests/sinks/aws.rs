@@ -244,3 +244,54 @@ async fn a_fair_standard_queue_gets_the_tenant_as_its_group() {
         assert_eq!(std::mem::take(&mut *seen.lock().unwrap()), [group], "{is_fair} {queue} {key}");
     }
 }
+
+/// The SDK's default cache would sign with the expired credentials for another minute.
+#[tokio::test]
+async fn credentials_are_renewed_as_soon_as_their_source_is_back() {
+    use aws_credential_types::{
+        Credentials, StaticStabilityEligible,
+        credential_fn::provide_credentials_fn,
+        provider::{SharedCredentialsProvider, error::CredentialsError},
+    };
+
+    let (listener, signed) =
+        (tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap(), Arc::new(Mutex::new(Vec::new())));
+    let (address, seen) = (listener.local_addr().unwrap(), Arc::clone(&signed));
+    let answer = move |headers: axum::http::HeaderMap, _: String| {
+        seen.lock().unwrap().push(headers["authorization"].to_str().unwrap().to_owned());
+        std::future::ready(StatusCode::FORBIDDEN)
+    };
+    tokio::spawn(axum::serve(listener, Router::new().route("/", post(answer))).into_future());
+    // The access key and lifetime that the source offers. Without them it is unavailable.
+    let offer = Arc::new(Mutex::new(Some(("FIRST", Duration::from_secs(1)))));
+    let offered = Arc::clone(&offer);
+    let source = provide_credentials_fn(move || {
+        let credentials = offered.lock().unwrap().map(|(key, lifetime)| {
+            let expiry = std::time::SystemTime::now() + lifetime;
+            let mut credentials = Credentials::new(key, "secret", None, Some(expiry), "test");
+            // As the providers of a container's or instance's role do.
+            credentials.set_property(StaticStabilityEligible::default());
+            credentials
+        });
+        std::future::ready(credentials.ok_or_else(|| CredentialsError::provider_error("unavailable")))
+    });
+    let config =
+        aws_config::SdkConfig::builder().credentials_provider(SharedCredentialsProvider::new(source));
+    let aws =
+        Aws::from_config(config.build()).region("us-east-1").endpoint(format!("http://{address}")).unwrap();
+    let pause = Duration::from_millis(100);
+    let sink = SqsSink::new(aws.sqs(), SinkConfig::default().retry_after(pause)).unwrap();
+    let sink = sink.route(Route::to(format!("http://{address}/1/orders")));
+    let record = Record { delivery: keylane::testing::delivery(), payload: b"1".into() };
+    for (next, wait) in [
+        (None, pause * 12),
+        (Some(("SECOND", Duration::from_secs(3_600))), pause * 2),
+        (None, Duration::ZERO),
+    ] {
+        drop(sink.handle(&[&record]).await);
+        *offer.lock().unwrap() = next;
+        tokio::time::sleep(wait).await;
+    }
+    let signed = signed.lock().unwrap();
+    assert!(signed[0].contains("FIRST") && signed[signed.len() - 1].contains("SECOND"), "{signed:?}");
+}

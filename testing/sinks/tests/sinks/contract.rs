@@ -178,10 +178,11 @@ pub(crate) async fn a_header_that_the_protocol_cannot_carry_blocks_nothing<D: De
 
 pub(crate) async fn routes_filter_records_and_map_their_payloads<D: Destination>() {
     let (_lock, to) = (shared(D::SERVER).await, D::create().await);
-    let halve =
-        Route::to(to.target()).when(|record| record.payload != b"1").body("application/x+json", |record| {
-            Ok((str::from_utf8(&record.payload)?.parse::<usize>()? / 2).to_string().into_bytes())
-        });
+    let halve = Route::to(to.target()).when(|record| record.payload != b"1").body(
+        "application/x+json",
+        keylane_message::BodyVersion::None,
+        |record| Ok((str::from_utf8(&record.payload)?.parse::<usize>()? / 2).to_string().into_bytes()),
+    );
     let worker = worker::<D>([halve]).await;
     worker.schedule(numbered(2, 0..3).chain([RawEvent::new("order.placed", "bad", "null")])).await;
     let failures = worker.finish(0).await;
@@ -192,6 +193,39 @@ pub(crate) async fn routes_filter_records_and_map_their_payloads<D: Destination>
     let messages = to.read().await;
     assert_complete(&messages, 2, 2);
     assert_eq!(messages[0].received().content_type.as_deref(), Some("application/x+json"));
+}
+
+#[derive(serde::Serialize, serde::Deserialize, keylane::OutboxEvent)]
+#[outbox(record_type = "order.placed", key = "order", constant_key)]
+struct Amount(u32);
+
+pub(crate) async fn a_record_that_its_route_cannot_decode_waits<D: Destination>() {
+    let (_lock, to) = (shared(D::SERVER).await, D::create().await);
+    let double = |Amount(amount)| Ok((amount * 2).to_string().into_bytes());
+    let route = || Route::to(to.target()).event_body("application/json", double).dead_letter_table();
+    let built = async |route| {
+        let sink = handler(D::sink(Duration::from_secs(5)), [route]);
+        keylane::Outbox::builder(keylane::memory::MemoryPool::new()).handler(sink).build().await
+    };
+    let refused = built(route().events(["order.*"])).await.unwrap_err().to_string();
+    assert!(refused.contains("takes order.*, but its event_body decodes only order.placed"), "{refused}");
+
+    let outbox = built(route()).await.unwrap();
+    for (key, content_type) in [("known", "application/json"), ("newer", "application/json; version=2")] {
+        let event = RawEvent::new("order.placed", key, "21").content_type(content_type);
+        let options = keylane::ScheduleOptions::new();
+        outbox.transaction(async |tx| outbox.schedule_raw(tx, event, options).await).await.unwrap();
+    }
+    let (running, admin) = (outbox.start().await.unwrap(), outbox.admin());
+    keylane_testkit::outbox::recorder::eventually("one delivered and one held record", async || {
+        (admin.counts().await.unwrap().records == [(keylane::admin::Status::Held, 1)]).then_some(())
+    })
+    .await;
+    running.shutdown().await;
+    assert_eq!(
+        Vec::from_iter(to.read().await.iter().map(|message| message.received().payload.to_vec())),
+        [b"42"]
+    );
 }
 
 pub(crate) async fn late_acknowledgements_invert_nothing<D: Destination>() {

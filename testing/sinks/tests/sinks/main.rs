@@ -41,6 +41,7 @@ macro_rules! contract {
             a_destination_that_is_down_fails_nothing_and_holds_up_no_other,
             a_header_that_the_protocol_cannot_carry_blocks_nothing,
             routes_filter_records_and_map_their_payloads,
+            a_record_that_its_route_cannot_decode_waits,
             late_acknowledgements_invert_nothing
         );
     };
