@@ -19,7 +19,7 @@ impl Periodic {
     /// the second. `L` is the last day of a month, whereas `31` skips the shorter months.
     ///
     /// `build` refuses what schedulers read differently, and names a form for each reading: a day together with a weekday,
-    /// numbered weekdays beside `?`, and a step that is longer than its field. `MON#1` is the first Monday of a month, and
+    /// numbered weekdays beside seconds or `?`, and a step that is longer than its field. `MON#1` is the first Monday of a month, and
     /// `+FRI` requires both the day and the weekday.
     pub fn cron(name: impl Into<String>, expression: &str) -> Self {
         Self { name: name.into(), times: Cron::parse(expression).map(|cron| Times::Calendar(Arc::new(cron))) }

@@ -19,7 +19,7 @@ fn first_ticks(periodic: &Periodic) -> Vec<SystemTime> {
 
 #[tokio::test]
 async fn an_expression_with_two_readings_is_refused_with_both() {
-    let cases: [(&str, &[&str]); 14] = [
+    let cases: [(&str, &[&str]); 16] = [
         ("0 0 9 1-7 * MON", &["\"0 0 9 * * MON#1\"", "\"0 0 9 1-7 * *\" and \"0 0 9 * * MON\""]),
         ("0 9 15-21 * 5", &["\"0 9 * * 5#3\""]),
         ("0 9 13 * FRI", &["\"0 9 13 * +FRI\"", "\"0 9 13 * *\" and \"0 9 * * FRI\""]),
@@ -28,6 +28,8 @@ async fn an_expression_with_two_readings_is_refused_with_both() {
         ("0 0 3/36 * * ?", &["Periodic::every", "129600", "\"0 0 3 * * ?\""]),
         ("0 0 1 */18 *", &["\"0 0 1 1 *\"", "handler"]),
         ("0 0 9 ? * 2-6", &["\"0 0 9 ? * MON-FRI\"", "\"0 0 9 ? * TUE-SAT\""]),
+        ("0 0 9 * * 2-6", &["\"0 0 9 * * MON-FRI\"", "\"0 0 9 * * TUE-SAT\""]),
+        ("0 0 9 1-7 * +2", &["\"0 0 9 1-7 * +MON\"", "\"0 0 9 1-7 * +TUE\""]),
         ("0 0 9 ? * 6#3,7L", &["\"0 0 9 ? * FRI#3,SATL\"", "\"0 0 9 ? * SAT#3,SUNL\""]),
         ("0 0 9 ? * 0", &["\"0 0 9 ? * SUN\""]),
         ("CRON_TZ=Europe/Berlin 0 9 * * *", &["\"0 9 * * *\"", ".zone(\"Europe/Berlin\")"]),
@@ -53,6 +55,7 @@ fn an_expression_with_one_reading_ticks() {
         ("0 9 1-7 * +MON", [(4, 9, 0), (32, 9, 0)]),
         ("0 9 * * 1-5", [(1, 9, 0), (4, 9, 0)]),
         ("0 9 * * 7", [(3, 9, 0), (10, 9, 0)]),
+        ("0 0 9 * * MON-FRI", [(1, 9, 0), (4, 9, 0)]),
         ("0 0 9 ? * mon-fri", [(1, 9, 0), (4, 9, 0)]),
         ("0 0 9 ? * FRI#3", [(15, 9, 0), (50, 9, 0)]),
         ("0 0 9 2,L * ?", [(2, 9, 0), (31, 9, 0)]),

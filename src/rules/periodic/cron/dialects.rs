@@ -38,8 +38,8 @@ pub(super) fn unambiguous(text: &str) -> Result<String, String> {
     let units = &UNITS[UNITS.len() - fields.len()..];
     let (day, weekday) = (fields.len() - 3, fields.len() - 1);
     let long_step = || units.iter().enumerate().find_map(|(at, unit)| long_step(&fields, at, unit));
-    let problem = two_days(&fields, day, weekday)
-        .or_else(|| numbered_weekdays(&fields, day, weekday))
+    let problem = numbered_weekdays(&fields, day, weekday)
+        .or_else(|| two_days(&fields, day, weekday))
         .or_else(long_step);
     if let Some(problem) = problem {
         return Err(problem);
@@ -78,13 +78,15 @@ fn two_days(fields: &[&str], day: usize, weekday: usize) -> Option<String> {
     ))
 }
 
-/// Quartz and Spring both write `?`, but Sunday is 1 in the one and 0 in the other.
+/// Of the schedulers that write seconds or `?`, Sunday is 1 in Quartz and the `cron` crate, and 0 in Spring.
 fn numbered_weekdays(fields: &[&str], day: usize, weekday: usize) -> Option<String> {
     let named = |sunday| Some(with(fields, &[(weekday, &with_names(fields[weekday], sunday)?)]));
-    let unix = named(0).filter(|unix| fields[day] == "?" && *unix != fields.join(" "))?;
-    let quartz = named(1).map(|quartz| format!("{quartz:?} if Sunday is 1, as in Quartz, or "));
+    let is_ambiguous = fields.len() == UNITS.len() || fields[day] == "?";
+    let unix = named(0).filter(|unix| is_ambiguous && *unix != fields.join(" "))?;
+    let quartz =
+        named(1).map(|quartz| format!("{quartz:?} if Sunday is 1, as in Quartz and the cron crate, or "));
     Some(format!(
-        "has numbered weekdays beside `?`: write {}{unix:?} if Sunday is 0, as in Spring and Unix cron",
+        "has numbered weekdays beside seconds or `?`: write {}{unix:?} if Sunday is 0, as in Spring and Unix cron",
         quartz.unwrap_or_default()
     ))
 }
