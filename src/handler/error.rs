@@ -172,7 +172,8 @@ impl HandlerError {
         Self::new(error)
     }
 
-    /// An error that declares how it is retried.
+    /// An error that declares how it is retried. If it wraps a `HandlerError` that does so too, such as one from
+    /// [`sends_to`](crate::Delivery::sends_to), that one decides.
     pub fn classified<E: ClassifiedError>(error: E) -> Self {
         let (unavailable, retry_after) = (error.is_unavailable(), error.retry_after());
         let meaning = Meaning {
@@ -184,12 +185,14 @@ impl HandlerError {
             ..Meaning::ORDINARY
         };
         let mut error = Self::new(error);
-        error.0.meaning = meaning;
+        let wrapped = error.0.meaning.clone();
+        let class = meaning.class.clone().or_else(|| wrapped.class.clone());
+        error.0.meaning = Meaning { class, ..if wrapped.decides_retries() { wrapped } else { meaning } };
         error
     }
 
     /// The handler's target is unreachable (a broker, a mail server). No attempt counts, the lane waits, and
-    /// the record is tried again `after` this time, at least 100 ms and at most the policy's `max_delay`.
+    /// the record is tried again `after` this time, at least 100 ms and within the limit of [`retry_after`](Self::retry_after).
     /// Once the record has waited for the policy's `max_unavailable`, the failure counts like any other. After
     /// the policy's `unavailable_alarm` an alarm is raised.
     ///
@@ -217,7 +220,7 @@ impl HandlerError {
     }
 
     /// Puts the record off because it is not its turn, as when its destination has no free slot. The handler is called again
-    /// `after` this time, which has the limits of [`HandlerError::unavailable`]. This is no failure: the record stays pending,
+    /// `after` this time, at least 100 ms and at most the policy's `max_delay`. This is no failure: the record stays pending,
     /// nothing is logged, and `max_unavailable` does not begin.
     ///
     /// ```
@@ -260,8 +263,8 @@ impl HandlerError {
         self
     }
 
-    /// Sets the delay before the next attempt, as a target asks for it with `Retry-After`. The policy's `max_delay` is the
-    /// upper limit. A target that paces its callers is up, so these errors raise no outage alarm at once.
+    /// Sets the delay before the next attempt, as a target asks for it with `Retry-After`. The limit is an hour, or the
+    /// policy's `max_delay` if you have set that. A target that paces its callers is up, so these errors raise no outage alarm at once.
     #[must_use]
     pub fn retry_after(mut self, delay: Duration) -> Self {
         (self.0.meaning.retry_after, self.0.meaning.is_pacing) = (Some(delay), true);
@@ -386,6 +389,10 @@ impl Meaning {
         policy: None,
         kind: FailureKind::Error,
     };
+
+    fn decides_retries(&self) -> bool {
+        self.permanent || self.unavailable || self.retry_after.is_some() || self.policy.is_some()
+    }
 }
 
 impl<E: Error + Send + Sync + 'static> From<E> for HandlerError {

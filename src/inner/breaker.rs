@@ -213,6 +213,8 @@ impl Attempts {
 
     /// The call has failed with this error and its text. Returns the next step and the failures that have counted.
     pub fn failed(&self, cause: &HandlerError, error: &str, policy: &RetryPolicy) -> (Step, u32) {
+        // A waiting message holds back its partition's commits, so an error cannot ask for more than `max_delay`.
+        let policy = &policy.clone().max_delay(policy.max_delay);
         let (mut history, (mut state, now)) = (lock(&self.history), self.breaker.state());
         let destination = match cause.postponed() {
             Some(Postponed::Circuit(destination)) => destination,

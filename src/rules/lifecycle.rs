@@ -60,7 +60,7 @@ pub fn after_failure(
     jitter_sample: f64,
 ) -> Step {
     let retry_after = match verdict {
-        Verdict::Waits(delay) => return Step::Wait { delay: policy.pause(Some(delay)) },
+        Verdict::Waits(delay) => return Step::Wait { delay: policy.pause(delay, fault) },
         // The target works, so the delay for an unavailable one does not replace the backoff.
         Verdict::Counts if fault.unavailable => None,
         Verdict::Counts | Verdict::Overdue => fault.retry_after,

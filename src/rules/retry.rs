@@ -29,6 +29,9 @@ pub use super::retry::backoff::Backoff;
 /// clock.
 pub(crate) const LONGEST: Duration = Duration::from_secs(10 * 365 * 24 * 3600);
 const DEFAULT_RETRIES: u32 = 3;
+const DEFAULT_MAX_DELAY: Duration = Duration::from_secs(60);
+/// The longest delay that an error can ask for, unless the user has set `max_delay`.
+const LONGEST_ASKED: Duration = Duration::from_hours(1);
 
 /// A retry policy, as plain data: it can be printed, compared and tested.
 ///
@@ -38,7 +41,9 @@ const DEFAULT_RETRIES: u32 = 3;
 /// Unless you choose [a number of retries](Self::max_retries()), a record that has used up the three raises an alarm, and is
 /// retried slowly until `max_unavailable`. There are no slow retries if the handler has a fallback or a circuit breaker, or if
 /// failing would unblock the key.
-#[derive(Clone, Debug, PartialEq, Serialize)]
+///
+/// Two policies are equal if they behave alike, so a setting that is set to its default differs from one that is not set.
+#[derive(Clone, Debug, Serialize)]
 #[serde(into = "inherit::Written")]
 #[non_exhaustive]
 pub struct RetryPolicy {
@@ -53,8 +58,8 @@ pub struct RetryPolicy {
     /// if it is set with [`max_retries`](Self::max_retries()) or in the settings. Failures that do not count cause further
     /// calls, even with 0; see [`never`](Self::never).
     pub max_retries: u32,
-    /// The longest delay, before jitter and also for `Retry-After`. Default 1 min. Raise it together with
-    /// [`max_retries`](field@Self::max_retries) for long outages.
+    /// The longest delay, before jitter. Default 1 min, but an error can ask for up to an hour. Once it is set, with
+    /// [`max_delay`](Self::max_delay()) or in the settings, it limits that too.
     pub max_delay: Duration,
     /// A share of the delay, from 0 to 1: the delay is drawn from `delay * (1 ± jitter)`. Default 0. Raise it
     /// if many records fail at the same time and would be retried at the same time.
@@ -84,15 +89,15 @@ pub struct RetryPolicy {
 #[derive(Clone, Copy, Debug, Default)]
 struct Explicit {
     max_retries: bool,
+    max_delay: bool,
     max_unavailable: bool,
     unavailable_alarm: bool,
     undecodable: bool,
 }
 
-/// Policies are compared by their values, so that one still equals itself after it was written and read.
-impl PartialEq for Explicit {
-    fn eq(&self, _: &Self) -> bool {
-        true
+impl PartialEq for RetryPolicy {
+    fn eq(&self, other: &Self) -> bool {
+        inherit::Written::from(self.clone()) == other.clone().into()
     }
 }
 
@@ -102,7 +107,7 @@ impl Default for RetryPolicy {
             backoff: Backoff::default(),
             delays: Vec::new(),
             max_retries: DEFAULT_RETRIES,
-            max_delay: Duration::from_secs(60),
+            max_delay: DEFAULT_MAX_DELAY,
             jitter: 0.0,
             retry_on: Vec::new(),
             never_on: Vec::new(),
@@ -165,10 +170,9 @@ impl RetryPolicy {
 
     /// One retry after each of these delays.
     pub fn schedule(delays: impl IntoIterator<Item = Duration>) -> Self {
-        let (delays, default) = (Vec::from_iter(delays), Self::default());
+        let delays = Vec::from_iter(delays);
         let max_retries = u32::try_from(delays.len()).unwrap_or(u32::MAX);
-        let max_delay = delays.iter().copied().fold(default.max_delay, Duration::max);
-        Self { delays, max_retries, max_delay, ..default }
+        Self { max_delay: inherit::implied_max_delay(&delays), delays, max_retries, ..Self::default() }
     }
 
     /// The schedule that Standard Webhooks suggests: after 5 s, 5 min, 30 min, 2 h, 5 h, 10 h, 14 h, 20 h and 24 h,
@@ -221,10 +225,10 @@ impl RetryPolicy {
         self
     }
 
-    /// Sets the longest delay.
+    /// Sets the longest delay, also for an error that asks for one.
     #[must_use]
     pub fn max_delay(mut self, delay: Duration) -> Self {
-        self.max_delay = delay;
+        (self.max_delay, self.explicit.max_delay) = (delay, true);
         self
     }
 
@@ -279,7 +283,7 @@ impl RetryPolicy {
     /// the record's first failure.
     pub fn wait(&self, fault: Fault<'_>, waited: Duration) -> Option<Duration> {
         (fault.unavailable && !fault.permanent && !self.is_overdue(waited))
-            .then(|| self.pause(fault.retry_after))
+            .then(|| self.pause(fault.retry_after.unwrap_or_default(), fault))
     }
 
     /// Whether all failures count once a record has been failing for this long.
@@ -288,8 +292,15 @@ impl RetryPolicy {
     }
 
     /// The delay after a failure that does not count.
-    pub(crate) fn pause(&self, wanted: Option<Duration>) -> Duration {
-        wanted.unwrap_or(LEAST_WAIT).min(self.max_delay).max(LEAST_WAIT)
+    pub(crate) fn pause(&self, wanted: Duration, fault: Fault<'_>) -> Duration {
+        wanted.min(self.max_delay.max(self.granted(fault))).max(LEAST_WAIT)
+    }
+
+    /// The delay that the error has asked for, within its limit.
+    fn granted(&self, fault: Fault<'_>) -> Duration {
+        let longest =
+            if self.chosen().max_delay { self.max_delay } else { self.max_delay.max(LONGEST_ASKED) };
+        fault.retry_after.unwrap_or_default().min(longest)
     }
 
     /// The delay before the next attempt, or `None` if the record is not retried.
@@ -310,8 +321,8 @@ impl RetryPolicy {
         jitter_sample: f64,
     ) -> Option<Duration> {
         let listed = self.delays.get(failures.saturating_sub(1) as usize).or(self.delays.last());
-        if let Some(wanted) = fault.retry_after.filter(|wanted| Some(wanted) > listed) {
-            return Some(wanted.min(self.max_delay));
+        if fault.retry_after.as_ref() > listed {
+            return Some(self.granted(fault));
         }
         let steps = f64::from(failures.saturating_sub(1));
         let seconds = match self.backoff {

@@ -5,7 +5,7 @@
 
 use std::time::Duration;
 
-use super::{DEFAULT_RETRIES, Fault, RetryPolicy};
+use super::{Fault, RetryPolicy};
 use crate::rules::rate::Rate;
 
 /// Slow retries take at most the calls and the rate of their handler divided by this number.
@@ -28,22 +28,17 @@ pub(crate) struct ExhaustedFailure<'a> {
 }
 
 impl RetryPolicy {
-    /// Whether the user has chosen the number of retries. The fields are public, so a value may have been assigned
-    /// without its setter.
-    pub(super) fn has_chosen_retries(&self) -> bool {
-        self.explicit.max_retries || self.max_retries != DEFAULT_RETRIES || !self.delays.is_empty()
-    }
-
     /// The delay before a slow retry, or `None` if the failure is final.
     pub(crate) fn slow_delay(&self, failure: ExhaustedFailure<'_>) -> Option<Duration> {
         let ExhaustedFailure { fault, failures, failing_for, took, jitter_sample, .. } = failure;
-        if self.has_chosen_retries() || !self.may_be_outage(fault) || !self.retries_class(fault.class) {
+        if self.chosen().max_retries || !self.may_be_outage(fault) || !self.retries_class(fault.class) {
             return None;
         }
         let left = self.max_unavailable.checked_sub(failing_for).filter(|left| !left.is_zero())?;
         let backoff = self.backoff_after(failures, fault, jitter_sample)?;
         let delay = backoff.max(failing_for.mul_f64((1.0 + jitter_sample) / 8.0));
-        Some(delay.min(left.saturating_add(took.mul_f64(jitter_sample).saturating_mul(LAST_CALLS_SPREAD))))
+        let last = left.saturating_add(took.mul_f64(jitter_sample).saturating_mul(LAST_CALLS_SPREAD));
+        Some(delay.min(last).max(self.granted(fault)))
     }
 }
 

@@ -99,7 +99,7 @@ fn a_target_that_is_away_is_waited_for_within_a_limit() {
     let away = Fault { unavailable: true, retry_after: Some(s(7)), ..Fault::default() };
     assert_eq!(policy.wait(away, s(9)), Some(s(7)));
     assert_eq!(policy.wait(away, s(10)), None);
-    assert_eq!(policy.wait(Fault { retry_after: Some(s(700)), ..away }, s(0)), Some(s(60)), "the cap");
+    assert_eq!(policy.wait(Fault { retry_after: Some(s(7000)), ..away }, s(0)), Some(s(3600)), "the cap");
     assert_eq!(policy.wait(Fault { retry_after: None, ..away }, s(0)), Some(LEAST_WAIT), "no hot loop");
     assert_eq!(policy.wait(Fault { permanent: true, ..away }, s(0)), None);
     assert_eq!(policy.wait(Fault::default(), s(0)), None);
@@ -119,7 +119,9 @@ fn permanent_is_never_retried_and_retry_after_is_kept_to_the_cap() {
     assert_eq!(policy.delay(1, Fault { permanent: true, ..Fault::default() }, 0.5), None);
     let wait = |seconds| Fault { retry_after: Some(s(seconds)), ..Fault::default() };
     assert_eq!(policy.delay(1, wait(7), 0.5), Some(s(7)));
-    assert_eq!(policy.delay(1, wait(7000), 0.5), Some(s(60)));
+    assert_eq!(policy.delay(1, wait(7000), 0.5), Some(s(3600)));
+    assert_eq!(RetryPolicy::schedule([s(300)]).delay(1, wait(7000), 0.5), Some(s(3600)));
+    assert_eq!(policy.max_delay(s(60)).delay(1, wait(7000), 0.5), Some(s(60)));
 }
 
 #[test]

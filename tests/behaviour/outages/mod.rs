@@ -1,5 +1,6 @@
 //! Outages of a handler's target: `docs/outages.md`.
 
+mod asked_delays;
 mod breaker;
 mod evidence;
 mod history;
