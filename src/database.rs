@@ -59,8 +59,8 @@ pub trait Database: sealed::Sealed + Send + Sync + Sized + 'static {
     #[doc(hidden)]
     fn roll_back(_: Self::Transaction) {}
 
-    /// Whether the connection has an open transaction. The answer costs nothing for a transaction of sqlx,
-    /// else a round trip.
+    /// Whether the connection has an open transaction. It fails if the server has ended one that sqlx still counts. The answer
+    /// costs at most a round trip.
     #[doc(hidden)]
     fn in_transaction(_: &mut Self::Connection) -> BoxFuture<'_, Result<bool, StoreError>> {
         Box::pin(async { Ok(true) })

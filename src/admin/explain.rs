@@ -12,7 +12,7 @@ use crate::{
     handler::{is_of_pattern, is_valid_name},
     model::{
         name::Name,
-        record::{RecordId, Status},
+        record::{RecordId, Status, Undelivered},
     },
     partition::Partition,
     store::{
@@ -30,6 +30,7 @@ const LISTED: usize = 100;
 const SET_ASIDE_FOR: Duration = Duration::from_secs(60);
 
 const SKIPPED: &str = "It was skipped: no route has accepted it, or its handler had nothing to send.";
+const FALLBACK: &str = "It failed, and a fallback completed it.";
 const DELIVERED: &str = "It was delivered.";
 
 /// Why a record is where it is.
@@ -70,6 +71,8 @@ pub enum Reason {
     WorkerInTrouble,
     /// It was in flight during crashes, and waits for [its last try](crate::DeliveryConfig::max_crashes).
     Suspected,
+    /// It has failed, and a fallback has completed it. So has a dead letter that was later retried or discarded.
+    Fallback,
 }
 
 impl Reason {
@@ -93,6 +96,7 @@ impl Reason {
             Self::Unknown => "unknown",
             Self::WorkerInTrouble => "worker_in_trouble",
             Self::Suspected => "suspected",
+            Self::Fallback => "fallback",
         }
     }
 }
@@ -129,9 +133,11 @@ pub struct Explanation {
 }
 
 impl Explanation {
-    pub(super) fn of_archived(EventRow { id, lane, age }: EventRow, skipped: &[RecordId]) -> Self {
-        let (reason, message) =
-            if skipped.contains(&id) { (Reason::Skipped, SKIPPED) } else { (Reason::Delivered, DELIVERED) };
+    pub(super) fn of_archived(
+        EventRow { id, lane, age }: EventRow,
+        marks: &BTreeMap<RecordId, Undelivered>,
+    ) -> Self {
+        let (reason, message) = completion(marks.get(&id));
         let delivered = Self::bare(lane.key, reason, message.to_owned());
         Self { record: Some(id), handler: Some(lane.handler), age: Some(age), ..delivered }
     }
@@ -188,7 +194,7 @@ impl Admin {
         Ok(found)
     }
 
-    /// Explains a record or dead letter. `None` if there is none. The archive is not searched.
+    /// Explains a record or dead letter. `None` if there is none, also in the archive.
     ///
     /// ```
     #[doc = include_str!("../doc/failed.txt")]
@@ -200,10 +206,14 @@ impl Admin {
     pub async fn explain_record(&self, id: RecordId) -> Result<Option<Explanation>, StoreError> {
         let fleet = self.fleet().await?;
         let found = self.explain(&[id], &fleet).await?.pop();
-        if found.as_ref().is_some_and(|found| found.reason != Reason::Delivered) {
+        if found.as_ref().is_some_and(|found| !matches!(found.reason, Reason::Delivered | Reason::Fallback)) {
             return Ok(found);
         }
-        Ok(self.explain_dead_letters(&[id], &fleet).await?.pop().or(found))
+        if let Some(found) = self.explain_dead_letters(&[id], &fleet).await?.pop().or(found) {
+            return Ok(Some(found));
+        }
+        let Some(archived) = self.store.find_archived(id).await? else { return Ok(None) };
+        Ok(Some(Explanation::of_archived(archived, &self.store.marks(History::Archive, &[id]).await?)))
     }
 
     /// Explains several records in the statements of one. Dead letters are not searched.
@@ -241,17 +251,16 @@ impl Admin {
             .iter()
             .filter(|record| record.status == Status::Completed)
             .map(|record| record.summary.id);
-        let skipped = self.store.skipped(History::Kept, &Vec::from_iter(completed)).await?;
+        let marks = self.store.marks(History::Kept, &Vec::from_iter(completed)).await?;
         let explain = |record: &RecordState| {
             let waits =
                 !matches!(record.status, Status::Failed | Status::Completed) && record.due_in.is_none();
             let cause =
                 stoppers.iter().find(|stopper| waits && record.stopped_by == Some(stopper.summary.id));
             let cause = cause.unwrap_or(record);
-            let reason = if skipped.contains(&record.summary.id) {
-                Reason::Skipped
-            } else {
-                reason(record, cause, fleet)
+            let reason = match marks.get(&record.summary.id) {
+                None => reason(record, cause, fleet),
+                mark => completion(mark).0,
             };
             let found = describe(reason, &record.summary, &cause.summary, cause.due_in, fleet);
             let stop = stops.iter().find(|stop| found.blocked_by == Some(stop.record));
@@ -264,6 +273,14 @@ impl Admin {
         let mut found = Vec::from_iter(records.iter().map(explain));
         self.explain_workers(&mut found, fleet).await?;
         Ok(found)
+    }
+}
+
+fn completion(mark: Option<&Undelivered>) -> (Reason, &'static str) {
+    match mark {
+        None => (Reason::Delivered, DELIVERED),
+        Some(Undelivered::Skipped) => (Reason::Skipped, SKIPPED),
+        Some(Undelivered::Fallback) => (Reason::Fallback, FALLBACK),
     }
 }
 
@@ -385,6 +402,7 @@ fn wording(reason: Reason, cause: &FailureSummary, due_in: Duration, mode: Mode)
             "Nothing blocks it: it is queued or in flight.".to_owned()
         }
         Reason::Skipped => SKIPPED.to_owned(),
+        Reason::Fallback => FALLBACK.to_owned(),
         Reason::Delivered => DELIVERED.to_owned(),
         Reason::DeadLetter => "It failed permanently and is in the dead letter table.".to_owned(),
     };

@@ -47,7 +47,10 @@ pub fn check_payload(content_type: &str, payload: &[u8]) -> Result<(), PayloadEr
 
 /// The parser does not check the encoding of the strings that it skips.
 fn json(payload: &[u8]) -> Result<IgnoredAny, String> {
-    let text = str::from_utf8(payload).map_err(|error| error.to_string())?;
+    let text = str::from_utf8(payload).map_err(|error| format!("{error} (save it as UTF-8)"))?;
+    if text.starts_with('\u{feff}') {
+        return Err("it begins with a byte order mark".to_owned());
+    }
     serde_json::from_str(text).map_err(|error| error.to_string())
 }
 

@@ -41,14 +41,15 @@ impl Admin {
         let fleet = self.fleet().await?;
         let mut items = self.explain(&Vec::from_iter(records.iter().map(|row| row.id)), &fleet).await?;
         let (archived, has_all_archived) = self.store.find_event(EventTable::Archive, event).await?;
-        let skipped =
-            self.store.skipped(History::Archive, &Vec::from_iter(archived.iter().map(|row| row.id))).await?;
-        items.extend(archived.into_iter().map(|row| Explanation::of_archived(row, &skipped)));
+        let marks =
+            self.store.marks(History::Archive, &Vec::from_iter(archived.iter().map(|row| row.id))).await?;
+        items.extend(archived.into_iter().map(|row| Explanation::of_archived(row, &marks)));
         let (letters, _) = self.store.find_event(EventTable::DeadLetters, event).await?;
-        // A record that has become a dead letter is stored like a delivered one.
+        // A record that has become a dead letter is also stored as completed.
         let ids = Vec::from_iter(letters.iter().map(|letter| letter.id));
         items.retain(|item| {
-            item.reason != Reason::Delivered || item.record.is_none_or(|id| !ids.contains(&id))
+            !matches!(item.reason, Reason::Delivered | Reason::Fallback)
+                || item.record.is_none_or(|id| !ids.contains(&id))
         });
         items.extend(self.explain_dead_letters(&ids, &fleet).await?);
         items.sort_by_key(|item| item.record);

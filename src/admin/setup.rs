@@ -25,7 +25,8 @@ impl Admin {
     }
 
     /// Looks for setups of PostgreSQL that can work, but often are mistakes: row-level security that restricts this user,
-    /// and tables or routines in an unexpected schema. Workers log the same when they start. Two statements.
+    /// and tables or routines in an unexpected schema. Workers log the same when they start. On any database, it also names the
+    /// indexes that a migration has left out.
     ///
     /// ```
     #[doc = include_str!("../doc/failed.txt")]
@@ -36,6 +37,6 @@ impl Admin {
     /// # }
     /// ```
     pub async fn warnings(&self) -> Result<Vec<Warning>, StoreError> {
-        self.store.warnings().await
+        Ok([self.store.warnings().await?, self.store.index_warnings().await?].concat())
     }
 }

@@ -18,7 +18,8 @@ pub trait Client: Send {
     /// Whether a transaction is open. A client that cannot tell returns `true`.
     fn in_transaction(&mut self) -> bool;
 
-    /// Sends a statement as plain text, without preparing it. The inbox uses it for savepoints.
+    /// Sends statements as plain text, without preparing them, and fails if any does. On MySQL and MariaDB the text may have two,
+    /// separated by a semicolon.
     fn command(&mut self, query: Query<'_>) -> impl Future<Output = Result<(), ClientError>> + Send;
 
     /// Runs a statement and returns the number of rows it wrote.
@@ -185,6 +186,7 @@ impl DatabaseError for Rejection {
 /// The object-safe form of [`Client`].
 pub trait AnyClient: Send {
     fn in_transaction(&mut self) -> bool;
+    fn command<'a>(&'a mut self, query: Query<'a>) -> BoxFuture<'a, Result<(), ClientError>>;
     fn execute<'a>(&'a mut self, query: Query<'a>) -> BoxFuture<'a, Result<u64, ClientError>>;
     fn query<'a>(
         &'a mut self,
@@ -196,6 +198,10 @@ pub trait AnyClient: Send {
 impl<C: Client> AnyClient for C {
     fn in_transaction(&mut self) -> bool {
         Client::in_transaction(self)
+    }
+
+    fn command<'a>(&'a mut self, query: Query<'a>) -> BoxFuture<'a, Result<(), ClientError>> {
+        Box::pin(Client::command(self, query))
     }
 
     fn execute<'a>(&'a mut self, query: Query<'a>) -> BoxFuture<'a, Result<u64, ClientError>> {

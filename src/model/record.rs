@@ -188,6 +188,16 @@ pub enum Undelivered {
     Skipped = 2,
 }
 
+impl Undelivered {
+    #[cfg_attr(
+        not(any(feature = "postgres", feature = "mysql", feature = "sqlite")),
+        expect(dead_code, reason = "no database stores the numbers")
+    )]
+    pub(crate) fn from_code(code: i64) -> Option<Self> {
+        [Self::Fallback, Self::Skipped].into_iter().find(|mark| *mark as i64 == code)
+    }
+}
+
 impl Delivery {
     /// The trace id given at scheduling, if any.
     pub fn trace_id(&self) -> Option<&str> {
@@ -350,6 +360,8 @@ pub enum Change {
     CompleteUndelivered {
         /// What happened instead.
         how: Undelivered,
+        /// The error that has sent it to its fallback, cut to a limit.
+        error: Option<String>,
         /// Whether the record had stopped its lane, which now resumes.
         resume: bool,
     },

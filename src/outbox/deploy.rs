@@ -22,8 +22,9 @@ impl<DB: Database> Outbox<DB> {
     /// Tables that a DBA has created from [`migration_script`](Self::migration_script) are accepted, whatever
     /// their version. Tables of a newer build stay unchanged. Missing partition rows are inserted.
     /// On MariaDB and MySQL, missing procedures are created, or a warning is logged if this user may not create them.
-    /// On PostgreSQL, new tables grant nothing to the roles of an HTTP API, such as Supabase's `anon`. Their blanket grants
-    /// on existing tables are revoked, except what a trigger needs to schedule. A user who may not revoke gets a warning.
+    /// On PostgreSQL, new tables grant nothing to the roles of an HTTP API, such as Supabase's `anon`. One that has more
+    /// than a producer's privileges loses all, except what a trigger needs to schedule. A user who may not revoke gets a warning.
+    /// On PostgreSQL and SQLite, the indexes of large tables are left out, with a warning: `keylane migrate` builds them on PostgreSQL.
     /// A user who may not upgrade tables of version 10 gets a warning, and they stay as they are.
     ///
     /// It waits up to a minute for a server that is starting or does not respond. A refused connection fails at once,
@@ -40,6 +41,30 @@ impl<DB: Database> Outbox<DB> {
     /// [`SchemaError`]. A migration on MySQL, and migration 9 on PostgreSQL, may be left half done; running it again
     /// completes it. The others take effect as a whole or not at all.
     pub async fn migrate(&self) -> Result<(), SchemaError> {
+        self.migrate_tables().await?;
+        self.log_missing_indexes().await;
+        Ok(())
+    }
+
+    /// What `keylane migrate` does. It also builds the indexes that were left out, which a service must not wait for at each start.
+    /// Returns whether none is missing.
+    #[doc(hidden)]
+    pub async fn migrate_with_indexes(&self) -> Result<bool, SchemaError> {
+        self.migrate_tables().await?;
+        if let Err(error) = self.inner.store.build_indexes().await {
+            tracing::warn!(target: "keylane", %error, "an index was not built");
+        }
+        Ok(self.log_missing_indexes().await == 0)
+    }
+
+    /// Returns the number of warnings. The migration has succeeded even if this read fails.
+    async fn log_missing_indexes(&self) -> usize {
+        let warnings = self.inner.store.index_warnings().await.unwrap_or_default();
+        warnings.iter().for_each(|warning| tracing::warn!(target: "keylane", "{warning}"));
+        warnings.len()
+    }
+
+    async fn migrate_tables(&self) -> Result<(), SchemaError> {
         // The migration reports other errors itself, with more detail.
         if let Err(error) = when_available(|| self.inner.store.location(), is_waking::<DB>).await
             && is_waking::<DB>(&error)

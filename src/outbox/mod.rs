@@ -27,6 +27,7 @@ use crate::{
     runtime::{claiming, partitioned, parts::Parts, readiness::StartError, running::Running},
     schedule::{Caller, RawEvent, ScheduleError, ScheduleOptions, Scheduled},
     store::{Mode, StoreError},
+    support::supervised::Address,
 };
 
 /// A handle to an outbox in one database.
@@ -359,7 +360,8 @@ impl<DB: Database> Outbox<DB> {
         // Work that schedules nothing does not need the list, and `schedule` reports a list that is missing.
         drop(self.load_handlers().await);
         let mut tx = DB::begin(&self.inner.pool).await.map_err(TransactionError::Begin)?;
-        let done = match self.inner.scheduler.automatic.left_out_of(work(&mut tx)).await {
+        let work = Address::of::<DB::Connection>(&tx).during(work(&mut tx));
+        let done = match self.inner.scheduler.automatic.left_out_of(work).await {
             Ok(done) => done,
             Err(error) => {
                 DB::roll_back(tx);

@@ -156,7 +156,7 @@ impl<DB: Database> Scheduler<DB> {
         let options = ScheduleOptions { due: wait.due(waiting), ..ScheduleOptions::new() };
         let scheduled = Scheduled::only(self.schedule(writer, vec![event], &options, caller).await?);
         if waiting.is_some() {
-            self.cancel(writer, &key, Named::ReplacedBy(scheduled.event_id, E::RECORD_TYPE)).await?;
+            self.delete(writer, &key, Named::ReplacedBy(scheduled.event_id, E::RECORD_TYPE)).await?;
         }
         Ok(scheduled)
     }
@@ -267,6 +267,10 @@ impl<DB: Database> Scheduler<DB> {
         if self.config.require_transaction && !writer.in_transaction().await? {
             return Err(ScheduleError::NoTransaction);
         }
+        self.delete(writer, key, named).await
+    }
+
+    async fn delete(&self, writer: &mut dyn Writer, key: &str, named: Named) -> Result<u64, ScheduleError> {
         let cancel = Cancel { partition: Partition::of(key), key: key.to_owned(), named };
         Ok(with_names(self.named, writer.cancel(&cancel)).await?)
     }

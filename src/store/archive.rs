@@ -17,9 +17,13 @@ impl ArchiveColumns {
         self.has_error.store(has_error, Relaxed);
     }
 
+    pub(super) fn has_error(&self) -> bool {
+        self.has_error.load(Relaxed)
+    }
+
     /// A statement that completes records, with the last error among the columns that it archives, if any.
     pub(super) fn in_statement(&self, sql: &Arc<str>) -> Arc<str> {
-        match self.has_error.load(Relaxed) {
+        match self.has_error() {
             true => sql.replace("payload, headers", "payload, headers, last_error").into(),
             false => Arc::clone(sql),
         }

@@ -142,7 +142,12 @@ pub enum ClaimEnd {
     /// Completed: the row is deleted, archived or kept, as configured.
     Complete,
     /// Completed without a delivery.
-    CompleteUndelivered(Undelivered),
+    CompleteUndelivered {
+        /// What happened instead.
+        how: Undelivered,
+        /// The error that has sent it to its fallback, cut to a limit.
+        error: Option<String>,
+    },
     /// Its handler was not called. It is pending again, or due if it has been failing.
     Release,
     /// Another attempt follows after the delay.

@@ -6,7 +6,10 @@ use async_trait::async_trait;
 use serde::{Deserialize, Serialize};
 
 use super::{History, Repair, StoreError};
-use crate::{model::record::RecordId, telemetry::backlog::Stage};
+use crate::{
+    model::record::{RecordId, Undelivered},
+    telemetry::backlog::Stage,
+};
 
 /// What operators have asked of the workers. Following a request twice is harmless, so none is ever removed.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
@@ -83,6 +86,10 @@ pub trait OperatorStore: Send + Sync + 'static {
     async fn existing(&self, ids: &[RecordId]) -> Result<Vec<RecordId>, StoreError>;
     /// Deletes the rows of a key, the newest first, so that no held record is released.
     async fn erase(&self, key: &str, dry_run: bool) -> Result<Erased, StoreError>;
-    /// Those of the completed records that their handlers have skipped.
-    async fn skipped(&self, of: History, ids: &[RecordId]) -> Result<Vec<RecordId>, StoreError>;
+    /// Those of the records that were completed without a delivery.
+    async fn marks(
+        &self,
+        of: History,
+        ids: &[RecordId],
+    ) -> Result<BTreeMap<RecordId, Undelivered>, StoreError>;
 }

@@ -6,7 +6,7 @@ use async_trait::async_trait;
 use futures::future::BoxFuture;
 
 use super::{
-    SchemaError, StoreError,
+    SchemaError, StoreError, Warning,
     location::{Elsewhere, Location},
 };
 
@@ -33,6 +33,14 @@ pub enum Script {
 pub trait SchemaStore: Send + Sync + 'static {
     /// Upgrades the schema to the version of this build. Several processes may migrate at once.
     async fn migrate(&self) -> Result<(), SchemaError>;
+    /// The indexes that migrations have left out, or that are invalid. Workers are correct without them.
+    async fn index_warnings(&self) -> Result<Vec<Warning>, StoreError> {
+        Ok(Vec::new())
+    }
+    /// Builds those of them that can be built without blocking writers. That waits for all older transactions.
+    async fn build_indexes(&self) -> Result<(), StoreError> {
+        Ok(())
+    }
     /// Fails if the schema does not fit this build.
     async fn check(&self) -> Result<(), SchemaError>;
     /// A text that identifies these tables among all databases. Works behind any pooler.

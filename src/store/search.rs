@@ -70,6 +70,7 @@ impl Sought {
 pub trait SearchStore: Send + Sync + 'static {
     /// Up to 100 rows of an event: among all dead letters, or among the newest rows and the oldest failed records.
     async fn find_event(&self, table: EventTable, event: Uuid) -> Result<(Vec<EventRow>, bool), StoreError>;
+    async fn find_archived(&self, id: RecordId) -> Result<Option<EventRow>, StoreError>;
     /// The stops of those records that stop a lane.
     async fn holdups(&self, records: &[RecordId]) -> Result<Vec<Holdup>, StoreError>;
     /// The stopped lanes that need an operator and hold the most records, then the others likewise, in any order.

@@ -7,6 +7,7 @@ pub(crate) mod duration;
 pub(crate) mod naming;
 pub(crate) mod report;
 pub(crate) mod setters;
+pub(crate) mod supervised;
 pub(crate) mod ticker;
 pub(crate) mod unwind;
 pub(crate) mod wake;

@@ -98,6 +98,7 @@ fn filled(name: &str, sql: &str, home: i64) -> String {
         .replace("{find}", "SELECT 1")
         .replace("{column}", "BIGINT")
         .replace("{given}", "x.k")
+        .replace("{causes}END", "WHEN 1 THEN 'no' END")
         .replace("{causes}", "1, 'target', 'error', NULL, 'kind'")
         .replace("{instance}", "'1'")
         .replace("{slot}", "1")

@@ -245,7 +245,11 @@ pub(crate) async fn a_schema_one_version_ahead_is_accepted<T: SqlTarget>(outbox:
 
 pub(crate) async fn fallbacks_are_marked<T: SqlTarget>(outbox: &Outbox<T>) {
     let mut worker = outbox.join().await.over(outbox.store_that(Completed::Archive));
-    let fallback = Change::CompleteUndelivered { how: keylane::inner::Undelivered::Fallback, resume: false };
+    let fallback = Change::CompleteUndelivered {
+        how: keylane::inner::Undelivered::Fallback,
+        error: None,
+        resume: false,
+    };
     let ids = outbox.schedule_keys(&["a", "b"]).await;
     worker.settle([(ids[0], 0, Change::Complete), (ids[1], 0, fallback)]).await;
     let history = outbox.store.history(History::Archive, 0, 2).await.unwrap();

@@ -2,12 +2,7 @@
 
 use std::time::Duration;
 
-use keylane::{
-    Completed,
-    admin::{Rights, WarningKind},
-    inner::Tables,
-    partition::Partition,
-};
+use keylane::{Completed, admin::Rights, inner::Tables, partition::Partition};
 use keylane_testkit::outbox::recorder::eventually;
 use sqlx::{AssertSqlSafe, Row};
 
@@ -192,33 +187,35 @@ pub(crate) async fn an_upgrade_keeps_grants_and_a_security_definer(outbox: &Outb
     assert_eq!(older.pending().await.len(), 1);
 }
 
-/// The build waits for an open transaction. Producers commit meanwhile, and a second migration does not join the wait.
+/// The build waits for an open transaction. Producers commit meanwhile, and a second build does not join the wait.
 pub(crate) async fn a_large_table_gets_the_key_index_without_blocking_producers(outbox: &Outbox<Pg>) {
     let older = made_by_hand(outbox, 7).await;
     let fill = "INSERT INTO {outbox}record (event_id, partition_no, record_key, handler, record_type, payload) \
                 SELECT gen_random_uuid(), 0, n, 'h', 't', repeat('x', 1500)::bytea FROM generate_series(1, 8000) n";
     older.execute(fill).await;
     older.execute(&older.store.script(7)).await;
-    let is_stale =
-        async || older.store.warnings().await.unwrap().iter().any(|it| it.kind == WarningKind::Index);
+    let is_stale = async || {
+        older.store.index_warnings().await.unwrap().iter().any(|it| it.problem.contains("record_pending"))
+    };
     assert!(is_stale().await);
     let mut open = older.begin().await;
     Pg::execute(&mut open, older.sql("LOCK {outbox}record IN ROW EXCLUSIVE MODE")).await.unwrap();
     let staged = "SELECT count(to_regclass('{outbox}record_keyed'))";
-    let (migrated, ()) = tokio::join!(older.store.migrate(), async {
+    let (built, ()) = tokio::join!(older.store.build_indexes(), async {
         eventually("the build", async || (older.number(staged).await == 1).then_some(())).await;
         promptly(older.schedule_keys(&["order-1"])).await;
-        promptly(older.store_that(Completed::Delete).migrate()).await.unwrap();
+        let second = promptly(older.store_that(Completed::Delete).build_indexes()).await;
+        assert!(second.unwrap_err().to_string().contains("is being built"));
         let cancel = "SELECT pg_cancel_backend(pid) FROM pg_stat_progress_create_index \
                       WHERE relid = '{outbox}record'::regclass";
         older.execute(cancel).await;
     });
-    migrated.unwrap();
+    built.unwrap_err();
     assert!(is_stale().await, "the build was interrupted");
     older.commit(open).await;
     // The snapshots of other tests can outlast a build's timeout.
     eventually("the index", async || {
-        older.store.migrate().await.unwrap();
+        drop(older.store.build_indexes().await);
         (!is_stale().await).then_some(())
     })
     .await;

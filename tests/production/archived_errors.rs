@@ -97,7 +97,7 @@ pub(crate) async fn a_history_without_its_indexes_states_its_limit<T: SqlTarget 
     assert!(old.events.is_empty() && old.limitation.unwrap().contains("keylane migrate"));
     assert_eq!(records(&admin, "new").await.len(), 1);
 
-    outbox.migrate().await.unwrap();
+    outbox.migrate_with_indexes().await.unwrap();
     let old = admin.history("old", None, 9).await.unwrap();
     assert_eq!((old.events.len(), old.limitation), (1, None));
 }
@@ -129,11 +129,11 @@ pub(crate) async fn a_large_archive_is_indexed_while_producers_and_workers_go_on
         assert!(is_limited(&outbox.admin()).await, "the index is not valid yet");
         T::execute(&mut reader, "COMMIT".to_owned()).await.unwrap();
     };
-    tokio::join!(migrator.migrate(), beside_the_build).0.unwrap();
+    tokio::join!(migrator.migrate_with_indexes(), beside_the_build).0.unwrap();
     running.shutdown().await;
     // The transactions of other tests can outlast a build's lock timeout, and then the next call resumes.
     let is_indexed = async || {
-        migrator.migrate().await.unwrap();
+        migrator.migrate_with_indexes().await.unwrap();
         (!is_limited(&outbox.admin()).await).then_some(())
     };
     eventually("the index", is_indexed).await;

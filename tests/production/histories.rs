@@ -3,12 +3,13 @@
 use std::time::Duration;
 
 use keylane::{
-    Completed, HandlerError, ScheduleOptions,
-    admin::{KeyHistory, Status},
+    Completed, Delivery, Failure, HandlerError, Mode, Record, ScheduleOptions,
+    admin::{HistoryRecord, KeyHistory, Reason, RecordOutcome, Status},
+    handler::GenericFallbackHandler,
 };
 
 use crate::{
-    ledger::{Ledger, placed, run_of},
+    ledger::{Ledger, Placed, placed, run_of},
     recorder::eventually,
     stage::{Stage, until_count, until_empty, until_reported},
     user::User,
@@ -116,5 +117,49 @@ pub(crate) async fn a_history_is_paged_by_whole_events<T: User>(stage: &mut Stag
     }
     for (other, before) in [("", None), ("a\0", None), (key, Some(i64::MIN))] {
         assert!(admin.history(other, before, 9).await.unwrap().events.is_empty());
+    }
+}
+
+struct Accepts;
+
+impl GenericFallbackHandler for Accepts {
+    async fn handle(&self, _: &Record, _: &Failure) -> Result<(), HandlerError> {
+        Ok(())
+    }
+}
+
+pub(crate) async fn a_history_has_the_error_that_ended_a_record<T: User>(stage: &mut Stage<T>) {
+    let retentions = [Completed::Keep, Completed::Archive];
+    let cases =
+        [Mode::Partitioned, Mode::Claimed].into_iter().flat_map(|mode| retentions.map(|it| (mode, it)));
+    for (mode, completed) in cases {
+        (stage.config.mode, stage.config.retention.completed) = (mode, completed);
+        let (ledger, key) = (Ledger::default(), format!("{mode:?} {completed:?}"));
+        let refusal = |number| format!("it's {{ids}} $1 ? \\ {number}");
+        let refuse = move |event: &Placed, delivery: &Delivery| match delivery.attempt {
+            1 => Err(HandlerError::new("busy")),
+            _ => Err(HandlerError::permanent(refusal(event.number))),
+        };
+        let mail = ledger.handler("mail", refuse).with_fallback(Accepts);
+        let sms = ledger.handler("sms", refuse).dead_letter_table();
+        let (outbox, running) = stage.run([mail, sms].map(|handler| handler.independent())).await;
+        stage.schedule(&outbox, &run_of(&key, 2)).await;
+        let admin = outbox.admin();
+        let ended = eventually("both outcomes", async || {
+            let events = admin.history(&key, None, 9).await.unwrap().events;
+            let records = Vec::from_iter(events.into_iter().flat_map(|event| event.records));
+            let has_ended = |record: &HistoryRecord| !matches!(record.outcome, RecordOutcome::Undelivered(_));
+            (records.len() == 4 && records.iter().all(has_ended)).then_some(records)
+        })
+        .await;
+        running.shutdown().await;
+        assert_eq!(admin.explain_record(ended[1].id).await.unwrap().unwrap().reason, Reason::DeadLetter);
+        assert!(admin.discard_dead_letter(ended[1].id).await.unwrap());
+
+        let events = admin.history(&key, None, 9).await.unwrap().events;
+        let errors = events.iter().flat_map(|event| &event.records).map(|record| record.last_error.clone());
+        assert_eq!(Vec::from_iter(errors), [2, 2, 1, 1].map(|number| Some(refusal(number))), "{key}");
+        let explained = admin.explain_record(ended[0].id).await.unwrap().expect("it is kept or archived");
+        assert_eq!((explained.reason.as_str(), &*explained.key), ("fallback", &*key));
     }
 }

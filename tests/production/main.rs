@@ -228,6 +228,7 @@ cases! {
     }
     migrating {
         index_builds_are_bounded
+        a_reader_costs_no_second_build_of_the_archives_index
     }
     pool {
         slow_reads_that_time_out_leave_the_pool_usable
@@ -308,6 +309,7 @@ cases! {
     histories {
         a_history_shows_each_outcome
         a_history_is_paged_by_whole_events
+        a_history_has_the_error_that_ended_a_record
     }
     searches {
         records_are_found_by_event_stage_and_held_count

@@ -23,12 +23,12 @@ const BACKLOG: &str = "INSERT INTO {outbox}record (event_id, partition_no, recor
                        SELECT unhex(md5(seq)), seq % 256, repeat(md5(seq), 6), 'mail', 't', '1' FROM seq_1_to_300000";
 
 /// Opens a transaction during each index build, and keeps it until the build has waited this long for it.
-async fn obstruct<T: SqlTarget>(stage: &Stage<T>, wait: Duration, builds: &mut BTreeSet<i64>) {
-    let (mut conn, table) = (T::connection(&stage.pool).await, qualifier(&stage.tables) + "record");
+async fn obstruct<T: SqlTarget>(stage: &Stage<T>, name: &str, wait: Duration, builds: &mut BTreeSet<i64>) {
+    let (mut conn, table) = (T::connection(&stage.pool).await, qualifier(&stage.tables) + name);
     let in_state = |state| {
         format!(
             "SELECT CAST(query_id AS SIGNED) FROM information_schema.processlist \
-             WHERE id <> connection_id() AND info LIKE '%{}%ADD KEY%record_keyed%' AND state LIKE '{state}%'",
+             WHERE id <> connection_id() AND info LIKE '%{}%ADD KEY%{name}_key%' AND state LIKE '{state}%'",
             stage.unique()
         )
     };
@@ -48,28 +48,42 @@ async fn obstruct<T: SqlTarget>(stage: &Stage<T>, wait: Duration, builds: &mut B
     }
 }
 
-async fn migrate_beside<T: SqlTarget>(stage: &Stage<T>, seconds: u64) -> (Result<(), String>, usize) {
+async fn migrate_beside<T: SqlTarget>(
+    stage: &Stage<T>,
+    table: &str,
+    seconds: u64,
+) -> (Result<(), String>, usize) {
     let (outbox, mut builds) = (stage.outbox([]).await, BTreeSet::new());
     let migrated = tokio::select! {
         migrated = outbox.migrate() => migrated.map_err(|error| error.to_string()),
-        () = obstruct(stage, Duration::from_secs(seconds), &mut builds) => panic!("five index builds"),
+        () = obstruct(stage, table, Duration::from_secs(seconds), &mut builds) => panic!("five index builds"),
     };
     (migrated, builds.len())
 }
 
 pub(crate) async fn index_builds_are_bounded<T: SqlTarget<Db = MySql>>(stage: &mut Stage<T>) {
     downgrade(stage, 7, BACKLOG).await;
-    let (migrated, builds) = migrate_beside(stage, 60).await;
+    let (migrated, builds) = migrate_beside(stage, "record", 60).await;
     let error = migrated.unwrap_err();
     assert!(builds <= 3 && error.contains("keylane doctor --max-transaction"), "{builds}: {error}");
-    let (migrated, builds) = migrate_beside(stage, 3).await;
-    assert!(migrated.is_ok() && builds <= 2, "{builds}: {migrated:?}");
+    assert_eq!(migrate_beside(stage, "record", 3).await, (Ok(()), 1));
 
     // A later step of migration 8 has met a lock.
     stage
         .execute("UPDATE {outbox}migration SET success = FALSE; UPDATE {outbox}meta SET schema_version = 7")
         .await;
-    assert_eq!(migrate_beside(stage, 0).await, (Ok(()), 0));
+    assert_eq!(migrate_beside(stage, "record", 0).await, (Ok(()), 0));
+}
+
+pub(crate) async fn a_reader_costs_no_second_build_of_the_archives_index<T: SqlTarget<Db = MySql>>(
+    stage: &mut Stage<T>,
+) {
+    let archived = "INSERT INTO {outbox}archive (id, created_at, event_id, attempts, partition_no, record_key, handler, \
+                    record_type, content_type, payload) SELECT seq, now(), unhex(md5(seq)), 0, seq % 256, \
+                    repeat(md5(seq), 6), 'mail', 't', 't', '1' FROM seq_1_to_300000";
+    downgrade(stage, 11, archived).await;
+    assert_eq!(migrate_beside(stage, "archive", 3).await, (Ok(()), 1));
+    assert_eq!(stage.outbox([]).await.admin().history("k", None, 1).await.unwrap().limitation, None);
 }
 
 pub(crate) async fn a_migration_waits_for_a_database_that_wakes_up<T: SqlTarget<Db = Postgres>>(

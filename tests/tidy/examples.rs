@@ -24,6 +24,7 @@ const TRAITS: &[(&str, &str)] = &[
 /// Public functions without an example, each with its reason.
 const EXCEPTIONS: &[(&str, &str)] = &[
     ("Outbox::config", "it only returns the settings"),
+    ("Outbox::migrate_with_indexes", "it is hidden, and only the CLI calls it"),
     ("Running::instance", "the example of Admin::drain shows it"),
     ("HandlerError::kind", "it only returns a part of the error"),
     ("HandlerError::chain", "it only returns a part of the error"),

@@ -68,7 +68,8 @@ pub(crate) trait AnyOutbox: Send + Sync {
     /// Finds the primary and follows it from then on. Must succeed before any other call that connects.
     async fn follow(&self) -> Result<(), FailoverError>;
     async fn renew_password(&self);
-    async fn migrate(&self) -> Result<(), SchemaError>;
+    /// Returns whether no index is missing.
+    async fn migrate(&self) -> Result<bool, SchemaError>;
     /// The groups of the inbox with this prefix, in the schema of the outbox.
     async fn consumers(&self, prefix: &str) -> Result<Vec<GroupOverview>, InboxError>;
     async fn start(&self) -> Result<Running, StartError>;
@@ -209,8 +210,8 @@ macro_rules! on_each {
                 }
             }
 
-            async fn migrate(&self) -> Result<(), SchemaError> {
-                self.outbox.migrate().await
+            async fn migrate(&self) -> Result<bool, SchemaError> {
+                self.outbox.migrate_with_indexes().await
             }
 
             async fn consumers(&self, prefix: &str) -> Result<Vec<GroupOverview>, InboxError> {

@@ -36,13 +36,17 @@ pub(crate) async fn run(settings: &Settings, shards: &[Shard]) -> ExitCode {
 #[cfg_attr(not(feature = "relay"), expect(unused_variables, reason = "only the relay has routes"))]
 async fn migrate(settings: &Settings, shard: &Shard) -> Result<(), Box<dyn Error + Send + Sync>> {
     let Opened { outbox, .. } = when_available(|| connect(shard), |error| is_unavailable(&**error)).await?;
-    outbox.migrate().await?;
+    let has_indexes = outbox.migrate().await?;
     // A user who may not upgrade the tables only gets a warning, if workers can run on them.
     let meta = rights::name(&*outbox, &shard.config, "meta");
     let latest = Migrations::LATEST;
     let older = format!("SELECT CAST(schema_version AS CHAR(2)) FROM {meta} WHERE schema_version < {latest}");
     match outbox.texts(older).await?.first() {
         Some(version) => println!("{}", shard.says(format!("the outbox schema stays at version {version}"))),
+        None if !has_indexes => println!(
+            "{}",
+            shard.says(format!("the outbox schema is at version {latest}, but lacks an index"))
+        ),
         None => println!("{}", shard.says("the outbox schema is up to date")),
     }
     drop(outbox);

@@ -87,7 +87,7 @@ pub enum OnceError<E> {
          or (on MySQL and MariaDB) CREATE TABLE: leave the transaction to the inbox"
     )]
     Ended,
-    /// The connection is in no transaction that its client knows of.
+    /// The connection is in no transaction that its client knows of, or the server has ended it.
     #[error("the connection is in no transaction: begin one through its client, or use Inbox::run")]
     NoTransaction,
     /// The commit failed, or its answer was lost, so the commit may have happened or not. The next delivery finds out.

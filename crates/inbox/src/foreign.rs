@@ -1,6 +1,6 @@
 //! The two halves of [`Inbox::once`] for `keylane-adapters`, which runs the work between them.
 
-use keylane_sql::Wire;
+use keylane_sql::{Probe, Wire};
 use tokio::time::Instant;
 
 use crate::{
@@ -35,6 +35,9 @@ impl<'a, DB: InboxDatabase> OpenMessage<'a, DB> {
     ) -> Result<Option<Self>, OnceError<E>> {
         Shared::check(group, &[event_id])?;
         let failed = InboxError::of::<DB>("savepoint");
+        if conn.has_lost_transaction(DB::DIALECT.family).await.map_err(&failed)? {
+            return Err(OnceError::NoTransaction);
+        }
         conn.script(SAVE).await.map_err(&failed)?;
         if let Some((set, _)) = Templates::of::<DB>().mark {
             conn.script(set).await.map_err(&failed)?;

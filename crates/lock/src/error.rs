@@ -43,8 +43,10 @@ pub enum LockError {
         /// Which resource.
         resource: String,
     },
-    /// The connection is in no transaction that sqlx knows of.
-    #[error("lock: the connection is in no transaction: begin one through sqlx, or use LockClient::lock")]
+    /// The connection is in no transaction that sqlx knows of, or the server has ended it, as after an ignored deadlock.
+    #[error(
+        "lock: the connection is in no open transaction: begin one through sqlx, or use LockClient::lock"
+    )]
     NoTransaction,
     /// Another client holds the resource, and a transaction cannot wait for it: on SQLite, which has one writer, and
     /// on PostgreSQL under REPEATABLE READ and SERIALIZABLE, whose snapshot would hide what the holder writes.

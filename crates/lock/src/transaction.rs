@@ -4,7 +4,7 @@ mod mysql;
 
 use std::time::Duration;
 
-use keylane_sql::{Family, Kind, Value};
+use keylane_sql::{Family, Kind, Probe, Value};
 use sqlx::Connection;
 use tokio::time::{Instant, timeout_at};
 
@@ -55,7 +55,8 @@ impl<DB: LockDatabase> LockClient<DB> {
     /// If the call is dropped, roll the transaction back.
     pub async fn lock_in(&self, conn: &mut DB::Connection, resource: &str) -> Result<i64, LockError> {
         check("resource", resource, LONGEST_RESOURCE)?;
-        if !conn.is_in_transaction() {
+        let failed = LockError::of::<DB>("find transaction");
+        if !conn.is_in_transaction() || conn.has_lost_transaction(DB::DIALECT.family).await.map_err(failed)? {
             return Err(LockError::NoTransaction);
         }
         let limit = self.timeout.clamp(SHORTEST_LIMIT, LONGEST_LIMIT);

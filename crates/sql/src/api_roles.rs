@@ -7,15 +7,8 @@ use crate::{
     tables::Tables,
 };
 
-const API_ROLES: &str = "'anon', 'authenticated', 'web_anon', 'anonymous'";
-
-/// Whether the role `r` has a blanket grant on the table `c`, which shows in a privilege that no use of the tables needs:
-/// `TRUNCATE`, or `DELETE` on `meta` if the role's default privileges stop short of `TRUNCATE`, as Neon's do.
-const IS_BLANKET: &str = "\
-    ((r.oid, 'TRUNCATE') IN (SELECT grantee, privilege_type FROM aclexplode(c.relacl)) OR \
-     (r.oid, 'DELETE') IN (SELECT grantee, privilege_type FROM pg_class m, aclexplode(m.relacl) WHERE m.oid = '{meta}'::regclass) AND \
-     (SELECT bool_or(privilege_type = 'DELETE') AND NOT bool_or(privilege_type = 'TRUNCATE') FROM pg_default_acl, aclexplode(defaclacl) \
-      WHERE grantee = r.oid AND defaclrole = c.relowner AND defaclnamespace IN (0, c.relnamespace)))";
+/// The query for the privileges to revoke: each table, its owner and the role.
+const EXCESS: &str = include_str!("api_roles_excess.sql");
 
 /// The step that follows the creation of the tables. It may be repeated, and succeeds for any user.
 #[derive(Clone, Debug)]
@@ -38,20 +31,16 @@ impl Revocation {
              WHERE indrelid = '{meta}'::regclass AND relname = '{marker}'"
         );
         let created = Vec::from_iter(created_tables(script).map(|table| format!("'{table}'::regclass")));
-        let own_and_api = format!(
-            "c.oid IN ({}) AND r.oid <> c.relowner AND r.rolname IN ({API_ROLES})",
-            created.join(", ")
-        );
-        let is_blanket = IS_BLANKET.replace("{meta}", &meta);
-        let is_done = format!(
-            "{is_revoked} AND NOT EXISTS (SELECT FROM pg_class c, pg_roles r WHERE {own_and_api} AND {is_blanket})"
-        );
+        // SELECT on `meta`, and four privileges on each other table.
+        let documented = 4 * created.len() - 3;
+        let excess = EXCESS.trim_end().replace("{tables}", &created.join(", "));
+        let excess = excess.replace("{documented}", &documented.to_string()).replace("{meta}", &meta);
+        let is_done = format!("{is_revoked} AND NOT EXISTS ({})", excess.replace("{is_first}", "false"));
         let script = include_str!("api_roles.sql")
             .replace("{is_revoked}", &is_revoked)
             .replace("{marker}", &marker)
             .replace("{meta}", &meta)
-            .replace("{own_and_api}", &own_and_api)
-            .replace("{is_blanket}", &is_blanket);
+            .replace("{excess}", &excess.replace("{is_first}", "is_first"));
         Some(Self { script, is_done })
     }
 

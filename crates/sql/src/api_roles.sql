@@ -1,5 +1,5 @@
--- Revokes what default privileges have granted to the roles of an HTTP API, such as Supabase's: everything the first time,
--- and later only blanket grants, such as those on a restored dump.
+-- Revokes what default privileges have granted to the roles of an HTTP API, such as Supabase's. After the first time, a role keeps
+-- its privileges if they are exactly those of a user of these tables, which no blanket grant gives.
 DO $api_roles$
 DECLARE
     granted record;
@@ -10,18 +10,20 @@ BEGIN
         CREATE INDEX {marker} ON {meta} (schema_version);
     END IF;
     FOR granted IN
-        SELECT c.oid::regclass AS object, c.relowner, r.rolname FROM pg_class c, pg_roles r
-        WHERE {own_and_api} AND (is_first OR {is_blanket})
+{excess}
     LOOP
         -- Another user's REVOKE would succeed and change nothing.
         IF NOT pg_has_role(granted.relowner, 'USAGE') THEN RAISE insufficient_privilege; END IF;
-        EXECUTE format('REVOKE ALL ON %s FROM %I CASCADE', granted.object, granted.rolname);
+        EXECUTE format('REVOKE ALL ON %s FROM %s CASCADE', granted.object, granted.rolname);
         IF NOT is_first THEN
-            RAISE WARNING 'revoked the blanket grant of the API role % on %', granted.rolname, granted.object;
+            RAISE WARNING 'revoked the privileges of the API role % on %: it may have only SELECT on {meta}, with SELECT, INSERT, UPDATE and DELETE on the other tables',
+                granted.rolname, granted.object;
         END IF;
     END LOOP;
 EXCEPTION WHEN insufficient_privilege OR read_only_sql_transaction THEN
-    IF EXISTS (SELECT FROM pg_class c, aclexplode(c.relacl) AS acl, pg_roles r WHERE {own_and_api} AND r.oid = acl.grantee) THEN
+    IF EXISTS (
+{excess}
+    ) THEN
         RAISE WARNING 'API roles keep their privileges on {meta} and its tables: to revoke them, migrate as the owner';
     END IF;
 END $api_roles$;

@@ -40,6 +40,7 @@ mod migrations;
 mod outcome;
 #[cfg(feature = "postgres")]
 pub mod pooler;
+mod probe;
 mod readiness;
 mod rollback;
 mod schema;
@@ -60,6 +61,7 @@ pub use dialect::{Dialect, Family};
 pub use error::SqlError;
 pub use lent::Lent;
 pub use migrations::{Migrations, ScriptError};
+pub use probe::Probe;
 pub use rollback::{Rollback, RollbackError};
 pub use schema::Schema;
 // sqlx-core is exempt from semver, so the other companion crates reach it only through this one.

@@ -19,7 +19,7 @@ pub trait Wire: Send {
         named: bool,
     ) -> Answer<'_, Vec<Row>>;
 
-    /// Runs one statement without parameters as text.
+    /// Runs statements without parameters as text.
     fn script(&mut self, sql: &str) -> Answer<'_, ()>;
 
     /// Whether [`Executed::last_insert_id`] is filled in.

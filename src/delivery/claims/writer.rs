@@ -156,7 +156,8 @@ fn without_text(outcome: &ClaimOutcome) -> ClaimOutcome {
     let mut outcome = outcome.clone();
     if let ClaimEnd::Retry { error, .. }
     | ClaimEnd::BackdatedRetry { error, .. }
-    | ClaimEnd::Fail { error, .. } = &mut outcome.end
+    | ClaimEnd::Fail { error, .. }
+    | ClaimEnd::CompleteUndelivered { error: Some(error), .. } = &mut outcome.end
     {
         NO_TEXT.clone_into(error);
     }

@@ -42,7 +42,11 @@ pub(super) async fn decide(
         return Outcome::of(Change::CompleteAndRelease);
     }
     let change = lifecycle::change(Step::Complete, resume, entry.lane_rules, "").filter(|_| is_sent);
-    Outcome::of(change.unwrap_or(Change::CompleteUndelivered { how: Undelivered::Skipped, resume }))
+    Outcome::of(change.unwrap_or(Change::CompleteUndelivered {
+        how: Undelivered::Skipped,
+        error: None,
+        resume,
+    }))
 }
 
 /// If the next record of a lane has expired, ends it as failed. Returns whether it did.
@@ -118,7 +122,7 @@ mod tests {
     }
 
     fn is_completed(ended: (bool, Outcome)) -> bool {
-        matches!(ended, (true, Outcome::Changed(it)) if *it == Change::CompleteUndelivered { how: Undelivered::Fallback, resume: false })
+        matches!(ended, (true, Outcome::Changed(it)) if matches!(*it, Change::CompleteUndelivered { how: Undelivered::Fallback, resume: false, .. }))
     }
 
     fn drain(ownership: &Ownership) {

@@ -36,7 +36,7 @@ use crate::{
             circuit::FailedCall,
             verdict::{Failure, Postponed, Verdict, Waiting},
         },
-        retry::{ExhaustedFailure, RetryPolicy},
+        retry::{ExhaustedFailure, Fault, RetryPolicy},
     },
     store::{DEFERRED, EXHAUSTED, NO_TURN, THROTTLED},
     telemetry::{Signal, meter::Attempt, trace::trace_id},
@@ -195,13 +195,19 @@ impl<'a> FailedAttempt<'a> {
         let state = RetryState { failures: self.failures, waited: self.waited };
         let has_fallback = self.entry.fallback.is_some();
         lifecycle::after_failure(
-            self.cause.fault(),
+            self.fault_of(&self.cause),
             verdict,
             state,
             &self.policy,
             has_fallback,
             self.jitter_sample,
         )
+    }
+
+    /// A postponement is no failure, so it cannot ask for more than `max_delay`.
+    fn fault_of<'e>(&self, error: &'e HandlerError) -> Fault<'e> {
+        let longest = if error.postponed().is_some() { self.policy.max_delay } else { Duration::MAX };
+        Fault { retry_after: error.fault().retry_after.map(|asked| asked.min(longest)), ..error.fault() }
     }
 
     /// Delays a record whose handler has asked to be called later. That is no attempt, so nothing is counted or reported.
@@ -281,7 +287,7 @@ impl<'a> FailedAttempt<'a> {
         self.waiting = Waiting::Target(Destination::WHOLE);
         // Long retries must leave the fallback its time to wait.
         let waited = self.failing_for.saturating_sub(self.policy.delays_after(record.failures()));
-        let fault = called.as_ref().err().map(HandlerError::fault);
+        let fault = called.as_ref().err().map(|error| self.fault_of(error));
         ControlFlow::Continue(lifecycle::after_fallback(
             fault,
             waited,
@@ -389,7 +395,11 @@ impl<'a> FailedAttempt<'a> {
         // After a failure, only a fallback completes a record.
         let change = lifecycle::change(step, resume, self.entry.lane_rules, &self.error)
             .filter(|_| step != Step::Complete);
-        change.unwrap_or(Change::CompleteUndelivered { how: Undelivered::Fallback, resume })
+        change.unwrap_or_else(|| Change::CompleteUndelivered {
+            how: Undelivered::Fallback,
+            error: Some(self.error.clone()),
+            resume,
+        })
     }
 
     fn set_error(&mut self, mut error: String) {

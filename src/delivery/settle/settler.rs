@@ -281,8 +281,10 @@ impl Settler {
 
 fn without_text(settlement: &Settlement) -> Settlement {
     let mut settlement = settlement.clone();
-    if let Change::Retry { error, .. } | Change::BackdatedRetry { error, .. } | Change::Fail { error, .. } =
-        &mut settlement.change
+    if let Change::Retry { error, .. }
+    | Change::BackdatedRetry { error, .. }
+    | Change::Fail { error, .. }
+    | Change::CompleteUndelivered { error: Some(error), .. } = &mut settlement.change
     {
         NO_TEXT.clone_into(error);
     }

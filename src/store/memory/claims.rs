@@ -143,8 +143,8 @@ impl Outbox {
         let failures = self.records.get(*id).map_or(0, |row| row.attempts);
         let written = match end {
             ClaimEnd::Complete => self.complete(*id, failures, completed, now),
-            ClaimEnd::CompleteUndelivered(how) => {
-                self.records.mark_undelivered(*id, *how);
+            ClaimEnd::CompleteUndelivered { how, error } => {
+                self.records.mark_undelivered(*id, *how, error.clone());
                 self.complete(*id, failures, completed, now)
             }
             ClaimEnd::Release => self.records.change(*id, |row| {

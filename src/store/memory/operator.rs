@@ -1,5 +1,7 @@
 //! Requests to the workers, repairs of waiting records, and erasure.
 
+use std::collections::BTreeMap;
+
 use async_trait::async_trait;
 
 use super::{copies, dedup::DedupRow, outbox::Outbox, rows::Row, store::MemoryStore};
@@ -139,13 +141,17 @@ impl OperatorStore for MemoryStore {
         .await
     }
 
-    async fn skipped(&self, of: History, ids: &[RecordId]) -> Result<Vec<RecordId>, StoreError> {
-        self.call("skipped", |outbox, _| {
+    async fn marks(
+        &self,
+        of: History,
+        ids: &[RecordId],
+    ) -> Result<BTreeMap<RecordId, Undelivered>, StoreError> {
+        self.call("marks", |outbox, _| {
             let mark = |id| match of {
                 History::Kept => outbox.records.get(id)?.undelivered,
                 History::Archive => outbox.archive.get(&id)?.0.undelivered,
             };
-            ids.iter().copied().filter(|id| mark(*id) == Some(Undelivered::Skipped)).collect()
+            ids.iter().filter_map(|id| Some((*id, mark(*id)?))).collect()
         })
         .await
     }

@@ -198,8 +198,10 @@ impl Rows {
         true
     }
 
-    pub(super) fn mark_undelivered(&mut self, id: RecordId, how: Undelivered) {
-        self.rows.entry(id).and_modify(|row| row.undelivered = Some(how));
+    pub(super) fn mark_undelivered(&mut self, id: RecordId, how: Undelivered, error: Option<String>) {
+        self.rows.entry(id).and_modify(|row| {
+            (row.undelivered, row.last_error) = (Some(how), error.or(row.last_error.take()))
+        });
     }
 
     pub(super) fn restart_wait(&mut self, id: RecordId, now: Instant) {

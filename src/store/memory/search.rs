@@ -36,6 +36,14 @@ impl SearchStore for MemoryStore {
         .await
     }
 
+    async fn find_archived(&self, id: RecordId) -> Result<Option<EventRow>, StoreError> {
+        self.call("find archived", |outbox, now| {
+            let (row, _) = outbox.archive.get(&id)?;
+            Some(EventRow { id, lane: row.lane(), age: now.saturating_duration_since(row.created) })
+        })
+        .await
+    }
+
     async fn holdups(&self, records: &[RecordId]) -> Result<Vec<Holdup>, StoreError> {
         self.call("stops", |outbox, now| {
             let of = |record: &RecordId| {

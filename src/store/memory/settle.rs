@@ -36,9 +36,9 @@ impl Outbox {
                 Change::CompleteAndResume | Change::CompleteAndRelease => {
                     (self.complete(*id, *failures, completed, now), true)
                 }
-                Change::CompleteUndelivered { how, resume } => {
+                Change::CompleteUndelivered { how, error, resume } => {
                     if self.is_open(*id, *failures) {
-                        self.records.mark_undelivered(*id, *how);
+                        self.records.mark_undelivered(*id, *how, error.clone());
                     }
                     (self.complete(*id, *failures, completed, now), *resume)
                 }

@@ -1,8 +1,8 @@
-//! Keeps the tables on PostgreSQL from granting anything to the roles of an HTTP API, unless somebody has chosen to.
+//! Keeps the roles of an HTTP API on PostgreSQL to the privileges of a producer.
 //!
-//! Nothing relies on a new table, so the step that creates one revokes everything. Blanket grants on existing tables, which
-//! default privileges also add to a restored dump, are revoked by each `migrate`. Released migrations are immutable, so both
-//! are added here.
+//! Nothing relies on a new table, so the step that creates one revokes everything. A role with any further privilege has a
+//! *blanket grant*, as default privileges also add to a restored dump, and each `migrate` revokes all that it has. Released
+//! migrations are immutable, so both are added here.
 
 use std::collections::BTreeSet;
 
@@ -63,10 +63,10 @@ impl<D: Driver> SqlStore<D> {
         // Another user's REVOKE can succeed and change nothing.
         let left = self.blanket_grants().await?;
         if let Some((tables, roles)) = names(found.difference(&left)) {
-            tracing::warn!(target: "keylane", tables, roles, "revoked the blanket grants of API roles: if your service needs one of them, apply `keylane grants`");
+            tracing::warn!(target: "keylane", tables, roles, "revoked the privileges of API roles that had more than a producer's: apply `keylane grants producer` to one that schedules, and give workers a role of their own");
         }
         if let Some((tables, roles)) = names(left.iter()) {
-            tracing::warn!(target: "keylane", tables, roles, "API roles keep their blanket grants: to revoke them, run `keylane migrate` as the owner of the tables");
+            tracing::warn!(target: "keylane", tables, roles, "API roles have more than a producer's privileges: to revoke them, run `keylane migrate` as the owner of the tables");
         }
         Ok(())
     }

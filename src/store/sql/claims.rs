@@ -16,6 +16,7 @@ use super::{
     driver::{Driver, Kind},
     failing::HeldBack,
     ignored,
+    marks::Mark,
     ranges::among,
     reused_ids::of_events,
     shrinking::in_parts,
@@ -24,7 +25,7 @@ use super::{
 use crate::{
     model::{
         instance::InstanceId,
-        record::{RecordId, Status, Undelivered},
+        record::{RecordId, Status},
     },
     partition::{PARTITION_COUNT, Partition},
     rules::claim::Reading,
@@ -65,7 +66,7 @@ struct Sorted<'a> {
     /// Completed ids per token.
     completed: BTreeMap<i64, Vec<RecordId>>,
     /// Those of them that a fallback has completed.
-    undelivered: Vec<(RecordId, Undelivered)>,
+    undelivered: Vec<Mark>,
     /// Released ids per token.
     released: BTreeMap<i64, Vec<RecordId>>,
     failures: Vec<FailureRow<'a>>,
@@ -87,9 +88,9 @@ impl<'a> Sorted<'a> {
             };
             match end {
                 ClaimEnd::Complete => sorted.completed.entry(token).or_default().push(id),
-                ClaimEnd::CompleteUndelivered(how) => {
+                ClaimEnd::CompleteUndelivered { how, error } => {
                     sorted.completed.entry(token).or_default().push(id);
-                    sorted.undelivered.push((id, *how));
+                    sorted.undelivered.push(Mark { id, how: *how, error: error.clone() });
                 }
                 ClaimEnd::Release => sorted.released.entry(token).or_default().push(id),
                 ClaimEnd::Retry { delay, error, counted } => {

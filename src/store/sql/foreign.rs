@@ -3,9 +3,11 @@
 
 use std::{borrow::Cow, marker::PhantomData, sync::Arc};
 
+use keylane_sql::Probe;
+
 use super::{
     cancel::{cancel_records, waiting_since},
-    connection::call::store_error,
+    connection::{call::store_error, work::already_ended},
     dialect::Family,
     driver::{self, Driver, DriverResult, Kind, Row, Value},
     insert::Producer,
@@ -52,7 +54,20 @@ impl<D: Driver> Writer for Foreign<'_, D> {
     }
 
     fn in_transaction(&mut self) -> BoxFuture<'_, Result<bool, StoreError>> {
-        Box::pin(std::future::ready(Ok(self.client.in_transaction())))
+        let family = match D::FAMILY {
+            Family::Postgres => keylane_sql::Family::Postgres,
+            Family::MySql => keylane_sql::Family::MySql,
+            Family::Sqlite => keylane_sql::Family::Sqlite,
+        };
+        Box::pin(async move {
+            let is_counted = self.client.in_transaction();
+            match is_counted
+                && self.has_lost_transaction(family).await.map_err(failed::<D>("find transaction"))?
+            {
+                true => Err(already_ended()),
+                false => Ok(is_counted),
+            }
+        })
     }
 
     fn insert<'a>(&'a mut self, records: &'a [NewRecord]) -> BoxFuture<'a, Result<(), StoreError>> {
@@ -105,6 +120,12 @@ impl<D: Driver> Writer for Foreign<'_, D> {
             let producer = self.producer;
             cancel_records::<D>(self, producer, cancel).await.map_err(failed::<D>("cancel"))
         })
+    }
+}
+
+impl<D: Driver> Probe for Foreign<'_, D> {
+    fn run(&mut self, sql: &'static str) -> DriverResult<'_, ()> {
+        Box::pin(async move { Ok(self.client.command(query(D::FAMILY, sql, Vec::new())).await?) })
     }
 }
 

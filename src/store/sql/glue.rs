@@ -325,11 +325,20 @@ macro_rules! sqlx_database {
                 conn: &mut Self::Connection,
             ) -> crate::handler::BoxFuture<'_, Result<bool, crate::store::StoreError>> {
                 Box::pin(async move {
-                    let known = sqlx::Connection::is_in_transaction(conn);
-                    let found = if known { Ok(true) } else { finds_transaction(conn).await };
-                    found.map_err(|error| {
-                        crate::store::sql::store_error::<$database>("find transaction", error)
-                    })
+                    use keylane_sql::Probe;
+
+                    use crate::store::sql::{connection::work, dialect::Family, driver::Driver, store_error};
+                    let family = <$database as keylane_sql::SqlDatabase>::DIALECT.family;
+                    let failed = |error| store_error::<$database>("find transaction", error);
+                    if !sqlx::Connection::is_in_transaction(conn) {
+                        return conn.has_transaction(family).await.map_err(failed);
+                    }
+                    // With autocommit off, whatever follows a rollback is rolled back too.
+                    let is_safe = Self::FAMILY == Family::MySql && crate::support::supervised::contains(conn);
+                    match !is_safe && conn.has_lost_transaction(family).await.map_err(failed)? {
+                        true => Err(work::already_ended()),
+                        false => Ok(true),
+                    }
                 })
             }
 

@@ -1,58 +1,73 @@
-//! Builds the index of migration 8 on MySQL and MariaDB, ahead of that migration.
+//! Builds the indexes of large tables on MySQL and MariaDB, ahead of their migrations.
 //!
 //! An online build needs the table's lock at its start and again at its end. If the second request times out, the server
-//! discards the finished index, so the brief requests of other statements would repeat the build without end.
+//! discards the finished index, so the brief requests of other statements would repeat the build without end. A build therefore
+//! waits longer, and begins only once a brief request has shown that no long transaction is using the table.
 
-use std::time::Duration;
+use std::ops::Range;
 
-use tokio::time::Instant;
+use sqlx::migrate::Migrator;
 
 use super::{
+    dialect::Family,
     driver::{Driver, Kind},
-    statements::{Statements, here, safe, together},
+    schema::lock_timeout,
+    statements::{Statements, fill, here, together},
 };
 use crate::store::ErrorClass;
 
-/// The lock timeout of each build, in seconds. Producers queue behind a request for this long.
-const LOCK_TIMEOUTS: [u64; 3] = [1, 10, 10];
-/// A statement that fails within this of its lock timeout has not got its first lock, or has built next to nothing.
-const NEGLIGIBLE: Duration = Duration::from_millis(250);
+/// Each table, its index, and the versions that have the one and lack the other.
+const INDEXES: [(&str, &str, Range<i64>); 3] = [
+    ("record", "record_keyed", 1..8),
+    ("archive", "archive_key", 1..12),
+    ("dead_letter", "dead_letter_key", 4..12),
+];
+/// The users of the table queue behind a request for this long.
+const PATIENT: &str = "SET SESSION lock_wait_timeout = 10";
+const MOST_FAILURES: usize = 3;
 
-const GIVEN_UP: &str = "the index of pending records was built 3 times in vain, because a transaction kept the table in use for \
-                        over 10 s or a build took over 5 minutes: find such transactions with `keylane doctor \
-                        --max-transaction 10s`, end them and migrate again, or run the output of `keylane migrate --print`";
+const GIVEN_UP: &str = "an index was built 3 times in vain, because a transaction kept its table in use for over 10 s or a build \
+                        took over 5 minutes: find such transactions with `keylane doctor --max-transaction 10s`, end them and \
+                        migrate again, or run the output of `keylane migrate --print`";
 
-/// The names of the indexes of pending records that contain the key.
+/// The names of this table's indexes that contain the key.
 pub(super) async fn keyed_indexes<D: Driver>(
     conn: &mut D::Connection,
     sql: &Statements,
+    table: &str,
 ) -> Result<Vec<String>, sqlx::Error> {
-    let rows = D::query_text(conn, safe(here(&sql.keyed_indexes)?), &[Kind::Text; 3]).await?;
-    Ok(rows.iter().map(|row| row.text(2)).collect())
+    let find = fill(here(&sql.keyed_indexes)?, &[("{table}", table.to_owned())]);
+    Ok(D::query_text(conn, find, &[Kind::Text; 3]).await?.iter().map(|row| row.text(2)).collect())
 }
 
-/// Builds the index of a large table, unless it exists. `builds` counts those of one migration, including any that is cut off.
+/// Builds the missing indexes of the migrations after version `from`. `failures` counts the builds of one `migrate` that have
+/// failed or were cut off.
 pub(super) async fn build<D: Driver>(
     conn: &mut D::Connection,
     sql: &Statements,
-    builds: &mut usize,
+    (from, pending): (i64, &Migrator),
+    failures: &mut usize,
 ) -> Result<(), sqlx::Error> {
-    let is_small = D::query_text(conn, safe(here(&sql.many_records)?), &[]).await?.is_empty();
-    if is_small || !keyed_indexes::<D>(conn, sql).await?.is_empty() {
-        return Ok(());
-    }
-    let timeout = *LOCK_TIMEOUTS.get(*builds).ok_or_else(|| sqlx::Error::Configuration(GIVEN_UP.into()))?;
-    let set = |seconds| format!("SET SESSION lock_wait_timeout = {seconds}");
-    let (add, began) = (here(&sql.add_keyed_index)?.to_string(), Instant::now());
-    *builds += 1;
-    let built = D::script(conn, together([set(timeout), add, set(LOCK_TIMEOUTS[0])])).await;
-    if matches!(&built, Err(sqlx::Error::Database(error)) if D::class_of(&**error) == ErrorClass::Retry) {
-        match began.elapsed() < Duration::from_secs(LOCK_TIMEOUTS[0]) + NEGLIGIBLE {
-            true => *builds -= 1,
-            false => {
-                tracing::warn!(target: "keylane", "an open transaction has blocked the index build of a migration")
-            }
+    for (table, index, _) in INDEXES.iter().filter(|(.., versions)| versions.contains(&from)) {
+        let (of_table, name) = ([("{table}", (*table).to_owned())], format!("{index} ("));
+        let mut lines = pending.iter().flat_map(|migration| migration.sql.as_str().lines());
+        let Some(add) = lines.find(|line| line.contains("ADD KEY") && line.contains(&name)) else { continue };
+        let is_small = D::query_text(conn, fill(here(&sql.many_records)?, &of_table), &[]).await?.is_empty();
+        if is_small || !keyed_indexes::<D>(conn, sql, table).await?.is_empty() {
+            continue;
         }
+        if *failures >= MOST_FAILURES {
+            return Err(sqlx::Error::Configuration(GIVEN_UP.into()));
+        }
+        D::script(conn, fill(here(&sql.await_table)?, &of_table)).await?;
+        *failures += 1;
+        let steps = [PATIENT, add.trim_end_matches(';')].into_iter().chain(lock_timeout(Family::MySql));
+        let built = D::script(conn, together(Vec::from_iter(steps.map(str::to_owned)))).await;
+        if matches!(&built, Err(sqlx::Error::Database(error)) if D::class_of(&**error) == ErrorClass::Retry) {
+            tracing::warn!(target: "keylane", "an open transaction has blocked the index build of a migration");
+        }
+        built?;
+        *failures -= 1;
     }
-    built
+    Ok(())
 }

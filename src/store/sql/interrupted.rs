@@ -38,7 +38,7 @@ pub(super) async fn resume<D: Driver>(
         let mut statements = migration.map(|migration| split(migration.sql.as_str())).unwrap_or_default();
         // Once the new index has the name of the old one, no error would show that it has been built.
         if version == 8
-            && matches!(&keyed_indexes::<D>(conn, sql).await?[..], [only] if only.ends_with("pending"))
+            && matches!(&keyed_indexes::<D>(conn, sql, "record").await?[..], [only] if only.ends_with("pending"))
         {
             statements.retain(|statement| !statement.contains("record_keyed"));
         }

@@ -24,6 +24,7 @@ mod cancel;
 mod claims;
 mod cluster;
 mod completion;
+mod concurrent_build;
 pub(crate) mod connection;
 mod decode;
 pub(crate) mod dialect;

@@ -4,7 +4,7 @@ use std::{sync::Arc, time::Duration};
 
 use sqlx::{
     AssertSqlSafe, ConnectOptions, MySql, MySqlConnection,
-    mysql::{MySqlArguments, MySqlDatabaseError, MySqlRow},
+    mysql::{MySqlArguments, MySqlRow},
 };
 
 use super::{
@@ -182,21 +182,6 @@ async fn read(
     bytes: usize,
 ) -> Result<Vec<Arc<crate::model::record::Record>>, sqlx::Error> {
     records(sqlx::raw_sql(fill(sql, lists)).fetch(conn), bytes).await
-}
-
-/// Whether a transaction is open that was begun by a statement, or because autocommit is off: without a
-/// transaction, a savepoint ends with its statement.
-async fn finds_transaction(conn: &mut MySqlConnection) -> Result<bool, sqlx::Error> {
-    let asked = sqlx::raw_sql("SAVEPOINT keylane_asks; RELEASE SAVEPOINT keylane_asks").execute(conn).await;
-    match asked {
-        Ok(_) => Ok(true),
-        Err(sqlx::Error::Database(error)) => {
-            let number = error.try_downcast_ref::<MySqlDatabaseError>().map(MySqlDatabaseError::number);
-            // Error 1305: there is no such savepoint.
-            if number == Some(1305) { Ok(false) } else { Err(sqlx::Error::Database(error)) }
-        }
-        Err(error) => Err(error),
-    }
 }
 
 /// The oldest supported release of this server's engine, if the server is older.

@@ -324,16 +324,6 @@ async fn insert_many(conn: &mut PgConnection, insert: &Insert<'_>) -> Result<(),
     query.execute(conn).await.map(|_| ())
 }
 
-/// Whether a transaction is open that was begun by a statement: a savepoint needs one.
-async fn finds_transaction(conn: &mut PgConnection) -> Result<bool, sqlx::Error> {
-    let asked = sqlx::raw_sql("SAVEPOINT keylane_asks; RELEASE SAVEPOINT keylane_asks").execute(conn).await;
-    match asked {
-        Ok(_) => Ok(true),
-        Err(sqlx::Error::Database(error)) if error.code().as_deref() == Some("25P01") => Ok(false),
-        Err(error) => Err(error),
-    }
-}
-
 /// The namespace of the advisory locks of the strict order level: `keyl` in ASCII.
 const LOCK_NAMESPACE: i32 = 0x6b65_796c;
 

@@ -28,7 +28,7 @@ use crate::{
     partition::{PARTITION_COUNT, PARTITION_HASH},
     store::{
         AuditStore, Completed, ErrorClass, Rights, SCHEMA_VERSION, SCHEMA_VERSIONS, SchemaError, SchemaStore,
-        Script, StoreError,
+        Script, StoreError, Warning,
         location::{Elsewhere, Location},
     },
 };
@@ -52,7 +52,7 @@ pub(super) fn lock_timeout(family: Family) -> Option<&'static str> {
 
 /// The error of the server does not say what to look for.
 const LOCKED: &str = "another transaction may be using the outbox tables: find it with `keylane doctor --max-transaction 1s` and \
-     end it, or wait for a running backup";
+     end it, or wait for a running backup, vacuum or index build";
 
 /// The server names at most one missing privilege.
 const PRIVILEGES: &str = "a migration needs SELECT, INSERT, UPDATE, CREATE, ALTER, CREATE ROUTINE and ALTER ROUTINE \
@@ -111,12 +111,21 @@ impl<D: Driver> SchemaStore for SqlStore<D> {
         if D::FAMILY == Family::MySql && matches!(found, Found::Version(10..=SCHEMA_VERSION)) {
             self.restore_routines().await;
         }
-        self.rebuild_pending_index().await;
-        if D::FAMILY == Family::Postgres && matches!(found, Found::Version(HISTORY_VERSION..)) {
-            self.build_key_indexes().await;
-        }
         self.log_location().await;
         Ok(())
+    }
+
+    async fn index_warnings(&self) -> Result<Vec<Warning>, StoreError> {
+        Ok(self.pending_index_warning().await?.into_iter().chain(self.key_index_warning().await?).collect())
+    }
+
+    async fn build_indexes(&self) -> Result<(), StoreError> {
+        if D::FAMILY != Family::Postgres {
+            return Ok(());
+        }
+        // Workers gain more from the first, but its failure need not keep the others from being built.
+        let (pending, of_keys) = (self.rebuild_pending_index().await, self.build_key_indexes().await);
+        pending.and(of_keys)
     }
 
     async fn check(&self) -> Result<(), SchemaError> {
@@ -419,9 +428,10 @@ impl<D: Driver> SqlStore<D> {
             let name = name.get(5..).unwrap_or(name).replace('_', " ");
             // The checksum is that of the released text.
             let released = Migration::new(number, Cow::Owned(name), MigrationType::Simple, sql(text), false);
-            let steps = match skips_indexes && number == HISTORY_VERSION {
-                true => without_indexes(text),
-                false => lock_order::for_migrator(text),
+            let steps = match D::FAMILY {
+                Family::Postgres if from > 0 => lock_order::for_migrator(text),
+                _ if skips_indexes && number == HISTORY_VERSION => without_indexes(text),
+                _ => text.to_owned(),
             };
             Migration { sql: sql(&with_revocation(D::FAMILY, number, &steps)), ..released }
         });
@@ -444,9 +454,7 @@ impl<D: Driver> SqlStore<D> {
                 let (name, limit) = (tables.prefix(), MIGRATION_LIMIT.as_secs());
                 let lock = AssertSqlSafe(Arc::from(format!("DO GET_LOCK('keylane {name}', {limit})")));
                 D::script(&mut conn, lock).await?;
-                if (1..8).contains(&from) {
-                    index_build::build::<D>(&mut conn, &self.sql, builds).await?;
-                }
+                index_build::build::<D>(&mut conn, &self.sql, (from, &migrator), builds).await?;
                 interrupted::resume::<D>(&mut conn, &self.sql, &migrator).await?;
             }
             let migrated = D::migrate(&mut conn, &migrator).await;

@@ -15,6 +15,7 @@ use super::{
     driver::{Driver, Kind, Row, Value},
     failing::HeldBack,
     ignored::{self, is_current},
+    marks::Mark,
     ranges::{among, ranges},
     release::{lanes_of, release_steps, resume_lanes, share_stops, takes_holds_of},
     reused_ids::{after_collision, of_events, release_orphans, renumber_archived},
@@ -24,7 +25,7 @@ use super::{
 use crate::{
     model::{
         name::Name,
-        record::{Change, OnFailure, RecordId, Settlement, Status, StopReason, Undelivered},
+        record::{Change, OnFailure, RecordId, Settlement, Status, StopReason},
     },
     store::{
         Completed, FenceRow, NO_TURN, RETURNED_FIRST, SettleError, Settled, StoreError, StoreSettings,
@@ -38,7 +39,7 @@ pub(super) struct Batch {
     /// Completed ids per count of failures.
     completed: BTreeMap<u32, Vec<RecordId>>,
     /// Those of them that a fallback has completed.
-    undelivered: Vec<(RecordId, Undelivered)>,
+    undelivered: Vec<Mark>,
     failures: Vec<FailureRow>,
     held_back: HeldBack,
     retrying: Vec<RecordId>,
@@ -122,9 +123,9 @@ impl Batch {
                 self.small.insert(*id);
                 self.released.insert(*id, RETURNED_FIRST);
             }
-            Change::CompleteUndelivered { how, resume } => {
+            Change::CompleteUndelivered { how, error, resume } => {
                 self.completed.entry(*failures).or_default().push(*id);
-                self.undelivered.push((*id, *how));
+                self.undelivered.push(Mark { id: *id, how: *how, error: error.clone() });
                 self.resumed.extend(resume.then_some(*id));
             }
             Change::Resume => drop(self.resumed.insert(*id)),

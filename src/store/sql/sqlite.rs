@@ -118,15 +118,6 @@ async fn read(
     records(sqlx::raw_sql(fill(sql, lists)).fetch(conn), bytes).await
 }
 
-/// Whether a transaction is open that was begun by a statement: then a second one cannot begin.
-async fn finds_transaction(conn: &mut SqliteConnection) -> Result<bool, sqlx::Error> {
-    match sqlx::raw_sql("BEGIN").execute(&mut *conn).await {
-        Ok(_) => sqlx::raw_sql("ROLLBACK").execute(conn).await.map(|_| false),
-        Err(sqlx::Error::Database(_)) => Ok(true),
-        Err(error) => Err(error),
-    }
-}
-
 /// Locks nothing: SQLite has one writer at a time, so ids follow commits.
 async fn lock_keys(_: &mut SqliteConnection, _: &Producer, _: &[&str]) -> Result<(), sqlx::Error> {
     Ok(())

@@ -85,7 +85,7 @@ statements! {
         "fetch/" [id_bounds ids_after list_ready first_pending stops_of_keys next_id reread_records]
         "settle/" [move_fence move_marked_fence lock_records invalidate_fence read_fence complete_delete
             complete_keep copy_to_archive copy_to_dead_letters lowest_archived renumber_archived still_due
-            mark_undelivered unlocked_records probe_records probe_archive]
+            mark_undelivered mark_errors unlocked_records probe_records probe_archive]
         "failing/" [start_failing backdate_failing restart_failing failing_for still_waiting release_failing]
         "lanes/" [reason_of_lanes stop_lanes set_aside count_held lock_lanes held_without_lane share_stops
             resume_lanes begin_release release_step stop_release return_some stops lanes_of lane_window
@@ -97,7 +97,7 @@ statements! {
             retrying_stops key_archived key_dead_letters]
         "repair/" [lock_failed repair_retry repair_replace repair_discard end_tracking_of lock_held
             discard_held replace_held retry_held lock_dead_letters schedule_dead_letters delete_dead_letters
-            history_end replay skipped requests set_requests lock_waiting lock_not_due make_due rows_of_key
+            history_end replay marks requests set_requests lock_waiting lock_not_due make_due rows_of_key
             erased_links delete_records delete_archived erase_lanes dedup_page delete_dedup_keys changes existing
             backlog_window lock_undelivered]
         "purge/" [old_completed old_archived old_dedup]
@@ -118,7 +118,7 @@ statements! {
         work_delete work_archive work_keep insert_many insert_deduplicated lock_hashes id_sequence ids_ahead policies locations enter_schema
         unkeyed_index may_read_periodic;
     mysql: ahead below below_by_partition below_of_handlers below_of_keys pending_below crowded held_behind_stops late unlocked_keys find_cancelled claimed_lock lock_keys
-        id_settings record_definition other_engines erase_key lock_routes interrupted_migrations resumed_migration keyed_indexes add_keyed_index many_records
+        id_settings record_definition other_engines erase_key lock_routes interrupted_migrations resumed_migration keyed_indexes await_table many_records
         lossy_routines routines;
 }
 

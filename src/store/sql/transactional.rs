@@ -31,7 +31,7 @@ use crate::{
     model::{instance::InstanceId, record::RecordId},
     rules::fetch::horizon::Server,
     store::{ErrorClass, FenceRow, NESTED, StoreError, StoreSettings, Transacted, TransactionalRun, Work},
-    support::naming::with_names,
+    support::{naming::with_names, supervised::Address},
     telemetry::trace::traced,
 };
 
@@ -331,11 +331,11 @@ impl<D: Driver> SqlTransactional<D> {
             drop(self.take_back(conn).await);
             return Transacted::Untried;
         }
-        match guarded(timeout, || {
+        let address = Address::of::<D::Connection>(&conn);
+        let call = guarded(timeout, || {
             traced(records, || self.call.call_while(may_continue, records, states, &mut conn))
-        })
-        .await
-        {
+        });
+        match address.during(call).await {
             Ok(Ok(())) => {}
             Ok(Err(error)) => return self.failed(conn, guard, right, error).await,
             Err(error) => return self.cut_off(conn, guard, right, error).await,

@@ -17,7 +17,6 @@ impl<D: Driver> SqlStore<D> {
             problem: restriction(row),
             remedy: format!("run `{}`", permit_all(row)),
         }));
-        warnings.extend(self.index_warning().await?);
         warnings.extend(self.routines_warning().await?);
         Ok(warnings)
     }

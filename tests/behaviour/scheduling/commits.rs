@@ -140,3 +140,68 @@ pub(crate) async fn only_what_precedes_a_truncate_is_stored<T: User + SqlTarget>
     assert!(matches!(work.await, Err(TransactionError::Commit(_))));
     assert_eq!(pending(&outbox).await, 1);
 }
+
+/// InnoDB ends the transaction of a deadlock's victim, and SQLite one that violates such a constraint. sqlx notices neither.
+pub(crate) async fn nothing_is_scheduled_after_the_server_has_rolled_back<T: User + SqlTarget>(
+    stage: &Stage<T>,
+) {
+    if T::Db::NAME == "PostgreSQL" {
+        let (outbox, mut tx) =
+            (stage.outbox([Ledger::default().keeper("books")]).await, T::begin(&stage.pool).await);
+        T::execute(&mut tx, "SELECT 1 / 0".into()).await.unwrap_err();
+        return assert!(outbox.schedule(&mut tx, &placed("a", 1)).await.is_err());
+    }
+    let outbox = stage.outbox([Ledger::default().keeper("books")]).await;
+    stage.execute("CREATE TABLE {outbox}account (id INT PRIMARY KEY, credits INT)").await;
+    stage.execute("INSERT INTO {outbox}account VALUES (1, 0), (2, 0)").await;
+    let table = qualifier(&stage.tables) + "account";
+    let credit = |id| format!("UPDATE {table} SET credits = credits + 1 WHERE id = {id}");
+    let (mut one, mut other) = (T::begin(&stage.pool).await, T::begin(&stage.pool).await);
+    T::execute(&mut one, credit(1)).await.unwrap();
+    let (mut victim, mut survivor) = if T::Db::NAME == "SQLite" {
+        T::execute(&mut one, format!("INSERT OR ROLLBACK INTO {table} VALUES (1, 0)")).await.unwrap_err();
+        (one, other)
+    } else {
+        T::execute(&mut other, credit(2)).await.unwrap();
+        let (first, _) = tokio::join!(T::execute(&mut one, credit(2)), T::execute(&mut other, credit(1)));
+        if first.is_err() { (one, other) } else { (other, one) }
+    };
+    let event = placed("victim", 1);
+    let errors = [
+        outbox.schedule(&mut victim, &event).await.map(drop),
+        outbox.debounce(&mut victim, &event, keylane::Debounce::new(Duration::from_secs(1))).await.map(drop),
+        outbox.cancel_dedup_key(&mut victim, "victim", "reminder").await.map(drop),
+    ];
+    errors.into_iter().for_each(|error| assert!(error.is_err()));
+    outbox.schedule(&mut survivor, &placed("survivor", 1)).await.unwrap();
+    T::commit(survivor).await;
+    // The work of `transact` may use another transaction, too.
+    let within = outbox.transact(async |_| Ok(outbox.schedule(&mut victim, &event).await?)).await;
+    assert!(matches!(within, Err(TransactionError::Work(_))), "{within:?}");
+    drop(victim);
+    assert_eq!(outbox.admin().counts().await.unwrap().records, [(Status::Pending, 1)]);
+    stage.execute("DROP TABLE {outbox}account").await;
+}
+
+#[tokio::test]
+#[cfg_attr(not(feature = "server-tests"), ignore = "needs a server")]
+async fn mariadb_only_a_transaction_of_the_user_is_probed() {
+    type T = MariaDbTarget;
+    let stage = Stage::<T>::open().await.unwrap();
+    let outbox = stage.outbox([Ledger::default().keeper("books")]).await;
+    let probes = async |tx: &mut sqlx::MySqlConnection| {
+        let savepoints = "SELECT CAST(variable_value AS SIGNED) FROM information_schema.session_status \
+                          WHERE variable_name = 'Com_savepoint'";
+        let before = T::number(tx, savepoints.into()).await;
+        for _ in 0..2 {
+            outbox
+                .debounce(tx, &placed("a", 1), keylane::Debounce::new(Duration::from_secs(60)))
+                .await
+                .unwrap();
+        }
+        T::number(tx, savepoints.into()).await - before
+    };
+    assert_eq!(outbox.transact(async |tx| Ok(probes(tx).await)).await.unwrap(), 0);
+    assert_eq!(probes(&mut *T::begin(&stage.pool).await).await, 2);
+    stage.erase().await;
+}

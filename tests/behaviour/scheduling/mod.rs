@@ -98,6 +98,7 @@ cases! { by_sql;
     commits {
         work_that_was_rolled_back_is_an_error
         an_ignored_failure_is_an_error_unless_the_rest_commits
+        nothing_is_scheduled_after_the_server_has_rolled_back
     }
     refusals {
         a_connection_in_no_transaction_is_refused

@@ -23,6 +23,7 @@ async fn contract<T: Server>(mut rig: Rig<T>) {
     outbox::debouncing_keeps_the_last_committed_event(&mut rig).await;
     outbox::strict_order_holds_its_locks_until_the_commit(&mut rig).await;
     outbox::a_missing_transaction_is_reported(&mut rig).await;
+    outbox::a_transaction_that_the_server_has_ended_is_reported(&mut rig).await;
     inbox::a_message_has_its_effect_once(&mut rig).await;
     inbox::failed_work_leaves_the_rest_of_the_transaction(&mut rig).await;
     inbox::ids_stay_text(&mut rig).await;

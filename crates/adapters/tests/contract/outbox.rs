@@ -140,6 +140,21 @@ pub(crate) async fn a_missing_transaction_is_reported<T: Server>(rig: &mut Rig<T
     );
 }
 
+/// The statement stands for a deadlock whose error is ignored.
+pub(crate) async fn a_transaction_that_the_server_has_ended_is_reported<T: Server>(rig: &mut Rig<T>) {
+    if <T::Db as Database>::NAME == "PostgreSQL" {
+        return;
+    }
+    let once = Once { id: "ended".to_owned(), sql: rig.effect("ended"), fails: false };
+    let steps = [Sql("ROLLBACK".to_owned()), Schedule(note("i", "ended")), once, Sql("BEGIN".to_owned())];
+    let done = rig.run(steps, Rollback).await;
+    let [Outcome::Scheduled(Err(error)), Outcome::Once(Err(OnceError::NoTransaction))] = &done[..] else {
+        panic!("{done:?}")
+    };
+    assert!(error.to_string().contains("had already ended"), "{error}");
+    assert_eq!(rig.effects("ended").await, 0);
+}
+
 /// Drops a table, so it comes last.
 pub(crate) async fn errors_have_a_class_and_no_payload<T: Server>(rig: &mut Rig<T>) {
     eventually("an empty outbox", async || (rig.count("record").await == 0).then_some(())).await;

@@ -41,7 +41,7 @@ impl Explain {
             searched.push("No undelivered record has this key. For its delivered records and dead letters, add --history.");
         }
         if let Some(id) = self.record.or_else(|| self.key.as_ref()?.parse().ok()) {
-            searched.push("No record or dead letter has this id. The archive was not searched for it.");
+            searched.push("No record or dead letter has this id. It may have been delivered or discarded.");
             if let Some(record) = admin.explain_record(id).await? {
                 found.retain(|of_key| of_key.record.is_some_and(|other| other != id));
                 found.insert(0, record);

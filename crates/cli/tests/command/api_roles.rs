@@ -44,6 +44,16 @@ async fn privileges(url: &str, role: &str) -> Vec<String> {
     sql(url, &query).await
 }
 
+/// The tables on which a role has any privilege, also through `PUBLIC` or on a column.
+async fn reachable(url: &str, role: &str) -> Vec<String> {
+    let query = format!(
+        "SELECT relname::text FROM pg_class WHERE relnamespace = 'public'::regnamespace AND relkind = 'r' \
+         AND (has_any_column_privilege('{role}', oid, 'SELECT, INSERT, UPDATE') OR has_table_privilege('{role}', oid, 'DELETE')) \
+         ORDER BY 1"
+    );
+    sql(url, &query).await
+}
+
 async fn migrate_all(url: &str) {
     let pool = PgPool::connect(url).await.unwrap();
     Outbox::builder(pool.clone()).build().await.unwrap().migrate().await.unwrap();
@@ -110,7 +120,9 @@ async fn existing_tables_keep_only_later_grants() {
 
         let shell = Shell::new(url);
         sql(url, &shell.run("keylane grants producer --to authenticated").await.out).await;
-        sql(url, "GRANT SELECT, INSERT, UPDATE, DELETE ON inbox_message TO authenticated").await;
+        let for_inbox = "GRANT SELECT, INSERT, UPDATE, DELETE ON inbox_message TO authenticated; \
+                         GRANT SELECT ON inbox_meta TO authenticated";
+        sql(url, for_inbox).await;
         let granted = privileges(url, "authenticated").await;
         migrate_all(url).await;
         shell.run("keylane migrate").await.has(0, "up to date").lacks("revoked");
@@ -155,36 +167,92 @@ async fn a_restored_dump_is_closed_again() {
     .await;
 }
 
-/// Neon grants this when its API is enabled, and so does a restore there.
+/// Neon grants the four usual privileges when its API is enabled, and a restore grants whatever the defaults are.
 #[tokio::test]
 #[cfg_attr(not(feature = "server-tests"), ignore = "needs a server")]
-async fn default_privileges_without_truncate_are_blanket_too() {
-    const WRITE: &str = "SELECT, INSERT, UPDATE, DELETE";
-    on_postgres("api_roles_neon", async |url| {
-        for role in ["anon", "authenticated"] {
-            create_role(url, role).await;
+async fn every_blanket_grant_is_revoked() {
+    on_postgres("api_roles_blanket", async |url| {
+        create_role(url, "anon").await;
+        migrate_all(url).await;
+        let producer = Shell::new(url).run("keylane grants producer --to anon").await.out;
+        for granted in ["SELECT", "INSERT", "SELECT, INSERT, UPDATE, DELETE"] {
+            for role in ["anon", "PUBLIC"] {
+                sql(url, &producer.replace("anon", role)).await;
+                sql(url, &format!("GRANT {granted} ON ALL TABLES IN SCHEMA public TO {role}")).await;
+                migrate_all(url).await;
+                assert_eq!(reachable(url, "anon").await, [""; 0], "{granted} to {role}");
+            }
         }
+        sql(
+            url,
+            "GRANT SELECT (payload) ON outbox_archive TO anon; GRANT SELECT (error) ON inbox_message TO anon",
+        )
+        .await;
         migrate_all(url).await;
-        // Nothing but somebody's choice gives it to `anon`.
-        let enable = format!(
-            "ALTER DEFAULT PRIVILEGES IN SCHEMA public GRANT {WRITE} ON TABLES TO authenticated; \
-             GRANT {WRITE} ON ALL TABLES IN SCHEMA public TO anon, authenticated; \
-             GRANT USAGE, SELECT ON ALL SEQUENCES IN SCHEMA public TO authenticated"
-        );
-        sql(url, &enable).await;
-        let chosen = privileges(url, "anon").await;
-        migrate_all(url).await;
-        assert_eq!(privileges(url, "authenticated").await, [""; 0]);
-        assert_eq!(privileges(url, "anon").await, chosen);
+        assert_eq!(reachable(url, "anon").await, [""; 0], "columns");
+    })
+    .await;
+}
 
-        sql(url, &Shell::new(url).run("keylane grants worker --to authenticated").await.out).await;
-        let for_inbox = format!(
-            "GRANT {WRITE} ON inbox_message TO authenticated; GRANT SELECT ON inbox_meta TO authenticated"
-        );
-        sql(url, &for_inbox).await;
+#[tokio::test]
+#[cfg_attr(not(feature = "server-tests"), ignore = "needs a server")]
+async fn new_tables_grant_nothing_to_public() {
+    for way in ["migrate", "printed"] {
+        on_postgres("api_roles_public", async |url| {
+            create_role(url, "anon").await;
+            sql(
+                url,
+                "ALTER DEFAULT PRIVILEGES GRANT SELECT ON TABLES TO PUBLIC; CREATE TABLE notes (id int)",
+            )
+            .await;
+            if way == "migrate" {
+                migrate_all(url).await;
+            }
+            for tables in ["outbox", "inbox", "lock", "idempotency"].iter().filter(|_| way == "printed") {
+                sql(
+                    url,
+                    &Shell::new(url).run(&format!("keylane migrate --print --tables {tables}")).await.out,
+                )
+                .await;
+            }
+            assert_eq!(reachable(url, "anon").await, ["notes"], "{way}");
+        })
+        .await;
+    }
+}
+
+/// sqlx creates its history with the default privileges, at the first upgrade after a printed script.
+#[tokio::test]
+#[cfg_attr(not(feature = "server-tests"), ignore = "needs a server")]
+async fn a_producer_that_cancels_keeps_its_grants_through_an_upgrade() {
+    on_postgres("api_roles_cancelling", async |url| {
+        grant_by_default(url).await;
+        let shell = Shell::new(url);
+        sql(url, &shell.run("keylane migrate --print --to 11").await.out).await;
+        sql(url, &shell.run("keylane grants producer --to authenticated").await.out).await;
+        let cancelling = "GRANT SELECT, UPDATE, DELETE ON outbox_record TO authenticated; \
+                          GRANT SELECT, DELETE ON outbox_dedup TO authenticated";
+        sql(url, cancelling).await;
         let granted = privileges(url, "authenticated").await;
-        migrate_all(url).await;
+        shell.run("keylane migrate").await.has(0, "up to date");
         assert_eq!(privileges(url, "authenticated").await, granted);
+    })
+    .await;
+}
+
+#[tokio::test]
+#[cfg_attr(not(feature = "server-tests"), ignore = "needs a server")]
+async fn a_trigger_that_relies_on_public_keeps_working() {
+    on_postgres("api_roles_public_trigger", async |url| {
+        create_exposed_tables(url).await;
+        create_trigger(url, "INVOKER").await;
+        migrate_all(url).await;
+        let through_public = "REVOKE ALL ON outbox_record, outbox_dedup, outbox_handler, outbox_record_id_seq FROM authenticated; \
+                              GRANT ALL ON outbox_record, outbox_dedup, outbox_handler, outbox_record_id_seq, outbox_archive TO PUBLIC";
+        sql(url, through_public).await;
+        migrate_all(url).await;
+        sql(url, "SET ROLE authenticated; INSERT INTO orders VALUES (1)").await;
+        assert_eq!(sql(url, "SELECT has_table_privilege('anon', 'outbox_record', 'SELECT')::text").await, ["false"]);
     })
     .await;
 }
@@ -294,19 +362,13 @@ async fn a_trigger_behind_a_view_keeps_working() {
 
 #[tokio::test]
 #[cfg_attr(not(feature = "server-tests"), ignore = "needs a server")]
-async fn a_role_that_was_granted_more_since_version_11_keeps_it() {
+async fn a_worker_under_an_api_role_loses_its_grants() {
     on_postgres("api_roles_granted", async |url| {
         create_exposed_tables(url).await;
         run_released_migration_11(url).await;
         sql(url, &Shell::new(url).run("keylane grants worker --to authenticated").await.out).await;
-        let of_outbox = async |role| {
-            Vec::from_iter(
-                privileges(url, role).await.into_iter().filter(|granted| granted.contains(" outbox_")),
-            )
-        };
-        let granted = of_outbox("authenticated").await;
-        migrate_all(url).await;
-        assert_eq!((of_outbox("anon").await, of_outbox("authenticated").await), (Vec::new(), granted));
+        Shell::new(url).run("keylane migrate").await.has(0, "revoked").has(0, "authenticated");
+        assert!(!reachable(url, "authenticated").await.iter().any(|table| table.starts_with("outbox_")));
     })
     .await;
 }

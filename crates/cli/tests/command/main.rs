@@ -7,6 +7,7 @@ mod api_roles;
 mod bench;
 #[cfg(feature = "bench")]
 mod bench_output;
+mod busy_tables;
 mod careful;
 mod certify;
 #[cfg(feature = "bench")]

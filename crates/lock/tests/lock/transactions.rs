@@ -109,6 +109,13 @@ async fn a_lock_needs_a_transaction<T: Target>() {
     let refused = stage.locks.lock_in(&mut conn, "one").await;
     assert!(matches!(refused, Err(LockError::NoTransaction)), "{refused:?}");
     drop(conn);
+    if T::Db::DIALECT.family != keylane_sql::Family::Postgres {
+        // As after an ignored deadlock, sqlx still counts the transaction.
+        let mut ended = stage.begin().await;
+        T::Db::script(&mut ended, "ROLLBACK").await.unwrap();
+        let refused = stage.locks.lock_in(&mut ended, "one").await;
+        assert!(matches!(refused, Err(LockError::NoTransaction)), "{refused:?}");
+    }
     assert_eq!(stage.number("SELECT count(*) FROM {}resource").await, 0);
     stage.end().await;
 }

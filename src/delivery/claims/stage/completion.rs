@@ -65,7 +65,9 @@ impl Claims {
             Change::Complete | Change::CompleteAndResume | Change::CompleteAndRelease => {
                 self.end(record, ClaimEnd::Complete)
             }
-            Change::CompleteUndelivered { how, .. } => self.end(record, ClaimEnd::CompleteUndelivered(how)),
+            Change::CompleteUndelivered { how, error, .. } => {
+                self.end(record, ClaimEnd::CompleteUndelivered { how, error })
+            }
             // Changes of lanes, of which claimed mode has none.
             Change::Resume
             | Change::Split { .. }

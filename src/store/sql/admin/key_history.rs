@@ -84,7 +84,7 @@ fn of_any_status(row: &Row) -> Option<HistoryRecord> {
 }
 
 fn mark(row: &Row) -> Option<Undelivered> {
-    [Undelivered::Fallback, Undelivered::Skipped].into_iter().find(|mark| *mark as i64 == row.int(8))
+    Undelivered::from_code(row.int(8))
 }
 
 fn record(row: &Row, outcome: RecordOutcome) -> Option<HistoryRecord> {

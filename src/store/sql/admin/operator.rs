@@ -1,11 +1,11 @@
 //! Requests to the workers, and repairs of waiting records.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use async_trait::async_trait;
 
 use crate::{
-    model::record::RecordId,
+    model::record::{RecordId, Undelivered},
     store::{
         BacklogPage, Erased, History, OperatorStore, Repair, Requests, StoreError,
         sql::{
@@ -114,12 +114,17 @@ impl<D: Driver> OperatorStore for SqlStore<D> {
         self.erase_rows(key, dry_run).await
     }
 
-    async fn skipped(&self, of: History, ids: &[RecordId]) -> Result<Vec<RecordId>, StoreError> {
+    async fn marks(
+        &self,
+        of: History,
+        ids: &[RecordId],
+    ) -> Result<BTreeMap<RecordId, Undelivered>, StoreError> {
         if ids.is_empty() {
-            return Ok(Vec::new());
+            return Ok(BTreeMap::new());
         }
-        let sql = fill(&self.sql.skipped, &[super::monitor::table(of), ("{ids}", list(ids.iter().copied()))]);
-        Ok(self.by_index("skipped", sql, &[Kind::Int]).await?.iter().map(|row| row.int(0)).collect())
+        let sql = fill(&self.sql.marks, &[super::monitor::table(of), ("{ids}", list(ids.iter().copied()))]);
+        let rows = self.by_index("marks", sql, &[Kind::Int; 2]).await?;
+        Ok(rows.iter().filter_map(|row| Some((row.int(0), Undelivered::from_code(row.int(1))?))).collect())
     }
 }
 

@@ -32,7 +32,7 @@ impl<D: Driver> SearchStore for SqlStore<D> {
     async fn find_event(&self, table: EventTable, event: Uuid) -> Result<(Vec<EventRow>, bool), StoreError> {
         let name = match table {
             EventTable::DeadLetters => {
-                return Ok((self.rows_of(&self.sql.event_dead_letters, event).await?, true));
+                return Ok((self.rows_of(&self.sql.event_dead_letters, Some(event)).await?, true));
             }
             EventTable::Records => ("{table}", "record".to_owned()),
             EventTable::Archive => ("{table}", "archive".to_owned()),
@@ -45,7 +45,7 @@ impl<D: Driver> SearchStore for SqlStore<D> {
                 self.by_index("find event", fill(&self.sql.event_window, &bounds), &[Int, Int]).await?;
             let (rows, from) = window.first().map_or((0, 0), |row| (row.int(0), row.int(1)));
             if rows > 0 {
-                found.extend(self.rows_of(&among(format!("id BETWEEN {from} AND {to}")), event).await?);
+                found.extend(self.rows_of(&among(format!("id BETWEEN {from} AND {to}")), Some(event)).await?);
             }
             if rows < WINDOW as i64 {
                 return Ok((found, true));
@@ -54,9 +54,14 @@ impl<D: Driver> SearchStore for SqlStore<D> {
         }
         if table == EventTable::Records {
             let older = self.failed_ids(&Filter::all(), 0, FAILED).await?.into_iter().filter(|id| *id <= to);
-            found.extend(self.rows_of(&among(format!("id IN ({})", list(older))), event).await?);
+            found.extend(self.rows_of(&among(format!("id IN ({})", list(older))), Some(event)).await?);
         }
         Ok((found, false))
+    }
+
+    async fn find_archived(&self, id: RecordId) -> Result<Option<EventRow>, StoreError> {
+        let tokens = [("{table}", "archive".to_owned()), ("{matching}", format!("id = {id}"))];
+        Ok(self.rows_of(&filled(&self.sql.event_records, &tokens), None).await?.pop())
     }
 
     async fn holdups(&self, records: &[RecordId]) -> Result<Vec<Holdup>, StoreError> {
@@ -99,8 +104,8 @@ impl<D: Driver> SearchStore for SqlStore<D> {
 }
 
 impl<D: Driver> SqlStore<D> {
-    async fn rows_of(&self, sql: &str, event: Uuid) -> Result<Vec<EventRow>, StoreError> {
-        let sql = fill(sql, &[of_events::<D>(Some(&[event]))]);
+    async fn rows_of(&self, sql: &str, event: Option<Uuid>) -> Result<Vec<EventRow>, StoreError> {
+        let sql = fill(sql, &[of_events::<D>(event.as_ref().map(std::slice::from_ref))]);
         let rows = self.by_index("find event", sql, &[Int, Int, Text, Text, Int]).await?;
         let rows = rows.iter().filter_map(|row| {
             Some(EventRow { id: row.int(0), lane: lane(row, 1)?, age: micros(row.int(4)) })

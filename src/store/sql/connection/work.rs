@@ -33,7 +33,7 @@ const RESTORE_AUTOCOMMIT: &str = "SET autocommit = @keylane_autocommit";
 
 const ABORTED: &str = "a statement has failed and the work has ignored its error, so PostgreSQL has rolled everything back; \
                        return the error, or run that statement within a savepoint (`tx.begin()`)";
-const ENDED: &str = "the transaction had already ended, through a deadlock whose error the work has ignored, or a statement \
+const ENDED: &str = "the transaction had already ended, through an ignored error such as a deadlock, or a statement \
                      such as ROLLBACK or (on MySQL and MariaDB) CREATE TABLE or TRUNCATE, which commit what precedes them; \
                      return errors, and run such statements outside";
 
@@ -52,6 +52,11 @@ pub(crate) enum Fence {
     Ended,
     /// The code of the user has left an inner transaction open.
     Nested,
+}
+
+/// The error of a call in a transaction that only the client still counts as open.
+pub(crate) fn already_ended() -> StoreError {
+    StoreError::new("find transaction", ErrorClass::Setup, ENDED)
 }
 
 /// Opens a transaction that writes.

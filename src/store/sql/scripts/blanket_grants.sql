@@ -1,31 +1,32 @@
-WITH RECURSIVE api_role AS (
-    SELECT oid, rolname FROM pg_roles WHERE rolname IN ('anon', 'authenticated', 'web_anon', 'anonymous')
+WITH RECURSIVE named_role AS (
+    SELECT oid, rolname::text FROM pg_roles WHERE rolname IN ('anon', 'authenticated', 'web_anon', 'anonymous')
 ),
--- Each table, the privilege that only a GRANT ALL gives, and the one that a producer needs.
+api_role AS (SELECT * FROM named_role UNION ALL SELECT 0, 'PUBLIC' WHERE EXISTS (SELECT FROM named_role)),
+-- Each table, the privilege that every producer needs, and those that one needs to cancel.
 own AS (
     SELECT c.oid, c.relowner, c.relnamespace, c.relacl, listed.*
-    FROM (VALUES ('record', 'TRUNCATE', 'INSERT'), ('dedup', 'TRUNCATE', 'INSERT'), ('handler', 'TRUNCATE', 'SELECT'),
-                 ('record_id_seq', 'UPDATE', 'USAGE')
+    FROM (VALUES ('record', 'INSERT', ARRAY['SELECT', 'UPDATE', 'DELETE']), ('dedup', 'INSERT', ARRAY['SELECT', 'DELETE']),
+                 ('handler', 'SELECT', NULL), ('record_id_seq', 'USAGE', NULL)
           UNION ALL SELECT unnest(ARRAY['meta', 'archive', 'dead_letter', 'lane', 'instance', 'fence', 'partition', 'start',
-                                        'migration', 'periodic', 'rate']), 'TRUNCATE', '') AS listed (name, telltale, of_producer)
+                                        'migration', 'periodic', 'rate']), '', NULL) AS listed (name, of_producer, to_cancel)
     JOIN pg_class c ON c.relname = '{index}' || listed.name
      AND c.relnamespace = (SELECT relnamespace FROM pg_class WHERE oid = to_regclass('{outbox}meta'))
 ),
 held AS (
     SELECT own.*, acl.privilege_type, r.oid AS grantee, r.rolname
-    FROM own CROSS JOIN aclexplode(own.relacl) AS acl JOIN api_role r ON r.oid = acl.grantee AND r.oid <> own.relowner
+    FROM own CROSS JOIN LATERAL (SELECT own.relacl UNION ALL SELECT attacl FROM pg_attribute WHERE attrelid = own.oid) AS lists (list)
+    CROSS JOIN aclexplode(list) AS acl JOIN api_role r ON r.oid = acl.grantee AND r.oid <> own.relowner
+),
+-- Every blanket grant reaches a table that no producer needs. The history of migrations does not count, because sqlx may create it
+-- with the default privileges long after a producer was chosen.
+blanket AS (
+    SELECT grantee FROM held WHERE name <> 'migration' AND privilege_type <> ALL (array_append(to_cancel, of_producer))
 ),
 by_default AS (
-    SELECT acl.grantee, bool_or(acl.privilege_type = 'TRUNCATE') AS truncates
+    SELECT DISTINCT acl.grantee
     FROM own JOIN pg_default_acl d ON d.defaclrole = own.relowner AND d.defaclnamespace IN (0, own.relnamespace)
-    CROSS JOIN aclexplode(d.defaclacl) AS acl JOIN api_role r ON r.oid = acl.grantee
-    WHERE own.name = 'record' AND acl.privilege_type IN ('DELETE', 'TRUNCATE') GROUP BY acl.grantee
-),
--- Default privileges without TRUNCATE, such as Neon's, show in another privilege that Keylane never uses.
-blanket AS (
-    SELECT oid, grantee FROM held
-    WHERE privilege_type = telltale OR grantee IN (
-        SELECT grantee FROM held JOIN by_default USING (grantee) WHERE name = 'meta' AND privilege_type = 'DELETE' AND NOT truncates)
+    CROSS JOIN aclexplode(d.defaclacl) AS acl JOIN named_role r ON r.oid = acl.grantee
+    WHERE own.name = 'record' AND acl.privilege_type IN ('DELETE', 'TRUNCATE')
 ),
 -- Migration 11, as released, has made a producer of every role with such default privileges. If one of them is none, the
 -- others were chosen, as was a role that may also read records. Once migration 12 has added its column, all were chosen.
@@ -53,18 +54,19 @@ firing AS (
     JOIN pg_depend d ON d.refobjid = firing.oid AND d.refclassid = 'pg_class'::regclass AND d.classid = 'pg_rewrite'::regclass
     JOIN pg_rewrite w ON w.oid = d.objid
 )
-SELECT oid::regclass::text AS object, rolname::text, string_agg(DISTINCT privilege_type, ', ') AS privileges
+SELECT oid::regclass::text AS object, rolname, string_agg(DISTINCT privilege_type, ', ') AS privileges
 FROM held
 WHERE CASE
-    WHEN (oid, grantee) NOT IN (SELECT oid, grantee FROM blanket)
+    WHEN name <> 'migration' AND grantee NOT IN (SELECT grantee FROM blanket)
         AND NOT (privilege_type = of_producer AND grantee IN (SELECT grantee FROM left_by_11)) THEN false
     WHEN privilege_type <> of_producer THEN true
     ELSE NOT EXISTS (
-        SELECT FROM firing JOIN pg_class t ON t.oid = firing.oid
-        WHERE (has_any_column_privilege(grantee, t.oid, 'INSERT, UPDATE') OR has_table_privilege(grantee, t.oid, 'DELETE'))
-          -- Row-level security allows no write without a policy for the role, or for PUBLIC, which is 0.
+        -- Each API role may rely on the privileges of PUBLIC, which is 0.
+        SELECT FROM firing JOIN pg_class t ON t.oid = firing.oid JOIN named_role caller ON grantee IN (0, caller.oid)
+        WHERE (has_any_column_privilege(caller.oid, t.oid, 'INSERT, UPDATE') OR has_table_privilege(caller.oid, t.oid, 'DELETE'))
+          -- Row-level security allows no write without a policy for the role, or for PUBLIC.
           AND (NOT t.relrowsecurity OR EXISTS (
               SELECT FROM pg_policy p, unnest(p.polroles) AS covered WHERE p.polrelid = t.oid AND p.polcmd <> 'r'
-                 AND CASE covered WHEN 0 THEN true ELSE pg_has_role(grantee, covered, 'USAGE') END)))
+                 AND CASE covered WHEN 0 THEN true ELSE pg_has_role(caller.oid, covered, 'USAGE') END)))
 END
 GROUP BY oid, rolname ORDER BY 1, 2

@@ -1,4 +1,5 @@
--- Revokes the blanket grants of the roles of an HTTP API. A role stays a producer if it can fire a trigger that needs that.
+-- Revokes all privileges of a role of an HTTP API that has more than a producer's. It stays a producer if it can fire a trigger that
+-- needs that.
 DO $blanket_grants$
 DECLARE
     granted record;
@@ -8,6 +9,6 @@ BEGIN
     FOR granted IN
 {find}
     LOOP
-        EXECUTE format('REVOKE %s ON %s FROM %I CASCADE', granted.privileges, granted.object, granted.rolname);
+        EXECUTE format('REVOKE %s ON %s FROM %s CASCADE', granted.privileges, granted.object, granted.rolname);
     END LOOP;
 END $blanket_grants$;

@@ -1,2 +1,2 @@
 -- A row if the table is large enough for an index build to take time.
-SELECT 1 FROM {outbox}record LIMIT 1 OFFSET 1000
+SELECT 1 FROM {outbox}{table} LIMIT 1 OFFSET 1000

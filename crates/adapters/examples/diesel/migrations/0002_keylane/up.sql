@@ -1048,8 +1048,8 @@ CREATE INDEX IF NOT EXISTS inbox_message_finished ON inbox_message (status, fini
 
 INSERT INTO inbox_meta (id, schema_version) VALUES (1, 1) ON CONFLICT DO NOTHING;
 
--- Revokes what default privileges have granted to the roles of an HTTP API, such as Supabase's: everything the first time,
--- and later only blanket grants, such as those on a restored dump.
+-- Revokes what default privileges have granted to the roles of an HTTP API, such as Supabase's. After the first time, a role keeps
+-- its privileges if they are exactly those of a user of these tables, which no blanket grant gives.
 DO $api_roles$
 DECLARE
     granted record;
@@ -1060,18 +1060,46 @@ BEGIN
         CREATE INDEX inbox_api_roles_revoked ON inbox_meta (schema_version);
     END IF;
     FOR granted IN
-        SELECT c.oid::regclass AS object, c.relowner, r.rolname FROM pg_class c, pg_roles r
-        WHERE c.oid IN ('inbox_meta'::regclass, 'inbox_message'::regclass) AND r.oid <> c.relowner AND r.rolname IN ('anon', 'authenticated', 'web_anon', 'anonymous') AND (is_first OR (r.oid, 'TRUNCATE') IN (SELECT grantee, privilege_type FROM aclexplode(c.relacl)))
+WITH named_role AS (SELECT oid, rolname::text FROM pg_roles WHERE rolname IN ('anon', 'authenticated', 'web_anon', 'anonymous')),
+api_role AS (SELECT * FROM named_role UNION ALL SELECT 0, 'PUBLIC' WHERE EXISTS (SELECT FROM named_role)),
+held AS (
+    SELECT DISTINCT c.oid, c.relowner, r.rolname, acl.privilege_type
+    FROM pg_class c CROSS JOIN LATERAL (SELECT c.relacl UNION ALL SELECT attacl FROM pg_attribute WHERE attrelid = c.oid) AS lists (list)
+    CROSS JOIN aclexplode(list) AS acl JOIN api_role r ON r.oid = acl.grantee AND r.oid <> c.relowner
+    WHERE c.oid IN ('inbox_meta'::regclass, 'inbox_message'::regclass)
+),
+chosen AS (
+    SELECT rolname FROM held GROUP BY rolname
+    HAVING count(*) = 5
+       AND bool_and(privilege_type = 'SELECT' OR oid <> 'inbox_meta'::regclass AND privilege_type IN ('INSERT', 'UPDATE', 'DELETE'))
+)
+SELECT DISTINCT oid::regclass AS object, relowner, rolname FROM held WHERE is_first OR rolname NOT IN (SELECT rolname FROM chosen)
     LOOP
         -- Another user's REVOKE would succeed and change nothing.
         IF NOT pg_has_role(granted.relowner, 'USAGE') THEN RAISE insufficient_privilege; END IF;
-        EXECUTE format('REVOKE ALL ON %s FROM %I CASCADE', granted.object, granted.rolname);
+        EXECUTE format('REVOKE ALL ON %s FROM %s CASCADE', granted.object, granted.rolname);
         IF NOT is_first THEN
-            RAISE WARNING 'revoked the blanket grant of the API role % on %', granted.rolname, granted.object;
+            RAISE WARNING 'revoked the privileges of the API role % on %: it may have only SELECT on inbox_meta, with SELECT, INSERT, UPDATE and DELETE on the other tables',
+                granted.rolname, granted.object;
         END IF;
     END LOOP;
 EXCEPTION WHEN insufficient_privilege OR read_only_sql_transaction THEN
-    IF EXISTS (SELECT FROM pg_class c, aclexplode(c.relacl) AS acl, pg_roles r WHERE c.oid IN ('inbox_meta'::regclass, 'inbox_message'::regclass) AND r.oid <> c.relowner AND r.rolname IN ('anon', 'authenticated', 'web_anon', 'anonymous') AND r.oid = acl.grantee) THEN
+    IF EXISTS (
+WITH named_role AS (SELECT oid, rolname::text FROM pg_roles WHERE rolname IN ('anon', 'authenticated', 'web_anon', 'anonymous')),
+api_role AS (SELECT * FROM named_role UNION ALL SELECT 0, 'PUBLIC' WHERE EXISTS (SELECT FROM named_role)),
+held AS (
+    SELECT DISTINCT c.oid, c.relowner, r.rolname, acl.privilege_type
+    FROM pg_class c CROSS JOIN LATERAL (SELECT c.relacl UNION ALL SELECT attacl FROM pg_attribute WHERE attrelid = c.oid) AS lists (list)
+    CROSS JOIN aclexplode(list) AS acl JOIN api_role r ON r.oid = acl.grantee AND r.oid <> c.relowner
+    WHERE c.oid IN ('inbox_meta'::regclass, 'inbox_message'::regclass)
+),
+chosen AS (
+    SELECT rolname FROM held GROUP BY rolname
+    HAVING count(*) = 5
+       AND bool_and(privilege_type = 'SELECT' OR oid <> 'inbox_meta'::regclass AND privilege_type IN ('INSERT', 'UPDATE', 'DELETE'))
+)
+SELECT DISTINCT oid::regclass AS object, relowner, rolname FROM held WHERE is_first OR rolname NOT IN (SELECT rolname FROM chosen)
+    ) THEN
         RAISE WARNING 'API roles keep their privileges on inbox_meta and its tables: to revoke them, migrate as the owner';
     END IF;
 END $api_roles$;
