@@ -40,8 +40,10 @@ pub enum StoreError {
         /// The idempotency key.
         key: String,
     },
-    /// The connection is in no transaction that sqlx knows of.
-    #[error("web: the connection is in no transaction: begin one through sqlx")]
+    /// The connection is in no transaction that sqlx knows of, or the server has ended it.
+    #[error(
+        "web: the connection is in no transaction: begin one through sqlx, and return errors such as a deadlock, which end it"
+    )]
     NoTransaction,
     /// The tables are missing, or are of another version.
     #[error("web: the schema version is {found}, but {needed} is required: run SqlStore::migrate")]

@@ -49,6 +49,8 @@ pub struct Claim {
     /// Without a subject, a digest of the host and of the caller's headers. It is stored apart from the binding, so that
     /// a response without it is still replayed.
     caller: Option<Arc<str>>,
+    /// A digest of the host. It is stored apart too, because builds that share the store expect no caller beside a subject.
+    host: Arc<str>,
 }
 
 /// The state of a key when a request begins.

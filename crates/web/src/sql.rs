@@ -1,13 +1,14 @@
 //! Keys and answers in the service's own database, so that an answer commits with the effect of its handler.
 
+mod purging;
 mod statements;
 
 use std::{fmt, sync::Arc, time::Duration};
 
 use futures::{FutureExt, future::BoxFuture};
 use keylane_sql::{
-    Executed, Kind, Lent, Migrations, Placement, Row, Schema, SqlDatabase, SqlError, TransactionManager,
-    Value,
+    Executed, Kind, Lent, Migrations, Placement, Probe, Row, Schema, SqlDatabase, SqlError,
+    TransactionManager, Value,
 };
 use statements::{Statements, migration};
 
@@ -85,7 +86,8 @@ impl<DB: SqlDatabase> SqlStoreBuilder<DB> {
         self
     }
 
-    /// Builds the store. No connection is opened.
+    /// Builds the store, without opening a connection. Within a Tokio runtime, it then [purges](SqlStore::purge) once a
+    /// minute, until its last clone is dropped or its pool is closed.
     ///
     /// # Errors
     /// [`SettingError::Tables`].
@@ -98,7 +100,9 @@ impl<DB: SqlDatabase> SqlStoreBuilder<DB> {
             timeout: self.timeout,
             named: DB::may_name(&self.pool),
         };
-        Ok(SqlStore { pool: self.pool, shared: Arc::new(shared) })
+        let store = SqlStore { pool: self.pool, shared: Arc::new(shared) };
+        purging::start(&store);
+        Ok(store)
     }
 }
 
@@ -142,7 +146,9 @@ impl<DB: SqlDatabase> SqlStore<DB> {
         claim: &Claim,
         answer: &Answer,
     ) -> Result<(), StoreError> {
-        if DB::TransactionManager::get_transaction_depth(conn) == 0 {
+        if DB::TransactionManager::get_transaction_depth(conn) == 0
+            || conn.has_lost_transaction(DB::DIALECT.family).await.map_err(of::<DB>("finish"))?
+        {
             return Err(StoreError::NoTransaction);
         }
         let (sql, values) = (&self.shared.sql.finish, finish(claim, &answer.clone().bound_to(claim)));
@@ -185,7 +191,7 @@ impl<DB: SqlDatabase> SqlStore<DB> {
     }
 
     /// Deletes answers that were kept for long enough, and claims whose lease has ended, in steps of 1,000. Returns
-    /// how many. Without purges the table grows by a row per key.
+    /// how many. The store calls it once a minute.
     ///
     /// # Errors
     /// The database's. What was deleted by then stays deleted.

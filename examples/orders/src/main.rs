@@ -43,7 +43,7 @@ async fn shop(pool: PgPool) -> Result<()> {
     operations::start(outbox.admin()).await?;
     let running = outbox.start().await?;
     let responses = SqlStore::builder(pool.clone()).build()?;
-    let app = api::router(pool, outbox, responses.clone())?;
+    let app = api::router(pool, outbox, responses)?;
     let listener = TcpListener::bind(setting("LISTEN")?).await?;
     tracing::info!("listening on http://{}", listener.local_addr()?);
     tokio::select! {
@@ -52,7 +52,6 @@ async fn shop(pool: PgPool) -> Result<()> {
         reason @ (Finished::Panicked { .. } | Finished::NoThread { .. }) = running.finished() => {
             return Err(format!("the workers died: {reason:?}").into());
         }
-        () = operations::purge_hourly(|| responses.purge()) => {}
     }
     running.shutdown().await;
     Ok(())

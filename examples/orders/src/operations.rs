@@ -31,7 +31,7 @@ pub(crate) async fn start(admin: Admin) -> Result<()> {
     Ok(())
 }
 
-/// Never returns. The outbox purges itself, but stored responses and the inbox do not.
+/// Never returns. The outbox and the stored responses purge themselves, but the inbox does not.
 pub(crate) async fn purge_hourly<E: Display>(purge: impl AsyncFn() -> Result<u64, E>) {
     loop {
         if let Err(error) = purge().await {

@@ -34,6 +34,8 @@ pub struct Answer {
     binding: Option<Arc<str>>,
     /// The caller of that claim. A stored response may lack it.
     caller: Option<Arc<str>>,
+    /// Its host. A stored response may lack it.
+    host: Option<Arc<str>>,
 }
 
 /// The text in a store.
@@ -48,21 +50,24 @@ struct Text {
     binding: Option<String>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     caller: Option<String>,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    host: Option<String>,
 }
 
 impl Answer {
     /// An answer. Headers of the connection are left out.
     pub fn new(status: StatusCode, mut headers: HeaderMap, body: Bytes) -> Self {
         NOT_KEPT.iter().for_each(|name| _ = headers.remove(name));
-        Self { status, headers, body: Some(body), binding: None, caller: None }
+        Self { status, headers, body: Some(body), binding: None, caller: None, host: None }
     }
 
-    /// Restricts replays to the caller and the full path of this claim. The layer and `SqlStore::finish_in` do this
+    /// Restricts replays to the caller, the host and the full path of this claim. The layer and `SqlStore::finish_in` do this
     /// themselves; call it when a handler writes the response to a store of your own.
     #[must_use]
     pub fn bound_to(mut self, claim: &Claim) -> Self {
         self.binding = Some(Arc::clone(&claim.binding));
         self.caller.clone_from(&claim.caller);
+        self.host = Some(Arc::clone(&claim.host));
         self
     }
 
@@ -70,6 +75,7 @@ impl Answer {
     pub(super) fn is_for(&self, claim: &Claim) -> bool {
         self.binding.as_ref().is_none_or(|binding| *binding == claim.binding)
             && (self.caller.is_none() || self.caller == claim.caller)
+            && self.host.as_ref().is_none_or(|host| *host == claim.host)
     }
 
     /// An answer in JSON.
@@ -92,7 +98,7 @@ impl Answer {
 
     /// Of an execution whose answer was too large or incomplete: a repeat learns that it was done.
     pub(super) fn not_kept(status: StatusCode) -> Self {
-        Self { status, headers: HeaderMap::new(), body: None, binding: None, caller: None }
+        Self { status, headers: HeaderMap::new(), body: None, binding: None, caller: None, host: None }
     }
 
     /// The length of its headers and its body, in bytes.
@@ -112,6 +118,7 @@ impl Answer {
             body: self.body.as_ref().map(|body| STANDARD.encode(body)),
             binding: self.binding.as_deref().map(str::to_owned),
             caller: self.caller.as_deref().map(str::to_owned),
+            host: self.host.as_deref().map(str::to_owned),
         };
         // Texts and numbers can always be written.
         serde_json::to_string(&text).unwrap_or_default()
@@ -119,7 +126,7 @@ impl Answer {
 
     /// Reads what [`to_text`](Self::to_text) has written; `None` if it is anything else.
     pub fn from_text(text: &str) -> Option<Self> {
-        let Text { status, headers, body, binding, caller } = serde_json::from_str(text).ok()?;
+        let Text { status, headers, body, binding, caller, host } = serde_json::from_str(text).ok()?;
         let mut read = HeaderMap::new();
         for (name, value) in headers {
             let value = HeaderValue::from_bytes(&STANDARD.decode(value).ok()?).ok()?;
@@ -132,6 +139,7 @@ impl Answer {
             body,
             binding: binding.map(Arc::from),
             caller: caller.map(Arc::from),
+            host: host.map(Arc::from),
         })
     }
 

@@ -117,7 +117,7 @@ impl IdempotencyLayer {
 
 impl IdempotencyBuilder {
     /// Gives each caller its own keys. The function returns the verified user or tenant of a request. If it returns
-    /// `None`, a request with a key is refused with 400 and `A0400`.
+    /// `None`, a request with a key is refused with 400 and `A0400`. A repeat to another host name gets 422.
     pub fn by(mut self, subject: impl Fn(&Parts) -> Option<String> + Send + Sync + 'static) -> Self {
         self.callers = Callers::Subjects(Box::new(subject));
         self
@@ -195,6 +195,7 @@ impl IdempotencyBuilder {
             scope: keyed(&self.scope, subject).into(),
             binding: rules::binding(&key, parts, headers).into(),
             caller: subject.is_none().then(|| caller::digest(&key, parts, headers).into()),
+            host: caller::digest(&key, parts, &[]).into(),
             key: key.into(),
             token: uuid::Uuid::now_v7().simple().to_string().into(),
             fingerprint: rules::fingerprint(&parts.method, &parts.uri, body).into(),

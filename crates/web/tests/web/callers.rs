@@ -45,13 +45,15 @@ async fn other_credentials_are_rejected_unless_the_subject_is_the_same() {
 #[tokio::test]
 #[cfg_attr(not(feature = "server-tests"), ignore = "needs a server")]
 async fn a_response_is_replayed_only_to_the_same_host() {
-    let layer = IdempotencyLayer::builder(redis().await, unique("callers")).single_caller().build().unwrap();
-    let service = layer.layer(counting(&Calls::default()));
-    for name in ["host", "x-forwarded-host"] {
-        let first = send(&service, with(name, name, "ann")).await;
-        assert_eq!(send(&service, with(name, name, "bob")).await.status(), 422, "{name}");
-        assert_eq!(send(&service, post(name, "order")).await.status(), 422, "{name}");
-        assert_eq!(send(&service, with(name, name, "ann")).await.body(), first.body());
+    let builder = async || IdempotencyLayer::builder(redis().await, unique("callers"));
+    for builder in [builder().await.single_caller(), builder().await.by(|_| Some("admin".into()))] {
+        let service = builder.build().unwrap().layer(counting(&Calls::default()));
+        for name in ["host", "x-forwarded-host"] {
+            let first = send(&service, with(name, name, "ann")).await;
+            assert_eq!(send(&service, with(name, name, "bob")).await.status(), 422, "{name}");
+            assert_eq!(send(&service, post(name, "order")).await.status(), 422, "{name}");
+            assert_eq!(send(&service, with(name, name, "ann")).await.body(), first.body());
+        }
     }
 }
 
@@ -89,6 +91,23 @@ async fn entries_are_shared_with_releases_that_bind_fewer_headers() {
     send(&service, with("k", "x-auth-token", "ann")).await;
     let written: String = raw.hget(&entry, "result").await.unwrap();
     assert!(written.contains(&format!(r#""binding":"{binding}""#)), "{written}");
+}
+
+/// Version 0.3.0 stores no host for a subject, and replays to one only if there is no `caller`.
+#[tokio::test]
+#[cfg_attr(not(feature = "server-tests"), ignore = "needs a server")]
+async fn entries_of_a_subject_are_shared_with_the_release_that_stores_no_host() {
+    let (scope, mut raw, calls) = (unique("hosts"), raw_redis().await, Calls::default());
+    let layer = IdempotencyLayer::builder(redis().await, &scope).by(|_| Some("admin".into()));
+    let (service, entry) =
+        (layer.build().unwrap().layer(counting(&calls)), format!("idempotent:{scope}:admin:k"));
+    send(&service, with("k", "host", "shop.example")).await;
+    let written: String = raw.hget(&entry, "result").await.unwrap();
+    let mut written: serde_json::Map<_, _> = serde_json::from_str(&written).unwrap();
+    assert!(written.remove("host").is_some() && !written.contains_key("caller"), "{written:?}");
+    let () = raw.hset(&entry, "result", serde_json::to_string(&written).unwrap()).await.unwrap();
+    assert_eq!(send(&service, with("k", "host", "shop.example")).await.body(), "1");
+    assert_eq!(calls.count(), 1);
 }
 
 #[tokio::test]

@@ -264,6 +264,13 @@ async fn tables_are_made_once_and_have_a_version<T: Target>() {
     let outside = stage.store.finish_in(&mut conn, &claim, &answer).await;
     assert!(matches!(outside, Err(StoreError::NoTransaction)), "{outside:?}");
     drop(conn);
+    if T::Db::DIALECT.family != keylane_sql::Family::Postgres {
+        // As after an ignored deadlock, sqlx still counts the transaction.
+        let mut ended = stage.pool.begin().await.unwrap();
+        T::Db::script(&mut ended, "ROLLBACK").await.unwrap();
+        let refused = stage.store.finish_in(&mut ended, &claim, &answer).await;
+        assert!(matches!(refused, Err(StoreError::NoTransaction)), "{refused:?}");
+    }
     target::execute(&stage.pool, &stage.prefix, "UPDATE {}meta SET schema_version = 2").await.unwrap();
     let newer = stage.store.migrate().await;
     assert!(matches!(newer, Err(StoreError::Schema { found: 2, needed: 1 })), "{newer:?}");
@@ -302,5 +309,35 @@ async fn stale_statistics_do_not_enlarge_the_steps_of_a_purge() {
                 SELECT 'orders', n, n, n, n, 'SUCCESS', '2020-01-01', '2020-01-01'";
     let purge = async { stage.store.purge().await.unwrap() };
     target::check_purge_after_stale_statistics(&stage.pool, &stage.prefix, ("request", rows), purge).await;
+    stage.end().await;
+}
+
+#[tokio::test]
+async fn a_store_purges_by_itself_until_it_is_dropped() {
+    let stage = Stage::<OnSqlite>::new().await.unwrap();
+    let insert = async |key: &str, expires_at: i64| {
+        let row = format!(
+            "INSERT INTO {{}}request (scope, request_key, token, fingerprint, trace_id, status, created_at, expires_at) \
+             VALUES ('orders', '{key}', '', '', '', 'SUCCESS', 0, {expires_at})"
+        );
+        target::execute(&stage.pool, &stage.prefix, &row).await.unwrap();
+    };
+    let a_minute_passes = async || {
+        tokio::time::pause();
+        tokio::time::advance(Duration::from_secs(61)).await;
+        tokio::time::resume();
+    };
+    insert("current", i64::MAX).await;
+    for key in ["old", "older"] {
+        insert(key, 0).await;
+        a_minute_passes().await;
+        until(async || stage.count("{}request").await == 1).await;
+    }
+    insert("left", 0).await;
+    let Stage { store, pool, prefix } = stage;
+    drop(store);
+    a_minute_passes().await;
+    let stage = Stage::<OnSqlite> { store: SqlStore::builder(pool.clone()).build().unwrap(), pool, prefix };
+    assert_eq!(stage.count("{}request").await, 2);
     stage.end().await;
 }
