@@ -1,6 +1,9 @@
 //! What `replace` says about the records that the event has for its other handlers.
 
-use keylane::admin::{Copies, HistoryRecord, RecordOutcome};
+use keylane::{
+    RecordId,
+    admin::{Copies, HistoryRecord, RecordOutcome},
+};
 
 use super::Answer;
 use crate::output::plain;
@@ -30,6 +33,18 @@ pub(super) fn report(copies: &Copies) -> Answer {
     if problems.is_empty() { Ok(()) } else { Err(problems.join("; ").into()) }
 }
 
+/// Refuses to correct a record alone while a copy could be corrected too. The repair would release that with the old payload.
+pub(super) fn check_alone(id: RecordId, others: Copies) -> Result<Copies, String> {
+    let waiting = others.unchanged.iter().filter(|copy| copy.outcome != RecordOutcome::DeadLetter);
+    match Vec::from_iter(waiting.map(describe)).join(", ") {
+        waiting if waiting.is_empty() => Ok(others),
+        waiting => Err(format!(
+            "record {id} is unchanged, because its event has other undelivered copies: {waiting}; add --all-copies to correct \
+             them too, or --only-this to leave them the old payload"
+        )),
+    }
+}
+
 /// Names the copies that a plain `replace` has left.
 pub(super) fn name_others(others: &Copies) {
     print("not changed", &others.unchanged);
@@ -51,7 +66,9 @@ fn print_finished(copies: &Copies) {
 }
 
 fn print(label: &str, copies: &[HistoryRecord]) {
-    for HistoryRecord { id, handler, outcome, .. } in copies {
-        println!("{label}: {} (record {id}, {})", plain(handler), outcome.as_str().replace('_', " "));
-    }
+    copies.iter().for_each(|copy| println!("{label}: {}", describe(copy)));
+}
+
+fn describe(HistoryRecord { id, handler, outcome, .. }: &HistoryRecord) -> String {
+    format!("{} (record {id}, {})", plain(handler), outcome.as_str().replace('_', " "))
 }

@@ -29,8 +29,8 @@ pub(crate) enum Failed {
     /// Delivers failed records again, from attempt 1. A lane that such a record blocks resumes after it. Records in
     /// slow retries become due now, and so do other waiting and delayed ones that are given by id or with --state.
     Retry(Selection),
-    /// Gives one failed record another payload and delivers it again. The event's other handlers keep the old one,
-    /// unless --all-copies is given.
+    /// Gives one failed record another payload and delivers it again. If its event has other undelivered copies,
+    /// choose --all-copies or --only-this.
     Replace(Replace),
     /// Deletes failed records. A lane that such a record blocks resumes without it. Ids and --state also reach
     /// healthy records that wait for a retry or their due time.

@@ -31,6 +31,10 @@ pub(crate) struct Replace {
     /// dead letter; the others are replaced nevertheless.
     #[arg(long)]
     all_copies: bool,
+    /// Corrects only this record, and leaves the old payload to the event's other handlers. One of these two options is
+    /// required if the event has other undelivered copies.
+    #[arg(long, conflicts_with = "all_copies")]
+    only_this: bool,
 }
 
 impl Replace {
@@ -38,6 +42,7 @@ impl Replace {
         let (id, payload) = (self.id, read(&self.payload)?);
         let found = admin.record(id).await?.ok_or_else(|| target.none_with(&[id], 1))?;
         let content_type = found.record.content_type;
+        let payload = without_byte_order_mark(payload, &content_type);
         if let (Err(error), false) = (check_payload(&content_type, &payload), self.force) {
             let remedy = "correct it, or add --force to store it as it is";
             return Err(
@@ -49,7 +54,10 @@ impl Replace {
             return copies::report(&copies.ok_or_else(|| target.none_with(&[id], 1))?);
         }
         // The repair releases them, so they are read first.
-        let others = admin.other_copies(id).await;
+        let others = match admin.other_copies(id).await {
+            others if self.only_this => others,
+            others => Ok(Some(copies::check_alone(id, others?.unwrap_or_default())?)),
+        };
         let (is_replaced, effect) = match target {
             Target::Held => (admin.replace_held_payload(id, payload).await?, ""),
             _ => (admin.replace_payload(id, payload).await?, " and is delivered again"),
@@ -69,6 +77,15 @@ impl Replace {
             }
         }
         Ok(())
+    }
+}
+
+/// Editors on Windows begin a file with one, and no JSON parser accepts it. In plain text it may be meant.
+fn without_byte_order_mark(payload: Vec<u8>, content_type: &str) -> Vec<u8> {
+    let fits = |payload: &[u8]| check_payload(content_type, payload).is_ok();
+    match payload.strip_prefix("\u{feff}".as_bytes()) {
+        Some(rest) if !fits(&payload) => rest.to_vec(),
+        _ => payload,
     }
 }
 

@@ -78,13 +78,14 @@ impl Password {
         self
     }
 
-    /// The current password, without a line break at its end. The error has nothing of what was read.
+    /// The current password, without a byte order mark or a line break at its end. The error has nothing of what was read.
     pub(crate) async fn read(&self) -> Result<String, String> {
         let read = async { if self.is_command { self.run().await } else { self.load().await } };
         let bytes =
             timeout(LIMIT, read).await.map_err(|_| format!("{} took longer than {LIMIT:?}", self.key))?;
         let bytes = bytes.map_err(|error| format!("{} has failed: {error}", self.key))?;
         let text = str::from_utf8(&bytes).map(|text| text.trim_end_matches(['\r', '\n'])).unwrap_or_default();
+        let text = text.trim_start_matches('\u{feff}');
         if text.is_empty() || bytes.len() as u64 > MAX_BYTES {
             return Err(format!("{} must yield 1 to {MAX_BYTES} bytes of UTF-8", self.key));
         }
@@ -142,6 +143,7 @@ mod tests {
     #[cfg(unix)]
     async fn a_source_yields_a_password_or_an_error_without_its_output() {
         assert_eq!(read("password_command = ['echo', ' a {shard}']").await.unwrap(), " a eu");
+        assert_eq!(read("password_command = ['echo', '\u{feff}a']").await.unwrap(), "a");
         for (text, expected) in [
             ("password_command = ['sh', '-c', 'echo hunter2; exit 3']", "exit status: 3"),
             ("password_command = ['yes', 'hunter2']", "1 to 65536 bytes"),

@@ -38,6 +38,22 @@ async fn a_replacement_must_fit_the_content_type() {
     assert_eq!(payloads().await, ["", "ax"]);
 }
 
+#[tokio::test]
+async fn a_byte_order_mark_is_dropped_where_it_would_spoil_the_payload() {
+    let file = File::new("byte-order-mark");
+    let (url, shell) = (&file.url(), Shell::new(&file.url()));
+    deliver(url, "outbox_", &[("a", "no"), ("a", "")]).await;
+    let stored = async || sql(url, "SELECT payload FROM outbox_record WHERE id = 2").await;
+    for (content_type, wanted) in [("text/csv", "\u{feff}7"), ("application/json", "7")] {
+        sql(url, &format!("UPDATE outbox_record SET content_type = '{content_type}'")).await;
+        shell.write("payload", "\u{feff}7");
+        shell.run("keylane held replace 2 --payload payload").await.has(0, "new payload");
+        assert_eq!(stored().await, [wanted]);
+    }
+    let utf16 = r"printf '\377\376\067\000' | keylane held replace 2 --payload -";
+    shell.run(utf16).await.has(1, "save it as UTF-8");
+}
+
 async fn bulk_repairs_select_by_error(url: &str) {
     let events = [
         ("a", "HTTP 503 for parcel 17 at depot 4"),
