@@ -11,7 +11,7 @@ let search = location.search;
  * @returns {void}
  */
 function showResultOnce() {
-  const withoutResult = search.replace(/[?&]done=\w+&changed=\d+&of=\d+$/, "");
+  const withoutResult = search.replace(/[?&]done=\w+&changed=\d+&of=\d+.*/, "");
   if (withoutResult === search) return;
   history.replaceState(null, "", withoutResult || location.pathname);
   // The browser may keep the page itself.

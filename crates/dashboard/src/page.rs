@@ -55,7 +55,9 @@ struct Outcome {
     #[serde(default)]
     unchanged: String,
     #[serde(default)]
-    finished: String,
+    completed: String,
+    #[serde(default)]
+    gone: String,
 }
 
 /// Carries the list through the pages between it and an action.
@@ -145,6 +147,7 @@ impl Page {
             "title": problem.title,
             "detail": problem.detail,
             "list": problem.list,
+            "draft": problem.draft,
             "outage": problem.status == StatusCode::SERVICE_UNAVAILABLE,
             "is_action": self.is_action,
             "options": self.options(),
@@ -181,7 +184,7 @@ fn origin(request: &Parts) -> Option<String> {
     let referrer: Uri = request.headers.get(REFERER)?.to_str().ok()?.parse().ok()?;
     let page = referrer.path().rsplit('/').next().filter(|page| ORIGINS.contains(page))?;
     let is_outcome = |pair: &&str| {
-        ["done=", "changed=", "of=", "replaced=", "unchanged=", "finished="]
+        ["done=", "changed=", "of=", "replaced=", "unchanged=", "completed=", "gone="]
             .iter()
             .any(|name| pair.starts_with(name))
     };

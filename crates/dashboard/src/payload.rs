@@ -23,9 +23,11 @@ pub(crate) struct Draft {
     /// Whether to store it even if it does not fit its content type.
     #[serde(default)]
     force: bool,
-    /// Whether the event's other handlers get it too.
+    /// Whether the event's other handlers get it too. `None` until the operator has chosen.
+    pub(crate) all_copies: Option<bool>,
+    /// The [`version`] of the differing copies that the editor has shown.
     #[serde(default)]
-    pub(crate) all_copies: bool,
+    pub(crate) copies_version: String,
     /// The [`version`] of the payload that the editor was opened with.
     #[serde(default)]
     version: String,
@@ -58,6 +60,10 @@ impl Draft {
             }
             Err(_) => Self::exact(payload.get(..MAX_BYTES).unwrap_or(payload)),
         }
+    }
+
+    pub(crate) fn into_text(self) -> String {
+        self.text
     }
 
     pub(crate) fn is_based_on(&self, payload: &[u8]) -> bool {

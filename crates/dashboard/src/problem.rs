@@ -14,11 +14,13 @@ pub(crate) struct Problem {
     pub(crate) detail: String,
     /// The list to return to, instead of the overview.
     pub(crate) list: Option<String>,
+    /// What the operator had typed.
+    pub(crate) draft: Option<String>,
 }
 
 impl Problem {
     pub(crate) fn new(status: StatusCode, title: &'static str, detail: impl Into<String>) -> Self {
-        Self { status, title, detail: detail.into(), list: None }
+        Self { status, title, detail: detail.into(), list: None, draft: None }
     }
 
     pub(crate) fn back_to(self, list: String) -> Self {

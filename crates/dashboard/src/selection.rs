@@ -1,5 +1,9 @@
 //! Finds the records that a URL names. Pages and their actions share this, so they agree on the set.
 
+use axum::{
+    extract::{FromRequestParts, Query},
+    http::request::Parts,
+};
 use keylane::{
     RecordId, RecordTypes,
     admin::{Admin, DeadLetter, FailureSummary, Failures, Filter, RecordDetail, Repairable, Stage},
@@ -134,6 +138,24 @@ impl Selection {
     }
 }
 
+/// The parameter `key`, which is never empty.
+pub(crate) struct Key(pub(crate) String);
+
+impl<S: Sync> FromRequestParts<S> for Key {
+    type Rejection = Problem;
+
+    async fn from_request_parts(parts: &mut Parts, _: &S) -> Result<Self, Problem> {
+        #[derive(Deserialize)]
+        struct Given {
+            key: String,
+        }
+        let key = Query::try_from_uri(&parts.uri).ok().map(|Query(Given { key })| key);
+        key.filter(|key| !key.is_empty())
+            .map(Self)
+            .ok_or_else(|| Problem::invalid("Enter a key, a record id or an event id."))
+    }
+}
+
 /// Names one record or dead letter.
 #[derive(Clone, Copy, Deserialize)]
 pub(crate) struct Target {
@@ -154,7 +176,7 @@ impl Target {
 
     pub(crate) fn missing(self) -> Problem {
         Problem::not_found(format!(
-            "There is no record {}. Discarded records leave no trace, and the archive was not searched.",
+            "Record {} is not awaiting delivery. It may have been delivered, discarded or erased.",
             self.id
         ))
     }

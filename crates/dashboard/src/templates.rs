@@ -22,6 +22,7 @@ static ENVIRONMENT: LazyLock<Result<Environment<'static>, Error>> = LazyLock::ne
         _ => escape_formatter(output, state, value),
     });
     let sources = embed![
+        "archived.html",
         "bulk.html",
         "erase.html",
         "drain.html",

@@ -46,7 +46,7 @@ pub(crate) fn explanation(explanation: &Explanation, options: &str) -> Value {
            "tone": match reason {
                _ if repairable => "bad",
                Reason::NoOwner | Reason::DeadLetter | Reason::WorkerInTrouble => "bad",
-               Reason::Suspected => "warn",
+               Reason::Suspected | Reason::Fallback => "warn",
                Reason::BehindFailed | Reason::Retrying | Reason::Rollout | Reason::Paused => "warn",
                Reason::Delivered => "good",
                _ => "info",
@@ -60,11 +60,7 @@ pub(crate) fn explanation(explanation: &Explanation, options: &str) -> Value {
            "held": explanation.held,
            "scheduled_at": explanation.age.map(format::time_ago),
            "blocked_since": explanation.blocked_for.map(format::time_ago),
-           "link": match reason {
-               // An archived record has no page.
-               Reason::Delivered => None,
-               _ => explanation.record.map(|id| format!("record?id={id}&dead={}", reason == Reason::DeadLetter)),
-           },
+           "link": explanation.record.map(|id| format!("record?id={id}&dead={}", reason == Reason::DeadLetter)),
        })
 }
 
@@ -169,10 +165,8 @@ pub(crate) fn history_record(record: &HistoryRecord) -> Value {
             _ => "info",
         },
         "link": match record.outcome {
-            RecordOutcome::Undelivered(_) => Some(format!("record?id={id}")),
-            RecordOutcome::DeadLetter => Some(format!("record?id={id}&dead=true")),
-            // An archived record has no page.
-            _ => None,
+            RecordOutcome::DeadLetter => format!("record?id={id}&dead=true"),
+            _ => format!("record?id={id}"),
         },
         "finished_at": record.finished.map(format::time_ago),
         "due_at": record.due_in.map(format::time_in),

@@ -1,8 +1,10 @@
 //! Retries or discards a filtered set of failures.
 //!
 //! The confirmation form carries the ids that it counted, so a record that fails later is never included. Neither is one
-//! that has stopped matching the filter. The address of a confirmation has the range of those ids, so that the browser's
+//! that has stopped matching the filter or, in a discard, one that has since failed with another error. The address of a confirmation has the range of those ids, so that the browser's
 //! history does not bring it back for other records.
+
+use std::collections::BTreeMap;
 
 use axum::{
     Form,
@@ -10,7 +12,10 @@ use axum::{
     http::StatusCode,
     response::{IntoResponse, Redirect, Response},
 };
-use keylane::{RecordId, admin::ErrorGroup};
+use keylane::{
+    RecordId,
+    admin::{ErrorGroup, Repairable},
+};
 use serde::Deserialize;
 use serde_json::{Value, json};
 
@@ -30,6 +35,9 @@ const GROUPS: usize = 5;
 #[derive(Deserialize)]
 pub(crate) struct Confirmed {
     ids: String,
+    /// The error group of each, if failed records are discarded.
+    #[serde(default)]
+    errors: String,
 }
 
 /// The lowest and the highest id that a confirmation has counted.
@@ -74,7 +82,11 @@ pub(crate) async fn confirm(
         return Ok(Redirect::to(&address).into_response());
     }
     let groups = ErrorGroup::of(&failures);
+    let group_of =
+        BTreeMap::from_iter(groups.iter().flat_map(|group| group.records.iter().map(|id| (id, &group.id))));
+    let is_final = matches!(verb, Verb::Discard) && selection.repairable() == Repairable::Failed;
     let view = json!({
+        "errors": is_final.then(|| Vec::from_iter(ids.iter().map(|id| group_of.get(id)))),
         "verb": verb.as_str(),
         "selection": selection,
         "list": selection.list_of_group(),
@@ -101,7 +113,11 @@ pub(crate) async fn apply(
     })?;
     let (requested, (matching, _)) =
         (ids.len(), selection.failures_after(operator.0.admin(), before(&ids)).await?);
-    ids.retain(|id| matching.binary_search_by_key(id, |failure| failure.id).is_ok());
+    let mut shown = confirmed.errors.split_terminator(',');
+    ids.retain(|id| {
+        let (group, found) = (shown.next(), matching.binary_search_by_key(id, |failure| failure.id));
+        found.is_ok_and(|at| group.is_none_or(|group| matching[at].is_in_group(group)))
+    });
     let next = next_list(&operator.0, &selection, &ids).await?;
     let action = Action {
         name: verb.as_str(),

@@ -2,7 +2,7 @@
 
 use axum::{
     Form,
-    extract::{Query, rejection::FormRejection},
+    extract::rejection::FormRejection,
     http::StatusCode,
     response::{IntoResponse, Response},
 };
@@ -14,12 +14,7 @@ use serde::Deserialize;
 use serde_json::{Value, json};
 
 use super::operator::{Action, Operator};
-use crate::{format::query_value, page::Rendered, problem::Problem};
-
-#[derive(Deserialize)]
-pub(crate) struct Key {
-    key: String,
-}
+use crate::{format::query_value, page::Rendered, problem::Problem, selection::Key};
 
 #[derive(Deserialize)]
 pub(crate) struct Shown {
@@ -27,13 +22,13 @@ pub(crate) struct Shown {
     version: String,
 }
 
-pub(crate) async fn confirm(Operator(page): Operator, Query(Key { key }): Query<Key>) -> Rendered {
+pub(crate) async fn confirm(Operator(page): Operator, Key(key): Key) -> Rendered {
     page.render("erase.html", preview(&key, &page.admin().erase_key(&key, true).await?)).await
 }
 
 pub(crate) async fn apply(
     operator: Operator,
-    Query(Key { key }): Query<Key>,
+    Key(key): Key,
     shown: Result<Form<Shown>, FormRejection>,
 ) -> Result<Response, Problem> {
     // A script that posts no form has seen no rows.

@@ -2,6 +2,7 @@
 
 pub(crate) mod bulk;
 pub(crate) mod cluster;
+mod copies;
 pub(crate) mod erase;
 mod operator;
 pub(crate) mod repair;

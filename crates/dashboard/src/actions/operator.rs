@@ -44,6 +44,18 @@ impl Operator {
     where
         F: Future<Output = Result<T, StoreError>> + Send + 'static,
     {
+        Ok(self.perform_counting(action, change).await?.1)
+    }
+
+    /// Like [`perform`](Self::perform), and also returns that number.
+    pub(super) async fn perform_counting<F, T: Into<Done> + Send>(
+        self,
+        action: Action,
+        change: impl FnOnce(Admin) -> F,
+    ) -> Result<(usize, Redirect), Problem>
+    where
+        F: Future<Output = Result<T, StoreError>> + Send + 'static,
+    {
         let Action { name: action, subject, requested, next } = action;
         let Self(page) = self;
         let change = change(page.admin().clone());
@@ -66,7 +78,10 @@ impl Operator {
         let Done { changed, of, details } = task.await.map_err(Problem::internal)??;
         let of = of.unwrap_or(requested);
         let separator = if next.contains('?') { '&' } else { '?' };
-        Ok(Redirect::to(&format!("{next}{separator}done={action}&changed={changed}&of={of}{details}")))
+        Ok((
+            changed,
+            Redirect::to(&format!("{next}{separator}done={action}&changed={changed}&of={of}{details}")),
+        ))
     }
 }
 

@@ -5,12 +5,19 @@ use axum::{
     extract::{Query, rejection::FormRejection},
     response::Redirect,
 };
-use keylane::admin::{Repair, Repairable};
+use keylane::admin::{RecordDetail, Repair, Repairable};
 use serde::Deserialize;
 use serde_json::json;
 
 use super::operator::{Action, Operator};
-use crate::{format::query_value, page::Rendered, problem::Problem, selection::Target, views};
+use crate::{
+    format::query_value,
+    page::{Page, Rendered},
+    payload,
+    problem::Problem,
+    selection::Target,
+    views,
+};
 
 #[derive(Clone, Copy, Deserialize)]
 #[serde(tag = "verb", rename_all = "lowercase")]
@@ -39,6 +46,17 @@ impl Verb {
 pub(crate) struct Shown {
     /// The state of the record on the confirmation.
     state: Option<String>,
+    /// Its [`version`], on the confirmation of a discard.
+    version: Option<String>,
+}
+
+/// Changes when the record is corrected, or fails with another error. That of a retrying one may differ with each attempt.
+fn version(page: &Page, detail: &RecordDetail) -> String {
+    let record = &detail.record;
+    let error = record.last_error.as_deref().filter(|_| detail.repairable == Some(Repairable::Failed));
+    // A digest would let a user guess a payload that is hidden from them.
+    let payload = page.user.permissions.payloads.then(|| payload::version(&record.payload));
+    payload::version(format!("{error:?} {payload:?}").as_bytes())
 }
 
 pub(crate) async fn confirm(
@@ -46,17 +64,22 @@ pub(crate) async fn confirm(
     Query(verb): Query<Verb>,
     Query(target): Query<Target>,
 ) -> Rendered {
-    let (record, state) = if target.dead {
+    let (record, state, version) = if target.dead {
         let letter = target.dead_letter(page.admin()).await?.ok_or_else(|| target.missing())?;
-        (views::dead_letter(&letter), Some(Repairable::DeadLetter))
+        (views::dead_letter(&letter), Some(Repairable::DeadLetter), None)
     } else {
         let detail = target.record(page.admin()).await?;
         let explanation = page.admin().explain_record(target.id).await?;
-        (views::explained_record(&detail, explanation.as_ref()), detail.repairable)
+        (
+            views::explained_record(&detail, explanation.as_ref()),
+            detail.repairable,
+            Some(version(&page, &detail)),
+        )
     };
     let held = if target.dead { 0 } else { page.admin().held_behind(&[target.id]).await? };
     let state = state.map_or("", Repairable::as_str);
-    let view = json!({ "verb": verb.as_str(), "record": record, "state": state, "held": held });
+    let view =
+        json!({ "verb": verb.as_str(), "record": record, "state": state, "version": version, "held": held });
     page.render("repair.html", view).await
 }
 
@@ -67,19 +90,21 @@ pub(crate) async fn apply(
     shown: Result<Form<Shown>, FormRejection>,
 ) -> Result<Redirect, Problem> {
     let Target { id, dead } = target;
-    let (subject, next) = if dead {
-        (format!("dead letter {id}"), "failures?dead=true".to_owned())
+    let (subject, next, version) = if dead {
+        (format!("dead letter {id}"), "failures?dead=true".to_owned(), None)
     } else {
-        let key = target.record(operator.0.admin()).await?.record.lane.key;
-        (format!("record {id}"), format!("key?key={}", query_value(&key)))
+        let detail = target.record(operator.0.admin()).await?;
+        let next = format!("key?key={}", query_value(&detail.record.lane.key));
+        (format!("record {id}"), next, Some(version(&operator.0, &detail)))
     };
     let next = operator.0.list.clone().unwrap_or(next);
     let action = Action { name: verb.as_str(), subject, requested: 1, next };
     let mut states =
         if dead { vec![Repairable::DeadLetter] } else { [Repairable::BY_ID, Repairable::HELD].concat() };
     // A script that posts no form has seen no state.
-    if let Ok(Form(Shown { state: Some(shown) })) = shown {
-        states.retain(|state| state.as_str() == shown);
+    if let Ok(Form(Shown { state: Some(shown), version: shown_version })) = shown {
+        states
+            .retain(|state| state.as_str() == shown && (shown_version.is_none() || shown_version == version));
     }
     operator
         .perform(action, |admin| async move {

@@ -1,4 +1,4 @@
-//! Replaces the payload of a failed or held record, or of all records of its event.
+//! Replaces the payload of a failed or held record, or of all records of its event. A draft that is not saved is shown again.
 
 use std::sync::Arc;
 
@@ -8,10 +8,13 @@ use axum::{
     http::StatusCode,
     response::{IntoResponse, Response},
 };
-use keylane::admin::{Copies, HistoryRecord, RecordDetail};
-use serde_json::{Value, json};
+use keylane::admin::{RecordDetail, Repairable};
+use serde_json::json;
 
-use super::operator::{Action, Done, Operator};
+use super::{
+    copies::{self, Others},
+    operator::{Action, Operator},
+};
 use crate::{
     format::query_value,
     page::{Page, Rendered},
@@ -21,14 +24,22 @@ use crate::{
     views,
 };
 
-/// The most handlers of each kind that the address of the next page names.
-const NAMED: usize = 20;
+/// Why a draft was not saved.
+enum Refusal {
+    /// The operator may store it nevertheless.
+    Malformed(String),
+    NoChoice,
+    Conflict(String),
+}
 
 pub(crate) async fn edit(Operator(page): Operator, Query(target): Query<Target>) -> Rendered {
     let detail = load(&page, target).await?;
+    if let Some(obstacle) = obstacle(&detail) {
+        return Err(Problem::new(StatusCode::CONFLICT, "Not editable", obstacle));
+    }
     payload::check_size(&detail.record.payload).map_err(Problem::invalid)?;
     let draft = Draft::for_editing(&detail.record.payload, &detail.record.content_type);
-    editor(&page, &detail, draft, None).await
+    editor(&page, &detail, &Others::of(page.admin(), &detail).await, draft, None).await
 }
 
 pub(crate) async fn apply(
@@ -36,51 +47,83 @@ pub(crate) async fn apply(
     Query(target): Query<Target>,
     Form(draft): Form<Draft>,
 ) -> Result<Response, Problem> {
-    let app = Arc::clone(&operator.0.app);
+    let (page, app, draft) = (operator.0.clone(), Arc::clone(&operator.0.app), draft.with_line_feeds());
     let _editing = app.editing.lock().await;
-    let detail = load(&operator.0, target).await?;
-    let draft = draft.with_line_feeds();
-    let payload = match draft.to_bytes(&detail.record.payload, &detail.record.content_type) {
-        Ok(payload) => payload,
-        Err(error) => {
-            let editor = editor(&operator.0, &detail, draft, Some(error)).await?;
-            return Ok((StatusCode::UNPROCESSABLE_ENTITY, editor).into_response());
-        }
+    let detail = match load(&page, target).await {
+        Ok(detail) => detail,
+        Err(problem) => return Err(Problem { draft: Some(draft.into_text()), ..problem }),
     };
-    if !draft.is_based_on(&detail.record.payload) {
-        let editor = editor(&operator.0, &detail, draft, None).await?;
-        return Ok((StatusCode::CONFLICT, editor).into_response());
-    }
-    let id = target.id;
-    let next = format!("key?key={}", query_value(&detail.record.lane.key));
-    if draft.all_copies {
-        let action = Action { name: "replace_copies", subject: format!("record {id}"), requested: 1, next };
-        let redirect = operator.perform(action, |admin| async move {
-            Ok(done(&admin.replace_copies(id, payload).await?.unwrap_or_default()))
-        });
-        return Ok(redirect.await?.into_response());
-    }
-    let action = Action { name: "replace", subject: format!("record {id}"), requested: 1, next };
-    let redirect = operator.perform(action, |admin| async move {
-        let replaced = admin.replace_payload(id, payload.clone()).await?;
-        Ok(usize::from(replaced || admin.replace_held_payload(id, payload).await?))
-    });
-    Ok(redirect.await?.into_response())
+    let others = Others::of(page.admin(), &detail).await;
+    let refusal = match check(&draft, &detail, &others) {
+        Ok(payload) => match replace(operator, &detail, payload, draft.all_copies == Some(true)).await {
+            Ok(Some(response)) => return Ok(response),
+            Ok(None) => {
+                Refusal::Conflict("The record has changed its state in the meantime. Save again.".to_owned())
+            }
+            Err(problem) => return Err(Problem { draft: Some(draft.into_text()), ..problem }),
+        },
+        Err(refusal) => refusal,
+    };
+    let status = match refusal {
+        Refusal::Conflict(_) => StatusCode::CONFLICT,
+        Refusal::Malformed(_) | Refusal::NoChoice => StatusCode::UNPROCESSABLE_ENTITY,
+    };
+    Ok((status, editor(&page, &detail, &others, draft, Some(refusal)).await?).into_response())
 }
 
-fn done(copies: &Copies) -> Done {
-    fn handlers(copies: &[HistoryRecord]) -> impl Iterator<Item = &str> {
-        copies.iter().map(|copy| copy.handler.as_str())
+/// The new payload, if the draft can be saved.
+fn check(draft: &Draft, detail: &RecordDetail, others: &Others) -> Result<Vec<u8>, Refusal> {
+    const CHANGED: &str = "has changed since you opened it. Saving again replaces that change with yours.";
+    let stored = &detail.record.payload;
+    if let Some(obstacle) = obstacle(detail) {
+        return Err(Refusal::Conflict(obstacle));
     }
-    let finished = handlers(&copies.completed).chain(copies.without_record.iter().map(|id| id.as_str()));
-    let lists: [(_, Vec<_>); 3] = [
-        ("replaced", handlers(&copies.replaced).take(NAMED).collect()),
-        ("unchanged", handlers(&copies.unchanged).take(NAMED).collect()),
-        ("finished", finished.take(NAMED).collect()),
-    ];
-    let details = lists.iter().map(|(name, ids)| format!("&{name}={}", query_value(&ids.join(" "))));
-    let changed = copies.replaced.len();
-    Done { changed, of: Some((changed + copies.unchanged.len()).max(1)), details: details.collect() }
+    if !draft.is_based_on(stored) {
+        return Err(Refusal::Conflict(format!("The payload {CHANGED}")));
+    }
+    if draft.all_copies != Some(false) && draft.copies_version != others.version() {
+        return Err(Refusal::Conflict(format!("Another copy of this event {CHANGED}")));
+    }
+    let payload = draft.to_bytes(stored, &detail.record.content_type).map_err(Refusal::Malformed)?;
+    if draft.all_copies.is_none() && others.need_choice() { Err(Refusal::NoChoice) } else { Ok(payload) }
+}
+
+/// Why the payload cannot be replaced now.
+fn obstacle(detail: &RecordDetail) -> Option<String> {
+    let id = detail.record.id;
+    match detail.repairable {
+        Some(Repairable::Failed | Repairable::Held | Repairable::Unroutable) => None,
+        Some(Repairable::Retrying | Repairable::Deferred) => detail.due_in.is_none().then(|| {
+            format!(
+                "The next attempt of record {id} is due or in flight. Try again once that attempt has failed."
+            )
+        }),
+        _ => Some(format!(
+            "Record {id} is {}. Only the payload of a failed, held or retrying record can be replaced.",
+            detail.state()
+        )),
+    }
+}
+
+/// `None` if nothing was replaced.
+async fn replace(
+    operator: Operator,
+    detail: &RecordDetail,
+    payload: Vec<u8>,
+    all_copies: bool,
+) -> Result<Option<Response>, Problem> {
+    let (id, next) = (detail.record.id, format!("key?key={}", query_value(&detail.record.lane.key)));
+    let name = if all_copies { "replace_copies" } else { "replace" };
+    let action = Action { name, subject: format!("record {id}"), requested: 1, next };
+    let performed = operator.perform_counting(action, |admin| async move {
+        if all_copies {
+            return Ok(copies::done(&admin.replace_copies(id, payload).await?.unwrap_or_default()));
+        }
+        let replaced = admin.replace_payload(id, payload.clone()).await?;
+        Ok(usize::from(replaced || admin.replace_held_payload(id, payload).await?).into())
+    });
+    let (changed, redirect) = performed.await?;
+    Ok((changed > 0).then(|| redirect.into_response()))
 }
 
 async fn load(page: &Page, target: Target) -> Result<RecordDetail, Problem> {
@@ -90,24 +133,26 @@ async fn load(page: &Page, target: Target) -> Result<RecordDetail, Problem> {
     target.record(page.admin()).await
 }
 
-async fn editor(page: &Page, detail: &RecordDetail, draft: Draft, error: Option<String>) -> Rendered {
+async fn editor(
+    page: &Page,
+    detail: &RecordDetail,
+    others: &Others,
+    draft: Draft,
+    refusal: Option<Refusal>,
+) -> Rendered {
     let stored = &detail.record.payload;
-    // A search that fails must not take the repair away.
-    let others = page.admin().other_copies(detail.record.id).await;
-    let limitation =
-        others.as_ref().err().map(|error| format!("The event's other copies were not searched: {error}"));
-    let others = others.ok().flatten().unwrap_or_default();
     let view = json!({
-        "limitation": limitation,
-        "copies": others.unchanged.iter().chain(&others.completed).map(views::history_record).collect::<Value>(),
-        "without_record": others.without_record.iter().map(|id| id.as_str()).collect::<Value>(),
-        "has_undelivered": !others.unchanged.is_empty(),
+        "others": others.view(),
         "record": views::record(detail),
         // Once the operator has seen the other edit, saving again replaces it.
         "changed": (!draft.is_based_on(stored)).then(|| Draft::for_reading(stored)),
         "version": payload::version(stored),
         "draft": draft,
-        "error": error,
+        "is_malformed": matches!(refusal, Some(Refusal::Malformed(_))),
+        "refusal": refusal.map(|refusal| match refusal {
+            Refusal::Malformed(text) | Refusal::Conflict(text) => text,
+            Refusal::NoChoice => "Choose whether to correct the event for its other handlers too.".to_owned(),
+        }),
     });
     page.render("replace.html", view).await
 }

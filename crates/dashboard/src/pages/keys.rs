@@ -16,7 +16,7 @@ use crate::{
     monitor::needs_operator,
     page::{Page, Rendered},
     problem::Problem,
-    selection::{PAGE_SIZE, Selection, Target},
+    selection::{Key, PAGE_SIZE, Selection},
     views,
 };
 
@@ -34,11 +34,6 @@ pub(crate) struct Position {
 #[derive(Deserialize)]
 pub(crate) struct Event {
     id: String,
-}
-
-#[derive(Deserialize)]
-pub(crate) struct Key {
-    key: String,
 }
 
 #[derive(Deserialize)]
@@ -86,11 +81,7 @@ pub(crate) async fn blocked(
     page.render("keys.html", view).await
 }
 
-pub(crate) async fn explain(
-    page: Page,
-    Query(Key { key }): Query<Key>,
-    Query(Older { before }): Query<Older>,
-) -> Rendered {
+pub(crate) async fn explain(page: Page, Key(key): Key, Query(Older { before }): Query<Older>) -> Rendered {
     let explanations = explained(&page, &page.admin().explain_key(&key).await?).await?;
     // No index finds them, and a timeout must not take the repairs of this key away.
     let letters =
@@ -127,7 +118,7 @@ async fn explained(page: &Page, explanations: &[Explanation]) -> Result<Value, P
 }
 
 /// A number may be a key or a record id, and a UUID a key or an event id. A key with a history takes precedence.
-pub(crate) async fn search(page: Page, Query(Key { key }): Query<Key>) -> Result<Redirect, Problem> {
+pub(crate) async fn search(page: Page, Key(key): Key) -> Result<Redirect, Problem> {
     let (admin, trimmed) = (page.admin(), key.trim());
     let key = if trimmed == key || has_history(admin, &key).await? { &key } else { trimmed };
     let as_key = Redirect::to(&format!("key?key={}", format::query_value(key)));
@@ -136,9 +127,7 @@ pub(crate) async fn search(page: Page, Query(Key { key }): Query<Key>) -> Result
         return Ok(as_key);
     }
     if let Some(id) = record
-        && (trimmed.starts_with('#')
-            || admin.record(id).await?.is_some()
-            || Target { id, dead: true }.dead_letter(admin).await?.is_some())
+        && (trimmed.starts_with('#') || admin.explain_record(id).await?.is_some())
     {
         return Ok(Redirect::to(&format!("record?id={id}")));
     }

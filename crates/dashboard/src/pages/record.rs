@@ -1,4 +1,4 @@
-//! One record or dead letter.
+//! One record, dead letter or archived record.
 
 use axum::extract::Query;
 use serde_json::json;
@@ -22,9 +22,13 @@ pub(crate) async fn show(page: Page, Query(target): Query<Target>) -> Rendered {
             detail.record.payload,
             detail.record.headers,
         )
-    } else {
-        let letter = target.dead_letter(admin).await?.ok_or_else(|| target.missing())?;
+    } else if let Some(letter) = target.dead_letter(admin).await? {
         (views::dead_letter(&letter), None, letter.payload, letter.headers)
+    } else {
+        let archived = admin.explain_record(target.id).await?.ok_or_else(|| target.missing())?;
+        return page
+            .render("archived.html", json!({ "explanation": views::explanation(&archived, "") }))
+            .await;
     };
     let content = page.user.permissions.payloads.then(|| {
         json!({

@@ -8,6 +8,9 @@ mod actions;
 mod browser;
 mod client;
 mod confirmations;
+#[cfg(unix)]
+mod corrections;
+mod editing;
 mod finding;
 #[cfg(unix)]
 mod history;

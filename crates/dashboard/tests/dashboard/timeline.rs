@@ -38,7 +38,7 @@ async fn the_editor_names_the_other_copies_and_corrects_them_on_request() {
     let text = format!("text={}", encode(r#"{"key":"a","item":"mug"}"#));
     let [plain, all] = ids.map(|id| format!("replace?id={id}"));
     client.get(&plain).await.shows(200, "<dt>mail</dt>");
-    client.confirm(&plain, &text).await.shows(200, "Payload replaced.");
+    client.confirm(&plain, &format!("{text}&all_copies=false")).await.shows(200, "Payload replaced.");
     let page = client.confirm(&all, &format!("{text}&all_copies=true")).await;
     page.shows(200, "Payload replaced in 2 records.");
     page.shows(200, "Replaced: shipping, mail.");
