@@ -11,7 +11,7 @@ use sqlx::migrate::Migrator;
 use super::{
     dialect::Family,
     driver::{Driver, Kind},
-    schema::lock_timeout,
+    lock_order::lock_timeout,
     statements::{Statements, fill, here, together},
 };
 use crate::store::ErrorClass;

@@ -1,4 +1,4 @@
-//! The order in which a migration on PostgreSQL takes its locks.
+//! The order in which a migration on PostgreSQL takes its locks, and how long one waits on any server.
 //!
 //! It gives up each request for an exclusive lock quickly, because producers queue behind that. Autovacuum would not yield so soon,
 //! so a weaker lock comes first.
@@ -7,6 +7,8 @@
 //! migration's locks avoids a deadlock. The record table therefore gets its column first, in a transaction of its own.
 
 use std::collections::BTreeSet;
+
+use super::dialect::Family;
 
 /// The released statement that adds the column, skipped if the column exists.
 const ADD_COLUMN: &str = include_str!("scripts/failing_since.sql");
@@ -45,5 +47,15 @@ fn after_autovacuum(steps: &str) -> String {
             include_str!("scripts/lock_altered.sql").replace("{tables}", &Vec::from_iter(altered).join(", "))
                 + steps
         }
+    }
+}
+
+/// A statement that waits for a table's lock makes all later users of the table wait behind it, the business
+/// transactions included. So a migration gives up quickly, and tries again.
+pub(super) fn lock_timeout(family: Family) -> Option<&'static str> {
+    match family {
+        Family::Postgres => Some("SET lock_timeout = '250ms'"),
+        Family::MySql => Some("SET SESSION lock_wait_timeout = 1"),
+        Family::Sqlite => None,
     }
 }

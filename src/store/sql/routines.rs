@@ -8,7 +8,8 @@ use super::{
     connection::connecting::connect,
     dialect::Family,
     driver::{Driver, Kind},
-    schema::{lock_timeout, migrations},
+    lock_order::lock_timeout,
+    schema::migrations,
     script::named,
 };
 use crate::store::StoreError;

@@ -40,16 +40,6 @@ const MIGRATION_TRIES: u32 = 20;
 /// The version whose columns the statement `shape` names. It is the oldest that can be taken over.
 const VERSION_OF_SHAPE: i64 = 6;
 
-/// A statement that waits for a table's lock makes all later users of the table wait behind it, the business
-/// transactions included. So a migration gives up quickly, and tries again.
-pub(super) fn lock_timeout(family: Family) -> Option<&'static str> {
-    match family {
-        Family::Postgres => Some("SET lock_timeout = '250ms'"),
-        Family::MySql => Some("SET SESSION lock_wait_timeout = 1"),
-        Family::Sqlite => None,
-    }
-}
-
 /// The error of the server does not say what to look for.
 const LOCKED: &str = "another transaction may be using the outbox tables: find it with `keylane doctor --max-transaction 1s` and \
      end it, or wait for a running backup, vacuum or index build";
@@ -442,7 +432,7 @@ impl<D: Driver> SqlStore<D> {
             super::Session { role: super::Role::Control, timeout: MIGRATION_LIMIT, async_commit: false };
         within::<D, ()>("migrate", MIGRATION_LIMIT, async {
             let mut conn = connect::<D>(&self.pool, session, &self.settings.on_connect).await?;
-            if let Some(setting) = lock_timeout(D::FAMILY) {
+            if let Some(setting) = lock_order::lock_timeout(D::FAMILY) {
                 D::script(&mut conn, AssertSqlSafe(Arc::from(setting))).await?;
             }
             if let Some(schema) = tables.schema().filter(|_| D::FAMILY == Family::Postgres) {
