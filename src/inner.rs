@@ -16,8 +16,8 @@ pub use crate::{
         codec::{DecodeError, EncodeError, decode, encode},
         instance::{Claim, ClusterView, DeclaredLock, Member, seed_identities},
         record::{
-            Addressee, BoxedError, Cancel, Change, Deadline, DedupKey, Due, Named, NewRecord, Settlement,
-            Stop, Waiting,
+            Addressee, BoxedError, Cancel, Change, Deadline, DedupKey, Delay, Due, Named, NewRecord,
+            Settlement, Stop, Wait, Waiting,
         },
     },
     store::{memory::conditions, *},

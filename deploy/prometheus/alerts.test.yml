@@ -227,12 +227,12 @@ tests:
         exp_alerts:
           - exp_labels: { job: shop, outbox: outbox, handler: hooks, severity: warning }
             exp_annotations:
-              summary: A retrying or held record has waited too long.
+              summary: A retrying, throttled or held record has waited too long.
               description: hooks, since 1970-01-01 00:25:00 +0000 UTC. `keylane status --table` shows the last error.
               runbook_url: docs/runbook.md#keylaneundelivered
           - exp_labels: { job: shop, outbox: outbox, handler: books, severity: warning }
             exp_annotations:
-              summary: A retrying or held record has waited too long.
+              summary: A retrying, throttled or held record has waited too long.
               description: books, since 1970-01-01 00:25:00 +0000 UTC. `keylane status --table` shows the last error.
               runbook_url: docs/runbook.md#keylaneundelivered
   - interval: 1m

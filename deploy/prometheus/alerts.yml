@@ -81,7 +81,7 @@ groups:
         for: 2m
         labels: { severity: warning }
         annotations:
-          summary: A retrying or held record has waited too long.
+          summary: A retrying, throttled or held record has waited too long.
           description: "{{ $labels.handler }}, since {{ $value | humanizeTimestamp }}. `keylane status --table` shows the last error."
           runbook_url: '{{ or $externalLabels.outbox_docs "docs" }}/runbook.md#keylaneundelivered'
       - alert: KeylaneMissingHandler

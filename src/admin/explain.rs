@@ -7,18 +7,16 @@ use humantime_serde::re::humantime::format_duration;
 use super::{
     Admin,
     fleet::{Fleet, Member},
+    unhandled::{only_on_some, takes},
 };
 use crate::{
-    handler::{is_of_pattern, is_valid_name},
+    handler::is_valid_name,
     model::{
         name::Name,
-        record::{RecordId, Status, Undelivered},
+        record::{RecordId, Status, Undelivered, Wait},
     },
     partition::Partition,
-    store::{
-        DEFERRED, EventRow, FailureSummary, Filter, History, Mode, NO_HANDLER, RecordState, StoreError,
-        THROTTLED, is_deferral,
-    },
+    store::{EventRow, FailureSummary, Filter, History, Mode, RecordState, StoreError, error_in},
     telemetry::backlog::Stage,
 };
 
@@ -130,6 +128,8 @@ pub struct Explanation {
     pub held: u64,
     /// The time since `blocked_by` stopped the key.
     pub blocked_for: Option<Duration>,
+    /// What that record, or this one, waits for.
+    pub(super) wait: Option<Wait>,
 }
 
 impl Explanation {
@@ -156,13 +156,14 @@ impl Explanation {
             age: None,
             held: 0,
             blocked_for: None,
+            wait: None,
         }
     }
 }
 
 impl Admin {
     /// Explains the failed and blocking records of a key, and the next records of its other handlers. The result is
-    /// empty if the key has no undelivered record. Dead letters are not searched. Up to thirteen statements.
+    /// empty if the key has no undelivered record. Dead letters are not searched. Up to fourteen statements.
     ///
     /// ```
     #[doc = include_str!("../doc/failed.txt")]
@@ -235,7 +236,10 @@ impl Admin {
         fleet: &Fleet,
     ) -> Result<Vec<Explanation>, StoreError> {
         let letters = self.store.dead_letter_summaries(ids).await?;
-        Ok(letters.iter().map(|letter| describe(Reason::DeadLetter, letter, letter, None, fleet)).collect())
+        Ok(letters
+            .iter()
+            .map(|letter| describe(Reason::DeadLetter, letter, (letter, None), None, fleet))
+            .collect())
     }
 
     pub(super) async fn explain(
@@ -262,7 +266,7 @@ impl Admin {
                 None => reason(record, cause, fleet),
                 mark => completion(mark).0,
             };
-            let found = describe(reason, &record.summary, &cause.summary, cause.due_in, fleet);
+            let found = describe(reason, &record.summary, (&cause.summary, cause.wait), cause.due_in, fleet);
             let stop = stops.iter().find(|stop| found.blocked_by == Some(stop.record));
             Explanation {
                 held: stop.map_or(0, |stop| stop.held),
@@ -286,13 +290,10 @@ fn completion(mark: Option<&Undelivered>) -> (Reason, &'static str) {
 
 /// `cause` is the record that stops the lane, or the record itself.
 fn reason(record: &RecordState, cause: &RecordState, fleet: &Fleet) -> Reason {
-    let FailureSummary { lane, record_type, error, .. } = &cause.summary;
+    let FailureSummary { lane, record_type, .. } = &cause.summary;
     let is_set_aside = cause.is_set_aside();
     // Unroutable and undecodable records are stored alike. Only the handlers of the workers tell them apart.
-    let handles = |member: &Member| {
-        let handler = member.report.handler(&lane.handler);
-        handler.is_some_and(|handler| handler.record_types.iter().any(|of| is_of_pattern(record_type, of)))
-    };
+    let handles = |member: &Member| takes(&member.report, &lane.handler, record_type);
     let has_handler = fleet.members.iter().any(|member| member.live && handles(member));
     let just_left = |member: &&Member| fleet.mode == Mode::Claimed && member.report_age < SET_ASIDE_FOR;
     let mut candidates = fleet.serving(lane.partition).chain(fleet.members.iter().filter(just_left));
@@ -316,10 +317,10 @@ fn reason(record: &RecordState, cause: &RecordState, fleet: &Fleet) -> Reason {
         _ if !is_served => Reason::NoOwner,
         _ if is_set_aside && !has_handler => Reason::Unroutable,
         _ if is_set_aside && !candidates.all(handles) => Reason::Rollout,
-        // Its type has returned since it was set apart.
+        // Its type has returned since it was delayed.
         (_, Status::Delayed) if is_set_aside && fleet.mode == Mode::Partitioned => Reason::Retrying,
         _ if is_set_aside => Reason::Undecodable,
-        (_, Status::Delayed) if !error.is_empty() => Reason::Retrying,
+        (_, Status::Delayed) if !cause.summary.error.is_empty() => Reason::Retrying,
         _ => Reason::Queued,
     }
 }
@@ -327,15 +328,15 @@ fn reason(record: &RecordState, cause: &RecordState, fleet: &Fleet) -> Reason {
 fn describe(
     reason: Reason,
     record: &FailureSummary,
-    cause: &FailureSummary,
+    (cause, wait): (&FailureSummary, Option<Wait>),
     due_in: Option<Duration>,
     fleet: &Fleet,
 ) -> Explanation {
-    // If the handler has only dropped the type, a retry still helps: the record then waits apart, and its key resumes.
+    // If the handler has only dropped the type, a retry still helps: the record is then delayed, and its key resumes.
     let is_retry_futile = matches!(reason, Reason::Failed | Reason::BehindFailed | Reason::Retrying)
         && fleet.lacks_handler(&cause.lane.handler);
     let advice = if is_retry_futile { Reason::Unroutable } else { reason };
-    let (mut message, remedy) = wording(advice, cause, due_in.unwrap_or_default(), fleet.mode);
+    let (mut message, remedy) = wording((advice, wait), cause, due_in.unwrap_or_default(), fleet);
     if is_retry_futile && reason != Reason::Retrying {
         message = format!(
             "Record {} failed permanently. {message} Otherwise, retry it after the deploy.",
@@ -354,22 +355,37 @@ fn describe(
         reason,
         blocked_by: (blocks || is_behind).then_some(cause.id),
         due_in,
-        error: Some(cause.error.clone())
-            .filter(|error| !error.is_empty() && error != NO_HANDLER && !is_deferral(error)),
+        error: error_in(Some(cause.error.clone())),
         message: if is_behind { format!("It waits behind record {}. {message}", cause.id) } else { message },
         remedy: remedy.map(|words| format!("keylane {words}")),
         age: Some(record.age),
         held: 0,
         blocked_for: None,
+        wait,
     }
 }
 
-fn wording(reason: Reason, cause: &FailureSummary, due_in: Duration, mode: Mode) -> (String, Option<String>) {
+fn wording(
+    (reason, wait): (Reason, Option<Wait>),
+    cause: &FailureSummary,
+    due_in: Duration,
+    fleet: &Fleet,
+) -> (String, Option<String>) {
     let FailureSummary { id, lane, record_type, attempts, .. } = cause;
     let (handler, due_in) = (&lane.handler, format_duration(Duration::from_secs(due_in.as_secs())));
     let message = match reason {
         Reason::Failed | Reason::BehindFailed => {
             format!("Record {id} failed permanently. Fix the cause and retry it, or discard it.")
+        }
+        Reason::Retrying if wait == Some(Wait::Unreserved) => {
+            format!(
+                "The database has not reserved a turn of the account of record {id}. It is asked again in {due_in}."
+            )
+        }
+        Reason::Retrying if wait == Some(Wait::SlowRetry) => {
+            format!(
+                "Record {id} has used up its retries, and is retried in {due_in} (failed attempts: {attempts})."
+            )
         }
         Reason::Retrying => format!("Record {id} is retried in {due_in} (failed attempts: {attempts})."),
         Reason::Paused => format!("Handler {handler} is paused."),
@@ -378,25 +394,30 @@ fn wording(reason: Reason, cause: &FailureSummary, due_in: Duration, mode: Mode)
              Discard record {id} only if the handler was removed on purpose."
         ),
         Reason::Rollout => format!(
-            "Only some workers report a handler {handler} for {record_type}. Wait for the rollout to finish: \
-             record {id} is delivered when one of them takes it."
+            "Record {id} is delivered when a worker that has its handler takes it. Only some workers report {}.",
+            only_on_some(&fleet.members, handler, record_type).unwrap_or_else(|| "one".to_owned())
         ),
         Reason::Undecodable => format!(
             "Handler {handler} cannot decode record {id}; the worker's log says why. Deploy a version that can, or wait for its \
              rollout. Replace the payload only if it is malformed."
         ),
         Reason::Delayed => format!("It is scheduled for delivery in {due_in}."),
-        Reason::NoOwner => no_owner(lane.partition, mode),
+        Reason::NoOwner => no_owner(lane.partition, fleet.mode),
         Reason::InFlight => {
             format!("A worker has claimed it. Unless renewed, the claim expires in {due_in}.")
         }
-        Reason::Queued if cause.error == THROTTLED => {
+        Reason::Queued if wait == Some(Wait::Throttled) => {
             format!(
                 "Record {id} waits for the rate of its account. Handler {handler} asks for a turn again in {due_in}."
             )
         }
-        Reason::Queued if cause.error == DEFERRED => {
-            format!("Handler {handler} has postponed record {id}, and is called again in {due_in}.")
+        Reason::Queued if wait == Some(Wait::Locked) => {
+            format!(
+                "Record {id} has met a row that another transaction had locked, and is tried again in {due_in}."
+            )
+        }
+        Reason::Queued if wait == Some(Wait::Deferred) => {
+            format!("Handler {handler} has deferred record {id}, and is called again in {due_in}.")
         }
         Reason::Queued | Reason::Unknown | Reason::WorkerInTrouble | Reason::Suspected => {
             "Nothing blocks it: it is queued or in flight.".to_owned()
@@ -407,6 +428,7 @@ fn wording(reason: Reason, cause: &FailureSummary, due_in: Duration, mode: Mode)
         Reason::DeadLetter => "It failed permanently and is in the dead letter table.".to_owned(),
     };
     let remedy = match reason {
+        Reason::Retrying if wait == Some(Wait::Unreserved) => Some("doctor".to_owned()),
         Reason::Failed | Reason::BehindFailed | Reason::Retrying => Some(format!("failed retry {id}")),
         Reason::Paused => resume(handler),
         Reason::Unroutable => Some("doctor".to_owned()),

@@ -10,10 +10,10 @@ use super::{
     fleet::{Fleet, Member},
 };
 use crate::{
-    model::name::Name,
+    model::{name::Name, record::Lane},
     partition::{Partition, PartitionSet},
     rules::crashes::is_last_try,
-    store::{Mode, StoreError, Suspicion},
+    store::{Listed, Mode, StoreError, Suspicion},
     telemetry::{Trouble, TroubleCause, report::RateReport},
 };
 
@@ -29,23 +29,54 @@ impl Admin {
             true => self.store.suspicions(partitions).await?,
             false => Vec::new(),
         };
+        let firsts = self.firsts_of_groups(found, fleet).await?;
         for explanation in found {
             name_rates(explanation, fleet);
+            name_predecessor(explanation, &firsts, fleet);
             name_last_try(explanation, &suspicions, fleet);
             name_trouble(explanation, fleet);
             name_locked_rows(explanation, fleet);
-            name_paused_member(explanation, fleet);
         }
         Ok(())
     }
+
+    /// The first pending record of each handler, for the keys of those pending records that share their order with other handlers.
+    async fn firsts_of_groups(
+        &self,
+        found: &[Explanation],
+        fleet: &Fleet,
+    ) -> Result<Vec<Listed>, StoreError> {
+        let is_grouped = |handler: &Name| {
+            fleet.members.iter().any(|member| {
+                member
+                    .report
+                    .stored_ids()
+                    .any(|(id, _)| id != handler.as_str() && shares_order(member, handler, id))
+            })
+        };
+        let pending = found.iter().filter(|found| is_pending(found)).filter_map(|found| {
+            let handler = found.handler.clone().filter(is_grouped)?;
+            Some((
+                found.record?,
+                Lane { partition: Partition::of(&found.key), key: found.key.clone(), handler },
+            ))
+        });
+        let pending = Vec::from_iter(pending);
+        Ok([self.store.first_passed(&pending, &[]).await?, pending].concat())
+    }
 }
 
-/// A worker does not report which records wait for a rate, so the reason stays as it is.
-fn name_rates(explanation: &mut Explanation, fleet: &Fleet) {
-    let is_queued = explanation.reason == Reason::Queued && explanation.blocked_by.is_none();
-    let Some(handler) = explanation.handler.as_ref().filter(|_| is_queued) else { return };
-    let mut workers = fleet.serving(Partition::of(&explanation.key));
-    let Some(report) = workers.find_map(|member| member.report.handler(handler)) else { return };
+fn is_pending(found: &Explanation) -> bool {
+    found.reason == Reason::Queued && found.blocked_by.is_none() && found.wait.is_none()
+}
+
+fn shares_order(Member { report, .. }: &Member, one: &str, other: &str) -> bool {
+    report.handler(one).zip(report.handler(other)).is_some_and(|(one, other)| one.shares_order_with(other))
+}
+
+/// The rates of a handler on the worker of this key, if it has any.
+fn rates_of(handler: &str, key: &str, fleet: &Fleet) -> Option<String> {
+    let report = fleet.serving(Partition::of(key)).find_map(|member| member.report.handler(handler))?;
     let text = |RateReport { name, calls, period_ms }: &RateReport| {
         let limit = format!("{calls} per {}", format_duration(Duration::from_millis(*period_ms)));
         match name {
@@ -53,10 +84,39 @@ fn name_rates(explanation: &mut Explanation, fleet: &Fleet) {
             None => format!("its handler's rate, of {limit}"),
         }
     };
-    if !report.rates.is_empty() {
-        let rates = Vec::from_iter(report.rates.iter().map(text)).join(", and ");
+    (!report.rates.is_empty()).then(|| Vec::from_iter(report.rates.iter().map(text)).join(", and "))
+}
+
+/// A worker does not report which records wait for a rate, so the reason stays as it is.
+fn name_rates(explanation: &mut Explanation, fleet: &Fleet) {
+    let Some(handler) = explanation.handler.as_ref().filter(|_| is_pending(explanation)) else { return };
+    if let Some(rates) = rates_of(handler, &explanation.key, fleet) {
         explanation.message = format!("It is in flight, or waits for its turn under {rates}.");
     }
+}
+
+/// A pending record of another member stores no stop, even if that member is paused.
+fn name_predecessor(explanation: &mut Explanation, firsts: &[Listed], fleet: &Fleet) {
+    let Some(own) = explanation.handler.as_ref().filter(|_| is_pending(explanation)) else { return };
+    let of_group = firsts.iter().filter(|(_, lane)| {
+        lane.key == explanation.key
+            && fleet.serving(lane.partition).any(|member| shares_order(member, own, &lane.handler))
+    });
+    let Some((id, Lane { handler, key, .. })) = of_group.min().filter(|(_, lane)| lane.handler != *own)
+    else {
+        return;
+    };
+    let state = if fleet.paused.contains(handler) {
+        explanation.remedy = Some(format!("keylane handlers resume {handler}"));
+        "That handler is paused.".to_owned()
+    } else {
+        match rates_of(handler, key, fleet) {
+            Some(rates) => format!("That is in flight, or waits for its turn under {rates}."),
+            None => "That is queued or in flight.".to_owned(),
+        }
+    };
+    explanation.blocked_by = Some(*id);
+    explanation.message = format!("It waits behind record {id}, for handler {handler}. {state}");
 }
 
 fn name_last_try(explanation: &mut Explanation, suspicions: &[Suspicion], fleet: &Fleet) {
@@ -105,28 +165,6 @@ fn name_trouble(explanation: &mut Explanation, fleet: &Fleet) {
         }
         _ => {}
     }
-}
-
-/// A paused member of the default group stores no stop on the keys that it blocks, so the reason stays as it is.
-fn name_paused_member(explanation: &mut Explanation, fleet: &Fleet) {
-    let Some(handler) = explanation.handler.as_ref().filter(|_| explanation.reason == Reason::Queued) else {
-        return;
-    };
-    let shares_order = |id: &&Name| {
-        fleet.serving(Partition::of(&explanation.key)).any(|Member { report, .. }| {
-            report
-                .handler(handler)
-                .zip(report.handler(id))
-                .is_some_and(|(own, other)| own.shares_order_with(other))
-        })
-    };
-    let Some(paused) = fleet.paused.iter().find(shares_order).filter(|_| explanation.remedy.is_none()) else {
-        return;
-    };
-    explanation.message = format!(
-        "It is queued or in flight, unless its key has an earlier record for handler {paused}, which is paused."
-    );
-    explanation.remedy = Some(format!("keylane handlers resume {paused}"));
 }
 
 /// A worker does not report which keys wait for locks, so the reason stays as it is.

@@ -6,9 +6,9 @@ use tokio::time::{Instant, sleep_until, timeout_at};
 
 use super::{Admin, Explanation, Reason};
 use crate::{
-    model::record::RecordId,
+    model::record::{self, RecordId},
     state::waiters::Waiters,
-    store::{EXHAUSTED, KeyState, StoreError},
+    store::{KeyState, StoreError},
     support::report::debug_as_display,
 };
 
@@ -156,9 +156,7 @@ fn blocks(found: &Explanation, up_to: Option<RecordId>) -> bool {
     match found.reason {
         Reason::Failed | Reason::BehindFailed | Reason::Unroutable | Reason::Undecodable => true,
         // Once it is due, as after an operator's retry, its next call may succeed at any moment.
-        Reason::Retrying => {
-            found.due_in.is_some() && found.error.as_ref().is_some_and(|error| error.starts_with(EXHAUSTED))
-        }
+        Reason::Retrying => found.due_in.is_some() && found.wait == Some(record::Wait::SlowRetry),
         Reason::Paused => found.record <= up_to,
         _ => false,
     }

@@ -9,12 +9,18 @@ use crate::{
     store::{Store, StoreError, UnroutableLanes},
     telemetry::{
         backlog::Census,
+        report::Report,
         stalls::{Stall, StallCause, deploy_or_retire, one_per_handler},
     },
 };
 
 /// How long such records may wait without an alarm, as a new version starts.
 const GRACE: Duration = Duration::from_secs(30);
+
+/// How long a rollout may block keys before the workers that lack its handler warn.
+const SLOW_ROLLOUT: Duration = Duration::from_secs(60);
+/// The most workers that a message names.
+const NAMED: usize = 3;
 
 /// A handler, or one of its types, that is published or has records although no live worker takes it.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -35,17 +41,78 @@ impl Unhandled {
     }
 }
 
-/// The stalls of the alarm `missing_handler`. It reads nothing unless the census has found old unroutable records.
-pub(crate) async fn missing_handlers(
+/// What a worker makes of old unroutable records.
+#[derive(Default)]
+pub(crate) struct Unserved {
+    /// Those of the alarm `missing_handler`.
+    pub(crate) stalls: Vec<Stall>,
+    /// The advice for each handler and type that it lacks, but a live worker has.
+    pub(crate) rollouts: BTreeMap<(Name, String), String>,
+}
+
+/// It reads nothing unless the census has found old unroutable records. `own` is the report of the worker that asks.
+pub(crate) async fn unserved(
     store: &dyn Store,
     census: &Census,
-    stale: Duration,
-) -> Result<Vec<Stall>, StoreError> {
+    (own, stale): (&Report, Duration),
+) -> Result<Unserved, StoreError> {
     if census.oldest_unroutable.is_none_or(|waited| waited < GRACE) {
-        return Ok(Vec::new());
+        return Ok(Unserved::default());
     }
     let (routes, blocked) = (store.routes().await?, store.unroutable().await?);
-    Ok(stalls(&find(&members(store, stale).await?, &routes, &blocked, census)))
+    let members = members(store, stale).await?;
+    let slow = unroutable(&blocked, census)
+        .filter(|(id, name, waited)| *waited >= SLOW_ROLLOUT && !takes(own, id, name));
+    let rollouts = slow
+        .filter_map(|(id, name, _)| Some(((id.clone(), name.clone()), only_on_some(&members, id, name)?)));
+    Ok(Unserved { rollouts: rollouts.collect(), stalls: stalls(&find(&members, &routes, &blocked, census)) })
+}
+
+/// The handler, the type and the longest wait of the records that stop lanes or are delayed.
+fn unroutable<'a>(
+    blocked: &'a [UnroutableLanes],
+    census: &'a Census,
+) -> impl Iterator<Item = (&'a Name, &'a String, Duration)> {
+    let stopping = blocked.iter().filter_map(|of| Some((&of.handler, of.record_type.as_ref()?, of.waited)));
+    stopping.chain(census.without_handler.iter().map(|((handler, name), waited)| (handler, name, *waited)))
+}
+
+pub(super) fn takes(report: &Report, handler: &str, record_type: &str) -> bool {
+    report
+        .handler(handler)
+        .is_some_and(|of| of.record_types.iter().any(|own| is_of_pattern(record_type, own)))
+}
+
+/// Who has a handler and type that another worker lacks, and what to do about it. `None` if no live worker has them.
+pub(super) fn only_on_some(members: &[Member], handler: &str, record_type: &str) -> Option<String> {
+    let live = members.iter().filter(|member| member.live);
+    let (with, without): (Vec<_>, Vec<_>) =
+        live.partition(|member| takes(&member.report, handler, record_type));
+    let is_stranger = |other: &&Member| with.iter().all(|member| member.report.is_disjoint(&other.report));
+    let remedy = match without.iter().any(is_stranger) {
+        true => SAME_HANDLERS,
+        false => "if this lasts, finish the rollout, or stop those workers",
+    };
+    let (handler, record_type) = (handler.escape_debug(), record_type.escape_debug());
+    (!with.is_empty()).then(|| format!("a handler {handler} for {record_type} ({}); {remedy}", names(with)))
+}
+
+const SAME_HANDLERS: &str = "all workers of an outbox need the same handlers, so register them everywhere, or give each \
+                             service an outbox of its own with table_prefix";
+
+/// A warning if live workers share no handler with the one that has this report.
+pub(crate) fn strangers(members: &[Member], own: &Report) -> Option<String> {
+    let others =
+        Vec::from_iter(members.iter().filter(|member| member.live && member.report.is_disjoint(own)));
+    (!others.is_empty())
+        .then(|| format!("this worker shares no handler with {}: {SAME_HANDLERS}", names(others)))
+}
+
+fn names(members: Vec<&Member>) -> String {
+    let more = if members.len() > NAMED { ", …" } else { "" };
+    Vec::from_iter(members.into_iter().take(NAMED).map(|of| of.instance.name.escape_debug().to_string()))
+        .join(", ")
+        + more
 }
 
 /// For each handler, what has blocked its keys longest.
@@ -84,15 +151,13 @@ pub(super) fn find(
             add(handler.as_str(), record_type, None);
         }
     }
-    for UnroutableLanes { handler, record_type, waited } in blocked {
-        if let Some(record_type) = record_type
-            && !types_of(handler.as_str()).any(|own| is_of_pattern(record_type, own))
-        {
+    for (handler, record_type, waited) in unroutable(blocked, census) {
+        if !types_of(handler.as_str()).any(|own| is_of_pattern(record_type, own)) {
             // A discard spares the record until the pattern that covers it is retired.
             let route = routes
                 .iter()
                 .find(|of| of.handler == handler.as_str() && is_of_pattern(record_type, &of.record_type));
-            add(handler.as_str(), route.map_or(record_type, |route| &route.record_type), Some(*waited));
+            add(handler.as_str(), route.map_or(record_type, |route| &route.record_type), Some(waited));
         }
     }
     // A retired handler is no longer published, and its delayed records block nothing until they are due.

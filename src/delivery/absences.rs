@@ -1,8 +1,4 @@
-//! Handlers and types that this build lacks, and whether a live worker has them.
-//!
-//! A record for `refund` reaches a worker that has no such handler. During a rollout, its key must wait for a worker that has
-//! it, or the shipment behind it would overtake it. After a rollback none will come, and the key would wait forever. The workers'
-//! reports tell the two apart: what no live worker has reported for 30 s is *absent*, and blocks only its own records.
+//! Finds out which [missing](crate::rules::missing) handlers and types are absent.
 //!
 //! A fetch reads the reports after the records that need them, so a worker that had joined before a record was scheduled always
 //! counts for that record.
@@ -15,15 +11,17 @@ use std::{
 use tokio::time::Instant;
 
 use crate::{
-    handler::{Registry, is_of_pattern, is_valid_name},
-    model::{name::Name, record::Addressee},
-    telemetry::report::Report,
+    handler::{Registry, Route, is_of_pattern, is_valid_name},
+    model::{instance::InstanceState, name::Name, record::Addressee},
+    rules::missing::{ABSENT_AFTER, Evidence, LONGEST_GAP, unreported_for},
+    store::{Reported, Store, StoreError},
+    telemetry::report::{Absent, Report},
 };
 
-/// Long enough for a canary to restart, and for the first worker of a new version to start after its migration.
-const ABSENT_AFTER: Duration = Duration::from_secs(30);
-/// The most that the time between two reads counts. After an outage of the database, all peers look dead for a moment.
-const LONGEST_GAP: Duration = Duration::from_secs(10);
+/// Workers are read for this long after their last heartbeat: a crashed one counts as live for part of it.
+const RECENT: Duration = ABSENT_AFTER.saturating_mul(3);
+/// The most absences in a report.
+const REPORTED: usize = 100;
 /// The least time between the reads that no record needs.
 const READ_EVERY: Duration = Duration::from_secs(1);
 
@@ -62,12 +60,70 @@ impl Missing {
         };
         is_reported || report.handlers.is_empty()
     }
+
+    fn as_absent(&self) -> Absent {
+        match self {
+            Self::Member { handler, .. } => Absent { handler: handler.to_string(), record_type: None },
+            Self::Type { handler, record_type } => {
+                Absent { handler: handler.to_string(), record_type: Some(record_type.to_string()) }
+            }
+        }
+    }
 }
 
-/// What a fetch has found missing, and the reports of the live workers that it has read afterward.
+/// A worker that is live, or has been lately.
+struct Peer {
+    report: Report,
+    last_beat: Duration,
+    /// `None` if it is live.
+    gone_for: Option<Duration>,
+}
+
+impl Peer {
+    fn of(row: &Reported) -> Self {
+        let report = Report::parse(row.report.as_ref().map_or("", |(json, _)| json));
+        let last_beat = row.instance.last_beat;
+        let gone_for = (!row.is_live(&report)).then(|| match row.instance.state {
+            InstanceState::Stopped => last_beat,
+            InstanceState::Dead => last_beat.saturating_sub(report.stale_after().unwrap_or(ABSENT_AFTER)),
+            // Nobody has evicted it, so it may only have shared an outage of the database.
+            _ => Duration::ZERO,
+        });
+        Self { report, last_beat, gone_for }
+    }
+}
+
+/// What a fetch has found missing, and what it has read afterward.
 pub(super) struct Sighting {
-    pub(super) missing: BTreeSet<Missing>,
-    pub(super) reports: Vec<Report>,
+    missing: BTreeSet<Missing>,
+    peers: Vec<Peer>,
+    publications: Vec<(Route, Duration)>,
+}
+
+impl Sighting {
+    pub(super) async fn read(store: &dyn Store, missing: BTreeSet<Missing>) -> Result<Self, StoreError> {
+        let peers = store.reports(RECENT).await?.iter().map(Peer::of).collect();
+        Ok(Self { missing, peers, publications: store.publications(ABSENT_AFTER).await? })
+    }
+
+    fn evidence(&self, missing: &Missing) -> Evidence {
+        let own = missing.as_absent();
+        let had_it = || self.peers.iter().filter(|peer| missing.may_be_in(&peer.report));
+        let has_handler =
+            |peer: &Peer| peer.gone_for.is_none() && peer.report.handler(&own.handler).is_some();
+        let published = self.publications.iter().filter(|(route, _)| {
+            let is_of_type = |name: &String| is_of_pattern(name, &route.record_type);
+            route.handler == own.handler && own.record_type.as_ref().is_none_or(is_of_type)
+        });
+        let has_found = |peer: &Peer| peer.gone_for < Some(ABSENT_AFTER) && peer.report.absent.contains(&own);
+        Evidence {
+            is_reported: had_it().any(|peer| peer.gone_for.is_none()),
+            is_outside_group: own.record_type.is_none() && self.peers.iter().any(has_handler),
+            is_established: self.peers.iter().any(has_found),
+            last_seen: had_it().map(|peer| peer.last_beat).chain(published.map(|(_, age)| *age)).min(),
+            gone_for: had_it().filter_map(|peer| peer.gone_for).min(),
+        }
+    }
 }
 
 #[derive(Default)]
@@ -75,6 +131,8 @@ pub(super) struct Absences {
     /// For how long each has been in no report. `None` if it was in one at the last read.
     unreported: BTreeMap<Missing, Option<Duration>>,
     read_at: Option<Instant>,
+    /// The first and the last of the fetches that have followed each other without a gap.
+    watched: Option<(Instant, Instant)>,
 }
 
 impl Absences {
@@ -93,25 +151,36 @@ impl Absences {
         *self.unreported.iter().find(|(missing, _)| is_meant(missing))?.1
     }
 
+    pub(super) fn absent(&self) -> Vec<Absent> {
+        self.unreported
+            .keys()
+            .filter(|it| self.is_absent(it))
+            .map(Missing::as_absent)
+            .take(REPORTED)
+            .collect()
+    }
+
     /// Whether the next fetch reads the reports even if it meets nothing that is missing.
     pub(super) fn wants_reports(&self, now: Instant) -> bool {
         self.read_at.is_some_and(|at| now >= at + READ_EVERY)
             && self.unreported.keys().any(|missing| !self.is_absent(missing))
     }
 
-    /// Returns what has become absent, or has ceased to be.
-    pub(super) fn observe(&mut self, Sighting { missing, reports }: Sighting, now: Instant) -> Vec<Missing> {
+    /// A fetch has succeeded. Returns what has become absent, or has ceased to be.
+    pub(super) fn observe(&mut self, sighting: Option<Sighting>, now: Instant) -> Vec<Missing> {
+        let since =
+            self.watched.filter(|(_, last)| now - *last <= LONGEST_GAP).map_or(now, |(first, _)| first);
+        self.watched = Some((since, now));
+        let Some(sighting) = sighting else { return Vec::new() };
         let gap = self.read_at.replace(now).map_or(Duration::ZERO, |before| (now - before).min(LONGEST_GAP));
-        for missing in missing {
-            self.unreported.entry(missing).or_default();
+        for missing in &sighting.missing {
+            self.unreported.entry(missing.clone()).or_default();
         }
         let mut changed = Vec::new();
         for (missing, time) in &mut self.unreported {
             let was_absent = *time >= Some(ABSENT_AFTER);
-            *time = match reports.iter().any(|report| missing.may_be_in(report)) {
-                true => None,
-                false => Some(time.map_or(Duration::ZERO, |time| time.saturating_add(gap))),
-            };
+            let observed = time.map_or(Duration::ZERO, |time| time.saturating_add(gap));
+            *time = unreported_for(observed, now - since, sighting.evidence(missing));
             if was_absent != (*time >= Some(ABSENT_AFTER)) {
                 changed.push(missing.clone());
             }
@@ -135,8 +204,10 @@ mod tests {
         let (mut absences, mut now) = (Absences::default(), Instant::now());
         for (seconds, report) in reads {
             now += Duration::from_secs(*seconds);
-            let reports = vec![Report::parse(OLD), Report::parse(report)];
-            absences.observe(Sighting { missing: [missing.clone()].into(), reports }, now);
+            let live =
+                |report| Peer { report: Report::parse(report), last_beat: Duration::ZERO, gone_for: None };
+            let (missing, peers) = ([missing.clone()].into(), vec![live(OLD), live(report)]);
+            absences.observe(Some(Sighting { missing, peers, publications: Vec::new() }), now);
         }
         absences.is_absent(missing)
     }
@@ -163,10 +234,11 @@ mod tests {
     fn only_the_time_that_was_observed_counts() {
         assert!(!is_absent_after(&refund(), &[(10, OLD); 3]));
         assert!(!is_absent_after(&refund(), &[(0, OLD), (3_600, OLD)]), "the database was unavailable");
-        assert!(!is_absent_after(
-            &refund(),
-            &[(0, OLD), (10, OLD), (10, ""), (10, OLD), (10, OLD), (10, OLD)]
-        ));
+        let restarted = [(0, OLD), (10, OLD), (10, ""), (10, OLD)];
+        assert!(
+            is_absent_after(&refund(), &restarted),
+            "a worker that was starting has turned out to lack it"
+        );
         assert!(!is_absent_after(&refund(), &[(10, OLD), (10, OLD), (10, OLD), (10, OLD), (0, "")]));
     }
 }

@@ -14,7 +14,7 @@ use xxhash_rust::xxh3::{xxh3_64, xxh3_128};
 
 use super::{
     jitter::jitter_sample,
-    reservations::{Reservations, Reserved},
+    reservations::{NO_ANSWER, Reservations, Reserved},
 };
 use crate::{
     handler::{BoxFuture, Entry, Form, HandlerError, Registry, TestMode, Throttle},
@@ -26,7 +26,7 @@ use crate::{
             account::{Account, NEAR, Need},
         },
     },
-    store::{Mode, NO_TURN, Store, WantedTurns},
+    store::{Mode, Store, WantedTurns},
     telemetry::Observers,
 };
 
@@ -100,19 +100,25 @@ impl Accounts {
 
 impl Shared {
     /// Reserves these turns, unless the account is slow and its next turn is far away.
-    async fn reserve(&self, account: &mut Account, name: u128, limit: Rate, turns: u32) -> Option<()> {
+    async fn reserve(
+        &self,
+        account: &mut Account,
+        name: u128,
+        limit: Rate,
+        turns: u32,
+    ) -> Result<(), String> {
         // A stored format. No shared rate has this first character.
         let name = format!("#{name:032x}");
         if limit.interval() >= NEAR {
             let end = self.reservations.reserve(WantedTurns { name: name.clone(), limit, turns: 0 }).await?;
             if !account.is_near(end.ends_in, end.answered - self.origin) {
-                return Some(());
+                return Ok(());
             }
         }
         let Reserved { ends_in, asked, answered } =
             self.reservations.reserve(WantedTurns { name, limit, turns }).await?;
         account.reserved(ends_in, answered - self.origin, answered - asked);
-        Some(())
+        Ok(())
     }
 
     fn account(&self, name: u128, rate: Rate) -> Arc<AsyncMutex<Account>> {
@@ -148,7 +154,7 @@ impl Throttle for OfHandler {
             }
             // A slow database must not use up the handler's timeout, which would count as an attempt.
             let turn = timeout(self.entry.timeout / 2, self.take_turn(account, rate, delivery));
-            turn.await.unwrap_or_else(|_| Err(unreserved()))
+            turn.await.unwrap_or_else(|_| Err(unreserved(NO_ANSWER)))
         })
     }
 }
@@ -173,7 +179,10 @@ impl OfHandler {
             match account.ask(key, now) {
                 Need::Nothing => return Ok(()),
                 Need::Reservation(turns) => {
-                    self.shared.reserve(&mut account, name, rate, turns).await.ok_or_else(unreserved)?;
+                    self.shared
+                        .reserve(&mut account, name, rate, turns)
+                        .await
+                        .map_err(|error| unreserved(&error))?;
                 }
                 Need::Turn(turn) if account.awaits(key, turn, now) => {
                     let permits = self.sleepers.try_acquire().ok().zip(sleepers.try_acquire().ok());
@@ -199,10 +208,9 @@ impl OfHandler {
 }
 
 fn throttled(delay: Duration) -> HandlerError {
-    HandlerError::new(NO_TURN).postponed_for(Postponed::Rate, delay)
+    HandlerError::new("the account's rate has no free turn").postponed_for(Postponed::Rate, delay)
 }
 
-/// Unlike a record that waits for its turn, this one raises an alarm if it goes on.
-fn unreserved() -> HandlerError {
-    HandlerError::new("the database has not reserved a turn of the account's rate").deferred(ERROR_PAUSE)
+fn unreserved(cause: &str) -> HandlerError {
+    HandlerError::new(format!("sends_at: {cause}")).postponed_for(Postponed::Reservation, ERROR_PAUSE)
 }

@@ -28,7 +28,9 @@ pub(super) struct Reservations {
     connection: AsyncMutex<()>,
 }
 
-type Request = (WantedTurns, oneshot::Sender<Reserved>);
+pub(super) const NO_ANSWER: &str = "the database has not answered in time";
+
+type Request = (WantedTurns, oneshot::Sender<Result<Reserved, String>>);
 
 pub(super) struct Reserved {
     /// The microseconds until the account's reservations end.
@@ -43,14 +45,14 @@ impl Reservations {
         Self { store: Arc::clone(store), observers: observers.clone(), waiting, connection }
     }
 
-    /// `None` if the trip has failed, or the call that made it was dropped.
-    pub(super) async fn reserve(&self, wanted: WantedTurns) -> Option<Reserved> {
+    /// Fails if the trip has, or if the call that made it was dropped.
+    pub(super) async fn reserve(&self, wanted: WantedTurns) -> Result<Reserved, String> {
         let (sender, mut answer) = oneshot::channel();
         self.waiting().push_back((wanted, sender));
         loop {
             tokio::select! {
                 biased;
-                answer = &mut answer => return answer.ok(),
+                answer = &mut answer => return answer.unwrap_or_else(|_| Err(NO_ANSWER.to_owned())),
                 _connection = self.connection.lock() => self.make_trip().await,
             }
         }
@@ -70,11 +72,14 @@ impl Reservations {
         let asked = Instant::now();
         let ends = match self.store.reserve_rates(&wanted).await {
             Ok(ends) => ends,
-            Err(error) => return self.observers.emit(error.signal()),
+            Err(error) => {
+                senders.into_iter().for_each(|sender| drop(sender.send(Err(error.to_string()))));
+                return self.observers.emit(error.signal());
+            }
         };
         let answered = Instant::now();
         for (sender, ends_in) in senders.into_iter().zip(ends) {
-            sender.send(Reserved { ends_in, asked, answered }).ok();
+            sender.send(Ok(Reserved { ends_in, asked, answered })).ok();
         }
     }
 

@@ -6,8 +6,6 @@ use crate::{
     telemetry::Signal,
 };
 
-/// The longest error text that is stored, in bytes.
-pub(super) const ERROR_LIMIT_BYTES: usize = 1000;
 /// The replacement of an error text that the database refuses.
 pub(super) const NO_TEXT: &str = "(the error text could not be stored)";
 

@@ -44,7 +44,7 @@ pub(super) struct OpenGroup {
     pub(super) lane: Name,
 }
 
-/// Where the records of an id that this build lacks are ordered.
+/// Where the records of a [missing](crate::rules::missing) handler are ordered.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Placement {
     /// In the open group.
@@ -52,7 +52,7 @@ enum Placement {
     /// By themselves, until a live worker has the handler as a member again.
     Absent,
     /// By themselves, because of the types for which the handler is published.
-    Apart,
+    Independent,
 }
 
 /// The lane names of all stored handler ids.
@@ -108,7 +108,7 @@ impl Groups {
 
     /// Whether this id must be [placed](Self::place) before a lane is named after it. Until then it is fetched with the
     /// open group, so that no member overtakes it. So is a malformed id, always.
-    pub(crate) fn is_unplaced(&self, handler: &Name) -> bool {
+    pub(crate) fn needs_placing(&self, handler: &Name) -> bool {
         self.open.is_some()
             && !self.knows(handler)
             && is_valid_name(handler)
@@ -120,19 +120,20 @@ impl Groups {
         let own = published.iter().filter(|route| route.handler == handler.as_str());
         let types = Vec::from_iter(own.map(|route| &*route.record_type));
         let joins = !self.has_default() || admits_missing(&self.default_members, &types);
-        let placement = if joins { Placement::Member } else { Placement::Apart };
+        let placement = if joins { Placement::Member } else { Placement::Independent };
         self.placed_mut().entry(handler.clone()).or_insert(placement);
     }
 
     /// The name of the group that an unknown id belongs to while a live worker has it there.
     pub(crate) fn group_of_unknown(&self, handler: &Name) -> Option<&str> {
-        let can_be_member = self.placed().get(handler).is_some_and(|placed| *placed != Placement::Apart);
+        let can_be_member =
+            self.placed().get(handler).is_some_and(|placed| *placed != Placement::Independent);
         self.open.as_ref().filter(|_| can_be_member).map(|group| group.name.as_str())
     }
 
     /// Takes an unknown id out of the open group, or puts it back.
     pub(crate) fn set_absent(&self, handler: &Name, is_absent: bool) {
-        if let Some(placed) = self.placed_mut().get_mut(handler).filter(|it| **it != Placement::Apart) {
+        if let Some(placed) = self.placed_mut().get_mut(handler).filter(|it| **it != Placement::Independent) {
             *placed = if is_absent { Placement::Absent } else { Placement::Member };
         }
     }

@@ -13,7 +13,7 @@ use crate::{
     handler::HandlerError,
     model::record::{Destination, RecordId},
     rules::{
-        lifecycle::{RetryState, Step, after_failure},
+        lifecycle::{LastResort, RetryState, Step, after_failure},
         outage::{
             circuit::{FailedCall, Place},
             evidence::Attempt,
@@ -241,7 +241,7 @@ impl Attempts {
         let (verdict, _) = state.target.judge(failure, now);
         history.failures = history.failures.saturating_add((!matches!(verdict, Verdict::Waits(_))).into());
         let so_far = RetryState { failures: history.failures, waited };
-        (after_failure(fault, verdict, so_far, policy, false, jitter_sample), history.failures)
+        (after_failure(fault, verdict, so_far, policy, LastResort::Fail, jitter_sample), history.failures)
     }
 
     fn attempt(&self, history: &History) -> Option<Attempt> {

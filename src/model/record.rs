@@ -6,11 +6,14 @@ use serde::{Deserialize, Serialize, de::DeserializeOwned};
 use uuid::Uuid;
 
 mod defect;
+mod delay;
 mod destination;
 pub(crate) mod failing;
 mod scheduled;
 
 pub(crate) use defect::Defect;
+pub(crate) use delay::ERROR_LIMIT_BYTES;
+pub use delay::{Delay, Wait};
 pub(crate) use destination::{Destination, DestinationCell};
 pub use scheduled::{Cancel, Deadline, DedupKey, Due, Named, NewRecord, Waiting};
 
@@ -385,27 +388,14 @@ pub enum Change {
         /// The stored ids.
         handlers: Vec<Name>,
     },
-    /// An attempt has failed, and another follows after the delay. If `stop`, later records of the lane wait.
-    Retry {
-        /// The time from the write, by the database's clock.
-        delay: Duration,
-        /// The error of the attempt, cut to a limit.
-        error: String,
+    /// The record was delayed for lack of its type, which this build has: it is pending again.
+    Recall,
+    /// The record is tried again later.
+    Delay {
+        /// When, and why.
+        delay: Delay,
         /// Whether the lane is stopped meanwhile.
         stop: bool,
-        /// Whether the attempt counts.
-        counted: bool,
-    },
-    /// An uncounted [`Change::Retry`] of a record that an open circuit has held back.
-    BackdatedRetry {
-        /// The time from the write, by the database's clock.
-        delay: Duration,
-        /// The error of the attempt, cut to a limit.
-        error: String,
-        /// Whether the lane is stopped meanwhile.
-        stop: bool,
-        /// The record counts as failing for this long already, but not from before it was due.
-        held_for: Duration,
     },
     /// The record has failed for good.
     Fail {
@@ -427,9 +417,16 @@ pub enum Change {
 }
 
 impl Change {
-    /// Whether the change concerns only a lane: the record that names the lane is not changed.
+    /// Whether the change is no outcome of a record in memory. Most of these change only the lane that the record names.
     pub(crate) fn is_of_lane(&self) -> bool {
-        matches!(self, Self::Resume | Self::Release { .. } | Self::StopRelease { .. } | Self::Split { .. })
+        matches!(
+            self,
+            Self::Resume
+                | Self::Release { .. }
+                | Self::StopRelease { .. }
+                | Self::Split { .. }
+                | Self::Recall
+        )
     }
 }
 

@@ -19,6 +19,7 @@
 //! | [`outage`] | whether a failure counts, and when a circuit opens |
 //! | [`retry`] | whether and when a record is tried again after a failure that counts |
 //! | [`lifecycle`] | the next step after an attempt, and what is written |
+//! | `missing` | what happens to a record whose handler or type the build lacks |
 //! | `ejection` | when a replica that cannot deliver leaves the cluster |
 //! | [`crashes`] | how crashes of a partition's owners count against a record |
 //! | `batch_limit` | how many items a write takes after a timeout |
@@ -34,6 +35,7 @@ pub(crate) mod ejection;
 pub mod fairness;
 pub mod fetch;
 pub mod lifecycle;
+pub(crate) mod missing;
 pub mod outage;
 pub mod pacing;
 pub mod periodic;

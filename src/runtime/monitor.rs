@@ -10,7 +10,10 @@ use tokio_util::sync::CancellationToken;
 
 use super::{parts::WorkerParts, reconnect::ReconnectBackoff};
 use crate::{
-    admin::unhandled::missing_handlers,
+    admin::{
+        fleet::members,
+        unhandled::{Unserved, strangers, unserved},
+    },
     config::Config,
     delivery::refresh::{failing, requests},
     handler::DEFAULT_GROUP,
@@ -144,7 +147,7 @@ impl<'a> Monitor<'a> {
         let monitoring = async {
             tokio::join!(
                 session.follow_pauses(&handlers, &applied),
-                session.keep_sampling(),
+                session.keep_sampling(&handlers),
                 session.keep_reviewing(),
                 &mut reporting
             );
@@ -209,6 +212,8 @@ impl<'a> Monitor<'a> {
         self.report.outages = context.outage_stalls(now).into_iter().map(OutageReport::of).collect();
         self.report.troubles = self.session.troubles(now).into_iter().map(TroubleReport::of).collect();
         self.report.ejection = parts.ejected.borrow().as_ref().map(Ejection::report);
+        outdated |=
+            std::mem::replace(&mut self.report.absent, context.status().absent()) != self.report.absent;
         outdated || self.report.has_problems()
     }
 
@@ -294,14 +299,25 @@ impl Session<'_> {
         }
     }
 
-    async fn keep_sampling(self) {
+    /// Such workers share the partitions, so each blocks the keys of the other.
+    async fn warn_of_strangers(self, own: &Report) {
+        match members(self.store, self.parts.config.cluster.stale_instance_timeout).await {
+            Ok(members) => {
+                strangers(&members, own).into_iter().for_each(|it| tracing::warn!(target: "keylane", "{it}"))
+            }
+            Err(error) => self.parts.report(&error),
+        }
+    }
+
+    async fn keep_sampling(self, own: &Report) {
+        self.warn_of_strangers(own).await;
         let config = &self.parts.config.monitoring;
         let mut gauges = Gauges::new(self.parts.config.label());
-        let mut took = Duration::ZERO;
+        let (mut took, mut warned) = (Duration::ZERO, BTreeSet::new());
         loop {
             sleep((took * PAUSE_PER_SAMPLE).min(LONGEST_PAUSE).max(config.sample_interval)).await;
             let began = Instant::now();
-            match self.sample().await {
+            match self.sample(own, &mut warned).await {
                 Ok((census, assessment)) => {
                     self.export(&census, &assessment, &mut gauges);
                     self.report_stalls(&assessment);
@@ -314,14 +330,24 @@ impl Session<'_> {
         }
     }
 
-    async fn sample(self) -> Result<(Census, Assessment), StoreError> {
+    /// `warned` are the handlers and types whose slow rollout has been logged.
+    async fn sample(
+        self,
+        own: &Report,
+        warned: &mut BTreeSet<(Name, String)>,
+    ) -> Result<(Census, Assessment), StoreError> {
         let Self { parts, store, context } = self;
         let config = &parts.config;
         let census = Census {
             overdue_schedules: parts.ticker.failing(),
             ..store.census(config.monitoring.cap()).await?
         };
-        let mut reported = missing_handlers(store, &census, config.cluster.stale_instance_timeout).await?;
+        let Unserved { stalls: mut reported, rollouts } =
+            unserved(store, &census, (own, config.cluster.stale_instance_timeout)).await?;
+        for (_, advice) in rollouts.iter().filter(|(of, _)| !warned.contains(of)) {
+            tracing::warn!(target: "keylane", "records have waited for a minute, because only some workers have {advice}");
+        }
+        *warned = rollouts.into_keys().collect();
         reported.extend(context.outage_stalls(context.clock().now()));
         let assessment = config.monitoring.assess(&census, reported, &context.pauses().paused());
         Ok((census, assessment))

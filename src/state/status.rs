@@ -14,7 +14,7 @@ use tokio::time::Instant;
 use crate::{
     model::name::Name,
     partition::PartitionSet,
-    telemetry::{Alarm, Signal, Stall, meter::Meters},
+    telemetry::{Alarm, Signal, Stall, meter::Meters, report::Absent},
 };
 
 /// The signs of health of one session. The subsystems write them, [`Running::health`](crate::Running::health)
@@ -46,12 +46,22 @@ struct Signs {
     /// The stalled handlers, as of the last sample.
     stalls: Vec<Stall>,
     meters: Meters,
+    /// What the dispatcher has found absent.
+    absent: Vec<Absent>,
 }
 
 impl InstanceStatus {
     /// Whether this process listens to notifications of commits.
     pub(crate) fn listen_state(&self) -> &ListenState {
         &self.listen_state
+    }
+
+    pub(crate) fn set_absent(&self, absent: Vec<Absent>) {
+        self.signs().absent = absent;
+    }
+
+    pub(crate) fn absent(&self) -> Vec<Absent> {
+        self.signs().absent.clone()
     }
 
     pub(crate) fn settle_begins(&self) {

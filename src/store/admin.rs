@@ -70,6 +70,8 @@ pub trait AdminStore: Send + Sync + 'static {
     async fn publish_successor(&self, alias: &str, id: &str) -> Result<(), StoreError>;
     /// All published routes.
     async fn routes(&self) -> Result<Vec<Route>, StoreError>;
+    /// The routes that were published within this time, and how long ago.
+    async fn publications(&self, within: Duration) -> Result<Vec<(Route, Duration)>, StoreError>;
     /// The routes that [`retire_handler`](Self::retire_handler) would pass to the new id of a renamed handler.
     async fn inherited_routes(&self, handler: &str) -> Result<Vec<Route>, StoreError>;
     /// Deletes the published routes of a handler, so that nothing more is scheduled for the handler. Returns

@@ -20,12 +20,4 @@ impl ArchiveColumns {
     pub(super) fn has_error(&self) -> bool {
         self.has_error.load(Relaxed)
     }
-
-    /// A statement that completes records, with the last error among the columns that it archives, if any.
-    pub(super) fn in_statement(&self, sql: &Arc<str>) -> Arc<str> {
-        match self.has_error() {
-            true => sql.replace("payload, headers", "payload, headers, last_error").into(),
-            false => Arc::clone(sql),
-        }
-    }
 }

@@ -12,7 +12,7 @@ use super::{Handlers, StoreError};
 use crate::{
     model::{
         instance::InstanceId,
-        record::{Record, RecordId, Undelivered},
+        record::{Delay, Record, RecordId, Undelivered},
     },
     partition::Partition,
     rules::claim::Reading,
@@ -150,24 +150,8 @@ pub enum ClaimEnd {
     },
     /// Its handler was not called. It is pending again, or due if it has been failing.
     Release,
-    /// Another attempt follows after the delay.
-    Retry {
-        /// The time from the write, by the database's clock.
-        delay: Duration,
-        /// The error of the attempt, cut to a limit.
-        error: String,
-        /// Whether the attempt counts.
-        counted: bool,
-    },
-    /// An uncounted [`ClaimEnd::Retry`] of a record that an open circuit has held back.
-    BackdatedRetry {
-        /// The time from the write, by the database's clock.
-        delay: Duration,
-        /// The error of the attempt, cut to a limit.
-        error: String,
-        /// The record counts as failing for this long already, but not from before it was due.
-        held_for: Duration,
-    },
+    /// It is tried again later.
+    Delay(Delay),
     /// Failed for good.
     Fail {
         /// The error of the last attempt, cut to a limit.

@@ -4,13 +4,8 @@ use std::{collections::BTreeMap, time::Duration};
 
 use async_trait::async_trait;
 
-use super::{NO_HANDLER, StoreError, is_deferral};
+use super::StoreError;
 use crate::model::record::RecordId;
-
-/// Whether a retry with this error starts the time for which its record is failing.
-pub(crate) fn is_failure(error: &str) -> bool {
-    !is_deferral(error) && error != NO_HANDLER
-}
 
 /// Reads of the records that wait for their targets.
 #[async_trait]

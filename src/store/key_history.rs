@@ -5,7 +5,7 @@ use std::{ops::RangeInclusive, time::Duration};
 use async_trait::async_trait;
 use uuid::Uuid;
 
-use super::{NO_HANDLER, StoreError, is_deferral};
+use super::StoreError;
 use crate::{
     model::{
         name::Name,
@@ -82,11 +82,6 @@ pub struct HistoryRecord {
     pub attempts: u32,
     /// The last error, cut to 1,000 bytes, even if a later attempt has succeeded. The archive has it since schema 12.
     pub last_error: Option<String>,
-}
-
-/// A stored `last_error`, unless it only marks a wait.
-pub(super) fn real_error(stored: Option<String>) -> Option<String> {
-    stored.filter(|error| !error.is_empty() && error != NO_HANDLER && !is_deferral(error))
 }
 
 /// Which records of a key are sought.

@@ -81,7 +81,7 @@ pub use monitor::{FailureSummary, History, HistoryRow, MonitorStore, RecordState
 pub use notifier::{Listener, Notifier};
 pub use operator::{BacklogPage, Erased, OperatorStore, Requests};
 pub use overview::{Counts, FailedRecord, Filter, Instance, PartitionOwner, StoppedLane};
-pub use records::{Handlers, IdScan, Pick, RecordStore, SettleError, Settled, Suspicion};
+pub use records::{Handlers, IdScan, Pick, RecordStore, SettleError, Settled, Suspicion, WithoutHandler};
 pub use row_locks::WriteSet;
 pub use schema::{Companion, Rights, SchemaStore};
 pub use search::{EventRow, EventTable, Holdup, SearchStore, Sought};
@@ -102,5 +102,5 @@ pub(crate) use records::{RETURNED_AT_ONCE, RETURNED_BY_A_STEP, RETURNED_FIRST, S
 pub(crate) use row_locks::lock_timeout;
 pub(crate) use schema::{SCHEMA_VERSION, SCHEMA_VERSIONS, Script};
 pub(crate) use search::{RANKED, SEARCHED_FOR_EVENT};
-pub(crate) use stage::{DEFERRED, EXHAUSTED, NO_HANDLER, NO_TURN, THROTTLED, is_deferral};
+pub(crate) use stage::error_in;
 pub(crate) use transactional::{ENDED, NESTED};

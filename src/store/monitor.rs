@@ -9,7 +9,7 @@ use super::{FailedRecord, Instance, Mode, NewInstance, StoreError};
 use crate::{
     model::{
         name::Name,
-        record::{Lane, RecordId, Status},
+        record::{Lane, RecordId, Status, Wait},
     },
     partition::Partition,
     telemetry::{
@@ -53,6 +53,8 @@ pub struct RecordState {
     pub status: Status,
     /// `None` if it is completed.
     pub stage: Option<Stage>,
+    /// `None` unless a worker has delayed it.
+    pub wait: Option<Wait>,
     /// The time until its next attempt or the end of its claim, if that is in the future.
     pub due_in: Option<Duration>,
     pub claimed: bool,
@@ -63,12 +65,12 @@ pub struct RecordState {
 /// A first retry that is further away than this is no hiccup.
 const LONG_DELAY: Duration = Duration::from_secs(600);
 
-/// The tables do not keep the time at which a delayed event became due, so the age of a record alone would turn one
-/// failed attempt of last week's reminder into a week's outage. These rules ask for a second sign.
+/// By its age alone, one failed attempt at the end of a long backlog or pause would look like a long outage. These rules ask for a
+/// second sign.
 impl RecordState {
-    /// Whether it only waits for its turn, and so is pending.
+    /// Whether it is deferred, and so is shown as pending.
     pub(crate) fn is_deferred(&self) -> bool {
-        self.status == Status::Delayed && !self.claimed && super::is_deferral(&self.summary.error)
+        self.wait.is_some_and(Wait::is_deferral)
     }
 
     /// Whether it is held for lack of a handler that can take it, and not behind another record.
@@ -91,12 +93,22 @@ impl RecordState {
         (!self.is_deferred()).then(|| self.stall(StallCause::Retrying, stopped_for.max(backlog)))
     }
 
-    /// The wait of a retrying record that stops no lane, as in claimed mode.
-    pub(super) fn stall_without_lane(&self) -> Option<Stall> {
-        let persists =
-            self.summary.attempts > 1 || self.summary.attempts == 1 && self.due_in > Some(LONG_DELAY);
-        (self.status == Status::Delayed && self.stopped_by.is_none() && persists)
-            .then(|| self.stall(StallCause::Retrying, self.summary.age))
+    /// Adds the wait of a delayed record that stops no lane, as in claimed mode. Its age must be that of its wait.
+    pub(super) fn add_wait_to(&self, census: &mut Census) {
+        let FailureSummary { lane, record_type, attempts, age, .. } = &self.summary;
+        let persists = match self.wait {
+            Some(Wait::NoHandler) => {
+                let longest =
+                    census.without_handler.entry((lane.handler.clone(), record_type.clone())).or_default();
+                return *longest = (*longest).max(*age);
+            }
+            Some(Wait::Unreserved) => true,
+            Some(wait) => wait.is_failure() && (*attempts > 1 || self.due_in > Some(LONG_DELAY)),
+            None => self.claimed && *attempts > 1,
+        };
+        if persists && self.stopped_by.is_none() {
+            census.add_undelivered(Some(self.stall(StallCause::Retrying, *age)));
+        }
     }
 
     fn stall(&self, cause: StallCause, lasted: Duration) -> Stall {
@@ -115,11 +127,10 @@ pub struct Reported {
 }
 
 impl Reported {
-    /// The report of a worker that is alive by its own stale timeout. It is empty if it is unreadable or not written yet.
-    pub(crate) fn if_live(&self) -> Option<Report> {
-        let report = Report::parse(self.report.as_ref().map_or("", |(json, _)| json));
+    /// Whether the worker is alive by the stale timeout of its report.
+    pub(crate) fn is_live(&self, report: &Report) -> bool {
         let is_silent = report.stale_after().is_some_and(|stale| self.instance.last_beat > stale);
-        (self.instance.state.is_live() && !report.stopped && !is_silent).then_some(report)
+        self.instance.state.is_live() && !report.stopped && !is_silent
     }
 }
 

@@ -85,6 +85,13 @@ pub trait RecordStore: Send + Sync + 'static {
         limit: usize,
     ) -> Result<(Vec<Stop>, PartitionSet), StoreError>;
 
+    /// The records that were delayed for lack of their handler or type in the lowest of these partitions, and which partitions
+    /// those are: at least one.
+    async fn without_handler(
+        &self,
+        partitions: PartitionSet,
+    ) -> Result<(Vec<WithoutHandler>, PartitionSet), StoreError>;
+
     /// The stopped lanes of these keys, of all handlers.
     async fn stops_of(&self, keys: &[(Partition, Name)]) -> Result<Vec<Stop>, StoreError>;
 
@@ -297,3 +304,12 @@ pub(crate) const RETURNED_AT_ONCE: u64 = 1_000;
 pub(crate) const RETURNED_BY_A_STEP: usize = 500;
 /// The size of the first step of a release that begins small. Each further step doubles it.
 pub(crate) const RETURNED_FIRST: usize = 1;
+
+/// A record that was delayed for lack of its handler or type.
+#[derive(Clone, Debug)]
+#[doc(hidden)]
+pub struct WithoutHandler {
+    pub(crate) id: RecordId,
+    pub(crate) lane: crate::model::record::Lane,
+    pub(crate) record_type: Name,
+}

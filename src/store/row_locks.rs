@@ -35,11 +35,10 @@ impl WriteSet {
             match change {
                 Change::Complete
                 | Change::CompleteUndelivered { resume: false, .. }
-                | Change::Retry { stop: false, .. }
-                | Change::BackdatedRetry { stop: false, .. } => {}
+                | Change::Delay { stop: false, .. } => {}
+                Change::Recall => set.records.push(*id),
                 Change::Hold { behind } => set.stops.push(*behind),
-                Change::Retry { .. }
-                | Change::BackdatedRetry { .. }
+                Change::Delay { .. }
                 | Change::Unroutable
                 | Change::StopRelease { .. }
                 | Change::Fail { lane: OnFailure::Block, .. } => set.stops.push(*id),

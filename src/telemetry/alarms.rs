@@ -35,7 +35,7 @@ pub struct MonitoringConfig {
     /// duration of a rolling deploy.
     #[serde(with = "crate::support::duration::max_unroutable_age")]
     pub max_unroutable_age: Duration,
-    /// A retrying or held record that has been due for longer raises an alarm. Default 5 min.
+    /// A retrying, throttled or held record that has been due for longer raises an alarm. Default 5 min.
     #[serde(with = "crate::support::duration::max_undelivered_age")]
     pub max_undelivered_age: Duration,
     /// How often each worker samples the backlog. Default 15 s. Slow samples are taken less often.
@@ -120,7 +120,7 @@ impl AlarmKind {
 
     pub(crate) fn of(cause: StallCause) -> Self {
         match cause {
-            StallCause::Blocked | StallCause::Retrying => Self::Undelivered,
+            StallCause::Throttled | StallCause::Blocked | StallCause::Retrying => Self::Undelivered,
             StallCause::Missing => Self::MissingHandler,
             StallCause::TargetUnavailable | StallCause::CircuitOpen => Self::Outage,
         }
@@ -165,7 +165,10 @@ impl fmt::Display for Alarm {
             }
             AlarmKind::NoWorkers => return f.write_str("records are ready, but no worker is alive"),
             AlarmKind::Undelivered => {
-                return write!(f, "oldest retrying or held record: {value}s (threshold {threshold}s)");
+                return write!(
+                    f,
+                    "oldest retrying, throttled or held record: {value}s (threshold {threshold}s)"
+                );
             }
             AlarmKind::MissingHandler => {
                 return write!(f, "handlers with records that no worker takes: {value}");

@@ -110,20 +110,23 @@ pub struct Census {
     pub(crate) blocked_keys: Count,
     /// The records that have used up their retries, whether they wait for a late one or are in its call.
     pub(crate) exhausted: u64,
-    /// The pending records that wait for the rate of an account and are not due, by handler. They raise no alarm.
+    /// The pending records that wait for the rate of an account and are not due, by handler. Only their age raises an alarm.
     pub(crate) throttled: BTreeMap<Name, u64>,
     /// The periodic events whose tick is due but not scheduled. The store leaves it to its caller.
     pub(crate) overdue_schedules: u64,
     /// The longest wait of an unroutable or undecodable record. Claimed mode stores no such time, so it is the
     /// record's age.
     pub(crate) oldest_unroutable: Option<Duration>,
-    /// The longest wait of a retrying or held record, by handler and cause, however short.
+    /// The longest wait of a retrying, throttled or held record, by handler and cause, however short.
     pub(crate) undelivered: BTreeMap<(Name, StallCause), Stall>,
+    /// The longest wait of the records that were delayed for lack of their handler or type, of at least one type per handler.
+    pub(crate) without_handler: BTreeMap<(Name, String), Duration>,
 }
 
 impl Census {
-    pub(crate) fn add_throttled(&mut self, handler: &Name, count: u64) {
+    pub(crate) fn add_throttled(&mut self, handler: &Name, count: u64, waited: Duration) {
         self.add(handler, Stage::Pending, count, None);
+        self.add_undelivered(Some(Stall::new(handler.clone(), StallCause::Throttled, waited, None)));
         *self.throttled.entry(handler.clone()).or_default() += count;
     }
 

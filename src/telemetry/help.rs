@@ -20,7 +20,7 @@ const GAUGES: &[(&str, &str)] = &[
     ("keylane_backlog_records", "Undelivered records by status. Every worker reports the whole backlog."),
     ("keylane_backlog_capped", "1 if the backlog count of this status is a lower bound."),
     ("keylane_oldest_ready_age_seconds", "Longest wait of a record that is ready for delivery."),
-    ("keylane_oldest_undelivered_age_seconds", "Longest wait of a retrying or held record."),
+    ("keylane_oldest_undelivered_age_seconds", "Longest wait of a retrying, throttled or held record."),
     ("keylane_stalled_since_seconds", "Unix time at which the records of a handler stopped getting through."),
     ("keylane_circuit_open", "1 while the circuit breaker of this handler is open on this worker."),
     ("keylane_blocked_keys", "Keys behind a failed, unroutable or undecodable record."),

@@ -65,6 +65,16 @@ pub(crate) struct Report {
     pub(crate) schedules: Vec<String>,
     /// Missing from the reports of 0.2.0.
     pub(crate) retention: Option<RetentionReport>,
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub(crate) absent: Vec<Absent>,
+}
+
+/// A handler, or one of its types, that the worker has found in no live report for long enough.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub(crate) struct Absent {
+    pub(crate) handler: String,
+    pub(crate) record_type: Option<String>,
 }
 
 /// What becomes of the records that a worker completes.
@@ -239,6 +249,13 @@ impl Report {
             Some(own) => self.stored_ids().filter(|(_, of)| of.lane == own.lane).map(|(id, _)| id).collect(),
             None => Vec::from_iter((!self.groups_unknown).then_some(id)),
         }
+    }
+
+    /// Whether both workers have reported handlers, and none is the same. That is almost never a rollout.
+    pub(crate) fn is_disjoint(&self, other: &Self) -> bool {
+        !self.handlers.is_empty()
+            && !other.handlers.is_empty()
+            && self.stored_ids().all(|(id, _)| other.handler(id).is_none())
     }
 
     /// All stored ids with their handlers.

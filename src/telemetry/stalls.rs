@@ -16,6 +16,8 @@ use crate::model::name::Name;
 #[serde(rename_all = "snake_case")]
 #[non_exhaustive]
 pub enum StallCause {
+    /// Records wait for the [rate of their account](crate::Delivery::sends_at).
+    Throttled,
     /// Records are held behind one that has failed permanently.
     Blocked,
     /// A record keeps failing. Later records of its key may be held behind it.
@@ -33,6 +35,7 @@ impl StallCause {
     /// The name in logs, metrics and JSON.
     pub const fn as_str(self) -> &'static str {
         match self {
+            Self::Throttled => "throttled",
             Self::Blocked => "blocked",
             Self::Retrying => "retrying",
             Self::Missing => "missing",
@@ -124,6 +127,7 @@ impl Stall {
     /// The [`summary`](Self::summary) without the remedy.
     pub fn problem(&self) -> String {
         let state = match self.cause {
+            StallCause::Throttled => "records have waited for the rate of their account",
             StallCause::Blocked => "records have been held behind a failed one",
             StallCause::Retrying => "records have been failing",
             StallCause::Missing => match &self.record_type {

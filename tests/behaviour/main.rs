@@ -25,5 +25,6 @@ mod recipes;
 mod scheduling;
 mod tenants;
 mod timing;
+mod waiting;
 
 use keylane_testkit::outbox::{ledger, recorder, stage, target, user};

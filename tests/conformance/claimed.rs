@@ -47,7 +47,7 @@ fn end(record: &Record, end: ClaimEnd) -> ClaimOutcome {
 }
 
 fn retry(delay: Duration) -> ClaimEnd {
-    ClaimEnd::Retry { delay, error: "refused".to_owned(), counted: true }
+    ClaimEnd::Delay(keylane::inner::Delay::retry(delay, "refused".to_owned(), true))
 }
 
 async fn count<T: Target>(outbox: &Outbox<T>, status: Status) -> u64 {
@@ -199,7 +199,7 @@ pub(crate) async fn an_outcome_ends_a_suspicion<T: Target>(outbox: &Outbox<T>) {
         assert_eq!(store.settle_claims(me, &[end(&held[0], written.clone())]).await.unwrap(), 1);
         a_moment().await;
         store.repair(scheduled[0], &Repair::Retry).await.unwrap();
-        if !matches!(written, ClaimEnd::Retry { .. }) {
+        if !matches!(written, ClaimEnd::Delay(_)) {
             assert_eq!(run_out(outbox, pending(), ALL).await.0, scheduled, "{written:?}");
         }
         assert!(run_out(outbox, Source::Suspect, ALL).await.0.is_empty(), "{written:?}");

@@ -17,7 +17,8 @@ const HOUR: Duration = Duration::from_secs(3_600);
 const RESOLUTION: Duration = Duration::from_millis(2);
 
 fn held_for(held_for: Duration) -> Change {
-    Change::BackdatedRetry { delay: Duration::ZERO, error: "down".to_owned(), stop: true, held_for }
+    let retry = keylane::inner::Delay::retry(Duration::ZERO, "down".to_owned(), false);
+    Change::Delay { delay: keylane::inner::Delay { held_for, ..retry }, stop: true }
 }
 
 async fn failing_for<T: Target>(outbox: &Outbox<T>, id: i64) -> Option<Duration> {

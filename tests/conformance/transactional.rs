@@ -239,8 +239,8 @@ pub(crate) async fn a_completion_in_a_transaction_lets_its_lane_go_on<T: Target>
     let ids = outbox.schedule_keys(&["order-1", "order-1"]).await;
     let mut worker = outbox.join().await;
     let at_once = match stop() {
-        Change::Retry { error, stop, counted, .. } => {
-            Change::Retry { delay: Duration::ZERO, error, stop, counted }
+        Change::Delay { delay, stop } => {
+            Change::Delay { delay: keylane::inner::Delay { duration: Duration::ZERO, ..delay }, stop }
         }
         other => other,
     };

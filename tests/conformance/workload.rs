@@ -39,7 +39,10 @@ impl Handled {
         if place[&delivery.event_id] % 20 == 7 && self.failed_once.insert(delivery.event_id) {
             self.stopped.insert(delivery.key.clone(), delivery.id);
             let delay = Duration::from_millis(5);
-            return Change::Retry { delay, error: "refused once".to_owned(), stop: true, counted: true };
+            return Change::Delay {
+                delay: keylane::inner::Delay::retry(delay, "refused once".to_owned(), true),
+                stop: true,
+            };
         }
         self.delivered.entry(delivery.key.clone()).or_default().push(delivery.event_id);
         match self.stopped.remove(&delivery.key) {

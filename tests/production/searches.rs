@@ -66,19 +66,23 @@ pub(crate) async fn records_are_found_by_event_stage_and_held_count<T: User>(sta
 /// There are more delayed records than one statement reads, and they are older and due sooner.
 pub(crate) async fn retries_are_found_beside_many_delayed_records<T: User>(stage: &mut Stage<T>) {
     const HOUR: Duration = Duration::from_secs(3_600);
-    let handler = Ledger::default().handler("books", |event, _| match event.number {
-        1 => Err(HandlerError::new("retries exhausted: a bug")),
-        _ => Err(HandlerError::new("busy")),
+    let ledger = Ledger::default();
+    let handler = ledger.handler("books", |event, delivery| match (event.number, delivery.attempt) {
+        (1, ..4) => Err(HandlerError::new("a bug")),
+        _ => Err(HandlerError::new("busy").retry_after(HOUR)),
     });
-    let outbox = stage.outbox([handler.retry(RetryPolicy::fixed(2 * HOUR).max_delay(2 * HOUR))]).await;
+    // No stopped lane leads to the retries in this mode.
+    (stage.config.mode, stage.config.retry) =
+        (keylane::Mode::Claimed, RetryPolicy::fixed(Duration::from_millis(1)));
+    let outbox = stage.outbox([handler]).await;
     for round in 0..12 {
         let reminders = Vec::from_iter((0..5_000).map(|key| placed(&format!("reminder-{round}-{key}"), 1)));
-        let later = ScheduleOptions::new().after(HOUR);
+        let later = ScheduleOptions::new().after(HOUR / 2);
         outbox.transaction(async |tx| outbox.schedule_all_with(tx, &reminders, later).await).await.unwrap();
     }
     let running = outbox.start().await.unwrap();
     stage.schedule(&outbox, &Vec::from_iter((0..400).map(|key| placed(&format!("k{key}"), key % 2)))).await;
-    until_count(&outbox, Status::Pending, 0).await;
+    ledger.until(Step::Failed, None, 200 + 4 * 200).await;
     running.shutdown().await;
 
     let (admin, all) = (outbox.admin(), Filter::all());

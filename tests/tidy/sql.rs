@@ -49,6 +49,9 @@ const TOKENS: &[&str] = &[
     "stage",
     "deferred",
     "throttled",
+    "no_handler",
+    "error_column",
+    "picked",
     "token",
     "lease",
     "from",
@@ -200,6 +203,31 @@ fn records_are_never_upserted_and_no_cursor_exists() {
         if is_fetch && (sql.contains("id >") || sql.contains("id>")) && !sql.contains("<>") {
             problems.push(format!("{file}: a forward cursor"));
         }
+    }
+    report(problems);
+}
+
+/// A second reader of those texts would have to guess what the first one means by them.
+#[test]
+fn only_one_file_knows_how_a_wait_is_stored() {
+    const HOME: &str = "src/store/stage.rs";
+    let sources = [
+        files("src", "rs"),
+        files("src", "sql"),
+        files("crates/cli/src", "rs"),
+        files("crates/dashboard/src", "rs"),
+    ]
+    .concat();
+    let home = &sources.iter().find(|(file, _)| file == HOME).unwrap().1;
+    let texts =
+        home.lines().filter(|line| line.starts_with("const ")).filter_map(|line| line.split('"').nth(1));
+    let mut forbidden = Vec::from_iter(texts);
+    assert_eq!(forbidden.len(), 6, "does this test still see the texts?");
+    forbidden.extend(["last_error LIKE", "last_error = '", "last_error IN ('", "last_error <>"]);
+    let mut problems = Vec::new();
+    for (file, text) in sources.iter().filter(|(file, _)| file != HOME) {
+        let found = forbidden.iter().filter(|forbidden| crate::without_tests(text).contains(**forbidden));
+        problems.extend(found.map(|found| format!("{file} has {found:?}: ask {HOME} instead")));
     }
     report(problems);
 }

@@ -6,7 +6,10 @@ use tokio::time::Instant;
 
 use crate::{
     delivery::{lock_probe::LockProbe, signals::NO_TEXT, writes::AFTER_ERROR},
-    model::{instance::InstanceId, record::RecordId},
+    model::{
+        instance::InstanceId,
+        record::{Delay, RecordId},
+    },
     rules::batch_limit::BatchLimit,
     state::context::InstanceContext,
     store::{ClaimEnd, ClaimOutcome, Store, WriteSet},
@@ -154,8 +157,7 @@ impl Writer {
 
 fn without_text(outcome: &ClaimOutcome) -> ClaimOutcome {
     let mut outcome = outcome.clone();
-    if let ClaimEnd::Retry { error, .. }
-    | ClaimEnd::BackdatedRetry { error, .. }
+    if let ClaimEnd::Delay(Delay { error, .. })
     | ClaimEnd::Fail { error, .. }
     | ClaimEnd::CompleteUndelivered { error: Some(error), .. } = &mut outcome.end
     {

@@ -109,8 +109,10 @@ impl Dispatcher {
 
     pub(super) fn fetched(&mut self, request: &FetchRequest, mut result: FetchResult) {
         let now = Instant::now();
-        let has_moved =
-            result.sighting.take().is_some_and(|sighting| self.lanes.take_sighting(sighting, now));
+        let has_moved = result.error.is_none() && self.lanes.take_sighting(result.sighting.take(), now);
+        if has_moved {
+            self.outside.context.status().set_absent(self.lanes.absent());
+        }
         if result.has_placed || has_moved {
             self.paused.combine(&self.outside.registry);
             self.planner.leave_out(&self.paused.ids);
@@ -130,6 +132,7 @@ impl Dispatcher {
         }
         self.outside.context.troubles().database_succeeded(TroubleCause::Fetches);
         self.lanes.take_stops(&result.stops, request.seq, &result.scope);
+        self.lanes.recall(&result.recalled);
         self.lanes.take_suspicions(&result.suspicions, result.scope.partitions, now);
         self.planner.answered(request, &result, self.lanes.releasing(), now);
         self.lanes.resume_unstopped(&result.stops, |of| self.outside.registry.groups.takes(of));

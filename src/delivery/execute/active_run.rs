@@ -43,6 +43,8 @@ pub(super) struct ActiveRun<'a> {
     pub(super) answered: u32,
     /// Set before each result of a batch call is decided.
     pub(super) later_results: LaterResults,
+    /// Whether an earlier record of the same call and lane has been delayed, to repeat that call.
+    pub(super) has_repeated: bool,
 }
 
 /// What a batch call has returned for the later records of a lane.
@@ -70,6 +72,7 @@ impl<'a> ActiveRun<'a> {
             served: Vec::new(),
             answered: 1,
             later_results: LaterResults::None,
+            has_repeated: false,
         }
     }
 

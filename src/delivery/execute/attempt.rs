@@ -26,9 +26,9 @@ pub(super) async fn decide(
         let mut outcome = Box::pin(failure::decide(active, lane, entry, record, cause, context)).await;
         if context.test_mode == TestMode::Once
             && let Outcome::Changed(change) = &mut outcome
-            && let Change::Retry { delay, .. } | Change::BackdatedRetry { delay, .. } = &mut **change
+            && let Change::Delay { delay, .. } = &mut **change
         {
-            *delay += PARKED_FOR;
+            delay.duration += PARKED_FOR;
         }
         return outcome;
     }
@@ -85,7 +85,7 @@ mod tests {
     use crate::{
         delivery::fixtures,
         handler::{BoxFuture, Context, Failure, FallbackCall},
-        model::instance::Generation,
+        model::{instance::Generation, record::Delay},
         partition::{Partition, PartitionSet},
         state::ownership::Ownership,
         telemetry::{Observer, Observers, Signal},
@@ -143,7 +143,8 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn a_fallback_goes_with_its_handler_unless_others_would_wait_too_long() {
         assert!(is_completed(fallback_after(54, drain).await));
-        assert!(matches!(fallback_after(55, drain).await, (false, Outcome::Lost)));
+        let (false, Outcome::Changed(change)) = fallback_after(55, drain).await else { panic!("no stop") };
+        assert!(matches!(*change, Change::Delay { stop: true, .. }), "{change:?}");
         assert!(is_completed(fallback_after(55, |_| {}).await), "nobody waits");
     }
 
@@ -151,7 +152,10 @@ mod tests {
     async fn no_fallback_delays_the_handover_of_another_lane_of_its_run() {
         let drain = |ownership: &Ownership| ownership.drain(PartitionSet::from_iter([Partition::of("b")]));
         let (false, Outcome::Changed(change)) = fallback_after(55, drain).await else { panic!("no stop") };
-        assert!(matches!(*change, Change::Retry { stop: true, counted: false, .. }), "{change:?}");
+        assert!(
+            matches!(*change, Change::Delay { stop: true, delay: Delay { counted: false, .. } }),
+            "{change:?}"
+        );
         let (ownership, done) = (fixtures::owning_all(), unbounded_channel().0);
         let (context, mut run) = (fixtures::context(&ownership), fixtures::beside_another_key(&ownership));
         run.lanes[0].items[0].0.expires = Some(context.clock.now());
@@ -223,7 +227,10 @@ mod tests {
         for failures in [0, most - 1] {
             let (outcome, told) = ends_after(failures, refused()).await;
             let Outcome::Changed(change) = outcome else { panic!("{outcome:?}") };
-            assert!(matches!(*change, Change::Retry { counted: true, .. }), "{failures}: {change:?}");
+            assert!(
+                matches!(*change, Change::Delay { delay: Delay { counted: true, .. }, .. }),
+                "{failures}: {change:?}"
+            );
             assert_eq!(told, ["retry"]);
         }
         let (outcome, told) = ends_after(most, refused()).await;
@@ -259,8 +266,8 @@ mod tests {
             let outcome = match outcome {
                 Outcome::Completed => "completed",
                 Outcome::Changed(change) => match *change {
-                    Change::Retry { counted: false, .. } => "waits",
-                    Change::Retry { counted: true, .. } => "counts",
+                    Change::Delay { delay: Delay { counted: false, .. }, .. } => "waits",
+                    Change::Delay { .. } => "counts",
                     other => panic!("{other:?}"),
                 },
                 other => panic!("{other:?}"),

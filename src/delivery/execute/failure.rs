@@ -24,21 +24,20 @@ use crate::{
         jitter::jitter_sample,
         outage::{attempt_of, identity},
         outcome::Outcome,
-        signals::{ERROR_LIMIT_BYTES, failed},
+        signals::failed,
     },
     handler::{self, Entry, HandlerError},
-    model::record::{Change, Destination, Record, Undelivered},
+    model::record::{Change, Delay, Destination, ERROR_LIMIT_BYTES, Record, Undelivered, Wait},
     rules::{
         cluster::lease,
         ejection::streak::FailedTry,
-        lifecycle::{self, RetryState, Step},
+        lifecycle::{self, LastResort, RetryState, Step},
         outage::{
             circuit::FailedCall,
             verdict::{Failure, Postponed, Verdict, Waiting},
         },
-        retry::{ExhaustedFailure, Fault, RetryPolicy},
+        retry::{Fault, RetryPolicy},
     },
-    store::{DEFERRED, EXHAUSTED, NO_TURN, THROTTLED},
     telemetry::{Signal, meter::Attempt, trace::trace_id},
 };
 
@@ -61,18 +60,18 @@ pub(super) async fn decide(
     }
     attempt.count_for_ejection(active);
     let verdict = attempt.judge(active);
-    let step = attempt.choose_step(verdict);
-    if let (Step::Wait { delay }, Waiting::Turn) = (step, attempt.waiting) {
-        return attempt.postpone(delay);
-    }
-    let step = attempt.retry_slowly(step, active);
+    let step = match (attempt.choose_step(verdict, active), attempt.waiting) {
+        (Step::Wait { delay, .. }, Waiting::Turn) => return attempt.postpone(delay, active),
+        (Step::SlowRetry { delay }, _) => attempt.space_slow_retry(delay, active),
+        (step, _) => step,
+    };
     let step = match attempt.fall_back(step, active).await {
         ControlFlow::Continue(step) => step,
         ControlFlow::Break(outcome) => return outcome,
     };
     attempt.report(step, active);
-    let backdated = attempt.track_wait(step);
-    Outcome::of(backdated.unwrap_or_else(|| attempt.change(step, active)))
+    let held_for = attempt.track_wait(step);
+    Outcome::of(attempt.change(step, held_for, active))
 }
 
 struct FailedAttempt<'a> {
@@ -126,10 +125,14 @@ impl<'a> FailedAttempt<'a> {
     }
 
     /// Repeats the call without counting it. Only a stored stop keeps the key waiting, because a fetch can return newer
-    /// records before a delayed one.
-    fn repeat(&self, active: &ActiveRun<'_>) -> Outcome {
-        let stop = self.entry.lane_rules.stop_on_first_failure;
-        if stop || self.has_later_results(active) { self.retry_at_once(stop) } else { Outcome::Lost }
+    /// records before a delayed one. For the same reason, once a record of a call is delayed, so are the later ones.
+    fn repeat(&self, active: &mut ActiveRun<'_>) -> Outcome {
+        active.has_repeated |= self.entry.lane_rules.stop_on_first_failure || self.has_later_results(active);
+        if !active.has_repeated {
+            return Outcome::Lost;
+        }
+        let is_slow = self.last_resort(active).has_begun(self.record.failures(), &self.policy);
+        Outcome::of(self.change(Step::Wait { delay: Duration::ZERO, is_slow }, Duration::ZERO, active))
     }
 
     /// Whether the call has results for later records of the key, which a lost record would take with it.
@@ -143,11 +146,6 @@ impl<'a> FailedAttempt<'a> {
         would_count
             && !self.entry.lane_rules.stop_on_first_failure
             && active.next(self.lane).is_some_and(|item| item.permit.ticket().lease_holds())
-    }
-
-    fn retry_at_once(&self, stop: bool) -> Outcome {
-        let error = self.cause.text(ERROR_LIMIT_BYTES);
-        Outcome::of(Change::Retry { delay: Duration::ZERO, error, stop, counted: false })
     }
 
     /// Counts the call against this instance, unless the record or the target's rate limit explains its failure.
@@ -191,17 +189,21 @@ impl<'a> FailedAttempt<'a> {
     }
 
     /// Applies the retry policy to the verdict.
-    fn choose_step(&self, verdict: Verdict) -> Step {
+    fn choose_step(&self, verdict: Verdict, active: &ActiveRun<'_>) -> Step {
         let state = RetryState { failures: self.failures, waited: self.waited };
-        let has_fallback = self.entry.fallback.is_some();
-        lifecycle::after_failure(
-            self.fault_of(&self.cause),
-            verdict,
-            state,
-            &self.policy,
-            has_fallback,
-            self.jitter_sample,
-        )
+        let (fault, last_resort) = (self.fault_of(&self.cause), self.last_resort(active));
+        lifecycle::after_failure(fault, verdict, state, &self.policy, last_resort, self.jitter_sample)
+    }
+
+    fn last_resort(&self, active: &ActiveRun<'_>) -> LastResort {
+        if self.entry.fallback.is_some() {
+            LastResort::Fallback
+        } else if self.context.slow_retries.apply_to(self.entry) {
+            let took = self.context.clock.now().saturating_sub(active.started());
+            LastResort::SlowRetries { failing_for: self.failing_for, took }
+        } else {
+            LastResort::Fail
+        }
     }
 
     /// A postponement is no failure, so it cannot ask for more than `max_delay`.
@@ -211,39 +213,29 @@ impl<'a> FailedAttempt<'a> {
     }
 
     /// Delays a record whose handler has asked to be called later. That is no attempt, so nothing is counted or reported.
-    fn postpone(self, delay: Duration) -> Outcome {
+    fn postpone(self, delay: Duration, active: &ActiveRun<'_>) -> Outcome {
         let Self { entry, record, context, .. } = self;
-        let (delay, waits_for) = match self.cause.postponed() {
+        let (wait, delay) = match self.cause.postponed() {
             // The limits of the retry policy would make it miss its turn, or come back every minute.
-            Some(Postponed::Rate) => (self.cause.fault().retry_after.unwrap_or(delay), THROTTLED),
-            _ => (delay, DEFERRED),
+            Some(Postponed::Rate) => (Wait::Throttled, self.cause.fault().retry_after.unwrap_or(delay)),
+            Some(Postponed::Reservation) => (Wait::Unreserved, delay),
+            _ => (Wait::Deferred, delay),
         };
         context.instance.outages().postpone(record.delivery.id, context.clock.now() + delay);
-        // A record that has failed before is still retrying.
-        let error = match waits_for {
-            _ if record.failures() == 0 && self.waited.is_zero() => waits_for.to_owned(),
-            THROTTLED => NO_TURN.to_owned(),
-            _ => self.error,
-        };
-        Outcome::of(Change::Retry {
-            delay,
-            error,
-            stop: entry.lane_rules.stop_on_first_failure,
-            counted: false,
-        })
+        // A rate is no failure, so it keeps the order unless the same batch has already ended later records of the key.
+        let is_passed = context.is_claimed || matches!(active.later_results, LaterResults::Final);
+        let stop = entry.lane_rules.stop_on_first_failure || wait != Wait::Deferred && !is_passed;
+        let has_failed = record.failures() > 0 || !self.failing_for.is_zero();
+        let delay = Delay { error: self.error, ..Delay::of(wait, delay) }.unless_failed(has_failed);
+        Outcome::of(Change::Delay { delay, stop })
     }
 
-    /// Replaces a final failure with a slow retry, if the record has any. A prefix of its error marks it for the alarm.
-    fn retry_slowly(&mut self, step: Step, active: &ActiveRun<'_>) -> Step {
-        let Self { entry, record, context, failures, failing_for, jitter_sample, .. } = *self;
-        if !matches!(step, Step::Fail { .. }) {
-            return step;
-        }
+    /// Lengthens the delay of a slow retry until its handler has room for it, and announces the first one.
+    fn space_slow_retry(&self, delay: Duration, active: &ActiveRun<'_>) -> Step {
+        let Self { entry, record, context, failures, .. } = *self;
         let now = context.clock.now();
-        let (fault, took) = (self.cause.fault(), now.saturating_sub(active.started()));
-        let failure =
-            ExhaustedFailure { fault, failures, failing_for, took, keys: active.answered, jitter_sample };
-        let Some(delay) = context.slow_retries.delay(entry, &self.policy, failure, now) else { return step };
+        let spaced =
+            context.slow_retries.reserve(entry, now.saturating_sub(active.started()), active.answered, now);
         if failures == self.policy.max_retries + 1 {
             context.observers.emit(Signal::RetriesExhausted {
                 record: record.delivery.id,
@@ -254,8 +246,7 @@ impl<'a> FailedAttempt<'a> {
                 error: self.error.clone(),
             });
         }
-        self.set_error(format!("{EXHAUSTED}{}", self.error));
-        Step::Retry { delay }
+        Step::SlowRetry { delay: delay.max(spaced.min(self.policy.max_unavailable)) }
     }
 
     /// Calls the fallback if that is the step, and continues with the step that follows the call. Breaks if it could not finish.
@@ -308,11 +299,11 @@ impl<'a> FailedAttempt<'a> {
     }
 
     /// Unless the record was discarded, the handler is called again, here or by the next owner, and then the fallback.
-    fn skip_fallback(&self, active: &ActiveRun<'_>) -> Outcome {
+    fn skip_fallback(&self, active: &mut ActiveRun<'_>) -> Outcome {
         let Some(item) = active.next(self.lane) else { return Outcome::Lost };
         item.permit.skip_fallback();
-        let may_start = item.permit.may_start();
-        if may_start || self.has_later_results(active) { self.repeat(active) } else { Outcome::Lost }
+        let can_write = item.permit.may_go_on();
+        if can_write || self.has_later_results(active) { self.repeat(active) } else { Outcome::Lost }
     }
 
     /// The argument of the fallback handler.
@@ -338,26 +329,28 @@ impl<'a> FailedAttempt<'a> {
         let (id, lane, error) = (record.delivery.id, || record.lane(), &self.error);
         let ended = match step {
             Step::Complete | Step::Fallback => Attempt::Fallback,
-            Step::Retry { .. } => Attempt::Retry,
+            Step::Retry { .. } | Step::SlowRetry { .. } => Attempt::Retry,
             Step::Wait { .. } => Attempt::Unavailable,
             Step::Leave => Attempt::Undecodable,
             Step::Fail { .. } => Attempt::Failed,
         };
         context.ended(entry, record, ended, (active.started(), active.queued_for(self.lane)));
-        if let Step::Retry { delay } | Step::Wait { delay } = step {
+        if let Step::Retry { delay } | Step::SlowRetry { delay } | Step::Wait { delay, .. } = step {
             context.observers.emit(Signal::AttemptFailed {
                 record: id,
                 event_id: record.delivery.event_id,
                 trace_id: trace_id(record).map(str::to_owned),
                 lane: lane(),
-                attempts: matches!(step, Step::Retry { .. }).then_some(attempts),
+                attempts: (!matches!(step, Step::Wait { .. })).then_some(attempts),
                 delay,
                 error: error.clone(),
             });
         }
         context.observers.emit(match step {
-            Step::Retry { delay } => Signal::RetryScheduled { record: id, lane: lane(), attempts, delay },
-            Step::Wait { delay } => Signal::TargetUnavailable { record: id, lane: lane(), delay },
+            Step::Retry { delay } | Step::SlowRetry { delay } => {
+                Signal::RetryScheduled { record: id, lane: lane(), attempts, delay }
+            }
+            Step::Wait { delay, .. } => Signal::TargetUnavailable { record: id, lane: lane(), delay },
             Step::Leave => {
                 let record_type = record.delivery.record_type.to_string();
                 Signal::Undecodable { record: id, lane: lane(), record_type, error: error.clone() }
@@ -368,38 +361,39 @@ impl<'a> FailedAttempt<'a> {
     }
 
     /// Tracks whether the record waits for its target, for the alarm. If an open circuit has held it back for longer than it has
-    /// `waited`, returns the change that backdates its wait, so that this time counts toward `max_unavailable`.
-    fn track_wait(&self, step: Step) -> Option<Change> {
+    /// `waited`, returns that time, which then counts toward `max_unavailable`.
+    fn track_wait(&self, step: Step) -> Duration {
         let Self { entry, record, context, .. } = *self;
         let (id, outages, now) = (record.delivery.id, context.instance.outages(), context.clock.now());
         let (
-            Step::Wait { delay } | Step::Retry { delay },
+            Step::Wait { delay, .. } | Step::Retry { delay } | Step::SlowRetry { delay },
             Waiting::Target(destination) | Waiting::Asked(destination),
         ) = (step, self.waiting)
         else {
             outages.end(id, || now).into_iter().for_each(|signal| context.observers.emit(signal));
-            return None;
+            return Duration::ZERO;
         };
         let alarm = matches!(self.waiting, Waiting::Target(_)).then_some(self.policy.unavailable_alarm);
         let raised = outages.wait(id, (&record.delivery.handler, &self.error), (now, now + delay), alarm);
         raised.into_iter().for_each(|signal| context.observers.emit(signal));
         let held_for = context.circuits.held_for(entry, destination).min(record.delivery.age);
         outages.locate(id, destination, held_for, now);
-        let stop = entry.lane_rules.stop_on_first_failure;
         let is_backdated = matches!(step, Step::Wait { .. }) && held_for > self.waited + LEAST_BACKDATING;
-        is_backdated.then(|| Change::BackdatedRetry { delay, error: self.error.clone(), stop, held_for })
+        if is_backdated { held_for } else { Duration::ZERO }
     }
 
-    fn change(&self, step: Step, active: &ActiveRun<'_>) -> Change {
+    fn change(&self, step: Step, held_for: Duration, active: &ActiveRun<'_>) -> Change {
         let resume = active.next(self.lane).is_some_and(|item| item.stops_lane);
-        // After a failure, only a fallback completes a record.
-        let change = lifecycle::change(step, resume, self.entry.lane_rules, &self.error)
-            .filter(|_| step != Step::Complete);
-        change.unwrap_or_else(|| Change::CompleteUndelivered {
-            how: Undelivered::Fallback,
-            error: Some(self.error.clone()),
-            resume,
-        })
+        match lifecycle::change(step, resume, self.entry.lane_rules, &self.error) {
+            Some(Change::Delay { delay, stop }) => Change::Delay { delay: Delay { held_for, ..delay }, stop },
+            Some(change) if step != Step::Complete => change,
+            // After a failure, only a fallback completes a record.
+            _ => Change::CompleteUndelivered {
+                how: Undelivered::Fallback,
+                error: Some(self.error.clone()),
+                resume,
+            },
+        }
     }
 
     fn set_error(&mut self, mut error: String) {

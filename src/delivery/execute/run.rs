@@ -118,6 +118,7 @@ async fn run_batch(active: &mut ActiveRun<'_>, entry: &Entry, call: &dyn BatchCa
     let (mut records, mut results) = (records.iter(), results.into_iter());
     for (lane, count) in lanes.zip(counts) {
         let mut failed = false;
+        active.has_repeated = false;
         let is_final =
             |result: &Result<(), HandlerError>| result.as_ref().err().is_none_or(|it| it.fault().permanent);
         let last_final = results.as_slice().iter().take(count).rposition(is_final);
@@ -266,7 +267,7 @@ mod tests {
         run(&mut active, registry.entry("h", "t").unwrap(), &context).await;
         let words = batch.lanes.iter().flat_map(|lane| &lane.items).map(|(_, outcome)| match outcome {
             Outcome::Completed => "completed",
-            Outcome::Changed(change) if matches!(**change, Change::Retry { .. }) => "retry",
+            Outcome::Changed(change) if matches!(**change, Change::Delay { .. }) => "retry",
             Outcome::Changed(change) if matches!(**change, Change::Fail { .. }) => "failed",
             Outcome::Untried => "untried",
             _ => "other",

@@ -1,4 +1,4 @@
-//! Decides whether a record that would fail is retried slowly instead, and when.
+//! Which handlers have slow retries, and how those are spaced.
 
 use std::{
     sync::{Mutex, PoisonError},
@@ -9,7 +9,7 @@ use crate::{
     delivery::config::DeliveryConfig,
     handler::{Entry, Registry, TestMode},
     model::record::OnFailure,
-    rules::retry::{Capacity, ExhaustedFailure, RetryPolicy, SlowRetryPace},
+    rules::retry::{Capacity, SlowRetryPace},
 };
 
 pub(super) struct SlowRetries {
@@ -29,34 +29,18 @@ impl SlowRetries {
         }
     }
 
-    /// The delay before the slow retry of a record without a fallback, or `None` if it fails.
-    pub(super) fn delay(
-        &self,
-        entry: &Entry,
-        policy: &RetryPolicy,
-        failure: ExhaustedFailure<'_>,
-        now: Duration,
-    ) -> Option<Duration> {
+    /// Whether this handler has slow retries, if its policy allows them.
+    pub(super) fn apply_to(&self, entry: &Entry) -> bool {
         let rules = entry.lane_rules;
         let frees_key = rules.stop_on_first_failure && rules.on_failure == OnFailure::Continue;
         // Behind a breaker, failures count only if the target works.
-        if frees_key || entry.circuit_breaker.is_some() || self.runs_until_idle {
-            return None;
-        }
-        let delay = policy.slow_delay(failure)?;
+        !frees_key && entry.circuit_breaker.is_none() && !self.runs_until_idle
+    }
+
+    /// Reserves the share of a slow retry whose last call `took` this long for `batch` keys. Returns the time until it is available.
+    pub(super) fn reserve(&self, entry: &Entry, took: Duration, batch: u32, now: Duration) -> Duration {
         let (shared, pace) = if entry.form.is_transactional() { &self.transactional } else { &self.plain };
-        let capacity = Capacity {
-            shared: *shared,
-            own: entry.concurrency,
-            rate: entry.lowest_rate(),
-            batch: failure.keys,
-        };
-        let spaced = pace.lock().unwrap_or_else(PoisonError::into_inner).reserve(
-            entry.number,
-            capacity,
-            failure.took,
-            now,
-        );
-        Some(delay.max(spaced.min(policy.max_unavailable)))
+        let capacity = Capacity { shared: *shared, own: entry.concurrency, rate: entry.lowest_rate(), batch };
+        pace.lock().unwrap_or_else(PoisonError::into_inner).reserve(entry.number, capacity, took, now)
     }
 }

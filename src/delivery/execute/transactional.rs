@@ -12,9 +12,9 @@ use super::{
 use crate::{
     delivery::{lock_probe::PROBE_INTERVAL, outcome::Outcome, signals::failed},
     handler::{Entry, HandlerError},
-    model::record::{Change, OnFailure, Record, RecordId},
+    model::record::{Change, Delay, OnFailure, Record, RecordId, Wait},
     state::{ownership::Ticket, wake::owner::FollowUps},
-    store::{DEFERRED, ENDED, TransactionalRun, Work, WriteSet},
+    store::{ENDED, TransactionalRun, Work, WriteSet},
     telemetry::{Signal, meter::Attempt},
 };
 
@@ -114,12 +114,10 @@ async fn known_locks(active: &mut ActiveRun<'_>, parts: &[Vec<PartRecord>]) -> B
 
 /// Puts a locked record off, at the cost of no attempt. That write meets the lock too, and so waits for its end.
 fn wait_for_lock(active: &mut ActiveRun<'_>, item: &PartRecord) {
-    let has_failed = item.record.failures() > 0 || item.record.delivery.failing_since.is_failing();
-    let error =
-        if has_failed { "another transaction had locked a row of its key" } else { DEFERRED }.to_owned();
     // If the lock is on a record that is held behind this one, the write succeeds at once.
     let delay = if item.stops_lane { PROBE_INTERVAL } else { Duration::ZERO };
-    active.end(item.lane, Outcome::of(Change::Retry { delay, error, stop: true, counted: false }));
+    let delay = Delay::of(Wait::Locked, delay).unless_failed(!item.record.is_first_attempt());
+    active.end(item.lane, Outcome::of(Change::Delay { delay, stop: true }));
 }
 
 /// The parts of the run, the first one last. A record that has failed before is likely to

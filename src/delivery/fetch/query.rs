@@ -19,7 +19,7 @@ use crate::{
         scan_plan::{Reading, Statement},
         slices::Slices,
     },
-    store::{Handlers, IdScan, Listed, Listing, Pick, Reported, STOPS_PER_READ, Store, StoreError},
+    store::{Handlers, IdScan, Listed, Listing, Pick, STOPS_PER_READ, Store, StoreError},
 };
 
 /// A search for the head reads past the records of handlers that are left out, in no order. For more partitions than this it is
@@ -53,10 +53,10 @@ async fn place_unknown(
     groups: &Groups,
     result: &mut FetchResult,
 ) -> Result<(), StoreError> {
-    let unplaced = BTreeSet::from_iter(result.handlers().filter(|id| groups.is_unplaced(id)).cloned());
-    if !unplaced.is_empty() {
+    let unknown = BTreeSet::from_iter(result.handlers().filter(|id| groups.needs_placing(id)).cloned());
+    if !unknown.is_empty() {
         let published = store.routes().await?;
-        unplaced.iter().for_each(|id| groups.place(id, &published));
+        unknown.iter().for_each(|id| groups.place(id, &published));
         result.has_placed = true;
     }
     Ok(())
@@ -71,8 +71,7 @@ async fn read_reports(
     let missing = result.addressees().filter_map(|(id, of)| Missing::of(&selection.registry, id, of));
     let missing = BTreeSet::from_iter(missing);
     if selection.wants_reports || !missing.is_empty() {
-        let reports = store.reports(Duration::ZERO).await?.iter().filter_map(Reported::if_live).collect();
-        result.sighting = Some(Sighting { missing, reports });
+        result.sighting = Some(Sighting::read(store, missing).await?);
     }
     Ok(())
 }
@@ -95,7 +94,13 @@ async fn fill(
         }
     }
     if !stops.partitions.is_empty() {
-        (result.stops, result.scope.partitions) = store.first_stops(stops.partitions, STOPS_PER_READ).await?;
+        let (waiting, searched) = store.without_handler(stops.partitions).await?;
+        (result.stops, result.scope.partitions) = store.first_stops(searched, STOPS_PER_READ).await?;
+        result.recalled = waiting;
+        result.recalled.retain(|it| {
+            result.scope.partitions.contains(it.lane.partition)
+                && selection.registry.entry(&it.lane.handler, &it.record_type).is_some()
+        });
         result.suspicions = store.suspicions(result.scope.partitions).await?;
     }
     if !stops.keys.is_empty() {

@@ -17,7 +17,7 @@ use crate::{
     },
     partition::{Partition, PartitionSet},
     rules::fetch::scan_plan::Reading,
-    store::{Handlers, StoreError, Suspicion},
+    store::{Handlers, StoreError, Suspicion, WithoutHandler},
 };
 
 /// How a fetch finds pending records. Stops and due records are read alike by all kinds.
@@ -91,6 +91,8 @@ pub(crate) struct FetchResult {
     /// What `stops` and `suspicions` cover. Partitions with many stops take several fetches.
     pub(crate) scope: Scope,
     pub(crate) suspicions: Vec<Suspicion>,
+    /// The records in the scope that an earlier owner has delayed for lack of a type which this build has.
+    pub(crate) recalled: Vec<WithoutHandler>,
     pub(crate) records: Vec<Arc<Record>>,
     /// How many of the first records may be due ones, which an operator can discard.
     pub(crate) due: usize,

@@ -27,6 +27,9 @@ pub(super) fn admission(
     release: Option<Release>,
     stale: bool,
 ) -> Admission {
+    if state.is_some_and(|state| state.recalls > 0) {
+        return Admission::Miss;
+    }
     if !stale && state.is_some_and(|state| state.is_deferred) {
         return Admission::Wait;
     }

@@ -5,7 +5,6 @@ use std::{sync::Arc, time::Duration};
 use super::{
     Lanes,
     admission::{Admission, admission},
-    missing::wait_apart,
     table::Name,
 };
 use crate::{
@@ -14,9 +13,9 @@ use crate::{
         work::{Item, LaneId, NO_HANDLER},
     },
     handler::Entry,
-    model::record::{Change, Defect, Lane, OnFailure, Record, StopReason},
+    model::record::{Change, Defect, Delay, Lane, OnFailure, Record, StopReason, Wait},
     partition::Partition,
-    rules::crashes::CrashTracking,
+    rules::{crashes::CrashTracking, missing::delay_of_absent_type},
     state::ownership::Permit,
     telemetry::Signal,
 };
@@ -187,7 +186,7 @@ impl Lanes {
 
     fn stop_as_unroutable(&mut self, lane: LaneId, record: &Record, permit: Permit) {
         let id = record.delivery.id;
-        if self.requeue_if_apart(lane, record) {
+        if self.requeue_if_absent(lane, record) {
             return self.pass(lane);
         }
         if let Some(defect) = record.delivery.defect {
@@ -203,7 +202,8 @@ impl Lanes {
         }
         let record_type = record.delivery.record_type.to_string();
         if self.is_of_absent_type(&record.delivery.handler, &record_type) {
-            self.write_outcome(lane, record, permit, wait_apart(record.delivery.age));
+            let delay = Delay::of(Wait::NoHandler, delay_of_absent_type(record.delivery.age));
+            self.write_outcome(lane, record, permit, Change::Delay { delay, stop: false });
             return self.pass(lane);
         }
         self.effects.signals.push(Signal::Unroutable { record: id, lane: record.lane(), record_type });

@@ -42,6 +42,8 @@ pub(super) struct LaneState {
     pub(super) writes: u32,
     /// Those of the writes that hold a record.
     pub(super) holds: u32,
+    /// Those that make a record of a returned type pending. A record admitted meanwhile could overtake that.
+    pub(super) recalls: u32,
     /// Whether one of the writes is refused or locked. Meanwhile no record of the lane runs.
     pub(super) is_deferred: bool,
 }
@@ -70,6 +72,7 @@ impl LaneState {
             closed_release: None,
             writes: 0,
             holds: 0,
+            recalls: 0,
             is_deferred: false,
         }
     }

@@ -1,7 +1,4 @@
-//! What an [absent](crate::delivery::absences) handler or type does to the lanes.
-//!
-//! An absent handler leaves its group, so its records stop lanes of their own. A type has no lanes, so the records of an absent
-//! one are delayed instead, without stopping anything.
+//! What a [missing](crate::rules::missing) handler or type does to the lanes.
 
 use std::{sync::Arc, time::Duration};
 
@@ -21,20 +18,30 @@ use crate::{
         record::{Change, Record},
     },
     state::ownership::Permit,
-    store::NO_HANDLER,
+    store::WithoutHandler,
+    telemetry::report::Absent,
 };
-
-/// A record of an absent type is delayed by its age, within these bounds. Monitoring overlooks longer delays.
-const SHORTEST_DELAY: Duration = Duration::from_secs(30);
-const LONGEST_DELAY: Duration = Duration::from_secs(600);
 
 impl Lanes {
     pub(crate) fn wants_reports(&self, now: Instant) -> bool {
         self.absences.wants_reports(now)
     }
 
-    /// Takes the reports that a fetch has read, before its stops and records. Returns whether an absence has begun or ended.
-    pub(crate) fn take_sighting(&mut self, sighting: Sighting, now: Instant) -> bool {
+    /// The absent handlers and types, for the worker's report.
+    pub(crate) fn absent(&self) -> Vec<Absent> {
+        self.absences.absent()
+    }
+
+    /// Makes the records pending that have waited for a type which this build has. Their lanes admit nothing until then.
+    pub(crate) fn recall(&mut self, records: &[WithoutHandler]) {
+        for WithoutHandler { id, lane, .. } in records {
+            let lane = self.table.of_or_insert(&self.names.of(lane));
+            self.write_lane(lane, *id, Change::Recall);
+        }
+    }
+
+    /// Takes the reports that a fetch may have read, before its stops and records. Returns whether an absence has begun or ended.
+    pub(crate) fn take_sighting(&mut self, sighting: Option<Sighting>, now: Instant) -> bool {
         let changed = self.absences.observe(sighting, now);
         for missing in &changed {
             let is_absent = self.absences.is_absent(missing);
@@ -78,24 +85,18 @@ impl Lanes {
     }
 
     /// Requeues a record that was taken from the queue of a group that its handler has left. Returns whether it was.
-    pub(super) fn requeue_if_apart(&mut self, lane: LaneId, record: &Record) -> bool {
+    pub(super) fn requeue_if_absent(&mut self, lane: LaneId, record: &Record) -> bool {
         let own = self.names.of(&record.lane());
-        let is_apart = self.table.get(lane).is_some_and(|state| state.name != own);
-        if is_apart {
+        let has_left = self.table.get(lane).is_some_and(|state| state.name != own);
+        if has_left {
             self.fetches.mark_stale(&own);
             self.requeue(record.delivery.id);
             (self.effects.fetch, self.effects.due) = (true, true);
         }
-        is_apart
+        has_left
     }
 
     pub(super) fn is_of_absent_type(&self, handler: &Name, record_type: &str) -> bool {
         self.absences.is_absent(&Missing::Type { handler: handler.clone(), record_type: record_type.into() })
     }
-}
-
-/// The change that takes a record of an absent type out of its lane.
-pub(super) fn wait_apart(age: Duration) -> Change {
-    let delay = age.clamp(SHORTEST_DELAY, LONGEST_DELAY);
-    Change::Retry { delay, error: NO_HANDLER.to_owned(), stop: false, counted: false }
 }

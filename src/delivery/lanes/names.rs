@@ -108,7 +108,7 @@ impl Names {
 
     /// The lane in memory of a record, if it is detached.
     pub(super) fn detached_lane(&self, record: &Record) -> Option<Lane> {
-        (!self.detached.is_empty()).then(|| self.apart(&record.lane()))?
+        (!self.detached.is_empty()).then(|| self.detached_as(&record.lane()))?
     }
 
     /// Returns whether the record's key has a detached member, and its stops have not been read since the record was first fetched.
@@ -134,7 +134,7 @@ impl Names {
         self.detached_from(*partition, key.clone()).take_while(move |lane| lane.key == *key)
     }
 
-    fn apart(&self, stored: &Lane) -> Option<Lane> {
+    fn detached_as(&self, stored: &Lane) -> Option<Lane> {
         Some(Lane { handler: self.detached.get(stored)?.clone(), ..stored.clone() })
     }
 
@@ -161,7 +161,7 @@ impl Names {
     }
 
     pub(super) fn of(&self, stored: &Lane) -> Lane {
-        self.apart(stored).unwrap_or_else(|| self.groups.shared(stored))
+        self.detached_as(stored).unwrap_or_else(|| self.groups.shared(stored))
     }
 
     /// What stands for the handler in the name of a record's lane.
@@ -181,7 +181,7 @@ impl Names {
         in_use: impl Fn(&Lane) -> bool,
         absences: &Absences,
     ) -> Vec<Stop> {
-        let listed: HashSet<Lane> = stops.iter().filter_map(|stop| self.apart(&stop.lane)).collect();
+        let listed: HashSet<Lane> = stops.iter().filter_map(|stop| self.detached_as(&stop.lane)).collect();
         for key in &of.keys {
             if let Some(newest) = self.newest.get_mut(key) {
                 newest.before_last_list = newest.so_far;
@@ -191,8 +191,8 @@ impl Names {
         let single = of.keys.iter().flat_map(|key| self.detached_of(key));
         // A whole partition is read when it is claimed. A listed stop may then be a new one, which its last owner wrote for
         // the group.
-        let unlisted = single.filter_map(|lane| self.apart(lane)).filter(|lane| !listed.contains(lane));
-        let ended = whole.filter_map(|lane| self.apart(lane)).chain(unlisted);
+        let unlisted = single.filter_map(|lane| self.detached_as(lane)).filter(|lane| !listed.contains(lane));
+        let ended = whole.filter_map(|lane| self.detached_as(lane)).chain(unlisted);
         Vec::from_iter(ended.filter(|lane| !in_use(lane))).iter().for_each(|lane| self.rejoin(lane));
         let (mut stopped_by, mut placed, mut named) = (HashMap::new(), HashSet::new(), Vec::new());
         for stop in self.ranked(stops, absences) {

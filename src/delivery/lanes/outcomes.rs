@@ -61,14 +61,13 @@ impl Lanes {
         let id = record.delivery.id;
         if !lane_goes_on(&change) {
             let reason = match change {
-                Change::Retry { .. } | Change::BackdatedRetry { .. } => StopReason::Retrying,
+                Change::Delay { .. } => StopReason::Retrying,
                 Change::Unroutable => StopReason::Unroutable,
                 _ => StopReason::Blocked,
             };
             self.stop(lane, id, reason, &permit);
         }
-        let passes =
-            matches!(change, Change::Retry { stop: false, .. } | Change::BackdatedRetry { stop: false, .. });
+        let passes = matches!(change, Change::Delay { stop: false, .. });
         self.write(lane, record, change, permit);
         // The record had stopped its lane for another reason than a failure, or under other settings.
         if passes && self.stop_of(lane).is_some_and(|stop| stop.record == id) {
@@ -134,7 +133,7 @@ impl Lanes {
             );
         }
         for item in queued {
-            if item.handler != NO_HANDLER || !self.requeue_if_apart(lane, &item.record) {
+            if item.handler != NO_HANDLER || !self.requeue_if_absent(lane, &item.record) {
                 self.hold(lane, item, record);
             }
         }
@@ -158,6 +157,7 @@ impl Lanes {
         let write = Write { settlement, origin: Origin { lane, permit, is_locked: false } };
         if let Some(state) = self.table.get_mut(lane) {
             state.writes += 1;
+            state.recalls += u32::from(write.settlement.change == Change::Recall);
             state.holds += u32::from(matches!(write.settlement.change, Change::Hold { .. }));
             if state.is_deferred {
                 self.set_aside(&write);
@@ -236,21 +236,21 @@ impl Lanes {
                     self.effects.read_stops_of(&state.name);
                 }
             }
-            Change::Retry { delay, stop, .. } | Change::BackdatedRetry { delay, stop, .. } => {
+            Change::Delay { delay, stop } => {
                 if *stop {
                     self.stop_is_durable(lane, id);
                 }
-                self.effects.due_in.push(*delay);
+                self.effects.due_in.push(delay.duration);
             }
             Change::Fail { lane: OnFailure::Block, .. } | Change::Unroutable => {
                 self.stop_is_durable(lane, id);
             }
-            Change::Hold { .. } => {
+            Change::Hold { .. } | Change::Recall => {
                 let Some(state) = self.table.get(lane) else { return };
                 self.fetches.mark_stale(&state.name);
                 // A handler's own transaction, which is no settle, has let the lane go on meanwhile. The held
                 // record is pending again, and fetches since then have left it out and may have gone past it.
-                if state.stop.is_none() {
+                if state.stop.is_none() || *change == Change::Recall {
                     self.effects.missed.insert(state.name.partition);
                     self.effects.fetch = true;
                 }
@@ -269,6 +269,7 @@ impl Lanes {
     fn write_ends(&mut self, lane: LaneId, change: &Change) {
         let Some(state) = self.table.get_mut(lane) else { return };
         state.writes = state.writes.saturating_sub(1);
+        state.recalls = state.recalls.saturating_sub(u32::from(*change == Change::Recall));
         state.holds = state.holds.saturating_sub(u32::from(matches!(change, Change::Hold { .. })));
         if state.writes == 0 {
             self.ready.offer(state, lane);

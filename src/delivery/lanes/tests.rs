@@ -112,7 +112,7 @@ impl Stage {
         self.effects();
         let word = |change: &Change| match change {
             Change::Complete => "complete",
-            Change::Retry { .. } | Change::BackdatedRetry { .. } => "retry",
+            Change::Delay { .. } => "retry",
             Change::Hold { .. } => "hold",
             Change::Release { .. } => "release",
             _ => "other",
@@ -165,11 +165,9 @@ fn stop(key: &str, reason: StopReason, released_to: RecordId) -> Stop {
 }
 
 fn retried(_: RecordId) -> Outcome {
-    Outcome::of(Change::Retry {
-        delay: Duration::from_secs(1),
-        error: String::new(),
+    Outcome::of(Change::Delay {
+        delay: crate::model::record::Delay::retry(Duration::from_secs(1), String::new(), true),
         stop: true,
-        counted: true,
     })
 }
 

@@ -16,7 +16,7 @@ use crate::{
         work::{Batch, LaneId},
         writes::{AFTER_ERROR, SETTLE_LIMIT},
     },
-    model::record::{Change, RecordId, Settlement},
+    model::record::{Change, Delay, RecordId, Settlement},
     rules::batch_limit::BatchLimit,
     state::context::InstanceContext,
     store::{FenceRow, Ignored, Resolution, SPARE_ROWS, SettleError, Settled, Store, StoreError, WriteSet},
@@ -281,8 +281,7 @@ impl Settler {
 
 fn without_text(settlement: &Settlement) -> Settlement {
     let mut settlement = settlement.clone();
-    if let Change::Retry { error, .. }
-    | Change::BackdatedRetry { error, .. }
+    if let Change::Delay { delay: Delay { error, .. }, .. }
     | Change::Fail { error, .. }
     | Change::CompleteUndelivered { error: Some(error), .. } = &mut settlement.change
     {
@@ -348,7 +347,7 @@ mod tests {
     }
 
     fn settlements() -> Batch {
-        let stop = Change::Retry { delay: Duration::ZERO, error: String::new(), stop: true, counted: true };
+        let stop = Change::Delay { delay: Delay::retry(Duration::ZERO, String::new(), true), stop: true };
         let of = |id, change| Settlement { id, event: None, failures: 0, change };
         let origin = || Origin { lane: LaneId(0), permit: None, is_locked: false };
         Batch {
@@ -418,11 +417,9 @@ mod tests {
     fn an_outcome_without_its_text_is_the_same_outcome() {
         let settlement = |change| Settlement { id: 1, event: None, failures: 2, change };
         assert_eq!(without_text(&settlement(Change::Complete)), settlement(Change::Complete));
-        let retry = |error: &str| Change::Retry {
-            delay: Duration::ZERO,
-            error: error.to_owned(),
+        let retry = |error: &str| Change::Delay {
+            delay: Delay::retry(Duration::ZERO, error.to_owned(), true),
             stop: true,
-            counted: true,
         };
         assert_eq!(without_text(&settlement(retry("\0"))), settlement(retry(NO_TEXT)));
     }

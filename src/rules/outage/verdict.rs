@@ -30,6 +30,8 @@ pub(crate) enum Postponed {
     Turn,
     /// The rate of its account has no free turn.
     Rate,
+    /// The database has not reserved such a turn.
+    Reservation,
 }
 
 /// A call that has returned an error.
@@ -192,7 +194,7 @@ impl TargetHealth {
         let Failure { record, attempt, postponed, call, fault, .. } = failure;
         let waits = Verdict::Waits(fault.retry_after.unwrap_or_default());
         match (postponed, attempt, call.policy.may_be_outage(fault)) {
-            (Some(Postponed::Turn | Postponed::Rate), ..) => (waits, Waiting::Turn),
+            (Some(Postponed::Turn | Postponed::Rate | Postponed::Reservation), ..) => (waits, Waiting::Turn),
             (Some(Postponed::Circuit(destination)), ..) => (waits, Waiting::Asked(destination)),
             (None, Some(attempt), true) => match self.weigh(attempt, &failure, now) {
                 Verdict::Counts => (Verdict::Counts, Waiting::Retry),

@@ -21,17 +21,19 @@ pub(crate) struct ExhaustedFailure<'a> {
     pub(crate) failures: u32,
     pub(crate) failing_for: Duration,
     pub(crate) took: Duration,
-    /// The keys for which the call has returned a result.
-    pub(crate) keys: u32,
     /// A number in `0..1`.
     pub(crate) jitter_sample: f64,
 }
 
 impl RetryPolicy {
+    pub(crate) fn has_slow_retries(&self) -> bool {
+        !self.chosen().max_retries
+    }
+
     /// The delay before a slow retry, or `None` if the failure is final.
     pub(crate) fn slow_delay(&self, failure: ExhaustedFailure<'_>) -> Option<Duration> {
         let ExhaustedFailure { fault, failures, failing_for, took, jitter_sample, .. } = failure;
-        if self.chosen().max_retries || !self.may_be_outage(fault) || !self.retries_class(fault.class) {
+        if !self.has_slow_retries() || !self.may_be_outage(fault) || !self.retries_class(fault.class) {
             return None;
         }
         let left = self.max_unavailable.checked_sub(failing_for).filter(|left| !left.is_zero())?;
@@ -98,7 +100,6 @@ mod tests {
                 failures,
                 failing_for,
                 took: s(0),
-                keys: 1,
                 jitter_sample,
             };
             RetryPolicy::default().slow_delay(failure)

@@ -144,7 +144,8 @@ impl AdminStore for MemoryStore {
     }
 
     async fn publish_routes(&self, routes: &[Route]) -> Result<(), StoreError> {
-        self.call("publish routes", |outbox, _| {
+        self.call("publish routes", |outbox, now| {
+            outbox.published.extend(routes.iter().map(|route| (route.clone(), now)));
             outbox.cluster_changes += 1;
             outbox.routes.extend(routes.iter().cloned());
         })
@@ -154,6 +155,17 @@ impl AdminStore for MemoryStore {
     async fn publish_successor(&self, alias: &str, id: &str) -> Result<(), StoreError> {
         self.call("publish successor", |outbox, _| {
             drop(outbox.successors.insert(alias.to_owned(), id.to_owned()))
+        })
+        .await
+    }
+
+    async fn publications(&self, within: Duration) -> Result<Vec<(Route, Duration)>, StoreError> {
+        self.call("routes", |outbox, now| {
+            let ages = outbox
+                .published
+                .iter()
+                .map(|(route, at)| (route.clone(), now.saturating_duration_since(*at)));
+            ages.filter(|(route, age)| *age < within && outbox.routes.contains(route)).collect()
         })
         .await
     }

@@ -153,12 +153,7 @@ impl Outbox {
                     None => (Status::Pending, None),
                 };
             }),
-            ClaimEnd::Retry { delay, error, counted } => {
-                self.retry(*id, failures, (*delay, *counted), error, now)
-            }
-            ClaimEnd::BackdatedRetry { delay, error, held_for } => {
-                self.wait(*id, failures, (*delay, *held_for), error, now)
-            }
+            ClaimEnd::Delay(delay) => self.delay(*id, failures, delay, now),
             ClaimEnd::Fail { error, counted } => self.fail(*id, failures, *counted, error),
         };
         self.records.end_claim(*id);

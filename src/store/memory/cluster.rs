@@ -126,10 +126,11 @@ impl ClusterStore for MemoryStore {
     }
 
     async fn leave(&self, me: InstanceId) -> Result<(), StoreError> {
-        self.call("leave", |outbox, _| {
+        self.call("leave", |outbox, now| {
             outbox.cluster_changes += 1;
             if outbox.is_live(me) {
                 outbox.write_state(me, InstanceState::Stopped);
+                outbox.instances.entry(me).and_modify(|row| row.last_beat = now);
             }
             outbox.close_fences(me);
             let given: Vec<Partition> = owned(outbox, me).collect();

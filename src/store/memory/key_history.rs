@@ -6,7 +6,7 @@ use tokio::time::Instant;
 use super::{rows::Row, store::MemoryStore};
 use crate::{
     model::record::{RecordId, Status},
-    store::{HistoryRecord, KeyHistoryStore, KeySearch, RecordOutcome, StoreError, key_history::real_error},
+    store::{HistoryRecord, KeyHistoryStore, KeySearch, RecordOutcome, StoreError, error_in},
 };
 
 #[async_trait]
@@ -27,7 +27,7 @@ impl KeyHistoryStore for MemoryStore {
             let letters = letters.map(|(id, letter)| HistoryRecord {
                 outcome: RecordOutcome::DeadLetter,
                 attempts: letter.cause.attempts,
-                last_error: real_error(Some(letter.cause.error.clone())),
+                last_error: error_in(Some(letter.cause.error.clone())),
                 ..record(*id, &letter.row, Some(letter.failed), now)
             });
             let tables: [Vec<_>; 3] = [records.collect(), archived.collect(), letters.collect()];
@@ -53,6 +53,6 @@ fn record(id: RecordId, row: &Row, finished: Option<Instant>, now: Instant) -> H
         finished: finished.map(|at| now.saturating_duration_since(at)),
         due_in: due.map(|at| at - now),
         attempts: row.attempts,
-        last_error: real_error(row.last_error.clone()),
+        last_error: error_in(row.last_error.clone()),
     }
 }

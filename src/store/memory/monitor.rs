@@ -8,17 +8,17 @@ use std::{
 use async_trait::async_trait;
 use tokio::time::Instant;
 
-use super::{admin::failed_record, held::is_held, outbox::Outbox, rows::Row, store::MemoryStore};
+use super::{admin::failed_record, outbox::Outbox, rows::Row, store::MemoryStore};
 use crate::{
     model::{
         instance::InstanceState,
         name::Name,
-        record::{Lane, RecordId, Status, StopReason, Undelivered},
+        record::{Lane, RecordId, Status, StopReason, Undelivered, Wait},
     },
     partition::Partition,
     store::{
-        AdminStore, EXHAUSTED, FailedRecord, FailureSummary, History, Instance, Mode, MonitorStore,
-        NewInstance, RecordState, Reported, StoreError,
+        AdminStore, FailedRecord, FailureSummary, History, Instance, Mode, MonitorStore, NewInstance,
+        RecordState, Reported, StoreError,
         monitor::{HistoryRow, switch},
     },
     telemetry::backlog::Census,
@@ -44,18 +44,17 @@ impl MonitorStore for MemoryStore {
             for (_, row) in outbox.records.all() {
                 let Some(stage) = row.stage(now) else { continue };
                 let overdue = row.next_attempt.and_then(|at| now.checked_duration_since(at));
-                if overdue.is_none() && row.is_throttled() {
-                    census.add_throttled(&row.new.handler, 1);
+                let age = now.saturating_duration_since(row.waiting_since);
+                if overdue.is_none() && row.wait() == Some(Wait::Throttled) {
+                    census.add_throttled(&row.new.handler, 1, age);
                     continue;
                 }
-                let age = now.saturating_duration_since(row.waiting_since);
-                let ready_for = overdue.or(row.is_deferred().then_some(age));
+                let ready_for = overdue.or(row.wait().is_some_and(Wait::is_deferral).then_some(age));
                 census.add(&row.new.handler, stage, 1, ready_for);
-                let is_exhausted = row.last_error.as_ref().is_some_and(|error| error.starts_with(EXHAUSTED));
-                census.exhausted += u64::from(row.status == Status::Delayed && is_exhausted);
+                census.exhausted += u64::from(row.is_exhausted());
                 if row.status == Status::Pending {
                     census.add_head(&row.lane(), age);
-                } else if row.status == Status::Delayed && is_held(row) {
+                } else if row.wait() == Some(Wait::NoHandler) {
                     census.oldest_unroutable = census.oldest_unroutable.max(Some(age));
                 }
             }
@@ -208,6 +207,7 @@ fn state(outbox: &Outbox, id: RecordId, now: Instant) -> Option<RecordState> {
         summary: summary(id, row, now),
         status: row.status,
         stage: row.stage(now),
+        wait: row.wait(),
         due_in: row.next_attempt.filter(|at| *at > now).map(|at| at - now),
         claimed: row.lock_owner.is_some(),
         stopped_by: outbox.stopped_by.get(&row.lane()).copied().filter(stops),
@@ -220,11 +220,12 @@ fn add_undelivered(census: &mut Census, outbox: &Outbox, now: Instant) {
         if row.status == Status::Held {
             let stop = outbox.stopped_by.get(&row.lane());
             oldest_held.entry(stop).or_insert(now.saturating_duration_since(row.waiting_since));
-        } else if row.status == Status::Delayed && row.attempts > 0 && !is_held(row) {
-            census.add_undelivered(state(outbox, id, now).and_then(|mut state| {
-                state.summary.age = now.saturating_duration_since(row.waiting_since);
-                state.stall_without_lane()
-            }));
+        } else if row.status == Status::Delayed
+            && row.last_error.is_some()
+            && let Some(mut state) = state(outbox, id, now)
+        {
+            state.summary.age = now.saturating_duration_since(row.waiting_since);
+            state.add_wait_to(census);
         }
     }
     for (id, stop) in &outbox.lanes {

@@ -61,6 +61,8 @@ pub(super) struct Outbox {
     pub(super) starts: BTreeMap<RecordId, StartRow>,
     pub(super) cluster_changes: i64,
     pub(super) routes: BTreeSet<Route>,
+    /// When each was last published.
+    pub(super) published: BTreeMap<Route, Instant>,
     /// The new ids of renamed handlers, by their former ids.
     pub(super) successors: BTreeMap<String, String>,
     /// The time at which each key was inserted.
@@ -148,6 +150,7 @@ impl Outbox {
             starts: BTreeMap::new(),
             cluster_changes: 0,
             routes: BTreeSet::new(),
+            published: BTreeMap::new(),
             successors: BTreeMap::new(),
             dedup_keys: HashMap::new(),
             mode: Mode::default(),

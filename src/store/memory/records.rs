@@ -16,7 +16,7 @@ use crate::{
     model::{
         instance::InstanceId,
         name::Name,
-        record::{Lane, Record, RecordId, Settlement, Stop, StopReason},
+        record::{Lane, Record, RecordId, Settlement, Stop, StopReason, Wait},
     },
     partition::{Partition, PartitionSet},
     rules::fetch::{
@@ -25,7 +25,7 @@ use crate::{
     },
     store::{
         Allowance, CLOSED, FenceRow, Handlers, IdScan, Pick, RecordStore, Resolution, SettleError, Settled,
-        StoreError, Suspicion, WriteSet, cancelling::Cancelling, sampled_ids,
+        StoreError, Suspicion, WithoutHandler, WriteSet, cancelling::Cancelling, sampled_ids,
     },
 };
 
@@ -174,6 +174,23 @@ impl RecordStore for MemoryStore {
                 Vec::from_iter(outbox.stops_from(*partition, key).take_while(|stop| stop.lane.key == *key))
             };
             keys.iter().flat_map(of_key).collect()
+        })
+        .await
+    }
+
+    async fn without_handler(
+        &self,
+        partitions: PartitionSet,
+    ) -> Result<(Vec<WithoutHandler>, PartitionSet), StoreError> {
+        self.call("without handler", |outbox, _| {
+            let waiting = outbox.records.delayed().filter(|(_, row)| row.wait() == Some(Wait::NoHandler));
+            let found = waiting.filter(|(_, row)| partitions.contains(row.new.partition));
+            let found = found.map(|(id, row)| WithoutHandler {
+                id,
+                lane: row.lane(),
+                record_type: row.new.record_type.clone(),
+            });
+            (found.collect(), partitions)
         })
         .await
     }

@@ -13,10 +13,15 @@ use super::journal::{Journal, Written};
 use crate::{
     model::{
         instance::{Generation, InstanceId},
-        record::{Delivery, Lane, NewRecord, Record, RecordId, Status, Undelivered, failing::FailingSince},
+        record::{
+            Delivery, Lane, NewRecord, Record, RecordId, Status, Undelivered, Wait, failing::FailingSince,
+        },
     },
     partition::{Partition, PartitionSet},
-    store::{DEFERRED, Handlers, RETURNED_BY_A_STEP, THROTTLED, stage::stage},
+    store::{
+        Handlers, RETURNED_BY_A_STEP,
+        stage::{stage, wait_of},
+    },
     telemetry::backlog::Stage,
 };
 
@@ -86,28 +91,16 @@ impl Row {
     }
 
     pub(super) fn stage(&self, now: Instant) -> Option<Stage> {
-        stage(
-            self.status,
-            self.lock_owner.is_some(),
-            self.last_error.as_deref(),
-            self.next_attempt <= Some(now),
-        )
+        stage(self.status, self.lock_owner.is_some(), self.wait(), self.next_attempt <= Some(now))
     }
 
-    /// Whether its handler has deferred it.
-    pub(super) fn is_deferred(&self) -> bool {
-        self.waits_with(DEFERRED)
+    pub(super) fn wait(&self) -> Option<Wait> {
+        wait_of(self.status, self.lock_owner.is_some(), self.last_error.as_deref())
     }
 
-    /// Whether it waits for the rate of its account.
-    pub(super) fn is_throttled(&self) -> bool {
-        self.waits_with(THROTTLED)
-    }
-
-    fn waits_with(&self, error: &str) -> bool {
-        self.status == Status::Delayed
-            && self.lock_owner.is_none()
-            && self.last_error.as_deref() == Some(error)
+    /// Whether it waits for a slow retry, or is in the call of one.
+    pub(super) fn is_exhausted(&self) -> bool {
+        wait_of(self.status, false, self.last_error.as_deref()) == Some(Wait::SlowRetry)
     }
 
     /// Keeps the due time of a record that was never tried, before that is overwritten.
@@ -185,7 +178,11 @@ impl Rows {
     }
 
     pub(super) fn is_deferred(&self, id: RecordId) -> bool {
-        self.get(id).is_some_and(|row| row.is_deferred() || row.is_throttled())
+        self.get(id).and_then(Row::wait).is_some_and(Wait::is_deferral)
+    }
+
+    pub(super) fn delayed(&self) -> impl Iterator<Item = (RecordId, &Row)> {
+        self.delayed.iter().filter_map(|(.., id)| Some((*id, self.get(*id)?)))
     }
 
     /// Changes a row and updates the indexes. Returns false if there is no such row.

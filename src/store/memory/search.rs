@@ -8,10 +8,7 @@ use uuid::Uuid;
 use super::{rows::Row, store::MemoryStore};
 use crate::{
     model::record::{RecordId, Status, StopReason},
-    store::{
-        AdminStore, EXHAUSTED, EventRow, EventTable, Filter, Holdup, SearchStore, Sought, StoppedLane,
-        StoreError,
-    },
+    store::{AdminStore, EventRow, EventTable, Filter, Holdup, SearchStore, Sought, StoppedLane, StoreError},
 };
 
 #[async_trait]
@@ -77,9 +74,8 @@ impl SearchStore for MemoryStore {
             let open =
                 outbox.records.all().filter(|(id, row)| *id > after && row.status != Status::Completed);
             let matching = open.take_while(|(id, _)| *id <= sought.up_to).filter(|(_, row)| {
-                let is_exhausted = row.last_error.as_ref().is_some_and(|error| error.starts_with(EXHAUSTED));
                 let is_sought =
-                    row.stage(now) == Some(sought.stage) && (is_exhausted || !sought.is_exhausted);
+                    row.stage(now) == Some(sought.stage) && (row.is_exhausted() || !sought.is_exhausted);
                 is_sought && filter.fits(&row.lane())
             });
             matching.take(limit).map(|(id, _)| id).collect()

@@ -1,14 +1,12 @@
 //! Writing outcomes, in the order of the SQL stores: completions, failures, unroutable records, holds, and
 //! last the lanes that go on.
 
-use std::time::Duration;
-
 use tokio::time::Instant;
 
 use super::outbox::Outbox;
 use crate::{
-    model::record::{Change, OnFailure, RecordId, Settlement, Status, StopReason},
-    store::{Completed, FenceRow, NO_TURN, RETURNED_AT_ONCE, RETURNED_FIRST, Settled, failing::is_failure},
+    model::record::{Change, Delay, OnFailure, RecordId, Settlement, Status, StopReason, Wait},
+    store::{Completed, FenceRow, RETURNED_AT_ONCE, RETURNED_FIRST, Settled, stage},
 };
 
 impl Outbox {
@@ -42,11 +40,10 @@ impl Outbox {
                     }
                     (self.complete(*id, *failures, completed, now), *resume)
                 }
-                Change::Retry { delay, error, counted, .. } => {
-                    (self.retry(*id, *failures, (*delay, *counted), error, now), false)
-                }
-                Change::BackdatedRetry { delay, error, held_for, .. } => {
-                    (self.wait(*id, *failures, (*delay, *held_for), error, now), false)
+                Change::Delay { delay, .. } => (self.delay(*id, *failures, delay, now), false),
+                Change::Recall => {
+                    self.recall(*id);
+                    continue;
                 }
                 Change::Fail { error, lane, counted } => {
                     (self.fail(*id, *failures, *counted, error), *lane == OnFailure::Continue)
@@ -132,40 +129,26 @@ impl Outbox {
         self.records.get(id).is_some_and(|row| row.is_open() && row.attempts == failures)
     }
 
-    pub(super) fn retry(
-        &mut self,
-        id: RecordId,
-        failures: u32,
-        (delay, counted): (Duration, bool),
-        error: &str,
-        now: Instant,
-    ) -> bool {
-        self.is_open(id, failures)
+    pub(super) fn delay(&mut self, id: RecordId, failures: u32, delay: &Delay, now: Instant) -> bool {
+        let is_written = self.is_open(id, failures)
             && self.records.change(id, |row| {
                 row.status = Status::Delayed;
-                row.attempts += u32::from(counted);
-                let is_kept = error == NO_TURN;
+                row.attempts += u32::from(delay.counted);
                 row.last_error =
-                    Some(if is_kept { row.last_error.take().unwrap_or_default() } else { error.to_owned() });
-                row.failing_since = row.failing_since.or(is_failure(error).then_some(now));
-                let due = now.checked_add(delay);
-                row.next_attempt = due.into_iter().chain(row.expires).min();
-            })
-    }
-
-    pub(super) fn wait(
-        &mut self,
-        id: RecordId,
-        failures: u32,
-        (delay, held_for): (Duration, Duration),
-        error: &str,
-        now: Instant,
-    ) -> bool {
-        let is_written = self.retry(id, failures, (delay, false), error, now);
-        if is_written {
-            self.records.backdate_failing(id, held_for, now);
+                    Some(stage::encode(delay).map(Into::into).or(row.last_error.take()).unwrap_or_default());
+                row.failing_since = row.failing_since.or(delay.is_failure().then_some(now));
+                row.next_attempt = now.checked_add(delay.duration).into_iter().chain(row.expires).min();
+            });
+        if is_written && !delay.held_for.is_zero() {
+            self.records.backdate_failing(id, delay.held_for, now);
         }
         is_written
+    }
+
+    fn recall(&mut self, id: RecordId) {
+        if self.records.get(id).is_some_and(|row| row.wait() == Some(Wait::NoHandler)) {
+            self.records.change(id, |row| (row.status, row.next_attempt) = (Status::Pending, None));
+        }
     }
 
     pub(super) fn fail(&mut self, id: RecordId, failures: u32, counted: bool, error: &str) -> bool {
@@ -173,7 +156,7 @@ impl Outbox {
             && self.records.change(id, |row| {
                 row.status = Status::Failed;
                 row.attempts += u32::from(counted);
-                row.last_error = Some(error.to_owned());
+                row.last_error = Some(stage::escape(error).into());
                 row.next_attempt = None;
             })
     }
@@ -206,9 +189,7 @@ impl Outbox {
 /// The reason for which the change stops its lane, or `None`.
 fn reason(change: &Change) -> Option<StopReason> {
     match change {
-        Change::Retry { stop: true, .. } | Change::BackdatedRetry { stop: true, .. } => {
-            Some(StopReason::Retrying)
-        }
+        Change::Delay { stop: true, .. } => Some(StopReason::Retrying),
         Change::Fail { lane: OnFailure::Block, .. } => Some(StopReason::Blocked),
         Change::Unroutable => Some(StopReason::Unroutable),
         _ => None,
@@ -217,6 +198,8 @@ fn reason(change: &Change) -> Option<StopReason> {
 
 #[cfg(test)]
 mod tests {
+    use std::time::Duration;
+
     use uuid::Uuid;
 
     use super::*;
@@ -254,7 +237,7 @@ mod tests {
     }
 
     fn retry() -> Change {
-        Change::Retry { delay: Duration::from_secs(1), error: String::new(), stop: true, counted: true }
+        Change::Delay { delay: Delay::retry(Duration::from_secs(1), String::new(), true), stop: true }
     }
 
     fn fail() -> Change {

@@ -7,8 +7,8 @@ use tokio::time::Instant;
 
 use super::{admin::failed_record, rows::Row, store::MemoryStore};
 use crate::{
-    model::record::Status,
-    store::{FailedRecord, NO_HANDLER, StoreError, TestingStore},
+    model::record::{Status, Wait},
+    store::{FailedRecord, StoreError, TestingStore},
     telemetry::backlog::Stage,
 };
 
@@ -34,10 +34,10 @@ impl TestingStore for MemoryStore {
 
     async fn skip_backoff(&self) -> Result<(), StoreError> {
         self.call("skip back-off", |outbox, now| {
-            let waiting = outbox.records.all().filter(|(_, row)| {
-                let has_failed = row.last_error.as_deref().is_some_and(|error| error != NO_HANDLER);
-                row.status == Status::Delayed && row.lock_owner.is_none() && has_failed
-            });
+            let waiting = outbox
+                .records
+                .all()
+                .filter(|(_, row)| row.wait().is_some_and(|wait| wait != Wait::NoHandler));
             for id in waiting.map(|(id, _)| id).collect::<Vec<_>>() {
                 outbox.records.change(id, |row| row.next_attempt = Some(now));
             }

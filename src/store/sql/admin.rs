@@ -26,6 +26,7 @@ use crate::{
 
 mod audit;
 mod backlog;
+mod census;
 mod copies;
 mod dead_letters;
 mod erase;
@@ -173,6 +174,13 @@ impl<D: Driver> AdminStore for SqlStore<D> {
             Ok(())
         })
         .await
+    }
+
+    async fn publications(&self, within: Duration) -> Result<Vec<(Route, Duration)>, StoreError> {
+        let (values, kinds) =
+            (vec![(within.as_micros() as i64).into()], &[Kind::Text, Kind::Text, Kind::Int]);
+        let rows = self.read_on(&self.reports, "routes", safe(&self.sql.publications), values, kinds).await?;
+        Ok(rows.iter().map(|row| (route(row), overview::micros(row.int(2)))).collect())
     }
 
     async fn routes(&self) -> Result<Vec<Route>, StoreError> {

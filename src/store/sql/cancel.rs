@@ -100,22 +100,23 @@ async fn ids_of(conn: &mut dyn Wire, query: &Arc<str>) -> Result<BTreeSet<Record
 /// A statement that finds the records to cancel, with its parameters.
 fn naming<D: Driver>(sql: &str, cancel: &Cancel) -> (Arc<str>, Vec<Value>) {
     let mut values = vec![partition_value(D::FAMILY, cancel.partition), key_value(D::FAMILY, &cancel.key)];
-    let (mut column, name) = match &cancel.named {
+    let (column, name) = match &cancel.named {
         Named::Event(event_id) => ("event_id".to_owned(), uuid_value(D::FAMILY, *event_id)),
         Named::DedupKey(dedup_key) => ("dedup_key".to_owned(), key_value(D::FAMILY, dedup_key)),
         Named::Type(record_type) | Named::ReplacedBy(_, record_type) => {
             ("record_type".to_owned(), (*record_type).into())
         }
     };
-    let mut sql = sql.to_owned();
-    if let Named::ReplacedBy(own, _) = cancel.named {
-        // MySQL and Diesel bind parameters in the order of the text.
-        let [third, fourth] = [3, 4].map(|number| D::DIALECT.parameter(number));
-        (sql, column) = (sql.replace(&third, &fourth), format!("event_id <> {third} AND {column}"));
-        values.push(uuid_value(D::FAMILY, own));
-    }
+    let [third, fourth] = [3, 4].map(|number| D::DIALECT.parameter(number));
+    let condition = match cancel.named {
+        Named::ReplacedBy(own, _) => {
+            values.push(uuid_value(D::FAMILY, own));
+            format!("event_id <> {third} AND {column} = {fourth}")
+        }
+        _ => format!("{column} = {third}"),
+    };
     values.push(name);
-    (filled(&sql, &[("{named}", column)]).into(), values)
+    (filled(sql, &[("{named}", condition)]).into(), values)
 }
 
 /// The dedup keys of cancelled records, each with the time of its latest record and their number. The keys are in this column

@@ -14,24 +14,21 @@ use super::{
     connection::call::{begin, commit, execute_each},
     dialect::Family,
     driver::{Driver, Kind},
-    failing::HeldBack,
+    failing::{Failure, HeldBack},
     ignored,
     marks::Mark,
     ranges::among,
     reused_ids::of_events,
     shrinking::in_parts,
-    statements::{Statements, fill, list, of_handlers, safe},
+    statements::{Statements, archiving, fill, list, of_handlers, safe},
 };
 use crate::{
-    model::{
-        instance::InstanceId,
-        record::{RecordId, Status},
-    },
+    model::{instance::InstanceId, record::RecordId},
     partition::{PARTITION_COUNT, Partition},
     rules::claim::Reading,
     store::{
-        ClaimEnd, ClaimOutcome, ClaimStore, Claimed, Claiming, Completed, Mode, NO_TURN, Source, StoreError,
-        StoreSettings, failing::is_failure,
+        ClaimEnd, ClaimOutcome, ClaimStore, Claimed, Claiming, Completed, Mode, Source, StoreError,
+        StoreSettings,
     },
 };
 
@@ -45,47 +42,33 @@ const ID_REACH: RecordId = 100_000;
 
 /// One element of the JSON that `claimed_fail` reads.
 #[derive(Serialize)]
-struct FailureRow<'a> {
+struct FailureRow {
     id: RecordId,
     token: i64,
-    /// 1 if the failed attempt counts, else 0.
-    counted: u32,
-    status: i64,
-    /// The delay until the next attempt, in microseconds.
-    delay: Option<i64>,
-    /// `None` keeps the stored one.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    error: Option<&'a str>,
-    /// 1 if the record is failing from now on, else 0.
-    failing: u32,
+    #[serde(flatten)]
+    failure: Failure,
 }
 
 /// Outcomes, sorted by the statement that writes them.
 #[derive(Default)]
-struct Sorted<'a> {
+struct Sorted {
     /// Completed ids per token.
     completed: BTreeMap<i64, Vec<RecordId>>,
     /// Those of them that a fallback has completed.
     undelivered: Vec<Mark>,
     /// Released ids per token.
     released: BTreeMap<i64, Vec<RecordId>>,
-    failures: Vec<FailureRow<'a>>,
+    failures: Vec<FailureRow>,
     held_back: HeldBack,
     events: Option<Vec<Uuid>>,
 }
 
-impl<'a> Sorted<'a> {
-    fn new(outcomes: impl Iterator<Item = &'a ClaimOutcome> + Clone) -> Self {
+impl Sorted {
+    fn new<'a>(outcomes: impl Iterator<Item = &'a ClaimOutcome> + Clone) -> Self {
         let mut sorted =
             Self { events: outcomes.clone().map(|outcome| outcome.event).collect(), ..Self::default() };
         for ClaimOutcome { id, token, end, .. } in outcomes {
             let (id, token) = (*id, *token);
-            let mut fail = |status: Status, delay: Option<i64>, error, counted| {
-                let (status, counted) = (status.code(), u32::from(counted));
-                let failing = u32::from(delay.is_some() && is_failure(error));
-                let error = Some(error).filter(|error| *error != NO_TURN);
-                sorted.failures.push(FailureRow { id, token, counted, status, delay, error, failing });
-            };
             match end {
                 ClaimEnd::Complete => sorted.completed.entry(token).or_default().push(id),
                 ClaimEnd::CompleteUndelivered { how, error } => {
@@ -93,14 +76,13 @@ impl<'a> Sorted<'a> {
                     sorted.undelivered.push(Mark { id, how: *how, error: error.clone() });
                 }
                 ClaimEnd::Release => sorted.released.entry(token).or_default().push(id),
-                ClaimEnd::Retry { delay, error, counted } => {
-                    fail(Status::Delayed, Some(micros(*delay)), error, *counted);
+                ClaimEnd::Delay(delay) => {
+                    sorted.failures.push(FailureRow { id, token, failure: Failure::delayed(delay) });
+                    sorted.held_back.add(id, delay);
                 }
-                ClaimEnd::BackdatedRetry { delay, error, held_for } => {
-                    fail(Status::Delayed, Some(micros(*delay)), error, false);
-                    sorted.held_back.add(id, error, *held_for);
+                ClaimEnd::Fail { error, counted } => {
+                    sorted.failures.push(FailureRow { id, token, failure: Failure::failed(error, *counted) });
                 }
-                ClaimEnd::Fail { error, counted } => fail(Status::Failed, None, error, *counted),
             }
         }
         sorted
@@ -245,7 +227,7 @@ impl<D: Driver> SqlStore<D> {
         &self,
         conn: &mut D::Connection,
         owner: InstanceId,
-        sorted: &Sorted<'_>,
+        sorted: &Sorted,
     ) -> Result<u64, sqlx::Error> {
         let mut written = 0;
         written += complete_claims::<D>(
@@ -291,7 +273,7 @@ pub(super) async fn complete_claims<D: Driver>(
         [owned(owner), among(&D::DIALECT, ids), ("{token}", token.to_string()), of_events::<D>(events)]
     }));
     if *completed == Completed::Archive {
-        execute_each::<D, _>(conn, &archive.in_statement(&sql.claimed_archive), &values).await?;
+        execute_each::<D, _>(conn, &archiving(archive, &sql.claimed_archive), &values).await?;
     }
     let write = if *completed == Completed::Keep { &sql.claimed_keep } else { &sql.claimed_delete };
     execute_each::<D, _>(conn, write, &values).await

@@ -12,7 +12,7 @@ use super::{
     ranges::among,
     reused_ids::of_events,
     settle::{complete, move_fence},
-    statements::{Statements, filled, safe, together},
+    statements::{Statements, archiving, filled, safe, together},
 };
 use crate::{
     model::record::{Record, RecordId},
@@ -85,7 +85,7 @@ impl Completion {
                 let mut values = vec![fence.instance.to_string().into()];
                 values.extend(numbers.map(Value::Int));
                 values.push(uuid_value(D::FAMILY, delivery.event_id));
-                let rows = D::query(conn, safe(&archive.in_statement(of_one)), values, COUNTS).await?;
+                let rows = D::query(conn, safe(&archiving(archive, of_one)), values, COUNTS).await?;
                 // The planner settings are the user's, so a plan for an empty table scans it until the next ANALYZE.
                 if rows.iter().any(|row| row.int(2) > LONGEST_SCAN) {
                     D::script(conn, safe(&"DISCARD PLANS".into())).await?;
@@ -95,7 +95,7 @@ impl Completion {
             _ => {
                 D::query_text(
                     conn,
-                    together([filled(&archive.in_statement(sql), &literals::<D>(fence, records))]),
+                    together([filled(&archiving(archive, sql), &literals::<D>(fence, records))]),
                     COUNTS,
                 )
                 .await?
@@ -116,7 +116,7 @@ impl Completion {
         records: &[&Record],
     ) -> Result<Fence, sqlx::Error> {
         let (sql, values) = (&self.sql, literals::<D>(fence, records));
-        let copy = self.settings.archive.in_statement(&sql.copy_to_archive);
+        let copy = archiving(&self.settings.archive, &sql.copy_to_archive);
         let writes = match self.settings.completed {
             Completed::Keep => vec![&sql.complete_keep],
             Completed::Delete => vec![&sql.complete_delete],

@@ -1,7 +1,10 @@
 //! The fragments of statements that differ between the databases: data, not code.
 
 pub(crate) use crate::model::client::Family;
-use crate::store::{DEFERRED, EXHAUSTED, NO_HANDLER, THROTTLED, Tables};
+use crate::store::{
+    Tables,
+    stage::tokens::{self, STAGE},
+};
 
 /// The interval since a time on PostgreSQL, where subtracting an infinite time would fail the whole statement.
 const SINCE: &str =
@@ -158,13 +161,9 @@ impl Dialect {
                 }
                 None => match (token, self.text(token)) {
                     ("outbox", _) => sql.push_str(&tables.quoted(self.quote)),
-                    ("held", _) => sql.push_str(&held()),
-                    ("deferred", _) => sql.extend(["'", DEFERRED, "', '", THROTTLED, "'"]),
-                    ("throttled", _) => sql.extend(["lock_owner IS NULL AND last_error = '", THROTTLED, "'"]),
-                    ("exhausted", _) => sql.extend(["last_error LIKE '", EXHAUSTED, "%'"]),
                     ("index", _) => sql.push_str(tables.prefix()),
                     (_, Some(fragment)) => sql.push_str(fragment),
-                    _ => sql.push_str(&text[..end]),
+                    _ => sql.push_str(tokens::text_of(token).as_deref().unwrap_or(&text[..end])),
                 },
             }
             text = &text[end..];
@@ -199,17 +198,6 @@ fn end_of_token(text: &str) -> usize {
         depth == 0
     };
     text.char_indices().find(closes).map_or(text.len(), |(at, _)| at + 1)
-}
-
-/// The name of an undelivered record's [stage](crate::store::stage::stage); `@` is whether it is due.
-const STAGE: &str = "CASE WHEN status = 2 THEN 'failed' WHEN {held} THEN 'held' \
-    WHEN status = 0 OR lock_owner IS NULL AND last_error IN ({deferred}) THEN 'pending' \
-    WHEN lock_owner IS NULL AND last_error IS NOT NULL THEN 'retrying' WHEN @ THEN 'pending' \
-    WHEN lock_owner IS NOT NULL THEN 'claimed' ELSE 'scheduled' END";
-
-/// The condition that a record is held. Claimed mode has no lanes, and delays an unroutable record instead.
-fn held() -> String {
-    format!("(status = 3 OR status = 4 AND lock_owner IS NULL AND last_error = '{NO_HANDLER}')")
 }
 
 #[cfg(test)]

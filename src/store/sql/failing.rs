@@ -1,8 +1,9 @@
-//! The column `failing_since`.
+//! Failed and delayed records as statements take them, and the column `failing_since`.
 
 use std::{collections::BTreeMap, time::Duration};
 
 use async_trait::async_trait;
+use serde::Serialize;
 
 use super::{
     SqlStore,
@@ -11,9 +12,41 @@ use super::{
     statements::{fill, filled, list, together},
 };
 use crate::{
-    model::record::RecordId,
-    store::{FailingStore, StoreError, failing::is_failure},
+    model::record::{Delay, RecordId, Status},
+    store::{FailingStore, StoreError, stage},
 };
+
+/// The part of a record's JSON that `write_failures` and `claimed_fail` have in common.
+#[derive(Serialize)]
+pub(super) struct Failure {
+    /// 1 if the failed attempt counts, else 0.
+    counted: u32,
+    status: i64,
+    /// The delay until the next attempt, in microseconds.
+    delay: Option<i64>,
+    /// `None` keeps the stored one.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    error: Option<String>,
+    /// 1 if the record is failing from now on, else 0.
+    failing: u32,
+}
+
+impl Failure {
+    pub(super) fn delayed(delay: &Delay) -> Self {
+        Self {
+            counted: delay.counted.into(),
+            status: Status::Delayed.code(),
+            delay: Some(delay.duration.as_micros().try_into().unwrap_or(i64::MAX)),
+            error: stage::encode(delay).map(Into::into),
+            failing: delay.is_failure().into(),
+        }
+    }
+
+    pub(super) fn failed(error: &str, counted: bool) -> Self {
+        let error = Some(stage::escape(error).into());
+        Self { counted: counted.into(), status: Status::Failed.code(), delay: None, error, failing: 0 }
+    }
+}
 
 /// The records of a settle that a circuit has held back, by the microseconds. These are rounded down, so that many records
 /// share them.
@@ -21,8 +54,8 @@ use crate::{
 pub(super) struct HeldBack(BTreeMap<u128, Vec<RecordId>>);
 
 impl HeldBack {
-    pub(super) fn add(&mut self, id: RecordId, error: &str, held_for: Duration) {
-        if is_failure(error) && !held_for.is_zero() {
+    pub(super) fn add(&mut self, id: RecordId, delay @ Delay { held_for, .. }: &Delay) {
+        if delay.is_failure() && !held_for.is_zero() {
             self.0.entry(held_for.as_millis() / 100 * 100_000).or_default().push(id);
         }
     }

@@ -14,7 +14,7 @@ use super::{
 use crate::{
     model::{
         instance::InstanceId,
-        record::{Change, Record, RecordId, Settlement, Status},
+        record::{Change, Delay, Record, RecordId, Settlement, Status},
     },
     store::{ClaimOutcome, Ignored},
 };
@@ -36,8 +36,7 @@ pub(super) async fn settlements<D: Driver>(
     }
     // A record looks the same after an uncounted retry, so only the count can tell that it was not written.
     let is_visible = |one: &&Settlement| {
-        applied == 0
-            || !matches!(one.change, Change::Retry { counted: false, .. } | Change::BackdatedRetry { .. })
+        applied == 0 || !matches!(one.change, Change::Delay { delay: Delay { counted: false, .. }, .. })
     };
     let outcomes = Vec::from_iter(settlements.iter().filter(is_outcome).filter(is_visible));
     let rows = reread::<D>(conn, sql, outcomes.iter().map(|one| one.id)).await?;

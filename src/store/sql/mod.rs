@@ -27,6 +27,7 @@ mod completion;
 mod concurrent_build;
 pub(crate) mod connection;
 mod decode;
+mod delayed;
 pub(crate) mod dialect;
 pub(crate) mod driver;
 #[cfg(any(feature = "mysql", feature = "postgres"))]

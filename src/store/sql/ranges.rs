@@ -52,10 +52,13 @@ pub(super) struct AtOnce {
 }
 
 impl AtOnce {
-    pub(super) fn new(by_id: &Arc<str>) -> Self {
-        let ranges = "fence, unnest($5, $8) AS x (first, last) WHERE r.id BETWEEN x.first AND x.last";
-        let by_range = by_id.replace("fence WHERE r.id = ANY ($5)", ranges);
-        Self { by_id: Arc::clone(by_id), by_range: by_range.into() }
+    pub(super) fn new(sql: &Arc<str>) -> Self {
+        let picking =
+            |picked: &str| super::statements::filled(sql, &[("{picked}", picked.to_owned())]).into();
+        Self {
+            by_id: picking(" WHERE r.id = ANY ($5)"),
+            by_range: picking(", unnest($5, $8) AS x (first, last) WHERE r.id BETWEEN x.first AND x.last"),
+        }
     }
 
     /// The statement for ranges if there are some, or for ids.

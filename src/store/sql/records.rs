@@ -27,7 +27,7 @@ use crate::{
     },
     store::{
         CLOSED, Completed, FenceRow, Handlers, IdScan, Pick, RecordStore, Resolution, SettleError, Settled,
-        StoreError, Suspicion, WriteSet, cancelling::Cancelling,
+        StoreError, Suspicion, WithoutHandler, WriteSet, cancelling::Cancelling,
     },
 };
 
@@ -155,6 +155,13 @@ impl<D: Driver> RecordStore for SqlStore<D> {
         limit: usize,
     ) -> Result<(Vec<Stop>, PartitionSet), StoreError> {
         self.read_first_stops(partitions, limit).await
+    }
+
+    async fn without_handler(
+        &self,
+        partitions: PartitionSet,
+    ) -> Result<(Vec<WithoutHandler>, PartitionSet), StoreError> {
+        self.read_without_handler(partitions).await
     }
 
     async fn stops_of(&self, keys: &[(Partition, Name)]) -> Result<Vec<Stop>, StoreError> {

@@ -3,7 +3,6 @@
 use std::{
     collections::{BTreeMap, BTreeSet},
     sync::Arc,
-    time::Duration,
 };
 
 use serde::Serialize;
@@ -13,24 +12,21 @@ use super::{
     SqlStore,
     connection::call::{begin, commit, execute_each, rollback},
     driver::{Driver, Kind, Row, Value},
-    failing::HeldBack,
+    failing::{Failure, HeldBack},
     ignored::{self, is_current},
     marks::Mark,
     ranges::{among, ranges},
     release::{lanes_of, release_steps, resume_lanes, share_stops, takes_holds_of},
     reused_ids::{after_collision, of_events, release_orphans, renumber_archived},
     split::split_stops,
-    statements::{Statements, fill, filled, list, safe, together},
+    statements::{Statements, archiving, fill, filled, list, safe, together},
 };
 use crate::{
     model::{
         name::Name,
-        record::{Change, OnFailure, RecordId, Settlement, Status, StopReason},
+        record::{Change, OnFailure, RecordId, Settlement, StopReason},
     },
-    store::{
-        Completed, FenceRow, NO_TURN, RETURNED_FIRST, SettleError, Settled, StoreError, StoreSettings,
-        failing::is_failure,
-    },
+    store::{Completed, FenceRow, RETURNED_FIRST, SettleError, Settled, StoreError, StoreSettings},
 };
 
 /// The changes of a batch, sorted by the statement that writes them.
@@ -45,6 +41,7 @@ pub(super) struct Batch {
     retrying: Vec<RecordId>,
     blocked: Vec<RecordId>,
     unroutable: Vec<RecordId>,
+    recalled: Vec<RecordId>,
     /// Held ids per record that has stopped their lane.
     held: BTreeMap<RecordId, Vec<RecordId>>,
     resumed: BTreeSet<RecordId>,
@@ -64,16 +61,8 @@ pub(super) struct Batch {
 struct FailureRow {
     id: RecordId,
     attempts: i64,
-    /// 1 if the failed attempt counts, else 0.
-    counted: u32,
-    status: i64,
-    /// The delay until the next attempt, in microseconds.
-    delay: Option<u64>,
-    /// `None` keeps the stored one.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    error: Option<String>,
-    /// 1 if the record is failing from now on, else 0.
-    failing: u32,
+    #[serde(flatten)]
+    failure: Failure,
 }
 
 impl Batch {
@@ -95,22 +84,7 @@ impl Batch {
     }
 
     fn add(&mut self, Settlement { id, failures, change, .. }: &Settlement) {
-        let mut fail = |status: Status, delay: Option<Duration>, error: &str, counted: bool| {
-            let delay = delay.map(|delay| u64::try_from(delay.as_micros()).unwrap_or(u64::MAX >> 1));
-            let (failing, error) = (
-                u32::from(delay.is_some() && is_failure(error)),
-                (error != NO_TURN).then(|| error.to_owned()),
-            );
-            self.failures.push(FailureRow {
-                id: *id,
-                attempts: i64::from(*failures),
-                counted: u32::from(counted),
-                status: status.code(),
-                delay,
-                error,
-                failing,
-            });
-        };
+        let attempts = i64::from(*failures);
         match change {
             Change::Complete => self.completed.entry(*failures).or_default().push(*id),
             Change::CompleteAndResume => {
@@ -132,19 +106,18 @@ impl Batch {
             Change::Split { handlers } => self.splits.entry(*id).or_default().extend_from_slice(handlers),
             Change::Release { records } => drop(self.released.insert(*id, *records)),
             Change::StopRelease { by } => self.stopped_again.push((*id, *by)),
-            Change::Retry { delay, error, stop, counted } => {
-                fail(Status::Delayed, Some(*delay), error, *counted);
-                if *stop {
-                    self.retrying.push(*id);
-                }
-            }
-            Change::BackdatedRetry { delay, error, stop, held_for } => {
-                fail(Status::Delayed, Some(*delay), error, false);
-                self.held_back.add(*id, error, *held_for);
+            Change::Recall => self.recalled.push(*id),
+            Change::Delay { delay, stop } => {
+                self.failures.push(FailureRow { id: *id, attempts, failure: Failure::delayed(delay) });
+                self.held_back.add(*id, delay);
                 self.retrying.extend(stop.then_some(*id));
             }
             Change::Fail { error, lane, counted } => {
-                fail(Status::Failed, None, error, *counted);
+                self.failures.push(FailureRow {
+                    id: *id,
+                    attempts,
+                    failure: Failure::failed(error, *counted),
+                });
                 match lane {
                     OnFailure::Block => self.blocked.push(*id),
                     OnFailure::Continue => drop(self.resumed.insert(*id)),
@@ -293,7 +266,7 @@ impl<D: Driver> SqlStore<D> {
         let ranges: Option<(Vec<_>, Vec<_>)> = ranges(ids).map(|ranges| ranges.into_iter().unzip());
         let (first, last) = ranges.as_ref().map_or((ids, None), |(first, last)| (first, Some(&last[..])));
         let (sql, expected) =
-            (&self.settings.archive.in_statement(sql.of(last.is_some())), (*failures, events.as_deref()));
+            (&archiving(&self.settings.archive, sql.of(last.is_some())), (*failures, events.as_deref()));
         let (moved, applied, number) = D::complete_at_once(conn, sql, fence, first, last, expected).await?;
         Ok((moved == 1).then_some(Settled { applied, number: Some(number), ..Settled::default() }))
     }
@@ -305,6 +278,10 @@ impl<D: Driver> SqlStore<D> {
         let applied = self.write_outcomes(conn, batch).await?;
         self.mark_undelivered(conn, &batch.undelivered).await?;
         self.stop_lanes(conn, batch).await?;
+        if !batch.recalled.is_empty() {
+            D::script(conn, fill(&self.sql.recall, &[("{ids}", list(batch.recalled.iter().copied()))]))
+                .await?;
+        }
         let held = self.write_holds(conn, batch).await?;
         Ok(Settled { applied, held, ..Settled::default() })
     }
@@ -429,7 +406,7 @@ pub(super) async fn complete<D: Driver>(
     };
     let lists = Vec::from_iter(records.iter().map(lists));
     if *completed == Completed::Archive {
-        execute_each::<D, _>(conn, &archive.in_statement(&sql.copy_to_archive), &lists).await?;
+        execute_each::<D, _>(conn, &archiving(archive, &sql.copy_to_archive), &lists).await?;
     }
     let write = if *completed == Completed::Keep { &sql.complete_keep } else { &sql.complete_delete };
     Ok(execute_each::<D, _>(conn, write, &lists).await? as usize)

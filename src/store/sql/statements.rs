@@ -82,19 +82,19 @@ statements! {
             claim owned release release_all drain_instance stop_instance old_instances purge_instances
             purge_fences reports write_report join_claimer suspicions calm_partitions calls_of_gone
             count_crash count_crash_of_calls]
-        "fetch/" [id_bounds ids_after list_ready first_pending stops_of_keys next_id reread_records]
+        "fetch/" [id_bounds ids_after list_ready first_pending stops_of_keys next_id reread_records delayed_slice without_handler]
         "settle/" [move_fence move_marked_fence lock_records invalidate_fence read_fence complete_delete
             complete_keep copy_to_archive copy_to_dead_letters lowest_archived renumber_archived still_due
             mark_undelivered mark_errors unlocked_records probe_records probe_archive]
         "failing/" [start_failing backdate_failing restart_failing failing_for still_waiting release_failing]
         "lanes/" [reason_of_lanes stop_lanes set_aside count_held lock_lanes held_without_lane share_stops
             resume_lanes begin_release release_step stop_release return_some stops lanes_of lane_window
-            unlocked_lanes split_stops]
+            unlocked_lanes split_stops recall]
         "monitor/" [counts count_lanes stopped_lanes failed failed_ids instances partitions sample event_of
             orphaned_lanes unroutable_handlers held held_ids held_behind dead_letters dead_letter_ids
             record_states dead_letter_summaries any_record stalled_lanes many_failed event_window
             event_records event_dead_letters stops_of_records most_held in_stage in_stage_window many_of_status row_window
-            retrying_stops key_archived key_dead_letters]
+            waits key_archived key_dead_letters]
         "repair/" [lock_failed repair_retry repair_replace repair_discard end_tracking_of lock_held
             discard_held replace_held retry_held lock_dead_letters schedule_dead_letters delete_dead_letters
             history_end replay marks requests set_requests lock_waiting lock_not_due make_due rows_of_key
@@ -105,7 +105,7 @@ statements! {
             testing_shorten testing_age testing_age_dedup]
         "periodic/" [read_periodic insert_periodic advance_periodic delete_periodic]
         "routes/" [routes retire_handler retire_type publish_successor successor_of other_successors
-            inherit_routes switches set_paused]
+            inherit_routes publications switches set_paused]
         "schedule/" [insert_rows insert_dedup_key free_dedup_key]
         "claimed/" [mode claimed_enter claimed_find_one claimed_take claimed_renew claimed_held claimed_delete
             claimed_keep claimed_archive claimed_release claimed_crashes]
@@ -170,6 +170,12 @@ pub(crate) fn filled(sql: &str, values: &[(&str, String)]) -> String {
         sql = sql.replace(token, value);
     }
     sql
+}
+
+/// A statement that completes records, with their last error among the columns that it archives if the archive has that.
+pub(crate) fn archiving(archive: &crate::store::ArchiveColumns, sql: &str) -> Arc<str> {
+    filled(sql, &[("{error_column}", if archive.has_error() { ", last_error" } else { "" }.to_owned())])
+        .into()
 }
 
 /// Statements without parameters as one text, which costs one round trip.

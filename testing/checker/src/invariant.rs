@@ -91,11 +91,14 @@ pub enum Invariant {
     /// An instance ejects itself only after a fault, or after first attempts of a handler have failed for four keys in a
     /// row. Locks are no such fault, and the slow failures of a burst that otherwise delivers do not count.
     Ejection = 26,
+    /// A delayed record has its place in the order from its first failure on, also across a handover: its owner stores the
+    /// stop, unless a fault or the deadline of a shutdown prevents that.
+    Place = 27,
 }
 
 impl Invariant {
     /// All invariants, by number.
-    pub const ALL: [Self; 26] = [
+    pub const ALL: [Self; 27] = [
         Self::NoLoss,
         Self::NoGhost,
         Self::AtLeastOnce,
@@ -122,6 +125,7 @@ impl Invariant {
         Self::Operator,
         Self::Cancellation,
         Self::Ejection,
+        Self::Place,
     ];
 
     /// The number, from 1.
@@ -158,6 +162,7 @@ impl Invariant {
             Self::Operator => "operations take effect",
             Self::Cancellation => "no needless cancellation",
             Self::Ejection => "no needless ejection",
+            Self::Place => "a failure keeps its place",
         }
     }
 }

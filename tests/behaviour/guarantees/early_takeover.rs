@@ -513,3 +513,23 @@ async fn a_delayed_record_whose_call_meets_a_stall_is_repeated_before_its_key_co
         assert!(ledger.all().iter().all(|call| call.delivery.attempt == 1));
     }
 }
+
+/// Refuses all records of its first call permanently.
+struct RejectsFirstCall(RefusesFirstCall);
+
+impl BatchHandler for RejectsFirstCall {
+    type Event = Placed;
+
+    async fn handle(&self, events: Vec<Placed>, deliveries: &[&Delivery]) -> BatchResults {
+        let results = BatchHandler::handle(&self.0, events, deliveries).await.into_iter();
+        results.map(|result| result.map_err(|_| HandlerError::permanent("refused"))).collect()
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_failed_records_of_a_suspended_batch_return_in_order_if_their_fallbacks_fail() {
+    let refuses = RefusesFirstCall(Ledger::default());
+    let handler = Registration::batch("export", 6, RejectsFirstCall(refuses.clone()));
+    let fallback = Registration::fallback("export", refuses.clone());
+    assert_eq!(order_after_a_suspension(handler, Some(fallback), &refuses.0).await, [1, 2, 3, 4, 5, 6]);
+}

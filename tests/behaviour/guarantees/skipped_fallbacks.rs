@@ -67,7 +67,7 @@ async fn later_successes_of_the_batch_are_kept() {
 
 #[tokio::test(start_paused = true)]
 async fn a_key_that_stops_at_a_failure_keeps_its_order() {
-    assert_eq!(calls_across_a_restart(true).await, ["[1, 2, 3]", "[2, 3]", "fallback of 2 after 1", "[3]"]);
+    assert_eq!(calls_across_a_restart(true).await, ["[1, 2, 3]", "[2]", "fallback of 2 after 1", "[3]"]);
 }
 
 #[tokio::test(start_paused = true)]

@@ -14,16 +14,16 @@ use crate::guarantees::leases::s;
 
 type Extra = fn(&Shop) -> Registration;
 
-fn version(pool: &MemoryPool, handlers: Vec<Registration>) -> OutboxBuilder<Memory> {
+pub(super) fn version(pool: &MemoryPool, handlers: Vec<Registration>) -> OutboxBuilder<Memory> {
     Outbox::builder(pool.clone()).handlers(handlers)
 }
 
-fn with_refunds(pool: &MemoryPool, shop: &Shop) -> OutboxBuilder<Memory> {
+pub(super) fn with_refunds(pool: &MemoryPool, shop: &Shop) -> OutboxBuilder<Memory> {
     version(pool, shop.charge_and_ship()).handler(shop.on::<Refunded>("refund"))
 }
 
 /// Starts the shop after another version has published this handler.
-async fn start_without(shop: &Shop, other: Registration) -> (MemoryPool, Outbox<Memory>, Running) {
+pub(super) async fn start_without(shop: &Shop, other: Registration) -> (MemoryPool, Outbox<Memory>, Running) {
     let pool = MemoryPool::new();
     version(&pool, vec![other]).build().await.unwrap().publish_handlers().await.unwrap();
     let (outbox, running) = start(version(&pool, shop.charge_and_ship())).await;
@@ -31,16 +31,16 @@ async fn start_without(shop: &Shop, other: Registration) -> (MemoryPool, Outbox<
 }
 
 /// An event of the missing handler comes before the charge of each order.
-async fn refund_place_and_pack(outbox: &Outbox<Memory>, orders: std::ops::Range<u32>) {
+pub(super) async fn refund_place_and_pack(outbox: &Outbox<Memory>, orders: std::ops::Range<u32>) {
     schedule(outbox, orders.clone().map(|id| Refunded { id })).await;
     place_and_pack(outbox, orders).await;
 }
 
-fn assert_calls(shop: &Shop, orders: std::ops::Range<u32>, expected: &[&str]) {
+pub(super) fn assert_calls(shop: &Shop, orders: std::ops::Range<u32>, expected: &[&str]) {
     orders.for_each(|id| assert_eq!(shop.handlers_of(&format!("order-{id}")), expected, "order {id}"));
 }
 
-async fn alarms(outbox: &Outbox<Memory>) -> Vec<&'static str> {
+pub(super) async fn alarms(outbox: &Outbox<Memory>) -> Vec<&'static str> {
     outbox.admin().overview().await.unwrap().alarms.iter().map(|alarm| alarm.kind.as_str()).collect()
 }
 
@@ -304,13 +304,6 @@ async fn only_the_records_of_a_dropped_type_wait_apart() {
     running.shutdown().await;
     let _next = start(version(&pool, wider())).await;
     sleep(s(20)).await;
-    let mut remedies = Vec::new();
-    for id in 1..201 {
-        let explained = outbox.admin().explain_key(&format!("order-{id}")).await.unwrap();
-        remedies.extend(explained.into_iter().filter_map(|of| of.remedy));
-    }
-    assert!(!remedies.is_empty() && remedies.iter().all(|it| it.contains("failed retry")), "{remedies:?}");
-    sleep(s(590)).await;
     assert_calls(&shop, 1..201, &["charge", "ship", "charge"]);
 }
 

@@ -1,5 +1,6 @@
 //! Handlers, groups and transactions: `docs/handlers.md`.
 
+mod absences;
 pub(crate) mod batches;
 pub(crate) mod declarations;
 mod default_group;

@@ -93,11 +93,13 @@ impl<T: Likened> World<'_, T> {
             Outcome::Resume => Change::Resume,
             Outcome::Release => Change::Release { records: 500 },
             Outcome::StopRelease { by } => Change::StopRelease { by: other(*by)? },
-            Outcome::Retry { later, stop, counted } => Change::Retry {
-                delay: if *later { HOUR } else { Duration::ZERO },
-                error: format!("refused {number}"),
+            Outcome::Retry { later, stop, counted } => Change::Delay {
+                delay: keylane::inner::Delay::retry(
+                    if *later { HOUR } else { Duration::ZERO },
+                    format!("refused {number}"),
+                    *counted,
+                ),
                 stop: *stop,
-                counted: *counted,
             },
             Outcome::Fail { block, counted } => Change::Fail {
                 error: format!("spent {number}"),
@@ -112,7 +114,11 @@ impl<T: Likened> World<'_, T> {
     /// Counts the failures, if all settlements were written.
     fn count_failures(&mut self, settlements: &[Settlement], applied: usize) {
         let counts = |change: &Change| {
-            matches!(change, Change::Retry { counted: true, .. } | Change::Fail { counted: true, .. })
+            matches!(
+                change,
+                Change::Delay { delay: keylane::inner::Delay { counted: true, .. }, .. }
+                    | Change::Fail { counted: true, .. }
+            )
         };
         let is_outcome = |settlement: &&Settlement| {
             let change = &settlement.change;

@@ -82,9 +82,11 @@ impl<T: Likened> World<'_, T> {
 fn end(number: usize, outcome: &Outcome) -> ClaimEnd {
     match outcome {
         Outcome::Complete | Outcome::CompleteAndResume | Outcome::Resume => ClaimEnd::Complete,
-        Outcome::Retry { later, counted, .. } => {
-            ClaimEnd::Retry { delay: lease(*later), error: format!("refused {number}"), counted: *counted }
-        }
+        Outcome::Retry { later, counted, .. } => ClaimEnd::Delay(keylane::inner::Delay::retry(
+            lease(*later),
+            format!("refused {number}"),
+            *counted,
+        )),
         Outcome::Fail { counted, .. } => {
             ClaimEnd::Fail { error: format!("spent {number}"), counted: *counted }
         }

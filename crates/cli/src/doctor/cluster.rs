@@ -82,6 +82,7 @@ pub(super) async fn check(admin: &Admin, config: &Config, rollout: Duration) -> 
 
 fn handlers(overview: &Overview, rollout: Duration) -> Vec<Finding> {
     let mut findings = Vec::from_iter(overview.unhandled.iter().map(|found| unhandled(found, overview)));
+    findings.extend(strangers(overview));
     let is_rollout = overview.workers.iter().any(|worker| worker.live && worker.instance.started < rollout);
     if !is_rollout {
         findings.extend(partial_types(overview));
@@ -93,6 +94,19 @@ fn handlers(overview: &Overview, rollout: Duration) -> Vec<Finding> {
     findings
 }
 
+/// Workers that share no handler are almost never in a rollout, and each blocks the keys of the other.
+fn strangers(overview: &Overview) -> Option<Finding> {
+    let reported = || overview.workers.iter().filter(|worker| worker.live && !worker.handlers.is_empty());
+    let mut pairs = reported().flat_map(|one| reported().map(move |other| (one, other)));
+    let (one, other) =
+        pairs.find(|(one, other)| one.handlers.iter().all(|id| !other.handlers.contains(id)))?;
+    Some(bad(
+        "handlers",
+        format!("the workers {} and {} share no handler", one.instance.name, other.instance.name),
+        "register the same handlers in all workers, or give each service its own outbox (table_prefix)",
+    ))
+}
+
 fn unhandled(found: &Unhandled, overview: &Overview) -> Finding {
     let id = &found.handler;
     let is_published = overview.handlers.iter().any(|of| of.id == *id && !of.record_types.is_empty());
@@ -100,7 +114,9 @@ fn unhandled(found: &Unhandled, overview: &Overview) -> Finding {
         (None, _) if is_published => format!("{id} is published, but no live worker has it"),
         (None, _) => format!("{id} has undelivered records, and no live worker has it"),
         (Some(name), None) => format!("{id} is published for {name}, but no live worker takes that type"),
-        (Some(name), Some(_)) => format!("{id} blocks keys with {name}, and no live worker takes that type"),
+        (Some(name), Some(_)) => {
+            format!("{id} has waiting records of {name}, and no live worker takes that type")
+        }
     };
     // A type that is no longer produced does no harm.
     if found.record_type.is_some() && found.blocked_for.is_none() {

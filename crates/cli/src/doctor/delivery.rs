@@ -51,6 +51,9 @@ fn finding(stall: &Stall) -> Finding {
         return bad(CHECK, stall_message(stall, None), remedy);
     }
     match stall.cause {
+        StallCause::Throttled => {
+            warn(CHECK, stall, "send fewer events to that account, or have its limit raised")
+        }
         StallCause::Blocked => {
             warn(CHECK, stall, "see `keylane failed list`, then retry, replace or discard")
         }

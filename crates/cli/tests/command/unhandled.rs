@@ -206,3 +206,18 @@ async fn completing_a_rename_warns_against_a_rollback() {
     said.has(0, "rename of mail to post").has(0, "do not roll back").has(0, "alias may stay");
     assert_eq!(said.out, "mail is retired\n");
 }
+
+#[tokio::test]
+async fn doctor_fails_for_workers_that_share_no_handler() {
+    let file = File::new("strangers");
+    let (url, shell) = (&file.url(), &shop(&file.url()).await);
+    sql(url, "DELETE FROM shop_record; DELETE FROM shop_lane").await;
+    deploy(url, r#""mail":{"record_types":["t"]}"#).await;
+    let peer = "CREATE TEMP TABLE peer AS SELECT * FROM shop_instance; \
+                UPDATE peer SET instance_id = '00000000-0000-7000-8000-000000000001', name = 'web-1'; \
+                INSERT INTO shop_instance SELECT * FROM peer";
+    sql(url, peer).await;
+    keylane(shell, "doctor").await.lacks("no handler");
+    sql(url, "UPDATE shop_instance SET report = replace(report, 'mail', 'book') WHERE name = 'web-1'").await;
+    keylane(shell, "doctor").await.has(1, "share no handler");
+}

@@ -50,7 +50,7 @@ impl Pump {
             partition.set_needs_evidence(message.offset(), keylane::inner::is_refutable(&error));
         }
         let delay = match step {
-            Step::Wait { delay } => {
+            Step::Wait { delay, .. } => {
                 self.stalls.wait(&lane.place, &message, Stall::Target, alarm);
                 self.log_wait(&message, &text);
                 return self.release(lane, vec![message], Some(delay));

@@ -1,7 +1,5 @@
 //! What becomes of a claim when its run has ended.
 
-use std::time::Duration;
-
 use tokio::time::Instant;
 
 use super::Claims;
@@ -10,12 +8,10 @@ use crate::{
         ERROR_PAUSE,
         outcome::{Outcome, Run},
     },
-    model::record::{Change, Record},
-    store::{ClaimEnd, NO_HANDLER},
+    model::record::{Change, Delay, Record, Wait},
+    rules::missing::SHORTEST_DELAY,
+    store::ClaimEnd,
 };
-
-/// The pause until a record without a handler in this build may be claimed again, by any instance.
-const UNKNOWN_PAUSE: Duration = Duration::from_secs(30);
 
 impl Claims {
     /// Adds the outcomes of a run.
@@ -42,9 +38,8 @@ impl Claims {
                 Outcome::Untried => self.waiting.put_back(run.entry.number, item),
                 Outcome::Aborted(error) => {
                     self.signals.push(error.signal());
-                    let error = error.chain();
-                    let (delay, counted) = (ERROR_PAUSE, false);
-                    self.change(&item.record, Change::Retry { delay, error, stop: false, counted }, now);
+                    let delay = Delay::retry(ERROR_PAUSE, error.chain(), false);
+                    self.change(&item.record, Change::Delay { delay, stop: false }, now);
                 }
             }
         }
@@ -52,13 +47,9 @@ impl Claims {
 
     fn change(&mut self, record: &Record, change: Change, now: Instant) {
         match change {
-            Change::Retry { delay, error, counted, .. } => {
-                self.wants.due_in(delay, now);
-                self.end(record, ClaimEnd::Retry { delay, error, counted });
-            }
-            Change::BackdatedRetry { delay, error, held_for, .. } => {
-                self.wants.due_in(delay, now);
-                self.end(record, ClaimEnd::BackdatedRetry { delay, error, held_for });
+            Change::Delay { delay, .. } => {
+                self.wants.due_in(delay.duration, now);
+                self.end(record, ClaimEnd::Delay(delay));
             }
             Change::Fail { error, counted, .. } => self.end(record, ClaimEnd::Fail { error, counted }),
             Change::Unroutable => self.wait_for_another_build(record),
@@ -70,6 +61,7 @@ impl Claims {
             }
             // Changes of lanes, of which claimed mode has none.
             Change::Resume
+            | Change::Recall
             | Change::Split { .. }
             | Change::Release { .. }
             | Change::StopRelease { .. }
@@ -78,7 +70,6 @@ impl Claims {
     }
 
     pub(super) fn wait_for_another_build(&mut self, record: &Record) {
-        let error = NO_HANDLER.to_owned();
-        self.end(record, ClaimEnd::Retry { delay: UNKNOWN_PAUSE, error, counted: false });
+        self.end(record, ClaimEnd::Delay(Delay::of(Wait::NoHandler, SHORTEST_DELAY)));
     }
 }

@@ -191,7 +191,10 @@ impl World {
                 assert_eq!(earlier, None, "record {id} of {key} is called before an earlier one");
                 let fails = failing & (1 << (id % 8)) != 0;
                 let change = if fails {
-                    Change::Retry { delay: Duration::ZERO, error: String::new(), stop: true, counted: true }
+                    Change::Delay {
+                        delay: crate::model::record::Delay::retry(Duration::ZERO, String::new(), true),
+                        stop: true,
+                    }
                 } else {
                     self.delivered.insert(id);
                     if item.stops_lane { Change::CompleteAndResume } else { Change::Complete }
@@ -223,7 +226,7 @@ impl World {
                     self.resume(key, *id);
                     settled.applied += 1;
                 }
-                (Change::Retry { .. }, Some(key)) => {
+                (Change::Delay { .. }, Some(key)) => {
                     self.rows.insert(*id, (key, Status::Delayed, failures + 1));
                     self.stops.insert(key, *id);
                     settled.applied += 1;

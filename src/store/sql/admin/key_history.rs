@@ -7,8 +7,7 @@ use crate::{
     model::record::{Status, Undelivered},
     partition::Partition,
     store::{
-        HistoryRecord, KeyHistoryStore, KeySearch, RecordOutcome, StoreError,
-        key_history::real_error,
+        HistoryRecord, KeyHistoryStore, KeySearch, RecordOutcome, StoreError, error_in,
         sql::{
             SqlStore,
             dialect::Family,
@@ -21,7 +20,7 @@ use crate::{
             script::HISTORY_VERSION,
             statements::{fill, safe},
         },
-        stage::stage,
+        stage::{stage, wait_of},
     },
 };
 
@@ -78,7 +77,8 @@ impl<D: Driver> KeyHistoryStore for SqlStore<D> {
 fn of_any_status(row: &Row) -> Option<HistoryRecord> {
     let (status, is_claimed) = (Status::from_code(row.int(9))?, row.optional_text(11).is_some());
     let due_in = (row.int(10) < 0).then(|| micros(row.int(10).saturating_neg()));
-    let stage = stage(status, is_claimed, row.optional_text(5).as_deref(), due_in.is_none());
+    let wait = wait_of(status, is_claimed, row.optional_text(5).as_deref());
+    let stage = stage(status, is_claimed, wait, due_in.is_none());
     let record = record(row, RecordOutcome::of(stage, mark(row)))?;
     Some(HistoryRecord { due_in: due_in.filter(|_| !is_claimed), ..record })
 }
@@ -95,7 +95,7 @@ fn record(row: &Row, outcome: RecordOutcome) -> Option<HistoryRecord> {
         record_type: row.text(3),
         outcome,
         attempts: u32::try_from(row.int(4)).unwrap_or(u32::MAX),
-        last_error: real_error(row.optional_text(5)),
+        last_error: error_in(row.optional_text(5)),
         age: micros(row.int(6)),
         finished: row.optional_int(7).map(micros),
         due_in: None,

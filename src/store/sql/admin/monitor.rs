@@ -1,10 +1,6 @@
 //! Bounded reads for operators and monitoring, pauses, and replays.
 
-use std::{
-    collections::{BTreeMap, BTreeSet},
-    sync::Arc,
-    time::Duration,
-};
+use std::{collections::BTreeSet, sync::Arc, time::Duration};
 
 use async_trait::async_trait;
 use sqlx::AssertSqlSafe;
@@ -17,7 +13,7 @@ use crate::{
         name::Name,
         record::{Lane, RecordId, Status},
     },
-    partition::{Partition, PartitionSet},
+    partition::Partition,
     store::{
         FailedRecord, FailureSummary, History, Instance, Mode, MonitorStore, NewInstance, RecordState,
         Reported, StoreError,
@@ -31,29 +27,18 @@ use crate::{
                 Kind::{self, Int, Text},
                 Row,
             },
-            records::numbers,
             statements::{fill, list, safe},
         },
-        stage::stage,
+        stage::{stage, wait_of},
     },
-    telemetry::backlog::{Census, Count, Stage},
+    telemetry::backlog::Census,
 };
 
 /// The columns of a summary, followed by those of a state.
 const STATE: &[Kind] = &[Int, Int, Text, Text, Text, Int, Text, Int, Int, Int, Text, Int, Int];
 /// The columns of a state with the time since the record was created, and since it last began to wait.
 const AGE: usize = 7;
-const WAITING_FOR: usize = 12;
-
-/// The index ranges of a census, each with the stages whose counts are lower bounds if it is cut off.
-const RANGES: [(&str, &[Stage]); 6] = [
-    ("pending", &[Stage::Pending]),
-    ("failed", &[Stage::Failed]),
-    ("held", &[Stage::Held]),
-    ("due", &[Stage::Pending, Stage::Retrying, Stage::Held]),
-    ("soon", &[Stage::Pending, Stage::Scheduled, Stage::Retrying, Stage::Claimed, Stage::Held]),
-    ("later", &[Stage::Pending, Stage::Scheduled, Stage::Retrying]),
-];
+pub(super) const WAITING_FOR: usize = 12;
 
 #[async_trait]
 impl<D: Driver> MonitorStore for SqlStore<D> {
@@ -81,50 +66,7 @@ impl<D: Driver> MonitorStore for SqlStore<D> {
     }
 
     async fn census(&self, cap: u64) -> Result<Census, StoreError> {
-        let tokens = [("{partitions}", numbers(PartitionSet::ALL)), ("{limit}", cap.to_string())];
-        let rows = self
-            .by_index("census", fill(&self.sql.census, &tokens), &[Text, Text, Int, Int, Text, Int, Int, Int])
-            .await?;
-        let read = |range: &str| {
-            let value = rows.iter().filter(|row| row.text(4) == range).map(|row| row.int(2) as u64).sum();
-            Count { value, capped: value >= cap }
-        };
-        let blocked_keys = Count { capped: read("lanes").capped, ..read("blocked") };
-        let mut census = Census { dead_letters: read("dead"), blocked_keys, ..Census::default() };
-        for row in &rows {
-            census.exhausted += row.int(7) as u64;
-            if matches!((&*row.text(0), &*row.text(4)), ("unroutable", _) | ("held", "due" | "soon")) {
-                census.oldest_unroutable = census.oldest_unroutable.max(Some(micros(row.int(5))));
-            }
-            if row.text(0) == "throttled" {
-                census.add_throttled(&row.text(1).into(), row.int(2) as u64);
-            }
-            let Some(stage) = Stage::ALL.into_iter().find(|stage| stage.as_str() == row.text(0)) else {
-                continue;
-            };
-            let ready_for = match &*row.text(4) {
-                "pending" | "due" => Some(micros(row.int(3))),
-                // These wait for their turn, and have been ready all along.
-                "soon" if stage == Stage::Pending => Some(micros(row.int(5))),
-                _ => None,
-            };
-            census.add(&row.text(1).into(), stage, row.int(2) as u64, ready_for);
-        }
-        for (range, stages) in RANGES {
-            stages.iter().for_each(|stage| census.total.of(*stage).capped |= read(range).capped);
-        }
-        if ["due", "soon", "later"].iter().any(|range| read(range).capped) {
-            self.add_hidden_retries(&mut census, cap).await?;
-        }
-        if read("pending").value > 0 {
-            let heads = self.by_index("census", safe(&self.sql.heads), &[Int]).await?;
-            let ids = Vec::from_iter(heads.iter().filter_map(|row| row.optional_int(0)));
-            for head in self.read_states(&ids, WAITING_FOR).await? {
-                census.add_head(&head.summary.lane, head.summary.age);
-            }
-        }
-        self.add_undelivered(&mut census, &rows, cap).await?;
-        Ok(census)
+        self.take_census(cap).await
     }
 
     async fn front(
@@ -229,64 +171,28 @@ impl<D: Driver> MonitorStore for SqlStore<D> {
 
 impl<D: Driver> SqlStore<D> {
     /// `age` is the column that becomes the age of each summary.
-    async fn read_states(&self, ids: &[RecordId], age: usize) -> Result<Vec<RecordState>, StoreError> {
+    pub(super) async fn read_states(
+        &self,
+        ids: &[RecordId],
+        age: usize,
+    ) -> Result<Vec<RecordState>, StoreError> {
         let sql = fill(&self.sql.record_states, &[("{ids}", list(ids.iter().copied()))]);
         let rows = self.by_index("record states", sql, STATE).await?;
         let states = rows.iter().filter_map(|row| {
             let (status, claimed) = (Status::from_code(row.int(8))?, row.optional_text(10).is_some());
             let due_in = (row.int(9) < 0).then(|| micros(row.int(9).saturating_neg()));
+            let wait = wait_of(status, claimed, row.optional_text(6).as_deref());
             Some(RecordState {
+                wait,
                 summary: FailureSummary { age: micros(row.int(age)), ..summary(row)? },
                 status,
-                stage: stage(status, claimed, row.optional_text(6).as_deref(), due_in.is_none()),
+                stage: stage(status, claimed, wait, due_in.is_none()),
                 due_in,
                 claimed,
                 stopped_by: row.optional_int(11),
             })
         });
         Ok(states.collect())
-    }
-
-    /// Delayed events have filled a range of the census. The retries behind them are counted by the lanes that they stop.
-    async fn add_hidden_retries(&self, census: &mut Census, cap: u64) -> Result<(), StoreError> {
-        let sql = fill(&self.sql.retrying_stops, &[("{limit}", cap.to_string())]);
-        let rows = self.by_index("census", sql, &[Text, Int, Int]).await?;
-        for row in &rows {
-            let handler = Name::from(row.text(0));
-            let hidden = (row.int(1) as u64).saturating_sub(census.of_handler(&handler).retrying.value);
-            census.add(&handler, Stage::Retrying, hidden, None);
-        }
-        census.exhausted = census.exhausted.max(rows.iter().map(|row| row.int(2) as u64).sum());
-        Ok(())
-    }
-
-    /// Reads the few records per handler that have waited longest. `counted` are the rows of the census.
-    async fn add_undelivered(
-        &self,
-        census: &mut Census,
-        counted: &[Row],
-        cap: u64,
-    ) -> Result<(), StoreError> {
-        let retried = counted.iter().filter(|row| row.text(0) != Stage::Held.as_str());
-        let mut ids = Vec::from_iter(retried.filter_map(|row| row.optional_int(6)));
-        if ids.is_empty() && census.total.held.value == 0 {
-            return Ok(());
-        }
-        let held = counted.iter().filter(|row| row.text(4) == "held");
-        let held = BTreeMap::from_iter(held.map(|row| (row.text(1), micros(row.int(5)))));
-        let tokens = [("{ids}", list(ids.iter().copied())), ("{limit}", cap.to_string())];
-        let lanes =
-            self.by_index("census", fill(&self.sql.stalled_lanes, &tokens), &[Text, Int, Int]).await?;
-        ids.extend(lanes.iter().map(|lane| lane.int(1)));
-        for state in self.read_states(&ids, WAITING_FOR).await? {
-            census.add_undelivered(state.stall_without_lane());
-            for lane in lanes.iter().filter(|lane| lane.int(1) == state.summary.id) {
-                census.add_undelivered(
-                    state.stall_of_lane(micros(lane.int(2)), held.get(&lane.text(0)).copied()),
-                );
-            }
-        }
-        Ok(())
     }
 
     /// Reads on the fetch connection, whose plans use indexes whatever the statistics say.

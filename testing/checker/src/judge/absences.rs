@@ -17,10 +17,13 @@ pub(super) struct Absences {
 }
 
 impl Absences {
-    /// The handlers whose absence this process can have seen for long enough.
+    /// The handlers whose absence this process, or a peer that it can have learned it from, can have seen for long enough.
     fn seen_by(&self, process: &str, now: u64) -> impl Iterator<Item = &String> {
-        let lacks = self.lacks.get(process).filter(|(_, since)| since + ABSENCE <= now);
-        lacks.into_iter().flat_map(|(handlers, _)| handlers).filter(move |handler| {
+        let lacks = self.lacks.get(process).into_iter().flat_map(|(handlers, _)| handlers);
+        let watched = move |handler: &&String| {
+            self.lacks.values().any(|(lacks, since)| lacks.contains(*handler) && since + ABSENCE <= now)
+        };
+        lacks.filter(watched).filter(move |handler| {
             let mut recent = self.alive_at.iter().filter(|(_, at)| **at + ABSENCE > now);
             recent.all(|(other, _)| self.lacks.get(other).is_some_and(|(lacks, _)| lacks.contains(*handler)))
         })

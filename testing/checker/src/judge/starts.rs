@@ -22,7 +22,7 @@ impl Judge {
         line: &Line,
     ) -> Result<(), Violation> {
         let Some(record) = self.records.get(id) else { return Ok(()) };
-        let passed = self.judge_order(record, call, called.generation, line)?;
+        let passed = self.judge_order(record, call, called, line)?;
         self.judge_repeat(record, called, line)?;
         if kind != CallKind::Fallback && record.generation == called.generation {
             self.judge_rerun(record, line)?;
@@ -43,6 +43,7 @@ impl Judge {
             self.count(Invariant::Replays);
         }
         self.count(Invariant::Attempts);
+        self.count(Invariant::Place);
         for id in passed {
             if let Some(passed) = self.records.get_mut(id) {
                 passed.overtaken = Some(Arc::clone(line));
@@ -85,9 +86,10 @@ impl Judge {
         &self,
         record: &Record,
         call: u64,
-        generation: i64,
+        called: &Called,
         line: &Line,
     ) -> Result<Vec<i64>, Violation> {
+        let generation = called.generation;
         if record.status == Status::Failed && !record.exempt {
             let text = format!("record {} has failed for good and is called again", record.number());
             return Err(violation(Invariant::StopOnFailure, text, [record.changed.as_ref(), Some(line)]));
@@ -102,6 +104,7 @@ impl Judge {
             // A record need not wait for an older one that is due after it, but two records never run at the same time.
             let may_be_due_later = first.later && !self.writers.is_due_first(&first.event, &record.event);
             if may_be_due_later && !self.is_under_way(first, generation) {
+                self.judge_place(first, called, line)?;
                 continue;
             }
             // That one came due later, and its failure has rolled back their shared transaction, which is repeated in parts.
@@ -143,6 +146,25 @@ impl Judge {
             return Err(violation(invariant, text, shown));
         }
         Ok(passed)
+    }
+
+    /// Judges a call that passes a delayed record whose failure is not stored.
+    fn judge_place(&self, first: &Record, called: &Called, line: &Line) -> Result<(), Violation> {
+        let began = first.began.as_ref().map_or(0, |began| began.event.at);
+        // A failed transaction may be repeated in parts before anything is stored.
+        let owes_stop = first.state == State::Failed
+            && self.has_rows()
+            && self.expect.repeats != crate::Repeats::Any
+            && !self.expect.shared_transactions.contains(self.names.text(first.handler))
+            && !self.passes_failed.contains(&first.handler);
+        if !owes_stop || self.may_be_lost(first, called) || self.has_lapsed(first.instance, began) {
+            return Ok(());
+        }
+        let text = format!(
+            "record {} has failed, and is passed because its owner has stored no stop",
+            first.number()
+        );
+        Err(violation(Invariant::Place, text, first.lines().into_iter().chain([Some(line)])))
     }
 
     /// The unfinished records of the lane that this one may have to wait for, in id order.

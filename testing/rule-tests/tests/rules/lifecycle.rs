@@ -4,9 +4,9 @@ use std::time::Duration;
 
 use keylane::{
     OnFailure,
-    inner::Change,
+    inner::{Change, Delay, Wait},
     rules::lifecycle::{
-        LaneRules, RetryState, Step, Verdict, after_failure, after_fallback, change, lane_goes_on,
+        LaneRules, LastResort, RetryState, Step, Verdict, after_failure, after_fallback, change, lane_goes_on,
     },
 };
 use proptest::{option, prelude::*};
@@ -17,7 +17,8 @@ fn step() -> impl Strategy<Value = Step> {
     prop_oneof![
         Just(Step::Complete),
         super::millis(0..=1000).prop_map(|delay| Step::Retry { delay }),
-        super::millis(0..=1000).prop_map(|delay| Step::Wait { delay }),
+        super::millis(0..=1000).prop_map(|delay| Step::SlowRetry { delay }),
+        (super::millis(0..=1000), any::<bool>()).prop_map(|(delay, is_slow)| Step::Wait { delay, is_slow }),
         Just(Step::Leave),
         Just(Step::Fallback),
         any::<bool>().prop_map(|counted| Step::Fail { counted }),
@@ -47,11 +48,12 @@ proptest! {
         fault in fault(), verdict in verdict(), failures in 1..30_u32, policy in policy(), has_fallback: bool,
         jitter_sample in 0.0..1.0_f64, waited in super::millis(0..=100_000_000),
     ) {
-        let step = after_failure(fault, verdict, RetryState { failures, waited }, &policy, has_fallback, jitter_sample);
+        let last_resort = if has_fallback { LastResort::Fallback } else { LastResort::Fail };
+        let step = after_failure(fault, verdict, RetryState { failures, waited }, &policy, last_resort, jitter_sample);
         let last = if has_fallback { Step::Fallback } else { Step::Fail { counted: !fault.expired } };
         if let Verdict::Waits(wanted) = verdict {
             let delay = wanted.min(policy.max_delay).max(Duration::from_millis(100));
-            prop_assert_eq!(step, Step::Wait { delay }, "never a hot loop");
+            prop_assert_eq!(step, Step::Wait { delay, is_slow: false }, "never a hot loop");
         } else if fault.expired {
             prop_assert_eq!(step, last);
         } else if policy.leaves(fault) {
@@ -76,7 +78,7 @@ proptest! {
     ) {
         let expected = match (fault, fault.and_then(|fault| policy.wait(fault, waited))) {
             (None, _) => Step::Complete,
-            (Some(_), Some(delay)) => Step::Wait { delay },
+            (Some(_), Some(delay)) => Step::Wait { delay, is_slow: false },
             (Some(_), None) => Step::Fail { counted },
         };
         prop_assert_eq!(after_fallback(fault, waited, &policy, counted), expected);
@@ -88,9 +90,11 @@ proptest! {
         let expected = match step {
             Step::Complete if stopped_lane => Some(Change::CompleteAndResume),
             Step::Complete => Some(Change::Complete),
-            Step::Retry { delay } | Step::Wait { delay } => {
-                let counted = matches!(step, Step::Retry { .. });
-                Some(Change::Retry { delay, error, stop: rules.stop_on_first_failure, counted })
+            Step::Retry { delay } | Step::SlowRetry { delay } | Step::Wait { delay, .. } => {
+                let is_slow = matches!(step, Step::SlowRetry { .. } | Step::Wait { is_slow: true, .. });
+                let retry = Delay::retry(delay, error, !matches!(step, Step::Wait { .. }));
+                let wait = Some(if is_slow { Wait::SlowRetry } else { Wait::Retry });
+                Some(Change::Delay { delay: Delay { wait, ..retry }, stop: rules.stop_on_first_failure })
             }
             Step::Fail { counted } => Some(Change::Fail { error, lane: rules.on_failure, counted }),
             Step::Leave => Some(Change::Unroutable),
@@ -106,7 +110,7 @@ proptest! {
         if let Some(change) = change(step, stopped_lane, rules, "") {
             let allowed = match step {
                 Step::Complete => true,
-                Step::Retry { .. } | Step::Wait { .. } => !rules.stop_on_first_failure,
+                Step::Retry { .. } | Step::SlowRetry { .. } | Step::Wait { .. } => !rules.stop_on_first_failure,
                 Step::Fail { .. } => rules.on_failure == OnFailure::Continue,
                 Step::Leave | Step::Fallback => false,
             };

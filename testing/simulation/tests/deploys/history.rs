@@ -94,8 +94,8 @@ impl History {
             for (at, (first, (place, _))) in events.iter().enumerate() {
                 for (second, (_, time)) in events[at..].iter().filter(|(_, (other, _))| other < place) {
                     let is_apart = |of: &Event| self.was_apart(of.record_type, events[0].0.scheduled, *time);
-                    // A handler's own records keep their order, except for those of a type that it has dropped.
-                    let is_own = first.record_type == second.record_type && first.record_type != "amend";
+                    // A handler's own records keep their order, also those of a type that it has dropped.
+                    let is_own = first.record_type == second.record_type;
                     if is_own || !(is_apart(first) || is_apart(second)) {
                         return Err(format!("{second:?} has overtaken {first:?}"));
                     }

@@ -5,7 +5,7 @@ SELECT r.id, d.dedup_key, CAST(r.created_at AS CHAR) FROM (
     SELECT id, dedup_key, created_at, attempts = 0 AND last_error IS NULL AND lock_owner IS NULL AS is_untried,
            min(next_attempt_at) OVER (PARTITION BY event_id) AS due_at
     FROM {outbox}record FORCE INDEX ({index}record_pending)
-    WHERE partition_no = $1 AND status = 4 AND record_key = $2 AND {named} = $3
+    WHERE partition_no = $1 AND status = 4 AND record_key = $2 AND {named}
 ) r
 LEFT JOIN {outbox}dedup d FORCE INDEX (PRIMARY) ON d.dedup_key = r.dedup_key AND d.created_at <= r.created_at
 WHERE r.is_untried AND r.due_at > {now}

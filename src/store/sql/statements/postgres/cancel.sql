@@ -3,12 +3,12 @@
 -- so that they stay visible.
 WITH found AS MATERIALIZED (
     SELECT id, event_id FROM {outbox}record
-    WHERE partition_no = $1 AND record_key = $2 AND {named} = $3 AND status = 4 AND attempts = 0 AND last_error IS NULL
+    WHERE partition_no = $1 AND record_key = $2 AND {named} AND status = 4 AND attempts = 0 AND last_error IS NULL
       AND lock_owner IS NULL AND next_attempt_at > clock_timestamp()
     FOR UPDATE{extra}
 ), due AS MATERIALIZED (
     SELECT event_id FROM {outbox}record
-    WHERE partition_no = $1 AND record_key = $2 AND {named} = $3 AND status = 4
+    WHERE partition_no = $1 AND record_key = $2 AND {named} AND status = 4
       AND next_attempt_at <= (SELECT clock_timestamp() FROM found HAVING count(*) > 0)
 ), cancelled AS (
     DELETE FROM {outbox}record r USING found

@@ -4,7 +4,7 @@ WITH fence AS (
     UPDATE {outbox}fence SET counter = counter + 1
     WHERE instance_id = $1 AND slot = $2 AND counter = $3 AND {server} = $4 RETURNING slot
 ), done AS (
-    DELETE FROM {outbox}record r USING fence WHERE r.id = ANY ($5)
+    DELETE FROM {outbox}record r USING fence{picked}
       AND r.attempts = $6 AND r.status IN (0, 4)
       AND ($7::uuid[] IS NULL OR r.event_id IN (SELECT unnest($7)))
     RETURNING 1

@@ -9,8 +9,8 @@ WITH fence AS (
     RETURNING *
 ), archived AS (
     INSERT INTO {outbox}archive
-           (id, created_at, event_id, attempts, partition_no, record_key, handler, record_type, content_type, payload, headers)
-    SELECT id, created_at, event_id, attempts, partition_no, record_key, handler, record_type, content_type, payload, headers
+           (id, created_at, event_id, attempts, partition_no, record_key, handler, record_type, content_type, payload, headers{error_column})
+    SELECT id, created_at, event_id, attempts, partition_no, record_key, handler, record_type, content_type, payload, headers{error_column}
     FROM done
 )
 SELECT (SELECT count(*) FROM fence), (SELECT count(*) FROM done),

@@ -27,9 +27,9 @@ UNION ALL SELECT stage, handler, count(*), 0, 'soon', {age:min(created_at)},
     WHERE partition_no IN ({partitions}) AND status = 4 AND next_attempt_at > {now} AND next_attempt_at <= {later:600000000}
     LIMIT {limit}
 ) r GROUP BY stage, handler
-UNION ALL SELECT stage, handler, count(*), 0, 'later', 0,
+UNION ALL SELECT stage, handler, count(*), 0, 'later', {age:min(created_at)},
                  min(CASE WHEN last_error NOT IN ({deferred}) THEN id END), count(CASE WHEN {exhausted} THEN 1 END) FROM (
-    SELECT id, handler, last_error, CASE WHEN {throttled} THEN 'throttled' ELSE {stage:FALSE} END AS stage
+    SELECT id, handler, last_error, coalesce(waiting_since, created_at) AS created_at, CASE WHEN {throttled} THEN 'throttled' ELSE {stage:FALSE} END AS stage
     FROM {outbox}record INDEXED BY {index}record_delayed
     WHERE partition_no IN ({partitions}) AND status = 4 AND next_attempt_at > {later:600000000}
     LIMIT {limit}
