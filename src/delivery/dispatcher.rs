@@ -142,7 +142,7 @@ impl Dispatcher {
                 Shares::new(registry.entries(), config.memory()).with_rates(reservations.rates()),
                 registry.groups.clone(),
             )
-            .with_room_for_deferred(config.max_in_flight)
+            .with_room_for_unwritable(config.max_in_flight)
             .with_tenants(TenantSeparator::new(config.tenant_separator.as_deref())),
             executor: Executor::new(executor),
             queue: SettleQueue::default(),
@@ -316,25 +316,25 @@ impl Dispatcher {
         self.outside.context.settle_ends();
         self.planner.settle_ends(settled.number);
         let end = self.queue.end(batch, &written.unwritten, Instant::now());
-        for lane in end.deferred {
-            self.lanes.defer(lane, self.queue.deferred_writes(lane));
+        for lane in end.unwritable {
+            self.lanes.mark_unwritable(lane, self.queue.writes_of(lane));
         }
         for lane in end.resumed {
-            self.lanes.end_deferral(lane);
+            self.lanes.mark_writable(lane);
         }
         self.lanes.settled(&end.stored, &settled);
         self.outside.context.status().set_refused(self.queue.has_refused());
         self.apply_effects();
     }
 
-    /// Leaves deferred writes to the next owners of their partitions.
+    /// Leaves unwritable writes to the next owners of their partitions.
     fn give_up_writes(&mut self) {
         let given_up = self.queue.give_up(self.outside.call_timeout, |lane| self.lanes.is_running(lane));
         if given_up.is_empty() {
             return;
         }
         for (lane, writes) in given_up {
-            self.lanes.give_up_deferred(lane, writes);
+            self.lanes.give_up_unwritable(lane, writes);
         }
         self.outside.context.status().set_refused(self.queue.has_refused());
         self.apply_effects();

@@ -1,7 +1,6 @@
 //! The lanes: the records in memory by key and handler, and what keeps each lane in order.
 
 mod admission;
-mod deferral;
 mod effects;
 mod fetches;
 mod intake;
@@ -23,6 +22,7 @@ mod stop;
 mod suspects;
 mod table;
 mod turns;
+mod unwritable;
 
 use std::time::Duration;
 
@@ -191,7 +191,7 @@ impl Lanes {
         let table = &self.table;
         let has_few = |lane: &Lane, most| {
             let state = table.of(lane).and_then(|lane| table.get(lane));
-            state.is_none_or(|state| state.queue.len() <= most && state.holds == 0 && !state.is_deferred)
+            state.is_none_or(|state| state.queue.len() <= most && state.holds == 0 && !state.is_unwritable)
         };
         for (lane, record, records) in self.releases.due(pause, now, has_few) {
             let lane = self.table.of_or_insert(&lane);

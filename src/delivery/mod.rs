@@ -35,7 +35,7 @@
 //! | stale | the rows of a lane that has changed since their fetch began. They are dropped |
 //! | missed | a record that was fetched but not admitted, or was requeued. The next fetch starts at its partition's head |
 //! | hot | a partition or handler that fills more than its share of memory. It is fetched by itself |
-//! | deferred | a write that the database rejects, or whose row is locked. Its lane waits |
+//! | unwritable | a lane with a write that the database rejects, or whose row is locked. It starts no call |
 //! | lost | a record whose call has an unknown end. It is fetched again |
 
 use std::time::Duration;

@@ -79,7 +79,7 @@ impl Dispatcher {
 /// Whether a handler that is being called has use for a record of this lane.
 fn need_of(stored: &Lane, entry: &Entry, lanes: &Lanes, load: &LaneLoad) -> Need {
     let would_wait = match load.saturated.contains(&entry.number) {
-        true => !lanes.tenants().is_set() || lanes.is_deferred(stored),
+        true => !lanes.tenants().is_set() || lanes.is_unwritable(stored),
         false => lanes.has_enough(stored, load),
     };
     if would_wait {

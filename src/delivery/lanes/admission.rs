@@ -13,7 +13,7 @@ pub(super) enum Admission {
     Misplaced { belongs: Partition },
     /// Hold the record behind `behind`, which stops its lane.
     Hold { behind: RecordId },
-    /// Keep the record in the queue of its deferred lane, so that fetches skip it.
+    /// Keep the record in the queue of its unwritable lane, so that fetches skip it.
     Wait,
     /// Queue the record. `stops_lane`: the record has stopped its lane, and its next attempt has come.
     Queue { stops_lane: bool },
@@ -30,7 +30,7 @@ pub(super) fn admission(
     if state.is_some_and(|state| state.recalls > 0) {
         return Admission::Miss;
     }
-    if !stale && state.is_some_and(|state| state.is_deferred) {
+    if !stale && state.is_some_and(|state| state.is_unwritable) {
         return Admission::Wait;
     }
     let would_overtake = release.is_none() && state.is_some_and(LaneState::would_overtake);

@@ -102,7 +102,7 @@ impl Lanes {
         match (admitted, entry) {
             (Admission::Miss, _) => {}
             (Admission::Wait, _) => {
-                self.memory.defer(id);
+                self.memory.mark_unwritable(id);
                 let Some(entry) = entry else { return self.queue_unroutable(lane, record, permit) };
                 let (handler, tracking) = (entry.number, CrashTracking::Usual);
                 let item = Item {
@@ -169,7 +169,7 @@ impl Lanes {
     pub(super) fn stop_unroutable_lanes(&mut self) {
         while let Some(lane) = self.ready.unroutable.pop() {
             let Some(state) = self.table.get_mut(lane) else { continue };
-            if !state.running && !state.is_deferred && state.other_handler() == Some(NO_HANDLER) {
+            if !state.running && !state.is_unwritable && state.other_handler() == Some(NO_HANDLER) {
                 let Item { record, permit, .. } = state.queue.remove(0);
                 self.stop_as_unroutable(lane, &record, permit);
             }

@@ -45,7 +45,7 @@ pub(super) struct LaneState {
     /// Those that make a record of a returned type pending. A record admitted meanwhile could overtake that.
     pub(super) recalls: u32,
     /// Whether one of the writes is refused or locked. Meanwhile no record of the lane runs.
-    pub(super) is_deferred: bool,
+    pub(super) is_unwritable: bool,
 }
 
 /// The handler and the size of a run, its first record, and when that was fetched.
@@ -73,7 +73,7 @@ impl LaneState {
             writes: 0,
             holds: 0,
             recalls: 0,
-            is_deferred: false,
+            is_unwritable: false,
         }
     }
 
@@ -121,16 +121,16 @@ impl LaneState {
     pub(super) fn becomes_ready(&mut self, turns: &TenantTurns) -> bool {
         let Some(head) = self.queue.first() else { return false };
         let has_turn = head.tracking != CrashTracking::Alone || turns.is_of(head.record.delivery.id);
-        let written = !self.is_deferred && !self.waits_for_writes();
+        let written = !self.is_unwritable && !self.waits_for_writes();
         let may_run = (self.stop.is_none() || head.stops_lane) && has_turn && written;
         let becomes = !self.running && !self.ready && may_run;
         self.ready |= becomes;
         becomes
     }
 
-    /// Whether a lane that has become ready must wait after all: for a deferred write, or for a handover.
+    /// Whether a lane that has become ready must wait after all: for an unwritable write, or for a handover.
     pub(super) fn must_wait(&self) -> bool {
-        self.is_deferred || self.queue.first().is_some_and(|item| item.permit.is_barred())
+        self.is_unwritable || self.queue.first().is_some_and(|item| item.permit.is_barred())
     }
 
     /// Begins a run. Returns its records, at most `most`, all of one handler.

@@ -85,7 +85,7 @@ impl Lanes {
             if has_ended && !self.names.is_foreign(listed) {
                 let lane = self.table.of_or_insert(&name);
                 // Each list would add another write to those that wait.
-                if self.table.get(lane).is_some_and(|state| !state.is_deferred) {
+                if self.table.get(lane).is_some_and(|state| !state.is_unwritable) {
                     self.write_lane(lane, *record, Change::Resume);
                 }
             }

@@ -30,7 +30,7 @@ impl Lanes {
         for (_, state) in self.table.iter() {
             let oldest =
                 state.run().map(|run| run.fetched_at).or(state.queue.first().map(|item| item.fetched_at));
-            if state.is_deferred {
+            if state.is_unwritable {
                 // A pause empties its queue, but its backlog still hides the other keys of its partition.
                 slow += records(state).max(1);
             } else if oldest.is_some_and(|fetched_at| fetched_at + SLOW <= now) {
@@ -63,8 +63,8 @@ impl Lanes {
         quotas
     }
 
-    pub(crate) fn is_deferred(&self, stored: &Lane) -> bool {
-        self.state_of(stored).is_some_and(|state| state.is_deferred)
+    pub(crate) fn is_unwritable(&self, stored: &Lane) -> bool {
+        self.state_of(stored).is_some_and(|state| state.is_unwritable)
     }
 
     fn state_of(&self, stored: &Lane) -> Option<&LaneState> {
@@ -76,7 +76,7 @@ impl Lanes {
         self.state_of(stored).is_some_and(|state| {
             let is_saturated =
                 state.entry.as_ref().is_some_and(|entry| load.saturated.contains(&entry.number));
-            state.is_deferred || records(state) >= if is_saturated { 1 } else { ENOUGH }
+            state.is_unwritable || records(state) >= if is_saturated { 1 } else { ENOUGH }
         })
     }
 }

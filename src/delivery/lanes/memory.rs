@@ -34,7 +34,7 @@ struct Known {
     handler: Option<u32>,
     /// The partition of the record. Never changes.
     partition: Partition,
-    is_deferred: bool,
+    is_unwritable: bool,
     is_aside: bool,
 }
 
@@ -87,7 +87,7 @@ impl Memory {
             bytes,
             handler: handler.map(|number| number as u32),
             partition,
-            is_deferred: false,
+            is_unwritable: false,
             is_aside: false,
         };
         if let Some(before) = self.known.insert(id, known) {
@@ -95,18 +95,18 @@ impl Memory {
         }
     }
 
-    /// Whether the record is in memory, and its lane is not deferred.
+    /// Whether the record is in memory, and its lane is not unwritable.
     pub(super) fn is_active(&self, id: RecordId) -> bool {
-        self.known.get(&id).is_some_and(|known| !known.is_deferred)
+        self.known.get(&id).is_some_and(|known| !known.is_unwritable)
     }
 
-    pub(super) fn defer(&mut self, id: RecordId) {
-        self.known.entry(id).and_modify(|known| known.is_deferred = true);
+    pub(super) fn mark_unwritable(&mut self, id: RecordId) {
+        self.known.entry(id).and_modify(|known| known.is_unwritable = true);
     }
 
-    /// Only the deferred outcome of the record is left. Fetches still skip it.
+    /// Only the unwritable outcome of the record is left. Fetches still skip it.
     pub(super) fn set_aside(&mut self, id: RecordId) {
-        self.defer(id);
+        self.mark_unwritable(id);
         if self.aside < self.room_aside
             && let Some(known) = self.known.remove(&id)
         {

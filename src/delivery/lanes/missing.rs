@@ -73,7 +73,7 @@ impl Lanes {
         match lane.zip(state) {
             // A hold in flight can be rejected.
             _ if admitted == Admission::Miss
-                || state.is_some_and(|state| state.holds > 0 || state.is_deferred) =>
+                || state.is_some_and(|state| state.holds > 0 || state.is_unwritable) =>
             {
                 self.effects.missed.insert(partition);
             }

@@ -106,7 +106,7 @@ impl Lanes {
             None if untried.is_empty() && !lost => {}
             None => {
                 let given_up = lost
-                    || state.is_deferred
+                    || state.is_unwritable
                     || untried.iter().any(|item| !item.permit.is_current() || item.permit.is_discarded());
                 state.queue.splice(..0, untried);
                 if given_up {
@@ -159,7 +159,7 @@ impl Lanes {
             state.writes += 1;
             state.recalls += u32::from(write.settlement.change == Change::Recall);
             state.holds += u32::from(matches!(write.settlement.change, Change::Hold { .. }));
-            if state.is_deferred {
+            if state.is_unwritable {
                 self.set_aside(&write);
             }
         }

@@ -308,7 +308,7 @@ impl Ready {
     }
 }
 
-/// The records of the next run of a lane. `None` if the lane was emptied or deferred since it became ready.
+/// The records of the next run of a lane. `None` if the lane was emptied or unwritable since it became ready.
 fn take(
     table: &mut LaneTable,
     lane: LaneId,

@@ -258,10 +258,10 @@ async fn a_refused_hold_that_is_given_up_leaves_nothing_behind() {
     stage.run(retried);
     assert_eq!(stage.waiting(), [(1, "retry"), (2, "hold")]);
     let hold = stage.writes.pop().unwrap();
-    stage.lanes.defer(hold.origin.lane, std::slice::from_ref(&hold));
+    stage.lanes.mark_unwritable(hold.origin.lane, std::slice::from_ref(&hold));
     stage.settle(0);
     stage.lanes.close(|_| false);
-    stage.lanes.give_up_deferred(hold.origin.lane, vec![hold]);
+    stage.lanes.give_up_unwritable(hold.origin.lane, vec![hold]);
     assert!(!stage.effects().missed.is_empty(), "its new owner is to find it");
     assert!(stage.is_empty());
 }
@@ -271,12 +271,12 @@ async fn a_lane_with_a_refused_write_waits_for_it() {
     let mut stage = Stage::new();
     stage.fetch(1, "a");
     stage.run(completed);
-    stage.lanes.defer(LaneId(0), &[]);
+    stage.lanes.mark_unwritable(LaneId(0), &[]);
     stage.fetch(2, "a");
     stage.fetch(3, "b");
     stage.run(completed);
     assert_eq!(stage.waiting(), [(1, "complete"), (3, "complete")]);
-    stage.lanes.end_deferral(LaneId(0));
+    stage.lanes.mark_writable(LaneId(0));
     stage.settle(0);
     stage.fetch(2, "a");
     stage.run(completed);

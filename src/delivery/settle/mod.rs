@@ -1,8 +1,8 @@
 //! Settle: writes outcomes until they are durable.
 
-mod deferred;
 mod queue;
 mod settler;
+mod unwritable;
 
 pub(super) use queue::SettleQueue;
 pub(super) use settler::{Evicted, SettleResult, Settler};

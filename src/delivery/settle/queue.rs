@@ -7,7 +7,7 @@ use std::{collections::BTreeMap, time::Duration};
 
 use tokio::time::Instant;
 
-use super::deferred::DeferredLane;
+use super::unwritable::UnwritableLane;
 use crate::delivery::{
     work::{Batch, LaneId, Write},
     writes::SETTLE_LIMIT,
@@ -16,9 +16,9 @@ use crate::delivery::{
 /// The writes that are not durable yet, without the batch that the settler has.
 #[derive(Default)]
 pub(crate) struct SettleQueue {
-    /// The writes of the lanes that are not deferred.
+    /// The writes of the lanes that are not unwritable.
     waiting: Batch,
-    deferred: BTreeMap<LaneId, DeferredLane>,
+    unwritable: BTreeMap<LaneId, UnwritableLane>,
     /// The number of new writes in the settle in flight, and its start.
     in_flight: Option<(usize, Instant)>,
     /// The duration of the last settle.
@@ -29,20 +29,20 @@ pub(crate) struct SettleQueue {
 #[derive(Default)]
 pub(crate) struct SettleEnd {
     pub(crate) stored: Batch,
-    /// The lanes that are deferred from now on, and those that no longer are.
-    pub(crate) deferred: Vec<LaneId>,
+    /// The lanes that are unwritable from now on, and those that no longer are.
+    pub(crate) unwritable: Vec<LaneId>,
     pub(crate) resumed: Vec<LaneId>,
 }
 
 impl SettleQueue {
     pub(crate) fn push(&mut self, write: Write) {
-        match self.deferred.get_mut(&write.origin.lane) {
+        match self.unwritable.get_mut(&write.origin.lane) {
             Some(lane) => lane.writes.push(write),
             None => self.waiting.push(write),
         }
     }
 
-    /// Begins a settle of the oldest writes and of the deferred ones that are due, if there are any.
+    /// Begins a settle of the oldest writes and of the unwritable ones that are due, if there are any.
     pub(crate) fn next_batch(&mut self, now: Instant) -> Option<Batch> {
         let mut batch = if self.waiting.len() == 0 {
             Batch::default()
@@ -58,7 +58,7 @@ impl SettleQueue {
         };
         let new = batch.len();
         if self.next_retry().is_some_and(|at| at <= now) {
-            for lane in self.deferred.values_mut() {
+            for lane in self.unwritable.values_mut() {
                 // All locked lanes share one probe.
                 if lane.next_try().is_some_and(|at| at <= now || !lane.is_refused()) {
                     lane.retry_at = None;
@@ -78,7 +78,7 @@ impl SettleQueue {
         now: Instant,
     ) -> SettleEnd {
         let began = self.in_flight.take().map_or(now, |(_, began)| began);
-        if unwritten.is_empty() && self.deferred.is_empty() {
+        if unwritten.is_empty() && self.unwritable.is_empty() {
             self.took = now - began;
             return SettleEnd { stored: batch, ..SettleEnd::default() };
         }
@@ -91,34 +91,37 @@ impl SettleQueue {
             }
         }
         for (lane, writes) in failed {
-            end.deferred.extend((!self.deferred.contains_key(&lane)).then_some(lane));
-            self.deferred.entry(lane).or_insert_with(|| DeferredLane::new(now)).failed(writes, began, now);
+            end.unwritable.extend((!self.unwritable.contains_key(&lane)).then_some(lane));
+            self.unwritable
+                .entry(lane)
+                .or_insert_with(|| UnwritableLane::new(now))
+                .failed(writes, began, now);
         }
         std::mem::take(&mut self.waiting).writes().for_each(|write| self.push(write));
-        for (id, lane) in self.deferred.extract_if(.., |_, lane| lane.retry_at.is_none()) {
+        for (id, lane) in self.unwritable.extract_if(.., |_, lane| lane.retry_at.is_none()) {
             end.resumed.push(id);
             lane.writes.into_iter().for_each(|write| self.waiting.push(write));
         }
         end
     }
 
-    pub(crate) fn deferred_writes(&self, lane: LaneId) -> &[Write] {
-        self.deferred.get(&lane).map_or(&[], |lane| &lane.writes)
+    pub(crate) fn writes_of(&self, lane: LaneId) -> &[Write] {
+        self.unwritable.get(&lane).map_or(&[], |lane| &lane.writes)
     }
 
-    /// The writes that wait only for the database, and the duration of the last settle without deferred lanes.
+    /// The writes that wait only for the database, and the duration of the last settle without unwritable lanes.
     pub(crate) fn load(&self) -> (usize, Duration) {
         (self.waiting.len() + self.in_flight.map_or(0, |(writes, _)| writes), self.took)
     }
 
-    /// Takes the deferred writes of partitions that are being handed over, after a `wait` for locks. A lane that
+    /// Takes the unwritable writes of partitions that are being handed over, after a `wait` for locks. A lane that
     /// `is_running` stays until the outcomes of its calls have joined them.
     pub(crate) fn give_up(
         &mut self,
         wait: Duration,
         is_running: impl Fn(LaneId) -> bool,
     ) -> Vec<(LaneId, Vec<Write>)> {
-        let over = self.deferred.extract_if(.., |id, lane| {
+        let over = self.unwritable.extract_if(.., |id, lane| {
             lane.limit_drain(wait);
             lane.is_over() && !is_running(*id)
         });
@@ -127,12 +130,16 @@ impl SettleQueue {
 
     /// Whether a refused write is still not durable.
     pub(crate) fn has_refused(&self) -> bool {
-        self.deferred.values().any(DeferredLane::is_refused)
+        self.unwritable.values().any(UnwritableLane::is_refused)
     }
 
-    /// When the next try of a deferred lane is due. `None` during a settle, whose end comes first.
+    /// When the next try of an unwritable lane is due. `None` during a settle, whose end comes first.
     pub(crate) fn next_retry(&self) -> Option<Instant> {
-        self.deferred.values().filter_map(DeferredLane::next_try).min().filter(|_| self.in_flight.is_none())
+        self.unwritable
+            .values()
+            .filter_map(UnwritableLane::next_try)
+            .min()
+            .filter(|_| self.in_flight.is_none())
     }
 }
 

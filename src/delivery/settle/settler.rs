@@ -63,7 +63,7 @@ enum Together {
 pub(crate) struct SettleResult {
     /// `None` if nothing was stored.
     pub(crate) settled: Option<Settled>,
-    /// The deferred lanes, each with the index in the batch from which on its writes were not stored.
+    /// The unwritable lanes, each with the index in the batch from which on its writes were not stored.
     pub(crate) unwritten: BTreeMap<LaneId, usize>,
 }
 
@@ -72,8 +72,8 @@ impl SettleResult {
         self.settled = Some(self.settled.map_or(part, |earlier| both(&earlier, &part)));
     }
 
-    /// Defers the lanes in which a write from index `next` on names a locked row, and marks the first such write of each.
-    fn defer_locked(&mut self, batch: &mut Batch, next: usize, locked: &BTreeSet<RecordId>) {
+    /// Skips the lanes in which a write from index `next` on names a locked row, and marks the first such write of each.
+    fn skip_locked(&mut self, batch: &mut Batch, next: usize, locked: &BTreeSet<RecordId>) {
         for (Settlement { id, change, .. }, origin) in
             batch.settlements.iter().zip(&mut batch.origins).skip(next)
         {
@@ -127,14 +127,14 @@ impl Settler {
     }
 
     /// Writes the batch, and tries again while the database is unreachable. Returns once each outcome is
-    /// durable or deferred. Errors: [`Evicted`], if the fence row is closed.
+    /// durable or unwritable. Errors: [`Evicted`], if the fence row is closed.
     pub(crate) async fn settle(&mut self, batch: &mut Batch) -> Result<SettleResult, Evicted> {
         let mut written = SettleResult::default();
         let (began, retries_locked) =
             (self.context.clock().now(), batch.origins.iter().any(|origin| origin.is_locked));
         if retries_locked || self.locks.expects_locks() {
             let set = WriteSet::of(&batch.settlements);
-            written.defer_locked(batch, 0, &self.locks.find(&set).await);
+            written.skip_locked(batch, 0, &self.locks.find(&set).await);
         }
         // A refused write is found by halves. These are the ends of the halves that remain, the nearest last.
         let (mut next, mut ends) = (0, vec![batch.len()]);
@@ -164,7 +164,7 @@ impl Settler {
                 }
                 Together::Locked(blocker) => {
                     let locked = self.ids_behind(blocker, &part, &batch.settlements[last + 1..]).await;
-                    written.defer_locked(batch, next, &locked);
+                    written.skip_locked(batch, next, &locked);
                 }
                 Together::Refused if first == last => {
                     written.unwritten.insert(batch.origins[first].lane, first);

@@ -99,7 +99,7 @@ async fn a_mixed_batch_leaves_out_a_lane_with_a_refused_write() {
     let mut stage = Stage::of(Form::Batch { call: Arc::new(Unused), size: 4, mixed: true });
     stage.fetch(1, "a");
     stage.fetch(2, "b");
-    stage.lanes.defer(LaneId(1), &[]);
+    stage.lanes.mark_unwritable(LaneId(1), &[]);
     assert_eq!(stage.begin_run(false), [[1]]);
     assert!(stage.begin_run(false).is_empty());
 }
@@ -148,7 +148,7 @@ async fn suspects_take_turns_and_one_has_to_leave_first() {
 async fn a_ready_lane_is_looked_at_again_before_it_runs() {
     let mut stage = Stage::new();
     stage.fetch(1, "a");
-    stage.lanes.defer(LaneId(0), &[]);
+    stage.lanes.mark_unwritable(LaneId(0), &[]);
     assert!(stage.begin_run(false).is_empty(), "a write of it was refused");
     let mut stage = Stage::new();
     stage.fetch(1, "a");

@@ -9,7 +9,7 @@ use crate::{
     state::ownership::Permit,
 };
 
-pub(super) struct DeferredLane {
+pub(super) struct UnwritableLane {
     /// In their order, without those in the settle in flight.
     pub(super) writes: Vec<Write>,
     /// `None` while a try is in flight.
@@ -22,7 +22,7 @@ pub(super) struct DeferredLane {
     deadline: Option<Instant>,
 }
 
-impl DeferredLane {
+impl UnwritableLane {
     pub(super) fn new(now: Instant) -> Self {
         Self { writes: Vec::new(), retry_at: None, backoff: Duration::ZERO, tried_at: now, deadline: None }
     }
