@@ -65,7 +65,7 @@ fn reading(bencher: Bencher<'_, '_>) {
     };
     let mut first = readings.begin(every, every, false);
     while let Statement::FindHead(_) = first.next() {
-        first.head_found(&Head { first: None, horizon: horizon(1_000), number: Some(1) });
+        first.head_found(&Head { first: None, horizon: horizon(1_000), xid: Some(1) });
     }
     readings.end(&first);
     bencher.with_inputs(|| readings.clone()).bench_values(|mut readings| {

@@ -314,7 +314,7 @@ impl Dispatcher {
     fn settled(&mut self, batch: Batch, written: &SettleResult) {
         let settled = written.settled.unwrap_or_default();
         self.outside.context.settle_ends();
-        self.planner.settle_ends(settled.number);
+        self.planner.settle_ends(settled.xid);
         let end = self.queue.end(batch, &written.unwritten, Instant::now());
         for lane in end.unwritable {
             self.lanes.mark_unwritable(lane, self.queue.writes_of(lane));

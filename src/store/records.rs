@@ -39,7 +39,7 @@ pub trait RecordStore: Send + Sync + 'static {
     ) -> Result<Head, StoreError>;
 
     /// Reads the last id, then draws the number of a transaction. `None` on a database without such numbers.
-    async fn draw_number(&self) -> Result<Option<(Witness, Server)>, StoreError> {
+    async fn allocate_xid(&self) -> Result<Option<(Witness, Server)>, StoreError> {
         Ok(None)
     }
 
@@ -163,7 +163,7 @@ pub struct Settled {
     pub releasing: usize,
     /// The number of the transaction that wrote the settle, and the server that gave the number. `None` on a
     /// database without such numbers.
-    pub number: Option<(i64, Server)>,
+    pub xid: Option<(i64, Server)>,
 }
 
 /// Why a settle was not written, or may not have been written.

@@ -72,7 +72,7 @@ impl<'o, T: Target> Fetcher<'o, T> {
         let mut reading = self.readings.begin(partitions, missed, false);
         let records = loop {
             match reading.next() {
-                Statement::DrawNumber => reading.drew(store.draw_number().await.unwrap()),
+                Statement::AllocateXid => reading.allocated(store.allocate_xid().await.unwrap()),
                 Statement::FindBystanders(of) => {
                     reading.bystanders_found(store.find_bystanders(&of).await.unwrap());
                 }
@@ -147,7 +147,7 @@ impl<'o, T: Target> Fetcher<'o, T> {
         let complete = |id: &RecordId| settlement((*id, 0, Change::Complete));
         let settled = self.worker.settle_all(done.iter().map(complete).collect()).await;
         assert_eq!(settled.applied, done.len());
-        self.readings.settle_ends(settled.number);
+        self.readings.settle_ends(settled.xid);
         self.memory.retain(|id| !done.contains(id));
     }
 
@@ -173,7 +173,7 @@ impl<'o, T: Target> Fetcher<'o, T> {
         let mut reading = self.readings.clone().begin(self.owned, PartitionSet::EMPTY, false);
         loop {
             match reading.next() {
-                Statement::DrawNumber => reading.drew(None),
+                Statement::AllocateXid => reading.allocated(None),
                 Statement::FindBystanders(_) => reading.bystanders_found(None),
                 Statement::ScanById { from, .. } => return Some(from),
                 Statement::ScanOthers { within, .. } => return Some(within[0].0),

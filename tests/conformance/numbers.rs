@@ -83,17 +83,17 @@ pub(crate) async fn who_has_written_no_record_is_a_bystander<T: SqlTarget>(outbo
     let before = outbox.schedule_keys(&["before"]).await[0];
     let found = bystanders().await;
     assert_eq!((found.last_id, found.server), (before, outbox.store.server().await.unwrap()));
-    assert_eq!(found.numbers.into_iter().collect::<BTreeSet<_>>(), numbers.into());
+    assert_eq!(found.xids.into_iter().collect::<BTreeSet<_>>(), numbers.into());
     run(outbox, &mut one, "SAVEPOINT one").await;
     run(outbox, &mut one, INSERT).await;
     run(outbox, &mut other, "SELECT count(*) FROM {outbox}record").await;
-    assert_eq!(bystanders().await.numbers, [numbers[1]]);
+    assert_eq!(bystanders().await.xids, [numbers[1]]);
     run(outbox, &mut one, "ROLLBACK TO one").await;
     run(outbox, &mut other, INSERT).await;
-    assert_eq!(bystanders().await.numbers, [numbers[0]]);
+    assert_eq!(bystanders().await.xids, [numbers[0]]);
     outbox.commit(one).await;
     outbox.commit(other).await;
-    assert_eq!(bystanders().await.numbers, [0; 0], "who has ended tells nothing");
+    assert_eq!(bystanders().await.xids, [0; 0], "who has ended tells nothing");
 }
 
 /// A savepoint has its own number. The number of the whole transaction counts.
@@ -159,7 +159,7 @@ pub(crate) async fn a_scan_and_its_horizon_agree<T: SqlTarget>(outbox: &Outbox<T
             tx
         };
         let number =
-            outbox.store.find_head(PartitionSet::ALL, &[], &Handlers::Every).await.unwrap().number.unwrap();
+            outbox.store.find_head(PartitionSet::ALL, &[], &Handlers::Every).await.unwrap().xid.unwrap();
         let open = outbox.store.scan_by_id(whole).await.unwrap();
         assert!(open.1.open_from().unwrap() < number, "one below is open");
         outbox.commit(tx).await;

@@ -134,7 +134,7 @@ pub(crate) async fn a_walk_back_that_is_cut_keeps_every_key_in_order<T: Target>(
 /// A writer ends that is so far behind that scans have listed what they saw: its record and what was rolled back are
 /// looked for, and not all that was settled meanwhile.
 pub(crate) async fn a_walk_back_leaves_out_what_was_seen<T: Target>(outbox: &Outbox<T>) {
-    let has_numbers = outbox.store.draw_number().await.unwrap().is_some();
+    let has_numbers = outbox.store.allocate_xid().await.unwrap().is_some();
     let mut fetcher = known(outbox).await;
     // Transactions of other tests on the same server may lead back to the head, or make what was seen unknown.
     for _ in 0..20 {
@@ -194,7 +194,7 @@ pub(crate) async fn a_scan_reads_nothing_after_a_transaction_that_it_names<T: Ta
         pick: Pick::new(&[], ALL),
     };
     // The number is drawn afterwards, so that the snapshot lists the open transactions below it.
-    let number = outbox.store.draw_number().await.unwrap().map(|(witness, _)| witness.number);
+    let number = outbox.store.allocate_xid().await.unwrap().map(|(witness, _)| witness.xid);
     let (_, horizon) = outbox.store.scan_by_id(scan).await.unwrap();
     let open = horizon.snapshot.map(|snapshot| snapshot.open).unwrap_or_default();
     assert_eq!(open.is_empty(), number.is_none(), "{open:?}");

@@ -202,10 +202,10 @@ pub(crate) async fn the_horizon_grows_with_every_id<T: Target>(outbox: &Outbox<T
         let (scanned, head) = (horizon(outbox).await, head(outbox, PartitionSet::ALL).await);
         assert_eq!([scanned.last_id, head.horizon.last_id], [last; 2]);
         // Either both have numbers or neither has, and numbers grow.
-        assert_eq!(scanned.open_from().is_some(), head.number.is_some());
+        assert_eq!(scanned.open_from().is_some(), head.xid.is_some());
         assert!(scanned.open_from() >= open_from, "{:?} after {open_from:?}", scanned.open_from());
         let end = head.horizon.snapshot.as_ref().map(|snapshot| snapshot.end);
-        assert!(head.number < end || end.is_none(), "its snapshot is taken after its number has ended");
+        assert!(head.xid < end || end.is_none(), "its snapshot is taken after its number has ended");
         open_from = scanned.open_from();
     }
 }

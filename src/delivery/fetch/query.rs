@@ -255,7 +255,7 @@ async fn from_the_watermark(
     loop {
         let (statement, mut scan) = (reading.next(), None);
         match statement {
-            Statement::DrawNumber => reading.drew(store.draw_number().await?),
+            Statement::AllocateXid => reading.allocated(store.allocate_xid().await?),
             Statement::FindBystanders(of) => reading.bystanders_found(store.find_bystanders(&of).await?),
             Statement::FindHead(of) => {
                 let began = Instant::now();

@@ -296,7 +296,7 @@ fn both(one: &Settled, two: &Settled) -> Settled {
         applied: one.applied + two.applied,
         held: one.held + two.held,
         releasing: one.releasing + two.releasing,
-        number: None,
+        xid: None,
     }
 }
 
@@ -407,10 +407,10 @@ mod tests {
 
     #[test]
     fn two_settles_count_as_one() {
-        let settled = |applied, held, releasing| Settled { applied, held, releasing, number: None };
+        let settled = |applied, held, releasing| Settled { applied, held, releasing, xid: None };
         let sum = both(&settled(1, 20, 300), &settled(4, 50, 600));
         assert_eq!((sum.applied, sum.held, sum.releasing), (5, 70, 900));
-        assert_eq!(sum.number, None);
+        assert_eq!(sum.xid, None);
     }
 
     #[test]

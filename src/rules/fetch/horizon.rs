@@ -13,10 +13,10 @@ pub struct Server(pub i64);
 pub struct Horizon {
     /// The server that answered.
     pub server: Server,
-    /// The last id that was drawn.
+    /// The last id that was allocated.
     pub last_id: RecordId,
     /// The snapshot of the same statement. `None` on a database whose scans miss no id by themselves: then
-    /// every drawn id is treated as resolved.
+    /// every allocated id is treated as resolved.
     pub snapshot: Option<Snapshot>,
     /// The ids of further pending records that a scan has seen before it read what is below it, in order. Empty
     /// unless scans of this database read below.
@@ -30,7 +30,7 @@ pub struct Horizon {
 }
 
 impl Horizon {
-    /// The lowest number that an open transaction can have.
+    /// The lowest xid that an open transaction can have.
     pub fn open_from(&self) -> Option<i64> {
         self.snapshot.as_ref().map(Snapshot::open_from)
     }
@@ -41,10 +41,10 @@ impl Horizon {
 pub struct Head {
     /// The first pending record, if any.
     pub first: Option<RecordId>,
-    /// The horizon. Its `last_id` was read before `number` was drawn, and its snapshot was taken afterwards.
+    /// The horizon. Its `last_id` was read before `xid` was allocated, and its snapshot was taken afterwards.
     pub horizon: Horizon,
-    /// The number of a transaction that was drawn for this query. `None` on a database without numbers.
-    pub number: Option<i64>,
+    /// The xid of a transaction that was allocated for this query. `None` on a database without xids.
+    pub xid: Option<i64>,
 }
 
 /// Open transactions that have written no record.
@@ -54,6 +54,6 @@ pub struct Bystanders {
     pub server: Server,
     /// The last id, read before the transactions were.
     pub last_id: RecordId,
-    /// The numbers of the transactions. A transaction that has ended since may be among them.
-    pub numbers: Vec<i64>,
+    /// The xids of the transactions. A transaction that has ended since may be among them.
+    pub xids: Vec<i64>,
 }

@@ -1,6 +1,6 @@
 //! A set of ids, as ranges: the ids whose rows a scan has seen. A later fetch leaves them out.
 //!
-//! When a long transaction ends, the next fetch begins at the lowest id that the transaction may have drawn. All
+//! When a long transaction ends, the next fetch begins at the lowest id that the transaction may have allocated. All
 //! records that were settled meanwhile lie behind that id. A row that a snapshot has seen was committed before the
 //! snapshot, so no transaction that ends later adds it. Therefore only the other ids are read again: the ids of
 //! open transactions, and of transactions that were rolled back.

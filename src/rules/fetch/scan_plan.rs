@@ -23,8 +23,8 @@ const MOST_LISTED: usize = 16_384;
 /// The next statement of a reading.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Statement {
-    /// Reads the last id, then draws the number of a transaction.
-    DrawNumber,
+    /// Reads the last id, then allocates the xid of a transaction.
+    AllocateXid,
     /// Finds those of these transactions that have written no record.
     FindBystanders(Vec<i64>),
     /// Finds the head of these partitions.
@@ -35,7 +35,7 @@ pub enum Statement {
         from: RecordId,
         /// The number of ids.
         reach: i64,
-        /// Numbers of transactions. If one of them has ended, the result is discarded.
+        /// Xids of transactions. If one of them has ended, the result is discarded.
         open: Vec<i64>,
         /// Whether the horizon lists the ids that the snapshot sees.
         lists: bool,
@@ -66,7 +66,7 @@ pub struct Reading {
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 enum Next {
-    Number,
+    Xid,
     Bystanders,
     First,
     Then(Plan),
@@ -74,7 +74,7 @@ enum Next {
 
 impl Reading {
     fn new(watermark: LowWatermark, owned: PartitionSet) -> Self {
-        Self { watermark, owned, next: Next::Number, plans: 0 }
+        Self { watermark, owned, next: Next::Xid, plans: 0 }
     }
 
     /// The next statement.
@@ -83,10 +83,10 @@ impl Reading {
         reason = "each answer is wanted before the next statement is known"
     )]
     pub fn next(&mut self) -> Statement {
-        if self.next == Next::Number {
+        if self.next == Next::Xid {
             self.next = Next::Bystanders;
-            if self.watermark.wants_number() {
-                return Statement::DrawNumber;
+            if self.watermark.wants_xid() {
+                return Statement::AllocateXid;
             }
         }
         if self.next == Next::Bystanders {
@@ -122,14 +122,14 @@ impl Reading {
         }
     }
 
-    /// Takes the result of [`Statement::DrawNumber`]: `None` on a database without numbers.
-    pub fn drew(&mut self, drawn: Option<(Witness, Server)>) {
-        if let Some((witness, server)) = drawn {
-            self.watermark.wrote(witness.last_id, witness.number, server);
+    /// Takes the result of [`Statement::AllocateXid`]: `None` on a database without xids.
+    pub fn allocated(&mut self, allocated: Option<(Witness, Server)>) {
+        if let Some((witness, server)) = allocated {
+            self.watermark.wrote(witness.last_id, witness.xid, server);
         }
     }
 
-    /// Takes the result of [`Statement::FindBystanders`]: `None` on a database without numbers.
+    /// Takes the result of [`Statement::FindBystanders`]: `None` on a database without xids.
     pub fn bystanders_found(&mut self, found: Option<Bystanders>) {
         if let Some(found) = found {
             self.watermark.found_bystanders(found);
@@ -183,11 +183,11 @@ impl Reading {
     }
 }
 
-/// The knowledge that is kept between readings, and the numbers of settles, which bound open transactions.
+/// The knowledge that is kept between readings, and the xids of settles, which bound open transactions.
 #[derive(Clone, Debug, Default)]
 pub struct Readings {
     watermark: LowWatermark,
-    /// The last id before the last settle, and the settle's number and server. Set when a settle ends, taken
+    /// The last id before the last settle, and the settle's xid and server. Set when a settle ends, taken
     /// by the next reading.
     wrote: Option<(RecordId, (i64, Server))>,
     /// The last known id and its server. Set when a settle begins.
@@ -200,19 +200,19 @@ impl Readings {
         self.settle_began_at = self.watermark.last_id();
     }
 
-    /// The settle has ended: keeps the number of its transaction.
-    pub fn settle_ends(&mut self, number: Option<(i64, Server)>) {
+    /// The settle has ended: keeps the xid of its transaction.
+    pub fn settle_ends(&mut self, xid: Option<(i64, Server)>) {
         let (last_id, server) = self.settle_began_at;
-        // If the last id and the number are of different servers, they prove nothing together.
-        let number = number.filter(|(_, of)| *of == server);
-        self.wrote = number.map(|number| (last_id, number)).or(self.wrote);
+        // If the last id and the xid are of different servers, they prove nothing together.
+        let xid = xid.filter(|(_, of)| *of == server);
+        self.wrote = xid.map(|xid| (last_id, xid)).or(self.wrote);
     }
 
     /// Begins a reading of the owned partitions. Records of `missed` below the watermark may be pending.
     /// `leaves_out` is whether the reading leaves out records of some handlers.
     pub fn begin(&mut self, owned: PartitionSet, missed: PartitionSet, leaves_out: bool) -> Reading {
-        if let Some((last_id, (number, server))) = self.wrote.take() {
-            self.watermark.wrote(last_id, number, server);
+        if let Some((last_id, (xid, server))) = self.wrote.take() {
+            self.watermark.wrote(last_id, xid, server);
         }
         self.watermark.reset(missed);
         self.watermark.leave_out(leaves_out);
@@ -263,24 +263,24 @@ mod tests {
                 Statement::ScanById { from, .. } => {
                     return (from, reading.scanned(LIMIT, (0, None), horizon));
                 }
-                Statement::DrawNumber => reading.drew(None),
+                Statement::AllocateXid => reading.allocated(None),
                 other => panic!("{other:?}"),
             }
         }
     }
 
-    /// What is known after all ids up to 10 were read, which were drawn before number 1.
+    /// What is known after all ids up to 10 were read, which were allocated before xid 1.
     fn known() -> Readings {
         let mut readings = Readings::default();
         let mut reading = begin(&mut readings);
         assert_eq!(reading.next(), Statement::FindHead(EVERY));
-        reading.head_found(&Head { first: None, horizon: horizon(10, 2, &[]), number: Some(1) });
+        reading.head_found(&Head { first: None, horizon: horizon(10, 2, &[]), xid: Some(1) });
         assert_eq!(scan(&mut reading, &horizon(10, 2, &[])), (11, Some(false)));
         readings.end(&reading);
         readings
     }
 
-    /// Reads while number 8 is open and ids are drawn, up to this statement. Returns the reading and the last
+    /// Reads while xid 8 is open and ids are allocated, up to this statement. Returns the reading and the last
     /// horizon.
     fn read_up_to(readings: &mut Readings, wanted: &Statement) -> (Reading, Horizon) {
         for step in 1.. {
@@ -292,9 +292,9 @@ mod tests {
                     return (reading, horizon);
                 }
                 match statement {
-                    Statement::DrawNumber => {
-                        let witness = Witness { last_id: (step - 1) * 4_000, number: 9 };
-                        reading.drew(Some((witness, HERE)));
+                    Statement::AllocateXid => {
+                        let witness = Witness { last_id: (step - 1) * 4_000, xid: 9 };
+                        reading.allocated(Some((witness, HERE)));
                     }
                     Statement::ScanById { .. } => {
                         assert!(reading.scanned(LIMIT, (0, None), &horizon).is_some());
@@ -310,12 +310,12 @@ mod tests {
     }
 
     #[test]
-    fn a_number_is_drawn_once_and_bounds_later_scans() {
+    fn an_xid_is_allocated_once_and_bounds_later_scans() {
         let mut readings = known();
-        let (mut reading, horizon) = read_up_to(&mut readings, &Statement::DrawNumber);
-        reading.drew(Some((Witness { last_id: horizon.last_id, number: 9 }, HERE)));
+        let (mut reading, horizon) = read_up_to(&mut readings, &Statement::AllocateXid);
+        reading.allocated(Some((Witness { last_id: horizon.last_id, xid: 9 }, HERE)));
         readings.end(&reading);
-        assert_ne!(begin(&mut readings).next(), Statement::DrawNumber);
+        assert_ne!(begin(&mut readings).next(), Statement::AllocateXid);
     }
 
     #[test]
@@ -324,7 +324,7 @@ mod tests {
             let mut readings = known();
             let (mut reading, horizon) = read_up_to(&mut readings, &Statement::FindBystanders(vec![8]));
             let last_id = horizon.last_id;
-            reading.bystanders_found(Some(Bystanders { server, last_id, numbers: vec![8] }));
+            reading.bystanders_found(Some(Bystanders { server, last_id, xids: vec![8] }));
             assert!(scan(&mut reading, &horizon).1.is_some());
             readings.end(&reading);
 
@@ -350,7 +350,7 @@ mod tests {
                 let horizon = Horizon { server: Server(servers.next().unwrap()), ..horizon(10, 2, &[]) };
                 match reading.next() {
                     Statement::FindHead(_) => {
-                        reading.head_found(&Head { first: None, horizon, number: Some(1) });
+                        reading.head_found(&Head { first: None, horizon, xid: Some(1) });
                     }
                     Statement::ScanById { .. } => {
                         assert_eq!(reading.scanned(LIMIT, (0, None), &horizon), None);
@@ -362,13 +362,13 @@ mod tests {
         }
     }
 
-    /// What a database without numbers answers: a full scan up to id 3, which has seen these ids ahead.
+    /// What a database without xids answers: a full scan up to id 3, which has seen these ids ahead.
     fn seen_ahead(ahead: &[RecordId]) -> Readings {
         let mut readings = Readings::default();
         let mut reading = begin(&mut readings);
         assert_eq!(reading.next(), Statement::FindHead(EVERY));
         let horizon = Horizon { last_id: 90, ahead: ahead.to_vec(), ..Horizon::default() };
-        reading.head_found(&Head { first: Some(1), horizon: horizon.clone(), number: None });
+        reading.head_found(&Head { first: Some(1), horizon: horizon.clone(), xid: None });
         assert!(matches!(reading.next(), Statement::ScanById { from: 1, ahead: None, .. }));
         assert_eq!(reading.scanned(3, (3, Some(3)), &horizon), Some(true));
         readings.end(&reading);

@@ -1,9 +1,9 @@
 //! The id at which a fetch must begin, so that not every fetch begins at the head of the table.
 //!
-//! Ids are drawn in order, but become visible in the order of commits: a reader that goes on behind the last
+//! Ids are allocated in order, but become visible in the order of commits: a reader that goes on behind the last
 //! id it saw misses records that are committed late. An id is *resolved* once its transaction has ended, by
 //! commit or by rollback. The low watermark moves only over resolved ids, on evidence from the database: an
-//! id that was drawn before transaction `x` got its number is resolved once no transaction below `x` is open.
+//! id that was allocated before transaction `x` got its xid is resolved once no transaction below `x` is open.
 //! While such a transaction stays open, [`witnesses`](super::witnesses) show how far a fetch may go on behind
 //! the low watermark. Other events can make an earlier id pending again: a lane is released, a partition is
 //! claimed, this process gives up a record. Their partitions become unknown, and the next fetch asks the
@@ -29,7 +29,7 @@ const LEAN: i64 = 16;
 const SMALL_SHARE: usize = 8;
 /// The number of fetches by partition after such a scan, before a scan is tried again.
 const BY_PARTITION_FETCHES: u32 = 16;
-/// If the newest witness is this many ids old, a fetch draws another.
+/// If the newest witness is this many ids old, a fetch allocates another.
 pub(crate) const OLD_WITNESS: i64 = 16_384;
 
 /// How to fetch next.
@@ -62,9 +62,9 @@ pub(crate) enum Plan {
 pub(crate) struct LowWatermark {
     /// The server of all knowledge. Set by `observe`.
     server: Server,
-    /// The last id that is known to be drawn. Set by `observe`.
+    /// The last id that is known to be allocated. Set by `observe`.
     last_id: RecordId,
-    /// An id and a number: ids up to the id are resolved once no transaction below the number is open. Set by
+    /// An id and an xid: ids up to the id are resolved once no transaction below the xid is open. Set by
     /// `wrote`, cleared by `observe`.
     waiting: Option<(RecordId, i64)>,
     /// All ids up to this one are resolved. Raised by `observe`.
@@ -93,7 +93,7 @@ pub(crate) struct LowWatermark {
 }
 
 impl LowWatermark {
-    /// The last id that is known to be drawn, and its server.
+    /// The last id that is known to be allocated, and its server.
     pub(crate) fn last_id(&self) -> (RecordId, Server) {
         (self.last_id, self.server)
     }
@@ -143,8 +143,8 @@ impl LowWatermark {
         self.leaves_out = some;
     }
 
-    /// Whether to draw a number, so that the next fetch need not go back far.
-    pub(crate) fn wants_number(&self) -> bool {
+    /// Whether to allocate an xid, so that the next fetch need not go back far.
+    pub(crate) fn wants_xid(&self) -> bool {
         let old = |witness: Witness| self.last_id - witness.last_id > OLD_WITNESS;
         self.witnesses.newest().is_some_and(old)
     }
@@ -164,12 +164,12 @@ impl LowWatermark {
         self.bystanders = Some(found).filter(|found| found.server == self.server);
     }
 
-    /// A transaction of this process got its number after `last_id` was drawn. A number of another
+    /// A transaction of this process got its xid after `last_id` was allocated. An xid of another
     /// server proves nothing about the ids of this one.
-    pub(crate) fn wrote(&mut self, last_id: RecordId, number: i64, server: Server) {
+    pub(crate) fn wrote(&mut self, last_id: RecordId, xid: i64, server: Server) {
         if server == self.server {
-            self.waiting.get_or_insert((last_id, number));
-            self.witnesses.add(Witness { last_id, number });
+            self.waiting.get_or_insert((last_id, xid));
+            self.witnesses.add(Witness { last_id, xid });
         }
     }
 
@@ -178,12 +178,12 @@ impl LowWatermark {
         let horizon = &head.horizon;
         self.observe(horizon);
         let asked_before = self.waiting.is_some();
-        if let Some(number) = head.number {
-            self.wrote(horizon.last_id, number, horizon.server);
+        if let Some(xid) = head.xid {
+            self.wrote(horizon.last_id, xid, horizon.server);
             self.observe(horizon);
         }
-        if horizon.last_id == 0 && head.number.is_some() {
-            // There is no evidence: sessions draw ids in advance, or no id was drawn yet.
+        if horizon.last_id == 0 && head.xid.is_some() {
+            // There is no evidence: sessions allocate ids in advance, or no id was allocated yet.
             self.by_partition = if asked_before { BY_PARTITION_FETCHES } else { 0 };
             self.unknown();
             return Plan::ByPartition;
@@ -361,13 +361,13 @@ impl LowWatermark {
         self.next = self.next.max(next);
         self.furthest = self.furthest.max(complete_to.min(horizon.last_id));
         let Some(snapshot) = &horizon.snapshot else { return };
-        // Ids that are not drawn yet count for nothing.
+        // Ids that are not allocated yet count for nothing.
         let complete_to = complete_to.min(horizon.last_id.max(from.saturating_sub(1)));
         self.witnesses.read(snapshot, complete_to);
         let within = horizon.visible.partition_point(|id| *id <= complete_to);
         self.witnesses.see(&horizon.visible[..within]);
-        if let Some(Bystanders { numbers, last_id, .. }) = self.bystanders.take() {
-            self.witnesses.stand_by(&numbers, last_id);
+        if let Some(Bystanders { xids, last_id, .. }) = self.bystanders.take() {
+            self.witnesses.stand_by(&xids, last_id);
         }
     }
 
@@ -386,7 +386,7 @@ impl LowWatermark {
             *self = Self { server: self.server, ..Self::default() };
         }
         self.last_id = horizon.last_id;
-        if let Some((last_id, _)) = self.waiting.filter(|(_, number)| *number <= open_from) {
+        if let Some((last_id, _)) = self.waiting.filter(|(_, xid)| *xid <= open_from) {
             self.resolved_to = self.resolved_to.max(last_id);
             self.waiting = None;
         }
@@ -412,7 +412,7 @@ mod tests {
     fn decided(last_id: RecordId, first: Option<RecordId>) -> LowWatermark {
         let mut watermark = LowWatermark::default();
         assert_eq!(watermark.plan(EVERY), Plan::FindHead(EVERY));
-        let head = Head { first, horizon: horizon(last_id, 2), number: Some(1) };
+        let head = Head { first, horizon: horizon(last_id, 2), xid: Some(1) };
         watermark.head_found(EVERY, EVERY, &head);
         watermark
     }
@@ -449,19 +449,19 @@ mod tests {
         let mut watermark = decided(10, None);
         scan(&mut watermark, (0, 0), horizon(14, 2));
         // Writes come faster than the oldest transaction ends.
-        for number in 7..20 {
-            watermark.wrote(number + 7, number, Server(1));
-            scan(&mut watermark, (0, 0), horizon(number + 8, 7));
+        for xid in 7..20 {
+            watermark.wrote(xid + 7, xid, Server(1));
+            scan(&mut watermark, (0, 0), horizon(xid + 8, 7));
             assert_eq!(watermark.next, Some(15));
         }
     }
 
     #[test]
-    fn without_numbers_every_id_that_was_drawn_is_resolved() {
+    fn without_xids_every_id_that_was_allocated_is_resolved() {
         let mut watermark = LowWatermark::default();
         assert_eq!(watermark.plan(EVERY), Plan::FindHead(EVERY));
         let horizon = Horizon { server: Server(1), last_id: 10, ..Horizon::default() };
-        let head = Head { first: Some(4), horizon: horizon.clone(), number: None };
+        let head = Head { first: Some(4), horizon: horizon.clone(), xid: None };
         assert_eq!(watermark.head_found(EVERY, EVERY, &head), Plan::ScanById { from: 4, reach: LEAST_REACH });
         scan(&mut watermark, (1, 4), Horizon { last_id: 12, ..horizon.clone() });
         assert_eq!(scan(&mut watermark, (0, 0), horizon).0, 13, "it does not go back with the last row");
@@ -517,14 +517,14 @@ mod tests {
     }
 
     #[test]
-    fn the_low_watermark_is_known_while_a_new_number_is_waited_for() {
+    fn the_low_watermark_is_known_while_a_new_xid_is_waited_for() {
         let mut watermark = decided(1_000_000, Some(1));
         while watermark.by_partition == 0 {
             scan(&mut watermark, (10, 1), horizon(1_000_000, 3));
         }
         watermark.by_partition = 0;
         assert_eq!(watermark.plan(EVERY), Plan::FindHead(EVERY));
-        let head = Head { first: Some(5), horizon: horizon(1_000_000, 3), number: Some(9) };
+        let head = Head { first: Some(5), horizon: horizon(1_000_000, 3), xid: Some(9) };
         watermark.head_found(EVERY, EVERY, &head);
         assert_eq!((watermark.next, watermark.waiting), (Some(5), Some((1_000_000, 9))));
     }
@@ -580,15 +580,15 @@ mod tests {
             let snapshot = Some(Snapshot { end, open: open.to_vec() });
             Horizon { server: Server(1), last_id, snapshot, ..Horizon::default() }
         };
-        // Number 8 stays open, and draws one id or none.
-        for number in 9..1_000 {
-            scan(&mut watermark, (0, 0), open(number * 1_000, number, &[8]));
-            watermark.wrote(number * 1_000, number, Server(1));
+        // Xid 8 stays open, and allocates one id or none.
+        for xid in 9..1_000 {
+            scan(&mut watermark, (0, 0), open(xid * 1_000, xid, &[8]));
+            watermark.wrote(xid * 1_000, xid, Server(1));
         }
         let (from, ..) = scan(&mut watermark, (0, 0), open(1_000_000, 1_000, &[8]));
         assert!(from > 990_000, "{from}");
         assert!(watermark.next.is_some_and(|next| next <= 10_000), "{:?}", watermark.next);
-        // Number 8 ends: scans without its records are discarded, and its records are in reach of some scans.
+        // Xid 8 ends: scans without its records are discarded, and its records are in reach of some scans.
         let Plan::ScanById { from, .. } = watermark.plan(EVERY) else { panic!("it is known") };
         assert_eq!(watermark.may_lower(from), [8]);
         let ended = open(1_000_000, 1_001, &[]);
@@ -624,11 +624,11 @@ mod tests {
     fn an_old_witness_is_replaced() {
         let mut watermark = decided(10, None);
         scan(&mut watermark, (0, 0), horizon(10 + OLD_WITNESS, 3));
-        assert!(!watermark.wants_number());
+        assert!(!watermark.wants_xid());
         scan(&mut watermark, (0, 0), horizon(11 + OLD_WITNESS, 3));
-        assert!(watermark.wants_number());
+        assert!(watermark.wants_xid());
         watermark.wrote(11 + OLD_WITNESS, 4, Server(1));
-        assert!(!watermark.wants_number());
+        assert!(!watermark.wants_xid());
     }
 
     #[test]
@@ -637,7 +637,7 @@ mod tests {
         watermark.plan(EVERY);
         let snapshot = |open: &[i64]| Some(Snapshot { end: 6, open: open.to_vec() });
         let open = Horizon { server: Server(1), last_id: 10, snapshot: snapshot(&[3]), ..Horizon::default() };
-        let head = Head { first: Some(8), horizon: open.clone(), number: Some(5) };
+        let head = Head { first: Some(8), horizon: open.clone(), xid: Some(5) };
         assert_eq!(watermark.head_found(EVERY, EVERY, &head), Plan::ScanById { from: 8, reach: LEAST_REACH });
         assert_eq!(watermark.begins_too_late(8, &open, EVERY), None);
         let ended = Horizon { snapshot: snapshot(&[]), ..open };
@@ -657,7 +657,7 @@ mod tests {
     fn what_one_server_has_said_is_not_taken_for_another() {
         let mut watermark = decided(10_000, None);
         watermark.wrote(20_000, 7, Server(2));
-        assert_eq!((watermark.waiting, watermark.witnesses.newest().unwrap().number), (None, 1));
+        assert_eq!((watermark.waiting, watermark.witnesses.newest().unwrap().xid), (None, 1));
         // Another server has taken over and has more ids than the first. Only the number of the server shows
         // it. The records of the new server below the id read so far are unknown.
         let other = Horizon { server: Server(2), ..horizon(20_000, 900) };
@@ -675,7 +675,7 @@ mod tests {
         assert_eq!([&[a, b][..], &[a], &[a]].map(|owned| watermark.plan(of(owned))), [on, on, on]);
         let plan = watermark.plan(of(&[a, b]));
         assert_eq!(plan, Plan::FindHead(of(&[b])), "what was away may have come back with older records");
-        let head = Head { first: Some(4), horizon: horizon(10, 3), number: Some(2) };
+        let head = Head { first: Some(4), horizon: horizon(10, 3), xid: Some(2) };
         let back = Plan::ScanById { from: 4, reach: LEAST_REACH };
         assert_eq!(watermark.head_found(of(&[b]), of(&[a, b]), &head), back);
         watermark.reset(of(&[a]));

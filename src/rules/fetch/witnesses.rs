@@ -2,8 +2,8 @@
 //!
 //! The low watermark waits for the oldest transaction of the server. The ids behind it were read before, and
 //! only transactions that have ended *since* can add records to them. A *witness* bounds the ids of these
-//! records: the last id `l` was read, then number `n` was drawn. A transaction gets its number before it
-//! draws an id, so a transaction with number `n` or above draws only ids above `l`. A *number* is PostgreSQL's transaction id.
+//! records: the last id `l` was read, then xid `n` was allocated. A transaction gets its xid before it
+//! allocates an id, so a transaction with xid `n` or above allocates only ids above `l`. An *xid* is PostgreSQL's transaction id.
 //! The default of the `id` column takes it before `nextval`, and `store/sql/admin/audit.rs` checks that and the sequence's cache.
 //!
 //! A fetch remembers its snapshot and how far it has read. The next fetch begins behind that id, or at the
@@ -21,14 +21,14 @@ const MOST_WITNESSES: usize = 8;
 /// To walk over so many ids costs less than to repeat a statement that has begun too late, or to leave ids out.
 const NEAR: i64 = 128;
 
-/// If an open transaction may have drawn an id that is more than so many ids back, scans list what they see. To walk
+/// If an open transaction may have allocated an id that is more than so many ids back, scans list what they see. To walk
 /// over fewer ids costs less than the lists.
 const FAR: i64 = 4_096;
 
-/// Which transactions a statement sees as ended, by their numbers.
+/// Which transactions a statement sees as ended, by their xids.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Snapshot {
-    /// The end: transactions from this number on are not seen, whether they have begun or not.
+    /// The end: transactions from this xid on are not seen, whether they have begun or not.
     pub end: i64,
     /// The open transactions below the end, which are not seen. In ascending order.
     pub open: Vec<i64>,
@@ -36,23 +36,23 @@ pub struct Snapshot {
 
 impl Snapshot {
     /// Whether a transaction had ended. If it had committed, its writes are seen.
-    pub fn sees(&self, number: i64) -> bool {
-        number < self.end && self.open.binary_search(&number).is_err()
+    pub fn sees(&self, xid: i64) -> bool {
+        xid < self.end && self.open.binary_search(&xid).is_err()
     }
 
-    /// The lowest number that is not seen.
+    /// The lowest xid that is not seen.
     pub fn open_from(&self) -> i64 {
         self.open.first().map_or(self.end, |first| self.end.min(*first))
     }
 }
 
-/// A last id that was read before a number was drawn.
+/// A last id that was read before an xid was allocated.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Witness {
-    /// The last id that was drawn.
+    /// The last id that was allocated.
     pub last_id: RecordId,
-    /// The number of a transaction, drawn afterwards.
-    pub number: i64,
+    /// The xid of a transaction, allocated afterwards.
+    pub xid: i64,
 }
 
 /// The extent of the last complete fetch.
@@ -60,7 +60,7 @@ pub struct Witness {
 struct Read {
     /// The end of the fetch's snapshot.
     end: i64,
-    /// The transactions that were open, and the least id that each may draw. `None` means any id.
+    /// The transactions that were open, and the least id that each may allocate. `None` means any id.
     open: Vec<(i64, Option<RecordId>)>,
     /// All pending records up to this id that the snapshot sees were read by this fetch or before.
     to: RecordId,
@@ -69,17 +69,17 @@ struct Read {
 /// The witnesses, and the extent of the last fetch.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Witnesses {
-    /// The witnesses, ascending by numbers and ids.
+    /// The witnesses, ascending by xids and ids.
     ladder: Vec<Witness>,
     read: Option<Read>,
-    /// Ids whose rows were seen, while a transaction stays open that may have drawn an id far below.
+    /// Ids whose rows were seen, while a transaction stays open that may have allocated an id far below.
     seen: IdRanges,
 }
 
 impl Witnesses {
     /// Adds a witness, unless the newest one is as new.
     pub fn add(&mut self, witness: Witness) {
-        let newer = |last: &Witness| last.number < witness.number && last.last_id < witness.last_id;
+        let newer = |last: &Witness| last.xid < witness.xid && last.last_id < witness.last_id;
         if !self.ladder.last().is_none_or(newer) {
             return;
         }
@@ -95,9 +95,9 @@ impl Witnesses {
         self.ladder.last().copied()
     }
 
-    /// The least id that transactions from this number on may draw. `None` means any id.
-    fn least_id(&self, number: i64) -> Option<RecordId> {
-        let witness = self.ladder.iter().rev().find(|witness| witness.number <= number);
+    /// The least id that transactions from this xid on may allocate. `None` means any id.
+    fn least_id(&self, xid: i64) -> Option<RecordId> {
+        let witness = self.ladder.iter().rev().find(|witness| witness.xid <= xid);
         witness.map(|witness| witness.last_id.saturating_add(1))
     }
 
@@ -109,7 +109,7 @@ impl Witnesses {
     }
 
     /// The id at which the next fetch begins: [`Witnesses::first`], or up to 128 ids earlier, so that the fetch has
-    /// not begun too late if transactions end that have drawn ids near it. `None` if it is unknown.
+    /// not begun too late if transactions end that have allocated ids near it. `None` if it is unknown.
     pub fn beginning(&self) -> Option<RecordId> {
         let first = self.first()?;
         let bounds = self.read.iter().flat_map(|read| &read.open).filter_map(|(_, least)| *least);
@@ -119,17 +119,17 @@ impl Witnesses {
     /// The transactions whose end moves the beginning of a fetch below this id.
     pub fn may_lower(&self, first: RecordId) -> Vec<i64> {
         let open = self.read.iter().flat_map(|read| &read.open);
-        open.filter(|(_, least)| *least < Some(first)).map(|(number, _)| *number).collect()
+        open.filter(|(_, least)| *least < Some(first)).map(|(xid, _)| *xid).collect()
     }
 
     /// The highest id at which a fetch with this snapshot may begin. `None` if it is unknown.
     pub fn first_under(&self, snapshot: &Snapshot) -> Option<RecordId> {
         let read = self.read.as_ref()?;
         if snapshot.end < read.end {
-            // Numbers have gone back: they have another history than the known one.
+            // Xids have gone back: they have another history than the known one.
             return None;
         }
-        let ended = read.open.iter().filter(|(number, _)| snapshot.sees(*number));
+        let ended = read.open.iter().filter(|(xid, _)| snapshot.sees(*xid));
         ended.map(|(_, least)| *least).fold(self.first(), Option::min)
     }
 
@@ -137,12 +137,12 @@ impl Witnesses {
     /// fetch began at [`Witnesses::first_under`] or below, or at the first pending record.
     pub fn read(&mut self, snapshot: &Snapshot, to: RecordId) {
         let before = self.read.take();
-        let known = |number: i64| {
+        let known = |xid: i64| {
             let open = before.as_ref().map(|read| &read.open)?;
-            let place = open.binary_search_by_key(&number, |(number, _)| *number).ok()?;
+            let place = open.binary_search_by_key(&xid, |(xid, _)| *xid).ok()?;
             open[place].1
         };
-        let open = snapshot.open.iter().map(|number| (*number, self.least_id(*number).max(known(*number))));
+        let open = snapshot.open.iter().map(|xid| (*xid, self.least_id(*xid).max(known(*xid))));
         let open: Vec<(i64, Option<RecordId>)> = open.collect();
         // Below the bounds nothing is read again. What is above `to` was seen earlier, and is not read again now.
         let least = open.iter().filter_map(|(_, least)| *least).min();
@@ -150,22 +150,22 @@ impl Witnesses {
         self.seen.remove_below(least.map_or(above, |least| least.min(above)));
         self.read = Some(Read { end: snapshot.end, open, to });
         // Transactions that are open in later snapshots are open in this one, with their bounds beside them,
-        // or have numbers from its end on.
-        let needed = self.ladder.iter().rposition(|witness| witness.number <= snapshot.end);
+        // or have xids from its end on.
+        let needed = self.ladder.iter().rposition(|witness| witness.xid <= snapshot.end);
         self.ladder.drain(..needed.unwrap_or(0));
     }
 
     /// These transactions had no record id when `last_id` was read. Those that were open in the
-    /// last snapshot draw only ids above `last_id`.
-    pub fn stand_by(&mut self, numbers: &[i64], last_id: RecordId) {
-        for (number, least) in self.read.iter_mut().flat_map(|read| &mut read.open) {
-            if numbers.contains(number) {
+    /// last snapshot allocate only ids above `last_id`.
+    pub fn stand_by(&mut self, xids: &[i64], last_id: RecordId) {
+        for (xid, least) in self.read.iter_mut().flat_map(|read| &mut read.open) {
+            if xids.contains(xid) {
                 *least = (*least).max(Some(last_id.saturating_add(1)));
             }
         }
     }
 
-    /// Whether the next scan lists the ids that it sees: an open transaction may have drawn an id far below.
+    /// Whether the next scan lists the ids that it sees: an open transaction may have allocated an id far below.
     pub fn lists(&self) -> bool {
         let is_far =
             |read: &Read| read.open.iter().any(|(_, least)| least.is_some_and(|id| read.to - id > FAR));
@@ -213,11 +213,11 @@ mod tests {
         Snapshot { end, open: open.to_vec() }
     }
 
-    /// Ids up to 100 were drawn before number 10, up to 200 before 20, and up to 300 before 30.
+    /// Ids up to 100 were allocated before xid 10, up to 200 before 20, and up to 300 before 30.
     fn witnesses() -> Witnesses {
         let mut witnesses = Witnesses::default();
-        for number in [10, 20, 30] {
-            witnesses.add(Witness { last_id: number * 10, number });
+        for xid in [10, 20, 30] {
+            witnesses.add(Witness { last_id: xid * 10, xid });
         }
         witnesses
     }
@@ -226,8 +226,8 @@ mod tests {
     fn an_open_transaction_holds_nothing_back_and_lowers_the_beginning_when_it_ends() {
         let mut witnesses = witnesses();
         witnesses.read(&snapshot(40, &[15, 25]), 500);
-        assert_eq!(witnesses.first(), Some(301), "those from 40 on may have drawn ids above 300 already");
-        witnesses.add(Witness { last_id: 600, number: 38 });
+        assert_eq!(witnesses.first(), Some(301), "those from 40 on may have allocated ids above 300 already");
+        witnesses.add(Witness { last_id: 600, xid: 38 });
         assert_eq!(witnesses.first(), Some(501));
         assert_eq!(witnesses.first_under(&snapshot(50, &[15, 25])), Some(501));
         assert_eq!(witnesses.first_under(&snapshot(50, &[15])), Some(201));
@@ -237,10 +237,10 @@ mod tests {
     }
 
     #[test]
-    fn a_fetch_begins_before_what_near_transactions_may_have_drawn() {
+    fn a_fetch_begins_before_what_near_transactions_may_have_allocated() {
         let mut witnesses = witnesses();
         witnesses.read(&snapshot(40, &[15, 25]), 320);
-        witnesses.add(Witness { last_id: 340, number: 38 });
+        witnesses.add(Witness { last_id: 340, xid: 38 });
         assert_eq!(
             (witnesses.first(), witnesses.beginning()),
             (Some(321), Some(201)),
@@ -249,15 +249,15 @@ mod tests {
         witnesses.read(&snapshot(40, &[15, 25]), 500);
         assert_eq!((witnesses.first(), witnesses.beginning()), (Some(341), Some(341)), "140 ids away is not");
         witnesses.read(&snapshot(41, &[39]), 350);
-        assert_eq!(witnesses.beginning(), Some(341), "the open transaction draws no id below");
+        assert_eq!(witnesses.beginning(), Some(341), "the open transaction allocates no id below");
     }
 
     #[test]
     fn a_witness_that_shows_nothing_new_is_not_kept() {
         let mut witnesses = witnesses();
-        for (last_id, number) in [(300, 31), (301, 30), (301, 29), (299, 31)] {
-            witnesses.add(Witness { last_id, number });
-            assert_eq!(witnesses.newest(), Some(Witness { last_id: 300, number: 30 }), "{last_id}, {number}");
+        for (last_id, xid) in [(300, 31), (301, 30), (301, 29), (299, 31)] {
+            witnesses.add(Witness { last_id, xid });
+            assert_eq!(witnesses.newest(), Some(Witness { last_id: 300, xid: 30 }), "{last_id}, {xid}");
         }
     }
 
@@ -271,7 +271,7 @@ mod tests {
     }
 
     #[test]
-    fn a_bystander_draws_no_id_up_to_the_last_one() {
+    fn a_bystander_allocates_no_id_up_to_the_last_one() {
         let mut witnesses = witnesses();
         witnesses.read(&snapshot(40, &[5, 15]), 250);
         witnesses.stand_by(&[5, 39], 240);
@@ -290,9 +290,9 @@ mod tests {
     fn the_bound_of_an_open_transaction_outlives_its_witness() {
         let mut witnesses = witnesses();
         witnesses.read(&snapshot(40, &[15]), 500);
-        for number in 41..100 {
-            witnesses.add(Witness { last_id: number * 100, number });
-            witnesses.read(&snapshot(number + 1, &[15]), number * 100);
+        for xid in 41..100 {
+            witnesses.add(Witness { last_id: xid * 100, xid });
+            witnesses.read(&snapshot(xid + 1, &[15]), xid * 100);
         }
         assert!(witnesses.ladder.len() <= MOST_WITNESSES);
         assert_eq!(witnesses.first(), Some(9_901));
@@ -300,7 +300,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_older_than_all_witnesses_may_draw_any_id() {
+    fn what_is_older_than_all_witnesses_may_allocate_any_id() {
         let mut witnesses = witnesses();
         witnesses.read(&snapshot(40, &[5]), 250);
         assert_eq!(witnesses.first_under(&snapshot(40, &[5])), Some(251));
@@ -314,19 +314,19 @@ mod tests {
     #[test]
     fn a_witness_above_the_end_of_a_snapshot_says_nothing_of_those_below_it() {
         let mut witnesses = Witnesses::default();
-        witnesses.add(Witness { last_id: 100, number: 10 });
+        witnesses.add(Witness { last_id: 100, xid: 10 });
         witnesses.read(&snapshot(12, &[]), 500);
-        witnesses.add(Witness { last_id: 400, number: 14 });
+        witnesses.add(Witness { last_id: 400, xid: 14 });
         assert_eq!(witnesses.first(), Some(101), "12 and 13 were given out before");
     }
 
     #[test]
     fn the_first_and_the_newest_of_many_witnesses_are_kept() {
         let mut witnesses = witnesses();
-        (31..99).for_each(|number| witnesses.add(Witness { last_id: number * 10, number }));
+        (31..99).for_each(|xid| witnesses.add(Witness { last_id: xid * 10, xid }));
         assert_eq!(witnesses.ladder.len(), MOST_WITNESSES);
         assert_eq!(witnesses.least_id(10), Some(101));
-        assert_eq!(witnesses.newest(), Some(Witness { last_id: 980, number: 98 }));
+        assert_eq!(witnesses.newest(), Some(Witness { last_id: 980, xid: 98 }));
     }
 
     #[test]
@@ -368,7 +368,7 @@ mod tests {
     #[test]
     fn a_snapshot_sees_what_had_ended() {
         let snapshot = snapshot(10, &[4, 7]);
-        let seen: Vec<i64> = (1..12).filter(|number| snapshot.sees(*number)).collect();
+        let seen: Vec<i64> = (1..12).filter(|xid| snapshot.sees(*xid)).collect();
         assert_eq!(seen, [1, 2, 3, 5, 6, 8, 9]);
         assert_eq!((snapshot.open_from(), Snapshot { end: 3, open: vec![] }.open_from()), (4, 3));
     }

@@ -202,7 +202,7 @@ impl Outbox {
     }
 
     /// Draws the number of a transaction.
-    pub(super) fn draw_number(&mut self) -> i64 {
+    pub(super) fn allocate_xid(&mut self) -> i64 {
         self.last_number += 1;
         self.last_number
     }
@@ -220,7 +220,7 @@ impl Outbox {
 
     /// Begins a transaction and returns its number.
     pub(super) fn begin(&mut self) -> i64 {
-        let number = self.draw_number();
+        let number = self.allocate_xid();
         self.open.insert(number, false);
         number
     }
@@ -229,12 +229,12 @@ impl Outbox {
     pub(super) fn bystanders(&self, numbers: &[i64]) -> Bystanders {
         let stands_by = |number: &i64| self.open.get(number) == Some(&false);
         let numbers = numbers.iter().copied().filter(stands_by).collect();
-        Bystanders { server: self.server(), last_id: self.last_id, numbers }
+        Bystanders { server: self.server(), last_id: self.last_id, xids: numbers }
     }
 
     /// The last id, and a number that no transaction has.
     pub(super) fn witness(&mut self) -> Witness {
-        Witness { last_id: self.last_id, number: self.draw_number() }
+        Witness { last_id: self.last_id, xid: self.allocate_xid() }
     }
 
     /// Draws an id. The id is used up even if its transaction rolls back.

@@ -55,13 +55,17 @@ impl RecordStore for MemoryStore {
         handlers: &Handlers,
     ) -> Result<Head, StoreError> {
         self.call("find head", |outbox, _| {
-            let number = Some(outbox.draw_number());
-            Head { first: outbox.records.head(partitions, skip, handlers), horizon: outbox.horizon(), number }
+            let number = Some(outbox.allocate_xid());
+            Head {
+                first: outbox.records.head(partitions, skip, handlers),
+                horizon: outbox.horizon(),
+                xid: number,
+            }
         })
         .await
     }
 
-    async fn draw_number(&self) -> Result<Option<(Witness, Server)>, StoreError> {
+    async fn allocate_xid(&self) -> Result<Option<(Witness, Server)>, StoreError> {
         self.call("draw number", |outbox, _| Some((outbox.witness(), outbox.server()))).await
     }
 

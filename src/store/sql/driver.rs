@@ -244,7 +244,7 @@ pub(crate) trait Driver: Database {
         scan: IdScan<'c>,
     ) -> DriverResult<'c, (Vec<Arc<Record>>, Horizon)>;
     /// Reads the last id, then draws a number. Only on a database with numbers of transactions.
-    fn draw_number<'c>(
+    fn allocate_xid<'c>(
         _: &'c mut Self::Connection,
         _: &'c Statements,
     ) -> DriverResult<'c, Option<(Witness, Server)>> {

@@ -270,7 +270,7 @@ macro_rules! sqlx_fetches {
                 let first = fill(&sql.find_head, &fetches::head_lists(partitions, skip, handlers));
                 let first = get::<i64>(&sqlx::raw_sql(first).fetch_one(conn).await?, 0)?;
                 let horizon = Horizon { last_id, ..Horizon::default() };
-                Ok(crate::rules::fetch::horizon::Head { first, horizon, number: None })
+                Ok(crate::rules::fetch::horizon::Head { first, horizon, xid: None })
             })
         }
     };

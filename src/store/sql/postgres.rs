@@ -30,8 +30,8 @@ use crate::{
 mod arrays;
 mod binary;
 mod notifier;
-mod numbers;
 mod sessions;
+mod xids;
 
 /// The most ids that the short statement of a scan skips, because it searches them for each row.
 const SKIPPED_IN_PLAIN: usize = 8;
@@ -220,7 +220,7 @@ impl Driver for Postgres {
             while let Some(row) = rows.try_next().await? {
                 match row.int(AFTER_RECORD)? {
                     Some(last_id) => {
-                        let snapshot = Some(numbers::snapshot(
+                        let snapshot = Some(xids::snapshot(
                             &get::<String>(&row, AFTER_RECORD + 1)?.unwrap_or_default(),
                         )?);
                         let server = Server(get::<i64>(&row, AFTER_RECORD + 2)?.unwrap_or(0));
@@ -239,11 +239,11 @@ impl Driver for Postgres {
         })
     }
 
-    fn draw_number<'c>(
+    fn allocate_xid<'c>(
         conn: &'c mut PgConnection,
         sql: &'c Statements,
     ) -> DriverResult<'c, Option<(Witness, Server)>> {
-        Box::pin(numbers::draw_number(conn, sql))
+        Box::pin(xids::allocate_xid(conn, sql))
     }
 
     fn find_bystanders<'c>(
@@ -251,7 +251,7 @@ impl Driver for Postgres {
         sql: &'c Statements,
         given: &'c [i64],
     ) -> DriverResult<'c, Option<Bystanders>> {
-        Box::pin(numbers::find_bystanders(conn, sql, given))
+        Box::pin(xids::find_bystanders(conn, sql, given))
     }
 
     fn find_head<'c>(
@@ -263,21 +263,21 @@ impl Driver for Postgres {
     ) -> DriverResult<'c, Head> {
         let numbers: Vec<i16> = partitions.iter().map(|partition| i16::from(partition.number())).collect();
         Box::pin(async move {
-            let drawn = numbers::draw_number(conn, sql).await?;
+            let drawn = xids::allocate_xid(conn, sql).await?;
             let find = fill(&sql.find_head, &[("{handlers}", of_handlers(handlers))]);
             let (first, seen, server): (Option<i64>, String, i64) =
                 sqlx::query_as(find).bind(numbers).bind(skip).fetch_one(conn).await?;
             // Numbers that another server has drawn do not count.
             let of_it = drawn.filter(|(_, of)| of.0 == server);
             let last_id = of_it.map_or(0, |(witness, _)| witness.last_id);
-            let number = Some(of_it.map_or(0, |(witness, _)| witness.number));
+            let number = Some(of_it.map_or(0, |(witness, _)| witness.xid));
             let horizon = Horizon {
                 server: Server(server),
                 last_id,
-                snapshot: Some(numbers::snapshot(&seen)?),
+                snapshot: Some(xids::snapshot(&seen)?),
                 ..Horizon::default()
             };
-            Ok(Head { first, horizon, number })
+            Ok(Head { first, horizon, xid: number })
         })
     }
 

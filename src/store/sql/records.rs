@@ -66,10 +66,10 @@ impl<D: Driver> RecordStore for SqlStore<D> {
         .await
     }
 
-    async fn draw_number(&self) -> Result<Option<(Witness, Server)>, StoreError> {
+    async fn allocate_xid(&self) -> Result<Option<(Witness, Server)>, StoreError> {
         self.call("draw number", async {
             let mut conn = self.poll.borrow().await?;
-            let witness = D::draw_number(&mut conn, &self.sql).await?;
+            let witness = D::allocate_xid(&mut conn, &self.sql).await?;
             conn.keep();
             Ok(witness)
         })

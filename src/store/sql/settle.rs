@@ -268,7 +268,7 @@ impl<D: Driver> SqlStore<D> {
         let (sql, expected) =
             (&archiving(&self.settings.archive, sql.of(last.is_some())), (*failures, events.as_deref()));
         let (moved, applied, number) = D::complete_at_once(conn, sql, fence, first, last, expected).await?;
-        Ok((moved == 1).then_some(Settled { applied, number: Some(number), ..Settled::default() }))
+        Ok((moved == 1).then_some(Settled { applied, xid: Some(number), ..Settled::default() }))
     }
 
     /// Writes outcomes, stops and holds.

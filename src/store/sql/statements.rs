@@ -114,7 +114,7 @@ statements! {
     own: publish_routes fetch_by_partition fetch_due cancel write_failures scan_by_id last_id find_head stops_by_key return_held held_of_lane track_call delete_old
         claimed_find_pending claimed_find_by_id claimed_find_due claimed_read claimed_fail read_ready census heads front history
         lock_session check_locks key_state first_passed keep_shared waiting_since key_records missing_key_indexes;
-    postgres: beat_and_view bystanders scan_others scan_plain settle_delete settle_archive settle_keep draw_number
+    postgres: beat_and_view bystanders scan_others scan_plain settle_delete settle_archive settle_keep allocate_xid
         work_delete work_archive work_keep insert_many insert_deduplicated lock_hashes id_sequence ids_ahead policies locations enter_schema
         unkeyed_index may_read_periodic;
     mysql: ahead below below_by_partition below_of_handlers below_of_keys pending_below crowded held_behind_stops late unlocked_keys find_cancelled claimed_lock lock_keys

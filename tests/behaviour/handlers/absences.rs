@@ -48,7 +48,7 @@ async fn a_restart_or_a_publication_just_before_the_first_record_loses_no_order(
         sleep(s(120)).await;
         match canary {
             Some(canary) => drop(canary.shutdown().await),
-            None => drop(producer.publish_handlers().await.unwrap()),
+            None => producer.publish_handlers().await.unwrap(),
         }
         sleep(s(10)).await;
         refund_place_and_pack(&producer, 1..11).await;

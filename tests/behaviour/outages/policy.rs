@@ -110,9 +110,10 @@ async fn build_logs_once_that_a_handler_without_retries_has_no_breaker() {
 fn an_overdue_message_that_sent_nothing_keeps_its_requested_delay() {
     use keylane::rules::lifecycle::Step;
     let (policy, delay) = (RetryPolicy::default(), s(40));
-    for (waited, expected) in
-        [(s(0), (Step::Wait { delay }, 0)), (policy.max_unavailable, (Step::Retry { delay }, 1))]
-    {
+    for (waited, expected) in [
+        (s(0), (Step::Wait { delay, is_slow: false }, 0)),
+        (policy.max_unavailable, (Step::Retry { delay }, 1)),
+    ] {
         let attempts = keylane::inner::Breaker::new(None, s(30)).track(1, 1);
         attempts.resume(waited);
         attempts.begin();

@@ -78,7 +78,7 @@ impl Table {
             return false;
         }
         if !self.open.contains_key(&who) {
-            let number = self.draw_number();
+            let number = self.allocate_xid();
             self.open.insert(who, Open { number, rows: BTreeMap::new() });
         }
         true
@@ -112,7 +112,7 @@ impl Table {
     /// Rolls the last insert of a transaction back to a savepoint. The savepoint had a number of its own.
     pub(crate) fn roll_back_to_savepoint(&mut self, who: usize) {
         if self.kind != Kind::Serial {
-            self.draw_number();
+            self.allocate_xid();
             self.open.get_mut(&who).and_then(|open| open.rows.pop_last());
         }
     }
@@ -134,14 +134,14 @@ impl Table {
         }
     }
 
-    pub(crate) fn draw_number(&mut self) -> i64 {
+    pub(crate) fn allocate_xid(&mut self) -> i64 {
         self.last_number += 1;
         self.last_number
     }
 
     /// Begins and ends a transaction at once. Returns its number.
     pub(crate) fn whole(&mut self) -> i64 {
-        let number = self.draw_number();
+        let number = self.allocate_xid();
         self.last_ended = number;
         number
     }

@@ -161,7 +161,7 @@ impl Course {
             self.table.rows.remove(&id);
         }
         self.tell();
-        self.given = Some(Witness { last_id: self.last_id, number: self.table.whole() });
+        self.given = Some(Witness { last_id: self.last_id, xid: self.table.whole() });
     }
 
     /// The reply to a settle comes.
@@ -193,7 +193,7 @@ impl Course {
             Way::OnlyListed => {
                 let (before, _) = self.before.as_ref()?;
                 let mut listed = self.witnesses.clone();
-                listed.add(Witness { last_id: RecordId::MAX - 1, number: before.end });
+                listed.add(Witness { last_id: RecordId::MAX - 1, xid: before.end });
                 listed.first_under(snapshot)
             }
             Way::SnapshotBefore => self.witnesses.first_under(&self.earlier),

@@ -67,7 +67,7 @@ impl Fetch {
     /// Begins the next statement of the reading, which may read the last id first.
     fn begin_statement(&mut self, last_id: RecordId, limit: usize) -> Next {
         match self.reading.next() {
-            Statement::DrawNumber => Next::Draw(last_id),
+            Statement::AllocateXid => Next::Draw(last_id),
             Statement::FindBystanders(_) => {
                 self.reading.bystanders_found(None);
                 Next::Statement
@@ -167,14 +167,14 @@ impl World {
             Next::Statement => fetch.begin_statement(table.last_id(), self.limit),
             Next::Draw(last_id) => {
                 let number = table.whole();
-                fetch.reading.drew(Some((Witness { last_id, number }, Server::default())));
+                fetch.reading.allocated(Some((Witness { last_id, xid: number }, Server::default())));
                 Next::Statement
             }
             Next::Number(of, last_id) => Next::Head(of, last_id, table.whole()),
             Next::Head(of, last_id, number) => {
                 let horizon = Horizon { last_id, snapshot: table.snapshot(), ..Horizon::default() };
                 let first = table.pending(of).find(|id| !fetch.skip.contains(id));
-                let head = Head { first, horizon, number: table.told(number) };
+                let head = Head { first, horizon, xid: table.told(number) };
                 fetch.reading.head_found(&head);
                 Next::Statement
             }
@@ -332,7 +332,7 @@ impl World {
         let mut reading = self.readings.clone().begin(self.owned, PartitionSet::EMPTY, false);
         loop {
             match reading.next() {
-                Statement::DrawNumber => reading.drew(None),
+                Statement::AllocateXid => reading.allocated(None),
                 Statement::FindBystanders(_) => reading.bystanders_found(None),
                 Statement::ScanById { from, .. } => return Some(from),
                 Statement::ScanOthers { within, .. } => return Some(within[0].0),

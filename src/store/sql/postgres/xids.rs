@@ -1,4 +1,4 @@
-//! The numbers of transactions of PostgreSQL.
+//! The xids of transactions of PostgreSQL.
 
 use sqlx::PgConnection;
 
@@ -10,18 +10,19 @@ use crate::{
     store::sql::statements::{Statements, safe, together},
 };
 
-/// Reads the last id, then draws a number. `None` if two different servers have answered.
-pub(super) async fn draw_number(
+/// Reads the last id, then allocates an xid. `None` if two different servers have answered.
+pub(super) async fn allocate_xid(
     conn: &mut PgConnection,
     sql: &Statements,
 ) -> Result<Option<(Witness, Server)>, sqlx::Error> {
-    let Some(draw) = &sql.draw_number else { return Ok(None) };
-    // The server runs them in order, so the id is read before the number is assigned.
-    let rows = sqlx::raw_sql(together([sql.last_id.to_string(), draw.to_string()])).fetch_all(conn).await?;
-    let [last, drawn] = &rows[..] else { return Err(sqlx::Error::RowNotFound) };
+    let Some(allocate) = &sql.allocate_xid else { return Ok(None) };
+    // The server runs them in order, so the id is read before the xid is assigned.
+    let rows =
+        sqlx::raw_sql(together([sql.last_id.to_string(), allocate.to_string()])).fetch_all(conn).await?;
+    let [last, allocated] = &rows[..] else { return Err(sqlx::Error::RowNotFound) };
     let (last_id, before): (i64, i64) = sqlx::FromRow::from_row(last)?;
-    let (number, server): (i64, i64) = sqlx::FromRow::from_row(drawn)?;
-    Ok((before == server).then_some((Witness { last_id, number }, Server(server))))
+    let (xid, server): (i64, i64) = sqlx::FromRow::from_row(allocated)?;
+    Ok((before == server).then_some((Witness { last_id, xid }, Server(server))))
 }
 
 /// Parses the text `end of the resolved part:end:open,open`.
@@ -29,15 +30,15 @@ pub(super) fn snapshot(text: &str) -> Result<Snapshot, sqlx::Error> {
     let parsed = || {
         let mut parts = text.splitn(3, ':').skip(1);
         let end = parts.next()?.parse().ok()?;
-        let open = parts.next()?.split(',').filter(|number| !number.is_empty());
-        let mut open: Vec<i64> = open.map(|number| number.parse().ok()).collect::<Option<_>>()?;
+        let open = parts.next()?.split(',').filter(|xid| !xid.is_empty());
+        let mut open: Vec<i64> = open.map(|xid| xid.parse().ok()).collect::<Option<_>>()?;
         open.sort_unstable();
         Some(Snapshot { end, open })
     };
     parsed().ok_or_else(|| sqlx::Error::Decode(format!("no snapshot: {text:?}").into()))
 }
 
-/// Those of the given transactions that have written no record. `None` if sessions draw ids in advance,
+/// Those of the given transactions that have written no record. `None` if sessions allocate ids in advance,
 /// because such ids are used in any order.
 pub(super) async fn find_bystanders(
     conn: &mut PgConnection,
@@ -46,8 +47,8 @@ pub(super) async fn find_bystanders(
 ) -> Result<Option<Bystanders>, sqlx::Error> {
     let Some(bystanders) = &sql.bystanders else { return Ok(None) };
     let (last_id, server): (i64, i64) = sqlx::query_as(safe(&sql.last_id)).fetch_one(&mut *conn).await?;
-    let numbers = sqlx::query_scalar(safe(bystanders)).bind(given).fetch_all(conn).await?;
-    Ok((last_id > 0).then_some(Bystanders { server: Server(server), last_id, numbers }))
+    let xids = sqlx::query_scalar(safe(bystanders)).bind(given).fetch_all(conn).await?;
+    Ok((last_id > 0).then_some(Bystanders { server: Server(server), last_id, xids }))
 }
 
 #[cfg(test)]
