@@ -106,8 +106,8 @@ pub struct HandlerStatus {
 }
 
 impl Admin {
-    /// Reads the backlog, alarms, handlers, workers and partitions in up to eleven statements. Counts stop at 10,000
-    /// or above the highest threshold, so the cost does not grow with the backlog.
+    /// Reads the backlog, alarms, handlers, workers and partitions in about a dozen statements. Counts stop at 10,000
+    /// or above the highest threshold. If delayed records reach that limit, up to a million of them are searched for retries.
     ///
     /// ```
     #[doc = include_str!("../doc/failed.txt")]

@@ -36,9 +36,14 @@ const MUST_GROW: &[(&str, &str, &str)] = &[
     ("below_by_partition", "mysql reloaded", INDEX_ALONE),
     ("pending_below", "mysql reloaded", INDEX_ALONE),
     ("crowded", "mysql reloaded", INDEX_ALONE),
+    ("delayed_slice", "mysql reloaded", INDEX_ALONE),
+    ("waits", "due", OF_A_SLICE),
+    ("without_handler", "due", OF_A_SLICE),
     ("old_dedup", "mysql reloaded completed", INDEX_ALONE),
 ];
 
+const OF_A_SLICE: &str =
+    "it reads the delayed records of one partition, or of several once `delayed_slice` has found few";
 const INDEX_ALONE: &str = "MySQL scans a covering index that it believes to be empty, in spite of any hint, until InnoDB has \
                            recalculated its statistics; reading the rows too would make it slower with sound statistics";
 

@@ -325,10 +325,13 @@ async fn a_replica_that_was_ejected_counts_as_one_in_trouble() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_healthy_cluster_reads_no_reports() {
+async fn a_healthy_cluster_reads_the_reports_only_at_its_start() {
     let cluster = Cluster::new().with(3).await;
     for replica in &cluster.replicas {
-        assert!(!replica.condition.calls.lock().unwrap().contains(&"reports"));
+        assert_eq!(
+            replica.condition.calls.lock().unwrap().iter().filter(|call| **call == "reports").count(),
+            1
+        );
     }
 }
 

@@ -304,7 +304,7 @@ pub(crate) async fn leaving_a_group_frees_the_keys_behind_a_postponed_record<T: 
     member.0.until_done(4).await;
     assert!(!member.0.done_of("k").contains(&4), "it still waits behind its own handler's record");
     let found = outbox.admin().explain_key("k").await.unwrap();
-    assert!(found[0].message.contains("placed has postponed record"), "{found:?}");
+    assert!(found[0].message.contains("placed has deferred record"), "{found:?}");
     running.shutdown().await;
 }
 

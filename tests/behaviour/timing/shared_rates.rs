@@ -201,8 +201,8 @@ async fn explain_names_the_rate_that_a_record_waits_for() {
     let ledger = Ledger::default();
     let handlers = || {
         vec![
-            ledger.keeper("charge").shared_rate("payments", Rate::per_minute(1)),
-            ledger.keeper("mail").rate(Rate::new(2, s(3_600))),
+            ledger.keeper("charge").shared_rate("payments", Rate::per_minute(1)).independent(),
+            ledger.keeper("mail").rate(Rate::new(2, s(3_600))).independent(),
             typed("slow", |_: Placed, _| std::future::pending()),
         ]
     };

@@ -25,7 +25,8 @@ async fn stalls(outbox: &Outbox<Memory>) -> Vec<&'static str> {
 async fn an_account_above_its_limit_raises_an_alarm_until_it_has_caught_up() {
     for mode in [Mode::Partitioned, Mode::Claimed] {
         let stage = Paused { config: Config::default().mode(mode), ..Paused::new() };
-        let (outbox, _running) = stage.run([one_a_second()]).await;
+        let outbox = stage.outbox([one_a_second()]).await;
+        let _running = outbox.start().await.unwrap();
         stage.schedule(&outbox, &dealt(400, 1)).await;
         for (seconds, expected) in [(280, &[][..]), (50, &["throttled"]), (300, &[])] {
             sleep(s(seconds)).await;
@@ -38,7 +39,8 @@ async fn an_account_above_its_limit_raises_an_alarm_until_it_has_caught_up() {
 async fn a_reservation_that_fails_is_explained_with_its_error() {
     for mode in [Mode::Partitioned, Mode::Claimed] {
         let stage = Paused { config: Config::default().mode(mode), ..Paused::new() };
-        let (outbox, _running) = stage.run([one_a_second()]).await;
+        let outbox = stage.outbox([one_a_second()]).await;
+        let _running = outbox.start().await.unwrap();
         stage.pool.fail_next("reserve rate", 1_000, Fault::NotApplied);
         stage.schedule(&outbox, &[placed("user", 1)]).await;
         sleep(s(332)).await;

@@ -144,3 +144,29 @@ fn a_handover_of_a_batch_excuses_an_uncounted_failure_only_if_its_fallback_was_d
     assert_eq!([repeated(End::Permanent, 3), repeated(End::Failed, 0)], [None, None]);
     assert_eq!(repeated(End::Failed, 1), Some(Invariant::Attempts));
 }
+
+#[test]
+fn only_a_fault_excuses_that_a_failed_delayed_record_is_passed_after_a_handover() {
+    let passed = |between: fn(Script) -> Script| {
+        let (event, key, handler) = (Uuid::from_u128(1), || "key".to_owned(), || "worker".to_owned());
+        let reminder =
+            What::Scheduling { call: 1, tx: 1, event, key: key(), handlers: vec![handler()], delayed: true };
+        let row = What::Stored {
+            id: 1,
+            event,
+            handler: handler(),
+            key: key(),
+            partition: 7,
+            status: Status::Delayed,
+        };
+        let script = Script::default().joined(&["a", "b"]).claim("a", 1).then(reminder);
+        let script = script.then(What::Committing { tx: 1 }).then(row).then(What::Committed { tx: 1 });
+        let script = script.scheduling(2).then(What::Committing { tx: 2 }).begin(1, "a", 1, 1).stored(2);
+        let script = between(script.then(What::Committed { tx: 2 }).end(1, End::Permanent));
+        caught(
+            script.then(What::Unclaimed { partition: 7, generation: 1 }).claim("b", 2).called(2, "b", 2, 2),
+        )
+    };
+    assert_eq!(passed(|script| script), Some(Invariant::Place));
+    assert_eq!(passed(|script| script.fault("outage", "a")), None);
+}
