@@ -22,6 +22,8 @@ use crate::{
 const RECENT: Duration = ABSENT_AFTER.saturating_mul(3);
 /// The most absences in a report.
 const REPORTED: usize = 100;
+/// Peers rely on the absences in this worker's report, so those are confirmed even if it meets no such record.
+const CONFIRM_EVERY: Duration = Duration::from_secs(10);
 /// The least time between the reads that no record needs.
 const READ_EVERY: Duration = Duration::from_secs(1);
 
@@ -162,8 +164,8 @@ impl Absences {
 
     /// Whether the next fetch reads the reports even if it meets nothing that is missing.
     pub(super) fn wants_reports(&self, now: Instant) -> bool {
-        self.read_at.is_some_and(|at| now >= at + READ_EVERY)
-            && self.unreported.keys().any(|missing| !self.is_absent(missing))
+        let is_in_doubt = self.unreported.keys().any(|missing| !self.is_absent(missing));
+        self.read_at.is_some_and(|at| now >= at + if is_in_doubt { READ_EVERY } else { CONFIRM_EVERY })
     }
 
     /// A fetch has succeeded. Returns what has become absent, or has ceased to be.

@@ -4,14 +4,15 @@
 //! would overtake it. After a rollback no worker with `refund` will come, and the key would wait forever. Three words tell the story:
 //!
 //! * A handler or type is **missing** if this build lacks it.
-//! * It is **absent** once no live worker has had it for 30 s. [`unreported_for`] decides that from the workers' reports.
-//! * A record of either is **unroutable**. It is never called, failed or deleted, and no attempt counts.
+//! * It is **absent** once no live worker has had it for 30 s, or at once if live workers have the handler only outside the
+//!   group. [`unreported_for`] decides that from the workers' reports.
+//! * A record of either is **unroutable**, like one that cannot be decoded. It is not called, and no attempt counts.
 //!
 //! | The build lacks | Its record, while a worker may have it | Once it is absent | When an owner has it again |
 //! | --- | --- | --- | --- |
 //! | a handler that can be a member of its open group | stops the group's lane | stops only a lane of its own | the stop ends, and the held records follow in order |
 //! | any other handler | stops only a lane of its own | the same | the same |
-//! | a type of one of its handlers | stops that handler's lane | is [delayed](delay_of_absent_type) without a stop, because a type has no lanes | the owner makes all of them pending before it admits newer ones |
+//! | a type of one of its handlers | stops that handler's lane | is [delayed](delay_of_absent_type) without a stop, because any stop would block the handler's other types too | the owner makes all of them pending before it admits newer ones |
 //!
 //! The *open group* takes the handlers that make no choice. If that is the default group, a missing handler can be a member only if
 //! it is published for types that no member takes, because a canary would otherwise block nearly every key. Claimed mode has no

@@ -57,12 +57,14 @@ pub struct RecordState {
     pub wait: Option<Wait>,
     /// The time until its next attempt or the end of its claim, if that is in the future.
     pub due_in: Option<Duration>,
+    /// The time since its first failure. Zero if it has had none.
+    pub failing_for: Duration,
     pub claimed: bool,
     /// The record that stops its lane.
     pub stopped_by: Option<RecordId>,
 }
 
-/// A first retry that is further away than this is no hiccup.
+/// A first failure that is further from its retry than this is no hiccup.
 const LONG_DELAY: Duration = Duration::from_secs(600);
 
 /// By its age alone, one failed attempt at the end of a long backlog or pause would look like a long outage. These rules ask for a
@@ -103,7 +105,10 @@ impl RecordState {
                 return *longest = (*longest).max(*age);
             }
             Some(Wait::Unreserved) => true,
-            Some(wait) => wait.is_failure() && (*attempts > 1 || self.due_in > Some(LONG_DELAY)),
+            Some(wait) => {
+                wait.is_failure()
+                    && (*attempts > 1 || self.failing_for.max(self.due_in.unwrap_or_default()) > LONG_DELAY)
+            }
             None => self.claimed && *attempts > 1,
         };
         if persists && self.stopped_by.is_none() {

@@ -26,7 +26,7 @@ const TEXTS: [(Wait, &str, bool); 6] = [
     (Wait::Unreserved, UNRESERVED, true),
 ];
 
-/// The `last_error` to write. `None` keeps the stored one.
+/// The `last_error` to write. `None` keeps the stored one, unless that is of [`Wait::NoHandler`], which has just ended.
 pub(super) fn encode(delay: &Delay) -> Option<Cow<'_, str>> {
     let wait = delay.wait?;
     Some(match TEXTS.iter().find(|(of, ..)| *of == wait) {
@@ -78,7 +78,10 @@ pub(super) fn stage(status: Status, is_claimed: bool, wait: Option<Wait>, is_due
 }
 
 /// The same for statements.
-#[cfg(any(feature = "postgres", feature = "mysql", feature = "sqlite"))]
+#[cfg_attr(
+    not(any(feature = "postgres", feature = "mysql", feature = "sqlite")),
+    expect(dead_code, reason = "no database runs statements")
+)]
 pub(super) mod tokens {
     use super::{DEFERRED, EXHAUSTED, LOCKED, NO_HANDLER, THROTTLED};
 
@@ -95,6 +98,7 @@ pub(super) mod tokens {
             "deferred" => format!("'{DEFERRED}', '{THROTTLED}', '{LOCKED}'"),
             "throttled" => waits_with(THROTTLED),
             "no_handler" => waits_with(NO_HANDLER),
+            "no_handler_text" => format!("'{NO_HANDLER}'"),
             "held" => format!("(status = 3 OR status = 4 AND {})", waits_with(NO_HANDLER)),
             "exhausted" => format!("last_error LIKE '{EXHAUSTED}%'"),
             _ => return None,

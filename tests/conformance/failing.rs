@@ -89,3 +89,18 @@ pub(crate) async fn the_payload_of_a_retry_is_replaced_only_before_it_is_due<T: 
         assert_eq!((payload == b"new", state.due_in), (is_replaced, None));
     }
 }
+
+pub(crate) async fn a_deferral_keeps_the_error_of_a_failure_but_not_the_lack_of_a_handler<T: Target>(
+    outbox: &Outbox<T>,
+) {
+    use keylane::inner::{Delay, Wait};
+
+    let (ids, mut worker) = (outbox.schedule_keys(&["failing"]).await, outbox.join().await);
+    for (wait, expected) in [(Wait::SlowRetry, Wait::SlowRetry), (Wait::NoHandler, Wait::Retry)] {
+        for wait in [Some(wait), None] {
+            let delay = Delay { wait, ..Delay::retry(HOUR, "down".to_owned(), false) };
+            worker.settle([(ids[0], 0, Change::Delay { delay, stop: false })]).await;
+        }
+        assert_eq!(outbox.store.record_states(&ids).await.unwrap()[0].wait, Some(expected));
+    }
+}

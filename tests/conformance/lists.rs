@@ -283,6 +283,7 @@ macro_rules! everywhere {
                 a_record_is_failing_from_its_first_failure_until_an_operators_retry
                 a_circuit_backdates_a_failure_but_not_to_before_the_record_was_due
                 the_payload_of_a_retry_is_replaced_only_before_it_is_due
+                a_deferral_keeps_the_error_of_a_failure_but_not_the_lack_of_a_handler
             }
             unroutable {
                 an_unroutable_record_stands_still_and_counts_no_attempt

@@ -5,7 +5,7 @@ use std::{fs, path::Path, process::Command};
 use crate::{files, report};
 
 /// The most bytes of all files of a crate, unpacked. It is to catch stray files, so it leaves the sources room to grow.
-const LIMIT: u64 = 3_500_000;
+const LIMIT: u64 = 4_000_000;
 
 /// Each published crate and its folder.
 const CRATES: &[(&str, &str)] = &[

@@ -50,6 +50,7 @@ const TOKENS: &[&str] = &[
     "deferred",
     "throttled",
     "no_handler",
+    "no_handler_text",
     "error_column",
     "picked",
     "token",

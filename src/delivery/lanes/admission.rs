@@ -27,14 +27,12 @@ pub(super) fn admission(
     release: Option<Release>,
     stale: bool,
 ) -> Admission {
-    if state.is_some_and(|state| state.recalls > 0) {
-        return Admission::Miss;
-    }
     if !stale && state.is_some_and(|state| state.is_unwritable) {
         return Admission::Wait;
     }
     let would_overtake = release.is_none() && state.is_some_and(LaneState::would_overtake);
-    if stale || would_overtake || stop.is_some_and(|stop| stop.is_foreign) {
+    let is_recalling = state.is_some_and(|state| state.recalls > 0);
+    if stale || would_overtake || is_recalling || stop.is_some_and(|stop| stop.is_foreign) {
         return Admission::Miss;
     }
     if belongs != partition {

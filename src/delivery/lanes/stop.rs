@@ -35,7 +35,7 @@ impl StopState {
     }
 
     /// Whether an instance that has the handler and the type resumes the lane: another instance has stopped it as
-    /// unroutable. If this instance has stopped it, it cannot decode the record, and each resume would lead to the same stop.
+    /// unroutable. If this instance has stopped it, it cannot handle the record, and each resume would lead to the same stop.
     pub(super) fn may_be_adopted(&self) -> bool {
         self.reason == StopReason::Unroutable && !self.own
     }

@@ -20,7 +20,7 @@ pub enum Wait {
     Unreserved,
     /// The end of another transaction, which has locked a row of its key.
     Locked,
-    /// A build that has its handler and its type. See `rules/missing.rs`.
+    /// A build that has its type. In claimed mode, also one that has its handler or can decode it. See `rules/missing.rs`.
     NoHandler,
 }
 

@@ -208,6 +208,7 @@ fn state(outbox: &Outbox, id: RecordId, now: Instant) -> Option<RecordState> {
         status: row.status,
         stage: row.stage(now),
         wait: row.wait(),
+        failing_for: row.failing_since.map_or(Duration::ZERO, |since| now.saturating_duration_since(since)),
         due_in: row.next_attempt.filter(|at| *at > now).map(|at| at - now),
         claimed: row.lock_owner.is_some(),
         stopped_by: outbox.stopped_by.get(&row.lane()).copied().filter(stops),

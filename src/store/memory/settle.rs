@@ -132,6 +132,7 @@ impl Outbox {
     pub(super) fn delay(&mut self, id: RecordId, failures: u32, delay: &Delay, now: Instant) -> bool {
         let is_written = self.is_open(id, failures)
             && self.records.change(id, |row| {
+                row.last_error.take_if(|stored| stage::decode(stored) == Wait::NoHandler);
                 row.status = Status::Delayed;
                 row.attempts += u32::from(delay.counted);
                 row.last_error =

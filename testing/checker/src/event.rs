@@ -344,6 +344,9 @@ pub enum What {
     Lacks {
         /// Their ids.
         handlers: BTreeSet<String>,
+        /// Those that it has outside their group.
+        #[serde(default)]
+        outside: BTreeSet<String>,
     },
     /// The limits that follow from this process's own settings. For it, they replace those of [`Expect`](crate::Expect).
     Limits {

@@ -215,7 +215,8 @@ impl Node {
         if let Some(handlers) =
             Some(BTreeSet::from_iter(lacked.map(|it| it.id.clone()))).filter(|it| !it.is_empty())
         {
-            process.note(What::Lacks { handlers });
+            let outside = plan.handlers.iter().filter(|it| handlers.contains(&it.id) && start.has(it));
+            process.note(What::Lacks { outside: outside.map(|it| it.id.clone()).collect(), handlers });
         }
         runtime.spawn(run::<DB>(Arc::clone(&process), own_plan, start));
         Self {

@@ -68,3 +68,17 @@ async fn a_record_behind_one_of_another_member_names_that() {
     assert!(second.message.starts_with("It waits behind record 2, for handler reset"), "{}", second.message);
     assert!(second.message.contains("the shared rate mail"), "{}", second.message);
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_record_that_has_failed_once_and_is_then_deferred_raises_an_alarm_in_claimed_mode() {
+    let stage = Paused { config: Config::default().mode(Mode::Claimed), ..Paused::new() };
+    let handler = Ledger::default().handler("text", |_, delivery| match delivery.attempt {
+        1 => Err(keylane::HandlerError::new("refused")),
+        _ => Err(keylane::HandlerError::new("busy").deferred(s(50))),
+    });
+    let outbox = stage.outbox([handler]).await;
+    let _running = outbox.start().await.unwrap();
+    stage.schedule(&outbox, &[placed("user", 1)]).await;
+    sleep(s(630)).await;
+    assert_eq!(stalls(&outbox).await, ["retrying"]);
+}

@@ -217,7 +217,7 @@ async fn doctor_fails_for_workers_that_share_no_handler() {
                 UPDATE peer SET instance_id = '00000000-0000-7000-8000-000000000001', name = 'web-1'; \
                 INSERT INTO shop_instance SELECT * FROM peer";
     sql(url, peer).await;
-    keylane(shell, "doctor").await.lacks("no handler");
+    keylane(shell, "doctor").await.lacks("share no handler");
     sql(url, "UPDATE shop_instance SET report = replace(report, 'mail', 'book') WHERE name = 'web-1'").await;
     keylane(shell, "doctor").await.has(1, "share no handler");
 }

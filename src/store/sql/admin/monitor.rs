@@ -35,7 +35,7 @@ use crate::{
 };
 
 /// The columns of a summary, followed by those of a state.
-const STATE: &[Kind] = &[Int, Int, Text, Text, Text, Int, Text, Int, Int, Int, Text, Int, Int];
+const STATE: &[Kind] = &[Int, Int, Text, Text, Text, Int, Text, Int, Int, Int, Text, Int, Int, Int];
 /// The columns of a state with the time since the record was created, and since it last began to wait.
 const AGE: usize = 7;
 pub(super) const WAITING_FOR: usize = 12;
@@ -184,6 +184,7 @@ impl<D: Driver> SqlStore<D> {
             let wait = wait_of(status, claimed, row.optional_text(6).as_deref());
             Some(RecordState {
                 wait,
+                failing_for: micros(row.int(13)),
                 summary: FailureSummary { age: micros(row.int(age)), ..summary(row)? },
                 status,
                 stage: stage(status, claimed, wait, due_in.is_none()),

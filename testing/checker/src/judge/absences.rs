@@ -1,4 +1,5 @@
-//! A record stops blocking the other members of its group once no live worker has had its handler as a member for 30 s.
+//! A record stops blocking the other members of its group once no live worker has had its handler as a member for 30 s,
+//! or at once if workers have it only outside the group.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -12,6 +13,8 @@ const ABSENCE: u64 = 30_000_000_000 / 100 * 96;
 pub(super) struct Absences {
     /// The handlers that each process lacks, and since when it runs.
     lacks: BTreeMap<String, (BTreeSet<String>, u64)>,
+    /// The handlers that a process has had outside their group.
+    outside: BTreeSet<String>,
     /// When each process last renewed its lease.
     alive_at: BTreeMap<String, u64>,
 }
@@ -21,7 +24,11 @@ impl Absences {
     fn seen_by(&self, process: &str, now: u64) -> impl Iterator<Item = &String> {
         let lacks = self.lacks.get(process).into_iter().flat_map(|(handlers, _)| handlers);
         let watched = move |handler: &&String| {
-            self.lacks.values().any(|(lacks, since)| lacks.contains(*handler) && since + ABSENCE <= now)
+            self.outside.contains(*handler)
+                || self
+                    .lacks
+                    .values()
+                    .any(|(lacks, since)| lacks.contains(*handler) && since + ABSENCE <= now)
         };
         lacks.filter(watched).filter(move |handler| {
             let mut recent = self.alive_at.iter().filter(|(_, at)| **at + ABSENCE > now);
@@ -34,7 +41,8 @@ impl Judge {
     pub(super) fn follow_absences(&mut self, line: &Line) {
         let (process, now) = (&line.event.process, line.event.at);
         match &line.event.what {
-            What::Lacks { handlers } => {
+            What::Lacks { handlers, outside } => {
+                self.absences.outside.extend(outside.iter().cloned());
                 drop(self.absences.lacks.insert(process.clone(), (handlers.clone(), now)))
             }
             What::LeaseUntil { .. } => drop(self.absences.alive_at.insert(process.clone(), now)),

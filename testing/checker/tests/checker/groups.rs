@@ -182,8 +182,10 @@ fn a_new_record_overlaps_only_another_members_deleted_record_that_predates_the_g
 #[test]
 fn a_member_is_overtaken_only_after_no_worker_has_had_it_for_thirty_seconds() {
     let overtaken_after = |seconds: u64, canary_until: Option<u64>| {
-        let mut history =
-            two_events().row(PLACED).row(PAID).then(What::Lacks { handlers: ["placed".to_owned()].into() });
+        let mut history = two_events()
+            .row(PLACED)
+            .row(PAID)
+            .then(What::Lacks { handlers: ["placed".to_owned()].into(), outside: [].into() });
         if let Some(until) = canary_until {
             history = history.then(What::LeaseUntil { instance: "b".to_owned(), until: u64::MAX });
             let renewal = history.0.last_mut().unwrap();

@@ -4,5 +4,5 @@ SELECT r.id, {int:r.partition_no}, r.record_key, r.handler, r.record_type, {int:
        (SELECT l.record_id FROM {outbox}lane l
         WHERE l.partition_no = r.partition_no AND l.record_key = r.record_key AND l.handler = r.handler
           AND l.reason <> 'releasing'),
-       {age:coalesce(r.waiting_since, r.created_at)}
+       {age:coalesce(r.waiting_since, r.created_at)}, {age:r.failing_since}
 FROM {outbox}record r {by:PRIMARY} WHERE r.id IN ({ids}) ORDER BY r.id

@@ -5,7 +5,7 @@ UPDATE JSON_TABLE($1, '$[*]' COLUMNS (
     delay BIGINT PATH '$.delay', error TEXT CHARACTER SET utf8mb4 PATH '$.error', failing INT PATH '$.failing')) AS x
 STRAIGHT_JOIN {outbox}record r FORCE INDEX (PRIMARY) ON r.id = x.id
 SET r.failing_since = COALESCE(r.failing_since, CASE x.failing WHEN 1 THEN {now} END),
-    r.attempts = r.attempts + x.counted, r.status = x.status, r.last_error = COALESCE(x.error, r.last_error, ''), r.lock_owner = NULL, r.lock_crashes = NULL,
+    r.attempts = r.attempts + x.counted, r.status = x.status, r.last_error = COALESCE(x.error, nullif(r.last_error, {no_handler_text}), ''), r.lock_owner = NULL, r.lock_crashes = NULL,
     r.next_attempt_at = LEAST(TIMESTAMPADD(MICROSECOND, x.delay, UTC_TIMESTAMP(6)),
         COALESCE(r.expires_at, TIMESTAMPADD(MICROSECOND, x.delay, UTC_TIMESTAMP(6))))
 WHERE r.lock_token = x.token AND r.lock_owner = $2

@@ -6,7 +6,7 @@ UPDATE JSON_TABLE($1, '$[*]' COLUMNS (
 STRAIGHT_JOIN {outbox}record r FORCE INDEX (PRIMARY) ON r.id = x.id
 SET r.waiting_since = CASE WHEN r.status = 4 AND r.last_error IS NULL THEN {now} ELSE r.waiting_since END,
     r.failing_since = COALESCE(r.failing_since, CASE x.failing WHEN 1 THEN {now} END),
-    r.attempts = r.attempts + x.counted, r.status = x.status, r.last_error = COALESCE(x.error, r.last_error, ''),
+    r.attempts = r.attempts + x.counted, r.status = x.status, r.last_error = COALESCE(x.error, nullif(r.last_error, {no_handler_text}), ''),
     r.next_attempt_at = LEAST(TIMESTAMPADD(MICROSECOND, x.delay, UTC_TIMESTAMP(6)),
         COALESCE(r.expires_at, TIMESTAMPADD(MICROSECOND, x.delay, UTC_TIMESTAMP(6))))
 WHERE r.attempts = x.attempts AND r.status IN (0, 4)

@@ -6,7 +6,7 @@ WITH failures AS (
 )
 UPDATE {outbox}record r
 SET lock_owner = NULL, lock_crashes = NULL, (attempts, status, last_error, failing_since, next_attempt_at) = (
-    SELECT r.attempts + x.counted, x.status, coalesce(x.error, r.last_error, ''), coalesce(r.failing_since, CASE x.failing WHEN 1 THEN {now} END),
+    SELECT r.attempts + x.counted, x.status, coalesce(x.error, nullif(r.last_error, {no_handler_text}), ''), coalesce(r.failing_since, CASE x.failing WHEN 1 THEN {now} END),
            CASE x.status WHEN 4 THEN least(clock_timestamp() + x.delay * interval '1 microsecond', r.expires_at) END
     FROM jsonb_to_record((SELECT by_record FROM failures) -> concat(r.id, ' ', r.lock_token))
          AS x (counted int4, status int2, delay int8, error text, failing int4))
