@@ -34,7 +34,9 @@ enum Refusal {
 
 pub(crate) async fn edit(Operator(page): Operator, Query(target): Query<Target>) -> Rendered {
     let detail = load(&page, target).await?;
-    if let Some(obstacle) = obstacle(&detail) {
+    // An attempt that is due now may have failed by the time that the draft is saved.
+    let is_between_attempts = matches!(detail.repairable, Some(Repairable::Retrying | Repairable::Deferred));
+    if let Some(obstacle) = obstacle(&detail).filter(|_| !is_between_attempts) {
         return Err(Problem::new(StatusCode::CONFLICT, "Not editable", obstacle));
     }
     payload::check_size(&detail.record.payload).map_err(Problem::invalid)?;

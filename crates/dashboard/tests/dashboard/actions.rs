@@ -64,12 +64,14 @@ async fn an_invalid_payload_is_returned_for_correction() {
     let shop = Shop::open().await;
     let id = shop.fail("order-1", "teapot", "out of stock").await;
     let client = shop.operator().await;
+    let (action, hidden) = client.form(&format!("replace?id={id}")).await;
     for (text, base64, error) in [
         ("{half-typed", false, "not valid JSON"),
         ("half-typed!", true, "not valid Base64"),
         (&"1".repeat(65_537), false, "limit is 65536"),
     ] {
-        let reply = client.post(&format!("replace?id={id}"), &format!("base64={base64}&text={text}")).await;
+        let hidden = hidden.replace("base64=false", &format!("base64={base64}"));
+        let reply = client.post(&action, &format!("{hidden}&text={text}")).await;
         reply.shows(422, error);
         reply.shows(422, text);
     }
@@ -174,7 +176,8 @@ async fn an_invalid_payload_can_be_forced() {
     let shop = Shop::open().await;
     let id = shop.fail("order-1", "teapot", "out of stock").await;
     let (client, path) = (shop.operator().await, format!("replace?id={id}"));
-    client.post(&path, "base64=false&text=").await.shows(422, "name=\"force\"");
+    let (action, hidden) = client.form(&path).await;
+    client.post(&action, &format!("{hidden}&text=")).await.shows(422, "name=\"force\"");
     client.confirm(&path, "text=&force=true").await.shows(200, "Payload replaced.");
 }
 

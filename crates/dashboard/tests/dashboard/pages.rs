@@ -127,7 +127,7 @@ async fn search_finds_keys_and_record_ids() {
     ] {
         assert_eq!(client.get(&format!("search?key={query}")).await.headers["location"], expected);
     }
-    client.get("record?id=999").await.shows(404, "no record 999");
+    client.get("record?id=999").await.shows(404, "Record 999 is not awaiting delivery");
     client.get("key?key=%00").await.shows(400, "NUL");
 }
 
