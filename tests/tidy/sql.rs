@@ -97,6 +97,8 @@ fn statements_use_known_tokens_and_number_their_parameters_in_order() {
             }
         }
         // MySQL numbers parameters by their places, so each stands once and in order. PostgreSQL may repeat them.
+        // The condition that picks the records of a settle brings its parameter with it.
+        let sql = sql.replace("{picked}", " $5");
         let mut numbers: Vec<usize> = sql
             .match_indices('$')
             .filter_map(|(at, _)| {
