@@ -44,8 +44,8 @@ async fn open_settle<T: Server>(outbox: &Outbox<T>, worker: &Worker, id: RecordI
     let named = outbox.store.statements();
     for statement in T::SETTLE {
         let rendered = named.iter().find(|(name, _)| name == statement);
-        let statement = rendered.map_or(*statement, |(_, sql)| sql);
-        run(outbox, &mut tx, &with_values(statement, worker, id)).await;
+        let statement = rendered.map_or(*statement, |(_, sql)| sql).replace("{picked}", crate::plans::BY_ID);
+        run(outbox, &mut tx, &with_values(&statement, worker, id)).await;
     }
     tx
 }

@@ -42,6 +42,9 @@ const MUST_GROW: &[(&str, &str, &str)] = &[
     ("old_dedup", "mysql reloaded completed", INDEX_ALONE),
 ];
 
+/// How a settle on PostgreSQL picks its records, unless it has ranges.
+pub(crate) const BY_ID: &str = " WHERE r.id = ANY ($5)";
+
 const OF_A_SLICE: &str =
     "it reads the delayed records of one partition, or of several once `delayed_slice` has found few";
 const INDEX_ALONE: &str = "MySQL scans a covering index that it believes to be empty, in spite of any hint, until InnoDB has \
@@ -93,7 +96,7 @@ fn filled(name: &str, sql: &str, home: i64) -> String {
         .replace("{extra}", "")
         .replace("{named}", "dedup_key = '1'")
         .replace("{error_column}", "")
-        .replace("{picked}", " WHERE r.id = ANY ($5)")
+        .replace("{picked}", BY_ID)
         .replace("dedup_key IN ({rows})", "dedup_key IN ('1', '2')")
         .replace("undelivered = {given}", "undelivered = 1")
         .replace("{rows}", if name == "track_call" { "(1, 1, '1', NULL)" } else { "(1, 1)" })
@@ -246,6 +249,7 @@ pub(crate) async fn settles_find_their_records_by_id(outbox: &Outbox<PostgresTar
         let statements = outbox.store.statements().into_iter();
         for (name, sql) in statements.filter(|(name, _)| ["settle_delete", "settle_by_range"].contains(name))
         {
+            let sql = sql.replace("{picked}", BY_ID);
             let types = if name == "settle_delete" { "" } else { ", int8[]" };
             let prepare =
                 format!("PREPARE {name} (text, int8, int8, int8, int8[], int4, uuid[]{types}) AS {sql}");
