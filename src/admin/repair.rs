@@ -25,8 +25,8 @@ pub enum Repairable {
     /// It was scheduled with a delay, and has had no attempt. Its payload cannot be replaced. Once it is due it is shown
     /// as pending, but can still be repaired by its id.
     Scheduled,
-    /// Its handler has deferred it, or it waits for the rate of its account. It is shown as pending. Its payload can be
-    /// replaced until it is due.
+    /// Its handler has deferred it, or it waits for the rate of its account or for a locked row. It is shown as pending.
+    /// Its payload can be replaced until it is due.
     Deferred,
     /// It is in the dead letter table. Its payload cannot be replaced.
     DeadLetter,

@@ -30,7 +30,7 @@ pub struct Unhandled {
     pub handler: Name,
     /// The type or pattern, as it was published. `None` if no live worker has the handler at all.
     pub record_type: Option<String>,
-    /// How long its records have been unroutable. Only 5,000 stopped lanes are searched for them.
+    /// How long its records have been unroutable. Only 5,000 stopped lanes and a sample of the delayed records are searched.
     pub blocked_for: Option<Duration>,
 }
 
