@@ -8,6 +8,7 @@ use std::{
         Mutex, PoisonError,
         atomic::{AtomicU64, Ordering},
     },
+    time::Duration,
 };
 
 use crate::{CallKind, Called, End, Event, What, history::line};
@@ -38,7 +39,11 @@ impl Journal {
     /// # Errors
     /// The error of the file system.
     pub fn tell(&self, what: What) -> io::Result<()> {
-        let event = Event { at: (self.clock)(), process: self.process.clone(), what };
+        self.tell_at((self.clock)(), what)
+    }
+
+    fn tell_at(&self, at: u64, what: What) -> io::Result<()> {
+        let event = Event { at, process: self.process.clone(), what };
         let line = line(&event)?;
         self.file.lock().unwrap_or_else(PoisonError::into_inner).write_all(&line)
     }
@@ -48,8 +53,17 @@ impl Journal {
     /// # Errors
     /// The error of the file system.
     pub fn struck(&self, fault: &str, instance: &str) -> io::Result<()> {
+        self.endured(fault, instance, Duration::ZERO)
+    }
+
+    /// Appends a fault of an instance that has `lasted` until now.
+    ///
+    /// # Errors
+    /// The error of the file system.
+    pub fn endured(&self, fault: &str, instance: &str, lasted: Duration) -> io::Result<()> {
         let (fault, instance) = (fault.to_owned(), Some(instance.to_owned()));
-        self.tell(What::FaultBegan { fault: fault.clone(), instance: instance.clone() })?;
+        let began = (self.clock)().saturating_sub(lasted.as_nanos() as u64);
+        self.tell_at(began, What::FaultBegan { fault: fault.clone(), instance: instance.clone() })?;
         self.tell(What::FaultEnded { fault, instance })
     }
 

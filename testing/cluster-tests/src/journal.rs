@@ -9,8 +9,13 @@ use std::{
 use keylane::{Delivery, Observer, Signal};
 use keylane_checker::{CallKind, Called, Journal, OpenCall};
 
+use crate::settings::STALE;
+
 /// The fault of a database that answers too late, or of a machine that is too busy.
 pub const LAPSE: &str = "lapse";
+
+/// The same, if only a view of the cluster was late. It excuses no repeated call, but timeouts and takeovers start again.
+const SLOW_VIEW: &str = "slow view";
 
 /// The checker's record of a delivery.
 pub fn called(delivery: &Delivery) -> Called {
@@ -78,9 +83,15 @@ impl Calls {
     fn lease_lapsed(&self) -> io::Result<()> {
         self.journal.struck(LAPSE, &self.instance.lock().unwrap_or_else(PoisonError::into_inner))
     }
+
+    /// A worker reports that only after half of the stale timeout has passed without a view.
+    fn view_was_late(&self) -> io::Result<()> {
+        let instance = self.instance.lock().unwrap_or_else(PoisonError::into_inner);
+        self.journal.endured(SLOW_VIEW, &instance, STALE / 2)
+    }
 }
 
-/// Sets the identity of the following calls, and writes when the process has lost its lease.
+/// Sets the identity of the following calls, and writes when the database has not answered the process in time.
 #[derive(Debug)]
 pub struct Identity(pub Arc<Calls>);
 
@@ -95,6 +106,7 @@ impl Observer for Identity {
                 // Without the line, a repeated call has no cause, and the test fails.
                 let _ = self.0.lease_lapsed();
             }
+            Signal::ObservationInterrupted => drop(self.0.view_was_late()),
             _ => {}
         }
     }
