@@ -99,6 +99,23 @@ impl Admin {
         self.summaries(Sought::exhausted(RecordId::MAX), filter, after, limit).await
     }
 
+    /// Like [`records`](Self::records), for the pending records that are [deferred](super::Repairable::Deferred).
+    ///
+    /// ```
+    #[doc = include_str!("../doc/failed.txt")]
+    /// assert!(admin.deferred(&Filter::all(), 0, 50).await?.is_empty());
+    /// # Ok(())
+    /// # }
+    /// ```
+    pub async fn deferred(
+        &self,
+        filter: &Filter,
+        after: RecordId,
+        limit: usize,
+    ) -> Result<Vec<FailureSummary>, StoreError> {
+        self.summaries(Sought::deferred(), filter, after, limit).await
+    }
+
     async fn summaries(
         &self,
         sought: Sought,

@@ -48,19 +48,23 @@ pub struct Holdup {
 #[doc(hidden)]
 pub struct Sought {
     pub stage: Stage,
-    /// Whether only those in slow retries count.
-    pub is_exhausted: bool,
+    /// Whether only the retrying ones in slow retries count, or only the pending ones that are deferred.
+    pub is_narrow: bool,
     /// Higher ids are left out.
     pub up_to: RecordId,
 }
 
 impl Sought {
     pub(crate) fn all(stage: Stage) -> Self {
-        Self { stage, is_exhausted: false, up_to: RecordId::MAX }
+        Self { stage, is_narrow: false, up_to: RecordId::MAX }
     }
 
     pub(crate) fn exhausted(up_to: RecordId) -> Self {
-        Self { stage: Stage::Retrying, is_exhausted: true, up_to }
+        Self { stage: Stage::Retrying, is_narrow: true, up_to }
+    }
+
+    pub(crate) fn deferred() -> Self {
+        Self { stage: Stage::Pending, is_narrow: true, up_to: RecordId::MAX }
     }
 }
 

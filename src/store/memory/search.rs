@@ -74,8 +74,8 @@ impl SearchStore for MemoryStore {
             let open =
                 outbox.records.all().filter(|(id, row)| *id > after && row.status != Status::Completed);
             let matching = open.take_while(|(id, _)| *id <= sought.up_to).filter(|(_, row)| {
-                let is_sought =
-                    row.stage(now) == Some(sought.stage) && (row.is_exhausted() || !sought.is_exhausted);
+                let is_special = row.is_exhausted() || row.wait().is_some_and(|wait| wait.is_deferral());
+                let is_sought = row.stage(now) == Some(sought.stage) && (is_special || !sought.is_narrow);
                 is_sought && filter.fits(&row.lane())
             });
             matching.take(limit).map(|(id, _)| id).collect()

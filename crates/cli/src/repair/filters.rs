@@ -33,8 +33,8 @@ pub(crate) struct Filters {
     /// Only in this group of errors, as `groups` prints it.
     #[arg(long, value_name = "ID")]
     group: Option<String>,
-    /// For `failed`: the records that wait for a retry, or for their due time, instead of the failed ones.
-    #[arg(long, value_parser = ["retrying", "scheduled"])]
+    /// For `failed`: the records that wait for a retry, for their due time, or for their turn, instead of the failed ones.
+    #[arg(long, value_parser = ["retrying", "scheduled", "deferred"])]
     state: Option<String>,
 }
 
@@ -48,6 +48,7 @@ impl Filters {
             None => Ok(of_command),
             Some(_) if of_command != Target::Failed => Err("--state is only for `keylane failed`"),
             Some("retrying") => Ok(Target::Waiting(Stage::Retrying)),
+            Some("deferred") => Ok(Target::Deferred),
             Some(_) => Ok(Target::Waiting(Stage::Scheduled)),
         }
     }

@@ -22,6 +22,8 @@ pub(super) enum Target {
     Waiting(Stage),
     /// Retrying records that have used up their retries.
     SlowRetries,
+    /// Records that their handler has deferred, or that wait for the rate of their account.
+    Deferred,
 }
 
 impl Target {
@@ -39,7 +41,7 @@ impl Target {
                 let page = admin.failed(filter, after, limit).await?.into_iter();
                 page.map(|record| Listed::from(record).in_state(Stage::Failed.as_str(), None)).collect()
             }
-            Self::Waiting(_) | Self::SlowRetries => {
+            Self::Waiting(_) | Self::SlowRetries | Self::Deferred => {
                 let page = self.summaries(admin, filter, after, limit).await?;
                 self.by_id(admin, &Vec::from_iter(page.iter().map(|record| record.id))).await?
             }
@@ -75,6 +77,7 @@ impl Target {
             Self::DeadLetters => &[Repairable::DeadLetter],
             Self::Waiting(Stage::Retrying) | Self::SlowRetries => &[Repairable::Retrying],
             Self::Waiting(_) => &[Repairable::Scheduled],
+            Self::Deferred => &[Repairable::Deferred],
         }
     }
 
@@ -91,6 +94,9 @@ impl Target {
         }
         if self == Self::SlowRetries {
             return admin.slow_retries(filter, after, limit).await;
+        }
+        if self == Self::Deferred {
+            return admin.deferred(filter, after, limit).await;
         }
         match self.table() {
             Some(table) => admin.failures(table, filter, after, limit).await,
@@ -110,7 +116,7 @@ impl Target {
 
     fn table(self) -> Option<Failures> {
         match self {
-            Self::Failed | Self::Waiting(_) | Self::SlowRetries => Some(Failures::Records),
+            Self::Failed | Self::Waiting(_) | Self::SlowRetries | Self::Deferred => Some(Failures::Records),
             Self::DeadLetters => Some(Failures::DeadLetters),
             Self::Held => None,
         }

@@ -287,6 +287,23 @@ async fn repairs_name_the_real_state_and_list_shows_their_selection() {
 }
 
 #[tokio::test]
+async fn deferred_records_are_listed_and_retried_without_others() {
+    let (_file, url, pool) = &database("deferred");
+    service(pool.clone(), &["mail"]).await.publish_handlers().await.unwrap();
+    schedule(pool, "a", 4).await;
+    let wait = "UPDATE outbox_record SET status = 4, next_attempt_at = (unixepoch() + 3600) * 1000000 WHERE id < 4;
+        UPDATE outbox_record SET last_error = 'deferred until the rate of its account has a free turn' WHERE id = 1;
+        UPDATE outbox_record SET attempts = 1, last_error = 'down' WHERE id = 2";
+    execute(pool, wait).await;
+    assert_eq!(json(url, "failed list --state deferred").await.len(), 1);
+    let (code, text) = run(url, "failed retry --state deferred --all").await;
+    assert!(code == 0 && text.contains("1 deferred record"), "{text}");
+    let waits =
+        "SELECT id FROM outbox_record WHERE next_attempt_at > (unixepoch() + 60) * 1000000 ORDER BY id";
+    assert_eq!(sqlx::query_scalar::<_, i64>(waits).fetch_all(pool).await.unwrap(), [2, 3]);
+}
+
+#[tokio::test]
 async fn a_due_reminder_is_pending_everywhere_and_can_still_be_discarded() {
     let (_file, url, pool) = &database("due");
     service(pool.clone(), &["mail"]).await.publish_handlers().await.unwrap();

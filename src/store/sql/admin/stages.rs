@@ -33,6 +33,7 @@ impl<D: Driver> SqlStore<D> {
         page: Page<'_>,
     ) -> Result<Vec<RecordId>, StoreError> {
         let statuses: &[Status] = match sought.stage {
+            Stage::Pending if sought.is_narrow => &[Status::Delayed],
             Stage::Pending => &[Status::Pending, Status::Delayed],
             Stage::Held => &[Status::Held, Status::Delayed],
             Stage::Failed => &[Status::Failed],
@@ -64,7 +65,7 @@ impl<D: Driver> SqlStore<D> {
         let tokens = [
             given.clone(),
             ("{reason}", format!("'{}'", sought.stage.as_str())),
-            ("{any}", if sought.is_exhausted { "1 = 0" } else { "1 = 1" }.to_owned()),
+            ("{any}", if sought.is_narrow { "1 = 0" } else { "1 = 1" }.to_owned()),
         ];
         let (by_index, by_id) =
             (filled(&self.sql.in_stage, &tokens), filled(&self.sql.in_stage_window, &tokens));
