@@ -16,7 +16,7 @@ pub use crate::{
         codec::{DecodeError, EncodeError, decode, encode},
         instance::{Claim, ClusterView, DeclaredLock, Member, seed_identities},
         record::{
-            Addressee, BoxedError, Cancel, Change, Deadline, DedupKey, Delay, Due, Named, NewRecord,
+            Addressee, BoxedError, Cancel, Change, Deadline, DedupKey, Delay, Due, Named, NewRecord, Place,
             Settlement, Stop, Wait, Waiting,
         },
     },

@@ -398,8 +398,8 @@ fn wording(
             only_on_some(&fleet.members, handler, record_type).unwrap_or_else(|| "one".to_owned())
         ),
         Reason::Undecodable => format!(
-            "Handler {handler} cannot decode record {id}; the worker's log says why. Deploy a version that can, or wait for its \
-             rollout. Replace the payload only if it is malformed."
+            "Handler {handler} cannot decode record {id}, or has misused sends_at; the worker's log says which. Deploy a version \
+             that can handle it, or wait for its rollout. Replace the payload only if it is malformed."
         ),
         Reason::Delayed => format!("It is scheduled for delivery in {due_in}."),
         Reason::NoOwner => no_owner(lane.partition, fleet.mode),
@@ -408,7 +408,7 @@ fn wording(
         }
         Reason::Queued if wait == Some(Wait::Throttled) => {
             format!(
-                "Record {id} waits for the rate of its account. Handler {handler} asks for a turn again in {due_in}."
+                "Record {id} waits for the rate of its account. Handler {handler} is called at its turn, and in {due_in} at the latest."
             )
         }
         Reason::Queued if wait == Some(Wait::Locked) => {

@@ -1,216 +1,149 @@
-//! Serves `Delivery::sends_at`: reserves the turns of accounts, and lets a few calls wait for theirs.
+//! Serves `Delivery::sends_at`. The [rule](crate::rules::rate::account) decides who gets an account's turns.
+//!
+//! A call asks in `calls`. If it is refused, its record is delayed with its [`Place`], and joins its line once that is stored. The
+//! `driver` reserves turns and wakes records. They meet in the `ledger`, under one lock.
+
+mod calls;
+mod driver;
+mod ledger;
 
 use std::{
-    collections::HashMap,
     sync::{Arc, Mutex, PoisonError},
     time::Duration,
 };
 
-use tokio::{
-    sync::{Mutex as AsyncMutex, Semaphore},
-    time::{Instant, sleep_until, timeout},
-};
-use xxhash_rust::xxh3::{xxh3_64, xxh3_128};
+use tokio::{sync::Semaphore, time::Instant};
+use xxhash_rust::xxh3::xxh3_64;
 
-use super::{
-    jitter::jitter_sample,
-    reservations::{NO_ANSWER, Reservations, Reserved},
-};
+use self::{calls::OfHandler, ledger::Ledger};
+use super::{background::Task, reservations::Reservations};
 use crate::{
-    handler::{BoxFuture, Entry, Form, HandlerError, Registry, TestMode, Throttle},
-    model::record::Delivery,
-    rules::{
-        outage::verdict::Postponed,
-        rate::{
-            Rate,
-            account::{Account, NEAR, Need},
-        },
-    },
-    store::{Mode, Store, WantedTurns},
+    handler::{Registry, Throttle},
+    model::record::{AccountId, Delay, Place, RecordId, Stop, Wait},
+    partition::{Partition, PartitionSet},
+    rules::{fairness::tenants::TenantSeparator, rate::account::Departure},
+    store::{Mode, Store},
+    support::wake::Wake,
     telemetry::Observers,
 };
 
-/// The longest wait for a turn within a call. Waiting there costs no write.
-const LONGEST_SLEEP: Duration = Duration::from_secs(1);
-/// One in this many calls may sleep, of the instance and of each handler.
+/// One in this many calls may sleep, of the instance and of each handler. Woken records are not counted.
 const CALLS_PER_SLEEPER: usize = 4;
-/// How long a record waits after its reservation has failed.
-const ERROR_PAUSE: Duration = Duration::from_secs(5);
-/// Idle accounts are forgotten whenever the number of accounts has doubled, from this number on.
-const FIRST_SWEEP: usize = 1_024;
 
-/// The accounts of an instance, by the numbers of its handlers.
-pub(super) struct Accounts(Vec<Arc<dyn Throttle>>);
+/// The accounts of an instance. Dropping the last clone ends their task.
+#[derive(Clone)]
+pub(super) struct Accounts {
+    shared: Arc<Shared>,
+    /// By the number of the handler.
+    handlers: Arc<[Arc<dyn Throttle>]>,
+    _driver: Arc<Task<()>>,
+}
 
 struct Shared {
-    reservations: Reservations,
     mode: Mode,
     /// The zero of the accounts' times.
     origin: Instant,
     sleepers: Semaphore,
-    known: Mutex<Known>,
+    ledger: Mutex<Ledger>,
+    /// Notified when the driver has work, or an earlier timer.
+    work: Wake,
+    /// Notified when woken records are due.
+    due: Wake,
 }
 
-/// An account has an entry for each of its rates. If handlers disagree, neither drops the turns that the other has reserved.
-#[derive(Default)]
-struct Known {
-    accounts: HashMap<(u128, Rate), Arc<AsyncMutex<Account>>>,
-    after_sweep: usize,
-}
-
-struct OfHandler {
-    shared: Arc<Shared>,
-    entry: Arc<Entry>,
-    sleepers: Semaphore,
-    is_under_test: bool,
+impl Shared {
+    fn with<T>(&self, change: impl FnOnce(&mut Ledger, Duration) -> T) -> T {
+        let mut ledger = self.ledger.lock().unwrap_or_else(PoisonError::into_inner);
+        let changed = change(&mut ledger, self.origin.elapsed());
+        if ledger.needs_driver() {
+            self.work.notify();
+        }
+        changed
+    }
 }
 
 impl Accounts {
     pub(super) fn new(
         registry: &Registry,
         (store, mode): (&Arc<dyn Store>, Mode),
-        observers: &Observers,
+        (reservations, observers): (&Reservations, &Observers),
         concurrency: usize,
     ) -> Self {
         let shared = Arc::new(Shared {
-            reservations: Reservations::new(store, observers),
             mode,
             origin: Instant::now(),
             sleepers: Semaphore::new(concurrency / CALLS_PER_SLEEPER),
-            known: Mutex::default(),
+            ledger: Mutex::new(Ledger::new(mode)),
+            work: Wake::default(),
+            due: Wake::default(),
         });
-        let of_handler = |entry: &Arc<Entry>| -> Arc<dyn Throttle> {
-            // In a batch, the waits of all records would add up.
-            let is_single = matches!(entry.form, Form::Single(_));
-            let calls = if is_single { entry.concurrency.unwrap_or(concurrency) } else { 0 };
+        let handlers = registry.entries().map(|entry| -> Arc<dyn Throttle> {
             Arc::new(OfHandler {
                 shared: Arc::clone(&shared),
                 entry: Arc::clone(entry),
-                sleepers: Semaphore::new(calls / CALLS_PER_SLEEPER),
-                is_under_test: registry.test_mode.get() != TestMode::Off,
+                sleepers: Semaphore::new(entry.concurrency.unwrap_or(concurrency) / CALLS_PER_SLEEPER),
+                test_mode: registry.test_mode.clone(),
             })
-        };
-        Self(registry.entries().map(of_handler).collect())
+        });
+        let handlers = handlers.collect();
+        let driver =
+            driver::run(Arc::clone(&shared), Arc::clone(store), reservations.clone(), observers.clone());
+        Self { shared, handlers, _driver: Arc::new(Task::start(driver)) }
     }
 
-    pub(super) fn of(&self, entry: &Entry) -> Option<Arc<dyn Throttle>> {
-        self.0.get(entry.number).cloned()
-    }
-}
-
-impl Shared {
-    /// Reserves these turns, unless the account is slow and its next turn is far away.
-    async fn reserve(
-        &self,
-        account: &mut Account,
-        name: u128,
-        limit: Rate,
-        turns: u32,
-    ) -> Result<(), String> {
-        // A stored format. No shared rate has this first character.
-        let name = format!("#{name:032x}");
-        if limit.interval() >= NEAR {
-            let end = self.reservations.reserve(WantedTurns { name: name.clone(), limit, turns: 0 }).await?;
-            if !account.is_near(end.ends_in, end.answered - self.origin) {
-                return Ok(());
-            }
-        }
-        let Reserved { ends_in, asked, answered } =
-            self.reservations.reserve(WantedTurns { name, limit, turns }).await?;
-        account.reserved(ends_in, answered - self.origin, answered - asked);
-        Ok(())
+    pub(super) fn of(&self, handler: usize) -> Option<Arc<dyn Throttle>> {
+        self.handlers.get(handler).cloned()
     }
 
-    fn account(&self, name: u128, rate: Rate) -> Arc<AsyncMutex<Account>> {
-        let known = &mut *self.known.lock().unwrap_or_else(PoisonError::into_inner);
-        if known.accounts.len() >= FIRST_SWEEP.max(2 * known.after_sweep) {
-            let now = self.origin.elapsed();
-            known.accounts.retain(|_, account| {
-                Arc::strong_count(account) > 1 || !account.try_lock().is_ok_and(|it| it.is_idle(now))
-            });
-            known.after_sweep = known.accounts.len();
-        }
-        let new = || Arc::new(AsyncMutex::new(Account::new(rate)));
-        Arc::clone(known.accounts.entry((name, rate)).or_insert_with(new))
+    /// Returns when woken records are due.
+    pub(super) async fn have_woken(&self) {
+        self.shared.due.notified().await;
     }
-}
 
-impl Throttle for OfHandler {
-    fn turn<'a>(
-        &'a self,
-        account: &'a str,
-        rate: Rate,
-        delivery: &'a Delivery,
-    ) -> BoxFuture<'a, Result<(), HandlerError>> {
-        Box::pin(async move {
-            if self.entry.form.is_transactional() {
-                // On SQLite, the reservation would wait for that very transaction.
-                return Err(HandlerError::new(
-                    "sends_at: a transactional handler cannot wait for a rate; call the provider from a plain handler",
-                ));
-            }
-            if self.is_under_test {
-                return Ok(());
-            }
-            // A slow database must not use up the handler's timeout, which would count as an attempt.
-            let turn = timeout(self.entry.timeout / 2, self.take_turn(account, rate, delivery));
-            turn.await.unwrap_or_else(|_| Err(unreserved(NO_ANSWER)))
-        })
-    }
-}
-
-impl OfHandler {
-    async fn take_turn(&self, account: &str, rate: Rate, delivery: &Delivery) -> Result<(), HandlerError> {
-        let Shared { mode, origin, sleepers, .. } = &*self.shared;
-        let name = xxh3_128(account.as_bytes());
-        let key = match mode {
-            Mode::Partitioned => xxh3_64(delivery.key.as_bytes()),
-            // Without an order, each record stands for itself.
-            Mode::Claimed => delivery.id.cast_unsigned(),
-        };
-        let longest = LONGEST_SLEEP.min(self.entry.timeout / 4);
-        let began = origin.elapsed();
-        let shared = self.shared.account(name, rate);
-        // The lock is held during a reservation, so the account's other calls wait for its turns and send none of their own.
-        let mut account = shared.lock().await;
-        account.follow_retries(delivery.operator_retries());
-        loop {
-            let now = origin.elapsed();
-            match account.ask(key, now) {
-                Need::Nothing => return Ok(()),
-                Need::Reservation(turns) => {
-                    self.shared
-                        .reserve(&mut account, name, rate, turns)
-                        .await
-                        .map_err(|error| unreserved(&error))?;
-                }
-                Need::Turn(turn) if account.awaits(key, turn, now) => {
-                    let permits = self.sleepers.try_acquire().ok().zip(sleepers.try_acquire().ok());
-                    let sleep = match (&permits, &self.entry.form) {
-                        (Some(_), _) => longest,
-                        // Coming back would take as long.
-                        (None, Form::Single(_)) => longest.min(account.lead()),
-                        (None, _) => Duration::ZERO,
-                    };
-                    if turn > began + sleep {
-                        return Err(throttled(account.defer(turn, now, sleep)));
+    /// The outcomes of these records are stored. An earlier wake would have been overwritten.
+    pub(super) fn settled<'a>(&self, outcomes: impl Iterator<Item = (RecordId, Option<&'a Delay>)>) {
+        self.shared.with(|ledger, now| {
+            for (record, delay) in outcomes {
+                match delay {
+                    Some(Delay { place: Some(place), .. }) => ledger.join(record, **place, now),
+                    Some(Delay { counted: true, .. }) => {
+                        ledger.leave(record, Departure::Failed(Duration::ZERO), now)
                     }
-                    drop(account);
-                    sleep_until(*origin + turn).await;
-                    account = shared.lock().await;
-                }
-                Need::Turn(turn) => {
-                    return Err(throttled(account.enqueue(turn, now, jitter_sample(delivery.id, 0))));
+                    Some(delay) if delay.wait != Some(Wait::NoHandler) => {
+                        ledger.leave(record, Departure::Failed(delay.duration), now);
+                    }
+                    _ => ledger.leave(record, Departure::Unasked, now),
                 }
             }
+            ledger.step_changed(now);
+        });
+    }
+
+    /// Continues the lines of former owners, from the stops that they have left.
+    pub(super) fn adopt(&self, stops: &[Stop], registry: &Registry, tenants: &TenantSeparator) {
+        let place_of = |stop: &Stop| {
+            // Without its handler it is woken all the same, and then treated as any such record.
+            let entry = registry.entry_of(&stop.addressee.as_ref()?.handler);
+            let line = (entry.map_or(usize::MAX, |entry| entry.number), tenants.name_in(&stop.lane.key));
+            Some((stop.record, place(stop.account()?, line, stop.record, stop.lane.partition)))
+        };
+        if !stops.is_empty() {
+            self.shared.with(|ledger, now| ledger.adopt(stops.iter().filter_map(place_of), now));
         }
+    }
+
+    /// Forgets the records of all other partitions.
+    pub(super) fn keep_only(&self, open: PartitionSet) {
+        self.shared.with(|ledger, now| ledger.keep_only(open, now));
     }
 }
 
-fn throttled(delay: Duration) -> HandlerError {
-    HandlerError::new("the account's rate has no free turn").postponed_for(Postponed::Rate, delay)
-}
-
-fn unreserved(cause: &str) -> HandlerError {
-    HandlerError::new(format!("sends_at: {cause}")).postponed_for(Postponed::Reservation, ERROR_PAUSE)
+fn place(
+    account: AccountId,
+    (handler, tenant): (usize, Option<&str>),
+    number: i64,
+    partition: Partition,
+) -> Place {
+    let tenant = tenant.map_or(0, |name| xxh3_64(name.as_bytes()) as u32);
+    Place { account, number, tenant, handler: u16::try_from(handler).unwrap_or(u16::MAX), partition }
 }

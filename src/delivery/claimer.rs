@@ -10,6 +10,7 @@ use std::{pin::pin, sync::Arc, time::Duration};
 use tokio::{sync::watch, time::Instant};
 
 use super::{
+    accounts::Accounts,
     background::{Task, result_of},
     claims::{Claims, LockedOutcomes, Renewal, Wanted, WriteResult, Writer, renew},
     config::DeliveryConfig,
@@ -17,7 +18,7 @@ use super::{
     fairness::shares::Shares,
     lock_probe::LockProbe,
     outage::{Circuits, Paused, Search},
-    shared_rates::Reservations,
+    shared_rates::Refills,
 };
 use crate::{
     delivery::refresh::{failing, requests},
@@ -57,7 +58,8 @@ pub(crate) struct Claimer {
     /// Each write takes a copy, which replaces this one afterwards.
     writer: Writer,
     locks: LockProbe,
-    reservations: Reservations,
+    refills: Refills,
+    accounts: Accounts,
     locked: LockedOutcomes,
     call_timeout: Duration,
     /// Whether the lease held at the last check.
@@ -107,7 +109,8 @@ impl Claimer {
         } = setup;
         let limits = (&config, Duration::MAX);
         let exec = ExecContext::new(&registry, (&store, Mode::Claimed), &observers, &context, limits);
-        let circuits = exec.circuits.clone();
+        let (circuits, accounts) = (exec.circuits.clone(), exec.accounts.clone());
+        let refills = Refills::new(&registry, &exec.reservations);
         let locks = LockProbe::new(&store, &context, call_timeout);
         let executor = ExecutorSetup {
             store: Arc::clone(&store),
@@ -117,8 +120,7 @@ impl Claimer {
             context: exec,
             locks: locks.clone(),
         };
-        let reservations = Reservations::new(&registry, &store, &observers);
-        let shares = Shares::new(registry.entries(), config.memory()).with_rates(reservations.rates());
+        let shares = Shares::new(registry.entries(), config.memory()).with_rates(refills.rates());
         Self {
             claims: Claims::new(me.instance, &config, shares, Instant::now())
                 .with_last_tries_from(Instant::now() + last_try_after),
@@ -131,7 +133,8 @@ impl Claimer {
                 locks.clone(),
             ),
             locks,
-            reservations,
+            refills,
+            accounts,
             locked: LockedOutcomes::default(),
             call_timeout,
             leased: false,
@@ -180,7 +183,7 @@ impl Claimer {
             self.follow_circuits();
             self.start_statements(&mut claiming, &mut settling);
             self.start_runs();
-            self.reservations.start();
+            self.refills.start();
             renewing = renewing.or_else(|| self.start_renewal());
             self.claims.take_signals().into_iter().for_each(|signal| self.observers.emit(signal));
             let is_idle = claiming.is_none() && settling.is_none() && self.locked.next_probe().is_none();
@@ -213,7 +216,8 @@ impl Claimer {
                     let Some(renewed) = renewed else { return false };
                     self.renewed(renewed);
                 }
-                () = self.reservations.ended() => {}
+                () = self.refills.ended() => {}
+                () = self.accounts.have_woken() => self.claims.want_due(),
                 () = self.wake.notified() => self.woken(),
                 Ok(()) = self.stopped.changed() => {}
                 () = &mut overtime, if self.cancelled.is_none() => {
@@ -382,6 +386,8 @@ impl Claimer {
         if outlived > 0 {
             self.observers.emit(Signal::ClaimsOutlived { records: outlived });
         }
+        let stored = outcomes.iter().filter(|one| !refused.contains(&one.id));
+        self.accounts.settled(stored.map(|one| (one.id, one.end.delay())));
         let wait = self.stopped.borrow().then_some(self.call_timeout);
         outcomes.extend(self.locked.keep(locked, wait, Instant::now()));
         self.claims.settled(outcomes, &refused, Instant::now());

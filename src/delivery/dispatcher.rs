@@ -10,6 +10,7 @@ use std::{sync::Arc, time::Duration};
 use tokio::time::Instant;
 
 use super::{
+    accounts::Accounts,
     background::{Task, result_of},
     config::DeliveryConfig,
     dispatcher::discards::Discards,
@@ -20,12 +21,13 @@ use super::{
     lock_probe::LockProbe,
     outage::{Circuits, Paused},
     settle::{Evicted, SettleQueue, SettleResult, Settler},
-    shared_rates::Reservations,
+    shared_rates::Refills,
     work::{Batch, Write},
 };
 use crate::{
     handler::Registry,
     model::instance::InstanceId,
+    partition::Partition,
     rules::{fairness::tenants::TenantSeparator, pacing},
     state::{context::InstanceContext, ownership::Calls, status::ListenState},
     store::{FenceRow, Mode, Store},
@@ -82,7 +84,8 @@ pub(crate) struct Dispatcher {
     /// Updated by `woken` and `follow_circuits`.
     paused: Paused,
     discards: Discards,
-    reservations: Reservations,
+    refills: Refills,
+    accounts: Accounts,
     handovers: handover::Handovers,
     /// What the runtime has given to this dispatcher. Never changes.
     outside: Outside,
@@ -121,7 +124,8 @@ impl Dispatcher {
         let (instance, limits) = (fence.instance, (&config, longest_hold));
         registry.groups.forget_placements();
         let exec = ExecContext::new(&registry, (&store, Mode::Partitioned), &observers, &context, limits);
-        let circuits = exec.circuits.clone();
+        let (circuits, accounts) = (exec.circuits.clone(), exec.accounts.clone());
+        let refills = Refills::new(&registry, &exec.reservations);
         let locks = LockProbe::new(&store, &context, call_timeout);
         let executor = ExecutorSetup {
             store: Arc::clone(&store),
@@ -131,7 +135,6 @@ impl Dispatcher {
             context: exec,
             locks: locks.clone(),
         };
-        let reservations = Reservations::new(&registry, &store, &observers);
         let max_in_flight = config.memory().max_in_flight;
         let spares = fence.slot + 1 + config.transactional_concurrency as u32;
         Self {
@@ -139,7 +142,7 @@ impl Dispatcher {
             lookahead: Lookahead::new(Instant::now()),
             lanes: Lanes::new(
                 config.max_crashes,
-                Shares::new(registry.entries(), config.memory()).with_rates(reservations.rates()),
+                Shares::new(registry.entries(), config.memory()).with_rates(refills.rates()),
                 registry.groups.clone(),
             )
             .with_room_for_unwritable(config.max_in_flight)
@@ -150,7 +153,8 @@ impl Dispatcher {
                 Settler::new(Arc::clone(&store), observers.clone(), context.clone(), fence, locks)
                     .with_spares_from(spares),
             ),
-            reservations,
+            refills,
+            accounts,
             calls: Calls::Cancelled,
             changes: None,
             paused: Paused::default(),
@@ -220,7 +224,8 @@ impl Dispatcher {
                         Err(Evicted) => return Ended::Evicted,
                     }
                 }
-                () = self.reservations.ended() => {}
+                () = self.refills.ended() => {}
+                () = self.accounts.have_woken() => self.planner.want_due(),
                 () = wake.notified() => self.woken(),
                 () = changed.notified() => {
                     self.lanes.drop_discarded();
@@ -281,7 +286,7 @@ impl Dispatcher {
         if self.outside.context.ownership().lease_holds() {
             let (lanes, now) = (&mut self.lanes, Instant::now());
             self.executor.start(|calls| lanes.next_run(calls, now));
-            self.reservations.start();
+            self.refills.start();
         }
     }
 
@@ -323,6 +328,8 @@ impl Dispatcher {
             self.lanes.mark_writable(lane);
         }
         self.lanes.settled(&end.stored, &settled);
+        let of_records = end.stored.settlements.iter().filter(|one| !one.change.is_of_lane());
+        self.accounts.settled(of_records.map(|one| (one.id, one.change.delay())));
         self.outside.context.status().set_refused(self.queue.has_refused());
         self.apply_effects();
     }
@@ -429,6 +436,7 @@ impl Dispatcher {
         }
         self.executor.suspend(calls == Calls::Suspended, context.ownership().keeps_transactions());
         self.calls = calls;
+        self.accounts.keep_only(Partition::all().filter(|it| context.ownership().is_open(*it)).collect());
         self.planner.close(|partition| context.ownership().is_open(partition));
         self.lanes.close(|partition| context.ownership().is_open(partition));
         self.apply_effects();
@@ -449,7 +457,7 @@ mod tests {
             instance::Generation,
             record::{Change, Due, Stop, StopReason},
         },
-        partition::{Partition, PartitionSet},
+        partition::PartitionSet,
         rules::fetch::scan_plan::Readings,
         store::{ErrorClass, StoreError},
     };

@@ -38,7 +38,7 @@ mod shared_rate;
 mod shared_transaction;
 mod test_mode;
 
-pub(crate) use account::{ACCOUNTS, Throttle};
+pub(crate) use account::{Asked, Misuse, Throttle};
 pub(crate) use around::Around;
 pub use around::{HandlerCall, Hook};
 #[doc(hidden)]
@@ -62,7 +62,7 @@ pub use record_types::{RecordTypes, Route};
 pub use registration::{Declare, Registration};
 pub(crate) use registry::{Defaults, EVERY_TYPE, Entry, Form, Registry};
 pub use registry_error::RegistryError;
-pub(crate) use test_mode::{PARKED_FOR, TestMode};
+pub(crate) use test_mode::{PARKED_FOR, SharedTestMode, TestMode};
 
 pub use serde_json::Value as JsonValue;
 

@@ -2,7 +2,7 @@
 
 use std::{
     sync::{
-        Arc,
+        Arc, Mutex, PoisonError,
         atomic::{AtomicU8, Ordering::Relaxed},
     },
     time::Duration,
@@ -23,20 +23,38 @@ pub(crate) enum TestMode {
 
 /// The mode of a registry and its handlers.
 #[derive(Clone, Default)]
-pub(crate) struct SharedTestMode(Arc<AtomicU8>);
+pub(crate) struct SharedTestMode(Arc<Shared>);
+
+#[derive(Default)]
+struct Shared {
+    mode: AtomicU8,
+    /// The first mistake of a handler under the test.
+    misuse: Mutex<Option<String>>,
+}
 
 impl SharedTestMode {
     pub(crate) fn get(&self) -> TestMode {
-        match self.0.load(Relaxed) {
+        match self.0.mode.load(Relaxed) {
             0 => TestMode::Off,
             1 => TestMode::UntilIdle,
             _ => TestMode::Once,
         }
     }
 
+    /// Fails the test, if one runs.
+    pub(crate) fn report(&self, misuse: impl FnOnce() -> String) {
+        if self.get() != TestMode::Off {
+            self.0.misuse.lock().unwrap_or_else(PoisonError::into_inner).get_or_insert_with(misuse);
+        }
+    }
+
+    pub(crate) fn take_misuse(&self) -> Option<String> {
+        self.0.misuse.lock().unwrap_or_else(PoisonError::into_inner).take()
+    }
+
     /// Sets the mode until the guard is dropped.
     pub(crate) fn enter(&self, mode: TestMode) -> impl Drop {
-        self.0.store(mode as u8, Relaxed);
+        self.0.mode.store(mode as u8, Relaxed);
         Guard(self)
     }
 }
@@ -45,6 +63,6 @@ struct Guard<'a>(&'a SharedTestMode);
 
 impl Drop for Guard<'_> {
     fn drop(&mut self) {
-        self.0.0.store(TestMode::Off as u8, Relaxed);
+        self.0.0.mode.store(TestMode::Off as u8, Relaxed);
     }
 }

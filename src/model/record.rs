@@ -9,12 +9,15 @@ mod defect;
 mod delay;
 mod destination;
 pub(crate) mod failing;
+mod place;
 mod scheduled;
 
 pub(crate) use defect::Defect;
 pub(crate) use delay::ERROR_LIMIT_BYTES;
 pub use delay::{Delay, Wait};
 pub(crate) use destination::{Destination, DestinationCell};
+pub use place::Place;
+pub(crate) use place::{AccountId, Line};
 pub use scheduled::{Cancel, Deadline, DedupKey, Due, Named, NewRecord, Waiting};
 
 use crate::{
@@ -314,7 +317,8 @@ pub struct Stop {
     pub record: RecordId,
     /// The handler and the type of that record. `None` if it no longer exists, so that the lane can resume.
     pub addressee: Option<Addressee>,
-    /// The id up to which the held records are pending again, while the lane is releasing.
+    /// The id up to which the held records are pending again, while the lane is releasing. If the record waits for the rate
+    /// of an account, a negative hash of its name.
     pub released_to: RecordId,
 }
 
@@ -328,6 +332,11 @@ pub struct Addressee {
 }
 
 impl Stop {
+    /// The account for whose turn its record waits.
+    pub(crate) fn account(&self) -> Option<AccountId> {
+        AccountId::from_stored(self.released_to).filter(|_| self.reason == StopReason::Retrying)
+    }
+
     /// Whether no record of the lane is to be delivered.
     pub(crate) fn stands_still(&self) -> bool {
         self.reason != StopReason::Releasing
@@ -417,6 +426,10 @@ pub enum Change {
 }
 
 impl Change {
+    pub(crate) fn delay(&self) -> Option<&Delay> {
+        if let Self::Delay { delay, .. } = self { Some(delay) } else { None }
+    }
+
     /// Whether the change is no outcome of a record in memory. Most of these change only the lane that the record names.
     pub(crate) fn is_of_lane(&self) -> bool {
         matches!(

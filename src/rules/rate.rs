@@ -6,10 +6,12 @@
 //!
 //! The invariant is that a record which waits for its turn holds no call and uses no attempt.
 //!
-//! `delivery/lanes/limits.rs` and `delivery/claims/queues.rs` ask these rules before they start a run. `delivery/shared_rates.rs` and
-//! `delivery/accounts.rs` make the reservations in the database.
+//! `delivery/lanes/limits.rs` and `delivery/claims/queues.rs` ask these rules before they start a run. `delivery/reservations.rs` makes
+//! the reservations in the database, for `delivery/shared_rates.rs` and `delivery/accounts.rs`.
 
 pub(crate) mod account;
+mod caller;
+pub(crate) mod lines;
 pub(crate) mod shared;
 
 use std::time::Duration;

@@ -6,7 +6,7 @@ use async_trait::async_trait;
 
 use super::{
     AdminStore, AuditStore, ClaimStore, ClusterStore, DeadLetterStore, FailingStore, HeldStore,
-    KeyHistoryStore, KeyStore, LookaheadStore, MonitorStore, Notifier, OperatorStore, RecordStore,
+    KeyHistoryStore, KeyStore, LookaheadStore, MonitorStore, Notifier, OperatorStore, RateStore, RecordStore,
     SchemaStore, SearchStore, SessionLockStore, StoreError, TestingStore, TimingStore,
 };
 use crate::rules::fetch::horizon::Server;
@@ -33,6 +33,7 @@ pub trait Store:
     + SearchStore
     + TestingStore
     + TimingStore
+    + RateStore
 {
     /// Whether the heartbeat may have a thread and a runtime of its own.
     fn own_thread(&self) -> bool;

@@ -160,3 +160,9 @@ pub enum ClaimEnd {
         counted: bool,
     },
 }
+
+impl ClaimEnd {
+    pub(crate) fn delay(&self) -> Option<&Delay> {
+        if let Self::Delay(delay) = self { Some(delay) } else { None }
+    }
+}

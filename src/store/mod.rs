@@ -49,6 +49,7 @@ mod monitor;
 mod notifier;
 mod operator;
 mod overview;
+mod rates;
 mod records;
 mod row_locks;
 mod schema;
@@ -81,6 +82,7 @@ pub use monitor::{FailureSummary, History, HistoryRow, MonitorStore, RecordState
 pub use notifier::{Listener, Notifier};
 pub use operator::{BacklogPage, Erased, OperatorStore, Requests};
 pub use overview::{Counts, FailedRecord, Filter, Instance, PartitionOwner, StoppedLane};
+pub use rates::{RateStore, WantedTurns};
 pub use records::{Handlers, IdScan, Pick, RecordStore, SettleError, Settled, Suspicion, WithoutHandler};
 pub use row_locks::WriteSet;
 pub use schema::{Companion, Rights, SchemaStore};
@@ -89,7 +91,7 @@ pub use session_lock::{SessionLock, SessionLockStore};
 pub use settings::{Completed, DatabaseConfig, StoreSettings};
 pub use tables::{BadName, Tables};
 pub use testing::TestingStore;
-pub use timing::{Advance, OptionalTable, Schedules, TimingStore, WantedTurns};
+pub use timing::{Advance, OptionalTable, Schedules, TimingStore};
 pub use transactional::{Transacted, TransactionalRun, Work};
 
 pub(crate) use admin::PURGED_AT_ONCE;

@@ -5,10 +5,7 @@ use std::{collections::BTreeMap, time::SystemTime};
 use async_trait::async_trait;
 
 use super::{SchemaError, StoreError};
-use crate::{
-    model::record::NewRecord,
-    rules::{periodic::Progress, rate::Rate},
-};
+use crate::{model::record::NewRecord, rules::periodic::Progress};
 
 /// A table that only its feature needs.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -43,18 +40,7 @@ pub struct Advance<'a> {
     pub is_strict: bool,
 }
 
-/// A request for turns of a shared rate or an account.
-#[derive(Clone, Debug)]
-pub struct WantedTurns {
-    /// The name of the rate's row.
-    pub name: String,
-    /// The rate.
-    pub limit: Rate,
-    /// With 0, it only reads when the reservations end.
-    pub turns: u32,
-}
-
-/// The calls of periodic events and shared rates.
+/// The calls of periodic events, and the check of both tables.
 #[async_trait]
 #[doc(hidden)]
 pub trait TimingStore: Send + Sync + 'static {
@@ -69,13 +55,4 @@ pub trait TimingStore: Send + Sync + 'static {
     async fn advance_schedule(&self, advance: Advance<'_>) -> Result<bool, StoreError>;
     /// Deletes a schedule, unless it has changed since it was read.
     async fn forget_schedule(&self, name: &str, progress: Progress) -> Result<(), StoreError>;
-    /// Reserves these turns, each after all earlier reservations of its rate. Returns for each the microseconds until they end,
-    /// which may be negative.
-    async fn reserve_rates(&self, wanted: &[WantedTurns]) -> Result<Vec<i64>, StoreError>;
-
-    /// The same for one rate.
-    async fn reserve_rate(&self, name: &str, limit: Rate, turns: u32) -> Result<i64, StoreError> {
-        let ends = self.reserve_rates(&[WantedTurns { name: name.to_owned(), limit, turns }]).await?;
-        Ok(ends.into_iter().sum())
-    }
 }

@@ -164,7 +164,7 @@ fn alarm(signal: &Signal) -> bool {
         ),
         Signal::Undecodable { record, lane, record_type, error } => tracing::error!(
             target: "keylane", record, partition = %lane.partition, handler = %lane.handler, record_type, error,
-            "[ALERT] this version cannot decode this record; its key waits"
+            "[ALERT] this version cannot decode or handle this record; its key waits"
         ),
         Signal::AlarmRaised { alarm } => {
             tracing::error!(target: "keylane", alarm = alarm.kind.as_str(), "[ALERT] {alarm}")

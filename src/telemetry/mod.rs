@@ -223,7 +223,8 @@ pub enum Signal {
         /// The type of the record.
         record_type: String,
     },
-    /// This build cannot decode the payload of a record: the lane waits for an instance that can.
+    /// This build cannot decode the payload of a record, or its handler has misused [`sends_at`](crate::Delivery::sends_at): the
+    /// lane waits for another build.
     Undecodable {
         /// The id of the record.
         record: RecordId,

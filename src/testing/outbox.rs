@@ -55,6 +55,13 @@ pub enum TestError {
          to let many keys fail, give the test's breaker `keys(65_536)`"
     )]
     NeverIdle,
+    /// A handler has made a mistake for which its records would wait for another build, such as calling
+    /// [`sends_at`](crate::Delivery::sends_at) twice.
+    #[error("{problem}")]
+    Misuse {
+        /// The handler, its mistake, and the remedy.
+        problem: String,
+    },
     /// [`tick`](super::tick) was given a name that the outbox lacks.
     #[error("the outbox has no periodic event named {name:?}: add it with OutboxBuilder::periodic")]
     UnknownSchedule {
@@ -167,6 +174,9 @@ async fn round(outbox: &Outbox<impl Database>, deadline: Instant) -> Result<(), 
     let running = timeout_at(deadline, outbox.start()).await.map_err(|_| TestError::NeverIdle)??;
     let drained = timeout_at(deadline, drain(outbox)).await;
     running.shutdown().await;
+    if let Some(problem) = outbox.inner.registry.test_mode.take_misuse() {
+        return Err(TestError::Misuse { problem });
+    }
     Ok(drained.map_err(|_| TestError::NeverIdle)??)
 }
 

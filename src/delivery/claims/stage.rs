@@ -117,6 +117,11 @@ impl Claims {
         self.wants.want();
     }
 
+    /// There may be due records.
+    pub(crate) fn want_due(&mut self) {
+        self.wants.want_due();
+    }
+
     /// There may be pending and due records.
     pub(crate) fn want_all(&mut self) {
         self.wants.want_all();

@@ -131,7 +131,8 @@ impl Dispatcher {
             return self.lanes.end_fetch();
         }
         self.outside.context.troubles().database_succeeded(TroubleCause::Fetches);
-        self.lanes.take_stops(&result.stops, request.seq, &result.scope);
+        let throttled = self.lanes.take_stops(&result.stops, request.seq, &result.scope);
+        self.accounts.adopt(&throttled, &self.outside.registry, self.lanes.tenants());
         self.lanes.recall(&result.recalled);
         self.lanes.take_suspicions(&result.suspicions, result.scope.partitions, now);
         self.planner.answered(request, &result, self.lanes.releasing(), now);

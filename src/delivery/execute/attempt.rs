@@ -1,11 +1,11 @@
 //! The end of one attempt, and the change that it leads to.
 
-use std::sync::Arc;
+use std::{sync::Arc, time::Duration};
 
 use super::{active_run::ActiveRun, context::ExecContext, failure};
 use crate::{
-    delivery::outcome::Outcome,
-    handler::{Entry, HandlerError, PARKED_FOR, TestMode},
+    delivery::{outcome::Outcome, work::Item},
+    handler::{Asked, Entry, HandlerError, Misuse, PARKED_FOR, TestMode},
     model::record::{Change, Record, Undelivered},
     rules::lifecycle::{self, Step},
     telemetry::meter::Attempt,
@@ -21,7 +21,11 @@ pub(super) async fn decide(
     result: Result<(), HandlerError>,
     context: &ExecContext,
 ) -> Outcome {
-    if let Err(cause) = result {
+    if let Err(mut cause) = result {
+        if let Some(misuse) = Asked::misuse_of(record.delivery.id) {
+            cause = misuse.error();
+            context.misused(record, misuse);
+        }
         // Boxed, because a run has the place for this future, too, and most runs never need it.
         let mut outcome = Box::pin(failure::decide(active, lane, entry, record, cause, context)).await;
         if context.test_mode == TestMode::Once
@@ -38,7 +42,7 @@ pub(super) async fn decide(
     context.ended(entry, record, attempt, (active.started(), active.queued_for(lane)));
     let ended = context.instance.outages().end(record.delivery.id, || context.clock.now());
     ended.into_iter().for_each(|signal| context.observers.emit(signal));
-    if resume && is_sent && record.delivery.destination.is_rated() {
+    if resume && is_sent && Asked::by(record.delivery.id) {
         return Outcome::of(Change::CompleteAndRelease);
     }
     let change = lifecycle::change(Step::Complete, resume, entry.lane_rules, "").filter(|_| is_sent);
@@ -49,7 +53,14 @@ pub(super) async fn decide(
     }))
 }
 
-/// If the next record of a lane has expired, ends it as failed. Returns whether it did.
+/// The error with which a record ends in place of a call.
+pub(super) fn uncalled(item: &Item, now: Duration, context: &ExecContext) -> Option<HandlerError> {
+    item.has_expired(now)
+        .then(HandlerError::expired)
+        .or_else(|| context.misused.of(&item.record).map(Misuse::error))
+}
+
+/// If the next record of a lane has expired or is known to be misused, ends it. Returns whether it did.
 pub(super) async fn end_expired(
     active: &mut ActiveRun<'_>,
     entry: &Entry,
@@ -57,26 +68,24 @@ pub(super) async fn end_expired(
     context: &ExecContext,
 ) -> bool {
     let started = context.clock.now();
-    let Some(item) = active.next(lane).filter(|item| item.has_expired(started)) else { return false };
+    let Some(item) = active.next(lane) else { return false };
+    let Some(cause) = uncalled(item, started, context) else { return false };
     if !active.may_start() {
         active.stop(lane);
         return false;
     }
     let record = Arc::clone(&item.record);
     active.begin(lane, 1, started);
-    let outcome = decide(active, lane, entry, &record, Err(HandlerError::expired()), context).await;
+    let outcome = decide(active, lane, entry, &record, Err(cause), context).await;
     active.end(lane, outcome);
     true
 }
 
 #[cfg(test)]
 mod tests {
-    use std::{
-        sync::{
-            Mutex,
-            atomic::{AtomicU32, Ordering::SeqCst},
-        },
-        time::Duration,
+    use std::sync::{
+        Mutex,
+        atomic::{AtomicU32, Ordering::SeqCst},
     };
 
     use tokio::sync::mpsc::unbounded_channel;

@@ -2,10 +2,13 @@
 
 use std::{pin::Pin, sync::Arc, time::Duration};
 
-use super::{claim_expiry::Expiry, slot::Transacted, slow_retries::SlowRetries, suspension::Suspension};
+use super::{
+    claim_expiry::Expiry, misused::Misused, slot::Transacted, slow_retries::SlowRetries,
+    suspension::Suspension,
+};
 use crate::{
-    delivery::{accounts::Accounts, config::DeliveryConfig, outage::Circuits},
-    handler::{Entry, Registry, States, TestMode},
+    delivery::{accounts::Accounts, config::DeliveryConfig, outage::Circuits, reservations::Reservations},
+    handler::{Entry, Misuse, Registry, States, TestMode},
     model::record::Record,
     rules::ejection::streak::FailedTry,
     state::context::InstanceContext,
@@ -28,7 +31,9 @@ pub(crate) struct ExecContext {
     pub(crate) longest_hold: Duration,
     pub(crate) meters: Meters,
     pub(crate) circuits: Circuits,
-    pub(super) accounts: Accounts,
+    pub(in crate::delivery) accounts: Accounts,
+    pub(in crate::delivery) reservations: Reservations,
+    pub(super) misused: Misused,
     pub(super) instance: InstanceContext,
     pub(super) suspension: Suspension,
     pub(super) expiry: Expiry,
@@ -47,9 +52,12 @@ impl ExecContext {
         (config, longest_hold): (&DeliveryConfig, Duration),
     ) -> Self {
         let concurrency = (config.concurrency, config.transactional_concurrency);
+        let reservations = Reservations::start(store, observers);
         Self {
             circuits: Circuits::new(registry, observers, context, concurrency),
-            accounts: Accounts::new(registry, (store, mode), observers, config.concurrency),
+            accounts: Accounts::new(registry, (store, mode), (&reservations, observers), config.concurrency),
+            reservations,
+            misused: Misused::default(),
             slow_retries: SlowRetries::new(registry, config),
             test_mode: registry.test_mode.get(),
             states: registry.states.clone(),
@@ -71,6 +79,13 @@ impl ExecContext {
         call: Pin<&mut impl Future<Output = T>>,
     ) -> Option<T> {
         if self.is_claimed { self.expiry.attend(records, call).await } else { Some(call.await) }
+    }
+
+    /// The record waits for another build. In claimed mode it is claimed again meanwhile, but not called.
+    pub(super) fn misused(&self, record: &Record, misuse: Misuse) {
+        if self.is_claimed {
+            self.misused.add(record, misuse);
+        }
     }
 
     /// Counts a call that has just returned.

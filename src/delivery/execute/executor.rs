@@ -143,7 +143,7 @@ impl Executor {
     /// gets a task of its own.
     fn collect(&mut self, runs: &mut Runs, run: Run, slot: Option<Slot>) {
         if let Some(record) = to_track(&run) {
-            let (mut alone, turn) = (self.no_runs(), Turn::of(&run, &self.store));
+            let (mut alone, turn) = (self.no_runs(), Turn::of(&run));
             alone.push(run, slot, 1);
             let tracker = self.tracker().clone();
             self.tasks.spawn(unhindered(drive_tracked(Arc::new(alone), record, tracker, turn)));

@@ -26,7 +26,7 @@ use crate::{
         outcome::Outcome,
         signals::failed,
     },
-    handler::{self, Entry, HandlerError},
+    handler::{self, Asked, Entry, HandlerError},
     model::record::{Change, Delay, Destination, ERROR_LIMIT_BYTES, Record, Undelivered, Wait},
     rules::{
         cluster::lease,
@@ -61,7 +61,7 @@ pub(super) async fn decide(
     attempt.count_for_ejection(active);
     let verdict = attempt.judge(active);
     let step = match (attempt.choose_step(verdict, active), attempt.waiting) {
-        (Step::Wait { delay, .. }, Waiting::Turn) => return attempt.postpone(delay, active),
+        (Step::Wait { delay, .. }, Waiting::Turn) => return attempt.postpone(&attempt.cause, delay),
         (Step::SlowRetry { delay }, _) => attempt.space_slow_retry(delay, active),
         (step, _) => step,
     };
@@ -213,20 +213,22 @@ impl<'a> FailedAttempt<'a> {
     }
 
     /// Delays a record whose handler has asked to be called later. That is no attempt, so nothing is counted or reported.
-    fn postpone(self, delay: Duration, active: &ActiveRun<'_>) -> Outcome {
-        let Self { entry, record, context, .. } = self;
-        let (wait, delay) = match self.cause.postponed() {
-            // The limits of the retry policy would make it miss its turn, or come back every minute.
-            Some(Postponed::Rate) => (Wait::Throttled, self.cause.fault().retry_after.unwrap_or(delay)),
-            Some(Postponed::Reservation) => (Wait::Unreserved, delay),
-            _ => (Wait::Deferred, delay),
+    fn postpone(&self, cause: &HandlerError, delay: Duration) -> Outcome {
+        let Self { entry, record, context, .. } = *self;
+        let (wait, delay, place) = match cause.postponed() {
+            // The limits of the retry policy would make it come back every minute.
+            Some(Postponed::Rate(place)) => {
+                (Wait::Throttled, cause.fault().retry_after.unwrap_or(delay), Some(Box::new(place)))
+            }
+            Some(Postponed::Reservation(place)) => (Wait::Unreserved, delay, Some(Box::new(place))),
+            _ => (Wait::Deferred, delay, None),
         };
         context.instance.outages().postpone(record.delivery.id, context.clock.now() + delay);
-        // A rate is no failure, so it keeps the order unless the same batch has already ended later records of the key.
-        let is_passed = context.is_claimed || matches!(active.later_results, LaterResults::Final);
-        let stop = entry.lane_rules.stop_on_first_failure || wait != Wait::Deferred && !is_passed;
+        // A rate is no failure, so it always keeps the order.
+        let stop = entry.lane_rules.stop_on_first_failure || place.is_some() && !context.is_claimed;
         let has_failed = record.failures() > 0 || !self.failing_for.is_zero();
-        let delay = Delay { error: self.error, ..Delay::of(wait, delay) }.unless_failed(has_failed);
+        let delay =
+            Delay { error: self.error.clone(), place, ..Delay::of(wait, delay) }.unless_failed(has_failed);
         Outcome::of(Change::Delay { delay, stop })
     }
 
@@ -265,8 +267,9 @@ impl<'a> FailedAttempt<'a> {
         }
         let failure = self.for_fallback(took);
         context.observers.emit(Signal::FallbackTaken { record: record.delivery.id, lane: record.lane() });
-        let call = pin!(fall_back(fallback, record, failure, (entry, context)));
-        let Some(called) = active.wait(context.while_claimed(&[record], call)).await else {
+        let call =
+            pin!(Asked::anew(record.delivery.id, fall_back(fallback, record, failure, (entry, context))));
+        let Some((called, misuse)) = active.wait(context.while_claimed(&[record], call)).await else {
             return ControlFlow::Break(Outcome::Lost);
         };
         if let Err(failed) = &called {
@@ -274,6 +277,15 @@ impl<'a> FailedAttempt<'a> {
                 return ControlFlow::Break(self.repeat(active));
             }
             self.set_error(format!("{}; fallback: {}", self.error, failed.text(ERROR_LIMIT_BYTES / 2)));
+            if let Some(misuse) = misuse {
+                context.misused(record, misuse);
+                return ControlFlow::Continue(Step::Leave);
+            }
+            if matches!(failed.postponed(), Some(Postponed::Rate(_) | Postponed::Reservation(_))) {
+                return ControlFlow::Break(
+                    self.postpone(failed, failed.fault().retry_after.unwrap_or_default()),
+                );
+            }
         }
         self.waiting = Waiting::Target(Destination::WHOLE);
         // Long retries must leave the fallback its time to wait.

@@ -9,6 +9,7 @@ mod driver;
 mod executor;
 mod failure;
 mod gate;
+mod misused;
 mod run;
 mod runs;
 mod slot;

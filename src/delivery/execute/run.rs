@@ -4,7 +4,7 @@ use std::{pin::pin, sync::Arc};
 
 use super::{
     active_run::{ActiveRun, LaterResults},
-    attempt::{decide, end_expired},
+    attempt::{decide, end_expired, uncalled},
     call::{handle, handle_batch},
     context::ExecContext,
     gate::stop_if_open,
@@ -12,7 +12,7 @@ use super::{
 };
 use crate::{
     delivery::work::Item,
-    handler::{ACCOUNTS, BatchCall, Call, Entry, Form, HandlerError, behind},
+    handler::{Asked, BatchCall, Call, Entry, Form, HandlerError, behind},
     model::record::Record,
     state::caller::{DELIVERING, Delivering},
 };
@@ -24,8 +24,9 @@ pub(super) async fn run(active: &mut ActiveRun<'_>, entry: &Entry, context: &Exe
         true => lanes.flat_map(|lane| active.rest(lane)).map(own).collect(),
         false => lanes.filter_map(|lane| active.rest(lane).last()).map(own).collect(),
     };
-    let Some(accounts) = context.accounts.of(entry) else { return };
-    let run = pin!(ACCOUNTS.scope(accounts, run_form(active, entry, context)));
+    let Some(accounts) = context.accounts.of(entry.number) else { return };
+    let is_batch = matches!(entry.form, Form::Batch { .. });
+    let run = pin!(Asked::scope(accounts, is_batch, run_form(active, entry, context)));
     match context.circuits.of_destinations(entry) {
         Some(circuits) => Box::pin(behind(circuits, DELIVERING.scope(own, run))).await,
         None => DELIVERING.scope(own, run).await,
@@ -60,6 +61,7 @@ async fn run_lane(
         active.begin(lane, 1, started);
         let result = match has_expired {
             true => Err(HandlerError::expired()),
+            false if let Some(misuse) = context.misused.of(&record) => Err(misuse.error()),
             false => {
                 let call = pin!(handle(call, &record, entry, context));
                 let Some(result) = active.wait(context.while_claimed(&[&record], call)).await else { return };
@@ -92,7 +94,7 @@ async fn run_batch(active: &mut ActiveRun<'_>, entry: &Entry, call: &dyn BatchCa
         let is_stopped = stop_if_open(active, entry, lane, context);
         if !is_stopped && active.next(lane).is_some() {
             // Records behind an expired one wait until it has ended: they belong to the next run.
-            let fresh = active.rest(lane).take_while(|item| !item.has_expired(started));
+            let fresh = active.rest(lane).take_while(|item| uncalled(item, started, context).is_none());
             records.extend(fresh.map(|item| Arc::clone(&item.record)));
         }
         counts.push(records.len() - before);

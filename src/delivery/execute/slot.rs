@@ -9,6 +9,7 @@ use std::{
 use crate::{
     delivery::{
         lock_probe::{Blocker, LockProbe},
+        reservations::Reservations,
         resolve::resolve,
         shared_rates::wait_for_turn,
     },
@@ -125,13 +126,13 @@ impl Slot {
         &mut self,
         call: &dyn TransactionalRun,
         work: &Work<'_>,
-        shared_rate: Option<&(String, Rate)>,
+        shared_rate: Option<(&Reservations, &(String, Rate))>,
     ) -> Transacted {
         let mut tries = 0;
         loop {
             if !std::mem::take(&mut self.has_turn)
-                && let Some(rate) = shared_rate
-                && !wait_for_turn(&*self.pool.store, &self.pool.observers, rate, work.may_start).await
+                && let Some((reservations, rate)) = shared_rate
+                && !wait_for_turn(reservations, rate, work.may_start).await
             {
                 return Transacted::Untried;
             }

@@ -35,7 +35,7 @@ pub(super) async fn drive_tracked(
 ) {
     if tracker.begin(record, partition).await {
         let has_turn = match turn {
-            Some(turn) => turn.renew_if_late(&runs.context.observers).await,
+            Some(turn) => turn.renew_if_late(&runs.context.reservations).await,
             None => true,
         };
         let taken = if has_turn { Some(one(Taken::new(runs, 0)).await) } else { None };

@@ -191,7 +191,7 @@ async fn run_part(
             tickets.first().is_some_and(Ticket::lease_holds) && !tickets.iter().any(Ticket::is_discarded)
         },
     };
-    let rate = entry.enforced_shared_rate();
+    let rate = entry.enforced_shared_rate().map(|rate| (&context.reservations, rate));
     let (transacted, follow_ups) = active
         .wait(FollowUps::of(context.while_claimed(work.records, pin!(slot.run(&**call, &work, rate)))))
         .await;

@@ -129,7 +129,7 @@ impl Shares {
         if self.taken.len() <= handler {
             self.taken.resize(handler + 1, Taken::default());
         }
-        self.rates.take_turn(handler);
+        self.rates.take_turn(run);
         self.taken[handler].runs += 1;
         self.taken[handler].places += places;
         self.places += places;
@@ -141,6 +141,7 @@ impl Shares {
 
     /// A run was reported, or a part of it.
     pub(crate) fn complete_run(&mut self, run: &Run) {
+        self.rates.complete_run(run);
         let places = self.places(run);
         let Some(taken) = self.taken.get_mut(run.entry.number) else { return };
         taken.runs = taken.runs.saturating_sub(usize::from(!run.goes_on));

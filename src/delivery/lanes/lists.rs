@@ -10,10 +10,10 @@ use crate::{
 };
 
 impl Lanes {
-    /// Takes over the stops in a scope, read by fetch `seq`.
-    pub(crate) fn take_stops(&mut self, stops: &[Stop], seq: u64, of: &Scope) {
+    /// Takes over the stops in a scope, read by fetch `seq`. Returns those that are new here, and wait for an account.
+    pub(crate) fn take_stops(&mut self, stops: &[Stop], seq: u64, of: &Scope) -> Vec<Stop> {
         if of.is_empty() {
-            return;
+            return Vec::new();
         }
         let in_use = |lane: &Lane| {
             self.table.of(lane).is_some()
@@ -22,6 +22,8 @@ impl Lanes {
         };
         let (stored, stops) = (stops, &self.names.take_list(stops, of, in_use, &self.absences));
         let released = self.end_unlisted(stops, seq, of);
+        let is_new = |stop: &&Stop| stop.account().is_some() && self.table.stop_of(&stop.lane).is_none();
+        let throttled = stops.iter().filter(is_new).cloned().collect();
         for Stop { lane: name, reason, record, .. } in stops.iter().filter(|stop| stop.stands_still()) {
             let (durable_since, own) = (Some(seq.saturating_sub(1)), false);
             let stop = StopState { record: *record, reason: *reason, durable_since, own, is_foreign: false };
@@ -43,6 +45,7 @@ impl Lanes {
         // A fetch may have left out records of these lanes that are pending again.
         self.effects.released = self.effects.released.union(released).union(returned);
         self.effects.fetch |= !released.union(returned).is_empty();
+        throttled
     }
 
     /// Ends the stops in memory that a list refutes. Returns their partitions.

@@ -2,6 +2,8 @@
 
 use std::time::Duration;
 
+use super::Place;
+
 /// The longest error text that is stored with a record.
 pub(crate) const ERROR_LIMIT_BYTES: usize = 1000;
 
@@ -49,6 +51,8 @@ pub struct Delay {
     pub counted: bool,
     /// For how long an open circuit has held the record back. It counts as failing for that long, but not from before it was due.
     pub held_for: Duration,
+    /// Its place in the line of an account. It is then woken before its delay has passed.
+    pub place: Option<Box<Place>>,
 }
 
 impl Delay {
@@ -59,12 +63,24 @@ impl Delay {
 
     /// A wait that counts no attempt.
     pub(crate) fn of(wait: Wait, duration: Duration) -> Self {
-        Self { duration, wait: Some(wait), error: String::new(), counted: false, held_for: Duration::ZERO }
+        Self {
+            duration,
+            wait: Some(wait),
+            error: String::new(),
+            counted: false,
+            held_for: Duration::ZERO,
+            place: None,
+        }
     }
 
     /// A wait that is no failure never replaces the reason and the error of one.
     pub(crate) fn unless_failed(self, has_failed: bool) -> Self {
         Self { wait: self.wait.filter(|_| !has_failed), ..self }
+    }
+
+    /// What its stop stores as `released_to`.
+    pub(crate) fn stored_account(&self) -> i64 {
+        self.place.as_ref().map_or(0, |place| place.account.stored())
     }
 
     pub(crate) fn is_failure(&self) -> bool {

@@ -30,8 +30,8 @@ pub(crate) struct DestinationCell {
     destination: AtomicU64,
     /// The count of retries by operators when the record was fetched.
     retries: AtomicU64,
-    /// Whether a call has asked for a turn of an account's rate.
-    is_rated: AtomicBool,
+    /// Whether a test's call has asked for a turn of an account's rate.
+    has_asked: AtomicBool,
     /// Whether a test has built the delivery, to call a handler without an outbox.
     is_of_test: bool,
 }
@@ -45,12 +45,9 @@ impl DestinationCell {
         self.is_of_test
     }
 
-    pub(crate) fn is_rated(&self) -> bool {
-        self.is_rated.load(Relaxed)
-    }
-
-    pub(crate) fn set_rated(&self) {
-        self.is_rated.store(true, Relaxed);
+    /// Marks the delivery of a test. Returns whether it has asked for a turn before.
+    pub(crate) fn asks_again(&self) -> bool {
+        self.has_asked.swap(true, Relaxed)
     }
 
     pub(crate) fn retries(&self) -> u64 {
@@ -75,7 +72,7 @@ impl Clone for DestinationCell {
         Self {
             destination: self.destination.load(Relaxed).into(),
             retries: self.retries().into(),
-            is_rated: self.is_rated().into(),
+            has_asked: self.has_asked.load(Relaxed).into(),
             is_of_test: self.is_of_test,
         }
     }

@@ -12,7 +12,7 @@ use super::{
     settings::CircuitBreaker,
 };
 use crate::{
-    model::record::{Destination, RecordId},
+    model::record::{Destination, Place, RecordId},
     rules::retry::Fault,
 };
 
@@ -29,9 +29,9 @@ pub(crate) enum Postponed {
     /// Its destination is busy with other records.
     Turn,
     /// The rate of its account has no free turn.
-    Rate,
+    Rate(Place),
     /// The database has not reserved such a turn.
-    Reservation,
+    Reservation(Place),
 }
 
 /// A call that has returned an error.
@@ -194,7 +194,9 @@ impl TargetHealth {
         let Failure { record, attempt, postponed, call, fault, .. } = failure;
         let waits = Verdict::Waits(fault.retry_after.unwrap_or_default());
         match (postponed, attempt, call.policy.may_be_outage(fault)) {
-            (Some(Postponed::Turn | Postponed::Rate | Postponed::Reservation), ..) => (waits, Waiting::Turn),
+            (Some(Postponed::Turn | Postponed::Rate(_) | Postponed::Reservation(_)), ..) => {
+                (waits, Waiting::Turn)
+            }
             (Some(Postponed::Circuit(destination)), ..) => (waits, Waiting::Asked(destination)),
             (None, Some(attempt), true) => match self.weigh(attempt, &failure, now) {
                 Verdict::Counts => (Verdict::Counts, Waiting::Retry),

@@ -7,7 +7,10 @@
 //! A reservation starts up to 4 % of the period in the past, and a turn that is 8 % of it late is dropped. Periods under a second count
 //! as one. Turns count from the response, so calls bunch when the latency falls. A handler therefore forfeits a turn for each interval
 //! by which the fall exceeds those 4 %, up to the smaller of the turns used or forfeited in its previous reservation and the size of the
-//! new one. All times here count from the same moment.
+//! new one.
+//!
+//! A restart loses a reserved turn, so frequent restarts would push a slow rate's next call ever further away. Such a turn is
+//! therefore reserved only once it is near, and until then the stored time is only read. All times here count from the same moment.
 
 use std::time::Duration;
 
@@ -17,6 +20,14 @@ use super::Rate;
 const SPAN: Duration = Duration::from_millis(50);
 /// More handlers than this, on all replicas together, never hold a reservation under one name.
 const MOST_RESERVATIONS: u32 = 1_000;
+/// From this interval on, a turn is reserved only once it is at most this far away, and at least half as far.
+const NEAR: Duration = Duration::from_secs(10);
+/// The longest time between two reads of a slow rate, whose row an operator may have deleted.
+const READ_EVERY: Duration = Duration::from_secs(60);
+/// The most that other replicas are assumed to slow this one down.
+const MOST_SHARERS: f64 = 16.0;
+/// A row is deleted this long after its reservations have ended.
+pub(crate) const PURGED_AFTER: Duration = Duration::from_hours(7 * 24);
 const SECOND: Duration = Duration::from_secs(1);
 const YEAR: Duration = Duration::from_secs(366 * 86_400);
 
@@ -37,8 +48,8 @@ pub(crate) fn slack(limit: Rate) -> Duration {
 
 /// How far in the past a reservation may begin. An unused limit thus allows a burst, and the round trip between two
 /// reservations costs no turns.
-pub(super) fn backdated(limit: Rate) -> Duration {
-    valid_for(limit) / 2
+fn backdated(limit: Rate) -> Duration {
+    (valid_for(limit) / 2).min(PURGED_AFTER / 2)
 }
 
 /// What the database does for a request.
@@ -67,8 +78,22 @@ fn interval(limit: Rate) -> Duration {
     limit.interval().max(Duration::from_nanos(1))
 }
 
+/// A turn that a call has taken.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) struct Turn {
+    expires: Duration,
+}
+
+impl Turn {
+    pub(crate) fn has_expired(self, now: Duration) -> bool {
+        self.expires < now
+    }
+}
+
 #[derive(Debug)]
 pub(crate) struct Turns {
+    /// That of the next reservation. The three times below are of the current one.
+    limit: Rate,
     interval: Duration,
     valid_for: Duration,
     backdated: Duration,
@@ -84,8 +109,17 @@ pub(crate) struct Turns {
     latency: Duration,
     /// Whether a whole reservation has expired unused since the last call.
     has_missed: bool,
+    /// Turns that were given back, and are taken first.
+    returned: Vec<Turn>,
+    /// By how much other users of the rate have lengthened the time between two turns.
+    sharers: f64,
+    /// Since when a slow rate has been read, and when it is read again.
+    reading: Option<(Duration, Duration)>,
+    /// How much earlier a slow turn is reserved, because its call must be prepared.
+    pub(super) head_start: Duration,
 }
 
+/// A request for no turns is a read.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Request {
     None,
@@ -97,6 +131,7 @@ impl Turns {
     pub(crate) fn new(rate: Rate) -> Self {
         let (expires, grows_until, latency) = Default::default();
         Self {
+            limit: rate,
             interval: interval(rate),
             valid_for: valid_for(rate),
             backdated: backdated(rate),
@@ -107,6 +142,25 @@ impl Turns {
             request: Request::None,
             latency,
             has_missed: false,
+            returned: Vec::new(),
+            sharers: 1.0,
+            reading: None,
+            head_start: Duration::ZERO,
+        }
+    }
+
+    pub(crate) fn limit(&self) -> Rate {
+        self.limit
+    }
+
+    /// Applies from the next reservation on, so that a limit which differs in each call loses no turn.
+    pub(crate) fn set_limit(&mut self, limit: Rate, now: Duration) {
+        if interval(limit) < interval(std::mem::replace(&mut self.limit, limit)) {
+            self.reading = self.reading.map(|(since, _)| (since, now));
+            // The database drops such a turn too.
+            if self.next() > Some(now + Reservation::new(limit, 1).horizon) {
+                self.left = 0;
+            }
         }
     }
 
@@ -118,10 +172,17 @@ impl Turns {
                 (self.left - 1, self.expires + self.interval, Duration::ZERO);
             self.has_missed |= self.left == 0 && self.used == 0;
         }
-        if self.left == 0 && self.request == Request::None {
+        self.returned.retain(|turn| !turn.has_expired(now));
+        let needs_more = self.next().is_none() && self.request == Request::None;
+        if needs_more && interval(self.limit) >= NEAR {
+            if self.reading.get_or_insert((now, now)).1 <= now {
+                self.request = Request::Wanted(0);
+            }
+        } else if needs_more {
+            self.reading = None;
             // Slow calls use few turns however many records wait, and the rest would be lost to other replicas.
             let usable = if now < self.grows_until { self.used.saturating_mul(2) } else { self.used };
-            let most = u128::from(usable).min(SPAN.as_nanos() / self.interval.as_nanos()) as usize;
+            let most = u128::from(usable).min(SPAN.as_nanos() / interval(self.limit).as_nanos()) as usize;
             self.request = Request::Wanted(waiting(most).min(most).max(1) as u32);
         }
         let is_due = self.next().is_some_and(|at| at <= now);
@@ -131,14 +192,50 @@ impl Turns {
         is_due
     }
 
-    /// When the next turn begins.
+    /// When the next turn begins, if one is reserved.
     pub(crate) fn next(&self) -> Option<Duration> {
-        (self.left > 0).then(|| self.expires.saturating_sub(self.valid_for))
+        let expires = self.returned.last().map(|turn| turn.expires);
+        Some(expires.or((self.left > 0).then_some(self.expires))?.saturating_sub(self.valid_for))
     }
 
-    /// Whether a reserved turn has yet to expire.
-    pub(super) fn has_any(&self, now: Duration) -> bool {
-        self.left > 0 && self.expires + self.interval * (self.left - 1) >= now
+    /// When the next turn begins, or a slow rate is read again. No call begins earlier.
+    pub(crate) fn resumes_at(&self) -> Duration {
+        self.next().or(self.reading.map(|(_, again)| again)).unwrap_or_default()
+    }
+
+    /// The time between two turns of this replica, as far as its last reservation tells.
+    pub(crate) fn pace(&self) -> Duration {
+        interval(self.limit).mul_f64(self.sharers)
+    }
+
+    /// When the turn begins that has this many before it. Beyond the reserved ones it is an estimate.
+    pub(crate) fn nth(&self, before: u32) -> Duration {
+        let Some(before) = before.checked_sub(self.returned.len() as u32) else { return self.resumes_at() };
+        if self.left == 0 {
+            let further = before + u32::from(!self.returned.is_empty());
+            return self.resumes_at() + self.pace() * further;
+        }
+        let reserved = before.min(self.left - 1);
+        self.expires.saturating_sub(self.valid_for)
+            + self.interval * reserved
+            + self.pace() * (before - reserved)
+    }
+
+    /// The times at which the next turn begins, has been due for a while, and has expired.
+    pub(crate) fn changes_at(&self, due_for: Duration) -> [Duration; 3] {
+        [Duration::ZERO, due_for, self.valid_for + Duration::from_nanos(1)]
+            .map(|after| self.resumes_at() + after)
+    }
+
+    pub(crate) fn is_in_flight(&self) -> bool {
+        matches!(self.request, Request::InFlight(_))
+    }
+
+    /// When the last reserved turn expires. `None` while a request is in flight.
+    pub(crate) fn unused_from(&self) -> Option<Duration> {
+        let last = self.left.checked_sub(1).map(|further| self.expires + self.interval * further);
+        let last = self.returned.iter().map(|turn| turn.expires).chain(last).max();
+        (!self.is_in_flight()).then(|| last.unwrap_or_default())
     }
 
     /// Whether its last turns have passed without a call, as they do while other handlers take every free one.
@@ -147,23 +244,57 @@ impl Turns {
     }
 
     /// A call begins.
-    pub(crate) fn take(&mut self) {
+    pub(crate) fn take(&mut self) -> Turn {
+        self.has_missed = false;
+        self.returned.pop().unwrap_or_else(|| self.take_reserved())
+    }
+
+    fn take_reserved(&mut self) -> Turn {
+        let turn = Turn { expires: self.expires };
         (self.left, self.expires) = (self.left.saturating_sub(1), self.expires + self.interval);
         self.used += 1;
-        self.has_missed = false;
+        turn
+    }
+
+    /// The call has sent nothing, so another may have its turn while that is valid.
+    pub(crate) fn give_back(&mut self, turn: Turn, now: Duration) {
+        // One of a former limit with a longer period would seem to lie ahead.
+        self.returned.extend(Some(turn).filter(|turn| turn.expires <= now + self.valid_for));
     }
 
     /// The turns to reserve, if a request is to be sent.
     pub(crate) fn request(&mut self) -> Option<u32> {
         let Request::Wanted(turns) = self.request else { return None };
         self.request = Request::InFlight(turns);
+        (self.interval, self.valid_for, self.backdated) =
+            (interval(self.limit), valid_for(self.limit), backdated(self.limit));
         Some(turns)
+    }
+
+    /// A slow rate is free after this time. The replica that has waited longest reserves earliest, so replicas take turns.
+    fn read(&mut self, free_in: Duration, now: Duration) {
+        let since = self.reading.map_or(now, |(since, _)| since);
+        let intervals = (now + free_in).saturating_sub(since).div_duration_f64(self.interval);
+        let near = NEAR.mul_f64(1.0 - 2.0 / (intervals + 4.0)) + self.head_start;
+        self.sharers = intervals.clamp(1.0, MOST_SHARERS);
+        match free_in.checked_sub(near).filter(|pause| !pause.is_zero()) {
+            Some(pause) => self.reading = Some((since, now + pause.min(READ_EVERY))),
+            None => (self.request, self.reading) = (Request::Wanted(1), None),
+        }
     }
 
     /// The reservation ends in this many microseconds, which may be negative. They count from the answer, or a slow link
     /// would expire every turn.
     pub(crate) fn reserved(&mut self, ends_in: i64, now: Duration, latency: Duration) {
         let Request::InFlight(turns) = std::mem::replace(&mut self.request, Request::None) else { return };
+        let ahead = Duration::from_micros(ends_in.max(0).unsigned_abs());
+        if turns == 0 {
+            return self.read(ahead, now);
+        }
+        if self.interval < NEAR {
+            let sharers = ahead.saturating_sub(self.interval).div_duration_f64(self.interval * turns);
+            self.sharers = sharers.clamp(1.0, MOST_SHARERS);
+        }
         // If the last answer was much slower, its calls began late, among the turns of others. Unused turns make up for them.
         let lateness = std::mem::replace(&mut self.latency, latency).saturating_sub(latency + self.backdated);
         let forfeited = (lateness.as_nanos() / self.interval.as_nanos()).min(self.used.min(turns).into());
@@ -171,7 +302,10 @@ impl Turns {
         let ends = if ends_in < 0 { valid_until.saturating_sub(shift) } else { valid_until + shift };
         (self.left, self.used, self.grows_until) = (turns, 0, valid_until);
         self.expires = ends.saturating_sub(self.interval * turns);
-        (0..forfeited).for_each(|_| self.take());
+        for _ in 0..forfeited {
+            self.take_reserved();
+            self.has_missed = false;
+        }
     }
 
     pub(crate) fn failed(&mut self) {
@@ -188,7 +322,12 @@ mod tests {
         let (mut turns, mut now) = (Turns::new(rate), Duration::ZERO);
         latencies.map(Duration::from_millis).map(|latency| {
             assert!(!turns.is_due(now, |_| 1));
-            let time = rate.interval() * turns.request().unwrap();
+            let mut count = turns.request().unwrap();
+            if count == 0 {
+                turns.reserved(0, now, latency);
+                count = turns.request().unwrap();
+            }
+            let time = rate.interval() * count;
             now += latency;
             turns.reserved(time.as_micros() as i64, now, latency);
             let is_due = turns.is_due(now, |_| 1);

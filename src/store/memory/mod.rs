@@ -28,6 +28,7 @@ mod monitor;
 mod operator;
 mod outbox;
 mod pool;
+mod rates;
 mod records;
 mod row_faults;
 mod rows;

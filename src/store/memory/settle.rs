@@ -64,12 +64,13 @@ impl Outbox {
             let is_small = *change == Change::CompleteAndRelease;
             let at_once = if is_small { RETURNED_FIRST as u64 } else { RETURNED_AT_ONCE };
             resumed.extend((applied && goes_on).then_some((*id, at_once)));
-            stopped.extend(reason(change).filter(|_| applied).map(|reason| (reason, *id)));
+            let account = change.delay().map_or(0, Delay::stored_account);
+            stopped.extend(reason(change).filter(|_| applied).map(|reason| (reason, *id, account)));
         }
-        resumed.retain(|(id, _)| stopped.iter().all(|(_, stopping)| stopping != id));
+        resumed.retain(|(id, _)| stopped.iter().all(|(_, stopping, _)| stopping != id));
         // If several records stop one lane, the stop names the first record of the first reason.
         stopped.sort_unstable();
-        stopped.into_iter().for_each(|(reason, id)| self.stop_lane(id, reason, now));
+        stopped.into_iter().for_each(|(reason, id, account)| self.stop_lane(id, (reason, account), now));
         for Settlement { id, change, .. } in settlements {
             if let Change::Hold { behind } = change {
                 settled.held += usize::from(self.hold(*id, *behind));

@@ -34,9 +34,9 @@ impl Outbox {
 
     /// Stops the lane of this record, or changes the reason of the stop. If another record has stopped the
     /// lane, nothing changes.
-    pub(super) fn stop_lane(&mut self, id: RecordId, reason: StopReason, now: Instant) {
+    pub(super) fn stop_lane(&mut self, id: RecordId, (reason, account): (StopReason, i64), now: Instant) {
         if let Some(stopped) = self.lanes.get_mut(&id) {
-            stopped.reason = reason;
+            (stopped.reason, stopped.released_to) = (reason, account);
             return self.share_stop(id, id);
         }
         let Some(lane) = self.records.get(id).map(Row::lane) else { return };
@@ -50,7 +50,7 @@ impl Outbox {
                     reason,
                     held: 0,
                     since: now,
-                    released_to: 0,
+                    released_to: account,
                 },
             );
         }

@@ -1,11 +1,11 @@
-//! Periodic events and shared rates.
+//! Periodic events.
 
 use async_trait::async_trait;
 
 use super::{rows::Row, store::MemoryStore};
 use crate::{
-    rules::{periodic::Progress, rate::shared::Reservation},
-    store::{Advance, OptionalTable, Schedules, SchemaError, StoreError, TimingStore, WantedTurns},
+    rules::periodic::Progress,
+    store::{Advance, OptionalTable, Schedules, SchemaError, StoreError, TimingStore},
 };
 
 #[async_trait]
@@ -45,24 +45,6 @@ impl TimingStore for MemoryStore {
     async fn forget_schedule(&self, name: &str, progress: Progress) -> Result<(), StoreError> {
         self.call("forget schedule", |outbox, _| {
             outbox.periodic.retain(|of, stored| of != name || *stored != progress)
-        })
-        .await
-    }
-
-    async fn reserve_rates(&self, wanted: &[WantedTurns]) -> Result<Vec<i64>, StoreError> {
-        self.call("reserve rate", |outbox, now| {
-            let reserve = |WantedTurns { name, limit, turns }: &WantedTurns| {
-                let Reservation { time, backdated, horizon } = Reservation::new(*limit, *turns);
-                let earliest = self.client.shared.wall_of(now) - backdated;
-                let until = outbox.rates.entry(name.clone()).or_insert(earliest);
-                if *until > earliest + backdated + horizon {
-                    *until = earliest;
-                }
-                *until = earliest.max(*until) + time;
-                until.duration_since(earliest).unwrap_or_default().as_micros() as i64
-                    - backdated.as_micros() as i64
-            };
-            wanted.iter().map(reserve).collect()
         })
         .await
     }

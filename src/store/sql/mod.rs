@@ -61,6 +61,7 @@ mod postgres;
 mod probes;
 mod producer;
 mod ranges;
+mod rates;
 mod records;
 mod release;
 mod reused_ids;
@@ -112,7 +113,7 @@ pub(crate) struct SqlStore<D: Driver> {
     plain: Link<D>,
     /// Reads and writes ticks, which must not wait for a settle, and may wait for another transaction's lock.
     ticks: Link<D>,
-    /// Reserves shared rates, which must wait for neither.
+    /// Reserves rates and wakes their records, which must wait for neither, and only briefly for a lock.
     rates: Link<D>,
     /// The time given to the reads of fetches.
     patience: Patience,
@@ -168,7 +169,8 @@ impl<D: Driver> SqlStore<D> {
             control,
             plain: link(Role::Plain, false),
             ticks: link(Role::Control, false),
-            rates: link(Role::Control, false),
+            // A reservation is soon used up, and a lost wake is repeated, so their commits do not wait for the disk.
+            rates: link(Role::Settle, true),
             patience: Patience::default(),
             letters: Letters::default(),
             orphans: Default::default(),

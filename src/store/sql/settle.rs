@@ -39,6 +39,8 @@ pub(super) struct Batch {
     failures: Vec<FailureRow>,
     held_back: HeldBack,
     retrying: Vec<RecordId>,
+    /// The accounts of those of them that are throttled, as branches of a `CASE`.
+    accounts: String,
     blocked: Vec<RecordId>,
     unroutable: Vec<RecordId>,
     recalled: Vec<RecordId>,
@@ -111,6 +113,9 @@ impl Batch {
                 self.failures.push(FailureRow { id: *id, attempts, failure: Failure::delayed(delay) });
                 self.held_back.add(*id, delay);
                 self.retrying.extend(stop.then_some(*id));
+                self.accounts.extend(
+                    delay.place.as_ref().map(|_| format!(" WHEN {id} THEN {}", delay.stored_account())),
+                );
             }
             Change::Fail { error, lane, counted } => {
                 self.failures.push(FailureRow {
@@ -349,7 +354,11 @@ impl<D: Driver> SqlStore<D> {
             (StopReason::Unroutable, &batch.unroutable),
         ];
         for (reason, ids) in stops.into_iter().filter(|(_, ids)| !ids.is_empty()) {
-            let values = [("{ids}", list(ids.iter().copied())), ("{reason}", format!("'{reason}'"))];
+            let values = [
+                ("{ids}", list(ids.iter().copied())),
+                ("{reason}", format!("'{reason}'")),
+                ("{counts}", format!("WHEN 0 THEN 0{}", batch.accounts)),
+            ];
             statements
                 .extend([&self.sql.reason_of_lanes, &self.sql.stop_lanes].map(|sql| filled(sql, &values)));
         }

@@ -104,6 +104,7 @@ statements! {
         "testing/" [testing_unfinished testing_has_work testing_skip_backoff testing_delayed testing_requeue
             testing_shorten testing_age testing_age_dedup]
         "periodic/" [read_periodic insert_periodic advance_periodic delete_periodic]
+        "rates/" [wakeable wake]
         "routes/" [routes retire_handler retire_type publish_successor successor_of other_successors
             inherit_routes publications switches set_paused]
         "schedule/" [insert_rows insert_dedup_key free_dedup_key]

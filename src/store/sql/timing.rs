@@ -1,6 +1,6 @@
-//! The tables of periodic events and shared rates.
+//! The table of periodic events, and the check of the optional tables.
 
-use std::{collections::BTreeMap, time::SystemTime};
+use std::time::SystemTime;
 
 use async_trait::async_trait;
 
@@ -11,14 +11,13 @@ use super::{
         cause::{lacks_right, lacks_table},
         link::Link,
     },
-    dialect::Family,
     driver::{Driver, Kind, Row, Value},
     epoch,
-    statements::{fill, filled, literal, safe},
+    statements::{fill, safe},
 };
 use crate::{
-    rules::{periodic::Progress, rate::shared::Reservation},
-    store::{Advance, OptionalTable, Schedules, SchemaError, StoreError, TimingStore, WantedTurns},
+    rules::periodic::Progress,
+    store::{Advance, OptionalTable, Schedules, SchemaError, StoreError, TimingStore},
 };
 
 /// The version of the schema that adds both tables.
@@ -108,38 +107,6 @@ impl<D: Driver> TimingStore for SqlStore<D> {
         let values = vec![name.into(), micros(progress.next)];
         self.write_on(&self.ticks, "forget schedule", &self.sql.delete_periodic, values).await.map(drop)
     }
-
-    async fn reserve_rates(&self, wanted: &[WantedTurns]) -> Result<Vec<i64>, StoreError> {
-        // All is one message, so that a frozen client holds no lock.
-        let (begin, each, end) = match D::FAMILY {
-            // A reservation is soon used up, so the commit does not wait for the disk.
-            Family::Postgres => {
-                ("SET LOCAL synchronous_commit = off;", include_str!("scripts/postgres_reserve_rate.sql"), "")
-            }
-            Family::MySql => {
-                ("START TRANSACTION;", include_str!("scripts/mysql_reserve_rate.sql"), "; COMMIT")
-            }
-            Family::Sqlite => ("", include_str!("scripts/sqlite_reserve_rate.sql"), ""),
-        };
-        let each = D::DIALECT.render(each, &self.settings.tables);
-        // Replicas lock the rows in the same order, or they could deadlock.
-        let mut order = Vec::from_iter(wanted.iter().enumerate());
-        order.sort_by_key(|(_, wanted)| &wanted.name);
-        let statements = Vec::from_iter(order.iter().map(|(_, wanted)| reservation(&each, wanted)));
-        let script = safe(&format!("{begin}\n{}{end}", statements.join(";\n")).into());
-        self.call("reserve rate", async {
-            let mut conn = self.rates.borrow().await?;
-            let rows = D::query_text(&mut conn, script, &[Kind::Int]).await?;
-            conn.keep();
-            if rows.len() != wanted.len() {
-                return Err(sqlx::Error::RowNotFound);
-            }
-            let ends =
-                BTreeMap::from_iter(order.iter().zip(rows).map(|((place, _), row)| (place, row.int(0))));
-            Ok(ends.into_values().collect())
-        })
-        .await
-    }
 }
 
 impl<D: Driver> SqlStore<D> {
@@ -147,17 +114,6 @@ impl<D: Driver> SqlStore<D> {
         let read = safe(&self.sql.read_periodic);
         Ok(schedules_in(&self.read_on(link, "read schedules", read, Vec::new(), SCHEDULE).await?))
     }
-}
-
-fn reservation(template: &str, WantedTurns { name, limit, turns }: &WantedTurns) -> String {
-    let Reservation { time, backdated, horizon } = Reservation::new(*limit, *turns);
-    let values = [
-        ("{given}", time.as_nanos().div_ceil(1_000).to_string()),
-        ("{from}", backdated.as_micros().to_string()),
-        ("{to}", horizon.as_micros().to_string()),
-        ("{key}", literal(name)),
-    ];
-    filled(template, &values)
 }
 
 fn micros(time: SystemTime) -> Value {

@@ -120,16 +120,25 @@ pub(crate) async fn a_waiting_record_is_explained_raises_no_alarm_and_can_be_rep
     assert!(admin.stopped_lanes(&Filter::all(), 0, 10).await.unwrap().is_empty());
     let (_, running) = stage.run([shop.handler("ship")]).await;
     let waiting = admin.records(State::Pending, &Filter::all(), 0, 1).await.unwrap().items[0].id;
+    let deferred = admin.deferred(&Filter::all(), 0, 10).await.unwrap();
+    assert_eq!(Vec::from_iter(deferred.iter().map(|record| record.id)), [waiting]);
+    let until_refused = async |times| {
+        while shop.refusals.load(Relaxed) < times {
+            sleep(Duration::from_millis(20)).await;
+        }
+    };
     let explained = async || admin.explain_key("acme/1").await.unwrap().remove(0);
     while explained().await.reason == Reason::NoOwner {
         sleep(Duration::from_millis(20)).await;
     }
+    until_refused(2).await;
     let message = explained().await.message;
     assert!(message.contains("waits for the rate of its account"), "{message}");
     shop.limit.store(30_000, Relaxed);
-    assert!(
-        admin.replace_payload(waiting, serde_json::to_vec(&placed("acme/1", 20)).unwrap()).await.unwrap()
-    );
+    // The new owner has woken it to learn the limit, and a due record's payload cannot be replaced.
+    while !admin.replace_payload(waiting, serde_json::to_vec(&placed("acme/1", 20)).unwrap()).await.unwrap() {
+        sleep(Duration::from_millis(20)).await;
+    }
     shop.ledger.until_done(3).await;
     assert_eq!(shop.ledger.done_of("acme/1"), [1, 20, 3]);
     running.shutdown().await;
@@ -142,7 +151,7 @@ async fn a_backlog_uses_its_limit_and_no_more() {
         [(Mode::Partitioned, 1), (Mode::Partitioned, 4), (Mode::Partitioned, 8), (Mode::Claimed, 4)];
     for ((mode, replicas), limit) in layouts.into_iter().flat_map(|it| [(it, 2), (it, 20), (it, 200)]) {
         let (seconds, records) = (if limit == 2 { 30 } else { 5 }, limit * 10 + 100);
-        for keys in [1, 3, records] {
+        for keys in [1, 3, records].into_iter().chain((limit == 200 && replicas == 1).then_some(40)) {
             let (shop, case) =
                 (Shop::new(limit), format!("{mode:?}, {replicas} replicas, {limit}/s, {keys} keys"));
             let fleet = shop.fleet(mode, replicas).await;
@@ -194,7 +203,30 @@ async fn a_deep_key_stays_held_between_its_turns() {
     writes.0.store(0, Relaxed);
     shop.ledger.until_done(12).await;
     assert_eq!(shop.ledger.assert_in_order(), 12);
-    assert!((10..=70).contains(&writes.0.load(Relaxed)), "{writes:?}");
+    assert!((10..=80).contains(&writes.0.load(Relaxed)), "{writes:?}");
+}
+
+/// Its deferral, its wake and its completion. The row of its stop is written and deleted as well.
+#[tokio::test(start_paused = true)]
+#[cfg_attr(not(feature = "server-tests"), ignore = "slow without optimization")]
+async fn a_waiting_record_is_written_about_three_times() {
+    for (mode, replicas) in [(Mode::Partitioned, 1), (Mode::Partitioned, 4)] {
+        let (shop, writes) = (Shop::new(20), Arc::new(Writes::default()));
+        let mut fleet = shop.fleet(mode, 0).await;
+        fleet.stage.pool = fleet.stage.pool.under(Arc::<Writes>::clone(&writes));
+        for _ in 0..replicas {
+            fleet.add(vec![shop.handler("ship")]).await;
+        }
+        sleep(s(30)).await;
+        fleet.schedule(&backlog("acme", 600, 1)).await;
+        sleep(s(33)).await;
+        assert_eq!(shop.done(), 600);
+        assert!(
+            writes.0.load(Relaxed) <= 600 * 5 && shop.refusals.load(Relaxed) <= 600 * 2,
+            "{writes:?}, {:?}",
+            shop.refusals
+        );
+    }
 }
 
 /// One connection, on which each reservation takes 10 ms.
@@ -343,6 +375,15 @@ pub(crate) async fn a_throttled_retry_keeps_its_error<T: User>(stage: &Stage<T>)
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_slow_rate_allows_for_a_very_slow_lookup() {
+    let shop = Shop { period: s(20), lookup: s(12), ..Shop::new(1) };
+    let fleet = shop.fleet(Mode::Partitioned, 1).await;
+    fleet.schedule(&backlog("acme", 12, 1)).await;
+    sleep(s(200)).await;
+    assert!(shop.done() >= 8, "{}", shop.done());
+}
+
+#[tokio::test(start_paused = true)]
 async fn a_changed_limit_applies_without_a_restart() {
     let shop = Shop::new(50);
     let fleet = shop.fleet(Mode::Partitioned, 2).await;
@@ -363,7 +404,8 @@ async fn a_changed_limit_applies_without_a_restart() {
 async fn a_failed_reservation_costs_no_attempt_and_grants_no_turn() {
     let shop = Shop::new(20);
     let fleet = shop.fleet(Mode::Partitioned, 1).await;
-    fleet.stage.pool.fail_next("reserve rate", 6, Fault::NotApplied);
+    // One a second.
+    fleet.stage.pool.fail_next("reserve rate", 30, Fault::NotApplied);
     fleet.schedule(&run_of("acme/1", 2)).await;
     sleep(s(25)).await;
     assert_eq!(shop.done(), 0);

@@ -4,7 +4,10 @@ mod accounts;
 #[cfg(feature = "cron")]
 mod cron;
 mod debouncing;
+mod lines;
+mod misuse;
 mod periodic;
+mod reservations;
 mod shared_rates;
 mod under_test;
 
@@ -18,6 +21,9 @@ cases! { everywhere;
         a_burst_leaves_one_event_of_its_key_and_type
         steady_changes_are_sent_within_the_longest_wait
         a_rollback_keeps_the_waiting_event
+    }
+    lines {
+        a_build_without_the_limit_drains_the_line
     }
     periodic {
         three_replicas_schedule_each_tick_once
@@ -41,7 +47,16 @@ cases! { on_servers;
     debouncing {
         opposite_orders_neither_wait_nor_deadlock
     }
+    reservations {
+        a_locked_row_stalls_other_accounts_once
+    }
     shared_rates {
         a_blocked_tick_delays_no_reservation
+    }
+}
+
+cases! { by_sql;
+    reservations {
+        idle_rows_are_purged
     }
 }

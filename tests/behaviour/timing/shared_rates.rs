@@ -37,7 +37,7 @@ pub(super) fn assert_within(limit: u32, calls: &[Instant]) {
     assert_within_period(limit, s(1), calls);
 }
 
-fn assert_within_period(limit: u32, period: Duration, calls: &[Instant]) {
+pub(super) fn assert_within_period(limit: u32, period: Duration, calls: &[Instant]) {
     let in_period =
         |(first, began): (usize, &Instant)| calls[first..].partition_point(|at| *at < *began + period);
     let busiest = calls.iter().enumerate().map(in_period).max().unwrap();
