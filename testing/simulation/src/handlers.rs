@@ -16,6 +16,7 @@ use crate::{
     call::{SharedTimeout, UnderWay},
     fate::{Fate, fate},
     features::RENAMED,
+    lines::judge_turn,
     node::{Process, Start},
     outage::destination_of,
     plan::{Form, Habits, HandlerPlan, Plan},
@@ -216,7 +217,9 @@ impl<E, DB: Backend> Act<E, DB> {
         let account = destination_of(&delivery.key);
         let refused =
             |_: &HandlerError| self.process.note(What::Saw { what: "account throttled".to_owned() });
-        delivery.sends_at(account, limit.rate()).await.inspect_err(refused)?;
+        let turn = delivery.sends_at(account, limit.rate_at(self.process.world.time.now())).await;
+        judge_turn(&self.process, account, delivery, turn.is_ok());
+        turn.inspect_err(refused)?;
         judge_rate(&self.process.world, &delivery.handler, Some(account));
         Ok(())
     }

@@ -24,6 +24,7 @@ mod features;
 mod handlers;
 mod incidents;
 mod joins;
+mod lines;
 mod node;
 mod operator;
 mod outage;

@@ -17,6 +17,7 @@ use xxhash_rust::xxh3::xxh3_64_with_seed;
 use crate::{
     features::{Features, first_id},
     incidents::Incident,
+    lines::Lines,
     node::lock,
     outage::{Outage, destination_of},
     plan::{Plan, Server},
@@ -42,6 +43,7 @@ pub(crate) struct Shared {
     pub(crate) evicted_early: Mutex<Vec<String>>,
     pub(crate) ticks: Mutex<Ticks>,
     pub(crate) rated_calls: Mutex<RatedCalls>,
+    pub(crate) lines: Mutex<Lines>,
     pub(crate) latency: Duration,
     pub(crate) call_timeout: Duration,
     pub(crate) turn: Duration,
@@ -78,6 +80,7 @@ impl Shared {
             evicted_early: Mutex::default(),
             ticks: Mutex::new(Ticks::new(plan)),
             rated_calls: Mutex::new(RatedCalls::new(plan)),
+            lines: Mutex::new(Lines::new(plan)),
             latency: plan.latency,
             call_timeout: plan.config.database.call_timeout,
             turn: plan.turn,

@@ -21,6 +21,8 @@ use crate::{
 };
 
 const SECOND: Duration = Duration::from_secs(1);
+/// The divisor of a lowered limit.
+const LOWERED_BY: u32 = 5;
 /// The longest pause of a worker after a failed statement, on a slow clock, and the time to rejoin.
 const RECOVERS_WITHIN: Duration = Duration::from_secs(7);
 
@@ -35,11 +37,18 @@ pub(crate) struct SharedLimit {
     per_second: u32,
     /// Its period. A longer one allows bursts.
     seconds: u32,
+    /// From when until when an account has only a part of it.
+    lowered: (u64, u64),
 }
 
 impl SharedLimit {
     pub(crate) fn rate(self) -> Rate {
         Rate::new(self.per_second * self.seconds, SECOND * self.seconds)
+    }
+
+    pub(crate) fn rate_at(self, now: u64) -> Rate {
+        let part = if (self.lowered.0..self.lowered.1).contains(&now) { LOWERED_BY } else { 1 };
+        Self { per_second: self.per_second / part, ..self }.rate()
     }
 }
 
@@ -52,15 +61,20 @@ pub(crate) fn with_timing(mut plan: Plan) -> Plan {
     let dice = &mut Rng::with_seed(plan.seed.rotate_left(16));
     plan.features.period = matches!(plan.seed % 13, 1..=3).then(|| ms(dice, 1_000, 2_500));
     if matches!(plan.seed % 13, 3 | 5 | 6) {
-        let limit =
-            SharedLimit { per_second: dice.u32(20..80), seconds: if plan.seed % 13 == 5 { 3 } else { 1 } };
+        let seconds = if plan.seed % 13 == 5 { 3 } else { 1 };
+        let limit = SharedLimit { per_second: dice.u32(20..80), seconds, lowered: (0, 0) };
         for handler in plan.handlers.iter_mut().filter(|handler| handler.shared_transaction.is_none()) {
             handler.shared_rate = Some(limit);
         }
     }
     // An account is a destination, so it would replace those of the plan's outages.
     if plan.seed % 13 == 7 && plan.features.outages.is_empty() && !plan.features.names_destinations {
-        let limit = SharedLimit { per_second: dice.u32(10..40), seconds: 1 };
+        let mut limit = SharedLimit { per_second: dice.u32(10..40), seconds: 1, lowered: (0, 0) };
+        // A backlog forms, a part of which expires, and the raised limit must reach the rest.
+        if dice.bool() {
+            let run = plan.run.as_nanos() as u64;
+            (limit.lowered, plan.features.deadlines) = ((run / 5, run * 4 / 5), true);
+        }
         for handler in plan.handlers.iter_mut().filter(|handler| handler.form == Form::Single) {
             handler.account_rate = Some(limit);
         }
@@ -153,6 +167,7 @@ pub(crate) struct RatedCalls {
     /// The calls of one period.
     limit: usize,
     period: Duration,
+    lowered: (u64, u64),
     /// A period, less the turn by which the clocks of nodes can be apart.
     window: u64,
     /// By account. A shared rate has one, without a name.
@@ -171,13 +186,14 @@ impl RatedCalls {
         let mut rated =
             plan.handlers.iter().filter(|handler| limit_of(handler).is_some() && plan.server.is_none());
         let handlers = Vec::from_iter(rated.clone().map(|handler| handler.id.clone()));
-        let SharedLimit { per_second, seconds } = rated.find_map(limit_of).unwrap_or_default();
+        let SharedLimit { per_second, seconds, lowered } = rated.find_map(limit_of).unwrap_or_default();
         let (limit, period) = ((per_second * seconds) as usize, SECOND * seconds);
         let reserved = plan.rates.len() * handlers.len() * (per_second as usize / 20).max(1);
         Self {
             handlers,
             limit,
             period,
+            lowered,
             window: period.saturating_sub(plan.turn).as_nanos() as u64,
             began: BTreeMap::new(),
             has_accounts: plan.handlers.iter().any(|handler| handler.account_rate.is_some()),
@@ -203,12 +219,19 @@ pub(crate) fn judge_rate(world: &Shared, handler: &str, account: Option<&'static
     let began = calls.began.entry(account.unwrap_or_default()).or_default();
     began.retain(|at| *at > since);
     began.push_back(now);
-    let (count, limit, period) = (began.len(), calls.limit, calls.period);
-    if count > limit + limit / 10 + 1 + calls.failovers.len() * calls.regranted {
+    let (count, period) = (began.len(), calls.period);
+    // Each handler on each node may still use the turns that it has reserved under the higher limit.
+    let is_lowered = calls.lowered.0 <= since && now < calls.lowered.1;
+    let limit = if is_lowered { calls.limit / LOWERED_BY as usize } else { calls.limit };
+    if count > limit + limit / 10 + 1 + (calls.failovers.len() + usize::from(is_lowered)) * calls.regranted {
         let text = format!("{count} calls have begun in the {period:?} up to {now}, under a rate of {limit}");
         world.recorder.object(Violation { invariant: Invariant::Bounds, text, excerpt: Vec::new() });
     } else if count == limit * 9 / 10 {
-        let what = if account.is_some() { "account in full use" } else { "shared rate in full use" };
+        let what = match account {
+            Some(_) if is_lowered => "account in full use of a lowered limit",
+            Some(_) => "account in full use",
+            None => "shared rate in full use",
+        };
         world.recorder.note("world", What::Saw { what: what.to_owned() });
     }
 }
