@@ -22,7 +22,7 @@ use crate::{
     model::record::{AccountId, Delay, Place, RecordId, Stop, Wait},
     partition::{Partition, PartitionSet},
     rules::{fairness::tenants::TenantSeparator, rate::account::Departure},
-    store::{Mode, Store},
+    store::{FenceRow, Mode, Store},
     support::wake::Wake,
     telemetry::Observers,
 };
@@ -40,14 +40,15 @@ pub(super) struct Accounts {
 }
 
 struct Shared {
-    mode: Mode,
+    /// `None` in claimed mode, where a claim wakes the records.
+    fence: Option<FenceRow>,
     /// The zero of the accounts' times.
     origin: Instant,
     sleepers: Semaphore,
     ledger: Mutex<Ledger>,
     /// Notified when the driver has work, or an earlier timer.
     work: Wake,
-    /// Notified when woken records are due.
+    /// Notified when woken records are due, or are to be claimed.
     due: Wake,
 }
 
@@ -65,12 +66,13 @@ impl Shared {
 impl Accounts {
     pub(super) fn new(
         registry: &Registry,
-        (store, mode): (&Arc<dyn Store>, Mode),
+        (store, fence): (&Arc<dyn Store>, Option<FenceRow>),
         (reservations, observers): (&Reservations, &Observers),
         concurrency: usize,
     ) -> Self {
+        let mode = if fence.is_some() { Mode::Partitioned } else { Mode::Claimed };
         let shared = Arc::new(Shared {
-            mode,
+            fence,
             origin: Instant::now(),
             sleepers: Semaphore::new(concurrency / CALLS_PER_SLEEPER),
             ledger: Mutex::new(Ledger::new(mode)),
@@ -95,9 +97,19 @@ impl Accounts {
         self.handlers.get(handler).cloned()
     }
 
-    /// Returns when woken records are due.
+    /// Returns when woken records are due, or in claimed mode are to be [taken](Self::take_woken).
     pub(super) async fn have_woken(&self) {
         self.shared.due.notified().await;
+    }
+
+    pub(super) fn take_woken(&self, most: usize) -> Vec<RecordId> {
+        self.shared.with(|ledger, _| ledger.take_woken(most))
+    }
+
+    /// Some of these records may be gone.
+    pub(super) fn check(&self, records: &[RecordId]) {
+        self.shared.with(|ledger, _| ledger.to_check.extend(records));
+        self.shared.work.notify();
     }
 
     /// The outcomes of these records are stored. An earlier wake would have been overwritten.

@@ -27,7 +27,7 @@ use crate::{
     partition::PartitionSet,
     rules::claim::renew_after,
     state::context::InstanceContext,
-    store::{ClaimOutcome, Claimed, Claiming, FenceRow, Handlers, Mode, Source, Store, StoreError, WriteSet},
+    store::{ClaimOutcome, Claimed, Claiming, FenceRow, Handlers, Source, Store, StoreError, WriteSet},
     support::commit_wake::CommitWake,
     telemetry::{Observers, Signal, TroubleCause},
 };
@@ -60,6 +60,9 @@ pub(crate) struct Claimer {
     locks: LockProbe,
     refills: Refills,
     accounts: Accounts,
+    /// Whether throttled records may wait to be claimed for their turns, and whether the last claim was of such records.
+    has_woken: bool,
+    woke_last: bool,
     locked: LockedOutcomes,
     call_timeout: Duration,
     /// Whether the lease held at the last check.
@@ -108,7 +111,7 @@ impl Claimer {
             call_timeout,
         } = setup;
         let limits = (&config, Duration::MAX);
-        let exec = ExecContext::new(&registry, (&store, Mode::Claimed), &observers, &context, limits);
+        let exec = ExecContext::new(&registry, (&store, None), &observers, &context, limits);
         let (circuits, accounts) = (exec.circuits.clone(), exec.accounts.clone());
         let refills = Refills::new(&registry, &exec.reservations);
         let locks = LockProbe::new(&store, &context, call_timeout);
@@ -135,6 +138,8 @@ impl Claimer {
             locks,
             refills,
             accounts,
+            has_woken: false,
+            woke_last: false,
             locked: LockedOutcomes::default(),
             call_timeout,
             leased: false,
@@ -217,7 +222,7 @@ impl Claimer {
                     self.renewed(renewed);
                 }
                 () = self.refills.ended() => {}
-                () = self.accounts.have_woken() => self.claims.want_due(),
+                () = self.accounts.have_woken() => self.has_woken = true,
                 () = self.wake.notified() => self.woken(),
                 Ok(()) = self.stopped.changed() => {}
                 () = &mut overtime, if self.cancelled.is_none() => {
@@ -286,11 +291,11 @@ impl Claimer {
             .then(|| self.circuits.seek(&self.registry.groups, |id| self.paused.is_by_operator(id)))
             .flatten();
         self.probing = probe.as_ref().map(|search| search.handler);
-        let wanted = match probe {
-            Some(_) => Wanted::PROBE,
-            None => self.claims.next_claim(self.registry.entries().count(), Instant::now())?,
+        let (wanted, woken) = match probe {
+            Some(_) => (Wanted::PROBE, Vec::new()),
+            None => self.next_claim()?,
         };
-        if probe.is_none() {
+        if probe.is_none() && woken.is_empty() {
             self.circuits.expect_arrivals();
         }
         let claim = Claiming {
@@ -308,10 +313,13 @@ impl Claimer {
         };
         let (store, sent) = (Arc::clone(&self.store), self.context.clock().now());
         self.claim_sent = Some(sent);
-        let context = self.context.clone();
+        let (context, accounts) = (self.context.clone(), self.accounts.clone());
         Some(Task::start(async move {
-            let answer = claim_what_fits(&*store, claim, probe).await;
+            let answer = claim_what_fits(&*store, claim, probe, &woken).await;
             if let Ok(Claimed { records, .. }) = &answer {
+                if records.len() < woken.len() {
+                    accounts.check(&woken);
+                }
                 failing::stamp(&*store, &context, records.iter().collect()).await;
                 requests::stamp(
                     &*store,
@@ -323,6 +331,27 @@ impl Claimer {
             }
             (wanted, sent, answer)
         }))
+    }
+
+    /// Woken records and the others take turns.
+    fn next_claim(&mut self) -> Option<(Wanted, Vec<RecordId>)> {
+        let (entries, now) = (self.registry.entries().count(), Instant::now());
+        let usual = |claims: &mut Claims| Some((claims.next_claim(entries, now)?, Vec::new()));
+        if std::mem::take(&mut self.woke_last)
+            && let Some(next) = usual(&mut self.claims)
+        {
+            return Some(next);
+        }
+        if self.has_woken
+            && let Some(wanted) = self.claims.woken_claim()
+        {
+            let woken = self.accounts.take_woken(wanted.limit);
+            (self.has_woken, self.woke_last) = (woken.len() == wanted.limit, !woken.is_empty());
+            if self.woke_last {
+                return Some((wanted, woken));
+            }
+        }
+        usual(&mut self.claims)
     }
 
     fn claimed(&mut self, (wanted, sent, answer): Answer) {
@@ -472,13 +501,14 @@ async fn claim_what_fits(
     store: &dyn Store,
     mut claim: Claiming,
     probe: Option<Search>,
+    woken: &[RecordId],
 ) -> Result<Claimed, StoreError> {
     if let Some(search) = probe {
         let Some(id) = search.run(store, PartitionSet::ALL).await? else { return Ok(Claimed::default()) };
         (claim.source, claim.handlers) = (Source::Record(id), search.own);
     }
     loop {
-        match store.claim_records(claim.clone()).await {
+        match store.claim_or_wake(claim.clone(), woken).await {
             Err(error) => claim.limit = error.into_smaller_limit(claim.limit)?,
             claimed => return claimed,
         }

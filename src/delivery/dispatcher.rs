@@ -30,7 +30,7 @@ use crate::{
     partition::Partition,
     rules::{fairness::tenants::TenantSeparator, pacing},
     state::{context::InstanceContext, ownership::Calls, status::ListenState},
-    store::{FenceRow, Mode, Store},
+    store::{FenceRow, Store},
     support::commit_wake::CommitWake,
     telemetry::{Observers, Signal},
 };
@@ -123,7 +123,7 @@ impl Dispatcher {
         } = setup;
         let (instance, limits) = (fence.instance, (&config, longest_hold));
         registry.groups.forget_placements();
-        let exec = ExecContext::new(&registry, (&store, Mode::Partitioned), &observers, &context, limits);
+        let exec = ExecContext::new(&registry, (&store, Some(fence)), &observers, &context, limits);
         let (circuits, accounts) = (exec.circuits.clone(), exec.accounts.clone());
         let refills = Refills::new(&registry, &exec.reservations);
         let locks = LockProbe::new(&store, &context, call_timeout);

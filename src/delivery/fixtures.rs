@@ -24,7 +24,7 @@ use crate::{
     partition::Partition,
     rules::fetch::horizon::Server,
     state::{context::InstanceContext, ownership::Ownership},
-    store::{FenceRow, Mode, Store, StoreSettings, Tables},
+    store::{FenceRow, Store, StoreSettings, Tables},
     support::clock::Clock,
 };
 
@@ -216,7 +216,7 @@ pub(super) fn context(ownership: &Ownership) -> ExecContext {
     let store = store(&MemoryPool::new());
     ExecContext::new(
         &registry(|_| Ok(())),
-        (&store, Mode::Partitioned),
+        (&store, Some(fence())),
         &Default::default(),
         &instance(ownership),
         limits,

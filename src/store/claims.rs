@@ -53,7 +53,13 @@ pub trait ClaimStore: Send + Sync + 'static {
     async fn enter(&self, wanted: Mode) -> Result<Mode, StoreError>;
 
     /// Claims records that no other instance has claimed or is claiming, in one transaction of three steps.
-    async fn claim_records(&self, claim: Claiming) -> Result<Claimed, StoreError>;
+    async fn claim_records(&self, claim: Claiming) -> Result<Claimed, StoreError> {
+        self.claim_or_wake(claim, &[]).await
+    }
+
+    /// The same. If `woken` names records, it claims those instead of the source, although they are not due. Were they only made
+    /// due, another instance could take them.
+    async fn claim_or_wake(&self, claim: Claiming, woken: &[RecordId]) -> Result<Claimed, StoreError>;
 
     /// Restarts the leases of these records. Returns the records that this owner no longer holds.
     async fn renew_claims(

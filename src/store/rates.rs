@@ -2,7 +2,7 @@
 
 use async_trait::async_trait;
 
-use super::{Mode, StoreError};
+use super::{FenceRow, StoreError};
 use crate::{model::record::RecordId, rules::rate::Rate};
 
 /// A request for turns of a shared rate or an account.
@@ -25,8 +25,9 @@ pub trait RateStore: Send + Sync + 'static {
     /// Deletes the rates that have been idle for a week, among a page of those after this name. Returns the name after which the
     /// next page begins, if there may be one.
     async fn purge_rates(&self, after: &str) -> Result<Option<String>, StoreError>;
-    /// Makes throttled records due, without waiting for locked ones. Returns their number.
-    async fn wake(&self, ids: &[RecordId], mode: Mode) -> Result<usize, StoreError>;
+    /// Makes throttled records due, without waiting for locked ones. Returns their number. Only their owner can, while its fence
+    /// is open.
+    async fn wake(&self, fence: FenceRow, ids: &[RecordId]) -> Result<usize, StoreError>;
     /// Reserves these turns, each after all earlier reservations of its rate. Returns for each the microseconds until they end,
     /// which may be negative.
     async fn reserve_rates(&self, wanted: &[WantedTurns]) -> Result<Vec<i64>, StoreError>;

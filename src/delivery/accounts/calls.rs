@@ -18,7 +18,6 @@ use crate::{
         outage::verdict::Postponed,
         rate::{Rate, account::Asking, lines::Member, shared::slack},
     },
-    store::Mode,
 };
 
 /// The longest wait for a turn within a call. Waiting there costs no write.
@@ -135,7 +134,7 @@ impl OfHandler {
         match refusal {
             Refusal::Throttled(estimate) => {
                 // Nothing else brings a record back after a restart in claimed mode.
-                let longest = Duration::from_hours(if self.shared.mode == Mode::Claimed { 1 } else { 24 });
+                let longest = Duration::from_hours(if self.shared.fence.is_none() { 1 } else { 24 });
                 // Otherwise all the later ones would return together.
                 let spread = longest.mul_f64(1.0 - jitter_sample(delivery.id, 0) / 4.0);
                 HandlerError::new("the account's rate has no free turn")

@@ -32,8 +32,12 @@ pub(super) async fn run(
                 let answer = reservations.reserve(wanted);
                 requests.push(async move { (account, answer.await) });
             }
-            if waking.is_none() && !(ledger.to_wake.is_empty() && ledger.to_check.is_empty()) {
-                let woken = Vec::from_iter(ledger.to_wake.drain(..ledger.to_wake.len().min(MOST_WOKEN)));
+            if shared.fence.is_none() && !ledger.to_wake.is_empty() {
+                shared.due.notify();
+            }
+            let most = if shared.fence.is_some() { MOST_WOKEN.min(ledger.to_wake.len()) } else { 0 };
+            if waking.is_none() && (most > 0 || !ledger.to_check.is_empty()) {
+                let woken = ledger.take_woken(most);
                 let checked = std::iter::from_fn(|| ledger.to_check.pop_first()).take(MOST_WOKEN).collect();
                 let (shared, store) = (Arc::clone(&shared), Arc::clone(&store));
                 waking = Some(Task::start(wake(shared, store, observers.clone(), (woken, checked))));
@@ -57,8 +61,8 @@ async fn wake(
     (woken, mut checked): (Vec<RecordId>, Vec<RecordId>),
 ) {
     let gone = async {
-        if !woken.is_empty() {
-            if store.wake(&woken, shared.mode).await? < woken.len() {
+        if let Some(fence) = shared.fence.filter(|_| !woken.is_empty()) {
+            if store.wake(fence, &woken).await? < woken.len() {
                 checked.extend(&woken);
             }
             shared.due.notify();

@@ -64,7 +64,7 @@ pub(super) struct Ledger {
     driver_at: Option<Duration>,
     has_new_work: bool,
     pub(super) requests: Vec<(AccountId, WantedTurns)>,
-    pub(super) to_wake: Vec<RecordId>,
+    pub(super) to_wake: BTreeSet<RecordId>,
     /// Waiting records that may be gone.
     pub(super) to_check: BTreeSet<RecordId>,
 }
@@ -206,10 +206,13 @@ impl Ledger {
         self.step_changed(now);
     }
 
-    /// The database has failed to wake these. Silent handlers add more meanwhile, so each is listed once.
+    pub(super) fn take_woken(&mut self, most: usize) -> Vec<RecordId> {
+        std::iter::from_fn(|| self.to_wake.pop_first()).take(most).collect()
+    }
+
+    /// The database has failed to wake these.
     pub(super) fn wake_again(&mut self, records: Vec<RecordId>) {
-        let all = std::mem::take(&mut self.to_wake).into_iter().chain(records);
-        self.to_wake.extend(BTreeSet::from_iter(all.filter(|record| self.places.contains_key(record))));
+        self.to_wake.extend(records.into_iter().filter(|record| self.places.contains_key(record)));
     }
 
     /// These records no longer exist. A discard takes many, so those behind them are checked next.
@@ -291,7 +294,7 @@ impl Ledger {
     }
 
     fn carry_out(&mut self, id: AccountId, steps: Steps, now: Duration) {
-        let Steps { granted, refused, woken, lapsed, request } = steps;
+        let Steps { granted, refused, woken, request } = steps;
         let Some(Known { account, name, last_error, .. }) = self.accounts.get_mut(&id) else { return };
         let refused = refused.into_iter().map(|record| match account.has_failed(now) {
             true => (record, Err(Refusal::Unreserved(last_error.clone()))),
@@ -309,9 +312,5 @@ impl Ledger {
         let wanted = |(limit, turns)| (id, WantedTurns { name: format!("#{name:032x}"), limit, turns });
         self.requests.extend(request.map(wanted));
         self.to_wake.extend(woken);
-        // Another replica has claimed them, and a second wake could cut a retry's delay short.
-        if self.mode == Mode::Claimed {
-            lapsed.into_iter().for_each(|record| self.leave(record, Departure::Gone, now));
-        }
     }
 }

@@ -117,11 +117,6 @@ impl Claims {
         self.wants.want();
     }
 
-    /// There may be due records.
-    pub(crate) fn want_due(&mut self) {
-        self.wants.want_due();
-    }
-
     /// There may be pending and due records.
     pub(crate) fn want_all(&mut self) {
         self.wants.want_all();
@@ -175,6 +170,14 @@ impl Claims {
         let most = self.limits.max_in_flight_bytes;
         let limit = limit.min(fetch_records(most, self.mean_bytes)).min(self.most_records).max(1);
         Some(Wanted { source, handlers: Handlers::Except(full), limit, bytes: fetch_bytes(most, self.bytes) })
+    }
+
+    /// How many woken records to claim now, if there is room. Like a probe, they are named by their ids.
+    pub(crate) fn woken_claim(&self) -> Option<Wanted> {
+        let room = claim_size(self.limits, self.held.len(), self.bytes, self.waiting.is_shared());
+        let most = self.limits.max_in_flight_bytes;
+        let (limit, bytes) = (room.min(fetch_records(most, self.mean_bytes)), fetch_bytes(most, self.bytes));
+        (limit > 0 && !self.stopping).then_some(Wanted { limit, bytes, ..Wanted::PROBE })
     }
 
     /// A claim has failed: the next one waits.

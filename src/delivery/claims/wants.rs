@@ -81,10 +81,6 @@ impl Wants {
         self.progress.get_or_insert(Progress::new(Partition::FIRST));
     }
 
-    pub(super) fn want_due(&mut self) {
-        self.due = true;
-    }
-
     /// There may be pending and due records.
     pub(super) fn want_all(&mut self) {
         self.due = true;

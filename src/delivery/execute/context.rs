@@ -12,7 +12,7 @@ use crate::{
     model::record::Record,
     rules::ejection::streak::FailedTry,
     state::context::InstanceContext,
-    store::{Mode, Store},
+    store::{FenceRow, Store},
     support::{clock::Clock, unwind::caught},
     telemetry::{
         Observers, POOL_CALL, TroubleCause,
@@ -44,9 +44,10 @@ pub(crate) struct ExecContext {
 }
 
 impl ExecContext {
+    /// Claimed mode has no fence.
     pub(crate) fn new(
         registry: &Registry,
-        (store, mode): (&Arc<dyn Store>, Mode),
+        (store, fence): (&Arc<dyn Store>, Option<FenceRow>),
         observers: &Observers,
         context: &InstanceContext,
         (config, longest_hold): (&DeliveryConfig, Duration),
@@ -55,7 +56,7 @@ impl ExecContext {
         let reservations = Reservations::start(store, observers);
         Self {
             circuits: Circuits::new(registry, observers, context, concurrency),
-            accounts: Accounts::new(registry, (store, mode), (&reservations, observers), config.concurrency),
+            accounts: Accounts::new(registry, (store, fence), (&reservations, observers), config.concurrency),
             reservations,
             misused: Misused::default(),
             slow_retries: SlowRetries::new(registry, config),
@@ -68,7 +69,7 @@ impl ExecContext {
             instance: context.clone(),
             suspension: Suspension::default(),
             expiry: Expiry::default(),
-            is_claimed: mode == Mode::Claimed,
+            is_claimed: fence.is_none(),
         }
     }
 

@@ -54,8 +54,6 @@ pub(crate) struct Steps {
     /// These calls end, and their records wait in the table.
     pub(crate) refused: Vec<RecordId>,
     pub(crate) woken: Vec<RecordId>,
-    /// These were woken long ago, have not arrived, and wait again.
-    pub(crate) lapsed: Vec<RecordId>,
     /// The turns to reserve.
     pub(crate) request: Option<(Rate, u32)>,
 }
@@ -203,7 +201,6 @@ impl Account {
     ) -> Option<Duration> {
         for (member, _) in self.lines.woken.extract_if(.., |_, at| now >= *at + LONGEST_ABSENCE) {
             self.lines.waiting.insert(member);
-            steps.lapsed.push(member.record);
         }
         self.apply_limits(now);
         self.serve(now, steps);

@@ -5,8 +5,10 @@ use std::time::Duration;
 use super::Rate;
 use crate::model::record::Line;
 
-/// How much earlier than its lead a record is woken.
-const MARGIN: Duration = Duration::from_millis(20);
+/// How much earlier than its lead a record is woken, at least and at most. A long lead varies more.
+const MARGINS: (Duration, Duration) = (Duration::from_millis(20), Duration::from_millis(200));
+/// How much earlier than that a call may sleep, as a rule.
+const TOO_EARLY: Duration = Duration::from_millis(500);
 /// How much later than that it may arrive before it is overdue.
 const GRACE: Duration = Duration::from_millis(40);
 /// A lead can double and grow by this many turns with each record, so that one that was held up by a pause wakes few others early.
@@ -62,7 +64,7 @@ impl Caller {
 
     /// How long before its turn a record is woken.
     pub(super) fn head_start(&self) -> Duration {
-        self.lead + MARGIN
+        self.lead + self.lead.clamp(MARGINS.0, MARGINS.1)
     }
 
     /// The time after its wake from which a record is no longer expected.
@@ -117,7 +119,7 @@ impl Caller {
 
     /// A call could not sleep until its turn, so its record may have been woken too early.
     pub(super) fn refused(&mut self) {
-        self.lead = self.lead.min(self.last_lead);
+        self.lead = self.lead.min(self.last_lead + TOO_EARLY);
     }
 
     /// A woken record has left its line for another reason. No other of that line is woken during the `rest`.

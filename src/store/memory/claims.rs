@@ -36,13 +36,19 @@ impl ClaimStore for MemoryStore {
         .await
     }
 
-    async fn claim_records(&self, claim: Claiming) -> Result<Claimed, StoreError> {
+    async fn claim_or_wake(&self, claim: Claiming, woken: &[RecordId]) -> Result<Claimed, StoreError> {
         self.call("claim records", |outbox, now| {
             let is_unlocked = |id| self.client.row_fault(id) != Some(RowFault::Locked);
             let is_wanted = |record: &Arc<Record>| {
                 claim.handlers.include(&record.delivery.handler) && is_unlocked(record.delivery.id)
             };
             let found: Vec<Arc<Record>> = match claim.source {
+                _ if !woken.is_empty() => {
+                    let rows =
+                        woken.iter().take(claim.limit).filter_map(|id| Some((*id, outbox.records.get(*id)?)));
+                    let waiting = rows.filter(|(_, row)| row.wait().is_some());
+                    waiting.map(|(id, row)| row.record(id, now)).filter(is_wanted).collect()
+                }
                 Source::Pending(Reading::Ids { from }) => {
                     let pending = outbox.records.scan(PartitionSet::ALL, from..RecordId::MAX, now);
                     pending.filter(is_wanted).take(claim.limit).collect()

@@ -2,11 +2,11 @@
 
 use async_trait::async_trait;
 
-use super::{conditions::RowFault, store::MemoryStore};
+use super::{client::RowFault, outbox::StoppedRow, store::MemoryStore};
 use crate::{
     model::record::RecordId,
     rules::rate::shared::{PURGED_AFTER, Reservation},
-    store::{Mode, RateStore, StoreError, WantedTurns, WriteSet},
+    store::{FenceRow, RateStore, StoreError, WantedTurns},
 };
 
 #[async_trait]
@@ -23,21 +23,21 @@ impl RateStore for MemoryStore {
         .await
     }
 
-    async fn wake(&self, ids: &[RecordId], mode: Mode) -> Result<usize, StoreError> {
+    async fn wake(&self, fence: FenceRow, ids: &[RecordId]) -> Result<usize, StoreError> {
         self.call("wake", |outbox, now| {
-            let is_locked =
-                outbox.with_fault(RowFault::Locked, &WriteSet::of_records(ids.iter().copied()), &self.client);
+            let is_open = outbox.server() == fence.server
+                && outbox.fences.get(&(fence.instance, 0)).is_some_and(|counter| *counter >= 0);
             let mut woken = 0;
-            for id in ids.iter().filter(|id| !is_locked.contains(id)) {
-                let has_account =
-                    mode == Mode::Claimed || outbox.lanes.get(id).is_some_and(|stop| stop.released_to < 0);
-                let waits = outbox
-                    .records
-                    .get(*id)
-                    .is_some_and(|row| row.wait().is_some() && row.next_attempt > Some(now));
-                woken += usize::from(
-                    has_account && waits && outbox.records.change(*id, |row| row.next_attempt = Some(now)),
-                );
+            for id in ids.iter().filter(|id| is_open && self.client.row_fault(**id) != Some(RowFault::Locked))
+            {
+                let is_own = |stop: &StoppedRow| {
+                    outbox.claims[stop.lane.partition.index()].owner == Some(fence.instance)
+                };
+                let is_throttled =
+                    outbox.lanes.get(id).is_some_and(|stop| stop.released_to < 0 && is_own(stop));
+                if is_throttled && outbox.records.get(*id).is_some_and(|row| row.next_attempt > Some(now)) {
+                    woken += usize::from(outbox.records.change(*id, |row| row.next_attempt = Some(now)));
+                }
             }
             woken
         })

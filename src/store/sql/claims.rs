@@ -109,7 +109,7 @@ impl<D: Driver> ClaimStore for SqlStore<D> {
         .await
     }
 
-    async fn claim_records(&self, claim: Claiming) -> Result<Claimed, StoreError> {
+    async fn claim_or_wake(&self, claim: Claiming, woken: &[RecordId]) -> Result<Claimed, StoreError> {
         self.call("claim records", async {
             let mut conn = self.claims.borrow().await?;
             begin::<D>(&mut conn).await?;
@@ -123,6 +123,7 @@ impl<D: Driver> ClaimStore for SqlStore<D> {
                 Source::Record(_) => &self.sql.claimed_find_one,
             };
             let (found, is_full) = match self.sql.claimed_lock.as_ref().filter(|_| !is_by_id) {
+                _ if !woken.is_empty() => (wake::<D>(&mut conn, &self.sql, &claim, woken).await?, false),
                 Some(lock) => lock_candidates::<D>(&mut conn, find, lock, &claim).await?,
                 None => {
                     let found = ids::<D>(&mut conn, find, &bounds(&claim)).await?;
@@ -357,4 +358,22 @@ fn leased(lease: Duration) -> (&'static str, String) {
 /// The microseconds of a time. The settings and the rules keep times below ten years.
 fn micros(time: Duration) -> i64 {
     i64::try_from(time.as_micros()).unwrap_or(i64::MAX >> 1)
+}
+
+/// Locks those of the records that still wait, and makes them due.
+async fn wake<D: Driver>(
+    conn: &mut D::Connection,
+    sql: &Statements,
+    claim: &Claiming,
+    woken: &[RecordId],
+) -> Result<Vec<RecordId>, sqlx::Error> {
+    let values = [
+        ("{ids}", list(woken.iter().copied().take(claim.limit))),
+        ("{handlers}", of_handlers(&claim.handlers)),
+    ];
+    let found = ids::<D>(conn, &sql.claimed_find_woken, &values).await?;
+    if !found.is_empty() {
+        D::script(conn, fill(&sql.make_due, &[("{ids}", list(found.iter().copied()))])).await?;
+    }
+    Ok(found)
 }

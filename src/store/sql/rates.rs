@@ -17,7 +17,7 @@ use super::{
 use crate::{
     model::record::RecordId,
     rules::rate::shared::{PURGED_AFTER, Reservation},
-    store::{Mode, RateStore, StoreError, WantedTurns},
+    store::{FenceRow, RateStore, StoreError, WantedTurns},
 };
 
 /// The rows that one step of a purge reads.
@@ -82,18 +82,21 @@ impl<D: Driver> RateStore for SqlStore<D> {
         Ok(rows.get(PAGE - 1).map(|row| row.text(0)))
     }
 
-    async fn wake(&self, ids: &[RecordId], mode: Mode) -> Result<usize, StoreError> {
-        let any = ("{any}", if mode == Mode::Claimed { "1 = 1" } else { "1 = 0" }.to_owned());
-        let find = fill(&self.sql.wakeable, &[("{ids}", list(ids.iter().copied())), any]);
+    async fn wake(&self, fence: FenceRow, ids: &[RecordId]) -> Result<usize, StoreError> {
+        let find = fill(&self.sql.wakeable, &[("{ids}", list(ids.iter().copied()))]);
         self.call("wake", async {
             let mut conn = self.rates.borrow().await?;
-            let found = D::query_text(&mut conn, find, &[Int]).await?;
+            let (found, mut woken) = (D::query_text(&mut conn, find, &[Int]).await?, 0);
             if !found.is_empty() {
-                let ids = ("{ids}", list(found.iter().map(|row| row.int(0))));
-                D::script(&mut conn, fill(&self.sql.wake, &[ids])).await?;
+                let tokens = [
+                    ("{ids}", list(found.iter().map(|row| row.int(0)))),
+                    ("{instance}", format!("'{}'", fence.instance)),
+                    ("{home}", fence.server.0.to_string()),
+                ];
+                woken = D::execute(&mut conn, fill(&self.sql.wake, &tokens), Vec::new()).await?;
             }
             conn.keep();
-            Ok(found.len())
+            Ok(woken as usize)
         })
         .await
     }

@@ -108,7 +108,7 @@ statements! {
         "routes/" [routes retire_handler retire_type publish_successor successor_of other_successors
             inherit_routes publications switches set_paused]
         "schedule/" [insert_rows insert_dedup_key free_dedup_key]
-        "claimed/" [mode claimed_enter claimed_find_one claimed_take claimed_renew claimed_held claimed_delete
+        "claimed/" [mode claimed_enter claimed_find_one claimed_find_woken claimed_take claimed_renew claimed_held claimed_delete
             claimed_keep claimed_archive claimed_release claimed_crashes]
         "schema/" [fill_partitions meta shape write_version identity count_change count_partitions probe_write
             probe_primary shape_of_8 shape_of_9 shape_of_12 history_since_10];

@@ -10,6 +10,7 @@ use keylane::{
     ScheduleOptions,
     admin::{Filter, Stage as State},
     handler::{GenericHandler, Rate},
+    inner::FenceRow,
 };
 use tokio::time::{Instant, sleep};
 
@@ -256,7 +257,7 @@ async fn a_paused_handler_leaves_its_turns_to_others_and_keeps_its_line() {
         sleep(s(100)).await;
         assert!(texts.done() - before >= 180, "{mode:?}: {}", texts.done() - before);
         admin.resume_handler("a").await.unwrap();
-        sleep(s(15)).await;
+        sleep(s(35)).await;
         let of_a = || texts.ledger.steps(Step::Done).iter().filter(|it| it.delivery.handler == "a").count();
         let before = of_a();
         sleep(s(20)).await;
@@ -326,4 +327,31 @@ async fn a_tenant_whose_calls_end_before_they_ask_delays_no_other() {
     let since = Instant::now();
     sleep(s(10)).await;
     assert!(calls_since(&ledger, since).len() >= 36, "{}", calls_since(&ledger, since).len());
+}
+
+/// Their estimates are hours away. An operator's retry of one tells the raised limit.
+pub(crate) async fn records_are_woken_in_both_modes_but_not_by_a_stranger<T: User>(stage: &Stage<T>) {
+    for mode in MODES {
+        let (texts, store) = (Texts::new(Rate::new(1, s(3_600))), stage.store());
+        let id = mode.as_str();
+        let builder = stage.builder().await.config(stage.config.clone().mode(mode));
+        let outbox = builder.handler(texts.handler(id)).build().await.unwrap();
+        let (running, admin) = (outbox.start().await.unwrap(), outbox.admin());
+        stage.schedule(&outbox, &campaign(&format!("{id}-"), 6)).await;
+        let mut waiting = Vec::new();
+        while waiting.len() < 5 {
+            sleep(s(1) / 50).await;
+            waiting = admin.deferred(&Filter::all(), 0, 10).await.unwrap();
+        }
+        let stranger = FenceRow::of_settler(
+            "00000000-0000-0000-0000-000000000001".parse().unwrap(),
+            store.server().await.unwrap(),
+        );
+        assert_eq!(store.wake(stranger, &[waiting[0].id]).await.unwrap(), 0, "{mode:?}");
+        texts.set(Some(Rate::per_second(50)));
+        assert!(admin.retry(waiting[0].id).await.unwrap());
+        texts.ledger.until_done(6).await;
+        running.shutdown().await;
+        admin.retire_handler(id).await.unwrap();
+    }
 }

@@ -24,6 +24,7 @@ cases! { everywhere;
     }
     lines {
         a_build_without_the_limit_drains_the_line
+        records_are_woken_in_both_modes_but_not_by_a_stranger
     }
     periodic {
         three_replicas_schedule_each_tick_once
