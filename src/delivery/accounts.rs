@@ -102,13 +102,16 @@ impl Accounts {
         self.shared.due.notified().await;
     }
 
-    pub(super) fn take_woken(&self, most: usize) -> Vec<RecordId> {
+    pub(super) fn take_woken(&self, most: usize) -> Vec<(RecordId, u8)> {
         self.shared.with(|ledger, _| ledger.take_woken(most))
     }
 
-    /// Some of these records may be gone.
-    pub(super) fn check(&self, records: &[RecordId]) {
-        self.shared.with(|ledger, _| ledger.to_check.extend(records));
+    /// Some of these woken records were not claimed. They may be gone, and the `moved` ones are no longer this instance's.
+    pub(super) fn missed(&self, woken: &[(RecordId, u8)], moved: &[RecordId]) {
+        self.shared.with(|ledger, now| {
+            ledger.forget(moved, now);
+            ledger.to_check.extend(woken.iter().map(|(record, _)| record));
+        });
         self.shared.work.notify();
     }
 
@@ -157,5 +160,12 @@ fn place(
     partition: Partition,
 ) -> Place {
     let tenant = tenant.map_or(0, |name| xxh3_64(name.as_bytes()) as u32);
-    Place { account, number, tenant, handler: u16::try_from(handler).unwrap_or(u16::MAX), partition }
+    Place {
+        account,
+        number,
+        tenant,
+        handler: u16::try_from(handler).unwrap_or(u16::MAX),
+        partition,
+        token: 0,
+    }
 }

@@ -316,9 +316,9 @@ impl Claimer {
         let (context, accounts) = (self.context.clone(), self.accounts.clone());
         Some(Task::start(async move {
             let answer = claim_what_fits(&*store, claim, probe, &woken).await;
-            if let Ok(Claimed { records, .. }) = &answer {
+            if let Ok(Claimed { records, moved, .. }) = &answer {
                 if records.len() < woken.len() {
-                    accounts.check(&woken);
+                    accounts.missed(&woken, moved);
                 }
                 failing::stamp(&*store, &context, records.iter().collect()).await;
                 requests::stamp(
@@ -334,7 +334,7 @@ impl Claimer {
     }
 
     /// Woken records and the others take turns.
-    fn next_claim(&mut self) -> Option<(Wanted, Vec<RecordId>)> {
+    fn next_claim(&mut self) -> Option<(Wanted, Vec<(RecordId, u8)>)> {
         let (entries, now) = (self.registry.entries().count(), Instant::now());
         let usual = |claims: &mut Claims| Some((claims.next_claim(entries, now)?, Vec::new()));
         if std::mem::take(&mut self.woke_last)
@@ -501,7 +501,7 @@ async fn claim_what_fits(
     store: &dyn Store,
     mut claim: Claiming,
     probe: Option<Search>,
-    woken: &[RecordId],
+    woken: &[(RecordId, u8)],
 ) -> Result<Claimed, StoreError> {
     if let Some(search) = probe {
         let Some(id) = search.run(store, PartitionSet::ALL).await? else { return Ok(Claimed::default()) };

@@ -58,8 +58,8 @@ pub trait ClaimStore: Send + Sync + 'static {
     }
 
     /// The same. If `woken` names records, it claims those instead of the source, although they are not due. Were they only made
-    /// due, another instance could take them.
-    async fn claim_or_wake(&self, claim: Claiming, woken: &[RecordId]) -> Result<Claimed, StoreError>;
+    /// due, another instance could take them. Each comes with the low byte of its last claim's token.
+    async fn claim_or_wake(&self, claim: Claiming, woken: &[(RecordId, u8)]) -> Result<Claimed, StoreError>;
 
     /// Restarts the leases of these records. Returns the records that this owner no longer holds.
     async fn renew_claims(
@@ -124,6 +124,8 @@ pub struct Claimed {
     pub is_full: bool,
     /// How many leases of a suspect have run out. 0 for other sources.
     pub crashes: u32,
+    /// The woken records that have been claimed since. They wait in another line now, or for a retry.
+    pub moved: Vec<RecordId>,
 }
 
 /// The outcome of one claim.

@@ -98,7 +98,8 @@ impl OfHandler {
         let until = may_sleep.then(|| origin.elapsed() + LONGEST_SLEEP.min(self.entry.timeout / 4));
         for (at, &(name, limit)) in limits.iter().enumerate() {
             let line = (self.entry.number, delivery.tenant.as_deref());
-            let place = place(AccountId::of(name), line, number, delivery.partition);
+            let token = delivery.generation.0 as u8;
+            let place = Place { token, ..place(AccountId::of(name), line, number, delivery.partition) };
             call.places.push(place);
             let turn = loop {
                 match self.ask(name, (delivery.id, place), limit, until).await {

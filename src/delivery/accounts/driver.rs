@@ -37,7 +37,7 @@ pub(super) async fn run(
             }
             let most = if shared.fence.is_some() { MOST_WOKEN.min(ledger.to_wake.len()) } else { 0 };
             if waking.is_none() && (most > 0 || !ledger.to_check.is_empty()) {
-                let woken = ledger.take_woken(most);
+                let woken = ledger.take_woken(most).into_iter().map(|(record, _)| record).collect();
                 let checked = std::iter::from_fn(|| ledger.to_check.pop_first()).take(MOST_WOKEN).collect();
                 let (shared, store) = (Arc::clone(&shared), Arc::clone(&store));
                 waking = Some(Task::start(wake(shared, store, observers.clone(), (woken, checked))));

@@ -206,8 +206,10 @@ impl Ledger {
         self.step_changed(now);
     }
 
-    pub(super) fn take_woken(&mut self, most: usize) -> Vec<RecordId> {
-        std::iter::from_fn(|| self.to_wake.pop_first()).take(most).collect()
+    /// Each with its token.
+    pub(super) fn take_woken(&mut self, most: usize) -> Vec<(RecordId, u8)> {
+        let records = std::iter::from_fn(|| self.to_wake.pop_first());
+        records.filter_map(|record| Some((record, self.places.get(&record)?.token))).take(most).collect()
     }
 
     /// The database has failed to wake these.

@@ -196,7 +196,7 @@ impl Claims {
         (registry, ownership): (&Registry, &Ownership),
         (began, now): (Duration, Instant),
     ) {
-        let Claimed { records, selected, is_full, crashes } = claimed;
+        let Claimed { records, selected, is_full, crashes, .. } = claimed;
         let claimed = records.len();
         if claimed != selected {
             self.signals.push(Signal::ClaimsDiffer { selected, claimed });
@@ -417,7 +417,12 @@ mod tests {
         *pending = rest;
         found.iter_mut().for_each(|record| record.delivery.generation = Generation(1));
         let (selected, is_full) = (found.len(), found.len() >= wanted.limit);
-        Claimed { selected, is_full, crashes: 0, records: found.into_iter().map(Arc::new).collect() }
+        Claimed {
+            selected,
+            is_full,
+            records: found.into_iter().map(Arc::new).collect(),
+            ..Claimed::default()
+        }
     }
 
     proptest! {
@@ -482,7 +487,7 @@ mod tests {
             claims.want();
             let wanted = claims.next_claim(1, now).unwrap();
             let records = vec![fixtures::record(1, "a").into(), fixtures::record(2, "b").into()];
-            let claimed = Claimed { records, selected, is_full: false, crashes: 0 };
+            let claimed = Claimed { records, selected, ..Claimed::default() };
             claims.admit(&wanted, claimed, (&registry, &ownership), (Duration::ZERO, now));
             claims.take_signals().into_iter().find_map(|signal| match signal {
                 Signal::ClaimsDiffer { selected, claimed } => Some((selected, claimed)),
@@ -597,7 +602,7 @@ mod tests {
                     Source::Suspect => vec![fixtures::record(i64::from(crashes), "a").into()],
                     _ => Vec::new(),
                 };
-                let claimed = Claimed { selected: records.len(), records, is_full: false, crashes };
+                let claimed = Claimed { selected: records.len(), records, crashes, ..Claimed::default() };
                 claims.admit(&wanted, claimed, (&registry, &ownership), (Duration::ZERO, now));
                 claims.wants.want_suspect();
                 if !claims.suspects.is_empty() {
@@ -631,7 +636,7 @@ mod tests {
         let (mut claims, now) = (claims(&DeliveryConfig::default()), Instant::now());
         let wanted = claims.next_claim(1, now).unwrap();
         let records = (1..=3).map(|id| Arc::new(fixtures::record(id, "a"))).collect();
-        let claimed = Claimed { selected: 3, is_full: false, crashes: 0, records };
+        let claimed = Claimed { selected: 3, records, ..Claimed::default() };
         claims.admit(&wanted, claimed, (&registry, &ownership), (Duration::ZERO, now));
         let [done, untried] = [0, 1].map(|_| claims.next_run(fixtures::PLAIN, now).unwrap());
         claims.lapse();

@@ -40,6 +40,8 @@ pub struct Place {
     pub(crate) tenant: u32,
     pub(crate) handler: u16,
     pub(crate) partition: Partition,
+    /// The low byte of the token of the claim that has delayed it, in claimed mode.
+    pub(crate) token: u8,
 }
 
 impl Place {

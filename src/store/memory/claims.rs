@@ -36,18 +36,22 @@ impl ClaimStore for MemoryStore {
         .await
     }
 
-    async fn claim_or_wake(&self, claim: Claiming, woken: &[RecordId]) -> Result<Claimed, StoreError> {
+    async fn claim_or_wake(&self, claim: Claiming, woken: &[(RecordId, u8)]) -> Result<Claimed, StoreError> {
         self.call("claim records", |outbox, now| {
             let is_unlocked = |id| self.client.row_fault(id) != Some(RowFault::Locked);
             let is_wanted = |record: &Arc<Record>| {
                 claim.handlers.include(&record.delivery.handler) && is_unlocked(record.delivery.id)
             };
+            let mut moved = Vec::new();
             let found: Vec<Arc<Record>> = match claim.source {
                 _ if !woken.is_empty() => {
-                    let rows =
-                        woken.iter().take(claim.limit).filter_map(|id| Some((*id, outbox.records.get(*id)?)));
-                    let waiting = rows.filter(|(_, row)| row.wait().is_some());
-                    waiting.map(|(id, row)| row.record(id, now)).filter(is_wanted).collect()
+                    let waiting = woken.iter().take(claim.limit).filter_map(|(id, token)| {
+                        let row = outbox.records.get(*id).filter(|row| row.wait().is_some())?;
+                        let is_unchanged = row.lock_token as u8 == *token;
+                        moved.extend((!is_unchanged).then_some(*id));
+                        is_unchanged.then(|| row.record(*id, now))
+                    });
+                    waiting.filter(is_wanted).collect()
                 }
                 Source::Pending(Reading::Ids { from }) => {
                     let pending = outbox.records.scan(PartitionSet::ALL, from..RecordId::MAX, now);
@@ -81,7 +85,7 @@ impl ClaimStore for MemoryStore {
             };
             Allowance::new(claim.bytes).take_all(&found)?;
             let (selected, is_full) = (found.len(), found.len() >= claim.limit);
-            let mut claimed = Claimed { records: found, selected, is_full, crashes: 0 };
+            let mut claimed = Claimed { records: found, selected, is_full, crashes: 0, moved };
             for record in &mut claimed.records {
                 let id = record.delivery.id;
                 Arc::make_mut(record).delivery.generation =

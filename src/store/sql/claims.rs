@@ -109,7 +109,7 @@ impl<D: Driver> ClaimStore for SqlStore<D> {
         .await
     }
 
-    async fn claim_or_wake(&self, claim: Claiming, woken: &[RecordId]) -> Result<Claimed, StoreError> {
+    async fn claim_or_wake(&self, claim: Claiming, woken: &[(RecordId, u8)]) -> Result<Claimed, StoreError> {
         self.call("claim records", async {
             let mut conn = self.claims.borrow().await?;
             begin::<D>(&mut conn).await?;
@@ -122,8 +122,11 @@ impl<D: Driver> ClaimStore for SqlStore<D> {
                 }
                 Source::Record(_) => &self.sql.claimed_find_one,
             };
+            let mut moved = Vec::new();
             let (found, is_full) = match self.sql.claimed_lock.as_ref().filter(|_| !is_by_id) {
-                _ if !woken.is_empty() => (wake::<D>(&mut conn, &self.sql, &claim, woken).await?, false),
+                _ if !woken.is_empty() => {
+                    (wake::<D>(&mut conn, &self.sql, &claim, woken, &mut moved).await?, false)
+                }
                 Some(lock) => lock_candidates::<D>(&mut conn, find, lock, &claim).await?,
                 None => {
                     let found = ids::<D>(&mut conn, find, &bounds(&claim)).await?;
@@ -131,7 +134,8 @@ impl<D: Driver> ClaimStore for SqlStore<D> {
                     (found, is_full)
                 }
             };
-            let mut claimed = Claimed { records: Vec::new(), selected: found.len(), is_full, crashes: 0 };
+            let mut claimed =
+                Claimed { records: Vec::new(), selected: found.len(), is_full, crashes: 0, moved };
             if !found.is_empty() {
                 let values = [owned(claim.owner), leased(claim.lease), among(&D::DIALECT, &found)];
                 let take = fill(&self.sql.claimed_take, &values);
@@ -360,18 +364,21 @@ fn micros(time: Duration) -> i64 {
     i64::try_from(time.as_micros()).unwrap_or(i64::MAX >> 1)
 }
 
-/// Locks those of the records that still wait, and makes them due.
+/// Locks those of the records that still wait as they were left, and makes them due.
 async fn wake<D: Driver>(
     conn: &mut D::Connection,
     sql: &Statements,
     claim: &Claiming,
-    woken: &[RecordId],
+    woken: &[(RecordId, u8)],
+    moved: &mut Vec<RecordId>,
 ) -> Result<Vec<RecordId>, sqlx::Error> {
-    let values = [
-        ("{ids}", list(woken.iter().copied().take(claim.limit))),
-        ("{handlers}", of_handlers(&claim.handlers)),
-    ];
-    let found = ids::<D>(conn, &sql.claimed_find_woken, &values).await?;
+    let tokens = BTreeMap::from_iter(woken.iter().copied().take(claim.limit));
+    let values = [("{ids}", list(tokens.keys().copied())), ("{handlers}", of_handlers(&claim.handlers))];
+    let mut found = Vec::new();
+    for row in D::query_text(conn, fill(&sql.claimed_find_woken, &values), &[Kind::Int; 2]).await? {
+        let is_unchanged = tokens.get(&row.int(0)) == Some(&(row.int(1) as u8));
+        if is_unchanged { &mut found } else { &mut *moved }.push(row.int(0));
+    }
     if !found.is_empty() {
         D::script(conn, fill(&sql.make_due, &[("{ids}", list(found.iter().copied()))])).await?;
     }
