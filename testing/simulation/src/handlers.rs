@@ -230,7 +230,8 @@ impl<E, DB: Backend> Act<E, DB> {
         let (call, repaired) = world.called(event, handler);
         let seed = world.seed_of(&format!("{event} {handler}"));
         if world.has_joins() {
-            return crate::joins::fate(seed, handler, world.is_settling());
+            let may_fail = crate::joins::has_failures(world.seed) && call == 1;
+            return crate::joins::fate(seed, handler, world.is_settling(), may_fail);
         }
         if let Some(incident) = world.incident() {
             // A backlog would take minutes more to drain.

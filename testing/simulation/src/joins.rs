@@ -1,4 +1,4 @@
-//! Plans in which replicas join beside long calls. Nothing fails in them, so their waits have tight bounds.
+//! Plans in which replicas join beside long calls. Only those calls fail in them, so the other waits have tight bounds.
 
 use std::time::Duration;
 
@@ -28,6 +28,10 @@ pub(crate) fn with_joins(mut plan: Plan, dice: &mut Rng) -> Plan {
     (plan.features.joins, plan.rests, plan.habits.unreadable, plan.latency) = (true, false, false, USUAL);
     (plan.run, plan.writers, plan.pause, plan.keys) =
         (4 * TIMEOUT, 1, ms(dice, 1_500, 3_000), dice.usize(3..12));
+    // Delayed events fail during a handover, while newer records of their keys are pending.
+    if has_failures(plan.seed) {
+        (plan.features.usual_delay, plan.pause) = (Some(ms(dice, 1, 20)), ms(dice, 100, 400));
+    }
     let leaves =
         |node| Fault { at: ms(dice, 0, 500), lasts: ms(dice, 3_000, 12_000), kind: Kind::Leave(node) };
     plan.faults = (1..plan.rates.len()).map(leaves).collect();
@@ -44,12 +48,17 @@ pub(crate) fn with_joins(mut plan: Plan, dice: &mut Rng) -> Plan {
     plan
 }
 
-/// Until the faults are over, half of the slow handler's calls take seconds.
-pub(crate) fn fate(seed: u64, handler: &str, is_settling: bool) -> Fate {
+pub(crate) fn has_failures(seed: u64) -> bool {
+    seed % 8 == 5
+}
+
+/// Until the faults are over, half of the slow handler's calls take seconds. They then fail if they `may_fail`.
+pub(crate) fn fate(seed: u64, handler: &str, is_settling: bool, may_fail: bool) -> Fate {
     let dice = &mut Rng::with_seed(seed);
-    let takes =
-        if handler == SLOW && !is_settling && dice.bool() { ms(dice, 2_000, 7_000) } else { ms(dice, 0, 3) };
-    Fate { takes, end: End::Ok, drop_panics: false, text_panics: false, stray: None }
+    let is_long = handler == SLOW && !is_settling && dice.bool();
+    let takes = if is_long { ms(dice, 2_000, 7_000) } else { ms(dice, 0, 3) };
+    let end = if is_long && may_fail { End::Failed } else { End::Ok };
+    Fate { takes, end, drop_panics: false, text_panics: false, stray: None }
 }
 
 /// A handover waits for at most two long calls, which is well within its timeout.
