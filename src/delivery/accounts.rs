@@ -115,6 +115,12 @@ impl Accounts {
         self.shared.work.notify();
     }
 
+    /// The claim of these records has failed.
+    pub(super) fn wake_again(&self, woken: &[(RecordId, u8)]) {
+        self.shared.with(|ledger, _| ledger.wake_again(woken.iter().map(|(record, _)| *record).collect()));
+        self.shared.work.notify();
+    }
+
     /// The outcomes of these records are stored. An earlier wake would have been overwritten.
     pub(super) fn settled<'a>(&self, outcomes: impl Iterator<Item = (RecordId, Option<&'a Delay>)>) {
         self.shared.with(|ledger, now| {

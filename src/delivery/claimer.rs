@@ -10,6 +10,7 @@ use std::{pin::pin, sync::Arc, time::Duration};
 use tokio::{sync::watch, time::Instant};
 
 use super::{
+    ERROR_PAUSE,
     accounts::Accounts,
     background::{Task, result_of},
     claims::{Claims, LockedOutcomes, Renewal, Wanted, WriteResult, Writer, renew},
@@ -316,6 +317,10 @@ impl Claimer {
         let (context, accounts) = (self.context.clone(), self.accounts.clone());
         Some(Task::start(async move {
             let answer = claim_what_fits(&*store, claim, probe, &woken).await;
+            if answer.is_err() && !woken.is_empty() {
+                tokio::time::sleep(ERROR_PAUSE).await;
+                accounts.wake_again(&woken);
+            }
             if let Ok(Claimed { records, moved, .. }) = &answer {
                 if records.len() < woken.len() {
                     accounts.missed(&woken, moved);

@@ -174,7 +174,7 @@ impl Delivery {
     /// ```
     ///
     /// A call keeps its turns for up to a second while it waits for the others, so it can be late for them. A limit with a
-    /// period under a minute can thus be exceeded by a fifth, plus one call per replica, unless it has the shortest interval.
+    /// period under a minute can thus be exceeded by a fifth, plus one call per replica, unless it has the shortest period.
     ///
     /// # Errors
     /// As there. A repeated name is refused like a second call.
@@ -201,7 +201,12 @@ impl Delivery {
             Ok(added) => {
                 let throttle = added.map_err(Misuse::error)?;
                 self.sends_to(destination)?;
-                throttle.turns(limits, self).await
+                let turns = throttle.turns(limits, self).await;
+                // A transactional handler is refused, and its run may call it again for this record.
+                if turns.as_ref().is_err_and(|error| error.postponed().is_none()) {
+                    ASKED.try_with(|asked| asked.last.take()).ok();
+                }
+                turns
             }
             Err(_) if self.destination.is_of_test() => {
                 let misuse = found.or(self.destination.asks_again().then_some(Misuse::Twice));

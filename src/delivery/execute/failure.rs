@@ -277,11 +277,15 @@ impl<'a> FailedAttempt<'a> {
                 return ControlFlow::Break(self.repeat(active));
             }
             self.set_error(format!("{}; fallback: {}", self.error, failed.text(ERROR_LIMIT_BYTES / 2)));
-            if let Some(misuse) = misuse {
+            // An expired record is always due, so it cannot wait.
+            if let Some(misuse) = misuse.filter(|_| !self.cause.fault().expired) {
                 context.misused(record, misuse);
                 return ControlFlow::Continue(Step::Leave);
             }
-            if matches!(failed.postponed(), Some(Postponed::Rate(_) | Postponed::Reservation(_))) {
+            // A handler that asks too could take each turn from its fallback, so `max_unavailable` must end that wait.
+            if matches!(failed.postponed(), Some(Postponed::Rate(_) | Postponed::Reservation(_)))
+                && !Asked::by(record.delivery.id)
+            {
                 return ControlFlow::Break(
                     self.postpone(failed, failed.fault().retry_after.unwrap_or_default()),
                 );

@@ -112,8 +112,27 @@ async fn a_fallback_is_a_call_of_its_own() {
     let (outbox, _running) =
         stage.run([refused, Registration::fallback("ship", Detour(detours.clone()))]).await;
     stage.schedule(&outbox, &dealt(100, 1)).await;
-    sleep(s(20)).await;
-    assert_eq!(detours.all().len(), 100, "those that it has throttled are woken for its turns");
+    detours.until_done(100).await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_handler_does_not_take_the_turns_of_its_fallback_without_end() {
+    let (stage, sent) = (Paused::new(), Ledger::default());
+    let ledger = sent.clone();
+    let refused = typed("ship", move |event, delivery| {
+        let ledger = ledger.clone();
+        async move {
+            delivery.sends_at("detour", Rate::per_minute(1)).await?;
+            ledger.push(Step::Done, &event, &delivery);
+            Err(HandlerError::permanent("refused"))
+        }
+    });
+    let refused = refused.retry(RetryPolicy::default().max_unavailable(s(100)));
+    let (outbox, _running) =
+        stage.run([refused, Registration::fallback("ship", Detour(Ledger::default()))]).await;
+    stage.schedule(&outbox, &dealt(1, 1)).await;
+    sleep(s(400)).await;
+    assert!((1..=4).contains(&sent.all().len()), "{}", sent.all().len());
 }
 
 #[tokio::test(start_paused = true)]
