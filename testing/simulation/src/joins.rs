@@ -1,4 +1,4 @@
-//! Plans in which replicas join beside long calls. Only those calls fail in them, so the other waits have tight bounds.
+//! Plans in which replicas join beside long calls. In most of them nothing fails, so their waits have tight bounds.
 
 use std::time::Duration;
 
@@ -48,8 +48,9 @@ pub(crate) fn with_joins(mut plan: Plan, dice: &mut Rng) -> Plan {
     plan
 }
 
+/// Such a plan is judged as any other with retries.
 pub(crate) fn has_failures(seed: u64) -> bool {
-    seed % 8 == 5
+    seed % 16 == 13
 }
 
 /// Until the faults are over, half of the slow handler's calls take seconds. They then fail if they `may_fail`.

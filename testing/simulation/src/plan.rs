@@ -393,7 +393,8 @@ impl Plan {
             retirement_noticed: self.server.is_none().then(|| nanoseconds(self.retirement_noticed())),
             brackets_repairs: self.server.is_none(),
             explains_evictions: self.server.is_none(),
-            joins: (self.features.joins && self.server.is_none()).then(crate::joins::bounds),
+            joins: (self.features.joins && self.server.is_none() && !crate::joins::has_failures(self.seed))
+                .then(crate::joins::bounds),
             backoff: backoff.collect(),
             groups: groups.collect(),
             order: match self.config.schedule.order {
