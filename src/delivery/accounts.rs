@@ -1,26 +1,30 @@
 //! Serves `Delivery::sends_at`. The [rule](crate::rules::rate::account) decides who gets an account's turns.
 //!
-//! A call asks in `calls`. If it is refused, its record is delayed with its [`Place`], and joins its line once that is stored. The
+//! A call asks in `calls`. If it is refused, its record is delayed with its place, and joins its line once that is stored. The
 //! `driver` reserves turns and wakes records. They meet in the `ledger`, under one lock.
 
 mod calls;
 mod driver;
 mod ledger;
+mod shared;
 
 use std::{
-    sync::{Arc, Mutex, PoisonError},
+    sync::{Arc, Mutex},
     time::Duration,
 };
 
 use tokio::{sync::Semaphore, time::Instant};
-use xxhash_rust::xxh3::xxh3_64;
 
-use self::{calls::OfHandler, ledger::Ledger};
+use self::{
+    calls::OfHandler,
+    ledger::Ledger,
+    shared::{Shared, place},
+};
 use super::{background::Task, reservations::Reservations};
 use crate::{
     handler::{Registry, Throttle},
-    model::record::{AccountId, Delay, Place, RecordId, Stop, Wait},
-    partition::{Partition, PartitionSet},
+    model::record::{Delay, RecordId, Stop, Wait},
+    partition::PartitionSet,
     rules::{fairness::tenants::TenantSeparator, rate::account::Departure},
     store::{FenceRow, Mode, Store},
     support::wake::Wake,
@@ -37,30 +41,6 @@ pub(super) struct Accounts {
     /// By the number of the handler.
     handlers: Arc<[Arc<dyn Throttle>]>,
     _driver: Arc<Task<()>>,
-}
-
-struct Shared {
-    /// `None` in claimed mode, where a claim wakes the records.
-    fence: Option<FenceRow>,
-    /// The zero of the accounts' times.
-    origin: Instant,
-    sleepers: Semaphore,
-    ledger: Mutex<Ledger>,
-    /// Notified when the driver has work, or an earlier timer.
-    work: Wake,
-    /// Notified when woken records are due, or are to be claimed.
-    due: Wake,
-}
-
-impl Shared {
-    fn with<T>(&self, change: impl FnOnce(&mut Ledger, Duration) -> T) -> T {
-        let mut ledger = self.ledger.lock().unwrap_or_else(PoisonError::into_inner);
-        let changed = change(&mut ledger, self.origin.elapsed());
-        if ledger.needs_driver() {
-            self.work.notify();
-        }
-        changed
-    }
 }
 
 impl Accounts {
@@ -156,22 +136,5 @@ impl Accounts {
     /// Forgets the records of all other partitions.
     pub(super) fn keep_only(&self, open: PartitionSet) {
         self.shared.with(|ledger, now| ledger.keep_only(open, now));
-    }
-}
-
-fn place(
-    account: AccountId,
-    (handler, tenant): (usize, Option<&str>),
-    number: i64,
-    partition: Partition,
-) -> Place {
-    let tenant = tenant.map_or(0, |name| xxh3_64(name.as_bytes()) as u32);
-    Place {
-        account,
-        number,
-        tenant,
-        handler: u16::try_from(handler).unwrap_or(u16::MAX),
-        partition,
-        token: 0,
     }
 }

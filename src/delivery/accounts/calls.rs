@@ -6,9 +6,8 @@ use tokio::{sync::Semaphore, time::timeout};
 use xxhash_rust::xxh3::xxh3_128;
 
 use super::{
-    Shared,
     ledger::{Answer, Refusal},
-    place,
+    shared::{Shared, place},
 };
 use crate::{
     delivery::{jitter::jitter_sample, reservations::NO_ANSWER},

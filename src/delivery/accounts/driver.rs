@@ -5,7 +5,7 @@ use std::{collections::BTreeSet, sync::Arc};
 use futures::{StreamExt, stream::FuturesUnordered};
 use tokio::time::{sleep, sleep_until};
 
-use super::Shared;
+use super::shared::Shared;
 use crate::{
     delivery::{
         ERROR_PAUSE,
